@@ -1,16 +1,23 @@
-//! `hearth`, the operator's tool: all of it but the program, which calls [`main`].
+//! `hearth`, the operator's tool. The binary only calls [`main`].
 //!
-//! One command a module, each with its clap arguments and a `run`: [`pack`] makes a board's boot package,
-//! [`show`] looks into one, [`flash`] makes the card that a board boots from, [`symbolize`] puts names to a board's
-//! backtrace, [`volume`] makes the volumes on a board's disk, and [`lab`] runs boards under QEMU, [`drill`] judges what
-//! a client of theirs saw; [`cluster`] has the commands that speak with boards, and [`witness`] votes among them.
-//! [`image`] is what boards run, [`manual`] prints what a package of the tool has for shells and `man`. What they share
-//! is [`hearth_common`].
+//! Everything that is done to a running cluster is in [`hearth_client`]. Here, [`commands`] has its options, prompts
+//! and Ctrl-C, and [`render`] turns its answers into text.
+//!
+//! The other commands work on this machine: [`pack`] makes a board's boot package and [`show`] lists one, [`flash`]
+//! writes an SD card with the board's [`image`], [`volume`] edits a board's disk, [`symbolize`] resolves a backtrace,
+//! and [`manual`] writes man pages and shell completions. [`witness`] votes in a cluster, [`lab`] runs boards under
+//! QEMU, and [`drill`] judges how they fail.
 
+#[allow(
+    dead_code,
+    reason = "what the client library has replaced goes with the last long operation"
+)]
 mod cluster;
+mod commands;
 mod flash;
 mod image;
 mod manual;
+mod render;
 mod show;
 mod symbolize;
 mod volume;
@@ -19,9 +26,13 @@ mod witness;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
+use hearth_client::Code;
 use hearth_common::report;
 use hearth_lab::{self as lab, drill};
 use hearth_pack as pack;
+use tracing::Level;
+
+use commands::output::{adapt, finish};
 
 /// Run virtual machines that survive the loss of a board.
 #[derive(Parser)]
@@ -30,8 +41,11 @@ struct Arguments {
     /// Print the outcome, good or bad, as one JSON object on standard output.
     #[arg(long, global = true)]
     json: bool,
+    /// Log requests to the cluster on standard error; with -vv, every datagram.
+    #[arg(long, short, global = true, action = clap::ArgAction::Count)]
+    verbose: u8,
     #[command(subcommand)]
-    verb: Command,
+    command: Command,
 }
 
 /// What to do.
@@ -39,88 +53,101 @@ struct Arguments {
 enum Command {
     Apply(cluster::apply::Arguments),
     /// Turn failover on, for a board or everywhere.
-    Arm(cluster::maintain::Arming),
-    Balance(cluster::balance::Arguments),
-    Board(cluster::board::Arguments),
+    Arm(commands::maintain::Arming),
+    Balance(commands::balance::Arguments),
+    Board(commands::board::Arguments),
     Completions(manual::Completions),
     /// Turn failover off, for a board or everywhere.
-    Disarm(cluster::maintain::Arming),
+    Disarm(commands::maintain::Arming),
     Down(cluster::up::Down),
-    Drain(cluster::maintain::Drain),
+    Drain(commands::maintain::Drain),
     Drill(drill::Arguments),
-    Events(cluster::events::Arguments),
+    Events(commands::events::Arguments),
     Flash(flash::Arguments),
-    Group(cluster::group::Arguments),
-    Guest(cluster::guest::Arguments),
-    Key(cluster::key::Arguments),
+    Group(commands::group::Arguments),
+    Guest(commands::guest::Arguments),
+    Key(commands::key::Arguments),
     Lab(lab::Arguments),
     Manual(manual::Pages),
-    Metrics(cluster::metrics::Arguments),
+    Metrics(commands::metrics::Arguments),
     Migrate(cluster::migrate::Arguments),
     New(cluster::new::Arguments),
     Pack(pack::Arguments),
-    Protect(cluster::protect::Arguments),
-    Reform(cluster::maintain::Reform),
-    Scale(cluster::scale::Arguments),
-    Service(cluster::service::Arguments),
+    Protect(commands::protect::Arguments),
+    Reform(commands::maintain::Reform),
+    Scale(commands::scale::Arguments),
+    Service(commands::service::Arguments),
     Show(show::Arguments),
-    Status(cluster::status::Arguments),
+    Status(commands::status::Arguments),
     Symbolize(symbolize::Arguments),
-    Top(cluster::top::Arguments),
-    Undrain(cluster::maintain::Undrain),
+    Top(commands::top::Arguments),
+    Undrain(commands::maintain::Undrain),
     Up(Box<cluster::up::Up>),
     Upgrade(cluster::upgrade::Arguments),
     Volume(volume::Arguments),
-    Why(cluster::why::Arguments),
+    Why(commands::why::Arguments),
     Witness(witness::Arguments),
 }
 
 /// Does what the command line says.
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    start_tracing(arguments.verbose);
     let json = arguments.json;
-    let outcome = match &arguments.verb {
-        Command::Apply(command) => cluster::apply::run(command),
-        Command::Arm(command) => cluster::maintain::arming(command, false),
-        Command::Balance(command) => cluster::balance::run(command),
-        Command::Board(command) => cluster::board::run(command, json),
-        Command::Key(command) => cluster::key::run(command),
+    let outcome = match &arguments.command {
+        Command::Apply(command) => adapt(cluster::apply::run(command), Code::Failed),
+        Command::Arm(command) => commands::maintain::set_armed(command, true),
+        Command::Balance(command) => commands::balance::run(command),
+        Command::Board(command) => commands::board::run(command, json),
+        Command::Key(command) => commands::key::run(command),
         Command::Completions(command) => {
             command.print(Arguments::command());
             return ExitCode::SUCCESS;
         }
-        Command::Disarm(command) => cluster::maintain::arming(command, true),
-        Command::Down(command) => cluster::up::down(command),
-        Command::Drain(command) => cluster::maintain::drain(command),
-        Command::Events(command) => cluster::events::run(command, json),
-        Command::Flash(command) => flash::run(command).map(report::Answer::from),
-        Command::Group(command) => cluster::group::run(command),
-        Command::Guest(command) => cluster::guest::run(command, json),
-        Command::Metrics(command) => cluster::metrics::run(command),
-        Command::Migrate(command) => cluster::migrate::run(command),
-        Command::New(command) => cluster::new::run(command),
-        Command::Protect(command) => cluster::protect::run(command),
-        Command::Scale(command) => cluster::scale::run(command),
-        Command::Reform(command) => cluster::maintain::reform(command),
-        Command::Service(command) => cluster::service::run(command),
-        Command::Status(command) => cluster::status::run(command, json),
-        Command::Top(command) => cluster::top::run(command, json),
-        Command::Undrain(command) => cluster::maintain::undrain(command),
-        Command::Up(command) => cluster::up::up(command),
-        Command::Upgrade(command) => cluster::upgrade::run(command),
-        Command::Why(command) => cluster::why::run(command),
-        Command::Witness(command) => witness::run(command, json),
-        Command::Drill(command) => drill::run(command, json),
-        Command::Lab(command) => lab::run(command),
-        Command::Manual(command) => command
-            .write(Arguments::command())
-            .map(report::Answer::from),
-        Command::Pack(command) => pack::run(command).map(report::Answer::from),
-        Command::Show(command) => show::run(command).map(report::Answer::from),
-        Command::Symbolize(command) => symbolize::run(command).map(report::Answer::from),
-        Command::Volume(command) => volume::run(command),
+        Command::Disarm(command) => commands::maintain::set_armed(command, false),
+        Command::Down(command) => adapt(cluster::up::down(command), Code::Failed),
+        Command::Drain(command) => commands::maintain::drain(command),
+        Command::Events(command) => commands::events::run(command, json),
+        Command::Flash(command) => adapt(flash::run(command), Code::File),
+        Command::Group(command) => commands::group::run(command),
+        Command::Guest(command) => commands::guest::run(command, json),
+        Command::Metrics(command) => commands::metrics::run(command),
+        Command::Migrate(command) => adapt(cluster::migrate::run(command), Code::Failed),
+        Command::New(command) => adapt(cluster::new::run(command), Code::Failed),
+        Command::Protect(command) => commands::protect::run(command),
+        Command::Scale(command) => commands::scale::run(command),
+        Command::Reform(command) => commands::maintain::reform(command),
+        Command::Service(command) => commands::service::run(command),
+        Command::Status(command) => commands::status::run(command, json),
+        Command::Top(command) => commands::top::run(command, json),
+        Command::Undrain(command) => commands::maintain::undrain(command),
+        Command::Up(command) => adapt(cluster::up::up(command), Code::Failed),
+        Command::Upgrade(command) => adapt(cluster::upgrade::run(command), Code::Failed),
+        Command::Why(command) => commands::why::run(command),
+        Command::Witness(command) => adapt(witness::run(command, json), Code::Failed),
+        Command::Drill(command) => adapt(drill::run(command, json), Code::Failed),
+        Command::Lab(command) => adapt(lab::run(command), Code::Failed),
+        Command::Manual(command) => adapt(command.write(Arguments::command()), Code::File),
+        Command::Pack(command) => adapt(pack::run(command), Code::File),
+        Command::Show(command) => adapt(show::run(command), Code::File),
+        Command::Symbolize(command) => adapt(symbolize::run(command), Code::File),
+        Command::Volume(command) => adapt(volume::run(command), Code::Failed),
     };
-    report::print(outcome, json)
+    finish(outcome, json)
+}
+
+fn start_tracing(verbosity: u8) {
+    let level = match verbosity {
+        0 => return,
+        1 => Level::DEBUG,
+        _ => Level::TRACE,
+    };
+    tracing_subscriber::fmt()
+        .with_max_level(level)
+        .with_target(false)
+        .with_timer(tracing_subscriber::fmt::time::uptime())
+        .with_writer(std::io::stderr)
+        .init();
 }
 
 #[cfg(test)]

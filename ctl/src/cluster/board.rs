@@ -45,7 +45,7 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
     }
 }
 
-fn replace(name: &str, target: &Target) -> Result<Answer, Failure> {
+pub fn replace(name: &str, target: &Target) -> Result<Answer, Failure> {
     let mut client = target.connect()?;
     let board = client.board(name)?;
     if client.peers(board)?.is_some() {

@@ -49,8 +49,8 @@ pub mod reach;
 mod release;
 pub mod relocate;
 mod replicas;
-mod restore;
-mod save;
+pub mod restore;
+pub mod save;
 mod saved;
 pub mod scale;
 #[cfg(test)]

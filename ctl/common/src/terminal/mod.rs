@@ -9,15 +9,16 @@ use std::str::FromStr;
 #[cfg(feature = "cli")]
 pub use tty::{Escape, Raw, type_keys};
 
-/// A key with Ctrl, as the byte that a terminal sends for it. Ctrl-\ is the one that scripts/run has for QEMU, too.
+/// A control key, as the byte that a terminal sends for it. The default, Ctrl-\, is also the one that scripts/run gives
+/// QEMU.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EscapeKey(u8);
 
 impl EscapeKey {
-    /// A board's own, unless its description chooses another.
+    /// The default escape key of a board's own serial console.
     pub const BOARDS: Self = Self(0x1d);
 
-    /// What a terminal sends for it.
+    /// The byte that a terminal sends for the key.
     pub fn byte(self) -> u8 {
         self.0
     }

@@ -9,15 +9,14 @@ use nix::sys::termios::{LocalFlags, SetArg, Termios, cfmakeraw, tcgetattr, tcset
 
 use super::EscapeKey;
 
-/// To the terminal's other screen, without a cursor, where long lines are cut and not broken; and back (xterm's DECSET
-/// and DECRST, which all know).
+/// Switch to the alternate screen, without cursor or line wrapping, and back (xterm's DECSET and DECRST).
 const ENTER_SCREEN: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l";
 const LEAVE_SCREEN: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
 
 /// How the operator leaves a console.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct Escape {
-    /// The key before the x that leaves: ^ and a letter for Ctrl and that letter, such as ^a or ctrl-a.
+    /// The escape key, which followed by x leaves the console: a control key such as ^a or ctrl-a.
     #[arg(
         id = "escape",
         long = "escape",
@@ -38,11 +37,11 @@ fn help(escape: EscapeKey) -> String {
     )
 }
 
-/// The terminal as it was; dropping brings that back. Signals drop nothing: who has one catches them
-/// ([`Interrupt::catch_all`](crate::interrupt::Interrupt::catch_all)).
+/// Raw mode, which ends when this is dropped. A fatal signal drops nothing, so the holder must catch signals with
+/// [`Interrupt::catch_all`](crate::interrupt::Interrupt::catch_all).
 pub struct Raw {
     before: termios,
-    /// What is written to the terminal then.
+    /// The escape sequence to write when raw mode ends.
     last: &'static str,
 }
 
@@ -50,13 +49,13 @@ impl Raw {
     /// Makes standard input pass every key to the console of `whose`, if it is a terminal, and says how to leave.
     pub fn console_of(whose: &str, escape: EscapeKey) -> Option<Self> {
         let before = tcgetattr(stdin().as_fd()).ok()?;
-        // Where standard error goes is for people alone.
+        // The hint goes to standard error, so that captured output is the guest's alone.
         let _ = writeln!(stderr(), "[console of {whose}: {escape} x leaves it]");
         Self::change(before, "", cfmakeraw)
     }
 
-    /// Takes the whole screen for a while, and gives each key as it is typed, without showing it; also those that send
-    /// signals. Standard input and output are terminals.
+    /// Switches to the alternate screen, and delivers each key at once without echo or signals. Standard input and
+    /// output must be terminals.
     pub fn screen() -> Option<Self> {
         let before = tcgetattr(stdin().as_fd()).ok()?;
         let keys = Self::change(before, LEAVE_SCREEN, |raw| {
@@ -94,16 +93,16 @@ impl Drop for Raw {
 
 fn restore(before: termios, last: &str) {
     let _ = write!(stdout(), "{last}").and_then(|()| stdout().flush());
-    // There is nobody to tell if it fails.
+    // A failure cannot be reported from here.
     let _ = tcsetattr(stdin().as_fd(), SetArg::TCSANOW, &before.into());
 }
 
 /// What the keyboard's reader does with a key.
 #[derive(Debug, PartialEq, Eq)]
 enum Key {
-    /// For the console.
+    /// Send this byte to the console.
     Pass(u8),
-    /// Nothing yet.
+    /// Wait for the key that follows the escape key.
     Wait,
     /// Show help.
     Help,
@@ -111,7 +110,7 @@ enum Key {
     Leave,
 }
 
-/// Sorts keys.
+/// Recognises the escape sequences in the typed keys.
 #[derive(Debug)]
 struct Keys {
     escape: EscapeKey,
@@ -135,8 +134,8 @@ impl Keys {
     }
 }
 
-/// Passes on what comes from standard input, as long as `pass` takes it; whether the operator left. What comes from a
-/// file is passed as it is, and its end leaves the console open.
+/// Feeds standard input to `pass` until that returns false, and returns whether the operator has left. Input from a
+/// file or pipe is passed unchanged, and its end leaves the console open.
 pub fn type_keys(escape: EscapeKey, mut pass: impl FnMut(Vec<u8>) -> bool) -> bool {
     let terminal = stdin().is_terminal();
     let escaped = false;

@@ -72,7 +72,7 @@ pub struct Arguments {
 }
 
 /// What `--downtime` takes.
-pub(super) fn downtime() -> clap::builder::RangedI64ValueParser<u16> {
+pub fn downtime() -> clap::builder::RangedI64ValueParser<u16> {
     clap::value_parser!(u16).range(i64::from(DOWNTIME_MS_MIN)..=i64::from(DOWNTIME_MS_MAX))
 }
 

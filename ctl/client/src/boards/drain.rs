@@ -1,0 +1,267 @@
+//! Drains a board, so that it can be switched off.
+
+use std::net::Ipv4Addr;
+
+use cluster_proto::ids::{BoardId, StorageId};
+use cluster_proto::placement;
+use cluster_proto::state::types::{Guest, Membership, Operation, Phase};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::migrate::progress::{self, MigrationProgress};
+use crate::protection::obstacles;
+use crate::submit::{share_cores, submit};
+use crate::wait::wait_until;
+use crate::{Client, ClusterView, Done, Plan, Preview, Result, Wait, Waited, words};
+
+/// Moves all guests off a board, and keeps others away.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DrainRequest {
+    /// The board's name.
+    pub board: String,
+    /// The longest pause of each guest during its live migration, from 2 to 10,000 milliseconds.
+    pub downtime_ms: Option<u16>,
+    /// Whether to wait until guests, standbys and service addresses have left.
+    #[serde(default)]
+    pub wait: Wait,
+}
+
+/// A checked [`DrainRequest`].
+#[derive(Debug)]
+pub struct DrainPlan {
+    request: DrainRequest,
+    board: BoardId,
+    /// What will happen to each guest of the board.
+    guests: Vec<String>,
+}
+
+/// Plans a drain.
+///
+/// # Errors
+/// There is no such board, or no board answers.
+pub fn plan_drain(client: &mut Client, request: &DrainRequest) -> Result<DrainPlan> {
+    client.check_board_numbers()?;
+    let board = client.board(&request.board)?;
+    Ok(DrainPlan {
+        request: request.clone(),
+        board,
+        guests: remaining_guests(&client.view()?, board),
+    })
+}
+
+impl Plan for DrainPlan {
+    type Output = Done;
+
+    fn preview(&self) -> Preview {
+        let mut preview = Preview::step(format!("drain {}", self.request.board));
+        preview.steps.extend_from_slice(&self.guests);
+        preview
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Done> {
+        let DrainRequest {
+            board: name,
+            downtime_ms,
+            wait,
+        } = self.request;
+        start_drain(client, self.board, downtime_ms)?;
+        if !wait.waits() {
+            return Ok(Done::new(format!(
+                "guests leave {name}; `hearth drain {name} --wait` waits for them"
+            )));
+        }
+        let waited = wait_until(client, wait.timeout(), &mut |view| {
+            let mut pending = shutdown_blockers(view, self.board);
+            if pending.is_empty() {
+                pending.extend(obstacles::after_drain(view, self.board));
+            }
+            pending
+        })?;
+        let incomplete = match waited {
+            Waited::Cancelled(_) => format!(
+                "{name} goes on being drained; `hearth undrain {name}` takes it back. Still there:"
+            ),
+            _ => format!("{name} is not empty yet, and goes on being drained:"),
+        };
+        Ok(Done::after(
+            waited,
+            format!("{name} is drained: no guest is on it"),
+            incomplete,
+        ))
+    }
+}
+
+/// Lets guests run on a drained board again.
+///
+/// # Errors
+/// There is no such board, or the cluster refuses or does not answer.
+pub fn undrain(client: &mut Client, name: &str) -> Result<Done> {
+    client.check_board_numbers()?;
+    end_drain(client, client.board(name)?)?;
+    Ok(Done::new(format!("guests may run on {name} again")))
+}
+
+/// Marks `board` as drained. `downtime` limits each guest's pause during its migration, in milliseconds.
+pub fn start_drain(client: &mut Client, board: BoardId, downtime: Option<u16>) -> Result<()> {
+    let_share_cores(client, board)?;
+    let drain = Operation::Drain {
+        board,
+        on: true,
+        downtime,
+    };
+    submit(client, drain).map(drop)
+}
+
+/// Clears the drain mark of `board`.
+pub fn end_drain(client: &mut Client, board: BoardId) -> Result<()> {
+    let drain = Operation::Drain {
+        board,
+        on: false,
+        downtime: None,
+    };
+    submit(client, drain).map(drop)
+}
+
+/// What keeps `board` from being switched off: guests, service addresses, and voters that are about to return.
+pub fn shutdown_blockers(view: &ClusterView, board: BoardId) -> Vec<String> {
+    let mut left = remaining_guests(view, board);
+    // The drain itself revokes the board's addresses, unless no other board could take them.
+    let revoked = view
+        .state
+        .announcements
+        .iter()
+        .filter(|it| it.board == board && it.revoked.is_some());
+    left.extend(revoked.map(|it| {
+        format!(
+            "the service address {} is leaving",
+            Ipv4Addr::from(it.address)
+        )
+    }));
+    left.extend(returning_voters(view, board));
+    left
+}
+
+/// Lets the guests of `board` migrate to boards with fewer cores than they have vCPUs. They are slower there, but would
+/// otherwise be stopped and rebooted.
+fn let_share_cores(client: &mut Client, board: BoardId) -> Result<()> {
+    let view = client.view()?;
+    let mut guests = view.state.owned_by(board);
+    guests.try_for_each(|guest| share_cores(client, &view, guest.0, None, None))
+}
+
+/// Which guests are still on `board`, and what each waits for.
+pub fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<String> {
+    let leaving = |phase: Phase| phase == Phase::Leaving;
+    let goes = |guest: &Guest| leaving(guest.phase) || guest.moving.is_some();
+    let one_leaves = view.state.guests().any(|it| goes(it.2));
+    let why = |(id, _, guest): (_, _, &Guest)| {
+        let name = &guest.spec.name;
+        if leaving(guest.phase) {
+            return format!("{name} is leaving");
+        }
+        if let Some(order) = &guest.moving {
+            let to = view.board_name(order.to);
+            let moves = format!("{name} moves to {to} while it runs");
+            return progress::with_progress(moves, &MigrationProgress::of(view, id));
+        }
+        if guest.phase == Phase::Starting {
+            return format!("{name} is starting, and leaves then");
+        }
+        if let Some(holder) = placement::pinned_by_volume(&view.state, id) {
+            let holder = view.board_name(holder);
+            return format!(
+                "{name} stays: its local volume is on {holder} (`hearth migrate {name}` takes it along)"
+            );
+        }
+        if placement::awaits_first_use(&view.state, id) {
+            return format!(
+                "{name} stays: it has not used its volumes yet, so no other board has a copy that is in sync. It leaves once it has"
+            );
+        }
+        if !placement::fits_elsewhere(&view.state, id, board) {
+            return format!("{name} stays: no other board can run it (`hearth why {name}`)");
+        }
+        if one_leaves {
+            format!("{name} waits for its turn")
+        } else if guest.stays > 0 {
+            let why = words::abort_reason(guest.stay);
+            format!("{name} waits to be moved again: the last move was given up, because {why}")
+        } else {
+            format!("{name} is about to leave")
+        }
+    };
+    view.state.owned_by(board).map(why).collect()
+}
+
+/// Lists the voters that have rebooted and are about to regain their vote. Switching off another board before that
+/// could cost the quorum.
+fn returning_voters(view: &ClusterView, board: BoardId) -> Vec<String> {
+    let storage_of = |voter: BoardId| Some(view.report(voter)?.status.memory);
+    let waits = waiting_for_votes(&view.state.seats, board, storage_of);
+    waits
+        .map(|voter| format!("{} gets its vote back first", view.board_name(voter)))
+        .collect()
+}
+
+/// The voters other than `board` that report a different storage ID than the membership has for them. A board without a
+/// source of random numbers reports zero, and never gets a vote.
+fn waiting_for_votes(
+    membership: &Membership,
+    board: BoardId,
+    storage_of: impl Fn(BoardId) -> Option<StorageId>,
+) -> impl Iterator<Item = BoardId> {
+    let others = membership
+        .iter()
+        .filter(move |voter_slot| voter_slot.1 != board);
+    let waits = others.filter(move |(_, voter, memory)| {
+        storage_of(*voter).is_some_and(|it| it != *memory && it != StorageId(0))
+    });
+    waits.map(|voter_slot| voter_slot.1)
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_proto::state::types::Reason;
+
+    use super::*;
+    use crate::testing::{ALPHA, BETA, GAMMA, Scene};
+
+    #[test]
+    fn each_guest_on_a_drained_board_says_what_it_waits_for() {
+        let mut scene = Scene::new();
+        scene.board(ALPHA).drained = true;
+        let db = scene.create("db", 500);
+        scene.place(db, ALPHA);
+        scene.migrate(GAMMA);
+        assert_eq!(
+            remaining_guests(&scene.0, ALPHA),
+            ["web moves to gamma while it runs", "db waits for its turn"]
+        );
+        scene.abort_migration(Reason::NotConverged);
+        assert_eq!(
+            remaining_guests(&scene.0, ALPHA),
+            [
+                "web waits to be moved again: the last move was given up, because it wrote to its memory faster than that could be copied",
+                "db is about to leave"
+            ]
+        );
+        scene.migrate(GAMMA);
+        scene.hand_over(true, Reason::None);
+        assert_eq!(remaining_guests(&scene.0, ALPHA), ["db is about to leave"]);
+    }
+
+    #[test]
+    fn a_board_waits_for_others_to_get_their_votes_back() {
+        let mut membership = Membership::NONE;
+        for board in [ALPHA, BETA, GAMMA] {
+            assert!(membership.add(board));
+            membership = membership.with(board, StorageId(1));
+        }
+        // Beta is back with another storage ID, and gamma is off.
+        let storage_of =
+            |board| (board != GAMMA).then_some(StorageId(1 + u64::from(board == BETA)));
+        let waits = |board| waiting_for_votes(&membership, board, storage_of).collect::<Vec<_>>();
+        assert_eq!((waits(ALPHA), waits(BETA)), (vec![BETA], vec![]));
+    }
+}

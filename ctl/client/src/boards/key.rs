@@ -1,0 +1,66 @@
+//! Rotates the cluster's key. Both keys are valid until every board has been repacked with the new one.
+
+use hearth_pack::secret;
+
+use crate::{Client, ClusterConfig, Code, Done, Plan, Preview, Result};
+
+/// Writes a new key file, and keeps the former key beside it.
+///
+/// # Errors
+/// A rotation is already in progress, or the files cannot be written.
+pub fn renew(config: &ClusterConfig) -> Result<Done> {
+    secret::renew(&config.key_file)?;
+    Ok(Done::new(format!(
+        "{} is new. `hearth upgrade` packs all boards anew, one after another; `hearth status` says who is missing",
+        config.key_file.display()
+    )))
+}
+
+/// The removal of the former key, which ends a rotation.
+#[derive(Debug)]
+pub struct FinishRotationPlan {
+    /// The boards that do not answer under the new key; `None` if there is no former key.
+    locked_out: Option<Vec<String>>,
+}
+
+/// Plans to remove the former key.
+///
+/// # Errors
+/// A board or witness does not answer under the new key, unless `force` accepts that it is locked out.
+pub fn plan_finish(client: &Client, force: bool) -> Result<FinishRotationPlan> {
+    match client.without_new_key()? {
+        Some(silent) if !silent.is_empty() && !force => Err(Code::Unreachable.error(format!(
+            "{}: no answer under the new key. Pack and start them anew first; --force leaves them outside until then",
+            silent.join(", ")
+        ))),
+        locked_out => Ok(FinishRotationPlan { locked_out }),
+    }
+}
+
+impl Plan for FinishRotationPlan {
+    type Output = Done;
+
+    fn preview(&self) -> Preview {
+        let Some(boards) = &self.locked_out else {
+            return Preview::default();
+        };
+        Preview {
+            steps: boards
+                .iter()
+                .map(|it| format!("lock {it} out until it is repacked"))
+                .collect(),
+            destroys: vec!["the former key is removed".into()],
+        }
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Done> {
+        let is_removed =
+            self.locked_out.is_some() && secret::forget_former(&client.config().key_file)?;
+        Ok(Done::new(match is_removed {
+            true => {
+                "the former key is removed; what is packed from now on does not have it any more"
+            }
+            false => "there is no former key: nothing to do",
+        }))
+    }
+}

@@ -1,0 +1,11 @@
+//! Boards: maintenance ([`drain`], [`failover`], [`key`]), and what each reports about itself ([`log`], [`alerts`],
+//! [`damage`], [`health`]).
+
+pub mod alerts;
+pub mod damage;
+pub mod drain;
+pub mod failover;
+pub mod health;
+pub mod key;
+pub(crate) mod load;
+pub mod log;

@@ -1,0 +1,108 @@
+//! What a client needs before it can talk to a cluster: the configuration, the key and the boards' addresses.
+
+use std::net::SocketAddrV4;
+use std::path::PathBuf;
+
+use cluster_proto::manifest::Board;
+use hearth_common::source::{self, Source};
+use hearth_common::wire::PORT;
+use hearth_pack::{Outline, secret};
+
+use crate::{Code, Error, Result, WithCode as _};
+
+/// Where a cluster's configuration and key are kept.
+#[derive(Clone, Debug)]
+pub struct ConfigSource {
+    /// The path of `cluster.toml`.
+    pub cluster: PathBuf,
+    /// The key file. The default is the one that the configuration names, or `cluster.key` beside it.
+    pub key: Option<PathBuf>,
+    /// Addresses that override the configured ones, by board name.
+    pub at: Vec<(String, SocketAddrV4)>,
+}
+
+impl ConfigSource {
+    /// The configuration at that path, with its own key and addresses.
+    pub fn new(cluster: impl Into<PathBuf>) -> Self {
+        Self {
+            cluster: cluster.into(),
+            key: None,
+            at: Vec::new(),
+        }
+    }
+
+    /// Reads the configuration, without its key or its guests' images.
+    ///
+    /// # Errors
+    /// The file cannot be read, or has mistakes.
+    pub fn outline(&self) -> Result<Outline> {
+        let path = self.cluster.clone();
+        let text = source::read(&path).map_err(|error| {
+            Code::File.error(format!(
+                "cannot read the cluster's description {}: {error}; --cluster or HEARTH_CLUSTER names it",
+                path.display()
+            ))
+        })?;
+        let source = Source { path, text };
+        hearth_pack::outline(&source).map_err(|problems| Error::configuration(source, problems))
+    }
+
+    fn addresses(&self, outline: &Outline) -> Result<Vec<Option<SocketAddrV4>>> {
+        let configured = |board: &Board| Some(SocketAddrV4::new(board.address?.address(), PORT));
+        let mut addresses: Vec<_> = outline.boards.iter().map(configured).collect();
+        for (name, address) in &self.at {
+            let board = outline.find(name).ok_or_else(|| outline.no_board(name));
+            addresses[board.code(Code::NotFound)?.at()] = Some(*address);
+        }
+        Ok(addresses)
+    }
+}
+
+/// A cluster's configuration and keys. It has no `Debug`, so that the keys cannot end up in a log.
+#[derive(Clone)]
+pub struct ClusterConfig {
+    /// Where it was read from.
+    pub source: ConfigSource,
+    /// The path of `cluster.toml`.
+    pub path: PathBuf,
+    /// The cluster's name, boards and settings.
+    pub outline: Outline,
+    /// The key that authenticates frames.
+    pub key: [u8; 32],
+    /// The file that holds it.
+    pub key_file: PathBuf,
+    /// The previous key, during a rotation.
+    pub former_key: Option<[u8; 32]>,
+    /// The addresses of boards and witnesses, indexed by board number.
+    pub addresses: Vec<Option<SocketAddrV4>>,
+}
+
+impl ClusterConfig {
+    /// Reads the configuration and the keys.
+    ///
+    /// # Errors
+    /// A file is missing or has mistakes, or an address is given for an unknown board.
+    pub fn load(source: &ConfigSource) -> Result<Self> {
+        let outline = source.outline()?;
+        let key_file = hearth_pack::key_path(
+            &source.cluster,
+            source.key.as_deref(),
+            outline.key.as_deref(),
+        );
+        let secret = secret::read(&key_file)?.ok_or_else(|| {
+            Code::File.error(format!(
+                "the cluster's key {} is not there: `hearth pack` makes it; if boards were packed elsewhere, bring it from there (--key names it)",
+                key_file.display()
+            ))
+        })?;
+        Ok(Self {
+            source: source.clone(),
+            path: source.cluster.clone(),
+            addresses: source.addresses(&outline)?,
+            key: secret.key,
+            former_key: secret::read_former(&key_file)?,
+            key_file,
+            outline,
+        })
+    }
+}

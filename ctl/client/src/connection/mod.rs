@@ -1,0 +1,461 @@
+//! The [`Client`]: sends requests to a cluster's boards, and retransmits them until they are answered.
+//!
+//! This file has the exchanges. `open` chooses the key and checks board numbers, `view` combines the boards' answers
+//! into a [`ClusterView`], `names` looks things up in one, and `time_of_day` sets and reads the boards' clocks.
+
+mod names;
+mod open;
+mod release;
+mod time_of_day;
+mod view;
+
+use std::collections::VecDeque;
+use std::io;
+use std::net::SocketAddrV4;
+use std::ops::Deref;
+use std::time::Duration;
+
+use cluster_proto::bulk::{MAX_RING, frame as stream};
+use cluster_proto::client::{Client as Protocol, Question, Reply};
+use cluster_proto::ids::{BoardId, BoardSet, Era, GuestId, Micros};
+use cluster_proto::node::FrameKey;
+use cluster_proto::service::ServiceMessage;
+use cluster_proto::service::progress::Progress;
+use cluster_proto::state::types::{DeviceSpec, Operation, Outcome};
+use cluster_proto::wire::auth::{Authenticator as _, ClusterKey};
+use cluster_proto::wire::codec::{Reader, Wire as _, Writer};
+use cluster_proto::wire::frame::MAX_BODY;
+use cluster_proto::wire::message::{PageHead, read_echoes};
+use cluster_proto::wire::note::read_notes;
+use hearth_common::wire::{BULK_PORT, Wire};
+use hearth_pack::{Outline, secret};
+
+use crate::clock::{Deadline, Stopwatch};
+use crate::{
+    CancelToken, ClusterConfig, Code, Environment, Error, ProgressSink, Result, WithCode as _,
+};
+
+pub use names::{SUCCESSOR_SUFFIX, parse_name, successor_name, template_name};
+pub use release::{QUERIES_SINCE, require_services};
+pub use time_of_day::{ClusterTime, TimeSource};
+pub use view::{BoardReport, ClusterView};
+
+/// How long to wait for the report of a board that may be off.
+const PEERS_TIMEOUT: Duration = Duration::from_millis(700);
+
+/// How long to retry a query to a single board.
+const QUERY_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// How long to wait for the outcome of an operation, or for a page of the cluster state.
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The capacity of the queue of received bulk frames.
+const MAX_BULK: usize = 2 * MAX_RING;
+
+/// The longest wait before checking whether to retransmit.
+const STEP: Duration = Duration::from_millis(50);
+
+/// A reply, copied out of its datagram.
+enum Response {
+    Outcome(Outcome),
+    Page(PageHead, Vec<u8>),
+    Peers(BoardReport),
+}
+
+/// A connection to the boards of one cluster. It dereferences to its [`Environment`].
+///
+/// Any method that sends or receives can fail with [`Code::Transport`].
+pub struct Client {
+    /// The cluster's name, boards and settings.
+    pub outline: Outline,
+    config: ClusterConfig,
+    environment: Environment,
+    protocol: Protocol<ClusterKey>,
+    wire: Box<dyn Wire + Send>,
+    started: Stopwatch,
+    /// When the boards are next offered the time of day.
+    time_sync_at: Deadline,
+    /// Service messages that have arrived and were not read yet.
+    messages: VecDeque<(BoardId, Vec<u8>)>,
+    /// The same for frames of bulk streams.
+    bulk: VecDeque<Vec<u8>>,
+    key: FrameKey,
+}
+
+/// Operations reach the clock, the progress sink and the cancel token through their client.
+impl Deref for Client {
+    type Target = Environment;
+
+    fn deref(&self) -> &Environment {
+        &self.environment
+    }
+}
+
+/// Sends datagrams for the protocol, and keeps an I/O error, which the protocol's callback cannot return.
+struct Out<'a> {
+    wire: &'a mut dyn Wire,
+    addresses: &'a [Option<SocketAddrV4>],
+    broken: Option<io::Error>,
+}
+
+impl Out<'_> {
+    fn send(&mut self, board: BoardId, bytes: &[u8]) {
+        if let Some(Some(to)) = self.addresses.get(board.at()) {
+            tracing::trace!(%to, bytes = bytes.len(), "sending");
+            self.broken = self.wire.send(*to, bytes).err().or(self.broken.take());
+        }
+    }
+}
+
+/// Calls into the protocol's state machine with the time and a send callback, and returns any send error.
+macro_rules! with_protocol {
+    ($client:expr, |$protocol:ident, $now:ident, $send:ident| $body:expr) => {{
+        let $now = $client.now();
+        let mut out = Out {
+            wire: &mut *$client.wire,
+            addresses: &$client.config.addresses,
+            broken: None,
+        };
+        let $protocol = &mut $client.protocol;
+        let done = {
+            let $send: &mut dyn FnMut(BoardId, &[u8]) = &mut |board, bytes| out.send(board, bytes);
+            $body
+        };
+        match out.broken {
+            Some(error) => Err(broken(&error)),
+            None => Ok(done),
+        }
+    }};
+}
+
+fn broken(error: &io::Error) -> Error {
+    Code::Transport.error(format!("the way to the boards is broken: {error}"))
+}
+
+impl Client {
+    /// Opens a socket, and sets the protocol up with `key`.
+    fn new(config: &ClusterConfig, key: &[u8; 32], environment: &Environment) -> Result<Self> {
+        let mut boards = BoardSet(0);
+        for (at, address) in config.addresses.iter().enumerate() {
+            // A cluster has at most 16 boards, so the index fits.
+            boards.set(BoardId(at as u8), address.is_some());
+        }
+        let entropy = secret::random_number().code(Code::Failed)?;
+        let key = FrameKey::new(*key, config.outline.cluster.as_str());
+        let protocol = Protocol::new(ClusterKey::BLANK, &key.key, key.cluster, boards, entropy);
+        Ok(Self {
+            outline: config.outline.clone(),
+            config: config.clone(),
+            environment: environment.clone(),
+            protocol,
+            wire: environment.transport.open()?,
+            started: environment.stopwatch(),
+            time_sync_at: environment.deadline(Duration::ZERO),
+            messages: VecDeque::new(),
+            bulk: VecDeque::new(),
+            key,
+        })
+    }
+
+    /// The configuration with which the client was opened.
+    pub fn config(&self) -> &ClusterConfig {
+        &self.config
+    }
+
+    /// The client's clock, transport, progress sink and cancel token.
+    pub fn environment(&self) -> &Environment {
+        &self.environment
+    }
+
+    /// Gives the following operations their own progress sink and cancel token.
+    pub fn observe(&mut self, progress: ProgressSink, cancel: CancelToken) {
+        self.environment.progress = progress;
+        self.environment.cancel = cancel;
+    }
+
+    /// The time since the client was opened.
+    pub fn now(&self) -> Micros {
+        // A `u64` of microseconds lasts for 584,000 years.
+        Micros(self.started.elapsed().as_micros() as u64)
+    }
+
+    /// The name of a board.
+    pub fn board_name(&self, board: BoardId) -> String {
+        let config = self.outline.boards.get(board.at());
+        config.map_or_else(|| format!("board {board}"), |board| board.name.to_string())
+    }
+
+    /// Looks a board up in the configuration.
+    ///
+    /// # Errors
+    /// There is no such board.
+    pub fn board(&self, name: &str) -> Result<BoardId> {
+        let found = self.outline.find(name);
+        found.ok_or_else(|| Code::NotFound.error(self.outline.no_board(name)))
+    }
+
+    /// Counts the boards and witnesses that complete the handshake under this client's key within a short time.
+    pub fn answering(&mut self) -> Result<usize> {
+        let until = self.deadline(PEERS_TIMEOUT);
+        let all = self.config.addresses.iter().flatten().count();
+        while self.protocol.session_count() < all && !until.has_passed() {
+            for at in 0..self.config.addresses.len() {
+                // There are at most 16 boards. Sending to one that has no session yet starts the handshake.
+                let board = BoardId(at as u8);
+                with_protocol!(self, |protocol, _now, send| protocol.send_service_message(
+                    board,
+                    &[],
+                    send
+                ))?;
+            }
+            let again = self.deadline(STEP);
+            while self.protocol.session_count() < all && !again.has_passed() {
+                self.poll(STEP)?;
+            }
+        }
+        Ok(self.protocol.session_count())
+    }
+
+    /// Handles at most one datagram, waiting up to `timeout`. Returns it if it answers the request in flight.
+    fn poll(&mut self, timeout: Duration) -> Result<Option<Response>> {
+        let received = self.wire.receive(timeout).map_err(|error| broken(&error))?;
+        let Some((from, datagram)) = received else {
+            return Ok(None);
+        };
+        tracing::trace!(%from, bytes = datagram.len(), "received");
+        if from.port() == BULK_PORT {
+            // The queue holds more than a window. A frame that still does not fit counts as lost.
+            if self.bulk.len() < MAX_BULK {
+                self.bulk.push_back(datagram);
+            }
+            return Ok(None);
+        }
+        let reply = with_protocol!(self, |protocol, now, send| protocol
+            .receive(now, &datagram, send))?;
+        Ok(match reply {
+            None => None,
+            Some(Reply::Outcome(_, outcome)) => {
+                tracing::debug!(?outcome, "the cluster has answered");
+                Some(Response::Outcome(outcome))
+            }
+            Some(Reply::Page(head, page)) => Some(Response::Page(head, page.to_vec())),
+            Some(Reply::Peers(status, echoes)) => Some(Response::Peers(BoardReport {
+                status,
+                echoes: read_echoes(echoes).collect(),
+                notes: read_notes(echoes).collect(),
+            })),
+            Some(Reply::Parcel(board, bytes)) => {
+                self.messages.push_back((board, bytes.to_vec()));
+                None
+            }
+        })
+    }
+
+    /// Sends a request until it is answered; `None` after `timeout`.
+    fn ask(&mut self, question: Question, timeout: Duration) -> Result<Option<Response>> {
+        let until = self.deadline(timeout);
+        with_protocol!(self, |protocol, now, send| protocol
+            .ask(now, question, send))?;
+        loop {
+            let left = until.remaining();
+            if left.is_zero() {
+                return Ok(None);
+            }
+            if let Some(got) = self.poll(left.min(STEP))? {
+                return Ok(Some(got));
+            }
+            let ticked = with_protocol!(self, |protocol, now, send| protocol.tick(now, send))?;
+            if ticked.is_err() {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Fetches a board's report on itself and its peers; `None` if it does not answer.
+    pub fn peers(&mut self, board: BoardId) -> Result<Option<BoardReport>> {
+        if self
+            .config
+            .addresses
+            .get(board.at())
+            .copied()
+            .flatten()
+            .is_none()
+        {
+            return Ok(None);
+        }
+        match self.ask(Question::Peers { board }, PEERS_TIMEOUT)? {
+            Some(Response::Peers(report)) => Ok(Some(report)),
+            _ => {
+                tracing::debug!(board = self.board_name(board), "no answer");
+                Ok(None)
+            }
+        }
+    }
+
+    /// Queries the guest's latest migration to or from that board; `None` if it knows of none or does not answer.
+    pub fn migration_progress(
+        &mut self,
+        board: BoardId,
+        guest: GuestId,
+    ) -> Result<Option<Progress>> {
+        let reported = self.query(
+            board,
+            &ServiceMessage::Follow { guest },
+            |message| match message {
+                ServiceMessage::Goes {
+                    guest: of,
+                    progress,
+                } if of == guest => Some(progress),
+                _ => None,
+            },
+        );
+        Ok(reported?.flatten())
+    }
+
+    /// Queries the devices with which that board would start the guest; `None` if it does not answer.
+    pub fn device_spec(&mut self, board: BoardId, guest: GuestId) -> Result<Option<DeviceSpec>> {
+        let reported = self.query(
+            board,
+            &ServiceMessage::AskGear { guest },
+            |message| match message {
+                ServiceMessage::Geared {
+                    guest: of,
+                    gear: device_spec,
+                } if of == guest => Some(DeviceSpec::get(&mut Reader::new(device_spec)).ok()),
+                _ => None,
+            },
+        );
+        Ok(reported?.flatten())
+    }
+
+    /// Sends a service message repeatedly until `answer` accepts a reply from that board; `None` after a short timeout.
+    pub fn query<T>(
+        &mut self,
+        board: BoardId,
+        question: &ServiceMessage<'_>,
+        answer: impl Fn(ServiceMessage<'_>) -> Option<T>,
+    ) -> Result<Option<T>> {
+        let until = self.deadline(QUERY_TIMEOUT);
+        while !until.has_passed() {
+            self.send(board, question)?;
+            let again = self.deadline(STEP);
+            while !again.has_passed() {
+                let Some((from, bytes)) = self.receive(STEP)? else {
+                    continue;
+                };
+                let message = ServiceMessage::get(&bytes).ok().filter(|_| from == board);
+                if let Some(reported) = message.and_then(&answer) {
+                    return Ok(Some(reported));
+                }
+            }
+        }
+        tracing::debug!(board = self.board_name(board), "a query got no answer");
+        Ok(None)
+    }
+
+    /// Proposes an operation to the leader, and returns its outcome, which may be a refusal.
+    ///
+    /// # Errors
+    /// [`Code::Timeout`] if no answer comes. The operation may still have been applied.
+    pub fn propose(&mut self, operation: Operation) -> Result<Outcome> {
+        tracing::debug!(?operation, "proposing");
+        match self.ask(Question::Order(operation), TIMEOUT)? {
+            Some(Response::Outcome(outcome)) => Ok(outcome),
+            _ => Err(self.unanswered_order()),
+        }
+    }
+
+    /// Asks a board to re-form the cluster from its own state.
+    ///
+    /// # Errors
+    /// [`Code::Timeout`] if no answer comes. The reform may still have happened.
+    pub fn reform(&mut self, board: BoardId, lost: BoardSet) -> Result<Outcome> {
+        tracing::debug!(?board, ?lost, "requesting a reform");
+        match self.ask(Question::Reform { board, lost }, TIMEOUT)? {
+            Some(Response::Outcome(outcome)) => Ok(outcome),
+            _ => Err(self.unanswered_order()),
+        }
+    }
+
+    /// Sends a service message once. Returns false, and starts the handshake instead, if the board has no session with
+    /// this client yet.
+    ///
+    /// # Errors
+    /// The message does not fit into a frame.
+    pub fn send(&mut self, board: BoardId, message: &ServiceMessage<'_>) -> Result<bool> {
+        let mut buffer = [0; MAX_BODY];
+        let mut to = Writer::new(&mut buffer);
+        if message.put(&mut to).is_err() {
+            return Err(Code::InvalidRequest.error("a parcel outgrew its frame"));
+        }
+        let bytes = to.bytes();
+        with_protocol!(self, |protocol, _now, send| protocol
+            .send_service_message(board, bytes, send))
+    }
+
+    /// Returns the next service message and its sender, waiting up to `timeout`.
+    pub fn receive(&mut self, timeout: Duration) -> Result<Option<(BoardId, Vec<u8>)>> {
+        if self.messages.is_empty() {
+            self.poll(timeout)?;
+        }
+        Ok(self.messages.pop_front())
+    }
+
+    /// Returns a service message that is already queued.
+    pub fn try_receive(&mut self) -> Option<(BoardId, Vec<u8>)> {
+        self.messages.pop_front()
+    }
+
+    /// The key that this client authenticates with.
+    pub fn key(&self) -> &FrameKey {
+        &self.key
+    }
+
+    /// Derives the key of a bulk stream between this client and a board.
+    pub fn stream_key(&self, name: stream::StreamId) -> stream::StreamKey {
+        stream::StreamSecret::new(&self.key.key, self.key.cluster).stream(Era::BLANK, name)
+    }
+
+    /// Sends a frame of a bulk stream to a board.
+    pub fn send_bulk(&mut self, board: BoardId, frame: &[u8]) -> Result<()> {
+        let Some(Some(at)) = self.config.addresses.get(board.at()) else {
+            return Ok(());
+        };
+        let to = SocketAddrV4::new(*at.ip(), BULK_PORT);
+        self.wire.send(to, frame).map_err(|error| broken(&error))
+    }
+
+    /// Returns the next frame of a bulk stream, waiting up to `timeout`.
+    pub fn receive_bulk(&mut self, timeout: Duration) -> Result<Option<Vec<u8>>> {
+        let until = self.deadline(timeout);
+        while self.bulk.is_empty() {
+            let left = until.remaining();
+            self.poll(left)?;
+            if left.is_zero() {
+                break;
+            }
+        }
+        Ok(self.bulk.pop_front())
+    }
+
+    fn asked(&self) -> String {
+        let named = self.outline.boards.iter().zip(&self.config.addresses);
+        let asked = named.filter_map(|(board, at)| Some(format!("{} at {}", board.name, (*at)?)));
+        asked.collect::<Vec<_>>().join(", ")
+    }
+
+    fn nobody_answers(&self) -> Error {
+        Code::Unreachable.error(format!(
+            "nobody of cluster {} answers; asked: {}. Are the boards on (`hearth up` starts those of a lab), is this machine on their network, and were they packed with this key?",
+            self.outline.cluster,
+            self.asked()
+        ))
+    }
+
+    fn unanswered_order(&self) -> Error {
+        Code::Timeout.error(format!(
+            "no answer came; asked: {}. It may have been carried out or not: `hearth events` shows it if it was; look before you order it again",
+            self.asked()
+        ))
+    }
+}

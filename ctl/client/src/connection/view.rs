@@ -1,0 +1,269 @@
+//! The cluster at one instant: each board's report, and the cluster state of the board that is most up to date.
+
+use std::time::Duration;
+
+use cluster_proto::client::{Question, gather};
+use cluster_proto::ids::{BoardId, Era, GuestId};
+use cluster_proto::service::ServiceMessage;
+use cluster_proto::service::progress::Progress;
+use cluster_proto::state::page::Cursor;
+use cluster_proto::state::readiness::VolumeReport;
+use cluster_proto::state::types::{EventKind, Phase};
+use cluster_proto::wire::frame::{NEWEST, SERVICES_SINCE};
+use cluster_proto::wire::message::{Echo, Role, Status};
+use cluster_proto::wire::note::Note;
+use hearth_pack::FullClusterState;
+
+use super::release::QUERIES_SINCE;
+use super::{Response, TIMEOUT};
+use crate::{Client, Code, Result};
+
+/// How often a read of the cluster state starts over because the state has changed between its pages.
+const MAX_READ_ATTEMPTS: usize = 50;
+
+/// How often the boards are offered the time of day.
+const TIME_SYNC_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A board's report on itself and its peers.
+#[derive(Clone, Debug)]
+pub struct BoardReport {
+    /// Its role, term, log position and lease.
+    pub status: Status,
+    /// Which peers it hears.
+    pub echoes: Vec<Echo>,
+    /// Optional further information. Older releases send none.
+    pub notes: Vec<Note>,
+}
+
+/// The cluster as a client has seen it at one instant.
+pub struct ClusterView {
+    /// The cluster state, as far as `source` has applied the log.
+    pub state: Box<FullClusterState>,
+    /// The era of that state. Re-forming a cluster starts a new one.
+    pub era: Era,
+    /// The board that the state was read from: the leader, if it answers.
+    pub source: BoardId,
+    /// The leader, if there is one.
+    pub leader: Option<BoardId>,
+    /// The reports of boards and witnesses, by number; `None` for those that did not answer.
+    pub reports: Vec<Option<BoardReport>>,
+    /// The progress of the migrations in flight, as their sources report it.
+    pub migrations: Vec<(GuestId, Progress)>,
+    /// A bitmap of the suspended guests, by guest number.
+    pub asleep: u64,
+    /// The manifest hash that a board reports if it was packed from the newest configuration.
+    pub package: Option<u64>,
+    /// When the view was taken, by the client's clock, in milliseconds since 1970.
+    pub unix_ms: u64,
+}
+
+impl ClusterView {
+    /// The report of `board`, if it has answered.
+    pub fn report(&self, board: BoardId) -> Option<&BoardReport> {
+        self.reports.get(board.at())?.as_ref()
+    }
+
+    /// Whether `board` answered, or another one that did hears it.
+    pub fn is_heard(&self, board: BoardId) -> bool {
+        let reported = self.reports.iter().flatten();
+        let mut echoes = reported.flat_map(|report| &report.echoes);
+        self.report(board).is_some() || echoes.any(|echo| echo.board == board && echo.heard)
+    }
+
+    /// Which volumes of unplaced guests `board` reports as missing or unused.
+    pub fn volume_report(&self, board: BoardId) -> VolumeReport {
+        let mut notes = self.report(board).into_iter().flat_map(|it| &it.notes);
+        let text = notes.find_map(|note| match note {
+            Note::Volumes { report } => Some(*report),
+            _ => None,
+        });
+        text.unwrap_or(VolumeReport::READY)
+    }
+
+    /// Whether `board` has answered, and supports that protocol version.
+    pub fn supports(&self, board: BoardId, version: u8) -> bool {
+        self.report(board)
+            .is_some_and(|it| it.status.speaks >= version)
+    }
+
+    /// Whether the guest has resumed from its standby in its present epoch, judging by the events that are still kept.
+    pub fn has_failed_over(&self, guest: GuestId) -> bool {
+        let survived = (EventKind::Continued, Some(guest), self.state.epoch(guest));
+        let mut events = self.state.events.iter();
+        events.any(|it| (it.what, it.guest, it.epoch) == survived)
+    }
+
+    /// Whether a board has a guest: it starts, runs or stops there.
+    pub fn is_owned(&self, guest: GuestId) -> bool {
+        (self.state.guest(guest)).is_some_and(|it| it.phase != Phase::Unowned)
+    }
+
+    /// The board that has a guest, if one has it.
+    pub fn owner(&self, guest: GuestId) -> Option<BoardId> {
+        let owned = self.state.guest(guest).filter(|_| self.is_owned(guest));
+        owned.map(|it| it.owner)
+    }
+
+    /// Whether a guest's group is about to delete it.
+    pub fn is_retiring(&self, guest: GuestId) -> bool {
+        self.state.groups().any(|it| it.1.retiring.has(guest))
+    }
+
+    /// Whether the guest has suspended itself.
+    pub fn is_asleep(&self, guest: GuestId) -> bool {
+        self.asleep >> guest.0 & 1 != 0
+    }
+}
+
+impl Client {
+    /// Fetches each board's report, by number.
+    fn reports(&mut self) -> Result<Vec<Option<BoardReport>>> {
+        let mut reports = Vec::new();
+        for at in 0..self.outline.boards.len() {
+            // A cluster has at most 16 boards, so the index fits.
+            reports.push(self.peers(BoardId(at as u8))?);
+        }
+        if reports.iter().any(Option::is_none) {
+            // The wait for a silent board was long enough for an election, so the earlier reports may be stale.
+            for (at, report) in reports.iter_mut().enumerate() {
+                if report.is_some() {
+                    *report = self.peers(BoardId(at as u8))?;
+                }
+            }
+        }
+        Ok(reports)
+    }
+
+    /// Asks all boards for their reports, and reads the cluster state from the leader or the most up-to-date board.
+    ///
+    /// # Errors
+    /// [`Code::Unreachable`] if no board answers; [`Code::Busy`] if the state keeps changing during the read.
+    pub fn view(&mut self) -> Result<ClusterView> {
+        let mut reports = self.reports()?;
+        let Some((source, leader)) = best_source(&reports) else {
+            return Err(self.nobody_answers());
+        };
+        if self.time_sync_at.has_passed() {
+            self.send_time(&reports)?;
+            self.time_sync_at = self.deadline(TIME_SYNC_INTERVAL);
+        }
+        let (era, state) = self.read_state(source)?;
+        // The source's list of peers must be at least as new as its cluster state.
+        if let Some(report) = self.peers(source)? {
+            reports[source.at()] = Some(report);
+        }
+        let moving = state.guests().filter_map(|(guest, _, it)| {
+            let order = it.moving.as_ref()?;
+            Some((guest, order.id, it.owner))
+        });
+        let moving: Vec<_> = moving.collect();
+        let mut moves = Vec::new();
+        for (guest, id, owner) in moving {
+            let reported = self
+                .migration_progress(owner, guest)?
+                .filter(|reported| reported.id == id);
+            moves.extend(reported.map(|reported| (guest, reported)));
+        }
+        let mut asleep = 0;
+        for (at, report) in reports.iter().enumerate() {
+            // A cluster has at most 16 boards, so the index fits.
+            let board = BoardId(at as u8);
+            let speaks = report.as_ref().map_or(0, |report| report.status.speaks);
+            if speaks >= QUERIES_SINCE && state.owned_by(board).next().is_some() {
+                asleep |= self.asleep(board)?;
+            }
+        }
+        tracing::debug!(
+            from = self.board_name(source),
+            index = state.index.0,
+            leader = leader.map(|it| self.board_name(it)),
+            "read the cluster state"
+        );
+        Ok(ClusterView {
+            unix_ms: self.unix_ms(),
+            asleep,
+            package: self.outline.lock.package(),
+            migrations: moves,
+            state,
+            era,
+            source,
+            leader,
+            reports,
+        })
+    }
+
+    /// Takes a view, and checks that the guest of a plan was not deleted since: its number would be reused.
+    pub(crate) fn view_with_guest(&mut self, guest: GuestId, name: &str) -> Result<ClusterView> {
+        let view = self.view()?;
+        if view.guest_named(name).ok() != Some(guest) {
+            return Err(
+                Code::StalePlan.error(format!("{name} was deleted after the plan was made"))
+            );
+        }
+        Ok(view)
+    }
+
+    /// Reads the cluster state from a board, page by page.
+    fn read_state(&mut self, board: BoardId) -> Result<(Era, Box<FullClusterState>)> {
+        // The protocol sends the following requests to the board that it has asked last.
+        let report = self.peers(board)?;
+        let speaks = report.map_or(0, |report| report.status.speaks);
+        let mut state = Box::new(FullClusterState::new());
+        let mut from = Cursor::START;
+        let mut started = 0;
+        while started < MAX_READ_ATTEMPTS {
+            started += usize::from(from == Cursor::START);
+            let question = match speaks {
+                SERVICES_SINCE.. => Question::ShowFor {
+                    version: NEWEST,
+                    from,
+                },
+                QUERIES_SINCE => Question::ShowAll { from },
+                _ => Question::Show { from },
+            };
+            let Some(Response::Page(head, page)) = self.ask(question, TIMEOUT)? else {
+                return Err(self.nobody_answers());
+            };
+            match gather(&mut state, &head, &page) {
+                Some(next) => from = next,
+                None => return Ok((head.era, state)),
+            }
+        }
+        Err(Code::Busy.error("the cluster's state changes faster than it can be read: try again"))
+    }
+}
+
+/// Returns the board to read the cluster state from, and the leader. The former is the leader of the newest term, or
+/// else the board with the highest commit index.
+fn best_source(reports: &[Option<BoardReport>]) -> Option<(BoardId, Option<BoardId>)> {
+    // A cluster has at most 16 boards, so the index fits.
+    let numbered = reports.iter().enumerate();
+    let answered = numbered.filter_map(|(at, it)| Some((BoardId(at as u8), &it.as_ref()?.status)));
+    let answered: Vec<_> = answered.collect();
+    let newest = |(_, status): &&(BoardId, &Status)| (status.era.generation, status.term);
+    let leads = |status: &Status| status.role == Role::Leader;
+    let leading = answered.iter().filter(|(_, status)| leads(status));
+    if let Some((leader, _)) = leading.max_by_key(newest) {
+        return Some((*leader, Some(*leader)));
+    }
+    let (source, status) = answered
+        .iter()
+        .max_by_key(|(_, status)| (status.era.generation, status.commit, status.term))?;
+    // That board may follow a leader that this client cannot reach.
+    Some((*source, status.leader))
+}
+
+impl Client {
+    /// Queries the bitmap of a board's suspended guests; empty if it does not answer.
+    fn asleep(&mut self, board: BoardId) -> Result<u64> {
+        let reported = self.query(
+            board,
+            &ServiceMessage::AskAsleep {},
+            |message| match message {
+                ServiceMessage::Asleep { guests } => Some(guests),
+                _ => None,
+            },
+        );
+        Ok(reported?.unwrap_or(0))
+    }
+}

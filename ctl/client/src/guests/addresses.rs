@@ -1,0 +1,167 @@
+//! Guests' IP addresses: those in the cluster state, and those that boards learn from ARP and neighbour discovery.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::ops::RangeInclusive;
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
+use cluster_proto::service::ServiceMessage;
+use cluster_proto::service::balancing::LearnedAddresses;
+use cluster_proto::wire::codec::whole;
+use cluster_proto::wire::frame::SERVICES_SINCE;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{Client, ClusterView, Result};
+
+/// How often a board is asked. A missing answer would let a clash of addresses pass unnoticed.
+const ATTEMPTS: usize = 5;
+
+/// How an address is known.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum AddressSource {
+    /// The board hands it out by DHCP.
+    Configured,
+    /// The guest was seen using it.
+    Learned,
+}
+
+/// One address of one NIC.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct GuestAddress {
+    /// The NIC's index, from 0.
+    pub nic: usize,
+    /// The address.
+    pub address: IpAddr,
+    /// The length of the subnet prefix, for a configured address.
+    pub prefix: Option<u8>,
+    /// How it is known.
+    pub source: AddressSource,
+}
+
+impl fmt::Display for GuestAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { nic, address, .. } = self;
+        match self.prefix {
+            Some(prefix) => write!(f, "NIC {nic} has the configured address {address}/{prefix}"),
+            None => write!(f, "NIC {nic} was seen using the address {address}"),
+        }
+    }
+}
+
+/// The addresses that boards have learned. The default has none.
+#[derive(Debug, Default)]
+pub struct LearnedAddressTable(Vec<(GuestId, LearnedAddresses)>);
+
+impl LearnedAddressTable {
+    /// Asks the board of each guest that has a NIC. Boards of earlier releases learn nothing.
+    pub fn ask(client: &mut Client, view: &ClusterView) -> Result<Self> {
+        let (mut learned, mut silent) = (Vec::new(), BoardSet(0));
+        for (guest, _, state) in view.state.guests() {
+            let has_nic = view.state.nics(guest).next().is_some();
+            let answers = view.supports(state.owner, SERVICES_SINCE) && !silent.has(state.owner);
+            if !has_nic || !view.is_owned(guest) || !answers {
+                continue;
+            }
+            let answer = ask_owner(client, state.owner, guest)?;
+            silent.set(state.owner, answer.is_none());
+            learned.extend(answer.map(|addresses| (guest, addresses)));
+        }
+        Ok(Self(learned))
+    }
+
+    /// A guest's configured addresses, followed by the other ones that it uses.
+    pub fn addresses(&self, view: &ClusterView, guest: GuestId) -> Vec<GuestAddress> {
+        let configured = view.state.nic_addresses(guest).iter().enumerate();
+        let configured = configured.filter_map(|(nic, it)| {
+            it.as_ref().map(|it| GuestAddress {
+                nic,
+                address: it.address.into(),
+                prefix: Some(it.prefix),
+                source: AddressSource::Configured,
+            })
+        });
+        let mut all: Vec<_> = configured.collect();
+        let nics = self
+            .0
+            .iter()
+            .filter(|it| it.0 == guest)
+            .flat_map(|it| &it.1);
+        for (nic, learned) in nics.enumerate() {
+            for address in learned.iter().map(|it| Ipv6Addr::from(*it).to_canonical()) {
+                if !all.iter().any(|it| it.nic == nic && it.address == address) {
+                    all.push(GuestAddress {
+                        nic,
+                        address,
+                        prefix: None,
+                        source: AddressSource::Learned,
+                    });
+                }
+            }
+        }
+        all
+    }
+
+    /// The first IPv4 address of a guest's NIC.
+    pub fn ipv4(&self, view: &ClusterView, guest: GuestId, nic: usize) -> Option<Ipv4Addr> {
+        self.addresses(view, guest)
+            .iter()
+            .find_map(|it| match it.address {
+                IpAddr::V4(address) if it.nic == nic => Some(address),
+                _ => None,
+            })
+    }
+
+    /// Checks that no guest outside `except` uses an address of `range` in that VLAN.
+    ///
+    /// # Errors
+    /// Names the guest and the address.
+    pub fn check_unused(
+        &self,
+        view: &ClusterView,
+        range: RangeInclusive<Ipv4Addr>,
+        vlan: Option<u16>,
+        except: GuestSet,
+    ) -> Result<(), String> {
+        for guest in self.0.iter().map(|it| it.0).filter(|it| !except.has(*it)) {
+            for used in self.addresses(view, guest) {
+                let in_vlan = view
+                    .state
+                    .nics(guest)
+                    .any(|it| it.index == used.nic && it.vlan == vlan);
+                if in_vlan && matches!(used.address, IpAddr::V4(it) if range.contains(&it)) {
+                    let (name, address) = (view.guest_name(guest), used.address);
+                    return Err(format!(
+                        "guest {name} already uses {address}: choose another address"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn ask_owner(
+    client: &mut Client,
+    owner: BoardId,
+    guest: GuestId,
+) -> Result<Option<LearnedAddresses>> {
+    for _ in 0..ATTEMPTS {
+        let answer = client.query(
+            owner,
+            &ServiceMessage::AskAddresses { guest },
+            |it| match it {
+                ServiceMessage::Addresses {
+                    guest: of,
+                    addresses,
+                } if of == guest => whole(addresses).ok(),
+                _ => None,
+            },
+        )?;
+        if answer.is_some() {
+            return Ok(answer);
+        }
+    }
+    Ok(None)
+}

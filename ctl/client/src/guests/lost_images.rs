@@ -1,0 +1,28 @@
+//! Images that no board holds. Uploaded ones are only in boards' memory, so the cluster state can outlive them.
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::state::types::{Digest, Phase};
+use hearth_pack::FullClusterState;
+
+/// Whether any board holds an image.
+pub fn is_held(state: &FullClusterState, digest: &Digest) -> bool {
+    state
+        .images
+        .iter()
+        .any(|it| it.digest == *digest && !it.holders().is_empty())
+}
+
+/// The cause and the remedy, if a guest cannot start for lack of an image.
+pub fn trouble(state: &FullClusterState, id: GuestId) -> Option<String> {
+    let has_started = !matches!(state.guest(id)?.phase, Phase::Unowned | Phase::Starting);
+    if has_started || state.images_of(id).all(|it| is_held(state, it)) {
+        return None;
+    }
+    let remedy = match state.groups().find(|it| it.1.outdated.has(id)) {
+        Some(_) => "`hearth apply --restart` replaces this outdated member",
+        None => "`hearth apply` uploads it again if cluster.toml names it",
+    };
+    Some(format!(
+        "it needs an image that no board has (a power cut loses uploaded images): {remedy}"
+    ))
+}

@@ -1,0 +1,11 @@
+//! Single guests: their [`lifecycle`] and [`console`], and what their boards report about [`addresses`], [`nics`]
+//! and [`overlays`].
+
+pub mod addresses;
+pub mod console;
+pub mod lifecycle;
+pub mod lost_images;
+pub mod nics;
+pub mod overlays;
+pub(crate) mod silent;
+pub mod unstarted;

@@ -1,0 +1,350 @@
+//! Finds what is wrong with a cluster, its boards and its guests, and says what to do about it.
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::placement::{Choice, Verdict, choose, verdict};
+use cluster_proto::state::types::{Guest, Origin, Phase, Wanted};
+
+use super::leaderless::no_leader;
+use super::types::{BoardStatus, ClusterStatus, Quorum};
+use crate::connection::{ClusterTime, QUERIES_SINCE};
+use crate::groups::GroupStatus;
+use crate::guests::lost_images;
+use crate::ids::{BoardState, TroubleId};
+use crate::protection::obstacles;
+use crate::services::ServiceStatus;
+use crate::{ClusterView, replicas, words};
+
+/// Something that is wrong.
+#[derive(Debug)]
+pub(crate) struct Trouble {
+    pub id: TroubleId,
+    pub text: String,
+}
+
+impl TroubleId {
+    /// A trouble of this kind.
+    pub(crate) fn with(self, text: impl Into<String>) -> Trouble {
+        Trouble {
+            id: self,
+            text: text.into(),
+        }
+    }
+}
+
+/// A smaller difference between two clocks is not worth a note.
+const MAX_CLOCK_SKEW_MS: u64 = 5_000;
+
+/// What is wrong with a cluster, the gravest first.
+pub(super) fn troubles(status: &ClusterStatus, view: &ClusterView) -> Vec<Trouble> {
+    let mut troubles = Vec::new();
+    let Quorum {
+        voters,
+        present,
+        survives_one_more_loss,
+        ..
+    } = status.quorum;
+    if !status.founded {
+        let missing = voters.saturating_sub(present);
+        troubles.push(TroubleId::NotFounded.with(match missing {
+            0 => "the cluster is not founded yet: all voters are there, it takes a moment".to_string(),
+            missing => format!(
+                "the cluster is not founded yet: that takes all {voters} voters, and {missing} of them are missing"
+            ),
+        }));
+    } else if status.leader.is_none() {
+        troubles.push(TroubleId::NoLeader.with(no_leader(view, &status.quorum)));
+    } else if voters == 1 && status.boards.len() > 1 {
+        let voter_slot = view.state.seats.iter().next();
+        let voter = voter_slot
+            .map(|voter_slot| view.board_name(voter_slot.1))
+            .unwrap_or_default();
+        troubles.push(TroubleId::QuorumAtRisk.with(format!(
+            "only {voter} votes: when it is lost, all guests stand still; a witness or a third board changes that (`hearth witness --help`)"
+        )));
+    } else if !survives_one_more_loss && voters > 1 {
+        troubles.push(TroubleId::QuorumAtRisk.with(format!(
+            "{present} of {voters} voters are there: the loss of one more stops the cluster from deciding"
+        )));
+    }
+    for board in &status.boards {
+        troubles.extend(board_troubles(board, status));
+    }
+    troubles.extend(
+        status
+            .links
+            .faults
+            .iter()
+            .map(|it| TroubleId::LinkFault.with(it)),
+    );
+    troubles.extend(
+        package_mismatches(view)
+            .iter()
+            .map(|it| TroubleId::PackageMismatch.with(it)),
+    );
+    if status.disarmed {
+        troubles
+            .push(TroubleId::Disarmed.with("failover is off everywhere: `hearth arm` turns it on"));
+    }
+    let services = status.services.iter().filter_map(ServiceStatus::trouble);
+    troubles.extend(services.map(|it| TroubleId::ServiceDown.with(it)));
+    let groups = status.groups.iter().filter_map(GroupStatus::trouble);
+    troubles.extend(groups.map(|it| TroubleId::GroupDegraded.with(it)));
+    for guest in &status.guests {
+        if let Some((id, trouble)) = guest.trouble_id.zip(guest.trouble.as_ref()) {
+            troubles.push(id.with(format!("guest {}: {trouble}", guest.name)));
+        }
+    }
+    troubles
+}
+
+/// Lists what is worth knowing, but not wrong. A lack of spare capacity is among it, since a guest may be pinned to its
+/// board on purpose.
+pub fn notes(status: &ClusterStatus) -> Vec<String> {
+    let drained = status.boards.iter().filter(|board| board.drained);
+    let drained = drained.map(|board| {
+        let name = &board.name;
+        format!("{name} is drained: no guest goes there (`hearth undrain {name}`)")
+    });
+    let spare = status.no_spare_for.iter();
+    let spare =
+        spare.map(|board| format!("if {board} is lost, no other board can run all of its guests"));
+    let services = status.services.iter().filter_map(|it| it.note());
+    let groups = status.groups.iter().filter_map(|it| it.note());
+    drained.chain(spare).chain(services).chain(groups).collect()
+}
+
+/// A note if the time with which the cluster dates its events is missing or wrong.
+pub fn clock_note(status: &ClusterStatus, view: &ClusterView) -> Option<String> {
+    let older = view.reports.iter().position(|report| {
+        let status = report.as_ref().map(|report| &report.status);
+        status.is_some_and(|status| status.speaks < QUERIES_SINCE)
+    });
+    if let Some(older) = older {
+        // A cluster has at most 16 boards, so the index fits.
+        let name = view.board_name(BoardId(older as u8));
+        return Some(format!(
+            "{name} has an older release: until it is upgraded, what happens gets no time of day"
+        ));
+    }
+    let ClusterTime { source, ahead_ms } = status.clock?;
+    let Some(source) = source else {
+        return Some("the boards know no time of day: `ntp` in cluster.toml, a witness, or a tool on a machine whose clock is set tells them".into());
+    };
+    if ahead_ms.unsigned_abs() > MAX_CLOCK_SKEW_MS {
+        let (by, way) = (
+            rough_duration(ahead_ms.unsigned_abs()),
+            direction(ahead_ms > 0),
+        );
+        return Some(format!(
+            "the cluster's clock is {by} {way} this machine's; it has its time from {}",
+            words::time_source(source)
+        ));
+    }
+    let newest = view.state.marks.iter().last().map_or(0, |mark| mark.at);
+    let ahead = newest.saturating_sub(view.unix_ms);
+    (ahead > MAX_CLOCK_SKEW_MS).then(|| {
+        format!(
+            "a clock that was {} ahead has dated events: time never goes back there, so new ones have that date until it has come",
+            rough_duration(ahead)
+        )
+    })
+}
+
+fn direction(is_ahead: bool) -> &'static str {
+    if is_ahead { "ahead of" } else { "behind" }
+}
+
+/// Formats milliseconds in the largest unit that suits them.
+fn rough_duration(ms: u64) -> String {
+    let seconds = ms / 1_000;
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", seconds / 60),
+        7_200..172_800 => format!("{} h", seconds / 3_600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}
+
+fn board_troubles(board: &BoardStatus, status: &ClusterStatus) -> Vec<Trouble> {
+    let name = &board.name;
+    let mut troubles = Vec::new();
+    let gone = board.life.is_none() && !board.answers;
+    if gone {
+        let role = if board.witness { "witness" } else { "board" };
+        troubles.push(TroubleId::BoardSilent.with(format!(
+            "nobody hears {role} {name}: it is off or cut off, or was packed with another key"
+        )));
+    } else if board.rebooted {
+        troubles.push(
+            TroubleId::BoardJoining.with(format!("{name} has rebooted and is not let in yet")),
+        );
+    } else if status.founded && board.state == BoardState::Out && status.leader.is_some() {
+        troubles.push(TroubleId::BoardJoining.with(format!("{name} is there and not let in yet")));
+    }
+    if board.leaseless_ms > 0 && !board.witness && status.founded {
+        troubles.push(TroubleId::NoLease.with(format!(
+            "{name} has had no lease for {} ms: its guests stand still",
+            board.leaseless_ms
+        )));
+    }
+    if board.disarmed {
+        troubles.push(TroubleId::Disarmed.with(format!(
+            "{name} is disarmed: nobody takes its guests over if it is lost (`hearth arm {name}`)"
+        )));
+    }
+    troubles
+}
+
+/// Names the boards that were packed from a different configuration than others. A common but outdated one is fine,
+/// since many changes need no repacking.
+pub fn package_mismatches(view: &ClusterView) -> Vec<String> {
+    let Some(reference) = view.report(view.source) else {
+        return Vec::new();
+    };
+    let others = view.reports.iter().enumerate();
+    // A cluster has at most 16 boards, so the index fits.
+    let others = others.filter_map(|(at, it)| Some((BoardId(at as u8), it.as_ref()?)));
+    let others: Vec<_> = others.map(|it| (it.0, it.1.status.manifest)).collect();
+    let newest = view
+        .package
+        .filter(|it| others.iter().any(|other| other.1 == *it));
+    let expected = newest.unwrap_or(reference.status.manifest);
+    let differ = others.iter().filter(|it| it.1 != expected);
+    let differ: Vec<_> = differ.map(|it| view.board_name(it.0)).collect();
+    if differ.is_empty() {
+        return Vec::new();
+    }
+    if newest.is_some() {
+        return vec![format!(
+            "{}: still packed from an older description than others. `hearth upgrade` packs them anew, one after another: who votes, and `patience`, follow when all have the same",
+            differ.join(", ")
+        )];
+    }
+    let source = view.board_name(view.source);
+    let describe = |name| {
+        format!(
+            "{name} was packed from another description than {source}: pack and start both from the same"
+        )
+    };
+    differ.into_iter().map(describe).collect()
+}
+
+/// What is wrong with a guest.
+pub fn guest_trouble(view: &ClusterView, id: GuestId, guest: &Guest) -> Option<String> {
+    diagnose_guest(view, id, guest).map(|it| it.text)
+}
+
+/// Like [`guest_trouble`], with the kind of trouble.
+pub(super) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> Option<Trouble> {
+    let owner = || view.board_name(guest.owner);
+    let failed = match guest.failures {
+        0 => String::new(),
+        1 => " after it failed once".into(),
+        times => format!(" after it failed {times} times"),
+    };
+    Some(match (guest.wanted, guest.phase) {
+        (Wanted::Running, Phase::Running)
+            if view.leader.is_some() && !view.is_heard(guest.owner) =>
+        {
+            TroubleId::BoardSilent.with(format!("nobody hears its board, {}", owner()))
+        }
+        (Wanted::Running, Phase::Running) => match replicas::degraded(view, id) {
+            Some(text) => TroubleId::ReplicasDegraded.with(text),
+            None => TroubleId::Unprotected.with(obstacles::trouble(view, id)?),
+        },
+        (Wanted::Stopped, Phase::Unowned) => return None,
+        (Wanted::Running, _) if let Some(lost) = lost_images::trouble(&view.state, id) => {
+            TroubleId::ImageLost.with(lost)
+        }
+        (_, Phase::Starting) if matches!(guest.origin, Origin::Restored { .. }) => {
+            TroubleId::Restoring.with(format!("comes from a file to {}", owner()))
+        }
+        (_, Phase::Starting) if view.has_failed_over(id) => {
+            TroubleId::FailingOver.with(format!("goes on from its backup on {}", owner()))
+        }
+        (_, Phase::Starting) => {
+            TroubleId::Starting.with(format!("starting on {}{failed}", owner()))
+        }
+        // Groups stop members in normal operation.
+        (_, Phase::Leaving) if view.is_retiring(id) => return None,
+        (_, Phase::Leaving) => TroubleId::Stopping.with(format!(
+            "leaving {}: {}",
+            owner(),
+            words::reason(guest.reason)
+        )),
+        (Wanted::Stopped, Phase::Running) => {
+            TroubleId::Stopping.with(format!("still running on {}", owner()))
+        }
+        (Wanted::Running, Phase::Unowned) => match choose(&view.state, id) {
+            _ if view.leader.is_none() => {
+                TroubleId::NoLeader.with("not running, and no leader is there to place it")
+            }
+            _ if let Some(text) = replicas::why_waiting(view, id) => {
+                TroubleId::AwaitingVolumes.with(text)
+            }
+            Choice::Board(board) => TroubleId::AwaitingPlacement.with(format!(
+                "about to start on {}{failed}",
+                view.board_name(board)
+            )),
+            Choice::Displace(board, other) => TroubleId::AwaitingPlacement.with(format!(
+                "waits for {} to leave {}",
+                view.guest_name(other),
+                view.board_name(board)
+            )),
+            Choice::Nowhere => TroubleId::Unplaceable.with(format!(
+                "no board can run it: {} (`hearth why` says it of all)",
+                nearest_fit(view, id)
+            )),
+        },
+    })
+}
+
+/// Describes the verdict of the board that comes closest to being able to run a guest.
+pub fn nearest_fit(view: &ClusterView, id: GuestId) -> String {
+    let rank = |verdict: &Verdict| match verdict {
+        Verdict::Memory { .. } | Verdict::Full => 0,
+        Verdict::Apart(_) => 1,
+        Verdict::Drained => 2,
+        Verdict::Class(_) => 3,
+        Verdict::Out => 4,
+        _ => 5,
+    };
+    let boards = view.state.boards().filter(|(_, board)| !board.witness);
+    let verdicts = boards.map(|(board, _)| (board, verdict(&view.state, id, board)));
+    let best = verdicts.min_by_key(|(_, verdict)| rank(verdict));
+    best.map_or_else(
+        || "there is no board".into(),
+        |(board, verdict)| view.verdict_text(board, &verdict),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{ALPHA, Scene};
+
+    /// The troubles of boards with these manifest hashes, of which `package` is the newest.
+    fn mismatches(packed: [u64; 3], package: Option<u64>) -> String {
+        let mut scene = Scene::new();
+        scene.pack(packed);
+        scene.0.package = package;
+        assert_eq!(scene.0.source, ALPHA);
+        package_mismatches(&scene.0).join("\n")
+    }
+
+    #[test]
+    fn boards_with_an_older_description_are_named() {
+        assert!(
+            mismatches([1, 2, 1], Some(2)).starts_with("alpha, gamma: still packed from an older")
+        );
+        assert!(mismatches([2, 2, 1], Some(2)).starts_with("gamma: still packed from an older"));
+        assert_eq!(mismatches([2, 2, 2], Some(2)), "");
+        // Only guests were reconfigured since, which needs no repacking.
+        assert_eq!(mismatches([1, 1, 1], Some(2)), "");
+        // The packages come from a configuration that this client does not have.
+        for unknown in [None, Some(3)] {
+            let text = mismatches([1, 2, 1], unknown);
+            assert!(text.starts_with("beta was packed from another description than alpha"));
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Waits for a change to take effect, by polling the cluster.
+
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{Client, ClusterView, Progress, Result};
+
+/// The pause between two polls.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+/// Whether a request waits for its effect.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Wait {
+    /// Return as soon as the cluster has accepted the change.
+    #[default]
+    No,
+    /// Wait until it has taken effect, or the wait is cancelled.
+    Unlimited,
+    /// Wait for at most this many seconds.
+    Seconds(u64),
+}
+
+impl Wait {
+    /// Whether to wait at all.
+    pub fn waits(self) -> bool {
+        self != Self::No
+    }
+
+    /// The limit of the wait, if it has one.
+    pub fn timeout(self) -> Option<Duration> {
+        match self {
+            Self::Seconds(seconds) => Some(Duration::from_secs(seconds)),
+            Self::No | Self::Unlimited => None,
+        }
+    }
+}
+
+/// How a wait has ended.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Waited {
+    /// Nothing is pending any more.
+    Complete,
+    /// The caller cancelled while this was pending.
+    Cancelled(Vec<String>),
+    /// The time ran out while this was pending.
+    TimedOut(Vec<String>),
+}
+
+/// Polls the cluster until `pending` returns an empty list. A cluster that does not answer counts as pending, since
+/// it may be electing a leader.
+pub fn wait_until(
+    client: &mut Client,
+    timeout: Option<Duration>,
+    pending: &mut dyn FnMut(&ClusterView) -> Vec<String>,
+) -> Result<Waited> {
+    wait_asking(client, timeout, &mut |_, view| Ok(pending(view)))
+}
+
+/// Like [`wait_until`], for a `pending` that has to query boards. Its errors end the wait.
+pub fn wait_asking(
+    client: &mut Client,
+    timeout: Option<Duration>,
+    pending: &mut impl FnMut(&mut Client, &ClusterView) -> Result<Vec<String>>,
+) -> Result<Waited> {
+    wait_for(client, timeout, &mut |client| match client.view() {
+        Ok(view) => pending(client, &view),
+        Err(error) => Ok(vec![error.message]),
+    })
+}
+
+/// Calls `pending` until it returns an empty list or an error. Each new item is reported as [`Progress::Waiting`].
+pub fn wait_for(
+    client: &mut Client,
+    timeout: Option<Duration>,
+    pending: &mut dyn FnMut(&mut Client) -> Result<Vec<String>>,
+) -> Result<Waited> {
+    let deadline = client.deadline(timeout.unwrap_or(Duration::MAX));
+    let mut reported = Vec::new();
+    loop {
+        let items = pending(client)?;
+        if items.is_empty() {
+            return Ok(Waited::Complete);
+        }
+        for text in items.iter().filter(|it| !reported.contains(*it)) {
+            (client.progress)(Progress::Waiting { text: text.clone() });
+        }
+        if deadline.has_passed() {
+            return Ok(Waited::TimedOut(items));
+        }
+        if client.pause(POLL_INTERVAL) {
+            return Ok(Waited::Cancelled(items));
+        }
+        reported = items;
+    }
+}

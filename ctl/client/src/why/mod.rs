@@ -1,0 +1,306 @@
+//! Explains where a guest is and what keeps it from other boards, or how a service or group is doing.
+
+mod notes;
+mod services;
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::placement::{self, Choice, Verdict};
+use cluster_proto::state::types::{EventKind, Phase, Reason, Wanted};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::boards::{damage, load};
+use crate::clock::rfc3339;
+use crate::events::happened_at;
+use crate::guests::addresses::{GuestAddress, LearnedAddressTable};
+use crate::guests::nics::{self, NicStats};
+use crate::guests::{overlays, silent, unstarted};
+use crate::ids::{DesiredState, ManagerId, PhaseId, ReasonId, VerdictId};
+use crate::protection::ProtectionStatus;
+use crate::replicas::{self, ReplicaSetStatus};
+use crate::scheduling::advice;
+use crate::services::ServiceReports;
+use crate::status::out_of_reach;
+use crate::{Client, ClusterView, Result, words};
+use notes::{migration_notes, notes};
+
+pub use services::Namesakes;
+
+/// The explanation of whatever has a name.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub enum Explanation {
+    /// A guest has the name.
+    Guest(Box<GuestExplanation>),
+    /// Only a service or a group has it, or both.
+    Other(Box<Namesakes>),
+}
+
+/// Where a guest is, why, and where else it could run.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct GuestExplanation {
+    /// The guest's name.
+    pub guest: String,
+    /// Who manages it.
+    #[serde(default)]
+    pub manager: ManagerId,
+    /// The group of which it is a member.
+    pub group: Option<String>,
+    /// Its configured and learned IP addresses.
+    #[serde(default)]
+    pub addresses: Vec<GuestAddress>,
+    /// The service or group that has the same name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub same_name: Option<Namesakes>,
+    /// Its desired state.
+    pub wanted: DesiredState,
+    /// Its lifecycle phase in words.
+    pub phase: String,
+    /// The identifier of `phase`.
+    #[serde(default)]
+    pub phase_id: PhaseId,
+    /// Its board, if it has one.
+    pub board: Option<String>,
+    /// The guest's ownership epoch.
+    pub epoch: u64,
+    /// When it arrived on its board, in UTC, if that is known.
+    pub since: Option<String>,
+    /// The same in milliseconds since 1970.
+    pub since_unix_ms: Option<u64>,
+    /// The number of its recent failures.
+    pub failures: u8,
+    /// Why its placement last changed.
+    pub reason: String,
+    /// The identifier of `reason`.
+    #[serde(default)]
+    pub reason_id: ReasonId,
+    /// Where it is, and why, in a sentence.
+    pub summary: String,
+    /// Where it would go now, if it had no owner.
+    pub would_go: Option<String>,
+    /// The guest that it would displace there.
+    pub would_displace: Option<String>,
+    /// What keeps it from each board.
+    pub boards: Vec<BoardVerdict>,
+    /// The first board whose guests would not all fit elsewhere if it were lost.
+    pub no_spare_for: Option<String>,
+    /// Further findings, with advice.
+    pub notes: Vec<String>,
+    /// The counters of its NICs, if its board reports them.
+    pub cards: Vec<NicStats>,
+    /// The state of the guest's replicated volumes.
+    pub replicas: Option<ReplicaSetStatus>,
+    /// Its protection against the loss of its board.
+    pub protection: ProtectionStatus,
+}
+
+impl GuestExplanation {
+    /// The summary and the first note.
+    pub fn in_short(&self) -> String {
+        match self.notes.first() {
+            Some(note) => format!("{}; {note}", self.summary),
+            None => self.summary.clone(),
+        }
+    }
+
+    /// All its sentences, one per line.
+    #[cfg(test)]
+    pub(crate) fn sentences(&self) -> String {
+        let boards = self.boards.iter().map(|it| &it.why);
+        let all = [&self.summary].into_iter().chain(&self.notes).chain(boards);
+        all.cloned().collect::<Vec<_>>().join("\n")
+    }
+}
+
+/// A board, and what keeps the guest from it.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct BoardVerdict {
+    /// The board's name.
+    pub board: String,
+    /// Whether the board could run the guest.
+    pub fits: bool,
+    /// The verdict in words.
+    pub why: String,
+    /// The identifier of `why`.
+    #[serde(default)]
+    pub why_id: VerdictId,
+}
+
+/// Explains the guest, service or group with that name.
+///
+/// # Errors
+/// Nothing has that name, or no board answers.
+pub fn query(client: &mut Client, name: &str) -> Result<Explanation> {
+    let view = client.view()?;
+    let reports = ServiceReports::ask(client, &view)?;
+    let named = services::Namesakes::ask(client, &view, &reports, name)?;
+    let Ok(id) = view.guest_named(name) else {
+        return named
+            .map(|it| Explanation::Other(Box::new(it)))
+            .ok_or_else(|| services::unknown(&view, name));
+    };
+    let explanation = explain(&view, id);
+    let mut explanation = explanation.ok_or_else(|| view.no_guest(name))?;
+    explanation.same_name = named;
+    explanation.addresses = reports.learned.addresses(&view, id);
+    explanation
+        .notes
+        .extend(services::guest_notes(&view, &reports, id));
+    explanation.cards = nics::ask(client, &view, id)?;
+    let notes = explanation.cards.iter().flat_map(NicStats::notes);
+    explanation.notes.extend(notes);
+    for (board, why) in unstarted::ask(client, &view, id)? {
+        let note = format!("{board} could not start it: {why}");
+        explanation.notes.push(note);
+    }
+    let loads = load::ask_all(client, &view)?;
+    explanation
+        .notes
+        .extend(advice::why_not_moved(&view, &loads, id));
+    explanation
+        .notes
+        .extend(advice::why_capped(&view, &loads, id));
+    let owner = view.state.guest(id).map(|guest| guest.owner);
+    let silent = silent::ask(client, &view, owner)?;
+    if let Some((_, seconds)) = silent.iter().find(|it| it.0 == id) {
+        let notes = silent::notes(&explanation.guest, *seconds);
+        explanation.notes.extend(notes);
+    }
+    let full = overlays::ask(client, &view, owner)?;
+    let full = full.iter().filter(|it| it.0 == id);
+    explanation.notes.extend(full.flat_map(|it| it.1.notes()));
+    explanation
+        .notes
+        .extend(damage::of_guest(client, &view, id)?);
+    let renewing = replicas::ask_resyncs(client, &view, owner)?;
+    let renewing = renewing.iter().filter(|it| it.0 == id);
+    (explanation.notes)
+        .extend(renewing.map(|it| format!("the other copy of its volumes: {}", it.1)));
+    let protection = ProtectionStatus::ask(client, &view, id)?;
+    let lacks = protection.lacks.iter();
+    explanation
+        .notes
+        .extend(lacks.map(|why| format!("it is not protected yet: {why}")));
+    explanation.notes.extend(protection.notes(&view, id));
+    explanation.protection = protection;
+    Ok(Explanation::Guest(Box::new(explanation)))
+}
+
+/// Explains a guest from the view alone, without further queries.
+pub fn explain(view: &ClusterView, id: GuestId) -> Option<GuestExplanation> {
+    let why = placement::why(&view.state, id)?;
+    let board = |board: BoardId| view.board_name(board);
+    let guest = |guest: GuestId| view.guest_name(guest);
+    let name = guest(id);
+    let reason = match view.is_retiring(id) {
+        true => "its group no longer needs it",
+        false => words::guest_reason(view.state.guest(id)?),
+    };
+    let summary = match (why.wanted, why.phase, why.owner) {
+        (Wanted::Stopped, Phase::Unowned, _) => {
+            format!("{name} is stopped, as an operator wants it: `hearth guest start {name}`")
+        }
+        (_, Phase::Unowned, _) => format!("{name} should run and does not"),
+        (_, phase, owner) => {
+            let on = owner.map_or_else(|| "nowhere".into(), board);
+            let phase = words::phase(phase);
+            let is_balanced = matches!(why.reason, Reason::Balanced | Reason::Needed);
+            let strain = view.state.outfits[id.at()].strain.as_ref();
+            let strain = strain.filter(|_| is_balanced);
+            match strain.and_then(|strain| advice::strain_text(view, id, strain)) {
+                Some(strain) => format!("{name} is {phase} on {on}: {reason}; {strain}"),
+                None if view.has_failed_over(id) => format!(
+                    "{name} is {phase} on {on}, from its backup, since its board was lost: {reason}"
+                ),
+                None => format!("{name} is {phase} on {on}: {reason}"),
+            }
+        }
+    };
+    let (would_go, would_displace) = match why.choice {
+        Choice::Board(to) => (Some(board(to)), None),
+        Choice::Displace(to, other) => (Some(board(to)), Some(guest(other))),
+        Choice::Nowhere => (None, None),
+    };
+    let judged = view.state.boards().filter_map(|(at, _)| {
+        let verdict = why.verdicts.get(at.at())?;
+        let fits = matches!(verdict, Verdict::Fits { .. });
+        let is_unknown =
+            (view.state.replicas(id)).is_some_and(|it| it.in_sync.is_empty() && !it.forced);
+        let mut text = match verdict {
+            Verdict::NoReplica(_) if is_unknown => "has no copy of the guest's volumes".into(),
+            _ => words::verdict(verdict, &board, &guest),
+        };
+        if let (true, Some((vcpus, cores))) = (fits, placement::shares_cores(&view.state, id, at)) {
+            text += &format!(", but slower: {}", words::shared_cores(vcpus, cores));
+        }
+        if let (true, Phase::Running, Verdict::Class(other)) = (
+            fits,
+            why.phase,
+            placement::verdict_live(&view.state, id, at),
+        ) {
+            let other = words::difference(&other);
+            text += &format!(", but only afresh, not while it runs: {other}");
+        }
+        Some(BoardVerdict {
+            board: board(at),
+            fits,
+            why: text,
+            why_id: (*verdict).into(),
+        })
+    });
+    let came = why.owner.and_then(|owner| arrived_at(view, id, owner));
+    let mut explanation = GuestExplanation {
+        since: came.map(rfc3339),
+        since_unix_ms: came,
+        guest: name,
+        manager: ManagerId::from(view.state.manager(id)),
+        group: view.state.group_of(id).map(|it| view.group_name(it)),
+        addresses: LearnedAddressTable::default().addresses(view, id),
+        same_name: None,
+        wanted: DesiredState::from(why.wanted),
+        phase: words::phase(why.phase).into(),
+        phase_id: why.phase.into(),
+        board: why.owner.map(board),
+        epoch: view.state.epoch(id).0,
+        failures: why.failures,
+        reason: reason.into(),
+        reason_id: why.reason.into(),
+        summary,
+        would_go,
+        would_displace,
+        boards: judged.collect(),
+        no_spare_for: why.no_spare_for.map(board),
+        notes: Vec::new(),
+        cards: Vec::new(),
+        replicas: ReplicaSetStatus::of(view, id),
+        protection: ProtectionStatus::of(view, id),
+    };
+    explanation.notes = notes(&explanation, view, id, why.owner);
+    let unreached = why.owner.and_then(|owner| out_of_reach(view, owner));
+    explanation.notes.extend(unreached);
+    let moves = view
+        .state
+        .guest(id)
+        .map(|guest| migration_notes(view, guest));
+    explanation.notes.extend(moves.into_iter().flatten());
+    if view.is_asleep(id) {
+        explanation.notes.push(format!(
+            "it has put itself to sleep: who speaks with it wakes it, and so does `hearth guest wake {}`",
+            explanation.guest
+        ));
+    }
+    Some(explanation)
+}
+
+/// When a guest came to its board, milliseconds since 1970, as far as the cluster state remembers.
+fn arrived_at(view: &ClusterView, id: GuestId, owner: BoardId) -> Option<u64> {
+    let events = view.state.events.iter();
+    let came = events.filter(|event| {
+        let came = matches!(
+            event.what,
+            EventKind::Owned | EventKind::Handed | EventKind::Continued
+        );
+        came && (event.guest, event.board) == (Some(id), Some(owner))
+    });
+    happened_at(view, came.last()?.index)
+}

@@ -1,0 +1,167 @@
+//! The notes of a guest's explanation that follow from the cluster state alone.
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::placement::{self, Verdict};
+use cluster_proto::state::types::Guest;
+
+use super::GuestExplanation;
+use crate::guests::lost_images;
+use crate::ids::{DesiredState, PhaseId};
+use crate::migrate::stage;
+use crate::replicas::{self, ReplicaSetStatus};
+use crate::scheduling::shares::shortfall;
+use crate::status::{blocked_return, quorum};
+use crate::{ClusterView, words};
+
+/// Notes on what a guest waits for, what the loss of its board would mean, and its share of the cores.
+pub(super) fn notes(
+    explanation: &GuestExplanation,
+    view: &ClusterView,
+    id: GuestId,
+    owner: Option<BoardId>,
+) -> Vec<String> {
+    let mut notes = Vec::from_iter(lost_images::trouble(&view.state, id));
+    let name = &explanation.guest;
+    if let Some(holder) = placement::pinned_by_volume(&view.state, id) {
+        notes.push(format!(
+            "a local volume of {name} is on {}: it runs there or nowhere, and does not fail over",
+            view.board_name(holder)
+        ));
+    }
+    notes.extend(replicas::why_waiting(view, id));
+    if explanation.failures > 0 {
+        notes.push(format!(
+            "it failed {} times of late; it is tried again after a pause that grows with each failure, up to 20 s",
+            explanation.failures
+        ));
+    }
+    let waits_for_volumes = view.leader.is_some() && replicas::before_placement(view, id).is_some();
+    if explanation.wanted == DesiredState::Running && owner.is_none() && !waits_for_volumes {
+        notes.push(match (&explanation.would_go, &explanation.would_displace) {
+            _ if view.leader.is_none() => {
+                "there is no leader, and only a leader places guests: `hearth status`".into()
+            }
+            (Some(to), None) => format!("it is about to go to {to}"),
+            (Some(to), Some(other)) => format!("it waits for {other} to leave {to}"),
+            (None, _) => "no board can run it: each one's reason is below".into(),
+        });
+    }
+    if owner.is_some() && view.leader.is_none() {
+        notes.push("there is no leader: this is how it was when there was one".into());
+    }
+    notes.extend(blocked_return(view));
+    if let (Some(owner), true) = (owner, explanation.phase_id == PhaseId::Running) {
+        let elsewhere = placement::fits_elsewhere(&view.state, id, owner);
+        let name = view.board_name(owner);
+        let votes = view.state.seats.storage_id(owner).is_some();
+        notes.push(if votes && !quorum(view).survives_one_more_loss {
+            format!("if {name} is lost, too few voters are left to have it go on elsewhere: `hearth status`")
+        } else if let Some(outlook) = explanation.protection.outlook() {
+            format!("if {name} is lost, {outlook}")
+        } else if elsewhere && !view.state.is_copied(id, owner) {
+            format!(
+                "if {name} is lost, it cannot be started elsewhere yet: an image of it is there only, and another board is to fetch a copy"
+            )
+        } else if elsewhere && has_one_copy(view, id) {
+            format!("if {name} is lost, it waits for that board: no other one has all of its data yet")
+        } else if elsewhere {
+            format!("if {name} is lost, it is started elsewhere")
+        } else {
+            format!("if {name} is lost, no other board can run it as things are")
+        });
+        let board = view.state.board(owner);
+        if view.state.disarmed || board.is_some_and(|board| board.disarmed) {
+            notes.push(format!(
+                "failover from {name} is off: `hearth arm` turns it on"
+            ));
+        }
+    }
+    let copies = explanation
+        .replicas
+        .as_ref()
+        .map(ReplicaSetStatus::to_string);
+    notes.extend(replicas::degraded(view, id).or(copies));
+    notes.extend(owner.and_then(|owner| shared_cores_note(view, id, owner)));
+    notes.extend(auto_cap_note(view, id).filter(|_| owner.is_some()));
+    if view.state.is_to_stay(id) {
+        notes.push(format!(
+            "it stays on its board when that is short of cores (`stay` in its description): `hearth migrate {name}` moves it"
+        ));
+    }
+    let guest = view.state.guest(id);
+    if let Some((owner, guest)) = owner.zip(guest)
+        && view.state.limits(id).is_none()
+        && let Some(short) = shortfall(view, owner, id, guest.into())
+    {
+        let cap = guest.share.cap;
+        notes.push(format!(
+            "{short}: `hearth scale {name} --cpu-cap {cap}` moves it to a board where it has them, if there is one"
+        ));
+    }
+    if let Some(board) = &explanation.no_spare_for {
+        notes.push(format!(
+            "if {board} is lost, no other board can run all of its guests"
+        ));
+    }
+    notes
+}
+
+/// Notes on a migration that is in flight or was aborted.
+pub(super) fn migration_notes(view: &ClusterView, guest: &Guest) -> Vec<String> {
+    let mut notes = Vec::new();
+    let name = &guest.spec.name;
+    if let Some(order) = &guest.moving {
+        notes.push(format!(
+            "it moves to {} while it runs: {} (`hearth migrate {name} --cancel` calls that off)",
+            view.board_name(order.to),
+            words::migration_reason(order.reason)
+        ));
+    }
+    if let Some(why) = stage::abort_reason(guest) {
+        let which = match guest.stays {
+            1 => "its last move was given up".to_string(),
+            times => format!("its last {times} moves were given up, the newest one"),
+        };
+        notes.push(format!("{which}: {}", words::abort_reason(why)));
+    }
+    notes
+}
+
+/// A note on the bounds of an automatic cap.
+fn auto_cap_note(view: &ClusterView, id: GuestId) -> Option<String> {
+    let limits = view.state.limits(id)?;
+    let guest = view.state.guest(id)?;
+    let (least, most, cap) = (limits.least, limits.most, guest.share.cap);
+    Some(format!(
+        "its cap follows its need from {least} to {most} %, and is {cap} %"
+    ))
+}
+
+/// A note, with advice, if a guest has more vCPUs than its board has cores.
+fn shared_cores_note(view: &ClusterView, id: GuestId, owner: BoardId) -> Option<String> {
+    let (vcpus, cores) = placement::shares_cores(&view.state, id, owner)?;
+    let name = view.guest_name(id);
+    let has_more = |board| placement::shares_cores(&view.state, id, board).is_none();
+    let mut boards = view.state.boards().map(|it| it.0);
+    let better = boards.find(|board| {
+        let live = placement::verdict_live(&view.state, id, *board);
+        has_more(*board) && matches!(live, Verdict::Fits { .. })
+    });
+    let help = match better.map(|board| view.board_name(board)) {
+        Some(to) => format!("{to} has enough: `hearth migrate {name} --to {to}`"),
+        None => format!(
+            "no board that can take it has enough; room on a larger one would help, or fewer `vcpus` for {name}"
+        ),
+    };
+    let on = view.board_name(owner);
+    Some(format!(
+        "it shares cores, and is slower for it: {on} {}; {help}",
+        words::shared_cores(vcpus, cores)
+    ))
+}
+
+/// Whether the guest's volumes are replicated, and at most one replica is in sync.
+fn has_one_copy(view: &ClusterView, id: GuestId) -> bool {
+    let is_replicated = view.state.replicas(id).is_some();
+    is_replicated && view.state.in_sync(id).len() <= 1
+}

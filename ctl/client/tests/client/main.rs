@@ -1,0 +1,5 @@
+//! The library as a program uses it, against fake boards in virtual time.
+
+mod answers;
+mod fake;
+mod plans;

@@ -1,0 +1,50 @@
+//! `hearth board log`.
+
+use std::time::Duration;
+
+use hearth_client::Result;
+use hearth_client::boards::log::{self, LogReader};
+use hearth_common::report::EXIT_CODES;
+
+use crate::commands::{Output, Target, cancel_on_interrupt};
+
+/// The pause between two requests of `--follow`.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+const ABOUT: &str = "\
+A board keeps the last 32 KiB of its own messages in memory, until it restarts. Each line begins with the seconds since
+it was switched on. What its guests say is shown by `hearth guest console`.
+With --json, --follow prints an object a line.";
+
+/// Show what a board has written to its console since it booted.
+#[derive(clap::Args)]
+#[command(after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
+pub struct Arguments {
+    /// The board.
+    name: String,
+    /// Go on with what it writes from now on, also after it restarts, until Ctrl-C.
+    #[arg(long)]
+    follow: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Prints or follows a board's log.
+pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
+    let mut client = arguments.target.connect()?;
+    if !arguments.follow {
+        return Ok(Output::of(&log::read(&mut client, &arguments.name)?));
+    }
+    let mut reader = LogReader::new(&client, &arguments.name)?;
+    cancel_on_interrupt()?;
+    let mut answered = true;
+    loop {
+        let excerpt = reader.read(&mut client)?;
+        let has_news =
+            answered != excerpt.answers || excerpt.restarted || !excerpt.lines.is_empty();
+        answered = excerpt.answers;
+        if (has_news && !Output::of(&excerpt).emit(json)) || client.pause(POLL_INTERVAL) {
+            return Ok(Output::message("no longer following"));
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! `hearth board`.
+
+mod log;
+
+use hearth_client::{Code, Result};
+
+use super::output::adapt;
+use super::{Output, Target};
+
+/// Read a board's log, or replace its hardware.
+#[derive(clap::Args)]
+pub struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    Log(log::Arguments),
+    /// Give a board's name to new hardware
+    ///
+    /// The old board has to be off, and stays outside if it comes back. The new one gets a number of its own, its
+    /// package, and then guests, without anything else being stopped. Other differences between the configuration and
+    /// the cluster are left to `hearth apply`.
+    Replace {
+        /// The board.
+        name: String,
+        #[command(flatten)]
+        target: Target,
+    },
+}
+
+/// Shows a board's log, or replaces a board.
+pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
+    match &arguments.command {
+        Command::Log(arguments) => log::run(arguments, json),
+        Command::Replace { name, target } => {
+            let Target {
+                cluster,
+                key,
+                lab,
+                at,
+            } = target.clone();
+            let target = crate::cluster::reach::Target {
+                cluster,
+                key,
+                lab,
+                at,
+            };
+            adapt(crate::cluster::board::replace(name, &target), Code::Failed)
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! `hearth events`.
+
+use std::time::Duration;
+
+use hearth_client::Result;
+use hearth_client::events::{self, EventStream, Period};
+use hearth_common::report::EXIT_CODES;
+
+use super::{Output, Target, cancel_on_interrupt};
+use crate::render::time::{FORMATS, LocalTime, TimeSpec};
+
+/// The pause between two polls of `--follow`.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+const ABOUT: &str = "\
+Each line begins with the local time at which that happened, and its date if that is not today's. What happened before anybody told the boards the time has none.
+In JSON, `time` is in UTC (RFC 3339), and --follow prints an object a line.";
+
+/// Show the cluster's recent events: boards that joined or failed, migrations, operators' commands.
+#[derive(clap::Args)]
+#[command(after_long_help = format!("{ABOUT}\n\n{FORMATS}\n\n{EXIT_CODES}"))]
+pub struct Arguments {
+    /// Keep printing new events, until Ctrl-C.
+    #[arg(long)]
+    follow: bool,
+    /// Only events since this time.
+    #[arg(long, value_name = "MOMENT")]
+    since: Option<TimeSpec>,
+    /// Only events up to this time.
+    #[arg(long, value_name = "MOMENT", conflicts_with = "follow")]
+    until: Option<TimeSpec>,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Lists or follows the cluster's events.
+pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
+    // Connecting comes first, since a lab has its own time of day.
+    let mut client = arguments.target.connect()?;
+    let local = LocalTime::now();
+    let since = arguments.since.as_ref().map(|it| it.resolve(&local));
+    if !arguments.follow {
+        let until = arguments
+            .until
+            .as_ref()
+            .map(|it| it.resolve_end(&local, since));
+        return Ok(Output::of(&events::list(
+            &mut client,
+            Period { since, until },
+        )?));
+    }
+    cancel_on_interrupt()?;
+    let mut stream = EventStream::since(since);
+    let mut events = stream.poll(&mut client)?;
+    while events.iter().all(|it| Output::of(it).emit(json)) && !client.pause(POLL_INTERVAL) {
+        // An election or an outage does not end the stream.
+        events = stream.poll(&mut client).unwrap_or_default();
+    }
+    Ok(Output::message("no longer following"))
+}

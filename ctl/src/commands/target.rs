@@ -1,0 +1,182 @@
+//! The options that say which cluster is meant, and the clock and network by which the tool reaches it.
+
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hearth_client::clock::Clock;
+use hearth_client::transport::{Transport, Udp};
+use hearth_client::{
+    Client, ClusterConfig, Code, ConfigSource, Environment, Result, WithCode as _,
+};
+use hearth_common::wire::{PORT, Wire};
+use hearth_pack::Outline;
+use lab_clock::{Instant, instant};
+
+use super::{Output, cancel_token};
+use crate::render;
+
+/// The options of every command that talks to a cluster.
+#[derive(clap::Args, Clone, Debug)]
+#[command(next_help_heading = "Which cluster")]
+pub struct Target {
+    /// The cluster's configuration.
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "HEARTH_CLUSTER",
+        default_value = "cluster.toml"
+    )]
+    pub cluster: PathBuf,
+    /// The cluster's key; by default the one that the configuration names, or cluster.key beside it.
+    #[arg(long, value_name = "FILE")]
+    pub key: Option<PathBuf>,
+    /// The lab that runs the boards; by default the only running lab with these boards, or else this machine's network.
+    #[arg(long, value_name = "LAB", env = "HEARTH_LAB")]
+    pub lab: Option<String>,
+    /// Override the configured address of a board or witness; may be given several times.
+    #[arg(long = "at", value_name = "BOARD=ADDRESS[:PORT]", value_parser = parse_board_address)]
+    pub at: Vec<(String, SocketAddrV4)>,
+}
+
+/// `BOARD=ADDRESS`, perhaps with a port.
+fn parse_board_address(text: &str) -> Result<(String, SocketAddrV4), String> {
+    let parts = text.split_once('=').and_then(|(board, address)| {
+        let whole = address.parse().ok();
+        let bare = || Some(SocketAddrV4::new(address.parse::<Ipv4Addr>().ok()?, PORT));
+        Some((board.to_string(), whole.or_else(bare)?))
+    });
+    parts.ok_or_else(|| "write it like this: alpha=10.7.0.1, or alpha=10.7.0.1:7266".to_string())
+}
+
+impl Target {
+    /// Where the configuration and the key are.
+    pub fn source(&self) -> ConfigSource {
+        ConfigSource {
+            cluster: self.cluster.clone(),
+            key: self.key.clone(),
+            at: self.at.clone(),
+        }
+    }
+
+    /// Reads the configuration and the key.
+    pub fn config(&self) -> Result<ClusterConfig> {
+        ClusterConfig::load(&self.source())
+    }
+
+    /// Opens a client that draws its progress on standard error.
+    pub fn connect(&self) -> Result<Client> {
+        let config = self.config()?;
+        let transport: Arc<dyn Transport> =
+            match self.lab_of(&config.outline).code(Code::InvalidRequest)? {
+                Some(lab) => Arc::new(LabNetwork(lab)),
+                None => Arc::new(Udp),
+            };
+        let environment = Environment {
+            clock: Arc::new(ProcessClock(Instant::now())),
+            transport,
+            progress: render::progress::to_stderr(),
+            cancel: cancel_token(),
+        };
+        Client::connect(config, environment)
+    }
+
+    /// Runs a command that changes the cluster. Its answer names the lab, if the cluster is in one.
+    pub fn change(&self, command: impl FnOnce(&mut Client) -> Result<Output>) -> Result<Output> {
+        let mut client = self.connect()?;
+        client.check_board_numbers()?;
+        let output = command(&mut client)?;
+        Ok(match client.network_name() {
+            Some(lab) => output.in_lab(&lab),
+            None => output,
+        })
+    }
+
+    /// Checks that the configuration is not that of a lone board, which has no cluster state to hold a `kind`.
+    ///
+    /// # Errors
+    /// It is, or it cannot be read.
+    pub fn require_several_boards(&self, kind: &str) -> Result<()> {
+        if self.source().outline()?.used().count() > 1 {
+            return Ok(());
+        }
+        Err(Code::Configuration.error(format!(
+            "a {kind} needs a cluster of several boards: add a second [[board]] to {}",
+            self.cluster.display()
+        )))
+    }
+
+    /// The lab that runs the cluster: the one that is named, or the only one that has its boards. With `--at`, no lab
+    /// is looked for.
+    ///
+    /// # Errors
+    /// Several labs have these boards.
+    pub fn lab_of(&self, outline: &Outline) -> Result<Option<String>, String> {
+        if self.lab.is_some() || !self.at.is_empty() {
+            return Ok(self.lab.clone());
+        }
+        // A lab runs witnesses like boards.
+        let names = outline.used().map(|board| board.name.to_string());
+        let mut own: Vec<_> = names.collect();
+        own.sort();
+        let has_them = |lab: &String| {
+            hearth_lab::boards(lab).is_ok_and(|mut boards| {
+                boards.sort();
+                boards == own
+            })
+        };
+        let labs = hearth_lab::labs().unwrap_or_default();
+        let mut labs: Vec<_> = labs.into_iter().filter(has_them).collect();
+        if labs.len() > 1 {
+            return Err(format!(
+                "several labs have these boards: choose one with --lab: {}",
+                labs.join(", ")
+            ));
+        }
+        Ok(labs.pop())
+    }
+}
+
+/// The emulated network of the lab with that name.
+struct LabNetwork(String);
+
+impl Transport for LabNetwork {
+    fn open(&self) -> Result<Box<dyn Wire + Send>> {
+        let wire = hearth_lab::LabWire::connect(&self.0, Default::default());
+        Ok(Box::new(wire.code(Code::Transport)?))
+    }
+
+    fn name(&self) -> Option<String> {
+        Some(self.0.clone())
+    }
+}
+
+/// This machine's clock, or a lab's once the process has connected to one.
+struct ProcessClock(Instant);
+
+impl Clock for ProcessClock {
+    fn monotonic(&self) -> Duration {
+        self.0.elapsed()
+    }
+
+    fn unix_time(&self) -> Duration {
+        instant::since_epoch()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn places_are_read() {
+        let alpha = |address: &str| Ok(("alpha".to_string(), address.parse().unwrap()));
+        assert_eq!(
+            parse_board_address("alpha=10.7.0.1"),
+            alpha("10.7.0.1:7266")
+        );
+        assert_eq!(parse_board_address("alpha=10.7.0.1:9"), alpha("10.7.0.1:9"));
+        assert!(parse_board_address("alpha").is_err() && parse_board_address("alpha=b").is_err());
+    }
+}

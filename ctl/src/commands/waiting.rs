@@ -1,0 +1,77 @@
+//! The options `--wait`, `--no-wait` and `--timeout`, and Ctrl-C.
+
+use std::sync::{LazyLock, Once};
+use std::time::Duration;
+
+use hearth_client::{CancelToken, Client, Plan, Result, Wait};
+use hearth_common::interrupt::Interrupt;
+use hearth_common::units::Unit;
+
+/// The token of every client in this process, since a signal is meant for all of them.
+static CANCEL: LazyLock<CancelToken> = LazyLock::new(CancelToken::default);
+
+/// Whether a command waits for its effect.
+#[derive(clap::Args, Clone, Debug, Default)]
+pub struct WaitOptions {
+    /// Wait until the change has taken effect. Ctrl-C ends only the waiting.
+    #[arg(long)]
+    wait: bool,
+    /// Return as soon as the cluster has accepted the change.
+    #[arg(long, conflicts_with_all = ["wait", "timeout"])]
+    no_wait: bool,
+    /// Wait, but at most this long (90, or 5m); then the exit code is 1, and the change stays in effect.
+    #[arg(long, alias = "patience", value_name = "SECONDS", value_parser = seconds)]
+    timeout: Option<u64>,
+}
+
+fn seconds(text: &str) -> Result<u64, String> {
+    Unit::SECONDS.parse_option(text)
+}
+
+impl WaitOptions {
+    /// How to wait, given what the command does without any of the options.
+    pub fn resolve(&self, default: Wait) -> Wait {
+        match self.timeout {
+            _ if self.no_wait => Wait::No,
+            Some(seconds) => Wait::Seconds(seconds),
+            None if self.wait && !default.waits() => Wait::Unlimited,
+            None => default,
+        }
+    }
+}
+
+/// The token that Ctrl-C sets after [`cancel_on_interrupt`].
+pub fn cancel_token() -> CancelToken {
+    CANCEL.clone()
+}
+
+/// From now on, Ctrl-C and SIGTERM cancel the running operation instead of ending the process. Call it after the last
+/// prompt, which should still end with Ctrl-C.
+///
+/// # Errors
+/// The signals cannot be caught.
+pub fn cancel_on_interrupt() -> Result<()> {
+    static WATCHER: Once = Once::new();
+    // The thread inherits the blocked signals, so it must be started after this.
+    let interrupt = Interrupt::catch()?;
+    WATCHER.call_once(|| {
+        std::thread::spawn(move || {
+            loop {
+                if interrupt.wait(Duration::from_hours(1)) {
+                    interrupt.forget();
+                    CANCEL.cancel();
+                }
+            }
+        });
+    });
+    Ok(())
+}
+
+/// Executes a plan. If it waits, Ctrl-C ends the wait and leaves time to say what is pending.
+pub fn execute<P: Plan>(client: &mut Client, plan: P, wait: Wait) -> Result<P::Output> {
+    tracing::debug!(plan = ?plan.preview(), "executing");
+    if wait.waits() {
+        cancel_on_interrupt()?;
+    }
+    plan.execute(client)
+}

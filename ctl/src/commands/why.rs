@@ -1,0 +1,22 @@
+//! `hearth why`.
+
+use hearth_client::{Result, why};
+use hearth_common::report::EXIT_CODES;
+
+use super::{Output, Target};
+
+/// Explain where a guest is, and what keeps it from each board; or how a service or group is doing.
+#[derive(clap::Args)]
+#[command(after_long_help = EXIT_CODES)]
+pub struct Arguments {
+    /// The guest, service or group.
+    name: String,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Explains a guest, service or group.
+pub fn run(arguments: &Arguments) -> Result<Output> {
+    let mut client = arguments.target.connect()?;
+    Ok(Output::of(&why::query(&mut client, &arguments.name)?))
+}

@@ -1,0 +1,28 @@
+//! The client library's answers and progress events as text. Nothing here talks to a cluster.
+
+mod events;
+mod groups;
+mod migrate;
+pub mod progress;
+mod services;
+mod short;
+mod status;
+pub mod table;
+pub mod time;
+mod top;
+mod why;
+
+use std::fmt;
+
+pub(crate) use table::row;
+
+/// An answer that can be shown to people.
+pub trait Render {
+    /// Writes the answer as text.
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result;
+}
+
+/// Renders an answer into a string.
+pub fn text(answer: &impl Render) -> String {
+    fmt::from_fn(|f| answer.render(f)).to_string()
+}

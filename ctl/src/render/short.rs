@@ -1,0 +1,72 @@
+//! Answers that take only a few lines each.
+
+use std::fmt;
+
+use hearth_client::Done;
+use hearth_client::boards::log::LogExcerpt;
+use hearth_client::guests::console::ConsoleOutput;
+use hearth_client::metrics::Metrics;
+use hearth_client::protection::ProtectionReport;
+use hearth_client::scheduling::balance::{BalanceStatus, SuggestedMigration};
+
+use super::Render;
+
+impl Render for Done {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.done)?;
+        self.waits_for
+            .iter()
+            .try_for_each(|wait| writeln!(f, "  {wait}"))
+    }
+}
+
+impl Render for ProtectionReport {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.done.render(f)?;
+        self.notes.iter().try_for_each(|it| writeln!(f, "  {it}"))
+    }
+}
+
+impl Render for BalanceStatus {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.on {
+            true => writeln!(f, "guests leave busy boards by themselves")?,
+            false => writeln!(f, "guests stay where they are: `hearth balance --on`")?,
+        }
+        match (&self.would_move, &self.held_back) {
+            (_, Some(why)) => writeln!(f, "  none would be moved now: {why}"),
+            (Some(SuggestedMigration { guest, to, why, .. }), _) => {
+                writeln!(f, "  it would help now to move {guest} to {to}: {why}")
+            }
+            (None, None) => writeln!(f, "  no move would help now"),
+        }
+    }
+}
+
+impl Render for LogExcerpt {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (board, dropped) = (&self.board, self.dropped_bytes);
+        if !self.answers {
+            writeln!(f, "-- {board} does not answer; waiting for it --")?;
+        }
+        if self.restarted {
+            writeln!(f, "-- {board} has restarted --")?;
+        }
+        if dropped > 0 {
+            writeln!(f, "-- {board} no longer has the {dropped} bytes before --")?;
+        }
+        self.lines.iter().try_for_each(|it| writeln!(f, "{it}"))
+    }
+}
+
+impl Render for ConsoleOutput {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.said)
+    }
+}
+
+impl Render for Metrics {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{self}")
+    }
+}

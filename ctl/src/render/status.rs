@@ -1,0 +1,360 @@
+//! The screen of `hearth status`, and the table of `hearth guest list`.
+
+use std::fmt;
+use std::net::IpAddr;
+
+use cluster_proto::ids::Epoch;
+use hearth_client::guests::addresses::GuestAddress;
+use hearth_client::ids::ManagerId;
+use hearth_client::status::{ClusterStatus, GuestList, Quorum};
+
+use super::groups::write_groups;
+use super::services::write_services;
+use super::table::{self, percent_cell};
+use super::{Render, row};
+
+impl Render for ClusterStatus {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let state = if self.well { "well" } else { "NOT WELL" };
+        let lab = self.lab.iter().map(|lab| format!(" in lab {lab}"));
+        let lab: String = lab.collect();
+        writeln!(f, "cluster {}{lab}: {state}", self.cluster)?;
+        for trouble in &self.troubles {
+            writeln!(f, "  ! {trouble}")?;
+        }
+        for note in &self.notes {
+            writeln!(f, "  - {note}")?;
+        }
+        let Quorum {
+            voters,
+            present,
+            needed,
+            ..
+        } = self.quorum;
+        let survives = match present.saturating_sub(needed) {
+            0 => "one more loss is not survived".to_string(),
+            1 => "one more loss is survived".to_string(),
+            losses => format!("{losses} more losses are survived"),
+        };
+        match &self.leader {
+            Some(leader) => write!(f, "leader {leader}, term {}", self.term)?,
+            None => write!(f, "no leader, as {} knows it", self.told_by)?,
+        }
+        writeln!(
+            f,
+            "; {present} of {voters} voters, {needed} needed: {survives}"
+        )?;
+        writeln!(f)?;
+        write_boards(f, self)?;
+        write_links(f, self)?;
+        writeln!(f)?;
+        write_guests(f, self)?;
+        if !self.services.is_empty() {
+            writeln!(f)?;
+            write_services(f, &self.services)?;
+        }
+        if !self.groups.is_empty() {
+            writeln!(f)?;
+            write_groups(f, &self.groups)?;
+        }
+        write_protected(f, self)
+    }
+}
+
+fn write_boards(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Result {
+    let mut rows = vec![row![
+        "BOARD",
+        "STATE",
+        "VOTE",
+        "MEMORY FREE",
+        "CORES",
+        "BUSY",
+        "LIFE",
+        "GUESTS"
+    ]];
+    for board in &status.boards {
+        let mut state = board.state.to_string();
+        for (on, word) in [
+            (board.leads, "leads"),
+            (board.drained, "drained"),
+            (board.disarmed, "disarmed"),
+            (board.rebooted, "rebooted"),
+            (!board.answers, "no answer"),
+        ] {
+            if on {
+                state = format!("{state}, {word}");
+            }
+        }
+        let memory = match board.memory_mib {
+            0 => "-".to_string(),
+            all => format!("{} of {all} MiB", board.memory_free_mib),
+        };
+        let life = board.life.as_ref();
+        let cores = match board.cores {
+            0 => "-".to_string(),
+            cores => cores.to_string(),
+        };
+        rows.push(row![
+            board.name,
+            if board.witness {
+                format!("witness, {state}")
+            } else {
+                state
+            },
+            if board.votes { "yes" } else { "no" },
+            memory,
+            cores,
+            percent_cell(board.busy_percent),
+            life.map_or("-", |life| &life[..8]),
+            board.guests.join(" "),
+        ]);
+    }
+    table::write(f, &rows)
+}
+
+fn write_protected(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Result {
+    if !status.guests.iter().any(|it| it.protection.is_wanted()) {
+        return Ok(());
+    }
+    let mut rows = vec![row![
+        "PROTECTED",
+        "KIND",
+        "BACKUP",
+        "STATE",
+        "LAG",
+        "CHECKPOINTS",
+        "DELAY",
+        "COST"
+    ]];
+    for guest in status.guests.iter().filter(|it| it.protection.is_wanted()) {
+        let it = &guest.protection;
+        let standby = it.backup.as_deref().unwrap_or("-");
+        let mut row = row![guest.name, it.kind, standby, it.progress()];
+        if let Some(rates) = &it.measured.checkpoints {
+            row.extend(rates.cells());
+            let hint = || format!("writes too fast: `hearth why {}`", guest.name);
+            row.extend(rates.is_too_fast().then(hint));
+        }
+        rows.push(row);
+    }
+    writeln!(f)?;
+    table::write(f, &rows)
+}
+
+fn write_guests(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Result {
+    if status.guests.is_empty() {
+        return writeln!(f, "no guests");
+    }
+    let mut rows = vec![row![
+        "GUEST", "STATE", "BOARD", "EPOCH", "VCPUS", "USED", "WAITED", "MEMORY", "ADDRESS",
+        "MANAGER", "NOTE"
+    ]];
+    for guest in &status.guests {
+        rows.push(row![
+            guest.name,
+            guest.state_text(),
+            guest.board.as_deref().unwrap_or("-"),
+            Epoch(guest.epoch),
+            guest.vcpus,
+            percent_cell(guest.cpu_used_percent),
+            percent_cell(guest.cpu_waited_percent),
+            format!("{} MiB", guest.memory_mib),
+            address_cell(&guest.addresses),
+            guest.manager,
+            guest.note(),
+        ]);
+    }
+    write_guest_table(f, rows)
+}
+
+/// Writes a table of guests, without the columns that tell nothing about any of them.
+fn write_guest_table(f: &mut fmt::Formatter<'_>, mut rows: Vec<Vec<String>>) -> fmt::Result {
+    table::drop_if_all(&mut rows, "ADDRESS", &address_cell(&[]));
+    table::drop_if_all(&mut rows, "MANAGER", ManagerId::File.as_str());
+    table::write(f, &rows)
+}
+
+/// Writes who hears whom: a row for each board that has answered, and a column for each board.
+fn write_links(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Result {
+    if status.boards.len() < 2 {
+        return Ok(());
+    }
+    let names = || status.boards.iter().map(|it| it.name.as_str());
+    let mut rows = vec![
+        ["HEARS"]
+            .into_iter()
+            .chain(names())
+            .map(String::from)
+            .collect(),
+    ];
+    for name in names() {
+        let Some(heard) = status.links.hears.get(name) else {
+            continue;
+        };
+        let paths = status.links.by.get(name);
+        let cell = |other: &str| match (heard.get(other), paths.and_then(|it| it.get(other))) {
+            (None, _) => ".",
+            (Some(false), _) => "NO",
+            (Some(true), Some(path)) if path != "both" => path.as_str(),
+            (Some(true), _) => "yes",
+        };
+        rows.push(
+            [name]
+                .into_iter()
+                .chain(names().map(cell))
+                .map(String::from)
+                .collect(),
+        );
+    }
+    writeln!(f)?;
+    table::write(f, &rows)
+}
+
+impl Render for GuestList {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.guests.is_empty() {
+            return writeln!(f, "no guests");
+        }
+        let mut rows = vec![row![
+            "GUEST", "WANTED", "STATE", "BOARD", "EPOCH", "PRIORITY", "VCPUS", "MEMORY", "ADDRESS",
+            "MANAGER", "NOTE"
+        ]];
+        for guest in &self.guests {
+            rows.push(row![
+                guest.name,
+                guest.wanted,
+                if guest.suspended {
+                    "suspended"
+                } else {
+                    &guest.phase
+                },
+                guest.board.as_deref().unwrap_or("-"),
+                Epoch(guest.epoch),
+                guest.priority,
+                guest.vcpus,
+                format!("{} MiB", guest.memory_mib),
+                address_cell(&guest.addresses),
+                guest.manager,
+                guest.note(),
+            ]);
+        }
+        write_guest_table(f, rows)
+    }
+}
+
+/// Addresses for a table. Link-local IPv6 addresses, which nearly every guest has, are left out beside others.
+fn address_cell(addresses: &[GuestAddress]) -> String {
+    let is_link_local = |it: &IpAddr| matches!(it, IpAddr::V6(it) if it.is_unicast_link_local());
+    let (local, others): (Vec<_>, Vec<_>) = addresses
+        .iter()
+        .map(|it| it.address)
+        .partition(is_link_local);
+    let shown = if others.is_empty() { local } else { others };
+    let shown: Vec<_> = shown.iter().map(IpAddr::to_string).collect();
+    if shown.is_empty() {
+        "-".into()
+    } else {
+        shown.join(",")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_proto::service::load::{BoardLoad, GuestLoad};
+    use cluster_proto::state::types::Reason;
+    use hearth_client::testing::{GAMMA, Scene, WEB};
+
+    use super::*;
+    use crate::render;
+
+    /// What is shown of the guest `web`.
+    fn web(scene: &Scene) -> String {
+        let shown = render::text(&ClusterStatus::of("home", &scene.0));
+        let mut lines = shown.lines().map(str::to_string);
+        lines.find(|line| line.starts_with("web ")).expect("a row")
+    }
+
+    #[test]
+    fn the_losses_that_are_survived_are_counted() {
+        let mut status = ClusterStatus::of("home", &Scene::new().0);
+        (status.quorum.voters, status.quorum.needed) = (7, 4);
+        for (present, text) in [
+            (7, "3 more losses are survived"),
+            (5, "one more loss is survived"),
+            (4, "one more loss is not survived"),
+            (3, "one more loss is not survived"),
+        ] {
+            status.quorum.present = present;
+            let line = format!("{present} of 7 voters, 4 needed: {text}\n");
+            assert!(render::text(&status).contains(&line), "{status:?}");
+        }
+    }
+
+    #[test]
+    fn a_lab_is_not_taken_for_real_boards() {
+        let mut status = ClusterStatus::of("home", &Scene::new().0);
+        assert!(render::text(&status).starts_with("cluster home: "));
+        status.lab = Some("demo".into());
+        assert!(render::text(&status).starts_with("cluster home in lab demo: "));
+    }
+
+    #[test]
+    fn a_guest_that_moves_is_shown_with_its_destination() {
+        let mut scene = Scene::new();
+        assert!(web(&scene).ends_with("400 MiB"), "{}", web(&scene));
+        scene.migrate(GAMMA);
+        let shown = web(&scene);
+        assert!(shown.contains("running  alpha"), "{shown}");
+        assert!(shown.ends_with("400 MiB  moves to gamma"), "{shown}");
+        let status = ClusterStatus::of("home", &scene.0);
+        assert_eq!(status.guests[0].moves_to.as_deref(), Some("gamma"));
+        assert_eq!(status.guests[0].trouble, None);
+        scene.abort_migration(Reason::NotConverged);
+        let shown = web(&scene);
+        assert!(
+            shown.ends_with(
+                "its last move was given up: it wrote to its memory faster than that could be copied"
+            ),
+            "{shown}"
+        );
+        scene.migrate(GAMMA);
+        scene.hand_over(true, Reason::None);
+        let shown = web(&scene);
+        assert!(shown.ends_with("400 MiB  starting on gamma"), "{shown}");
+    }
+
+    #[test]
+    fn what_boards_say_stands_in_the_tables() {
+        let mut status = ClusterStatus::of("home", &Scene::new().0);
+        let row = |status: &ClusterStatus, name: &str| {
+            let text = render::text(status);
+            let mut rows = text.lines().map(str::to_string);
+            rows.find(|row| row.starts_with(name)).expect("a row")
+        };
+        let web = row(&status, "web ");
+        assert!(web.contains("1      -     -       400 MiB"), "{web}");
+        let of = |guest| GuestLoad {
+            guest,
+            used: 512,
+            waited: 406,
+        };
+        let mut load = BoardLoad {
+            cores: 4,
+            used: 3_840,
+            memory_free_mib: 100,
+            guests: [of(WEB)].into_iter().collect(),
+        };
+        status.add_load("alpha", &load);
+        load.guests[0].used = 0;
+        status.add_load("beta", &load);
+        assert!(row(&status, "alpha ").contains("4      96 %  "));
+        assert!(row(&status, "gamma ").contains("4      -  "));
+        let web = row(&status, "web ");
+        assert!(web.contains("1      51 %  41 %    400 MiB"), "{web}");
+        let json = serde_json::to_value(&status).unwrap();
+        assert_eq!(json["boards"][0]["busy_percent"], 96.0);
+        assert_eq!(json["boards"][2]["busy_percent"], serde_json::Value::Null);
+        assert_eq!(json["guests"][0]["cpu_used_percent"], 51.2);
+        assert_eq!(json["guests"][0]["cpu_waited_percent"], 40.6);
+    }
+}
