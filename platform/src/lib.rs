@@ -1,21 +1,24 @@
-//! Boards and their devices: what a board is, read from its device tree, and drivers for what EL2 itself uses.
+//! Describes a board from its device tree, and drives the devices that the hypervisor itself uses.
 //!
-//! Nothing here knows of guests or clusters, and no board has a constant here: a driver is told where its device is.
+//! The crate must not know about guests or clusters, and it has no board-specific addresses: each driver is told where
+//! its device is. That is why one image boots both QEMU and a Raspberry Pi 4. The tree parser and the NIC, disk and
+//! Raspberry Pi drivers are tested on the host, against models of the hardware.
 //!
-//! - [`tree`]: the device tree as plain data. It runs anywhere and is tested on the host.
-//! - [`mmio`]: a device's registers.
-//! - [`device`]: these, time and memory, as drivers that are tested against models take them.
-//! - [`dma`], [`cache`]: memory that a device reads and writes by itself.
-//! - [`nic`]: network cards.
-//! - [`disk`]: block devices.
-//! - [`virtio`]: what emulated boards have of either.
-//! - [`gic`]: the physical interrupt controller.
-//! - [`smp`]: other cores, and the power switch.
-//! - [`spectre`]: what firmware does against Spectre.
-//! - [`uart`]: the console line.
-//! - [`clock`]: the time of day.
-//! - [`bcm2835`]: what the Raspberry Pi's chips have besides: the power manager with its watchdog, and the firmware's
-//!   mailbox.
+//! In reading order:
+//! - [`tree`] parses the device tree into plain data.
+//! - [`mmio`] accesses device registers. [`device`] puts registers, time and cache maintenance behind a trait, so that
+//!   a test can replace them.
+//! - [`dma`] and [`cache`] manage memory that is shared with a device.
+//! - [`nic`] and [`disk`] define the driver traits, and implement them for virtio, GENET Ethernet and SD cards.
+//! - [`virtio`] is the MMIO transport and the virtqueue that both virtio drivers use.
+//! - [`bcm2835`] has the Raspberry Pi's firmware mailbox, watchdog, GPIO and mini UART.
+//! - [`clock`] reads the real-time clock.
+//!
+//! These are built only for the board:
+//! - `gic` drives the physical interrupt controller, a GICv2 or GICv3.
+//! - `smp` starts the other cores, and powers the board off or resets it.
+//! - `spectre` asks the firmware for its Spectre mitigations.
+//! - `uart` drives the serial console.
 #![cfg_attr(not(test), no_std)]
 
 pub mod bcm2835;

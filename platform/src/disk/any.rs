@@ -1,4 +1,4 @@
-//! The board's disk, whichever kind it is.
+//! Dispatches to the driver that the device tree calls for, without `dyn`.
 
 use super::sd::{SdCard, SdError};
 use super::virtio::VirtioDisk;
@@ -7,24 +7,24 @@ use super::{
     virtio,
 };
 
-/// Most requests that any disk has at a time.
+/// The largest queue depth of any driver.
 pub const MOST_REQUESTS: usize = if virtio::SLOTS > sd::SLOTS {
     virtio::SLOTS
 } else {
     sd::SLOTS
 };
 
-/// A disk of one of the kinds that are driven.
+/// One of the disk drivers.
 #[allow(clippy::large_enum_variant)] // A board has one, for good.
 pub enum AnyDisk {
-    /// An emulated board's.
+    /// The virtio disk of an emulated board.
     Virtio(VirtioDisk),
-    /// A card.
+    /// An SD card.
     Card(SdCard),
 }
 
 impl AnyDisk {
-    /// When to look for completions even if no interrupt comes, microseconds of the counter; `u64::MAX` for never.
+    /// When to poll for completions even without an interrupt, in microseconds of the counter; `u64::MAX` for never.
     #[inline]
     pub fn poll_deadline(&self) -> u64 {
         match self {
@@ -33,7 +33,7 @@ impl AnyDisk {
         }
     }
 
-    /// What went wrong since this was asked last, if the disk tells.
+    /// Takes the last error that the SD controller has reported.
     #[inline]
     pub fn take_error(&mut self) -> Option<SdError> {
         match self {

@@ -1,15 +1,15 @@
-//! Disks.
+//! The interface of the drivers for a board's physical disk.
 //!
-//! Requests are submitted with a tag of the caller's and complete in any order, by tag. Their data is named by physical
-//! address, so that a guest's memory is read and written where it is. Requests are collected until [`Disk::kick`].
+//! A request carries a tag that the caller chooses, and requests complete in any order. Data is given by physical
+//! address, so the disk can read and write a guest's memory directly. Submitted requests may wait until [`Disk::kick`].
 //!
-//! **Completions.** [`Disk::acknowledge_interrupt`], [`Disk::suppress`], then [`Disk::completions`] until it finds
-//! none, then [`Disk::listen`], which says when some have come meanwhile.
+//! To handle an interrupt, call [`Disk::acknowledge_interrupt`] and [`Disk::suppress`], then [`Disk::completions`]
+//! until there are none, then [`Disk::listen`], which reports any that arrived in between.
 //!
-//! A driver whose device goes past the caches cleans and invalidates a request's memory before the device begins, and
-//! invalidates what was read before it reports the completion.
+//! If a device's DMA is not cache-coherent, its driver cleans and invalidates a request's memory before the transfer,
+//! and invalidates it again before it completes a read.
 //!
-//! Two kinds are driven: [`virtio`] and [`sd`]; [`any`] is one or the other.
+//! The drivers are [`virtio`] for emulated boards and [`sd`] for SD cards. [`any`] holds either.
 
 pub mod any;
 pub mod sd;
@@ -22,22 +22,20 @@ use core::fmt;
 pub use crate::virtio::Interrupts;
 use crate::virtio::queue;
 
-pub use crate::deprecated::in_disk::*;
-
-/// The unit in which disks are addressed, bytes.
+/// The size of a sector in bytes.
 pub const SECTOR_BYTES: u64 = 512;
-/// Most pieces of memory of a request. A disk may take fewer: [`Disk::most_segments`].
+/// The most memory segments that a request can have. A disk may allow fewer: [`Disk::most_segments`].
 pub const MAX_SEGMENTS: usize = 126;
 
-/// The caller's name for a request.
+/// Identifies a request to its submitter. The driver only passes it back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tag(pub u64);
 
-/// A number of a sector, or of sectors.
+/// A sector's index, or a count of sectors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Sector(pub u64);
 
-/// A piece of memory.
+/// A physically contiguous range of memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Segment {
     /// Its physical address.
@@ -46,7 +44,7 @@ pub struct Segment {
     pub bytes: u32,
 }
 
-/// Which way the data goes.
+/// The direction of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// From the disk to memory.
@@ -55,27 +53,27 @@ pub enum Operation {
     Write,
 }
 
-/// Why a request was not taken.
+/// Why a request was refused. No completion will follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubmitError {
-    /// The disk has as many requests as it takes; there is room after a completion.
+    /// The queue is full. Try again after a completion.
     Full,
-    /// The data is in no piece or in too many, one is empty, or together they are no whole sectors.
+    /// There are no segments or too many, one is empty, or their total is not a whole number of sectors.
     Shape,
-    /// It goes beyond the disk's end.
+    /// The request extends past the end of the disk.
     Beyond,
     /// The disk cannot be written to.
     ReadOnly,
-    /// The disk is not used any more.
+    /// The driver has given up on the disk.
     Broken(Fault),
 }
 
-/// Why a disk is not used any more.
+/// Why a driver has given up on its disk for good.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// It breaks the rules of its queue.
+    /// The device has violated the virtqueue rules.
     Queue(queue::Fault),
-    /// It does not answer: it was taken out, or has died.
+    /// The disk no longer answers: it was removed or has died.
     Gone,
 }
 
@@ -94,12 +92,12 @@ impl fmt::Display for Fault {
     }
 }
 
-/// How a request failed.
+/// Why a single request failed. The disk stays in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The disk says so: the data is lost, or was not written.
+    /// An I/O error: the data could not be read or written.
     Medium,
-    /// The disk does not know such a request.
+    /// The disk does not support this kind of request.
     Unsupported,
 }
 
@@ -112,37 +110,37 @@ impl fmt::Display for Failure {
     }
 }
 
-/// What became of the wish to flush.
+/// The result of submitting a flush.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flush {
-    /// Its completion will tell.
+    /// The flush is in flight, and a completion will follow.
     Underway,
-    /// The disk keeps nothing back: what has completed is safe. No completion will come.
+    /// The disk has no write cache, so completed writes are durable already. No completion will follow.
     Needless,
 }
 
-/// A disk.
+/// An asynchronous disk driver.
 pub trait Disk {
-    /// How many sectors it has.
+    /// The capacity in sectors.
     fn sectors(&self) -> Sector;
 
-    /// Whether it cannot be written to.
+    /// Returns true if the medium is write-protected.
     fn is_read_only(&self) -> bool;
 
-    /// The most pieces of memory of one request, from 1 to [`MAX_SEGMENTS`].
+    /// The most segments of one request, from 1 to [`MAX_SEGMENTS`].
     fn most_segments(&self) -> usize;
 
-    /// How many requests can be submitted now.
+    /// The number of free slots in the queue.
     fn room(&self) -> usize;
 
-    /// Takes a request. The disk need not see it before [`kick`](Self::kick).
+    /// Queues a transfer that starts at sector `first`. It need not start before [`kick`](Self::kick).
     ///
     /// # Errors
     /// [`SubmitError`].
     ///
     /// # Safety
-    /// Until the request completes, or the disk is found broken, the disk may write to `data` ([`Operation::Read`]) or
-    /// read it: it is memory that nobody else refers to by reference then, such as a guest's.
+    /// The disk accesses `data` until the request completes or a [`Fault`] is reported. For that long the memory must
+    /// stay allocated, and no Rust reference to it may conflict with the access.
     unsafe fn submit(
         &mut self,
         tag: Tag,
@@ -151,35 +149,35 @@ pub trait Disk {
         data: &[Segment],
     ) -> Result<(), SubmitError>;
 
-    /// Asks that all writes that have completed be made safe from a loss of power.
+    /// Queues a flush, which makes all completed writes durable.
     ///
     /// # Errors
     /// [`SubmitError`].
     fn flush(&mut self, tag: Tag) -> Result<Flush, SubmitError>;
 
-    /// Begins what was submitted. Once for a batch.
+    /// Starts the queued requests. Call it once for a batch.
     fn kick(&mut self);
 
-    /// Tells `done` of up to `budget` requests that have completed, and returns how many.
+    /// Calls `done` for up to `budget` completed requests, and returns their number.
     ///
     /// # Errors
-    /// [`Fault`]: the disk is not used any more, and no request that it still has will complete.
+    /// [`Fault`]: the requests that are still in flight will never complete.
     fn completions(
         &mut self,
         budget: usize,
         done: impl FnMut(Tag, Result<(), Failure>),
     ) -> Result<usize, Fault>;
 
-    /// Asks for an interrupt for the next completion, as it is at first. Says whether one is there already: then the
-    /// interrupt may not come.
+    /// Enables the completion interrupt, which is the initial state. Returns true if a completion is already waiting,
+    /// in which case no interrupt may come for it.
     ///
     /// # Errors
-    /// [`Fault`]: the disk is not used any more.
+    /// [`Fault`]: the driver has given up on the disk.
     fn listen(&mut self) -> Result<bool, Fault>;
 
-    /// Asks for no interrupts.
+    /// Disables the completion interrupt.
     fn suppress(&mut self);
 
-    /// Ends the disk's interrupt and says why it came. To be called before the completions are looked at.
+    /// Acknowledges the interrupt and returns its causes. Call it before collecting the completions.
     fn acknowledge_interrupt(&self) -> Interrupts;
 }

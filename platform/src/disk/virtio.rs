@@ -1,7 +1,7 @@
-//! A virtio disk (VIRTIO 1.2, section 5.2).
+//! The driver for an emulated board's own disk, a virtio block device (VIRTIO 1.2, section 5.2).
 //!
-//! Each request has one descriptor in the queue and a [`Slot`] behind it: the header, the status, and the table of
-//! descriptors that leads through header, data and status.
+//! Each request takes one indirect descriptor in the virtqueue. That points into a `Slot`, which holds the header, the
+//! status byte, and a descriptor table that chains header, data and status.
 
 use core::array;
 use core::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering::Relaxed};
@@ -17,7 +17,7 @@ use crate::mmio::Mmio;
 use crate::virtio::queue::{self, Access, Descriptor, Head, Queue, Rings};
 use crate::virtio::{self, Device, Kind, OpenError, Opening, Registers, feature, register};
 
-/// Requests that a disk has at a time.
+/// The queue depth.
 pub const SLOTS: usize = 64;
 
 const QUEUE: u16 = 0;
@@ -35,15 +35,15 @@ const CONFIG_SEG_MAX: usize = register::CONFIG + 12;
 const TYPE_IN: u32 = 0;
 const TYPE_OUT: u32 = 1;
 const TYPE_FLUSH: u32 = 4;
-/// Statuses, and one that no device writes.
+/// Status values. No device writes `STATUS_NONE`, so a status that was left untouched counts as a failure.
 const STATUS_OK: u8 = 0;
 const STATUS_UNSUPPORTED: u8 = 2;
 const STATUS_NONE: u8 = 0xff;
 
-/// Header, data, status.
+/// The descriptors of one request: the header, the data segments and the status.
 const TABLE: usize = MAX_SEGMENTS + 2;
 
-/// `struct virtio_blk_req` without its data, and the table that leads through it.
+/// `struct virtio_blk_req` without its data, and the request's indirect descriptor table.
 #[repr(C, align(64))]
 struct Slot {
     table: [Descriptor; TABLE],
@@ -53,12 +53,12 @@ struct Slot {
     status: AtomicU8,
 }
 
-// SAFETY: atomics.
+// SAFETY: all fields are atomics, so the device may change them at any time.
 unsafe impl Shared for Slot {}
 
 const HEADER_BYTES: u32 = 16;
 
-/// How much memory a disk needs, pages.
+/// The pages of DMA memory that the driver needs.
 pub const PAGES: usize =
     (size_of::<Rings<SLOTS>>() + size_of::<[Slot; SLOTS]>()).div_ceil(PAGE_BYTES) + 1;
 
@@ -76,17 +76,17 @@ pub struct VirtioDisk<R = Mmio> {
     fault: Option<Fault>,
 }
 
-/// Opens the disk with [`PAGES`] pages of memory. It interrupts for the first completion.
+/// Initialises the device, with [`PAGES`] pages of DMA memory. The completion interrupt starts enabled.
 ///
 /// # Errors
-/// [`OpenError`]; the device lies still then, and never touches the memory.
+/// [`OpenError`]. The device is then inactive, and never touches the memory.
 pub fn open<R: Registers>(
     device: Device<R>,
     pages: &'static mut [Page],
 ) -> Result<VirtioDisk<R>, OpenError> {
     let mut memory = Memory::new(pages);
-    let wished = SEG_MAX | RO | FLUSH | feature::EVENT_INDEX;
-    let opening = device.begin(Kind::Block, feature::INDIRECT, wished)?;
+    let wanted = SEG_MAX | RO | FLUSH | feature::EVENT_INDEX;
+    let opening = device.begin(Kind::Block, feature::INDIRECT, wanted)?;
     let (sectors, most_segments) = geometry(&opening)?;
     let (read_only, flushes) = (opening.has(RO), opening.has(FLUSH));
     let (queue, heads) = opening.queue(QUEUE, memory.allocate()?)?;
@@ -105,7 +105,7 @@ pub fn open<R: Registers>(
     })
 }
 
-/// Capacity and the most pieces of a request.
+/// Reads the capacity and the most segments of a request.
 fn geometry<R: Registers>(opening: &Opening<R>) -> Result<(Sector, usize), OpenError> {
     let sectors = opening.configuration(|registers| {
         let [low, high] = array::from_fn(|n| u64::from(registers.read(CONFIG_CAPACITY + 4 * n)));
@@ -114,7 +114,7 @@ fn geometry<R: Registers>(opening: &Opening<R>) -> Result<(Sector, usize), OpenE
     if sectors.checked_mul(SECTOR_BYTES).is_none() {
         return Err(OpenError::Configuration);
     }
-    // A device that does not say takes one (section 5.2.4 names no default; Linux assumes this).
+    // Section 5.2.4 names no default. Like Linux, assume one segment.
     let most = if opening.has(SEG_MAX) {
         opening.configuration(|registers| registers.read(CONFIG_SEG_MAX))?
     } else {
@@ -124,7 +124,7 @@ fn geometry<R: Registers>(opening: &Opening<R>) -> Result<(Sector, usize), OpenE
 }
 
 impl<R: Registers> VirtioDisk<R> {
-    /// How many sectors `data` has.
+    /// Validates `data` and returns its length in sectors.
     fn measure(&self, data: &[Segment]) -> Result<u64, SubmitError> {
         if data.is_empty() || data.len() > self.most_segments {
             return Err(SubmitError::Shape);
@@ -134,7 +134,7 @@ impl<R: Registers> VirtioDisk<R> {
             if segment.bytes == 0 {
                 return Err(SubmitError::Shape);
             }
-            // At most `MAX_SEGMENTS` numbers of 32 bits.
+            // `MAX_SEGMENTS` lengths of 32 bits cannot overflow.
             bytes += u64::from(segment.bytes);
         }
         if bytes.is_multiple_of(SECTOR_BYTES) {
@@ -144,7 +144,7 @@ impl<R: Registers> VirtioDisk<R> {
         }
     }
 
-    /// Puts a request into a free slot and offers it.
+    /// Builds a request in a free slot and adds it to the available ring.
     fn put(
         &mut self,
         tag: Tag,
@@ -193,14 +193,14 @@ impl<R: Registers> VirtioDisk<R> {
                 STATUS_UNSUPPORTED => Err(Failure::Unsupported),
                 _ => Err(Failure::Medium),
             };
-            // There are as many places as heads.
+            // The free list can hold every head.
             let _ = self.free.push(head);
             done(self.tags[index], outcome);
         }
         Ok(count)
     }
 
-    /// A device that breaks the rules is reset, so that it leaves memory alone, and remembered.
+    /// Records a violation of the virtqueue rules, and resets the device so that it stops accessing memory.
     fn give_up_on_fault<T>(&mut self, outcome: Result<T, queue::Fault>) -> Result<T, Fault> {
         outcome.map_err(|fault| {
             virtio::reset(&self.registers);

@@ -1,34 +1,34 @@
-//! The block device: a disk for a guest (section 5.2).
+//! The virtio block device that a guest sees (VIRTIO 1.2, section 5.2). Every disk request of a guest starts here.
 //!
-//! What lies behind it is either an overlay in memory, which is served at once, or an extent of the board's disk, which
-//! is a matter of submitting and of completions that come in any order. The data of those is read and written by the
-//! board's disk right in the guest's memory; nothing is copied.
+//! The device has one of two backends. An *ephemeral* disk is a copy-on-write overlay in memory, and its requests
+//! complete at once. A *local* disk is an extent of the board's physical disk: its requests are passed to a
+//! [`BoardDisk`] with the physical addresses of the guest's buffers, and complete later in any order. The device does
+//! not know whether the kernel replicates that extent.
 //!
-//! How the owner of a device uses it, with one lock around it, and the lock of the board's disk behind that:
-//! ```text
-//! a register is accessed:     block.read(…), block.write(…); when that says Written::Notified: serve
-//! serve:                      block.serve(memory, signals, &mut disk, budget), then the disk's kick
-//!                                Served::Rest   the driver notifies when it has more
-//!                                Served::More   the budget is used up: once more, later; no notification comes for it
-//!                                Served::Full   once more, when anything on the board's disk has completed
-//! the board's disk completes: block.complete(memory, signals, (tag, ok), &mut disk) for each,
-//!                             block.finish(memory, signals) once for the batch, and serve whoever was told Full
-//! after any of these:         if signals.has_line_change() { … }, as `signals` says
-//! the guest starts anew:      once block.in_flight() is 0, block.restart(signals)
-//! the board's disk is broken: block.lose_disk(memory, signals)
-//! ```
-//! A disk on an overlay is served with [`disk::NoDisk`], and never says `Full`.
-//! The guest's memory must not go to anybody else while [`Block::in_flight`] is not 0.
+//! The caller keeps the device behind one lock, which is taken before that of the board's disk:
 //!
-//! **Resets.** A driver may use its buffers for something else once it sees a reset done, which is when the status
-//! reads 0 (section 2.1.2). The board's disk cannot be told to stop, so the status stays what it was until all requests
-//! have come back. Linux' driver for this bus does not wait for that; so whoever emulates the store that was a reset
-//! keeps that vCPU from going on while [`Block::is_draining`]. What comes back after a reset leaves no trace but in the
-//! dirty log.
+//! | event | call |
+//! |---|---|
+//! | a register access traps | [`Block::read`] or [`Block::write`] |
+//! | `write` returns [`Written::Notified`] | [`Block::serve`], then ring the physical disk's doorbell |
+//! | `serve` returns [`Served::Rest`] | nothing: the driver notifies when it has more |
+//! | `serve` returns [`Served::More`] | `serve` again later, without waiting for a notification |
+//! | `serve` returns [`Served::Full`] | `serve` again after the board's disk has completed any request |
+//! | requests complete | [`Block::complete`] for each, then [`Block::finish`] once |
+//! | the guest reboots | [`Block::restart`], once nothing is in flight |
+//! | the board's disk breaks | [`Block::lose_disk`] |
 //!
-//! - [`config`]: what the driver reads of the device. - `request`: what a chain asks for, validated once. -
-//!   `ephemeral`: served from an overlay.
-//! - [`disk`]: the board's disk as seen from here. - `local`: served by it.
+//! After each call, update the interrupt line if [`Signals`] reports a change. The guest's memory must not be reused
+//! while [`Block::in_flight`] is above zero, because the disk may still access it by DMA.
+//!
+//! **Resets.** A driver may reuse its buffers as soon as the status register reads 0 after a reset (section 2.1.2).
+//! Requests cannot be cancelled, so the register keeps its old value until all of them have completed. Linux's
+//! virtio-mmio driver does not wait for that, so the caller must also stall the resetting vCPU while
+//! [`Block::is_draining`]. Completions after a reset update only the dirty log.
+//!
+//! In reading order: `request` parses and validates a descriptor chain; `local` and `ephemeral` are the backends;
+//! [`disk`] is the interface to the kernel; [`config`] has the features and the configuration space; [`record`] saves
+//! and restores the device.
 
 pub mod config;
 pub mod disk;
@@ -57,18 +57,18 @@ use crate::vgic::Width;
 use crate::volume::Extent;
 use crate::volume::overlay::{BLOCK_BYTES, Overlay};
 
-/// What a write of a register led to, for the device's owner to act on.
+/// What the caller must do after a register write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Written {
     /// Nothing.
     Nothing,
     /// The driver has made requests available: [`Block::serve`] is due.
     Notified,
-    /// The driver has reset the device: its vCPU waits while [`Block::is_draining`].
+    /// The driver has reset the device. Stall its vCPU while [`Block::is_draining`].
     Reset,
 }
 
-/// What a device has done since it was made.
+/// A device's statistics since it was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     /// Reads that succeeded.
@@ -81,18 +81,18 @@ pub struct Counters {
     pub sectors_written: u64,
     /// Flushes that succeeded.
     pub flushes: u64,
-    /// Requests that were answered with VIRTIO_BLK_S_IOERR.
+    /// Requests that completed with VIRTIO_BLK_S_IOERR.
     pub failed: u64,
-    /// Requests of a kind that the device does not serve, answered with VIRTIO_BLK_S_UNSUPP.
+    /// Requests that completed with VIRTIO_BLK_S_UNSUPP.
     pub unsupported: u64,
-    /// Chains without a byte for a status, which were given back as they are.
+    /// Descriptor chains without a status byte. They are returned to the driver untouched.
     pub malformed: u64,
-    /// Requests for which an overlay had no memory left since the guest started. They are among the failed.
+    /// Requests that failed because the overlay was out of memory, since the guest last booted. `failed` includes them.
     pub overlay_full: u64,
 }
 
 impl Counters {
-    /// Takes in what another disk has counted.
+    /// Adds another device's counters.
     pub fn add(&mut self, other: &Self) {
         self.reads += other.reads;
         self.sectors_read += other.sectors_read;
@@ -124,49 +124,56 @@ impl Counters {
     }
 }
 
-/// A disk on an overlay that is full, or nearly so.
+/// The usage of an ephemeral disk whose overlay is full or nearly full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FullDisk {
-    /// What identifies it to the guest.
+    /// The disk's serial number.
     pub serial: Serial,
-    /// Bytes that the guest has written and keeps.
+    /// Bytes of the overlay that are in use.
     pub written: u64,
-    /// Bytes that it may write.
+    /// The overlay's capacity in bytes.
     pub most: u64,
-    /// Requests that failed since the guest started, for want of room.
+    /// Requests that failed for lack of space since the guest last booted.
     pub failed: u64,
 }
 
-/// What lies behind a device.
+/// Where the device's data is stored.
 enum Backend<'a> {
     Ephemeral(Ephemeral<'a>),
     Local(Local),
 }
 
-/// The device.
+/// Completions that have not been applied yet, with a bit for each tag.
+#[derive(Default)]
+struct Deferred {
+    done: u32,
+    failed: u32,
+}
+
+/// A virtio block device with one request queue.
 pub struct Block<'a> {
     transport: Transport<1>,
     queue: Queue,
     backend: Backend<'a>,
     shape: Shape,
-    /// The status before a reset that is not over.
+    /// While a reset waits for requests in flight: the value that the status register keeps showing.
     draining: Option<u64>,
-    /// While it is paused: the requests that have come back, and those of them that failed, a bit for each tag.
-    deferred: Option<(u32, u32)>,
+    /// The completions that have arrived while the device is [paused](Self::pause).
+    deferred: Option<Deferred>,
     fault: Option<QueueError>,
     counters: Counters,
 }
 
 impl<'a> Block<'a> {
-    /// A device on an overlay. `serial` is what identifies the disk to the guest.
+    /// Creates a device on an overlay in memory.
     pub fn ephemeral(overlay: Overlay<'a>, read_only: bool, serial: Serial) -> Self {
         let shape = Shape::ephemeral(overlay.sectors(), read_only, serial);
         Self::new(Backend::Ephemeral(Ephemeral::new(overlay)), shape)
     }
 
-    /// A device on `extent` of a disk that can do what `limits` say. `serial` is what identifies it to the guest.
+    /// Creates a device on an extent of the board's disk.
     ///
-    /// It takes 20 KiB of heap, for the requests in flight; nothing is allocated later.
+    /// It allocates 20 KiB for the requests in flight, and nothing afterwards.
     pub fn local(extent: Extent, limits: Limits, read_only: bool, serial: Serial) -> Self {
         let shape = Shape::local(extent.sectors(), limits, read_only, serial);
         Self::new(Backend::Local(Local::new(extent, limits)), shape)
@@ -185,17 +192,17 @@ impl<'a> Block<'a> {
         }
     }
 
-    /// What it has done.
+    /// The device's statistics.
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
 
-    /// The rule that the driver broke last since the guest started, if it did, for a console to tell.
+    /// The driver's last violation of the virtqueue rules since the guest booted, for diagnostics.
     pub fn fault(&self) -> Option<QueueError> {
         self.fault
     }
 
-    /// The overlay, if it is on one.
+    /// The overlay of an ephemeral disk.
     pub fn overlay(&self) -> Option<&Overlay<'a>> {
         match &self.backend {
             Backend::Ephemeral(ephemeral) => Some(ephemeral.overlay()),
@@ -203,7 +210,7 @@ impl<'a> Block<'a> {
         }
     }
 
-    /// How full its overlay is, if that is full or nearly so.
+    /// The overlay's usage, if it is full or nearly full.
     pub fn fullness(&self) -> Option<FullDisk> {
         let overlay = self.overlay()?;
         let failed = self.counters.overlay_full;
@@ -216,7 +223,7 @@ impl<'a> Block<'a> {
         })
     }
 
-    /// The overlay, if it is on one, to be changed: the guest is not running here yet.
+    /// The overlay of an ephemeral disk, to be filled before an arriving guest runs.
     pub fn overlay_mut(&mut self) -> Option<&mut Overlay<'a>> {
         match &mut self.backend {
             Backend::Ephemeral(ephemeral) => Some(ephemeral.overlay_mut()),
@@ -224,7 +231,7 @@ impl<'a> Block<'a> {
         }
     }
 
-    /// The extent of the board's disk, if it is on one.
+    /// The extent of a local disk.
     pub fn extent(&self) -> Option<Extent> {
         match &self.backend {
             Backend::Ephemeral(_) => None,
@@ -232,7 +239,7 @@ impl<'a> Block<'a> {
         }
     }
 
-    /// How many requests the board's disk has. While there is one, it may read and write the guest's memory.
+    /// The number of requests that were submitted to the board's disk and have not completed.
     pub fn in_flight(&self) -> usize {
         match &self.backend {
             Backend::Ephemeral(_) => 0,
@@ -240,12 +247,12 @@ impl<'a> Block<'a> {
         }
     }
 
-    /// Whether the driver has reset the device, and requests from before have not come back.
+    /// Returns true if the driver has reset the device, and earlier requests are still in flight.
     pub fn is_draining(&self) -> bool {
         self.draining.is_some()
     }
 
-    /// A read of a register.
+    /// Emulates a read of an MMIO register.
     pub fn read(&self, offset: u64, width: Width, signals: &Signals) -> u64 {
         match self.draining {
             Some(before) if transport::is_status(offset, width) => before,
@@ -258,7 +265,7 @@ impl<'a> Block<'a> {
         self.transport.read(offset, width, config, signals)
     }
 
-    /// A write of a register.
+    /// Emulates a write to an MMIO register.
     pub fn write(&mut self, offset: u64, width: Width, value: u64, signals: &Signals) -> Written {
         if !transport::is_status(offset, width) {
             match self.transport.write(offset, width, value, signals) {
@@ -279,7 +286,7 @@ impl<'a> Block<'a> {
             _ => {}
         }
         let is_reset = self.registers(offset, width, signals) == 0;
-        // A driver that goes on without waiting for the end of a reset sees what it writes.
+        // A driver that starts initialising again without waiting for the reset reads back what it writes.
         self.draining = (is_reset && before != 0 && self.in_flight() > 0).then_some(before);
         if is_reset {
             Written::Reset
@@ -288,7 +295,7 @@ impl<'a> Block<'a> {
         }
     }
 
-    /// Makes the device as new, for a guest that starts anew; an overlay is fresh again.
+    /// Resets the device for a reboot of the guest. An overlay loses what was written.
     ///
     /// # Panics
     /// If requests are in flight.
@@ -323,7 +330,7 @@ impl<'a> Block<'a> {
         }
     }
 
-    /// The driver broke a rule, and the queue has stopped itself.
+    /// Stops the device after the driver has violated the virtqueue rules, and asks the driver for a reset.
     #[cold]
     fn fail_queue(&mut self, error: QueueError, signals: &Signals) {
         self.fault = Some(error);
@@ -331,9 +338,10 @@ impl<'a> Block<'a> {
         signals.fail();
     }
 
-    /// Serves what the driver has made available, in at most `budget` steps, each a request or [`STEP_BYTES`] of one
-    /// that is served from memory, and interrupts once if the driver wants that. `disk` is the board's, or [`NoDisk`]
-    /// if the device is on an overlay.
+    /// Takes requests from the available ring, and raises at most one interrupt.
+    ///
+    /// It stops after `budget` steps, so that a guest cannot monopolise the core. A step is one request, or
+    /// [`STEP_BYTES`] of an ephemeral disk's request. An ephemeral disk can be given [`NoDisk`], and is never `Full`.
     pub fn serve(
         &mut self,
         memory: &GuestMemory,
@@ -364,11 +372,11 @@ impl<'a> Block<'a> {
         queue.disable_notifications(memory)?;
         loop {
             loop {
-                let begun = match &self.backend {
+                let has_unfinished = match &self.backend {
                     Backend::Ephemeral(it) => it.is_busy(),
                     Backend::Local(it) => !it.resubmit.is_empty(),
                 };
-                if !begun && !queue.has_available(memory)? {
+                if !has_unfinished && !queue.has_available(memory)? {
                     break;
                 }
                 if budget == 0 {
@@ -390,8 +398,8 @@ impl<'a> Block<'a> {
         }
     }
 
-    /// Whether a device that was [`Served::Full`] could go on. If it could not for requests of its own, one of them
-    /// will [`complete`](Self::complete).
+    /// Returns true if a device that returned [`Served::Full`] can accept a request now. If its own slots are all in
+    /// use, a call of [`complete`](Self::complete) is still to come.
     pub fn has_room(&self, disk: &mut impl BoardDisk) -> bool {
         match &self.backend {
             Backend::Ephemeral(_) => true,
@@ -399,7 +407,7 @@ impl<'a> Block<'a> {
         }
     }
 
-    /// The board's disk is done with the request of a tag, well or not. After a batch, [`finish`](Self::finish).
+    /// Completes request `tag`, with an I/O error unless `ok`. Call [`finish`](Self::finish) after a batch.
     pub fn complete(
         &mut self,
         memory: &GuestMemory,
@@ -410,14 +418,15 @@ impl<'a> Block<'a> {
         let Backend::Local(local) = &mut self.backend else {
             return;
         };
-        if let Some((done, failed)) = &mut self.deferred {
+        if let Some(Deferred { done, failed }) = &mut self.deferred {
             let bit = 1_u32.checked_shl(tag.0).unwrap_or(0);
             *done |= bit;
             *failed |= if ok { 0 } else { bit };
             return;
         }
+        let status = if ok { Status::Ok } else { Status::Failed };
         let (queue, counters) = (&mut self.queue, &mut self.counters);
-        if let Err(error) = local.complete(queue, memory, counters, (tag, ok), disk) {
+        if let Err(error) = local.complete(queue, memory, counters, tag, status, disk) {
             self.fail_queue(error, signals);
         }
         if self.draining.is_some() && self.in_flight() == 0 {
@@ -425,20 +434,20 @@ impl<'a> Block<'a> {
         }
     }
 
-    /// What [completes](Self::complete) from now on stays in flight: the guest's memory and this device are written one
-    /// after the other.
+    /// Defers completions, so that their requests stay in flight. A checkpoint saves the guest's memory and this device
+    /// at different moments, and a completion in between would appear in only one of them.
     pub fn pause(&mut self) {
         self.deferred.get_or_insert_default();
     }
 
-    /// Ends that. The caller [completes](Self::complete) what has come back meanwhile.
+    /// Ends the pause. Returns the deferred completions, which the caller passes to [`complete`](Self::complete).
     pub fn unpause(&mut self) -> impl Iterator<Item = (Tag, bool)> + use<> {
-        let (done, failed) = self.deferred.take().unwrap_or_default();
+        let Deferred { done, failed } = self.deferred.take().unwrap_or_default();
         let tags = (0..IN_FLIGHT as u32).filter(move |tag| done >> tag & 1 != 0);
         tags.map(move |tag| (Tag(tag), failed >> tag & 1 == 0))
     }
 
-    /// The board's disk is broken, and will complete nothing any more: what was in flight has failed.
+    /// Fails all requests in flight, because the board's disk is broken and will never complete them.
     pub fn lose_disk(&mut self, memory: &GuestMemory, signals: &Signals) {
         if let Backend::Local(local) = &self.backend {
             for tag in local.tags() {
@@ -448,7 +457,7 @@ impl<'a> Block<'a> {
         self.finish(memory, signals);
     }
 
-    /// Interrupts, if the driver wants that for what was completed.
+    /// Raises the interrupt for completed requests, unless the driver has suppressed it.
     pub fn finish(&mut self, memory: &GuestMemory, signals: &Signals) {
         match self.queue.should_interrupt(memory) {
             Ok(true) => signals.used(),
@@ -458,8 +467,8 @@ impl<'a> Block<'a> {
     }
 }
 
-/// The registers of a device of this shape, after reset.
+/// The MMIO registers in their reset state.
 fn transport(shape: &Shape) -> Transport<1> {
-    // All features go together with all others.
+    // The driver may accept any combination of the features.
     Transport::new(DeviceId::Block, shape.features(), |_| true)
 }

@@ -1,19 +1,16 @@
-//! The board's disk, as a guest's block device sees it. The kernel implements [`BoardDisk`] with a driver of its
-//! platform.
+//! The interface between a guest's block device and the kernel, which sends requests to the disk or replicates them.
 
 use crate::addr::Pa;
 use crate::volume::Sector;
 
-pub use crate::deprecated::in_device_virtio_block_disk::*;
-
-/// Most pieces of memory of one request.
+/// The most memory segments that one request can have.
 pub const MAX_DMA_SEGMENTS: usize = 126;
 
-/// Which of a device's requests it is. Two that are in flight never have the same; another device's may.
+/// Identifies a request among those that one device has in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Tag(pub u32);
 
-/// Which way data goes.
+/// The direction of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// From the disk to memory.
@@ -22,50 +19,51 @@ pub enum Operation {
     Write,
 }
 
-/// A contiguous piece of a guest's memory.
+/// A physically contiguous range of a guest's memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DmaSegment {
-    /// Its first byte.
+    /// The physical address of its first byte.
     pub address: Pa,
     /// Its length, at least 1.
     pub bytes: u32,
 }
 
-/// The disk does not take a request, and never will: it is broken, or cannot do it.
+/// The disk is broken or cannot execute the request. Retrying will not help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refused;
 
-/// What became of the wish to flush.
+/// The result of submitting a flush.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flushed {
-    /// A completion will tell.
+    /// The flush is in flight, and a completion will follow.
     Underway,
-    /// There is nothing to do: no completion will come.
+    /// The disk has no write cache. No completion will follow.
     Needless,
 }
 
-/// What the board's disk can do; it holds for as long as devices on it exist.
+/// The capabilities of the board's disk. They do not change while devices use it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Most pieces of memory of one request, at least 2. Those beyond [`MAX_DMA_SEGMENTS`] are of no use.
+    /// The most segments of one request, at least 2. No more than [`MAX_DMA_SEGMENTS`] are used.
     pub pieces: usize,
-    /// Whether a flush does anything: writes that have completed may be lost without.
+    /// Whether completed writes need a flush to survive a power cut.
     pub flush: bool,
 }
 
-/// The board's disk. All guests' devices on it share it.
+/// The board's disk, which all guests' devices share.
 pub trait BoardDisk {
-    /// How many requests it takes now. It is asked before a request is taken from a guest. A broken disk has room, and
-    /// refuses.
+    /// The number of requests that can be submitted now. The device checks it before it takes one from the guest.
+    ///
+    /// A broken disk reports free slots and then refuses, so that requests fail rather than hang.
     fn room(&mut self) -> usize;
 
-    /// Takes a request for the sectors from `first` on, as many as the `segments` hold, one at least and a whole
-    /// number. There are at most [`Limits::pieces`].
+    /// Submits a transfer that starts at sector `first`. The segments hold one or more whole sectors in total, and
+    /// there are at most [`Limits::pieces`] of them.
     ///
-    /// The pieces are a guest's memory. It stays that guest's until the completion, and no reference to it exists.
+    /// They lie in a guest's memory, which stays allocated until the completion and has no Rust references to it.
     ///
     /// # Errors
-    /// [`Refused`]: no completion will come.
+    /// [`Refused`]: no completion will follow.
     fn submit(
         &mut self,
         tag: Tag,
@@ -74,14 +72,14 @@ pub trait BoardDisk {
         segments: &[DmaSegment],
     ) -> Result<(), Refused>;
 
-    /// Asks that all writes that have completed be made safe from a loss of power.
+    /// Submits a flush, which makes all completed writes durable.
     ///
     /// # Errors
-    /// [`Refused`]: no completion will come.
+    /// [`Refused`]: no completion will follow.
     fn flush(&mut self, tag: Tag) -> Result<Flushed, Refused>;
 }
 
-/// No disk: for devices that are served from memory, and for one that is broken.
+/// Refuses everything. It stands in for a broken disk, and for the one that an ephemeral device does not need.
 pub struct NoDisk;
 
 impl BoardDisk for NoDisk {

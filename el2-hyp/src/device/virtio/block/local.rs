@@ -1,9 +1,11 @@
-//! A disk that is an extent of the board's: requests are handed on, and come back.
+//! The block device's backend for an extent of the board's disk.
 //!
-//! The board's disk reads and writes the guest's memory where it is. A request keeps its slot, with the chain as it was
-//! validated, until it comes back, whatever the guest does meanwhile; so what was validated is what is marked as
-//! written and answered. After a reset slots are orphans: they still wait, and are then freed without a trace in the
-//! guest's rings.
+//! It translates the guest's buffers to physical addresses and the guest's sectors to the disk's, submits the request,
+//! and writes the status and the used ring when the completion arrives. No data is copied here.
+//!
+//! Each request in flight has a slot, whose index is its tag. The slot keeps a validated copy of the descriptor chain,
+//! so a guest that rewrites its descriptors cannot change which memory is marked dirty or receives the status. A reset
+//! turns the slots into orphans, which wait for their completions and are then freed without touching the rings.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -17,48 +19,48 @@ use super::request::{Command, Range, Request, Status, identify, read_data, write
 use crate::memory::GuestMemory;
 use crate::volume::Extent;
 
-/// Most requests of one device that the board's disk has at a time.
+/// The most requests that one device has in flight.
 pub const IN_FLIGHT: usize = 16;
 
-/// The pieces of one request.
+/// The scatter-gather list of one request.
 type DmaSegments = heapless::Vec<DmaSegment, MAX_DMA_SEGMENTS>;
 
-/// The first descriptors of requests that were taken from the queue and are not answered.
+/// The head descriptors of requests that were taken from the available ring and have not completed.
 pub type PendingHeads = heapless::Vec<u16, IN_FLIGHT>;
 
-/// A request's place while it is being served.
+/// A request in flight.
 struct Slot {
     chain: Chain,
     request: Request,
-    /// The queue from which it came has been stopped.
+    /// The driver has reset or stopped the queue since, and expects no completion.
     orphan: bool,
-    /// It is a write that is done, and being made safe.
+    /// The write has completed, and the flush that follows it is in flight.
     flushing: bool,
 }
 
-/// The disk and its requests in flight.
+/// The extent and its requests in flight.
 pub struct Local {
     extent: Extent,
     limits: Limits,
     slots: Box<[Slot]>,
-    /// A bit for each slot that no request has.
+    /// A bit for each free slot.
     free: u32,
-    /// Room for the pieces of the request that is being submitted.
+    /// Scratch space for the request that is being submitted.
     segments: Box<DmaSegments>,
-    /// Whether the driver flushes by itself; else each write is made safe before it is said to be done (section
-    /// 5.2.5.1).
+    /// Whether the driver has accepted VIRTIO_BLK_F_FLUSH. If not, it expects write-through, so each write is flushed
+    /// before it completes (section 5.2.5.1).
     driver_flushes: bool,
-    /// Requests that were in flight where the guest comes from, and begin anew before any other.
+    /// Requests that were in flight in the checkpoint from which the guest resumed. They are submitted again first.
     pub resubmit: PendingHeads,
 }
 
 const ALL_FREE: u32 = (1 << IN_FLIGHT) - 1;
 
-/// What happened to a request.
+/// The result of starting a request.
 enum Dispatched {
-    /// The board's disk has it.
+    /// A completion will follow.
     InFlight,
-    /// It is done.
+    /// The request has finished. The flag is the `filled` of [`Request::complete`].
     Done(Status, bool),
 }
 
@@ -68,7 +70,6 @@ impl Dispatched {
 }
 
 impl Local {
-    /// The disk, at rest.
     pub fn new(extent: Extent, limits: Limits) -> Self {
         let mut slots = Vec::with_capacity(IN_FLIGHT);
         slots.resize_with(IN_FLIGHT, || Slot {
@@ -91,22 +92,20 @@ impl Local {
         }
     }
 
-    /// Where it lies.
     pub fn extent(&self) -> Extent {
         self.extent
     }
 
-    /// How many requests the board's disk has.
     pub fn in_flight(&self) -> usize {
         (ALL_FREE & !self.free).count_ones() as usize
     }
 
-    /// A driver begins, and flushes by itself, or does not.
+    /// Called when the driver has negotiated its features.
     pub fn start(&mut self, driver_flushes: bool) {
         self.driver_flushes = driver_flushes;
     }
 
-    /// What is in flight is nobody's any more.
+    /// Orphans the requests in flight.
     pub fn stop(&mut self) {
         self.resubmit.clear();
         for slot in &mut self.slots {
@@ -122,19 +121,19 @@ impl Local {
             .map(Tag)
     }
 
-    /// The requests for whose answers the driver waits.
+    /// The requests that the driver is still waiting for. A checkpoint records them.
     pub fn pending_heads(&self) -> impl Iterator<Item = u16> {
         let slots = self.tags().map(|tag| &self.slots[tag.0 as usize]);
         let heads = slots.filter(|it| !it.orphan).map(|it| it.chain.head().0);
         heads.chain(self.resubmit.iter().copied())
     }
 
-    /// Whether a request can be taken: the device has a place for it, and the board's disk too.
+    /// Returns true if both this device and the board's disk have a free slot.
     pub fn can_accept(&self, disk: &mut impl BoardDisk) -> bool {
         self.free != 0 && disk.room() > 0
     }
 
-    /// Takes the next request and hands it on, or answers it; whether there was room for it.
+    /// Takes the next request from the queue, and submits or completes it. Returns false if no slot is free.
     pub fn start_next(
         &mut self,
         queue: &mut Queue,
@@ -148,11 +147,11 @@ impl Local {
         }
         let index = self.free.trailing_zeros();
         let slot = &mut self.slots[index as usize];
-        let is_there = match self.resubmit.pop() {
+        let has_request = match self.resubmit.pop() {
             Some(head) => queue.pop_again(memory, head, &mut slot.chain)?,
             None => queue.pop(memory, &mut slot.chain)?,
         };
-        if !is_there {
+        if !has_request {
             return Ok(true);
         }
         let Ok(request) = Request::parse(&slot.chain, memory, shape) else {
@@ -172,7 +171,7 @@ impl Local {
         Ok(true)
     }
 
-    /// Begins a request, or does it.
+    /// Submits the request in slot `index`, or executes it if it does not need the disk.
     #[inline]
     fn dispatch(
         &mut self,
@@ -190,7 +189,7 @@ impl Local {
                 Ok(filled) => Dispatched::Done(Status::Ok, filled),
                 Err(_) => Dispatched::FAILED,
             },
-            // Not offered.
+            // This backend does not offer these features.
             Command::Discard(_) | Command::WriteZeroes(_) => {
                 Dispatched::Done(Status::Unsupported, false)
             }
@@ -211,15 +210,15 @@ impl Local {
             return Dispatched::OK;
         }
         let chain = &self.slots[index as usize].chain;
-        // Both came from a length of 32 bits.
+        // The range was computed from the chain's 32-bit length.
         let length = range.bytes() as u32;
         self.segments.clear();
-        let cut = match operation {
+        let translated = match operation {
             Operation::Read => translate(&mut self.segments, memory, read_data(chain, 0, length)),
             Operation::Write => translate(&mut self.segments, memory, write_data(chain, 0, length)),
         };
         let part = self.extent.part(range.first, range.sectors);
-        let (Some(()), Some(part)) = (cut, part) else {
+        let (Some(()), Some(part)) = (translated, part) else {
             return Dispatched::FAILED;
         };
         if self.segments.len() > self.limits.pieces {
@@ -242,18 +241,19 @@ impl Local {
         }
     }
 
-    /// The request of `tag` has come back.
+    /// Handles the disk's completion of request `tag`.
     pub fn complete(
         &mut self,
         queue: &mut Queue,
         memory: &GuestMemory,
         counters: &mut Counters,
-        (tag, ok): (Tag, bool),
+        tag: Tag,
+        status: Status,
         disk: &mut impl BoardDisk,
     ) -> Result<(), QueueError> {
         let index = tag.0;
         if index as usize >= IN_FLIGHT || self.free & 1 << index != 0 {
-            // Not one of ours: the board's disk is wrong, and nothing of ours is changed by that.
+            // No such request is in flight. Ignoring the completion keeps the slots consistent.
             return Ok(());
         }
         let slot = &mut self.slots[index as usize];
@@ -261,12 +261,13 @@ impl Local {
         if let Command::Read(range) = request.command
             && memory.dirty().is_on()
         {
-            // Also if it failed: a part may have been written.
+            // DMA bypasses stage 2, so the dirty log must be told. Even a failed read may have written some pages.
             for segment in read_data(&slot.chain, 0, range.bytes() as u32) {
                 memory.mark_written(segment.ipa, segment.length.into())?;
             }
         }
-        let needs_flush = ok && !slot.orphan && !self.driver_flushes && !slot.flushing;
+        let needs_flush =
+            status == Status::Ok && !slot.orphan && !self.driver_flushes && !slot.flushing;
         if needs_flush && matches!(request.command, Command::Write(_)) {
             slot.flushing = true;
             match self.flush(index, disk) {
@@ -276,11 +277,10 @@ impl Local {
                 }
             }
         }
-        let status = if ok { Status::Ok } else { Status::Failed };
         self.end(index, queue, memory, counters, status)
     }
 
-    /// Answers a request that was in flight, and frees its slot.
+    /// Frees a slot, and reports the status to the driver unless the request is an orphan.
     #[inline]
     fn end(
         &mut self,
@@ -302,7 +302,7 @@ impl Local {
     }
 }
 
-/// Adds to `segments` where `buffers` lie in the board's memory; `None` if there are too many.
+/// Appends the physical ranges of the guest's `buffers` to `segments`; `None` if there are too many.
 #[inline]
 fn translate(
     segments: &mut DmaSegments,

@@ -1,8 +1,8 @@
-//! What a chain asks of the disk (section 5.2.6): looked at once, and validated whole before anything is done.
+//! Parses a descriptor chain as a block request (VIRTIO 1.2, section 5.2.6). The header is read once, and the whole
+//! request is validated before any of it is executed.
 //!
-//! A request is a header of 16 bytes that the device reads, then data, and in the very last byte that the device may
-//! write, its status. A driver may cut that into buffers as it likes (section 2.7.4.3), so bytes are counted here,
-//! never buffers.
+//! A request is a device-readable header of 16 bytes, the data, and a status in the last device-writable byte. The
+//! driver may split these into buffers anywhere (section 2.7.4.3), so this module counts bytes rather than buffers.
 
 use super::super::chain::{Chain, Segment};
 use super::super::queue::{Queue, QueueError};
@@ -11,11 +11,11 @@ use crate::addr::Ipa;
 use crate::memory::{GuestMemory, OutOfRange};
 use crate::volume::SECTOR_BYTES;
 
-/// Bytes of the header, and of the one range that a discard names.
+/// The sizes of the header, and of the single range that follows it in a discard or write-zeroes request.
 const HEADER_BYTES: u32 = 16;
 const RANGE_BYTES: u32 = 16;
 
-/// Types of requests.
+/// The request types, VIRTIO_BLK_T_*.
 mod kind {
     pub const IN: u32 = 0;
     pub const OUT: u32 = 1;
@@ -25,10 +25,10 @@ mod kind {
     pub const WRITE_ZEROES: u32 = 13;
 }
 
-/// The flag of a range to be cleared: it may be given up, too.
+/// The flag that lets a write-zeroes request deallocate its range.
 const UNMAP: u32 = 1;
 
-/// How a request ended.
+/// The value of a request's status byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
     /// VIRTIO_BLK_S_OK.
@@ -39,12 +39,12 @@ pub enum Status {
     Unsupported = 2,
 }
 
-/// Sectors of a guest's disk, all of which it has; none, perhaps.
+/// A range of sectors that lies within the guest's disk. It may be empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Range {
-    /// The first.
+    /// The first sector.
     pub first: u64,
-    /// How many.
+    /// The number of sectors.
     pub sectors: u64,
 }
 
@@ -56,56 +56,55 @@ impl Range {
         }
     }
 
-    /// Where it begins, bytes.
+    /// The start in bytes.
     pub fn offset(&self) -> u64 {
         self.first * SECTOR_BYTES
     }
 
-    /// Its length, bytes.
+    /// The length in bytes.
     pub fn bytes(&self) -> u64 {
         self.sectors * SECTOR_BYTES
     }
 }
 
-/// What is asked for. The data is of exactly the range's length.
+/// The operation of a request. The data of a read or write has exactly the range's length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// To fill the writable bytes before the status.
+    /// Reads into the writable bytes before the status.
     Read(Range),
-    /// To keep the readable bytes behind the header.
+    /// Writes the readable bytes after the header.
     Write(Range),
-    /// To make safe what was written.
+    /// Makes completed writes durable.
     Flush,
-    /// To tell the serial.
+    /// Returns the serial number.
     Identify,
-    /// To give up a range, of which any content may remain.
+    /// Deallocates a range, whose contents are undefined afterwards.
     Discard(Range),
-    /// To clear a range.
+    /// Fills a range with zeros.
     WriteZeroes(Range),
-    /// Nothing that could be done: to be answered so.
+    /// Cannot be executed, and completes with this status.
     Invalid(Status),
 }
 
-/// A request.
+/// A validated request.
 #[derive(Clone, Copy, Debug)]
 pub struct Request {
-    /// What is asked for.
     pub command: Command,
     status_at: Ipa,
 }
 
-/// The chain has no byte for a status.
+/// The chain has no writable byte, so not even an error can be reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed;
 
 impl Request {
-    /// None yet.
+    /// The placeholder in an unused slot.
     pub const NONE: Self = Self {
         command: Command::Invalid(Status::Failed),
         status_at: Ipa(0),
     };
 
-    /// What `chain` asks of a disk of this `shape`.
+    /// Parses `chain` for a disk with the capacity and features in `shape`.
     #[inline]
     pub fn parse(chain: &Chain, memory: &GuestMemory, shape: &Shape) -> Result<Self, Malformed> {
         let last = chain.writable().last().ok_or(Malformed)?;
@@ -114,7 +113,7 @@ impl Request {
         Ok(Self { command, status_at })
     }
 
-    /// Tells the driver how it ended. `filled` says that all data that the device was to write is there.
+    /// Writes the status and puts the chain on the used ring. `filled` is true if all writable data was written.
     #[inline]
     pub fn complete(
         &self,
@@ -125,7 +124,7 @@ impl Request {
         filled: bool,
     ) -> Result<(), QueueError> {
         memory.write(self.status_at, &[status as u8])?;
-        // What counts as written begins at the first writable byte (section 2.7.8.2).
+        // The used length counts from the first writable byte (section 2.7.8.2), so a status alone does not count.
         let written = if filled { chain.writable_bytes() } else { 0 };
         queue.push(memory, chain.head(), written)
     }
@@ -133,7 +132,7 @@ impl Request {
 
 fn parse_command(chain: &Chain, memory: &GuestMemory, shape: &Shape) -> Result<Command, Status> {
     let header = read(chain, memory, 0).ok_or(Status::Failed)?;
-    // The word between them was a priority once.
+    // The word between these two is reserved.
     let (kind, first) = (header as u32, (header >> 64) as u64);
     match kind {
         kind::IN => sector_range(first, chain.writable_bytes() - 1, shape).map(Command::Read),
@@ -160,7 +159,7 @@ fn parse_command(chain: &Chain, memory: &GuestMemory, shape: &Shape) -> Result<C
     }
 }
 
-/// The sectors from `first` on that `bytes` fill.
+/// The range that `bytes` of data cover from sector `first`. They must be whole sectors.
 #[inline]
 fn sector_range(first: u64, bytes: u32, shape: &Shape) -> Result<Range, Status> {
     let bytes = u64::from(bytes);
@@ -170,7 +169,7 @@ fn sector_range(first: u64, bytes: u32, shape: &Shape) -> Result<Range, Status> 
     Range::new(first, bytes / SECTOR_BYTES, shape)
 }
 
-/// The one range that a discard or a clearing names, and its flags.
+/// Reads the range and the flags of a discard or write-zeroes request.
 fn range(chain: &Chain, memory: &GuestMemory, shape: &Shape) -> Result<(Range, u32), Status> {
     if chain.readable_bytes() != HEADER_BYTES + RANGE_BYTES {
         return Err(Status::Failed);
@@ -183,7 +182,7 @@ fn range(chain: &Chain, memory: &GuestMemory, shape: &Shape) -> Result<(Range, u
     Ok((Range::new(first, sectors.into(), shape)?, flags))
 }
 
-/// The 16 bytes that lie `skip` bytes into what the device reads, as one little-endian number.
+/// Reads 16 bytes at offset `skip` of the chain's readable part, as one little-endian number.
 #[inline]
 fn read(chain: &Chain, memory: &GuestMemory, skip: u32) -> Option<u128> {
     if let Some(first) = chain.readable().first()
@@ -191,7 +190,7 @@ fn read(chain: &Chain, memory: &GuestMemory, skip: u32) -> Option<u128> {
         && first.length >= 16
         && first.ipa.is_aligned(8)
     {
-        // As every driver has its header.
+        // Fast path: real drivers put the header into one aligned buffer.
         let low = memory.load_u64(first.ipa).ok()?;
         let high = memory.load_u64(Ipa(first.ipa.0 + 8)).ok()?;
         return Some(u128::from(low) | u128::from(high) << 64);
@@ -203,17 +202,17 @@ fn read(chain: &Chain, memory: &GuestMemory, skip: u32) -> Option<u128> {
     (read == bytes.len()).then(|| u128::from_le_bytes(bytes))
 }
 
-/// The buffers of the data of a read.
+/// The buffers for `length` bytes of a read's data, from byte `from`.
 pub fn read_data(chain: &Chain, from: u32, length: u32) -> impl Iterator<Item = Segment> {
     subrange(chain.writable(), from, length)
 }
 
-/// The buffers of the data of a write.
+/// The buffers for `length` bytes of a write's data, from byte `from`.
 pub fn write_data(chain: &Chain, from: u32, length: u32) -> impl Iterator<Item = Segment> {
     subrange(chain.readable(), HEADER_BYTES + from, length)
 }
 
-/// The `length` bytes that lie `skip` bytes into `segments`, or what there is of them.
+/// Up to `length` bytes of `segments`, from byte `skip`.
 #[inline]
 fn subrange(segments: &[Segment], skip: u32, length: u32) -> impl Iterator<Item = Segment> {
     let (mut skip, mut left) = (skip, length);
@@ -229,7 +228,7 @@ fn subrange(segments: &[Segment], skip: u32, length: u32) -> impl Iterator<Item 
     })
 }
 
-/// Writes the serial, or as much of it as there is room for before the status; whether all of that room is filled.
+/// Writes as much of the serial number as fits before the status. Returns true if that fills the buffer.
 pub fn identify(chain: &Chain, memory: &GuestMemory, serial: &Serial) -> Result<bool, OutOfRange> {
     let room = chain.writable_bytes() - 1;
     let length = room.min(Serial::BYTES as u32);
