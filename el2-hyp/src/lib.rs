@@ -48,6 +48,7 @@ pub mod machine;
 pub mod memory;
 pub mod meter;
 pub mod migration;
+mod port_id;
 pub mod psci;
 pub mod published;
 pub mod record;

@@ -11,15 +11,21 @@ use super::health::{self, CHECK_INTERVAL_MS, CheckFailure, Probe, Target};
 use super::memory::NoMemory;
 use super::packet::{Flow, Packet};
 use super::table::Table;
-use super::translation::AnswerAddresses;
 use crate::frame::Mac;
 use crate::frame::build::{Arp, Built};
-use crate::switch::{MAX_PORTS, PortId};
+use crate::port_id::{MAX_PORTS, PortId};
 
 /// Addresses for which a guest without a known one is asked at each poll.
 const SCAN_STEP: usize = 8;
 /// Fragmented datagrams that one NIC can send at once: one for each vCPU.
 const FRAGMENTED_ANSWERS: usize = crate::psci::MAX_VCPUS;
+
+/// The addresses that the fragments of a translated answer get.
+#[derive(Clone, Copy)]
+pub(super) struct AnswerAddresses {
+    pub front: u32,
+    pub client: u32,
+}
 
 /// A guest's NIC as the balancer needs to know it.
 #[derive(Clone, Copy, Debug)]

@@ -4,8 +4,8 @@ use super::backends::Backends;
 use super::connection::{Connection, State, Via};
 use super::packet::Flow;
 use super::table::MAX_CONNECTIONS;
+use crate::port_id::PortId;
 use crate::record::codec::{Decoder, Encoder, Malformed, require};
-use crate::switch::PortId;
 
 /// Slots of the table that one step of an export looks at. This bounds a section, and the time under the lock.
 const EXPORT_STEP: usize = 512;

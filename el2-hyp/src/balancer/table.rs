@@ -9,7 +9,7 @@ use super::connection::{Connection, State};
 use super::hash::Hasher;
 use super::memory::{NoMemory, filled};
 use super::packet::{Flow, Packet, Socket};
-use crate::switch::{MAX_PORTS, PortId};
+use crate::port_id::{MAX_PORTS, PortId};
 
 /// Connections that a board can track.
 pub const MAX_CONNECTIONS: usize = 1 << 17;

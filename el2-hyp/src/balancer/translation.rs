@@ -1,12 +1,12 @@
 //! Address translation at a back end's NIC, in both directions.
 
-use super::backends::Backends;
+use super::backends::{AnswerAddresses, Backends};
 use super::connection::{Connection, State, Via};
 use super::hash::Hasher;
 use super::health::CHECK_PORTS;
 use super::packet::{End, Flow, Kind, Packet, Socket};
 use crate::frame::build::Arp;
-use crate::switch::PortId;
+use crate::port_id::PortId;
 
 /// Ports that are tried in place of a client's own.
 const ALIAS_TRIES: u64 = 16;
@@ -33,13 +33,6 @@ pub(crate) enum Outbound {
     Hairpin,
     /// It answers a health check.
     Check,
-}
-
-/// The addresses that the fragments of a translated answer get.
-#[derive(Clone, Copy)]
-pub(super) struct AnswerAddresses {
-    front: u32,
-    client: u32,
 }
 
 impl Backends {

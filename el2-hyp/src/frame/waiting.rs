@@ -1,7 +1,7 @@
 //! Frames that wait for their turn: copies in memory of their own, finished, in the order in which they came.
 
 use super::{Finished, Frame, MAX_WIRE};
-use crate::switch::PortId;
+use crate::port_id::PortId;
 
 pub use crate::deprecated::in_frame_waiting::*;
 

@@ -12,62 +12,9 @@ use super::uplink::Sending;
 use crate::frame::{Frame, Malformed};
 use crate::gate::Permit;
 use crate::lock::Mutex;
+pub use crate::port_id::{MAX_GUEST_NICS, MAX_PORTS, PortId};
 
 pub use crate::deprecated::in_switch_port::*;
-
-/// Guests' network cards on a board, at most: 16 guests with three each.
-pub const MAX_GUEST_NICS: usize = 48;
-/// Ports, at most.
-pub const MAX_PORTS: usize = 2 + MAX_GUEST_NICS;
-
-/// A port of the switch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct PortId(pub(super) u8);
-
-impl PortId {
-    /// The wire.
-    pub const UPLINK: Self = Self(0);
-    /// The board itself.
-    pub const BOARD: Self = Self(1);
-    /// The first of the guests' ports.
-    pub(super) const FIRST_GUEST: u8 = 2;
-
-    /// The port of guests' network card `nic`, counted over all guests.
-    pub const fn nic(nic: usize) -> Option<Self> {
-        if nic < MAX_GUEST_NICS {
-            Some(Self(Self::FIRST_GUEST + nic as u8))
-        } else {
-            None
-        }
-    }
-
-    /// Which of the guests' network cards; `None` for the others.
-    pub const fn nic_index(self) -> Option<usize> {
-        if self.0 < Self::FIRST_GUEST {
-            None
-        } else {
-            Some((self.0 - Self::FIRST_GUEST) as usize)
-        }
-    }
-
-    /// Its place among all ports, below [`MAX_PORTS`].
-    pub const fn index(self) -> usize {
-        self.0 as usize
-    }
-
-    /// The port at that place.
-    pub(crate) const fn from_index(index: u8) -> Self {
-        Self(index)
-    }
-
-    pub(super) const fn bit(self) -> u64 {
-        1 << self.0
-    }
-
-    pub(super) const fn is_guest(self) -> bool {
-        self.0 >= Self::FIRST_GUEST
-    }
-}
 
 /// The address of a port that does not exist: none has so high a number.
 pub(super) const NOBODY: u64 = u64::MAX;

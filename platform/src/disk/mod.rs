@@ -22,6 +22,8 @@ use core::fmt;
 pub use crate::virtio::Interrupts;
 use crate::virtio::queue;
 
+pub use crate::deprecated::in_disk::*;
+
 /// The size of a sector in bytes.
 pub const SECTOR_BYTES: u64 = 512;
 /// The most memory segments that a request can have. A disk may allow fewer: [`Disk::most_segments`].
