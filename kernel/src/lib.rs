@@ -4,16 +4,25 @@
 extern crate alloc;
 
 pub mod agent;
+pub mod console;
 pub mod cores;
+pub mod damage;
+pub mod disk;
 pub mod frame_pool;
 pub mod guests;
+pub mod health;
 pub mod images;
+pub mod journal;
+pub mod led;
 pub mod limits;
 pub mod log;
 pub mod memory;
+pub mod net;
 pub mod random;
 pub mod run_queue;
 pub mod system;
 #[cfg(test)]
 mod testing;
 pub mod time;
+pub mod upgrade;
+pub mod wall_clock;

@@ -1,11 +1,10 @@
-//! What a Raspberry Pi's firmware is asked for: the cores' full clock, how the board is, and another partition to boot
-//! from once.
+//! The Raspberry Pi firmware's services: the cores' clock, temperature and throttling, and trial boots.
 
 use alloc::vec::Vec;
 
 use cluster_proto::service::health::BoardHealth;
-use el2_hyp::arch::timer;
 use el2_hyp::lock::Mutex;
+use kernel::health::HealthCache;
 use platform::bcm2835::firmware::Firmware;
 use platform::device::BoardHost;
 use platform::dma::Page;
@@ -13,16 +12,16 @@ use platform::tree::Tree;
 
 use crate::{alert, devices, info};
 
+static HEALTH: Mutex<HealthCache> = Mutex::new(HealthCache::new());
 static FIRMWARE: Mutex<Option<Firmware<BoardHost>>> = Mutex::new(None);
 
-/// Finds the firmware, if the board has one of this kind, and gives the cores their full clock: they start at less than
-/// half of it.
+/// Finds the firmware, if the board has it, and raises the cores to their full clock. They start at less than half.
 pub fn initialise(tree: &Tree) {
     let Some(mailbox) = &tree.mailbox else { return };
-    // From the heap, which is part of the image: the firmware reaches the lowest GiB alone.
+    // From the heap, which is part of the image: the firmware can reach only the lowest GiB.
     let page = Vec::leak(alloc::vec![Page::ZERO]);
-    let below = devices::driver_host(mailbox.region, mailbox.coherent);
-    let firmware = mailbox.window.and_then(|it| Firmware::new(below, it, page));
+    let host = devices::driver_host(mailbox.region, mailbox.coherent);
+    let firmware = mailbox.window.and_then(|it| Firmware::new(host, it, page));
     let Some(mut firmware) = firmware else { return };
     match firmware.speed_up() {
         Some(hz) => info!("the cores' clock: {} MHz", hz / 1_000_000),
@@ -34,38 +33,25 @@ pub fn initialise(tree: &Tree) {
     *FIRMWARE.lock() = Some(firmware);
 }
 
-/// Has the loader try the other partition at the next start; whether it will. A board without this firmware has nobody
-/// to tell.
+/// Asks the loader to boot the trial partition once. Returns false only if there is a firmware and it refuses.
 pub fn request_trial_boot() -> bool {
     let mut firmware = FIRMWARE.lock();
     firmware.as_mut().is_none_or(Firmware::try_once)
 }
 
-/// After so long the firmware is asked again how the board is, microseconds. It answers within a fraction of a
-/// millisecond; one that does not is waited for much longer, which heartbeats would feel.
-const AGAIN_US: u64 = 1_000_000;
-const AGAIN_IF_SILENT_US: u64 = 600_000_000;
-
-/// What the firmware said last, and until when that will do, by the counter.
-static LAST: Mutex<(Option<BoardHealth>, u64)> = Mutex::new((None, 0));
-
-/// How the board is, or was a moment ago; none if its firmware does not tell.
+/// The board's recent temperature and throttling, if its firmware reports them.
 pub fn current() -> Option<BoardHealth> {
-    let (last, until) = &mut *LAST.lock();
-    if *until <= timer::now() {
-        let told = FIRMWARE.lock().as_mut().and_then(Firmware::health);
-        *last = told.map(|it| BoardHealth {
-            temperature: it.temperature,
-            slowed: it.throttled[0],
-            slowed_earlier: it.throttled[1],
-        });
-        let again = last.map_or(AGAIN_IF_SILENT_US, |_| AGAIN_US);
-        *until = timer::now() + timer::ticks(again);
-    }
-    *last
+    HEALTH.lock().get(|| {
+        let health = FIRMWARE.lock().as_mut()?.health()?;
+        Some(BoardHealth {
+            temperature: health.temperature,
+            slowed: health.throttled[0],
+            slowed_earlier: health.throttled[1],
+        })
+    })
 }
 
-/// Tells the operator how the board is.
+/// Prints the board's health on the console.
 pub fn print_status() {
     if let Some(health) = current() {
         info!("status: {health}");

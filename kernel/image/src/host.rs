@@ -8,11 +8,13 @@ use el2_hyp::guest::Guest;
 use el2_hyp::host::{Host, HostInterrupt};
 use el2_hyp::meter::Meter;
 use el2_hyp::stage2::{Fault, dirty};
+use kernel::disk::GuestDisk;
 use platform::gic::{GicError, KICK};
 
 use crate::interrupts::{self, Interrupts};
 use crate::percore::{self, PerCore};
 use crate::protection::traffic;
+use crate::wiring::disk::Volumes;
 use crate::{console, disk, fault, guests, housekeeping, net, run_queue, smp, wall_clock, work};
 
 /// QEMU's GICv2 does not look at its lines when a guest ends a physical interrupt through a list register: a timer that
@@ -102,7 +104,7 @@ impl CoreHost {
     }
 
     fn is_console_due(&self) -> bool {
-        self.core == housekeeping::CORE && console::next_due() <= timer::now()
+        self.core == housekeeping::CORE && console::CONSOLE.next_due().0 <= timer::now()
     }
 
     /// Takes an interrupt while no vCPU is loaded.
@@ -225,8 +227,8 @@ impl CoreHost {
 
 impl Host for CoreHost {
     type Console<'a> = GuestConsole;
-    type Network<'a> = net::ports::Batch<'a, Self>;
-    type Disk<'a> = disk::GuestDisk;
+    type Network<'a> = kernel::net::Batch<'a, Self>;
+    type Disk<'a> = GuestDisk<Volumes>;
 
     #[inline(always)]
     fn core(&self) -> u8 {
@@ -334,7 +336,7 @@ impl Host for CoreHost {
     }
 
     fn time_of_day(&self) -> u32 {
-        wall_clock::seconds()
+        wall_clock::CLOCK.seconds()
     }
 
     fn memory_fault(&self, guest: usize, fault: Fault) -> dirty::FaultOutcome {
@@ -347,15 +349,15 @@ impl Host for CoreHost {
     }
 
     #[inline]
-    fn network(&self) -> net::ports::Batch<'_, Self> {
+    fn network(&self) -> kernel::net::Batch<'_, Self> {
         net::network()
             .expect("a card is a port of a switch")
             .batch(self)
     }
 
     #[inline]
-    fn disk(&self, guest: usize, slot: usize) -> disk::GuestDisk {
-        disk::GuestDisk::new(guest, slot)
+    fn disk(&self, guest: usize, slot: usize) -> GuestDisk<Volumes> {
+        GuestDisk::new(Volumes, guest, slot)
     }
 }
 
@@ -366,13 +368,13 @@ impl Sink for GuestConsole {
     #[inline]
     fn put(&mut self, byte: u8) {
         match guests::gate(self.0).clear() {
-            Some(cleared) => console::put(self.0, byte, &cleared),
+            Some(cleared) => console::CONSOLE.put(self.0, byte, &cleared),
             None => traffic::hold_console_byte(self.0, byte),
         }
     }
 
     #[inline]
     fn waiting(&self) -> usize {
-        console::waiting(self.0)
+        console::CONSOLE.waiting(self.0)
     }
 }

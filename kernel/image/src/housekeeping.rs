@@ -2,40 +2,37 @@
 //! in its cluster.
 
 use el2_hyp::arch::timer;
-use el2_hyp::host::Host;
 
-use crate::disk::{self, BoardDisk};
-use crate::{
-    agent, console, guests, journal, net, power, replication, standalone, upgrade, volumes,
-};
+use crate::host::CoreHost;
+use crate::{agent, console, disk, guests, net, power, replication, standalone, wiring};
 
 /// The core that does it, which the devices' interrupts go to.
 pub const CORE: u8 = 0;
 
 /// When the first of it is due, by the counter.
 pub fn next_due() -> u64 {
-    let network = net::network().map_or(u64::MAX, |network| network.next_event());
-    let disk = disk::disk().map_or(u64::MAX, BoardDisk::next_event);
+    let network = net::network().map_or(u64::MAX, |network| network.next_due().0);
+    let disk = disk::disk().map_or(u64::MAX, |disk| disk.next_due().0);
     network
         .min(disk)
-        .min(replication::next_due())
+        .min(replication::next_due().0)
         .min(guests::next_due())
         .min(power::next_due())
         .min(agent::next_event())
-        .min(console::next_due())
+        .min(console::CONSOLE.next_due().0)
 }
 
 /// Does what is due, but for the console's. No lock is held.
-pub fn poll(host: &impl Host) {
+pub fn poll(host: &CoreHost) {
     if let Some(disk) = disk::disk()
         && disk.is_due()
     {
-        serve_disk(host, disk);
+        wiring::disk::poll(host, disk);
     }
     if let Some(network) = net::network()
         && network.is_due()
     {
-        network.serve(host);
+        network.poll(host);
     }
     if replication::is_due() {
         replication::serve(host);
@@ -53,30 +50,5 @@ pub fn poll(host: &impl Host) {
         }
     } else if standalone::is_due() {
         standalone::serve(host);
-    }
-}
-
-fn serve_disk(host: &impl Host, disk: &'static BoardDisk) {
-    let served = disk.serve(host);
-    if let Some(well) = served.journal {
-        journal::completed(well);
-    }
-    if let Some(well) = served.upgrade {
-        upgrade::completed(well);
-    }
-    if let Some(well) = served.volumes {
-        volumes::completed(well);
-    }
-    if served.is_broken {
-        volumes::completed(false);
-        journal::lose_disk();
-    } else {
-        // Before the guests: they ask for one request at a time.
-        journal::poll();
-        volumes::poll();
-    }
-    disk.tell_guests(host, served.is_broken);
-    if served.is_broken {
-        replication::lose_disk();
     }
 }

@@ -20,7 +20,6 @@
 //!   that another board has, too.
 //! - [`agent`]: the board's part in its cluster.
 //! - [`images`]: what guests are started from.
-//! - [`upgrade`]: the next image for a board that boots from a card.
 //! - [`housekeeping`]: what core 0 does for the whole board.
 //! - [`operator`]: what is asked for at the console.
 //! - [`work`]: what takes long, in steps.
@@ -35,7 +34,6 @@ mod boot;
 mod clock;
 mod console;
 mod core_loop;
-mod damage;
 mod devices;
 mod disk;
 mod fault;
@@ -45,7 +43,6 @@ mod host;
 mod housekeeping;
 mod image_streams;
 mod interrupts;
-mod journal;
 mod led;
 mod libcalls;
 mod memory;
@@ -62,7 +59,6 @@ mod smp;
 mod spectre;
 mod standalone;
 mod system;
-mod upgrade;
 mod usage;
 mod volumes;
 mod wall_clock;
@@ -81,7 +77,7 @@ use el2_hyp::arch::{maintenance, setup, vectors};
 use el2_hyp::frame::Mac;
 use el2_hyp::guest::Hardware;
 use kernel::guests::GuestHardware;
-use kernel::images;
+use kernel::{alert, images, info, warn};
 use platform::tree::{Gic, Tree};
 use spin::Once;
 
@@ -178,12 +174,12 @@ fn read_package(archive: &'static [u8]) -> Option<Package<'static>> {
     if let Some(damage) = package.damage() {
         alert!(Package, "the boot package is damaged: {damage}");
     }
-    console::set_mode(match package.manifest().summary().console {
+    console::CONSOLE.set_mode(match package.manifest().summary().console {
         ConsoleMode::All => console::Mode::All,
         ConsoleMode::Focus => console::Mode::Focus,
     });
     if let Some(key) = package.settings().escape {
-        console::set_escape(key);
+        console::CONSOLE.set_escape(key);
     }
     info!(
         "board {} of cluster {}",
@@ -197,7 +193,7 @@ fn read_package(archive: &'static [u8]) -> Option<Package<'static>> {
 /// opening of the devices as well.
 #[inline(never)]
 fn start_disk(found: &mut devices::Devices) {
-    disk::initialise(found.disk.take());
+    disk::initialise(found.disk.take(), volumes::sums::erase_later);
 }
 
 /// Opens the board's own devices. What it needs of the stack is not to lie below the guests' making.
@@ -233,7 +229,9 @@ fn start_devices(tree: &Tree, package: Option<&Package<'static>>) {
         network.set_time_server(server);
     }
     start_disk(&mut found);
-    upgrade::initialise(tree.loader);
+    if let Some((disk, loader)) = disk::disk().zip(tree.loader) {
+        disk::UPGRADE.initialise(disk, loader);
+    }
     // What they had to say before their interrupts were let through left a line up, and an edge that nobody saw:
     // without this look there would never be another.
     if let Some(network) = net::network() {

@@ -14,7 +14,7 @@ use crate::{
 
 /// Sees to everything that has come in on the line.
 pub fn serve(host: &CoreHost) {
-    console::interrupt(|command| match command {
+    console::CONSOLE.interrupt(|command| match command {
         Command::Input { guest, byte } => {
             if let Some(slot) = guests::find(guest) {
                 // A guest that does not read loses what its FIFO cannot hold, as on a real line.
@@ -108,7 +108,7 @@ fn print_status() {
     replication::print_status();
     protection::stats::print_status();
     if let Some(network) = net::network() {
-        network.print_status();
+        network.print_status(&guests::GUESTS);
     }
     for (core, instructions) in percore::instructions().enumerate() {
         let now = timer::microseconds(timer::now());

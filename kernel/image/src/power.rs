@@ -90,7 +90,7 @@ pub fn poll() {
     {
         check_cores(manager);
     }
-    let next = led::poll().min(CHECK_AT.load(Ordering::Relaxed));
+    let next = led::poll().0.min(CHECK_AT.load(Ordering::Relaxed));
     DUE.store(next, Ordering::Relaxed);
 }
 
@@ -127,14 +127,14 @@ pub fn give_up() -> ! {
     if manager().is_some() {
         restart();
     }
-    console::flush();
+    console::CONSOLE.flush();
     smp::halt()
 }
 
 /// Turns the board off.
 pub fn off() -> ! {
     info!("the board turns itself off");
-    console::flush();
+    console::CONSOLE.flush();
     if let Some(manager) = manager() {
         manager.halt();
         smp::halt()
@@ -143,14 +143,14 @@ pub fn off() -> ! {
         platform::smp::power_off(power.firmware);
     }
     warn!("the firmware cannot turn the board off: it may be unplugged now");
-    console::flush();
+    console::CONSOLE.flush();
     smp::halt()
 }
 
 /// Starts the board anew.
 pub fn restart() -> ! {
     info!("the board restarts");
-    console::flush();
+    console::CONSOLE.flush();
     if let Some(manager) = manager() {
         manager.restart();
         smp::halt()
@@ -159,6 +159,6 @@ pub fn restart() -> ! {
         platform::smp::restart(power.firmware);
     }
     warn!("the firmware cannot restart the board: it may be unplugged now");
-    console::flush();
+    console::CONSOLE.flush();
     smp::halt()
 }

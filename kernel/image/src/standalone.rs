@@ -75,7 +75,7 @@ fn start(source: Box<GuestSource>) {
 
 /// Starts the guests that wait for the time, unless it may come any moment.
 fn start_waiting() {
-    if !net::ntp::is_awaited() {
+    if !net::network().is_some_and(net::Network::is_time_awaited) {
         let waiting = AWAIT_TIME.swap(0, Ordering::Relaxed);
         let places = (0..MAX_BOARD_GUESTS).filter(|id| waiting >> id & 1 != 0);
         places.for_each(guests::start);
@@ -84,7 +84,8 @@ fn start_waiting() {
 
 /// Whether [`serve`] has something to do.
 pub fn is_due() -> bool {
-    let starts = AWAIT_TIME.load(Ordering::Relaxed) != 0 && !net::ntp::is_awaited();
+    let starts = AWAIT_TIME.load(Ordering::Relaxed) != 0
+        && !net::network().is_some_and(net::Network::is_time_awaited);
     guests::has_event() || events::has_events() || starts
 }
 
@@ -242,7 +243,7 @@ fn hand_over(host: &impl Host, name: StreamId) {
     };
     // The end of the copy that departs is another core's, which closes its lane.
     let report = inbox::report(from, name);
-    console::move_guest(from, to);
+    console::CONSOLE.move_guest(from, to);
     guests::depart(host, from);
     permit(to);
     guests::arrive(host, to, *parts);

@@ -40,10 +40,11 @@ unsafe impl System for Image {
     }
 
     fn log(message: Arguments<'_>) {
-        console::print_line(message);
+        console::CONSOLE.print_line(message);
+        console::LOG.append(message);
     }
 
     fn keep_alert(kind: AlertKind, message: Arguments<'_>) {
-        console::remote::raise_silently(kind, message);
+        console::LOG.raise(kind, message);
     }
 }

@@ -21,7 +21,7 @@ const BYTES: &str = "hearth_guest_disk_written_bytes_total{board=\"alpha\",guest
 /// For so long the other board is away.
 const ABSENCE: Duration = Duration::from_secs(60);
 /// Behind it stand KiB.
-const SENT: &str = "is in step again, for ";
+const SENT: &str = " again, for ";
 const RETIRED: &str = "core 0 has retired ";
 
 /// Counts everything once.

@@ -63,7 +63,7 @@ impl<H: Host> AgentHost<'_, H> {
                 verdict,
             };
             let (said, mut room) = ((&key, &Body::Seen(seen)), FrameBuffer::EMPTY);
-            self.network.send_bulk(from, said, &mut room, self.view);
+            kernel::net::FrameBatch::send_bulk(self.view, from, said.0, said.1, &mut room);
         }
     }
 

@@ -36,7 +36,6 @@ use el2_hyp::host::Host;
 use el2_hyp::sched::{Cap, Weight};
 
 use super::BoardClusterState;
-use super::addresses::nic_counts;
 use super::arrivals::is_freeing_slot;
 use super::copy::{GuestCopy, PendingMigration, PendingStandby};
 use super::saves::save_failure;
@@ -48,8 +47,11 @@ use crate::migration::{events, inbox, progress};
 use crate::net::datagram::{BULK_PORT, FrameBuffer};
 use crate::protection::stats;
 use crate::run_queue;
-use crate::upgrade::{self, SealedImage};
-use crate::{console, damage, health, info, journal, replication, volumes, warn};
+use crate::{console, disk, health, info, replication, volumes, warn};
+use kernel::agent::addresses::nic_counts;
+use kernel::agent::services;
+use kernel::net::FrameBatch as _;
+use kernel::upgrade::SealedImage;
 
 impl<H: Host> AgentHost<'_, H> {
     /// What became of a guest that the agent does not know yet.
@@ -140,17 +142,17 @@ impl<H> Store for AgentHost<'_, H> {
 
 impl<H: Host> agent::AgentHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
     fn send(&mut self, to: Destination, frame: &[u8]) {
-        self.network.send_datagram(to, frame, self.view);
+        self.view.send_datagram(to, frame);
     }
 
     fn send_stream(&mut self, to: agent::StreamPeer, key: &StreamKey, body: &Body<'_>) {
         let mut buffer = FrameBuffer::EMPTY;
-        self.network
-            .send_bulk(to.endpoint(BULK_PORT), (key, body), &mut buffer, self.view);
+        self.view
+            .send_bulk(to.endpoint(BULK_PORT), key, body, &mut buffer);
     }
 
     fn stream_capacity(&mut self, to: agent::StreamPeer) -> usize {
-        self.network.stream_capacity(to.endpoint(BULK_PORT))
+        self.view.stream_capacity(to.endpoint(BULK_PORT))
     }
 
     fn doubt_link(&mut self, to: Destination) {
@@ -160,29 +162,29 @@ impl<H: Host> agent::AgentHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
     }
 
     fn persist(&mut self, place: Journal, record: &[u8]) {
-        journal::write(place, record);
+        disk::JOURNAL.write(place, record);
     }
 
     fn persisted(&mut self) -> Result<u32, JournalLost> {
-        journal::progress()
+        disk::JOURNAL.progress()
     }
 
     fn card(&mut self, step: CardStep, digest: &Digest, seal: &Seal) -> CardState {
         let state = &self.state;
-        upgrade::step(step, digest, || {
+        disk::UPGRADE.step(step, digest, || {
             let mut keys = state.keys.iter().flatten();
             let key = keys.find(|key| key.cluster == seal.cluster)?;
             let image = state.images.find(digest)?.clone();
-            Some(SealedImage::new(image, (*key, *seal)))
+            Some(SealedImage::new(image, *key, *seal))
         })
     }
 
     fn read_log(&self, from: u64, to: &mut [u8]) -> LogRange {
-        console::remote::read_log(from, to)
+        console::LOG.read(from, to)
     }
 
     fn alert(&self, index: u8) -> Option<Alert> {
-        console::remote::alert(index)
+        console::LOG.alert(index)
     }
 
     fn image(&self) -> u64 {
@@ -307,23 +309,36 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
             .ports()
             .iter()
             .map(|&port| self.network.port_counters(port));
-        Some(nics.zip(ports).map(nic_counts).collect())
+        Some(
+            nics.zip(ports)
+                .map(|(nic, port)| nic_counts(nic, port))
+                .collect(),
+        )
     }
 
     fn backend_report(&self, service: ServiceId, guest: GuestId) -> Option<BackendReport> {
-        self.report_backend(service, guest)
+        services::report_backend(
+            self.network.balancer(),
+            service,
+            guests::find(self.state.slot_of_any_epoch(guest)?)?,
+        )
     }
 
     fn announcer_report(&self, service: ServiceId) -> Option<AnnouncerReport> {
-        self.report_announcer(service)
+        services::report_announcer(self.network.balancer(), service)
     }
 
     fn learned_addresses(&self, guest: GuestId) -> LearnedAddresses {
-        self.report_addresses(guest)
+        let slot = self
+            .state
+            .slot_of_any_epoch(guest)
+            .and_then(|id| guests::GUESTS.find(id));
+        slot.map(services::report_addresses).unwrap_or_default()
     }
 
     fn withdraw_address(&mut self, address: [u8; 4], vlan: Option<u16>) {
-        self.withdraw(address, vlan);
+        self.balancer
+            .withdraw(self.network.balancer(), address, vlan);
     }
 
     fn is_asleep(&self, guest: GuestId) -> bool {
@@ -378,7 +393,7 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
     }
 
     fn damage(&self, from: u32) -> DamagePage {
-        damage::page(from)
+        disk::DAMAGE.page(from)
     }
 
     fn renewals(&self) -> Resyncs {
@@ -535,7 +550,7 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
     }
 
     fn listen(&mut self, guest: GuestId, from: u64, to: &mut [u8]) -> Option<(u64, usize)> {
-        console::read(self.state.slot_of_any_epoch(guest)?, from, to)
+        console::CONSOLE.read(self.state.slot_of_any_epoch(guest)?, from, to)
     }
 
     fn offer_input(&mut self, guest: GuestId, bytes: &[u8]) -> usize {

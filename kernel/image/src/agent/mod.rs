@@ -3,14 +3,12 @@
 //! - here: its life on core 0, which alone runs it.
 //! - [`host`]: what it does to the board.
 //! - [`state`]: what it keeps of it, with its [`copy`] of each guest.
-//! - [`addresses`]: which are whose.
 //! - [`view`]: a guest of the cluster state as a board starts it.
 //! - [`load`]: how busy the board is.
 //! - [`arrivals`], [`departures`]: guests that come and go.
 //! - [`saves`]: guests that are saved to files.
 //! - [`standbys`]: guests that are protected.
 //! - [`volumes`]: those that another board has, too.
-//! - [`services`]: the balancer's configuration and reports.
 //!
 //! **Time.** Core 0 serves it whenever a datagram has come or its deadline has passed: EL2's timer is armed for that,
 //! also while a guest runs there. Nothing else that the core does at EL2 takes longer than [`crate::host`] says, so
@@ -18,13 +16,11 @@
 //!
 //! **Locks.** The agent's is the first of all; only core 0 takes it, and never waits for it.
 
-mod addresses;
 mod arrivals;
 mod departures;
 mod host;
 mod load;
 mod saves;
-mod services;
 mod standbys;
 mod state;
 mod volumes;
@@ -45,18 +41,22 @@ use cluster_proto::wire::auth::ClusterKey;
 use cluster_proto::wire::message::Role;
 use el2_hyp::arch::{monitor, timer};
 use el2_hyp::guest::Hardware;
-use el2_hyp::host::{Host, Network as _};
+use el2_hyp::host::Network as _;
 use el2_hyp::lock::Mutex;
 use el2_hyp::machine::Version;
 use el2_hyp::record::header::VERSIONS;
+use kernel::agent::addresses::AddressSync;
 use kernel::agent::copy;
+use kernel::agent::services;
+use kernel::wall_clock::TimeSample;
 use smoltcp::wire::EthernetAddress;
 
 use crate::clock::{now, ticks_at};
+use crate::host::CoreHost;
 use crate::migration::{events, pending};
 use crate::net::datagram::FRAME_BYTES;
 use crate::run_queue::MAX_BOARD_GUESTS;
-use crate::{alert, guests, info, journal, led, memory, random, smp, upgrade, wall_clock, warn};
+use crate::{alert, disk, guests, info, led, memory, random, smp, wall_clock, warn};
 use crate::{image_streams, net};
 use state::{AgentHost, State};
 
@@ -75,7 +75,7 @@ const RESERVE: usize = 8;
 struct Member {
     agent: BoardAgent,
     state: State,
-    addresses: state::AddressRevision,
+    addresses: AddressSync,
     balancer: services::BalancerSync,
     /// What the console was told last.
     logged: LoggedStatus,
@@ -99,7 +99,7 @@ struct LoggedStatus {
 static MEMBER: Mutex<Member> = Mutex::new(Member {
     agent: Agent::new(),
     state: State::new(),
-    addresses: state::AddressRevision::NOTHING,
+    addresses: AddressSync::NEW,
     balancer: services::BalancerSync::NEW,
     logged: LoggedStatus {
         leader: None,
@@ -146,7 +146,7 @@ pub fn initialise(package: &Package<'static>, hardware: Hardware) {
         capacity: capacity(hardware),
         edition: settings.edition,
         is_random: random::is_random(),
-        journal: journal::is_possible(),
+        journal: disk::disk().is_some_and(|disk| disk.can_hold_journal()),
         pace: settings.pace,
         former_pace: settings.former_pace,
         ..Setup::new(
@@ -175,7 +175,7 @@ pub fn initialise(package: &Package<'static>, hardware: Hardware) {
         .agent
         .enable_image_streams(image_streams::take_rings());
     member.state.begin(package, setup.key, setup.former_key);
-    wall_clock::follow_cluster();
+    wall_clock::CLOCK.follow_cluster();
     if let Some(network) = net::network() {
         network.join_cluster();
     }
@@ -209,7 +209,7 @@ fn recover(agent: &mut BoardAgent, setup: &mut Setup, package: &Package<'static>
         station,
     );
     let mut outcome = Ok(Recovered::Nothing);
-    let opened = journal::open(owner, |found| match found {
+    let opened = disk::JOURNAL.open(disk::disk(), owner, |found| match found {
         Found::Nothing => {}
         Found::Foreign => {
             info!(
@@ -273,7 +273,7 @@ pub fn is_due() -> bool {
     }
     let datagram = || net::network().is_some_and(net::Network::has_datagram);
     guests::has_event()
-        || journal::has_progress()
+        || disk::JOURNAL.has_progress()
         || events::has_events()
         || pending::has_pending()
         || next_event() <= timer::now()
@@ -281,7 +281,7 @@ pub fn is_due() -> bool {
 }
 
 /// Core 0 does what is due, and counts what that costs. No lock is held.
-pub fn serve(host: &impl Host) {
+pub fn serve(host: &CoreHost) {
     let Some(network) = net::network() else {
         return;
     };
@@ -293,19 +293,18 @@ pub fn serve(host: &impl Host) {
     }
 }
 
-fn take_turn(host: &impl Host, network: &'static net::Network) {
+fn take_turn(host: &CoreHost, network: &'static net::Network) {
     let member = &mut *MEMBER.lock();
     let view = network.batch(host);
     let mut hands = AgentHost {
         state: &mut member.state,
-        addresses: &mut member.addresses,
         balancer: &mut member.balancer,
         host,
         network,
         view: &view,
     };
     let agent = &mut member.agent;
-    if let Some((at, unix_ms)) = net::ntp::take() {
+    if let Some(TimeSample { at, unix_ms }) = network.take_time() {
         agent.set_time(at, Source::Ntp, unix_ms);
     }
     let mut buffer = [0; FRAME_BYTES];
@@ -331,12 +330,15 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
     }
     let late = now().since(agent.deadline());
     LATEST.fetch_max(late.0, Ordering::Relaxed);
-    if agent.deadline() <= now() || journal::has_progress() {
+    if agent.deadline() <= now() || disk::JOURNAL.has_progress() {
         agent.tick(now(), &mut hands);
         hands.state.machine = machine_for(agent.node().common_version());
     }
     if let Some(time) = agent.time_of_day(now()) {
-        wall_clock::set(now(), time.unix_ms);
+        wall_clock::CLOCK.set(TimeSample {
+            at: now(),
+            unix_ms: time.unix_ms,
+        });
     }
     if !agent.node().keeps_former_key() && hands.state.retire_former_key() {
         // Their streams would go on under the former key for ever.
@@ -348,8 +350,12 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
     hands.drop_stale_arrivals(agent);
     hands.apply_shares(agent.node().cluster_state());
     hands.keep_volumes(agent);
-    hands.sync_reserved_addresses(agent);
-    hands.sync_services(agent);
+    if let Some(package) = &hands.state.package
+        && let Some(reserved) = member.addresses.poll(agent, package)
+    {
+        network.reserve_addresses(reserved);
+    }
+    hands.balancer.poll(agent, hands.state, host, &view);
     if network.has_link() {
         network.set_link_peers(agent.linked());
     }
@@ -357,8 +363,8 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
     let deadline = poll_at.into_iter().fold(agent.deadline(), Ord::min);
     DUE.store(ticks_at(deadline), Ordering::Relaxed);
     view.finish();
-    journal::poll();
-    upgrade::poll();
+    disk::JOURNAL.poll();
+    disk::UPGRADE.poll();
     crate::volumes::poll();
     log_changes(agent, &mut member.logged, network.mac());
 }
@@ -392,7 +398,7 @@ fn log_changes(agent: &BoardAgent, logged: &mut LoggedStatus, own: [u8; 6]) {
         return;
     }
     let before = core::mem::replace(logged, seen);
-    led::set_role(match (seen.leased, seen.leads) {
+    led::STATUS.set_role(match (seen.leased, seen.leads) {
         (false, _) => led::ClusterRole::Outside,
         (true, false) => led::ClusterRole::Member,
         (true, true) => led::ClusterRole::Leader,

@@ -31,7 +31,6 @@ use super::stream::{Route, StreamSender, TIMEOUT};
 use super::{events, progress, report, room};
 use crate::clock::now;
 use crate::guests::{self, GuestSlot};
-use crate::net;
 use crate::volumes::snapshot;
 use crate::{info, warn};
 
@@ -318,7 +317,11 @@ impl Departure {
         if let ReceiverStatus::Refused(why) = self.outlet.out.status() {
             return Err(Failed::Refused(why));
         }
-        let may_leave = || guests::gate(self.place).permit().covers(net::now());
+        let may_leave = || {
+            guests::gate(self.place)
+                .permit()
+                .covers(kernel::time::now())
+        };
         if self.to == Target::File && !may_leave() {
             return Err(Failed::Leaseless);
         }

@@ -169,10 +169,17 @@ impl Packing {
         };
         let mut number = 0;
         for batch in self.buffer[..bytes].chunks(BATCH * CHUNK) {
-            let view = network.batch(host);
+            let (here, _) = (crate::host::CoreHost::current(), host);
+            let view = network.batch(&here);
             for bytes in batch.chunks(CHUNK) {
                 let chunk = (&self.key, &Body::Chunk { number, bytes });
-                network.send_bulk(NOBODY, chunk, &mut self.to_send, &view);
+                kernel::net::FrameBatch::send_bulk(
+                    &view,
+                    NOBODY,
+                    chunk.0,
+                    chunk.1,
+                    &mut self.to_send,
+                );
                 number += 1;
             }
             view.finish();

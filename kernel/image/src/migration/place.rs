@@ -68,7 +68,7 @@ impl Migratable for GuestSlot {
     }
 
     fn behind(&self, port: PortId) -> Stations {
-        net::learned_stations(port)
+        net::network().map_or(Stations::new(), |network| network.learned_stations(port))
     }
 
     fn balancer(&self) -> Option<&Balancer> {
@@ -76,10 +76,10 @@ impl Migratable for GuestSlot {
     }
 
     fn said(&self, from: u64, to: &mut [u8]) -> Option<(u64, usize)> {
-        console::read_with_withheld(self.guest.id, from, to)
+        console::CONSOLE.read_with_withheld(self.guest.id, from, to)
     }
 
     fn has_said(&self, from: u64, said: &[u8]) {
-        console::restore(self.guest.id, from, said);
+        console::CONSOLE.restore(self.guest.id, from, said);
     }
 }

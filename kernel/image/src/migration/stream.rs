@@ -14,7 +14,7 @@ use super::inbox;
 use crate::clock::now;
 use crate::net;
 use crate::net::datagram::FrameBuffer;
-use crate::net::ports::Batch;
+use kernel::net::FrameBatch;
 
 /// Chunks that a turn makes or looks at, with their tags, some 2,700 instructions each: heartbeats wait for a turn.
 pub const BATCH: usize = 16;
@@ -49,10 +49,8 @@ impl Route {
         }
     }
 
-    fn send(&mut self, body: &Body<'_>, view: &Batch<'_, impl Host>) {
-        if let Some(network) = net::network() {
-            network.send_bulk(self.peer, (&self.key, body), &mut self.to_send, view);
-        }
+    fn send(&mut self, body: &Body<'_>, view: &impl FrameBatch) {
+        view.send_bulk(self.peer, &self.key, body, &mut self.to_send);
     }
 }
 
@@ -99,11 +97,12 @@ impl StreamSender {
         let Some(network) = net::network() else {
             return (0, 0);
         };
-        let (view, now) = (network.batch(host), now());
+        let (here, _) = (crate::host::CoreHost::current(), host);
+        let (view, now) = (network.batch(&here), now());
         if network.has_link() && self.out.has_lost(now) {
             network.report_link_loss(self.way.peer.address);
         }
-        let room = BATCH.min(network.stream_capacity(self.way.peer));
+        let room = BATCH.min(view.stream_capacity(self.way.peer));
         self.is_card_full = room == 0;
         let (mut chunks, mut done) = (0, 0);
         while chunks < room
@@ -125,13 +124,14 @@ impl StreamSender {
     /// Asks the other end how it stands.
     pub fn ask(&mut self, host: &impl Host) {
         if let Some((network, last)) = net::network().zip(self.out.last()) {
-            let view = network.batch(host);
+            let (here, _) = (crate::host::CoreHost::current(), host);
+            let view = network.batch(&here);
             self.send_chunk(last, &view);
             view.finish();
         }
     }
 
-    fn send_chunk(&mut self, number: u32, view: &Batch<'_, impl Host>) {
+    fn send_chunk(&mut self, number: u32, view: &impl FrameBatch) {
         for body in self.out.frames(number) {
             self.way.send(&body, view);
         }
@@ -200,7 +200,8 @@ impl StreamReceiver {
         }
         (self.told, self.is_untold) = (timer::now(), false);
         if let Some(network) = net::network() {
-            let view = network.batch(host);
+            let (here, _) = (crate::host::CoreHost::current(), host);
+            let view = network.batch(&here);
             self.way
                 .send(&Body::Seen(self.into.ack(self.verdict)), &view);
             view.finish();

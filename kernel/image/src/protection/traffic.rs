@@ -19,9 +19,9 @@ use el2_hyp::switch::{Delivery, Forwarded, Loss, PortId};
 use crate::guests::{self, GuestSlot};
 use crate::memory::Owned;
 use crate::migration::inbox;
-use crate::net::ports::Batch;
 use crate::run_queue::MAX_BOARD_GUESTS;
 use crate::{console, net, replication};
+use kernel::net::FrameBatch;
 
 /// Frames that go on in one step.
 const BATCH: usize = 64;
@@ -106,7 +106,7 @@ pub(super) fn take_waiting(place: usize) -> Option<u64> {
 
 /// A frame of a guest whose gate has not cleared it.
 #[cold]
-pub fn send(place: usize, from: PortId, frame: &Frame, view: &Batch<'_, impl Host>) -> Forwarded {
+pub fn send(place: usize, from: PortId, frame: &Frame, view: &impl FrameBatch) -> Forwarded {
     let (mut outbound, gate) = (TRAFFIC[place].outbound.lock(), guests::gate(place));
     if let Some(cleared) = gate.clear() {
         return view.forward_buffered(from, frame, &cleared);
@@ -127,9 +127,9 @@ pub fn send(place: usize, from: PortId, frame: &Frame, view: &Batch<'_, impl Hos
 #[cold]
 pub fn hold_console_byte(place: usize, byte: u8) {
     let _outbound = TRAFFIC[place].outbound.lock();
-    console::withhold(place, byte);
+    console::CONSOLE.withhold(place, byte);
     match guests::gate(place).clear() {
-        Some(cleared) => console::release(place, u64::MAX, &cleared),
+        Some(cleared) => console::CONSOLE.release(place, u64::MAX, &cleared),
         None => note_waiting(place),
     }
 }
@@ -142,7 +142,7 @@ pub fn diverts(place: usize) -> bool {
 
 /// A frame for the port of a guest that may stand still.
 #[cold]
-pub fn receive(place: usize, to: PortId, frame: &Frame, view: &Batch<'_, impl Host>) -> Delivery {
+pub fn receive(place: usize, to: PortId, frame: &Frame, view: &impl FrameBatch) -> Delivery {
     let mut inbound = TRAFFIC[place].inbound.lock();
     let queue = inbound
         .as_mut()
@@ -174,7 +174,7 @@ pub(super) fn clear(host: &impl Host, slot: &GuestSlot, checkpoint: u64, said: u
     let gate = guests::gate(slot.guest.id);
     gate.note_acknowledged(checkpoint);
     if let Some(cleared) = gate.clear_before(checkpoint) {
-        console::release(slot.guest.id, said, &cleared);
+        console::CONSOLE.release(slot.guest.id, said, &cleared);
     }
     slot.guest.resume_consoles(host);
     if !slot.guest.has_all_in_record() {
@@ -226,7 +226,8 @@ pub(super) fn flow(host: &impl Host, slot: &GuestSlot) -> u64 {
         return u64::MAX;
     };
     let (traffic, gate) = (&TRAFFIC[slot.guest.id], guests::gate(slot.guest.id));
-    let view = network.batch(host);
+    let (here, _) = (crate::host::CoreHost::current(), host);
+    let view = network.batch(&here);
     let (mut due, mut has_room) = (u64::MAX, false);
     if let Some(queue) = traffic.outbound.lock().as_mut() {
         due = queue.flow(&mut |from, checkpoint, frame, is_patient| {
@@ -279,7 +280,7 @@ pub(super) fn release(host: &impl Host, slot: &GuestSlot) -> bool {
     let is_through = close(&mut outbound);
     if let Some(cleared) = gate.clear_before(gate.awaited()).filter(|_| is_through) {
         // Under the lock, so that nothing overtakes.
-        console::release(place, u64::MAX, &cleared);
+        console::CONSOLE.release(place, u64::MAX, &cleared);
         gate.stop_holding();
     }
     drop(outbound);
@@ -295,6 +296,6 @@ pub(super) fn discard(slot: &GuestSlot) {
     traffic.inbound.lock().take();
     traffic.diverts.store(false, Ordering::Release);
     if slot.guest.stop_reason().is_some_and(|it| it != Stop::Ended) {
-        console::release_all(slot.guest.id);
+        console::CONSOLE.release_all(slot.guest.id);
     }
 }

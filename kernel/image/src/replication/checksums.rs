@@ -14,8 +14,8 @@ use el2_hyp::volume::Sector;
 use el2_hyp::volume::checksums::{BLOCK_BYTES, Block, Checksums, MAX_NOTED, Sum, area};
 use el2_hyp::volume::table::{BLOCK_SECTORS, Table};
 
-use crate::disk::{BoardDisk, CHECKSUMS, DmaBuffer, disk};
-use crate::{console, info, memory};
+use crate::disk::{BoardDisk, BoardIo, DmaBuffer, disk};
+use crate::{info, memory};
 
 /// How often those that have changed are written.
 const WRITE_BACK_INTERVAL: Span = Span::millis(5_000);
@@ -93,7 +93,7 @@ pub fn yield_area_to(table: &Table) -> bool {
 fn report_disabled() {
     let message = "disk: replicated volumes have no checksums: they need its last thousandth free, and memory";
     info!("{message}");
-    console::remote::raise_silently(Kind::NoChecksums, format_args!("{message}"));
+    kernel::log::keep_alert(Kind::NoChecksums, format_args!("{message}"));
 }
 
 /// Does something with them, if there are any.
@@ -173,7 +173,7 @@ pub fn poll(now: Micros) {
     // A place is kept free for it.
     if disk
         .transfer(
-            CHECKSUMS,
+            BoardIo::Checksums,
             operation,
             disk.absolute(first),
             &mut cache.buffer,

@@ -1,5 +1,11 @@
-//! One guest's replicated volumes on this board, as the cluster state has them: it owns them, or follows the board that
-//! does.
+//! This board's replica of one guest's volumes.
+//!
+//! A group runs the protocol's [`Owner`] while the guest is here, and its [`Follower`] otherwise. It switches between
+//! them when the cluster state moves the guest, but only after the disk has finished the old role's requests. The
+//! position in the stream of writes survives the switch, so a new owner can tell which followers need a resync.
+//!
+//! An *epoch* counts the guest's changes of ownership. An *era* counts the times that the cluster was formed; epochs of
+//! different eras cannot be compared.
 
 pub mod conversion;
 mod report;
@@ -22,7 +28,7 @@ use cluster_proto::state::types::{Replicas, SetChange};
 use el2_hyp::device::virtio::block::disk::{self, DmaSegment, Operation, Refused};
 use el2_hyp::volume::{Extent, Sector};
 
-use super::requests::{Completions, Requests};
+use super::requests::{Completions, Requests, Transfer};
 use super::store::Store;
 use super::{Mismatch, ReplicatedDevice};
 use crate::disk::{ReplicaIo, VolumeError};
@@ -30,26 +36,25 @@ use crate::net::datagram::FrameBuffer;
 use crate::{guests, info, net, random};
 use conversion::Conversion;
 
-/// Chunks that either end of a stream keeps.
+/// The chunks that each end of a stream buffers, for retransmission and reordering.
 const RING_CHUNKS: usize = 64;
-/// How often a set is looked at that nobody calls.
+/// The longest time between two polls.
 const POLL_INTERVAL: Span = Span::millis(100);
 
-/// How long the writes that a guest leaves behind have to reach all copies. If they do, nothing has to be compared at
-/// its next start.
+/// How long a stopped guest's last writes may take to reach all replicas. If they do, its next start needs no resync.
 const FINAL_WRITES_TIMEOUT: Span = Span::millis(1_000);
 
-/// The number of the board's last stream. A guest may have several sets in one epoch, one after another, and no two of
-/// their streams have the same key.
+/// Numbers this board's streams. It is global because a guest can have several groups in turn within one epoch, and no
+/// two streams may derive the same key.
 static LAST_STREAM_NUMBER: AtomicU32 = AtomicU32::new(0);
 
 type Ring = Box<[Chunk]>;
 
-/// What a set knows of the cluster.
+/// The part of the cluster state that a group needs.
 pub struct ClusterView {
     pub replicas: Replicas,
     pub others: PeerBoards,
-    /// Where these boards are, as far as that is known.
+    /// The network addresses of `others`, where they are known.
     pub endpoints: heapless::Vec<(BoardId, Endpoint), PEERS>,
     pub epoch: Epoch,
     pub owner: Option<BoardId>,
@@ -60,7 +65,6 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
-    /// Where another board with a replica is.
     pub fn endpoint(&self, board: BoardId) -> Option<Endpoint> {
         self.endpoints
             .iter()
@@ -70,45 +74,46 @@ impl ClusterView {
 }
 
 enum Role {
-    /// None, until the disk is done with what the one before had under way.
+    /// The group is new, retired, or between two roles.
     None,
     Owner(Box<Owner<Ring>>),
     Follower(Box<Follower<Ring>>),
 }
 
-/// How frames leave: to where, under which key, and room to make them in.
-pub type SendFrame<'a> = dyn FnMut(Endpoint, (&StreamKey, &Body<'_>), &mut FrameBuffer) + 'a;
+/// Sends a stream's frame to an endpoint, authenticated with the key and built in the buffer.
+pub type SendFrame<'a> = dyn FnMut(Endpoint, &StreamKey, &Body<'_>, &mut FrameBuffer) + 'a;
 
-/// The volumes.
+/// The replica, with its role in the protocol and the guest's pending requests.
 pub struct ReplicaGroup {
-    /// Its number.
+    /// The group's index on this board, which its disk requests carry in their tags.
     index: usize,
     pub guest: GuestId,
-    /// Where the guest is among the board's, if it is here.
+    /// The guest's slot, if the guest is on this board.
     pub guest_slot: Option<usize>,
     pub requests: Requests,
     view: Option<ClusterView>,
     store: Store,
     role: Role,
-    /// The epoch of the last owner here.
+    /// The last epoch in which this board was the owner.
     epoch: Epoch,
+    /// How far the replica had come in the stream of writes when the last role ended.
     position: Position,
-    /// The stream that it follows, or has last, and whose that is.
+    /// The key and the sender of the newest stream that this group has followed.
     stream: Option<(StreamKey, BoardId)>,
-    /// Its volumes become replicated, or local, while the guest runs.
+    /// Set while the running guest's volumes change between local and replicated.
     pub conversion: Option<Conversion>,
-    /// Since when requests are under way of a guest that is gone.
+    /// When the guest stopped, if it has left requests in flight.
     orphaned_at: Option<Micros>,
     must_stop_guest: bool,
-    /// That was told.
+    /// The current owner's error has been logged and passed on.
     has_reported_failure: bool,
-    /// What it knows is of another history than what is under way.
+    /// The view belongs to a newer era than the current role.
     has_era_changed: bool,
-    /// The cluster state has no such replica on this board any more.
+    /// The group is to be freed as soon as it is idle.
     is_retired: bool,
-    /// The disk has failed to write something, in this life of the board.
+    /// A write to the disk has failed, so the replica is incomplete until it is resynced.
     has_disk_failed: bool,
-    /// What has ended since the last turn.
+    /// Guest requests that have finished since the last poll.
     completions: Completions,
     frame_buffer: Box<FrameBuffer>,
 }
@@ -118,18 +123,18 @@ fn ring() -> Ring {
 }
 
 impl ReplicaGroup {
-    /// For the volumes of these names. The guest of the place `from` runs with them.
+    /// Takes over the named volumes. `running_guest` is the slot of a guest that has used them as local ones so far.
     pub fn new<'a>(
-        at: usize,
+        index: usize,
         guest: GuestId,
         names: impl Iterator<Item = &'a str>,
-        from: Option<usize>,
+        running_guest: Option<usize>,
     ) -> Result<Box<Self>, VolumeError> {
-        let store = Store::new(at, names, from)?;
+        let store = Store::new(index, names, running_guest)?;
         Ok(Box::new(Self {
-            index: at,
+            index,
             guest,
-            guest_slot: from,
+            guest_slot: running_guest,
             requests: Requests::new(store.volumes.len()),
             view: None,
             store,
@@ -137,7 +142,7 @@ impl ReplicaGroup {
             epoch: Epoch(0),
             position: Position::UNKNOWN,
             stream: None,
-            conversion: from.map(|_| Conversion::ToReplicated),
+            conversion: running_guest.map(|_| Conversion::ToReplicated),
             orphaned_at: None,
             must_stop_guest: false,
             has_reported_failure: false,
@@ -149,19 +154,19 @@ impl ReplicaGroup {
         }))
     }
 
-    /// A volume by its name: its number, and where it lies.
+    /// Returns a volume's index in the group and its extent on the disk.
     pub fn find(&self, name: &str) -> Option<(u8, Extent)> {
         let mut volumes = (0..).zip(&self.store.volumes);
         let found = volumes.find(|(_, volume)| volume.name.as_str() == name);
         found.map(|(number, volume)| (number, volume.extent))
     }
 
-    /// What the disk says of them.
+    /// The replica's identity and generation, as stored on the disk.
     pub fn metadata(&self) -> ReplicaMetadata {
         self.store.metadata()
     }
 
-    /// What it means if the block at that sector fails its checksum. None if none of its volumes has the sector.
+    /// Judges a checksum mismatch at that sector; `None` if the sector is in none of the group's volumes.
     pub fn mismatch_at(&self, at: Sector) -> Option<Mismatch> {
         Some(match (self.store.is_checksum_settled(at)?, &self.role) {
             (true, _) => Mismatch::Damage,
@@ -170,12 +175,12 @@ impl ReplicaGroup {
         })
     }
 
-    /// Where its volumes lie, in their order.
+    /// The volumes' extents, by index.
     pub fn extents(&self) -> heapless::Vec<Extent, MAX_DISKS> {
         self.store.volumes.iter().map(|it| it.extent).collect()
     }
 
-    /// How many requests of the guest's are taken now.
+    /// How many more requests the guest may submit. A conversion stalls the guest by reporting none.
     pub fn free_slots(&self) -> usize {
         match self.conversion {
             Some(Conversion::ToReplicated | Conversion::ToLocal) => 0,
@@ -183,25 +188,24 @@ impl ReplicaGroup {
         }
     }
 
-    /// Whether it is of the volumes of these names.
+    /// Returns true if the group consists of exactly these volumes, in this order.
     pub fn has_names<'a>(&self, names: impl Iterator<Item = &'a str>) -> bool {
         names.eq(self.store.volumes.iter().map(|it| it.name.as_str()))
     }
 
-    /// Takes in what the cluster state says. In another history epochs may begin anew, and nothing is known of where
-    /// replicas stand.
+    /// Updates the view. In a new era, epochs may start over and the replicas' positions are unknown.
     pub fn set_view(&mut self, view: ClusterView) {
         self.has_era_changed |= self.view.as_ref().is_some_and(|it| it.era != view.era);
         self.view = Some(view);
     }
 
-    /// The cluster state has no such replica on this board any more.
+    /// Winds the group down, because the cluster state no longer has this replica.
     pub fn retire(&mut self) {
         self.is_retired = true;
     }
 
-    /// Retires it if no guest has it; whether that is so. One whose disk has failed stays, since no other would know of
-    /// that.
+    /// Retires the group unless a guest uses it, and returns true if it is retired. A group whose disk has failed
+    /// stays, because its replacement would not know of the failure.
     pub fn release(&mut self) -> bool {
         let has_failed = matches!(&self.role, Role::Follower(it) if it.has_failed());
         self.is_retired |= self.guest_slot.is_none() && !self.has_disk_failed && !has_failed;
@@ -212,7 +216,7 @@ impl ReplicaGroup {
         self.is_retired
     }
 
-    /// The disk does nothing any more, and the guest's device was told.
+    /// Drops all requests because the disk is broken. The guest's devices have failed theirs already.
     pub fn lose_disk(&mut self) {
         self.store.lose_disk();
         self.requests.clear();
@@ -224,26 +228,40 @@ impl ReplicaGroup {
         }
     }
 
-    /// Takes a request of the guest's.
+    /// Queues a guest's read or write. `first` is a sector of the disk, which becomes an offset in the volume here,
+    /// since each board keeps the volume somewhere else.
     pub fn submit(
         &mut self,
         device: ReplicatedDevice,
-        (tag, operation, first): (disk::Tag, Operation, Sector),
-        pieces: &[DmaSegment],
+        tag: disk::Tag,
+        operation: Operation,
+        first: Sector,
+        segments: &[DmaSegment],
     ) -> Result<(), Refused> {
         let volume = self.store.volumes.get(usize::from(device.volume));
         let extent = volume.ok_or(Refused)?.extent;
-        let bytes: u64 = pieces.iter().map(|piece| u64::from(piece.bytes)).sum();
-        let run = SectorRange {
+        let bytes: u64 = segments
+            .iter()
+            .map(|segment| u64::from(segment.bytes))
+            .sum();
+        let range = SectorRange {
             volume: device.volume,
             first: first.0.checked_sub(extent.first().0).ok_or(Refused)?,
             sectors: u32::try_from(bytes / el2_hyp::volume::SECTOR_BYTES).map_err(|_| Refused)?,
         };
-        self.requests
-            .transfer(device, (tag, operation, first), run, pieces)
+        self.requests.transfer(
+            device,
+            tag,
+            operation,
+            Transfer {
+                range,
+                disk_sector: first,
+                segments,
+            },
+        )
     }
 
-    /// Whether nothing is under way.
+    /// Returns true if the group can be freed.
     pub fn is_idle(&self) -> bool {
         matches!(self.role, Role::None)
             && self.requests.is_empty()
@@ -251,12 +269,15 @@ impl ReplicaGroup {
             && self.store.is_idle()
     }
 
-    /// Gives back what it has of the board.
+    /// Frees the buffers and releases the volumes.
     pub fn free(self) {
         self.store.free();
     }
 
-    /// A frame of a stream has come that names this guest.
+    /// Takes an unauthenticated frame for this guest: a data chunk for a follower, or an ack or status for the owner.
+    ///
+    /// A follower accepts only the current epoch, which shuts out a former owner. Chunk 0 of a newer stream replaces
+    /// the stream that it follows.
     pub fn receive(&mut self, name: StreamId, chunk: Option<u32>, frame: &[u8]) {
         let Some(view) = &self.view else { return };
         match &mut self.role {
@@ -288,11 +309,11 @@ impl ReplicaGroup {
         }
     }
 
-    /// The disk is done with a request.
+    /// Takes the disk's completion of one of the group's requests.
     pub fn completed(&mut self, purpose: ReplicaIo, tag: u32, succeeded: bool) {
         match purpose {
             ReplicaIo::Metadata => self.store.complete_metadata_request(succeeded),
-            ReplicaIo::Log => self.complete_log_request(Tag(tag), succeeded),
+            ReplicaIo::Protocol => self.complete_protocol_request(Tag(tag), succeeded),
             ReplicaIo::GuestRead => {
                 self.requests
                     .complete_disk_read(tag, succeeded, &mut self.completions)
@@ -300,23 +321,23 @@ impl ReplicaGroup {
         }
     }
 
-    fn complete_log_request(&mut self, tag: Tag, succeeded: bool) {
+    fn complete_protocol_request(&mut self, tag: Tag, succeeded: bool) {
         match &mut self.role {
             Role::Owner(owner) => owner.complete(tag, succeeded),
             Role::Follower(follower) => {
-                let none = StreamKey::local(StreamId {
+                let placeholder = StreamKey::local(StreamId {
                     guest: self.guest,
                     epoch: Epoch(0),
                     id: MigrationId(0),
                 });
-                let key = self.stream.as_ref().map_or(&none, |it| &it.0);
+                let key = self.stream.as_ref().map_or(&placeholder, |it| &it.0);
                 follower.complete(&mut self.store, key, tag, succeeded);
             }
             Role::None => {}
         }
     }
 
-    /// For which in-sync set the guest's owner asks.
+    /// The change to the in-sync set that the owner wants committed.
     pub fn proposal(&self) -> Option<(GuestId, Epoch, SetChange)> {
         let Role::Owner(owner) = &self.role else {
             return None;
@@ -324,14 +345,14 @@ impl ReplicaGroup {
         Some((self.guest, self.epoch, owner.proposed_change()?.clone()))
     }
 
-    /// The place of the guest, once, if it cannot go on with these volumes.
+    /// Returns the guest's slot, once, if the guest cannot continue on this replica.
     pub fn take_failed_guest(&mut self) -> Option<usize> {
         core::mem::take(&mut self.must_stop_guest)
             .then_some(self.guest_slot)
             .flatten()
     }
 
-    /// How far other copies are brought up to date.
+    /// The progress of the followers' resync.
     pub fn resync(&self, now: Micros) -> Option<ResyncProgress> {
         let Role::Owner(owner) = &self.role else {
             return None;
@@ -344,7 +365,7 @@ impl ReplicaGroup {
         })
     }
 
-    /// Has the copies compared for that number; how far that is.
+    /// Starts or continues comparison `id` of the replicas, and returns its progress.
     pub fn compare(&mut self, id: u64, repairs: bool) -> Option<Comparison> {
         match &mut self.role {
             Role::Owner(owner) => owner.compare(id, repairs),
@@ -352,7 +373,8 @@ impl ReplicaGroup {
         }
     }
 
-    /// Goes on with everything. When it has to be called again if nothing happens.
+    /// Advances the current role, and appends the guest's finished requests to `completions`. Returns when to poll
+    /// again if nothing happens before.
     pub fn poll(
         &mut self,
         now: Micros,
@@ -366,13 +388,13 @@ impl ReplicaGroup {
         self.completions.clear();
         self.store.poll();
         while let Some((tag, succeeded)) = self.store.next_early_completion() {
-            self.complete_log_request(tag, succeeded);
+            self.complete_protocol_request(tag, succeeded);
         }
         self.update_role(now);
         let is_orphaned = !self.requests.is_empty() && self.is_guest_gone();
         self.orphaned_at = is_orphaned.then(|| self.orphaned_at.unwrap_or(now));
         if let Some(since) = self.orphaned_at {
-            // Nobody waits for long for an answer of another board, which may never come.
+            // The guest's memory is not freed before its requests end, so do not wait long for a silent follower.
             if let Role::Owner(owner) = &mut self.role
                 && (now.since(since) >= FINAL_WRITES_TIMEOUT || owner.error().is_some())
             {
@@ -408,21 +430,22 @@ impl ReplicaGroup {
                         network.report_link_loss(at.address);
                     }
                 }
-                let its = owner::ClusterView {
+                let members = owner::ClusterView {
                     replicas: &view.replicas,
                     others: &view.others,
                 };
                 self.requests
-                    .poll((self.index, owner), &mut self.store, completions);
+                    .poll(self.index, owner, &mut self.store, completions);
                 let buffer = &mut self.frame_buffer;
-                let next = owner.poll(now, &its, &mut self.store, &mut |to, key, body| {
+                let next = owner.poll(now, &members, &mut self.store, &mut |to, key, body| {
                     if let Some(at) = view.endpoint(to) {
-                        send(at, (key, body), buffer);
+                        send(at, key, body, buffer);
                     }
                 });
                 due = due.min(next);
+                // The owner may have finished requests, and made space for more.
                 self.requests
-                    .poll((self.index, owner), &mut self.store, completions);
+                    .poll(self.index, owner, &mut self.store, completions);
                 report::comparisons(self.guest, owner);
                 if let Some(why) = owner.error()
                     && !self.has_reported_failure
@@ -443,21 +466,21 @@ impl ReplicaGroup {
                 else {
                     return due;
                 };
-                follower.answer(&mut |body| send(at, (key, body), &mut self.frame_buffer));
+                follower.answer(&mut |body| send(at, key, body, &mut self.frame_buffer));
             }
         }
-        // The turn may have come to its checksums just now.
+        // This poll may have asked for checksums or metadata to be written.
         self.store.poll();
         due
     }
 
-    /// Whether there is no guest here that waits for its volumes.
+    /// Returns true if the guest is stopping or is not on this board.
     fn is_guest_gone(&self) -> bool {
         let slot = self.guest_slot.and_then(guests::find);
         slot.is_none_or(|slot| slot.guest.is_stopping())
     }
 
-    /// Becomes what the cluster state says, as soon as the disk is done with what was under way.
+    /// Switches to the role that the cluster state assigns, once the disk has finished the old role's requests.
     fn update_role(&mut self, now: Micros) {
         let view = self.view.as_ref();
         let view = view.filter(|_| !self.is_retired && !self.has_era_changed);
@@ -487,7 +510,7 @@ impl ReplicaGroup {
                     return;
                 }
                 self.position = follower.position();
-                // What was brought up to date lacks nothing any more.
+                // A resync has rewritten whatever an earlier failure lost.
                 self.has_disk_failed &= !follower.was_resynced();
                 self.has_disk_failed |= follower.has_failed();
                 self.role = Role::None;
@@ -495,15 +518,15 @@ impl ReplicaGroup {
             Role::None => {}
         }
         if core::mem::take(&mut self.has_era_changed) {
-            // Of the new history it looks at the next turn.
+            // The next poll takes a role in the new era.
             (self.epoch, self.position, self.stream) = (Epoch(0), Position::UNKNOWN, None);
             return;
         }
         let Some(view) = view else { return };
         let sizes: heapless::Vec<u64, MAX_DISKS> =
             self.extents().iter().map(Extent::sectors).collect();
-        let mark = self.store.metadata();
-        // An earlier copy of the guest may have to leave yet, and this epoch is the next one's.
+        let metadata = self.store.metadata();
+        // The guest in the slot may be an earlier instance that is still stopping. The new epoch is for the next one.
         let is_gone = self.is_guest_gone();
         match owns {
             Some(view) if view.epoch > self.epoch && !is_gone => {
@@ -513,7 +536,7 @@ impl ReplicaGroup {
                     board: view.board,
                     incarnation: view.incarnation,
                     epoch: view.epoch,
-                    mark,
+                    mark: metadata,
                     position: self.position,
                     name: random_replica_id(),
                     has_failed: self.has_disk_failed,
@@ -523,14 +546,14 @@ impl ReplicaGroup {
             }
             Some(_) => {}
             None => {
-                let follower = Follower::new(view.incarnation, &sizes, mark, self.position);
+                let follower = Follower::new(view.incarnation, &sizes, metadata, self.position);
                 self.role = Role::Follower(Box::new(follower));
             }
         }
     }
 }
 
-/// A random name; zero is none.
+/// A random identity for a replica. It is never zero, which stands for none.
 fn random_replica_id() -> u32 {
     u32::from_le_bytes(random::draw()) | 1
 }

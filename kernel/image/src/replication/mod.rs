@@ -1,13 +1,22 @@
-//! Guests' volumes that are kept in step with other boards' (`docs/concepts/replication.md`).
+//! Synchronous replication of guests' volumes to other boards (`docs/concepts/replication.md`).
 //!
-//! How that goes is [`cluster_proto::replication`]'s. Here are the board's parts of it: the [`group`] of a guest's
-//! volumes, of which this board is the owner or which it follows; the [`requests`] of the guest's devices; the
-//! [`store`], which is memory, disk and marks; the [`checksums`] of the disk.
+//! The protocol is in [`cluster_proto::replication`]. This module connects it to the guests' devices, the disk and the
+//! network. All replicated volumes of one guest form a [`ReplicaGroup`] on each board that has a copy. The board that
+//! runs the guest is the *owner* (the primary), and the others are *followers*.
 //!
-//! **Who works.** A guest's request is noted by the core that serves its device. All else is done by core 0.
+//! A guest's write takes these steps:
+//! 1. The core that serves the virtio device queues it through [`ReplicatedDevice`], and wakes the housekeeping core,
+//!    which does everything else.
+//! 2. In [`serve`], [`requests`] copies the data from the guest into the owner's buffer, and the owner streams it to
+//!    the followers.
+//! 3. Each follower gets the frames in [`receive`], acknowledges them, and writes the data through its [`store`].
+//! 4. When every in-sync follower has the data, the owner writes it to its own disk, which reports to [`completed`].
+//! 5. The next [`serve`] completes the guest's request.
 //!
-//! **Locks.** A guest's device, then a set, then the disk or the network. Answers are taken to devices with no set
-//! locked.
+//! [`reconcile`] creates and retires groups as the cluster state changes. [`checksums`] caches the blocks' checksums.
+//!
+//! **Lock order.** A guest's device, then a group, then the disk or the network. Completions are therefore delivered to
+//! devices with no group locked.
 
 pub mod checksums;
 mod group;
@@ -25,123 +34,123 @@ use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::replication::owner::PeerBoard;
 use cluster_proto::service::volumes::Resyncs;
 use cluster_proto::state::types::{Phase, Replicas, SetChange, Volume, VolumeKind};
-use el2_hyp::arch::timer;
-use el2_hyp::device::virtio::block::disk::{DmaSegment, Operation, Refused, Tag};
-use el2_hyp::host::{Host, Network as _};
+use el2_hyp::device::virtio::block::disk::{
+    BoardDisk, DmaSegment, Flushed, Operation, Refused, Tag,
+};
+use el2_hyp::host::Network as _;
 use el2_hyp::lock::Mutex;
 use el2_hyp::machine::VIRTIO_SLOTS;
 use el2_hyp::volume::{Extent, Sector};
+use kernel::cores::{self, HOUSEKEEPING_CORE};
+use kernel::guests::DeviceAddress;
+use kernel::limits::{BoardClusterState, MAX_BOARD_GUESTS};
+use kernel::memory;
+use kernel::net::{FrameBatch as _, NetHost};
+use kernel::time::{self, AT_ONCE, AtomicTicks, Ticks, now_micros, ticks_at};
 
-use crate::agent::BoardClusterState;
-use crate::clock::{now, ticks_at};
-use crate::disk::{self, Holder, ReplicaIo, VolumeError};
-use crate::run_queue::MAX_BOARD_GUESTS;
-use crate::{guests, memory, net, percore, warn};
+use crate::disk::{self, Holder, IoResult, ReplicaIo, VolumeError};
+use crate::{guests, net, warn};
 use group::conversion::{self, Conversion};
 use group::{ClusterView, ReplicaGroup};
 
-/// Sets of a board, at most.
+/// The most groups on one board.
 const MAX_GROUPS: usize = BOARD_REPLICAS;
-/// What a set takes of the heap at most: three maps and two streams of 128 KiB each, the requests of four disks, and an
-/// owner.
+/// The most heap that a group needs: three bitmaps and two streams of 128 KiB each, the requests of four disks, and the
+/// owner's state.
 const GROUP_HEAP_BYTES: usize = 1 << 20;
-/// How often it is looked whether a guest's requests can take another way.
+/// How often a group is polled while its volumes change between local and replicated.
 const CONVERSION_POLL_INTERVAL: Span = Span::millis(1);
 
-static GROUPS: [Mutex<Option<Box<ReplicaGroup>>>; MAX_GROUPS] =
-    [const { Mutex::new(None) }; MAX_GROUPS];
-/// How many of these places were ever wanted for a set. Each turn looks at these, and the heap has grown for them.
+type GroupEntry = Mutex<Option<Box<ReplicaGroup>>>;
+
+static GROUPS: [GroupEntry; MAX_GROUPS] = [const { Mutex::new(None) }; MAX_GROUPS];
+/// How many entries of [`GROUPS`] have ever been used. Only these are polled, and the heap has been grown for them.
 static SLOTS_USED: AtomicUsize = AtomicUsize::new(0);
-/// Which volume of which set each device of a guest has: their numbers, the set's plus one; zero for none.
+/// The replicated volume behind each virtio slot of each guest: the group's index plus one in the high nibble, the
+/// volume's index in the low one. Zero if there is none.
 static ROUTES: [[AtomicU8; VIRTIO_SLOTS as usize]; MAX_BOARD_GUESTS] =
     [const { [const { AtomicU8::new(0) }; VIRTIO_SLOTS as usize] }; MAX_BOARD_GUESTS];
-/// Core 0 is to look at the sets.
+/// Set when [`serve`] must run at once.
 static IS_WOKEN: AtomicBool = AtomicBool::new(false);
-/// When it is to look even if nobody calls, by the counter.
-static DUE: AtomicU64 = AtomicU64::new(u64::MAX);
-/// For which cluster state it was told that volumes are missing.
+/// When [`serve`] must run otherwise.
+static DUE: AtomicTicks = AtomicTicks::new(Ticks::NEVER);
+/// The log index of the cluster state for which missing volumes were last reported, so that the warning comes once.
 static WARNED_INDEX: AtomicU64 = AtomicU64::new(u64::MAX);
-/// For which cluster state the sets were brought in line last.
+/// The log index of the cluster state that was last reconciled.
 static RECONCILED_INDEX: AtomicU64 = AtomicU64::new(u64::MAX);
 
-fn groups() -> &'static [Mutex<Option<Box<ReplicaGroup>>>] {
+fn groups() -> &'static [GroupEntry] {
     &GROUPS[..SLOTS_USED.load(Ordering::SeqCst)]
 }
 
-/// The disk takes again what it had no room for.
+/// Makes the housekeeping core run [`serve`], because something that a group may be waiting for has happened.
 pub fn request_poll() {
-    wake();
-}
-
-fn wake() {
     if !IS_WOKEN.swap(true, Ordering::SeqCst) {
-        percore::reschedule(0);
+        cores::reschedule(HOUSEKEEPING_CORE);
     }
 }
 
-/// When core 0 has something to do here, by the counter.
-pub fn next_due() -> u64 {
+/// When [`serve`] must run next.
+pub fn next_due() -> Ticks {
     match IS_WOKEN.load(Ordering::SeqCst) {
-        true => 0,
+        true => AT_ONCE,
         false => DUE.load(Ordering::Relaxed),
     }
 }
 
-/// A device's volume, if that is replicated.
+/// Takes the requests of a guest's block device whose volume is replicated.
 #[derive(Clone, Copy)]
 pub struct ReplicatedDevice {
     group: usize,
-    /// Where its guest is among the board's.
-    guest: usize,
-    slot: usize,
+    address: DeviceAddress,
+    /// The volume's index in the group.
     volume: u8,
 }
 
-/// The replicated volume of the device in a slot of a guest.
+/// Looks up the block device in virtio slot `slot` of a guest; `None` unless its volume is replicated.
 #[inline]
 pub fn device(guest: usize, slot: usize) -> Option<ReplicatedDevice> {
     let number = ROUTES.get(guest)?.get(slot)?.load(Ordering::Relaxed);
     (number != 0).then(|| ReplicatedDevice {
         group: usize::from(number >> 4) - 1,
-        guest,
-        slot,
+        address: DeviceAddress {
+            guest,
+            device: slot,
+        },
         volume: number & 15,
     })
 }
 
-impl ReplicatedDevice {
-    /// How many requests are taken now.
-    pub fn free_slots(self) -> usize {
+impl BoardDisk for ReplicatedDevice {
+    fn room(&mut self) -> usize {
         let group = GROUPS[self.group].lock();
         group.as_ref().map_or(0, |group| group.free_slots())
     }
 
-    /// Takes a request.
-    pub fn submit(
-        self,
+    fn submit(
+        &mut self,
         tag: Tag,
         operation: Operation,
         first: Sector,
-        pieces: &[DmaSegment],
+        segments: &[DmaSegment],
     ) -> Result<(), Refused> {
         let mut group = GROUPS[self.group].lock();
         let group = group.as_mut().ok_or(Refused)?;
-        group.submit(self, (tag, operation, first), pieces)?;
-        wake();
+        group.submit(*self, tag, operation, first, segments)?;
+        request_poll();
         Ok(())
     }
 
-    /// Takes a wish to flush.
-    pub fn flush(self, tag: Tag) -> Result<(), Refused> {
+    fn flush(&mut self, tag: Tag) -> Result<Flushed, Refused> {
         let mut group = GROUPS[self.group].lock();
-        group.as_mut().ok_or(Refused)?.requests.flush(self, tag)?;
-        wake();
-        Ok(())
+        group.as_mut().ok_or(Refused)?.requests.flush(*self, tag)?;
+        request_poll();
+        Ok(Flushed::Underway)
     }
 }
 
-/// Gives the device in a slot of a guest a replicated volume: its extent.
-pub fn attach((guest, slot): (usize, usize), volume: &str) -> Result<Extent, VolumeError> {
+/// Connects a guest's block device to a [prepared](prepare) replica, and returns the volume's extent.
+pub fn attach(address: DeviceAddress, volume: &str) -> Result<Extent, VolumeError> {
     for (index, entry) in GROUPS.iter().enumerate() {
         let mut entry = entry.lock();
         let Some(group) = entry.as_mut() else {
@@ -150,39 +159,40 @@ pub fn attach((guest, slot): (usize, usize), volume: &str) -> Result<Extent, Vol
         let Some((number, extent)) = group.find(volume) else {
             continue;
         };
-        if group.guest_slot.is_some_and(|other| other != guest) || group.is_retired() {
+        if group.guest_slot.is_some_and(|other| other != address.guest) || group.is_retired() {
             return Err(VolumeError::Taken);
         }
-        group.guest_slot = Some(guest);
-        route((guest, slot), (index, number));
+        group.guest_slot = Some(address.guest);
+        route(address, index, number);
         return Ok(extent);
     }
     Err(VolumeError::Unknown)
 }
 
-/// The requests of the device in a slot of a guest are for a volume of a set.
-fn route((guest, slot): (usize, usize), (group, volume): (usize, u8)) {
-    // There are few sets, and few volumes.
-    ROUTES[guest][slot].store((group as u8 + 1) << 4 | volume, Ordering::SeqCst);
+/// Sends a device's requests to a volume of a group from now on.
+fn route(address: DeviceAddress, group: usize, volume: u8) {
+    // A board has few groups and a group few volumes, so each fits a nibble.
+    ROUTES[address.guest][address.device].store((group as u8 + 1) << 4 | volume, Ordering::SeqCst);
 }
 
-/// Those of all its devices go straight to the disk. For which set they were.
+/// Sends all requests of a guest straight to the disk from now on. Returns the group that they went to before.
 fn unroute(guest: usize) -> Option<usize> {
     let numbers = ROUTES[guest].iter().map(|it| it.swap(0, Ordering::SeqCst));
     usize::from(numbers.max()? >> 4).checked_sub(1)
 }
 
-/// A guest is gone.
+/// Disconnects a guest that has been destroyed from its group.
 pub fn detach(guest: usize) {
     if let Some(index) = unroute(guest)
         && let Some(group) = GROUPS[index].lock().as_mut()
     {
         group.guest_slot = None;
-        wake();
+        request_poll();
     }
 }
 
-/// Has a set give its volumes up, so that they can be changed; whether it does. Another one is made afterwards.
+/// Retires a group so that a volume job can change its volumes. Returns false if the group must stay. [`reconcile`]
+/// creates a new one after the job.
 pub fn release(index: usize) -> bool {
     request_reconcile();
     GROUPS[index]
@@ -191,18 +201,18 @@ pub fn release(index: usize) -> bool {
         .is_none_or(|group| group.release())
 }
 
-/// This board, and what its streams are made with.
+/// This board's identity, and the secret from which stream keys are derived.
 #[derive(Clone, Copy)]
 pub struct LocalBoard<'a> {
     pub board: BoardId,
     pub incarnation: Incarnation,
     pub era: Era,
     pub secret: &'a StreamSecret,
-    /// Where a guest is among the board's, if it is here.
+    /// Returns a guest's slot if the guest is on this board.
     pub slot_of: &'a dyn Fn(GuestId) -> Option<usize>,
 }
 
-/// Brings the sets in line with the cluster state. `find` knows where boards are.
+/// Creates, updates and retires groups to match the cluster state. `find` returns a board's network address.
 pub fn reconcile(
     state: &BoardClusterState,
     local: &LocalBoard<'_>,
@@ -211,22 +221,22 @@ pub fn reconcile(
     if RECONCILED_INDEX.swap(state.index.0, Ordering::Relaxed) == state.index.0 {
         return;
     }
-    // Something is to be looked at again, though the cluster state stays as it is.
+    // Set if something is unfinished, so that this must run again even though the cluster state stays the same.
     let mut again = false;
     for (id, ..) in state.guests().filter(|it| !state.is_successor(it.0)) {
         let replicas = state.replicas(id);
         if replicas.is_some_and(|it| it.boards.has(local.board))
-            && let Err(why) = prepare(state, id, (local.slot_of)(id))
+            && let Err(error) = prepare(state, id, (local.slot_of)(id))
         {
-            again |= why == VolumeError::Taken;
+            again |= error == VolumeError::Taken;
             let is_yet_to_be_made =
-                why.is_absent() && replicas.is_some_and(|it| it.generation == 0);
-            // An order has them for a while, or the set before.
-            if why != VolumeError::Taken
+                error.is_absent() && replicas.is_some_and(|it| it.generation == 0);
+            // `Taken` is temporary: a volume job or the previous group still holds the volumes.
+            if error != VolumeError::Taken
                 && !is_yet_to_be_made
                 && WARNED_INDEX.swap(state.index.0, Ordering::Relaxed) != state.index.0
             {
-                warn!("guest {id}: this board has no replica of its volumes: {why}");
+                warn!("guest {id}: this board has no replica of its volumes: {error}");
             }
         }
     }
@@ -238,18 +248,18 @@ pub fn reconcile(
         let is_same = group.has_names(volumes(state, group.guest));
         let is_local = group.has_names(local_volumes(state, group.guest, local.board));
         match cluster_view(state, local, group.guest, find).filter(|_| is_same) {
-            // That ends first, whatever the cluster state says by now. All is looked at again then.
+            // A conversion to local volumes runs to its end whatever the state is now, and then reconciles again.
             _ if matches!(
                 group.conversion,
                 Some(Conversion::RecordingSoleCopy | Conversion::ToLocal)
             ) => {}
             None if is_local && group.conversion == Some(Conversion::ToReplicated) => {}
-            Some(known) => {
-                again |= known
+            Some(view) => {
+                again |= view
                     .others
                     .iter()
-                    .any(|it| it.is_in && known.endpoint(it.board).is_none());
-                group.set_view(known);
+                    .any(|it| it.is_in && view.endpoint(it.board).is_none());
+                group.set_view(view);
             }
             None if is_local && group.convert_to_local(state.epoch(group.guest)) => {}
             None => group.retire(),
@@ -265,33 +275,33 @@ pub fn reconcile(
     if again {
         RECONCILED_INDEX.store(u64::MAX, Ordering::Relaxed);
     }
-    wake();
+    request_poll();
 }
 
-/// Volumes were made or removed: what could not be replicated may be by now.
+/// Makes the next [`reconcile`] run in full, for example because a missing volume has been created.
 pub fn request_reconcile() {
     RECONCILED_INDEX.store(u64::MAX, Ordering::Relaxed);
     WARNED_INDEX.store(u64::MAX, Ordering::Relaxed);
 }
 
-/// What a set is to know of the cluster state; none if this board is to have no replica of it.
+/// Extracts what a group needs from the cluster state; `None` if this board should have no replica for the guest.
 fn cluster_view(
     state: &BoardClusterState,
     local: &LocalBoard<'_>,
     id: GuestId,
     find: &dyn Fn(BoardId) -> Option<Destination>,
 ) -> Option<ClusterView> {
-    // What waits to take another guest's place has its volumes then.
+    // A successor is a guest's updated definition. It gets the volumes only when it replaces that guest.
     let is_here = |it: &&Replicas| it.boards.has(local.board) && !state.is_successor(id);
     let replicas = state.replicas(id).filter(is_here)?;
     let guest = state.guest(id)?;
     let others = PeerBoard::all(state, replicas, local.board);
     let endpoint = |other: &PeerBoard| {
-        let Destination::One(index) = find(other.board)? else {
+        let Destination::One(endpoint) = find(other.board)? else {
             return None;
         };
         let port = net::datagram::BULK_PORT;
-        Some((other.board, Endpoint { port, ..index }))
+        Some((other.board, Endpoint { port, ..endpoint }))
     };
     Some(ClusterView {
         replicas: replicas.clone(),
@@ -317,21 +327,21 @@ fn local_volumes(
     id: GuestId,
     board: BoardId,
 ) -> impl Iterator<Item = &str> {
-    let is_its =
+    let is_local =
         move |it: &&Volume| (it.guest, it.kind, it.board) == (id, VolumeKind::Local, board);
-    let its = state.volumes.iter().flatten().filter(is_its);
-    its.map(|volume| volume.name.as_str())
+    let local = state.volumes.iter().flatten().filter(is_local);
+    local.map(|volume| volume.name.as_str())
 }
 
-/// Sees to it that there is a set of a guest's volumes. If they were local until now, and it runs with them in that
-/// `entry`, it goes on by the set.
+/// Creates the group for a guest's volumes, unless it exists. If the guest is running in `guest_slot` with these
+/// volumes as local ones, its requests switch over to the group.
 ///
 /// # Errors
-/// [`VolumeError`], `Taken` also while the set of its former volumes still has something under way.
+/// The volumes cannot be used. The error is also `Taken` while the guest's previous group is still draining.
 pub fn prepare(
     state: &BoardClusterState,
     id: GuestId,
-    entry: Option<usize>,
+    guest_slot: Option<usize>,
 ) -> Result<(), VolumeError> {
     let mut free = None;
     for (index, entry) in GROUPS.iter().enumerate() {
@@ -349,29 +359,37 @@ pub fn prepare(
         memory::grow_heap(GROUP_HEAP_BYTES).ok_or(VolumeError::Memory)?;
         SLOTS_USED.store(index + 1, Ordering::SeqCst);
     }
-    let has_them =
-        |entry: &usize| disk::disk().is_some_and(|it| it.holders().has(Holder::Guest(*entry)));
-    let guest = entry
-        .filter(has_them)
+    let holds_volumes =
+        |slot: &usize| disk::disk().is_some_and(|it| it.holders().has(Holder::Guest(*slot)));
+    let guest = guest_slot
+        .filter(holds_volumes)
         .and_then(guests::find)
         .map(|it| &it.guest);
     let group = ReplicaGroup::new(index, id, volumes(state, id), guest.map(|it| it.id))?;
     let extents = group.extents();
-    // It is yet to know what the cluster state says.
+    // The new group has no view of the cluster yet.
     RECONCILED_INDEX.store(u64::MAX, Ordering::Relaxed);
     *GROUPS[index].lock() = Some(group);
     for (volume, extent) in (0..).zip(extents) {
-        if let Some(device) = guest.and_then(|it| Some((it.id, it.slot_of(extent)?))) {
-            route(device, (index, volume));
+        if let Some(guest) = guest
+            && let Some(device) = guest.slot_of(extent)
+        {
+            route(
+                DeviceAddress {
+                    guest: guest.id,
+                    device,
+                },
+                index,
+                volume,
+            );
         }
     }
     Ok(())
 }
 
-/// Whether a guest could ever get the volumes that were [prepared](prepare) for it on this board. Else it would boot
-/// for nothing.
+/// Returns false if the [prepared](prepare) replica is known to be stale, so that booting the guest here is pointless.
 pub fn may_be_current(state: &BoardClusterState, id: GuestId) -> bool {
-    let mark = |entry: &Mutex<Option<Box<ReplicaGroup>>>| {
+    let metadata = |entry: &GroupEntry| {
         Some(
             entry
                 .lock()
@@ -381,13 +399,13 @@ pub fn may_be_current(state: &BoardClusterState, id: GuestId) -> bool {
         )
     };
     let known = state.replicas(id).zip(state.guest(id));
-    let known = known.zip(groups().iter().find_map(mark));
-    known.is_none_or(|((group, guest), mark)| mark.may_count(group, guest.owner))
+    let known = known.zip(groups().iter().find_map(metadata));
+    known.is_none_or(|((replicas, guest), metadata)| metadata.may_count(replicas, guest.owner))
 }
 
-/// What it means if the block at that sector fails its checksum. No lock is held.
-pub fn mismatch_at(index: Sector) -> Mismatch {
-    let ask = |entry: &Mutex<Option<Box<ReplicaGroup>>>| entry.lock().as_ref()?.mismatch_at(index);
+/// Judges a checksum mismatch in the block that contains `sector`. Call it with no lock held.
+pub fn mismatch_at(sector: Sector) -> Mismatch {
+    let ask = |entry: &GroupEntry| entry.lock().as_ref()?.mismatch_at(sector);
     groups().iter().find_map(ask).unwrap_or(Mismatch::Damage)
 }
 
@@ -402,28 +420,28 @@ pub enum Mismatch {
     Tolerated,
 }
 
-/// A frame of a stream of writes has come.
+/// Passes a frame of a replication stream to its group, which authenticates it.
 pub fn receive(frame: &[u8]) {
-    let Some((name, chunk)) = peek(frame) else {
+    let Some((stream, chunk)) = peek(frame) else {
         return;
     };
     for entry in groups() {
-        if let Some(group) = entry.lock().as_mut().filter(|it| it.guest == name.guest) {
-            group.receive(name, chunk, frame);
-            wake();
+        if let Some(group) = entry.lock().as_mut().filter(|it| it.guest == stream.guest) {
+            group.receive(stream, chunk, frame);
+            request_poll();
         }
     }
 }
 
-/// The disk is done with a request of a set.
-pub fn completed(index: usize, purpose: ReplicaIo, tag: u32, succeeded: bool) {
+/// Passes the disk's completion of a request to the group that submitted it.
+pub fn completed(index: usize, purpose: ReplicaIo, tag: u32, result: IoResult) {
     if let Some(group) = GROUPS[index].lock().as_mut() {
-        group.completed(purpose, tag, succeeded);
+        group.completed(purpose, tag, result.is_ok());
     }
-    wake();
+    request_poll();
 }
 
-/// The disk does nothing any more. Guests' devices have been told.
+/// Tells all groups that the disk is broken. The guests' devices must have failed their requests already.
 pub fn lose_disk() {
     checksums::lose_disk();
     for entry in groups() {
@@ -431,32 +449,32 @@ pub fn lose_disk() {
             group.lose_disk();
         }
     }
-    wake();
+    request_poll();
 }
 
-/// For which in-sync sets owners here ask.
+/// The changes to in-sync sets that the owners on this board want committed to the cluster's log.
 pub fn proposals() -> heapless::Vec<(GuestId, Epoch, SetChange), MAX_GROUPS> {
-    let asks = |entry: &Mutex<Option<Box<ReplicaGroup>>>| entry.lock().as_ref()?.proposal();
-    groups().iter().filter_map(asks).collect()
+    let proposal = |entry: &GroupEntry| entry.lock().as_ref()?.proposal();
+    groups().iter().filter_map(proposal).collect()
 }
 
-/// The place of a guest that cannot go on with the volumes that this board has, if there is one.
+/// Takes the slot of a guest that must be stopped, because its replica here is stale or has failed.
 pub fn next_failed_guest() -> Option<usize> {
     groups()
         .iter()
         .find_map(|entry| entry.lock().as_mut()?.take_failed_guest())
 }
 
-/// How far other boards' copies of volumes are brought up to date.
+/// The progress of the resyncs that this board sends.
 pub fn resyncs() -> Resyncs {
-    let resync = |entry: &Mutex<Option<Box<ReplicaGroup>>>| entry.lock().as_ref()?.resync(now());
+    let resync = |entry: &GroupEntry| entry.lock().as_ref()?.resync(now_micros());
     groups().iter().filter_map(resync).collect()
 }
 
-/// Has the copies of the volumes of a guest that runs here compared, for that number, and what differs mended if that
-/// is wanted; how far that is. None if they are not in step.
+/// Starts or continues comparison `id` of a local guest's replicas, which with `repairs` also repairs them. Returns its
+/// progress, or `None` if the replicas are not in sync.
 pub fn compare(guest: GuestId, id: u64, repairs: bool) -> Option<Comparison> {
-    let find = |entry: &Mutex<Option<Box<ReplicaGroup>>>| {
+    let find = |entry: &GroupEntry| {
         let mut entry = entry.lock();
         entry
             .as_mut()
@@ -464,11 +482,11 @@ pub fn compare(guest: GuestId, id: u64, repairs: bool) -> Option<Comparison> {
             .compare(id, repairs)
     };
     let state = groups().iter().find_map(find);
-    wake();
+    request_poll();
     state
 }
 
-/// Tells the operator at the console how the sets stand.
+/// Prints each group's state on the console.
 pub fn print_status() {
     for entry in groups() {
         if let Some(group) = entry.lock().as_ref() {
@@ -477,12 +495,9 @@ pub fn print_status() {
     }
 }
 
-/// Core 0 does what is due. No lock is held.
-pub fn serve(host: &impl Host) {
+/// Polls every group, and completes the guests' finished requests. Call it on the housekeeping core, with no lock held.
+pub fn serve(host: &impl NetHost) {
     IS_WOKEN.store(false, Ordering::SeqCst);
-    let Some(network) = net::network() else {
-        return;
-    };
     let mut due = Micros(u64::MAX);
     for entry in groups() {
         let Some(is_converting) = entry
@@ -494,37 +509,43 @@ pub fn serve(host: &impl Host) {
         };
         if is_converting {
             conversion::poll(host, entry);
-            due = due.min(now().after(CONVERSION_POLL_INTERVAL));
+            due = due.min(now_micros().after(CONVERSION_POLL_INTERVAL));
         }
         let mut completions = requests::Completions::new();
-        let view = network.batch(host);
+        let batch = host.net().batch(host);
         let mut guest = None;
         if let Some(group) = entry.lock().as_mut() {
-            let next = group.poll(now(), &mut completions, &mut |to, frame, room| {
-                network.send_bulk(to, frame, room, &view);
-            });
+            let next = group.poll(
+                now_micros(),
+                &mut completions,
+                &mut |to, key, body, buffer| {
+                    batch.send_bulk(to, key, body, buffer);
+                },
+            );
             due = due.min(next);
             guest = group.guest_slot;
         }
-        view.finish();
+        batch.finish();
         let found = guest
             .and_then(guests::find)
             .filter(|_| !completions.is_empty());
         if let Some(found) = found {
-            for (slot, tag, succeeded) in &completions {
-                found.guest.complete(host, *slot, [(*tag, *succeeded)]);
+            for done in &completions {
+                found
+                    .guest
+                    .complete(host, done.device, [(done.tag, done.succeeded)]);
             }
             found.guest.resume_disks(host);
         }
     }
-    checksums::poll(now());
+    checksums::poll(now_micros());
     DUE.store(ticks_at(due), Ordering::Relaxed);
     if let Some(disk) = disk::disk() {
         disk.start_submitted();
     }
 }
 
-/// Whether core 0 has something to do here.
+/// Returns true if [`serve`] has work now.
 pub fn is_due() -> bool {
-    next_due() <= timer::now()
+    next_due() <= time::now()
 }

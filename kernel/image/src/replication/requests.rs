@@ -1,4 +1,10 @@
-//! What a guest's devices want of its replicated volumes, until they have it.
+//! Queues a guest's requests for its replicated volumes, and feeds them to the protocol's [`Owner`].
+//!
+//! A write is split into *parts* of at most [`SEGMENT`] bytes. Each part is copied out of the guest's memory, so that
+//! all replicas get the same bytes even if the guest changes its buffer. The write completes when all its parts have. A
+//! read goes straight to the local disk, and [`reading`] verifies the result.
+//!
+//! A request's slot index is the token by which the owner and the disk report its progress.
 
 mod reading;
 
@@ -21,12 +27,27 @@ use crate::guests;
 use crate::protection::traffic;
 use reading::ReadState;
 
-/// Requests of one guest at once, at most.
+/// The most requests that one guest can have in flight.
 const MAX_REQUESTS: usize = MAX_DISKS * IN_FLIGHT;
 const _: () = assert!(MAX_REQUESTS <= u64::BITS as usize);
 
-/// Slots and tags of requests that have ended, and whether that was well.
-pub type Completions = heapless::Vec<(usize, Tag, bool), MAX_REQUESTS>;
+/// Finished requests that have yet to be passed to their devices.
+pub type Completions = heapless::Vec<Completion, MAX_REQUESTS>;
+
+#[derive(Clone, Copy)]
+pub struct Completion {
+    /// The virtio slot of the guest's block device.
+    pub device: usize,
+    pub tag: Tag,
+    pub succeeded: bool,
+}
+
+/// The sectors and the guest's buffers of a read or a write.
+pub struct Transfer<'a> {
+    pub range: SectorRange,
+    pub disk_sector: Sector,
+    pub segments: &'a [DmaSegment],
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -35,40 +56,39 @@ enum Kind {
     Flush,
 }
 
-/// Where the bytes of a request are. On the heap, since a request would take long to move with them.
+/// A request's buffers in the guest's memory. The list is boxed because it is too large to move with the request.
 type Segments = Box<heapless::Vec<DmaSegment, MAX_DMA_SEGMENTS>>;
 
 struct Request {
     device: ReplicatedDevice,
     tag: Tag,
     kind: Kind,
-    run: SectorRange,
-    /// Where on the disk it begins.
+    range: SectorRange,
+    /// Where `range` starts on this board's disk.
     disk_sector: Sector,
     segments: Segments,
-    /// Sectors that were taken over.
+    /// How many sectors have been passed to the owner. A flush counts as one.
     sectors_submitted: u32,
-    /// Parts that have not been answered. Of a read that is one, while the disk has it.
+    /// Parts that have not completed. A read is a single part, from its submission until it is verified.
     parts_in_flight: u32,
     has_failed: bool,
-    /// The checkpoint for which a write waits. That has it as in flight, so the volumes are never ahead of the memory
-    /// from which the guest may go on.
+    /// A protected guest's write waits until the standby has this checkpoint, which records the write as in flight. So
+    /// the volumes are never ahead of the memory from which the guest would resume. Zero for an unprotected guest.
     checkpoint: u64,
     reading: ReadState,
 }
 
-/// The requests, the oldest first.
+/// One guest's pending requests. Nothing is allocated after [`new`](Self::new).
 pub struct Requests {
-    /// Room for each. It is made where it stays, and nothing is allocated later.
     slots: Box<[Option<Request>]>,
-    /// The places of those that are there, in their order.
+    /// The occupied slots, oldest first.
     order: heapless::Vec<u8, MAX_REQUESTS>,
-    /// For each place that is free.
+    /// An unused segment list for each free slot.
     spare: Vec<Segments>,
 }
 
 impl Requests {
-    /// For so many devices.
+    /// Allocates the slots for that many block devices.
     pub fn new(devices: usize) -> Self {
         let slots = devices.min(MAX_DISKS) * IN_FLIGHT;
         Self {
@@ -92,77 +112,89 @@ impl Requests {
 
     fn push(
         &mut self,
-        (device, tag, kind): (ReplicatedDevice, Tag, Kind),
-        (run, at, segments): (SectorRange, Sector, &[DmaSegment]),
+        device: ReplicatedDevice,
+        tag: Tag,
+        kind: Kind,
+        Transfer {
+            range,
+            disk_sector,
+            segments,
+        }: Transfer<'_>,
         checkpoint: u64,
     ) -> Result<(), Refused> {
         let slot = self.slots.iter().position(Option::is_none);
         let slot = slot
             .filter(|_| segments.len() <= MAX_DMA_SEGMENTS)
             .ok_or(Refused)?;
-        let mut own = self.spare.pop().ok_or(Refused)?;
-        own.clear();
-        own.extend(segments.iter().copied());
+        let mut list = self.spare.pop().ok_or(Refused)?;
+        list.clear();
+        list.extend(segments.iter().copied());
         self.slots[slot] = Some(Request {
             device,
             tag,
             kind,
-            run,
-            disk_sector: at,
-            segments: own,
+            range,
+            disk_sector,
+            segments: list,
             sectors_submitted: 0,
             parts_in_flight: 0,
             has_failed: false,
             checkpoint,
             reading: ReadState::AwaitingDisk,
         });
-        // There are as many places as that holds, and less than 256.
+        // `order` can hold every slot, and there are fewer than 256.
         self.order.push(slot as u8).map_err(|_| Refused)
     }
 
-    /// Takes a transfer.
+    /// Queues a read or a write.
     pub fn transfer(
         &mut self,
         device: ReplicatedDevice,
-        (tag, operation, at): (Tag, Operation, Sector),
-        run: SectorRange,
-        segments: &[DmaSegment],
+        tag: Tag,
+        operation: Operation,
+        transfer: Transfer<'_>,
     ) -> Result<(), Refused> {
-        let checkpoint = guests::gate(device.guest).awaited();
+        let checkpoint = guests::gate(device.address.guest).awaited();
         if checkpoint != 0 && operation == Operation::Write {
-            traffic::note_waiting(device.guest);
+            traffic::note_waiting(device.address.guest);
         }
         let kind = match operation {
             Operation::Read => Kind::Read,
             Operation::Write => Kind::Write,
         };
-        self.push((device, tag, kind), (run, at, segments), checkpoint)
+        self.push(device, tag, kind, transfer, checkpoint)
     }
 
-    /// Takes a wish to flush.
+    /// Queues a flush.
     pub fn flush(&mut self, device: ReplicatedDevice, tag: Tag) -> Result<(), Refused> {
-        self.push(
-            (device, tag, Kind::Flush),
-            (SectorRange::NONE, Sector(0), &[]),
-            0,
-        )
+        let no_data = Transfer {
+            range: SectorRange::NONE,
+            disk_sector: Sector(0),
+            segments: &[],
+        };
+        self.push(device, tag, Kind::Flush, no_data, 0)
     }
 
-    /// Gives the owner what it takes now. Writes and flushes keep their order, but that a flush, which is for writes
-    /// that were answered, waits for no checkpoint. Reads go to the disk when nobody writes there, and writes wait for
-    /// reads: what the guest finds is what other replicas have, too.
+    /// Starts the requests that may start, and appends the finished ones to `completions`.
+    ///
+    /// - Writes and flushes reach the owner in order. A flush may overtake a write that waits for a checkpoint, because
+    ///   it covers only completed writes.
+    /// - A read waits for overlapping writes, and a write for overlapping reads. So the guest never sees data that the
+    ///   other replicas lack.
     pub fn poll<R: AsRef<[Chunk]> + AsMut<[Chunk]>>(
         &mut self,
-        (group, owner): (usize, &mut Owner<R>),
+        group: usize,
+        owner: &mut Owner<R>,
         board: &mut impl Board,
         completions: &mut Completions,
     ) {
+        // Once a write or flush has to wait, all later ones do.
         let mut is_blocked = false;
-        // Places of reads that have ended, and of those that have failed.
+        // The slots of the reads that have ended, and of those among them that failed, a bit each.
         let (mut ended, mut failed) = (0_u64, 0_u64);
         for at in 0..self.order.len() {
             let slot = self.order[at];
-            let is_read = self.write_overlaps_read(slot);
+            let overlaps_read = self.write_overlaps_read(slot);
             let Some(request) = &mut self.slots[usize::from(slot)] else {
                 continue;
             };
@@ -173,17 +205,18 @@ impl Requests {
                     failed |= u64::from(succeeded == Some(false)) << slot;
                 }
                 Kind::Read => {
-                    let may = owner.can_accept() && !owner.overlaps_pending_write(&request.run);
-                    request.parts_in_flight = u32::from(may && request.read(group, slot));
+                    let may_start =
+                        owner.can_accept() && !owner.overlaps_pending_write(&request.range);
+                    request.parts_in_flight = u32::from(may_start && request.read(group, slot));
                 }
-                Kind::Write if request.sectors_submitted >= request.run.sectors => {}
+                Kind::Write if request.sectors_submitted >= request.range.sectors => {}
                 Kind::Write => {
-                    let gate = guests::gate(request.device.guest);
+                    let gate = guests::gate(request.device.address.guest);
                     let Some(cleared) = gate.clear_before(request.checkpoint) else {
                         continue;
                     };
-                    is_blocked |= is_read;
-                    while !is_blocked && request.sectors_submitted < request.run.sectors {
+                    is_blocked |= overlaps_read;
+                    while !is_blocked && request.sectors_submitted < request.range.sectors {
                         is_blocked = !owner.can_accept();
                         if !is_blocked {
                             request.write(u32::from(slot), owner, board, &cleared);
@@ -205,7 +238,7 @@ impl Requests {
             ended &= ended - 1;
             self.finish_read(slot, failed >> slot & 1 == 0, completions);
             if is_blocked {
-                // A write may have waited for it.
+                // A write may have been waiting for this read.
                 super::request_poll();
             }
         }
@@ -219,18 +252,19 @@ impl Requests {
         });
     }
 
-    /// Whether the request of a place has yet to write what the disk reads.
+    /// Returns true if this slot holds a pending write that overlaps a read in flight.
     fn write_overlaps_read(&self, slot: u8) -> bool {
         let get = |slot: &u8| self.slots[usize::from(*slot)].as_ref();
-        let waits = |it: &&Request| it.kind == Kind::Write && it.sectors_submitted < it.run.sectors;
+        let waits =
+            |it: &&Request| it.kind == Kind::Write && it.sectors_submitted < it.range.sectors;
         let reads = |it: &&Request| it.kind == Kind::Read && it.parts_in_flight > 0;
         get(&slot).filter(waits).is_some_and(|write| {
             let mut reads = self.order.iter().filter_map(get).filter(reads);
-            reads.any(|it| it.run.overlaps(&write.run))
+            reads.any(|it| it.range.overlaps(&write.range))
         })
     }
 
-    /// The disk has read what the request of a place wants.
+    /// Takes the disk's completion of the read in `slot`. The data is verified next.
     pub fn complete_disk_read(
         &mut self,
         slot: u32,
@@ -238,7 +272,7 @@ impl Requests {
         completions: &mut Completions,
     ) {
         match self.slots.get_mut(slot as usize) {
-            // Of a guest that is gone nobody wants it any more.
+            // If the guest has stopped, the request is marked as failed and needs no verification.
             Some(Some(request)) if !request.has_failed => request.complete_disk_read(succeeded),
             _ => self.finish_read(slot, succeeded, completions),
         }
@@ -246,12 +280,12 @@ impl Requests {
 
     fn finish_read(&mut self, slot: u32, succeeded: bool, completions: &mut Completions) {
         if let Some(Some(request)) = self.slots.get_mut(slot as usize) {
-            request.sectors_submitted = request.run.sectors;
+            request.sectors_submitted = request.range.sectors;
         }
         self.complete_part(slot, succeeded, completions);
     }
 
-    /// The owner is gone, and does not answer what reads have asked it. They ask the next one.
+    /// Makes the reads that wait for the departing owner ask the next one.
     pub fn lose_owner(&mut self) {
         self.slots
             .iter_mut()
@@ -259,14 +293,14 @@ impl Requests {
             .for_each(Request::forget_owner_request);
     }
 
-    /// Nobody waits for an answer any more, and nothing is under way.
+    /// Drops all requests without completing them. None may be in flight.
     pub fn clear(&mut self) {
         let requests = self.slots.iter_mut().filter_map(Option::take);
         self.spare.extend(requests.map(|it| it.segments));
         self.order.clear();
     }
 
-    /// A part of a request has ended.
+    /// Completes one part, and the whole request if that was its last.
     fn complete_part(&mut self, token: u32, succeeded: bool, completions: &mut Completions) {
         let slot = self.slots.get_mut(token as usize);
         let Some(request) = slot.and_then(Option::as_mut) else {
@@ -274,7 +308,7 @@ impl Requests {
         };
         request.parts_in_flight = request.parts_in_flight.saturating_sub(1);
         request.has_failed |= !succeeded;
-        if request.parts_in_flight == 0 && request.sectors_submitted >= request.run.sectors {
+        if request.parts_in_flight == 0 && request.sectors_submitted >= request.range.sectors {
             let at = self.order.iter().position(|it| u32::from(*it) == token);
             self.finish(at.unwrap_or(0), completions);
         }
@@ -283,14 +317,18 @@ impl Requests {
     fn finish(&mut self, at: usize, completions: &mut Completions) {
         let slot = usize::from(self.order.remove(at));
         if let Some(request) = self.slots[slot].take() {
-            let answer = (request.device.slot, request.tag, !request.has_failed);
-            // There are no more answers than requests.
-            let _ = completions.push(answer);
+            let done = Completion {
+                device: request.device.address.device,
+                tag: request.tag,
+                succeeded: !request.has_failed,
+            };
+            // The list has space for every request.
+            let _ = completions.push(done);
             self.spare.push(request.segments);
         }
     }
 
-    /// The guest is gone: what nobody has taken over fails. Without an owner that is all but what the disk reads.
+    /// Fails the requests of a guest that has stopped. Those with parts in flight start no more, and end with them.
     pub fn fail_pending(&mut self, has_owner: bool, completions: &mut Completions) {
         let mut at = 0;
         while let Some(&slot) = self.order.get(at) {
@@ -311,18 +349,18 @@ impl Requests {
 }
 
 impl Request {
-    /// Whether an answer is to come: of the disk, or of an owner if there is one.
+    /// Returns true if a completion is still to come: for a read from the disk, otherwise from the owner.
     fn is_in_flight(&self, has_owner: bool) -> bool {
-        let is_read = self.reading == ReadState::AwaitingDisk;
+        let awaits_disk = self.reading == ReadState::AwaitingDisk;
         self.parts_in_flight > 0
             && if self.kind == Kind::Read {
-                is_read
+                awaits_disk
             } else {
                 has_owner
             }
     }
 
-    /// Gives the owner the next part of what is to be written.
+    /// Copies the next part of a write into the owner's buffer. [`Cleared`] proves that its checkpoint is safe.
     fn write<R: AsRef<[Chunk]> + AsMut<[Chunk]>>(
         &mut self,
         token: u32,
@@ -330,21 +368,21 @@ impl Request {
         board: &mut impl Board,
         _: &Cleared,
     ) {
-        let sectors = (self.run.sectors - self.sectors_submitted).min((SEGMENT / SECTOR) as u32);
-        let run = SectorRange {
-            volume: self.run.volume,
-            first: self.run.first + u64::from(self.sectors_submitted),
+        let sectors = (self.range.sectors - self.sectors_submitted).min((SEGMENT / SECTOR) as u32);
+        let range = SectorRange {
+            volume: self.range.volume,
+            first: self.range.first + u64::from(self.sectors_submitted),
             sectors,
         };
         let from = self.sectors_submitted as usize * SECTOR;
-        owner.write(board, run, token, |to| copy_out(&self.segments, from, to));
+        owner.write(board, range, token, |to| copy_out(&self.segments, from, to));
         self.sectors_submitted += sectors;
         self.parts_in_flight += 1;
     }
 }
 
-/// Calls `body` with the address of each part of the pieces that lies within so many bytes from byte `from` on, and
-/// with which of these bytes it is.
+/// Walks `length` bytes of a scatter-gather list from byte `from`. Calls `body` with the address of each contiguous
+/// fragment, and with its range within those `length` bytes.
 fn for_each_fragment(
     segments: &[DmaSegment],
     mut from: usize,
@@ -367,21 +405,21 @@ fn for_each_fragment(
     }
 }
 
-/// Copies what the pieces of a request have from byte `from` on.
+/// Copies from a request's buffers in the guest's memory, starting at byte `from`.
 fn copy_out(segments: &[DmaSegment], from: usize, to: &mut [u8]) {
     for_each_fragment(segments, from, to.len(), |source, part| {
         let part = &mut to[part];
-        // SAFETY: the pieces are memory of a guest whose request is in flight, so it stays the guest's, and no
-        // reference to it exists. What the guest writes there meanwhile garbles its own data.
+        // SAFETY: the memory belongs to a guest with a request in flight, so it stays allocated, and no reference to it
+        // exists. A guest that writes there meanwhile corrupts only its own data.
         unsafe { core::ptr::copy_nonoverlapping(source, part.as_mut_ptr(), part.len()) };
     });
 }
 
-/// Copies to the pieces of a read from byte `from` on.
+/// Copies into a read's buffers in the guest's memory, starting at byte `from`.
 fn copy_in(segments: &[DmaSegment], from: usize, bytes: &[u8]) {
     for_each_fragment(segments, from, bytes.len(), |target, part| {
         let part = &bytes[part];
-        // SAFETY: as above. They count as written when the request ends, as if the disk had done this.
+        // SAFETY: as in `copy_out`. The device marks the pages dirty on completion, as it does after DMA.
         unsafe { core::ptr::copy_nonoverlapping(part.as_ptr(), target, part.len()) };
     });
 }

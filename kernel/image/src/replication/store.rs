@@ -1,4 +1,8 @@
-//! What a set has of the board: memory for what is under way, the extents of its volumes, and their marks.
+//! A replica's storage: implements the protocol's [`Board`] trait on the board's disk.
+//!
+//! The store maps volume offsets to disk sectors, owns the DMA ring for data in flight, keeps the block checksums
+//! current, and writes the replica metadata. That metadata includes the *write intents*: the regions whose checksums
+//! may be stale after a power cut. A write waits until its region is recorded there.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -15,39 +19,40 @@ use el2_hyp::volume::checksums::Sum;
 use el2_hyp::volume::metadata::{self, PAYLOAD_BYTES};
 use el2_hyp::volume::table::BLOCK_SECTORS;
 use el2_hyp::volume::{Extent, Label, SECTOR_BYTES, Sector};
-use platform::disk::{Flush, SubmitError};
+use platform::disk::{self as driver, Flush, SubmitError};
 
 use super::checksums;
-use crate::disk::{self, BoardDisk, DmaBuffer, Holder, ReplicaIo, VolumeError};
-use crate::{damage, warn};
+use crate::disk::{self, BoardDisk, DAMAGE, DmaBuffer, Holder, ReplicaIo, Requester, VolumeError};
+use crate::volumes::snapshot;
+use crate::warn;
 
-/// This many errors of the disk are each told on the console, and then ever fewer.
+/// After this many disk errors, only those whose number is a power of two are logged.
 const ERRORS_ALWAYS_LOGGED: u64 = 16;
 const _: () = assert!(ReplicaMetadata::BYTES + IntentRecord::BYTES <= PAYLOAD_BYTES);
 
-/// A replicated volume, as this board's disk has it.
+/// A replicated volume on this board's disk.
 pub struct Volume {
     pub name: Label,
     pub extent: Extent,
 }
 
-/// Marks that are being written: one for each volume, and then a flush.
+/// An update of the replica metadata in progress: one sector for each volume, then a flush.
 struct MetadataWrite {
-    /// None if it is written only for the sake of its write intents.
+    /// The protocol's tag for the update; `None` if only the write intents have changed.
     tag: Option<Tag>,
     payload: [u8; PAYLOAD_BYTES],
-    /// Where the next lies that the disk is to be given, if it is made.
+    /// The destination of a sector that is prepared, but has not fitted into the disk's queue yet.
     next: Option<Sector>,
-    /// How many the disk has been given, and how many it has written.
+    /// How many sectors were submitted. `written` counts the completions, the flush's included.
     submitted: usize,
     written: usize,
     is_flushing: bool,
     has_failed: bool,
 }
 
-/// What a set has of the board.
+/// The volumes and buffers of one replica group.
 pub struct Store {
-    /// The number of its set.
+    /// The group's index.
     group: usize,
     pub volumes: Vec<Volume>,
     ring: DmaBuffer,
@@ -55,13 +60,13 @@ pub struct Store {
     metadata_write: Option<MetadataWrite>,
     changes: Changes<Box<[u64]>>,
     intents: WriteIntents,
-    /// The save of the disk's checksums for which the intents wait.
+    /// The number of the checksum write-back that the intents are waiting for.
     save: u64,
-    /// Requests that ended without the disk.
+    /// Requests whose result is known without a further completion from the disk, and whether they succeeded.
     completed_early: heapless::Deque<(Tag, bool), 16>,
 }
 
-/// The write intents that the marks of these volumes hold.
+/// Loads the write intents from the volumes' metadata.
 fn read_intents(disk: &BoardDisk, volumes: &[Volume]) -> WriteIntents {
     let extents = volumes
         .iter()
@@ -72,7 +77,7 @@ fn read_intents(disk: &BoardDisk, volumes: &[Volume]) -> WriteIntents {
 }
 
 impl Store {
-    /// For the volumes of these names, which nobody has; or which are all that the guest of the place `from` has.
+    /// Claims the named volumes. They must be free, or be all the local volumes of the guest in slot `from`.
     pub fn new<'a>(
         at: usize,
         names: impl Iterator<Item = &'a str>,
@@ -126,7 +131,7 @@ impl Store {
         })
     }
 
-    /// Gives back what it has.
+    /// Releases the volumes and frees the buffers.
     pub fn free(self) {
         if let Some(disk) = disk::disk() {
             disk.holders().release(Holder::Group(self.group));
@@ -135,8 +140,8 @@ impl Store {
         self.sectors.free();
     }
 
-    /// What the disk says of the replica: the newest that its volumes say, or nothing if they are of several. One that
-    /// was added says nothing yet.
+    /// The newest metadata among the volumes, without an identity if they come from different replicas. A volume that
+    /// was just added has no metadata yet, and is ignored.
     pub fn metadata(&self) -> ReplicaMetadata {
         let Some(disk) = disk::disk() else {
             return ReplicaMetadata::NONE;
@@ -156,10 +161,15 @@ impl Store {
         marks.reduce(newest).unwrap_or(ReplicaMetadata::NONE)
     }
 
-    /// Where sectors of a volume begin, if it has them.
-    fn first(&self, run: SectorRange) -> Option<Sector> {
-        let volume = self.volumes.get(usize::from(run.volume))?;
-        Some(volume.extent.part(run.first, run.sectors.into())?.first())
+    /// The disk sector at which a range starts; `None` if the range exceeds its volume.
+    fn first(&self, range: SectorRange) -> Option<Sector> {
+        let volume = self.volumes.get(usize::from(range.volume))?;
+        Some(
+            volume
+                .extent
+                .part(range.first, range.sectors.into())?
+                .first(),
+        )
     }
 
     /// Whether a mismatch of the block at that sector proves damage. None if none of its volumes has the sector.
@@ -174,37 +184,37 @@ impl Store {
     }
 
     /// These sectors hold good bytes now, so damage that was reported for their whole blocks is past.
-    fn clear_damage(&self, run: SectorRange) {
-        let first = run.first.div_ceil(BLOCK_SECTORS);
-        let end = (run.first + u64::from(run.sectors)) / BLOCK_SECTORS;
-        if let Some(volume) = self.volumes.get(usize::from(run.volume)) {
-            damage::blocks_written(volume.name.as_str(), first, end.saturating_sub(first));
+    fn clear_damage(&self, range: SectorRange) {
+        let first = range.first.div_ceil(BLOCK_SECTORS);
+        let end = (range.first + u64::from(range.sectors)) / BLOCK_SECTORS;
+        if let Some(volume) = self.volumes.get(usize::from(range.volume)) {
+            DAMAGE.blocks_written(volume.name.as_str(), first, end.saturating_sub(first));
         }
     }
 
-    /// Whether a request may end without the disk, and there is still a place for a mark.
+    /// Returns true if one more early completion fits, besides the entry that is reserved for a metadata update.
     fn can_complete_early(&self) -> bool {
         self.completed_early.len() + 1 < self.completed_early.capacity()
     }
 
-    /// The next request that has ended without the disk.
+    /// Takes the oldest early completion.
     pub fn next_early_completion(&mut self) -> Option<(Tag, bool)> {
         self.completed_early.pop_front()
     }
 
-    /// The disk does nothing any more.
+    /// Forgets all requests because the disk is broken.
     pub fn lose_disk(&mut self) {
         self.metadata_write = None;
         self.intents.end_record(false);
         self.completed_early.clear();
     }
 
-    /// Whether the disk has none of its marks to write.
+    /// Returns true if no metadata update is in progress.
     pub fn is_idle(&self) -> bool {
         self.metadata_write.is_none()
     }
 
-    /// The disk has written a mark, or made them durable.
+    /// Takes the completion of a metadata write or of the flush after it.
     pub fn complete_metadata_request(&mut self, succeeded: bool) {
         if let Some(write) = &mut self.metadata_write {
             write.written += 1;
@@ -213,7 +223,7 @@ impl Store {
         self.poll_metadata_write();
     }
 
-    /// Has the checksums and the marks written that the write intents want.
+    /// Writes the checksums and the metadata that the write intents need.
     pub fn poll(&mut self) {
         if self.intents.take_save_request() {
             self.save = checksums::request_save();
@@ -245,13 +255,13 @@ impl Store {
         });
     }
 
-    /// Gives the disk what it takes now of the marks.
+    /// Submits as much of the metadata update as the disk's queue takes.
     fn poll_metadata_write(&mut self) {
         let (Some(write), Some(disk)) = (&mut self.metadata_write, disk::disk()) else {
             return;
         };
         let all = self.volumes.len();
-        let tag = disk::replica_tag(self.group, ReplicaIo::Metadata, 0);
+        let tag = Requester::Replica(self.group, ReplicaIo::Metadata).tag(0);
         while write.submitted < all {
             let at = write.submitted;
             let offset = at * SECTOR_BYTES as usize;
@@ -268,7 +278,7 @@ impl Store {
             }
             let Some(sector) = write.next else { break };
             let segment = self.sectors.segment(offset, SECTOR_BYTES as usize);
-            match disk.submit_segment(tag, Operation::Write, sector, segment) {
+            match disk.submit_segment(tag, driver::Operation::Write, sector, segment) {
                 Ok(()) => {}
                 Err(SubmitError::Full) => return,
                 Err(_) => (write.written, write.has_failed) = (write.written + 1, true),
@@ -291,8 +301,8 @@ impl Store {
             self.intents.end_record(!write.has_failed);
             self.metadata_write = None;
             let kept = ended.is_none_or(|it| self.completed_early.push_back(it).is_ok());
-            assert!(kept, "others leave a place for it");
-            // Writes may have waited for it.
+            assert!(kept, "an entry is reserved for the metadata");
+            // Writes may have been waiting for their intents.
             super::request_poll();
         }
     }
@@ -309,17 +319,17 @@ impl Board for Store {
         self.ring.part(at, bytes)
     }
 
-    fn submit(&mut self, tag: Tag, operation: Operation, run: SectorRange, at: usize) -> bool {
+    fn submit(&mut self, tag: Tag, operation: Operation, range: SectorRange, at: usize) -> bool {
         let Some(disk) =
             disk::disk().filter(|_| self.can_complete_early() && checksums::can_update())
         else {
             return false;
         };
-        let Some(first) = self.first(run) else {
+        let Some(first) = self.first(range) else {
             return self.completed_early.push_back((tag, false)).is_ok();
         };
         if operation == Operation::Write {
-            match self.intents.may_write(&run) {
+            match self.intents.may_write(&range) {
                 Poll::Ready(true) => {}
                 Poll::Ready(false) => return self.completed_early.push_back((tag, false)).is_ok(),
                 Poll::Pending => {
@@ -328,16 +338,22 @@ impl Board for Store {
                 }
             }
         }
-        let segment = self.ring.segment(at, run.bytes());
-        let its = disk::replica_tag(self.group, ReplicaIo::Log, tag.0);
-        match disk.submit_segment(its, operation, first, segment) {
+        let segment = self.ring.segment(at, range.bytes());
+        let disk_tag = Requester::Replica(self.group, ReplicaIo::Protocol).tag(tag.0);
+        let direction = match operation {
+            Operation::Read => driver::Operation::Read,
+            // A snapshot still needs the old contents, and asks for a poll when it has copied them.
+            Operation::Write if !snapshot::allows(first, segment.bytes.into()) => return false,
+            Operation::Write => driver::Operation::Write,
+        };
+        match disk.submit_segment(disk_tag, direction, first, segment) {
             Ok(()) => {
                 match operation {
                     Operation::Write => {
-                        checksums::update(first, self.ring.read(at, run.bytes()));
-                        self.clear_damage(run);
+                        checksums::update(first, self.ring.read(at, range.bytes()));
+                        self.clear_damage(range);
                     }
-                    // They are here by the time that the sectors are.
+                    // Prefetches the checksums, so that they are cached when the data arrives.
                     Operation::Read => _ = checksums::find(first),
                 }
                 true
@@ -351,7 +367,7 @@ impl Board for Store {
         let Some(disk) = disk::disk().filter(|_| self.can_complete_early()) else {
             return false;
         };
-        match disk.flush_replica(disk::replica_tag(self.group, ReplicaIo::Log, tag.0)) {
+        match disk.flush_replica(Requester::Replica(self.group, ReplicaIo::Protocol).tag(tag.0)) {
             Ok(Flush::Underway) => true,
             Err(SubmitError::Full) => false,
             needless => self
@@ -370,19 +386,19 @@ impl Board for Store {
         true
     }
 
-    fn accept(&mut self, run: SectorRange, at: usize) -> bool {
+    fn accept(&mut self, range: SectorRange, at: usize) -> bool {
         let has_room = checksums::can_update();
-        if let Some(first) = self.first(run).filter(|_| has_room) {
-            checksums::update(first, self.ring.read(at, run.bytes()));
-            self.clear_damage(run);
+        if let Some(first) = self.first(range).filter(|_| has_room) {
+            checksums::update(first, self.ring.read(at, range.bytes()));
+            self.clear_damage(range);
         }
         has_room
     }
 
-    fn verify(&mut self, run: SectorRange, at: usize) -> Option<Verified> {
+    fn verify(&mut self, range: SectorRange, at: usize) -> Option<Verified> {
         let mut verified = Verified::default();
-        let blocks = self.ring.read(at, run.bytes()).chunks_exact(BLOCK);
-        let sectors = (self.first(run)?.0..).step_by(BLOCK_SECTORS as usize);
+        let blocks = self.ring.read(at, range.bytes()).chunks_exact(BLOCK);
+        let sectors = (self.first(range)?.0..).step_by(BLOCK_SECTORS as usize);
         for (bit, (block, sector)) in blocks.zip(sectors).enumerate() {
             match checksums::find(Sector(sector)) {
                 Poll::Pending => return None,
@@ -425,11 +441,11 @@ impl Board for Store {
         let (name, number) = (volume.name.as_str(), block.first / BLOCK_SECTORS);
         let outcome = match found {
             Damage::Found => {
-                damage::block_damaged(name, number);
+                DAMAGE.block_damaged(name, number);
                 "is not repaired so far"
             }
             Damage::Repaired => {
-                damage::block_repaired(name, number);
+                DAMAGE.block_repaired(name, number);
                 "was repaired from another copy"
             }
         };

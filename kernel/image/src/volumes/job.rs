@@ -26,7 +26,7 @@ use super::plan::Plan;
 use super::snapshot;
 use super::sums::BoardSums;
 use super::verifier::Verifier;
-use crate::disk::{BoardDisk, DmaBuffer, Holder, VOLUMES, disk};
+use crate::disk::{BoardDisk, BoardIo, DmaBuffer, Holder, disk};
 use crate::replication::checksums;
 
 /// How long a tool may be silent for which an order waits, seconds.
@@ -356,7 +356,7 @@ impl Job {
                 self.buffer.bytes(length).copy_from_slice(&*copy.bytes);
                 self.write(disk, copy.start, length)
             }
-            Step::FlushContents | Step::FlushTable(_) => match disk.flush_for(VOLUMES) {
+            Step::FlushContents | Step::FlushTable(_) => match disk.flush(BoardIo::VolumeJob) {
                 Ok(Flush::Underway) => Ok(()),
                 Ok(Flush::Needless) => return Submitted::Skipped,
                 Err(why) => Err(why),
@@ -405,7 +405,7 @@ impl Job {
         let at = Sector(extent.first().0 + u64::from(transfer.gathered.chunk) * CHUNK_SECTORS);
         let place = disk.absolute(at);
         let buffer = &mut transfer.buffer;
-        let taken = disk.transfer(VOLUMES, Operation::Write, place, buffer, CHUNK);
+        let taken = disk.transfer(BoardIo::VolumeJob, Operation::Write, place, buffer, CHUNK);
         if taken.is_ok() {
             // What comes meanwhile has the other one.
             core::mem::swap(&mut self.buffer, buffer);
@@ -421,12 +421,24 @@ impl Job {
         part: Extent,
     ) -> Result<(), SubmitError> {
         let (at, bytes) = (disk.absolute(part.first()), part.sectors() * SECTOR_BYTES);
-        disk.transfer(VOLUMES, operation, at, &mut self.buffer, bytes as usize)
+        disk.transfer(
+            BoardIo::VolumeJob,
+            operation,
+            at,
+            &mut self.buffer,
+            bytes as usize,
+        )
     }
 
     fn write(&mut self, disk: &BoardDisk, at: Sector, bytes: usize) -> Result<(), SubmitError> {
         let at = disk.absolute(at);
-        disk.transfer(VOLUMES, Operation::Write, at, &mut self.buffer, bytes)
+        disk.transfer(
+            BoardIo::VolumeJob,
+            Operation::Write,
+            at,
+            &mut self.buffer,
+            bytes,
+        )
     }
 
     /// The step is done; whether that was the last.

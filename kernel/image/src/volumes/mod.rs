@@ -25,8 +25,8 @@ use el2_hyp::volume::table::UNIT_SECTORS;
 use el2_hyp::volume::{Extent, Label};
 use heapless::{Deque, Vec};
 
-use crate::disk::{Holder, disk};
-use crate::{damage, info, replication, warn};
+use crate::disk::{DAMAGE, Holder, disk};
+use crate::{info, replication, warn};
 use job::{Job, Outcome, Submitted};
 pub use provision::{provide, readiness};
 
@@ -266,9 +266,9 @@ impl JobRunner {
                 };
                 info!("disk: volume {name} {what}");
                 match (task, &job.order.others[..]) {
-                    (VolumeTask::Remove, _) => damage::volume_removed(name.as_str()),
+                    (VolumeTask::Remove, _) => DAMAGE.volume_removed(name.as_str()),
                     (VolumeTask::Exchange, [other, kept]) => {
-                        damage::volumes_exchanged(name.as_str(), other, kept);
+                        DAMAGE.volumes_exchanged(name.as_str(), other, kept);
                     }
                     _ => {}
                 }

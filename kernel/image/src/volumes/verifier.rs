@@ -13,8 +13,7 @@ use el2_hyp::volume::verify::{self, ChunkSums};
 
 use super::sums::BoardSums;
 use crate::clock::now;
-use crate::damage;
-use crate::disk::{BoardDisk, Holder};
+use crate::disk::{BoardDisk, DAMAGE, Holder};
 use crate::replication::{self, Mismatch};
 
 /// A write that was in flight when the job began has its checksum before the disk has its bytes. After this time it
@@ -177,14 +176,14 @@ impl Verifier {
             return;
         };
         for bit in (0..chunk.sectors() / BLOCK_SECTORS).filter(|bit| blocks >> bit & 1 != 0) {
-            damage::block_damaged(name, first + bit);
+            DAMAGE.block_damaged(name, first + bit);
         }
     }
 
     /// Blocks that can be read and fail no checksum are not damaged, even if the disk once failed to read them.
     fn clear_earlier_reports(&self, chunk: Extent) {
         if let Some((name, first)) = self.locate(chunk) {
-            damage::blocks_written(name, first, chunk.sectors() / BLOCK_SECTORS);
+            DAMAGE.blocks_written(name, first, chunk.sectors() / BLOCK_SECTORS);
         }
     }
 

@@ -32,15 +32,15 @@ impl GuestHost for CoreHost {
     }
 
     fn add_console(&self, guest: usize, name: &str) {
-        console::add_guest(guest, name);
+        console::CONSOLE.add_guest(guest, name);
     }
 
     fn remove_console(&self, guest: usize) {
-        console::remove_guest(guest);
+        console::CONSOLE.remove_guest(guest);
     }
 
     fn console_position(&self, guest: usize) -> u64 {
-        console::output_position(guest)
+        console::CONSOLE.output_position(guest)
     }
 
     fn reserve_port(
@@ -49,10 +49,7 @@ impl GuestHost for CoreHost {
         nic: &Nic,
         host_name: &Name,
     ) -> Result<ReservedPort, AttachError> {
-        let port = network().reserve(
-            (device.guest, device.device),
-            &addresses::nic_rules(&nic.rules),
-        )?;
+        let port = network().reserve(device, &addresses::nic_rules(&nic.rules))?;
         if let Some(address) = &nic.address {
             network().set_lease(port, addresses::dhcp_lease(address, host_name));
         }
@@ -75,7 +72,7 @@ impl GuestHost for CoreHost {
     }
 
     fn stations_behind(&self, port: PortId) -> Stations {
-        net::learned_stations(port)
+        network().learned_stations(port)
     }
 
     fn adopt_stations(&self, port: PortId, stations: &Stations) {
@@ -102,8 +99,7 @@ impl GuestHost for CoreHost {
         name: &str,
     ) -> Result<AttachedVolume, VolumeUnavailable> {
         let disk = disk().ok_or(VolumeError::NoTable).map_err(unavailable)?;
-        let extent =
-            replication::attach((device.guest, device.device), name).map_err(unavailable)?;
+        let extent = replication::attach(device, name).map_err(unavailable)?;
         Ok(AttachedVolume {
             extent,
             limits: disk.limits(),

@@ -1,3 +1,5 @@
 //! The library's host traits, implemented for a core of this board.
 
+pub mod disk;
 mod guests;
+mod net;

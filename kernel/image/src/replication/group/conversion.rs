@@ -1,10 +1,9 @@
-//! Local volumes become replicated while their guest runs, or replicated ones local: its requests go by a set from then
-//! on, or straight to the disk.
+//! Converts a running guest's volumes from local to replicated, or back.
 //!
-//! Nothing may be under way on the one way while the other is used. So the set has no room for a moment, and the
-//! guest's devices wait as they do for a full disk. A device is served under its lock, which
-//! [`in_flight`](el2_hyp::guest::Guest::in_flight) takes: what that counts is all that was begun before the way
-//! changed.
+//! The guest's requests go either straight to the disk or through a group, and one path must be drained before the
+//! other is used. So the group reports no free slots for a moment, and the devices wait as they do for a full queue.
+//! [`in_flight`](el2_hyp::guest::Guest::in_flight) takes each device's lock, so it counts every request that was
+//! started before the path changed.
 
 use alloc::boxed::Box;
 
@@ -18,20 +17,19 @@ use crate::disk::{Holder, disk};
 use crate::replication::{request_reconcile, unroute};
 use crate::{guests, info};
 
-/// How far that is.
+/// The phase of a conversion.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Conversion {
-    /// The disk ends what the guest has given it directly.
+    /// Waits for the requests that the guest submitted straight to the disk.
     ToReplicated,
-    /// The disk is to say that this is the only copy, so that no other one passes for as new.
+    /// Writes a newer generation with this as the only replica, so that no other copy can pass for current.
     RecordingSoleCopy,
-    /// The set ends what it has under way.
+    /// Waits for the requests that went through the group.
     ToLocal,
 }
 
 impl ReplicaGroup {
-    /// The cluster state has its volumes on this board alone, for the guest of that epoch. Whether that one has them of
-    /// this set, and has to be given them.
+    /// Starts the conversion to local volumes. Returns false if the guest is not using this group in that epoch.
     pub fn convert_to_local(&mut self, epoch: Epoch) -> bool {
         let is_owner =
             |it: &&mut super::ClusterView| it.epoch == epoch && it.owner == Some(it.board);
@@ -62,7 +60,7 @@ impl ReplicaGroup {
     }
 }
 
-/// Goes on with the passage of a set. No lock is held.
+/// Advances a group's conversion. Call it with no lock held.
 pub fn poll(host: &impl Host, entry: &Mutex<Option<Box<ReplicaGroup>>>) {
     let guest = entry.lock().as_ref().and_then(|group| group.guest_slot);
     let guest = guest.and_then(guests::find).map(|it| &it.guest);
@@ -94,7 +92,7 @@ pub fn poll(host: &impl Host, entry: &Mutex<Option<Box<ReplicaGroup>>>) {
             }
             drop(locked);
             unroute(guest.id);
-            // No device has the set in hand any more when each was looked at.
+            // Taking each device's lock once ensures that none still uses the old route.
             guest.in_flight();
             locked = entry.lock();
             if let Some(group) = locked.take() {

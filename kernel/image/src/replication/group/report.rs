@@ -1,4 +1,4 @@
-//! What a set says on the board's console.
+//! What a replica group prints on the board's console.
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::replication::owner::{Owner, OwnerError};
@@ -7,12 +7,12 @@ use super::{ReplicaGroup, Ring, Role};
 use crate::{info, warn};
 
 impl ReplicaGroup {
-    /// Tells the operator at the console how it stands.
+    /// Prints the group's role and progress.
     pub fn print_status(&self) {
         let guest = self.guest;
         match &self.role {
             Role::None => {
-                info!("status: volumes of guest {guest}: the disk ends what was under way")
+                info!("status: volumes of guest {guest}: waiting for requests in flight")
             }
             Role::Follower(follower) => {
                 let writes = match follower.is_followed() {
@@ -24,13 +24,13 @@ impl ReplicaGroup {
             Role::Owner(owner) => {
                 let (entries, bytes) = owner.in_flight();
                 info!(
-                    "status: volumes of guest {guest}: this board's, {entries} writes of {bytes} bytes are under way"
+                    "status: volumes of guest {guest}: this board's, {entries} writes of {bytes} bytes are in flight"
                 );
                 let others = owner.in_sync().len();
-                info!("status: volumes of guest {guest}: other copies in step: {others}");
+                info!("status: volumes of guest {guest}: other copies in sync: {others}");
                 if let Some((part, _)) = owner.resync_progress(crate::clock::now()) {
                     info!(
-                        "status: volumes of guest {guest}: another copy is brought up to date, {} %",
+                        "status: volumes of guest {guest}: another copy is being resynced, {} %",
                         part / 10
                     );
                 }
@@ -39,11 +39,11 @@ impl ReplicaGroup {
     }
 }
 
-/// What came of comparing copies, if that has just ended.
+/// Logs the resyncs and the comparison that have just ended.
 pub fn comparisons(guest: GuestId, owner: &mut Owner<Ring>) {
     while let Some(resync) = owner.take_resync_stats() {
         info!(
-            "guest {}: the copy of its volumes on board {} is in step again, for {} KiB that were sent, and {} compared",
+            "guest {}: the copy of its volumes on board {} is in sync again, for {} KiB that were sent, and {} compared",
             guest,
             resync.board,
             resync.sent >> 10,
@@ -52,7 +52,7 @@ pub fn comparisons(guest: GuestId, owner: &mut Owner<Ring>) {
     }
     match owner.take_compared() {
         Some(it) if it.is_broken => info!(
-            "guest {}: its volumes are not compared any more, since a copy is not in step",
+            "guest {}: its volumes are not compared any more, since a copy is not in sync",
             guest
         ),
         Some(it) if it.differing + it.unreadable > 0 => warn!(
@@ -63,7 +63,7 @@ pub fn comparisons(guest: GuestId, owner: &mut Owner<Ring>) {
     }
 }
 
-/// The guest cannot go on here.
+/// Logs why the guest cannot continue on this replica.
 pub fn failure(guest: GuestId, why: OwnerError) {
     let why = match why {
         OwnerError::Older => "another board has newer data of its volumes",

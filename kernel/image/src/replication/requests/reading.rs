@@ -13,7 +13,7 @@ use el2_hyp::volume::Sector;
 use el2_hyp::volume::checksums::Sum;
 
 use super::{Request, copy_in, copy_out};
-use crate::disk::{self, ReplicaIo};
+use crate::disk::{self, ReplicaIo, Requester};
 use crate::replication::{checksums, request_poll};
 
 const BLOCK_SECTORS: u32 = (BLOCK / SECTOR) as u32;
@@ -45,8 +45,11 @@ impl Request {
     pub(super) fn read(&self, group: usize, slot: u8) -> bool {
         // They are here by the time that the sectors are.
         let _ = checksums::find(self.disk_sector);
-        let tag = disk::replica_tag(group, ReplicaIo::GuestRead, slot.into());
-        disk::disk().is_some_and(|disk| disk.read_for_guest(tag, self.disk_sector, &self.segments))
+        let tag = Requester::Replica(group, ReplicaIo::GuestRead).tag(slot.into());
+        disk::disk().is_some_and(|disk| {
+            disk.read_for_guest(tag, self.disk_sector, &self.segments)
+                .is_ok()
+        })
     }
 
     /// The disk has answered.
@@ -99,10 +102,10 @@ impl Request {
 
     /// For the block with the read's sector `at`: its sectors before that one, and how many the read has from there on.
     fn part_of_block(&self, at: u32) -> (u32, u32) {
-        let skipped = ((self.run.first + u64::from(at)) % u64::from(BLOCK_SECTORS)) as u32;
+        let skipped = ((self.range.first + u64::from(at)) % u64::from(BLOCK_SECTORS)) as u32;
         (
             skipped,
-            (BLOCK_SECTORS - skipped).min(self.run.sectors - at),
+            (BLOCK_SECTORS - skipped).min(self.range.sectors - at),
         )
     }
 
@@ -115,7 +118,7 @@ impl Request {
     ) -> bool {
         let mut bytes = [0; BLOCK];
         for _ in 0..BLOCKS {
-            if cursor.at >= self.run.sectors {
+            if cursor.at >= self.range.sectors {
                 return true;
             }
             let (skipped, sectors) = self.part_of_block(cursor.at);
@@ -133,9 +136,9 @@ impl Request {
             if !is_right {
                 if owner.can_accept() {
                     let block = SectorRange {
-                        first: self.run.first + u64::from(cursor.at) - u64::from(skipped),
+                        first: self.range.first + u64::from(cursor.at) - u64::from(skipped),
                         sectors: BLOCK_SECTORS,
-                        ..self.run
+                        ..self.range
                     };
                     owner.read_verified(block, token);
                     self.reading = ReadState::AwaitingOwner(cursor);
@@ -146,7 +149,7 @@ impl Request {
             cursor.at += sectors;
             self.reading = ReadState::Verifying(cursor);
         }
-        let is_done = cursor.at >= self.run.sectors;
+        let is_done = cursor.at >= self.range.sectors;
         if !is_done {
             // Others wait meanwhile.
             request_poll();

@@ -1,0 +1,89 @@
+//! Exclusive access to the volumes on the board's disk.
+
+use alloc::vec::Vec;
+
+use el2_hyp::volume::Label;
+
+/// A user of volumes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Holder {
+    /// The guest in that slot, whose requests go straight to the disk.
+    Guest(usize),
+    /// The replica group with that index.
+    Group(usize),
+    /// The running volume job.
+    Job,
+    /// Nobody. The disk failed while a new table was written, and only a restart shows which table it has.
+    Quarantine,
+}
+
+struct Claim {
+    volume: Label,
+    holder: Holder,
+}
+
+/// The claims on volumes. The oldest claim holds a volume; a job may queue behind a group that is about to release it.
+pub struct Holders {
+    claims: Vec<Claim>,
+    on_direct_access: fn(&Label),
+}
+
+impl Holders {
+    pub(super) const fn new(on_direct_access: fn(&Label)) -> Self {
+        Self {
+            claims: Vec::new(),
+            on_direct_access,
+        }
+    }
+
+    /// The holder of a volume.
+    pub fn of(&self, volume: &Label) -> Option<Holder> {
+        self.claims
+            .iter()
+            .find(|claim| claim.volume == *volume)
+            .map(|claim| claim.holder)
+    }
+
+    /// Adds a claim, which takes effect when all earlier claims on the volume are released.
+    pub fn add(&mut self, volume: Label, holder: Holder) {
+        if let Holder::Guest(_) = holder {
+            (self.on_direct_access)(&volume);
+        }
+        self.claims.push(Claim { volume, holder });
+    }
+
+    /// Returns true if `holder` has claimed any volume.
+    pub fn has(&self, holder: Holder) -> bool {
+        self.claims.iter().any(|claim| claim.holder == holder)
+    }
+
+    /// The number of volumes that replica groups hold.
+    pub fn replicas(&self) -> usize {
+        self.claims
+            .iter()
+            .filter(|claim| matches!(claim.holder, Holder::Group(_)))
+            .count()
+    }
+
+    /// Returns true if one of `holder`'s claims is queued behind another's.
+    pub fn is_waiting(&self, holder: Holder) -> bool {
+        self.claims
+            .iter()
+            .any(|claim| claim.holder == holder && self.of(&claim.volume) != Some(holder))
+    }
+
+    /// Passes all claims of one holder to another.
+    pub fn transfer(&mut self, from: Holder, to: Holder) {
+        for claim in self.claims.iter_mut().filter(|claim| claim.holder == from) {
+            if let Holder::Guest(_) = to {
+                (self.on_direct_access)(&claim.volume);
+            }
+            claim.holder = to;
+        }
+    }
+
+    /// Drops all claims of `holder`.
+    pub fn release(&mut self, holder: Holder) {
+        self.claims.retain(|claim| claim.holder != holder);
+    }
+}

@@ -1,0 +1,280 @@
+//! The board's physical disk: its volume table, and the request queue that guests, replicas and the board share.
+//!
+//! The disk knows none of its users. Each request carries a tag that names its [`Requester`], and [`BoardDisk::poll`]
+//! hands the completions to a closure that routes them.
+//!
+//! In reading order:
+//! - `guest`: where a guest's request enters, and goes either to the queue or to its replica group.
+//! - `queue` and `tags`: submitting requests and collecting their completions.
+//! - `holders`: who may use which volume.
+//! - `buffer`: memory for the board's own requests.
+//! - `boot`: blocking I/O before any guest runs, which loads and repairs the volume table.
+//!
+//! Sectors count from the start of the volume partition, unless they are called absolute.
+//!
+//! **Cores.** Any core submits. The housekeeping core takes the interrupt and the completions, and it alone changes the
+//! table and the holders.
+//!
+//! **Lock order.** A guest's device, then the driver. Completions are therefore delivered with the driver unlocked.
+
+mod boot;
+mod buffer;
+mod guest;
+mod holders;
+mod queue;
+mod tags;
+#[cfg(test)]
+mod tests;
+
+use core::fmt;
+use core::sync::atomic::{AtomicBool, Ordering};
+
+use el2_hyp::device::virtio::block::disk::Limits;
+use el2_hyp::lock::{Mutex, MutexGuard};
+use el2_hyp::volume::metadata::{self, MetadataTable, PAYLOAD_BYTES};
+use el2_hyp::volume::table::Table;
+use el2_hyp::volume::{Extent, Label, Sector};
+use platform::disk::any::AnyDisk;
+use platform::disk::sd::SdError;
+use platform::disk::{Disk, Failure, Tag};
+
+use crate::damage::DamageReports;
+use crate::time::{self, AtomicTicks, Ticks};
+use boot::BlockingIo;
+pub use boot::{BootError, DiskContents};
+pub use buffer::DmaBuffer;
+pub use guest::{GuestDisk, VolumeRouter};
+pub use holders::{Holder, Holders};
+pub use queue::{Completion, DiskStats};
+use queue::{Counters, MAX_DEFERRED_FLUSHES};
+pub use tags::{BoardIo, ReplicaIo, Requester};
+
+/// How the disk completed a request.
+pub type IoResult = Result<(), Failure>;
+
+/// A disk driver, with the timeouts and diagnostics that an SD card needs.
+pub trait DiskDriver: Disk + 'static {
+    /// When to poll for completions even without an interrupt.
+    fn timeout_at(&self) -> Ticks;
+    /// Takes the last error that the SD controller reported.
+    fn take_sd_error(&mut self) -> Option<SdError>;
+}
+
+impl DiskDriver for AnyDisk {
+    #[inline]
+    fn timeout_at(&self) -> Ticks {
+        match self.poll_deadline() {
+            u64::MAX => Ticks::NEVER,
+            microseconds => time::ticks(microseconds),
+        }
+    }
+
+    #[inline]
+    fn take_sd_error(&mut self) -> Option<SdError> {
+        self.take_error()
+    }
+}
+
+/// Where the disk reports rare events.
+#[derive(Clone, Copy)]
+pub struct DiskHooks {
+    /// Collects damage to the volume table and the journal.
+    pub damage: &'static DamageReports,
+    /// Called repeatedly while the boot waits for the disk, to feed the watchdog.
+    pub while_blocked: fn(),
+    /// Called when a guest gets direct access to a volume. Its writes update no checksums, so those must be erased.
+    pub on_direct_access: fn(&Label),
+}
+
+/// The disk, shared by all cores.
+pub struct BoardDisk<D> {
+    driver: Mutex<D>,
+    hooks: DiskHooks,
+    /// The absolute sector at which the volume partition starts.
+    start: Sector,
+    /// The disk was initialised for volumes, so its journal areas hold nobody else's data.
+    is_formatted: bool,
+    table: Mutex<Option<Table>>,
+    holders: Mutex<Holders>,
+    metadata: Mutex<MetadataTable>,
+    has_failed: AtomicBool,
+    limits: Limits,
+    /// Completions may be waiting.
+    is_woken: AtomicBool,
+    timeout_at: AtomicTicks,
+    /// Guests' flushes that found the queue full. If a guest's driver never flushes, its device flushes after each
+    /// write, and cannot wait for a free slot first.
+    deferred_flushes: Mutex<heapless::Deque<Tag, MAX_DEFERRED_FLUSHES>>,
+    counters: Counters,
+}
+
+/// Why a guest cannot use a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VolumeError {
+    /// The board has no disk, or the disk has no volume table.
+    NoTable,
+    /// The table has no volume of that name.
+    Unknown,
+    /// The volume has another holder.
+    Taken,
+    /// The volume is read-only, and so cannot be a replica.
+    ReadOnly,
+    /// There is no memory for the replication buffers.
+    Memory,
+    /// The board has reached its limit of replicas.
+    TooManyReplicas,
+}
+
+impl VolumeError {
+    /// Returns true if the volume does not exist on this board.
+    pub fn is_absent(self) -> bool {
+        matches!(self, Self::NoTable | Self::Unknown)
+    }
+}
+
+impl fmt::Display for VolumeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NoTable => "this board has no disk with volumes",
+            Self::Unknown => "this board's disk has no such volume",
+            Self::Taken => "another guest has it",
+            Self::ReadOnly => "it is read-only, and cannot be replicated",
+            Self::Memory => "there is no memory for its replication buffers",
+            Self::TooManyReplicas => "this board has reached its limit of replicated volumes",
+        })
+    }
+}
+
+impl<D: DiskDriver> BoardDisk<D> {
+    /// Takes over a driver, with what [`DiskContents::load`] found on its disk.
+    // Inlined so that the driver and the result, both large, are not copied once more on the stack.
+    #[inline(always)]
+    pub fn new(driver: D, contents: DiskContents, hooks: DiskHooks) -> Self {
+        Self {
+            limits: Limits {
+                pieces: driver.most_segments(),
+                flush: true,
+            },
+            driver: Mutex::new(driver),
+            hooks,
+            start: contents.start.unwrap_or(Sector(0)),
+            is_formatted: contents.start.is_some(),
+            table: Mutex::new(contents.table),
+            holders: Mutex::new(Holders::new(hooks.on_direct_access)),
+            metadata: Mutex::new(contents.metadata),
+            has_failed: AtomicBool::new(false),
+            is_woken: AtomicBool::new(false),
+            timeout_at: AtomicTicks::new(Ticks::NEVER),
+            deferred_flushes: Mutex::new(heapless::Deque::new()),
+            counters: Counters::default(),
+        }
+    }
+
+    /// Returns a volume's extent, and whether it is read-only.
+    ///
+    /// # Errors
+    /// The volume [is absent](VolumeError::is_absent).
+    pub fn find(&self, name: &Label) -> Result<(Extent, bool), VolumeError> {
+        let table = self.table.lock();
+        let table = table.as_ref().ok_or(VolumeError::NoTable)?;
+        let volume = table.find(name).ok_or(VolumeError::Unknown)?;
+        Ok((
+            volume.extent(),
+            volume.is_read_only() || self.is_read_only(),
+        ))
+    }
+
+    /// Like [`find`](Self::find), and makes the guest in slot `guest` the volume's holder.
+    ///
+    /// # Errors
+    /// The volume is absent, or has a holder already.
+    pub fn claim(&self, name: &str, guest: usize) -> Result<(Extent, bool), VolumeError> {
+        let name = Label::new(name).ok_or(VolumeError::Unknown)?;
+        let (found, mut holders) = (self.find(&name)?, self.holders());
+        if holders.of(&name).is_some() {
+            return Err(VolumeError::Taken);
+        }
+        holders.add(name, Holder::Guest(guest));
+        Ok(found)
+    }
+
+    /// Locks the volumes' holders.
+    pub fn holders(&self) -> MutexGuard<'_, Holders> {
+        self.holders.lock()
+    }
+
+    /// A copy of the volume table, if the disk has a usable one.
+    pub fn table(&self) -> Option<Table> {
+        self.table.lock().clone()
+    }
+
+    /// Switches to a table that has been written to the disk.
+    pub fn set_table(&self, table: Table) {
+        *self.table.lock() = Some(table);
+    }
+
+    /// Locks the cached replica metadata.
+    pub fn metadata(&self) -> MutexGuard<'_, MetadataTable> {
+        self.metadata.lock()
+    }
+
+    /// Changes a volume's cached replica metadata, and returns the sector that the caller must write with its bytes.
+    /// Returns `None` if every entry belongs to another replica.
+    pub fn update_metadata(
+        &self,
+        name: &Label,
+        payload: &[u8; PAYLOAD_BYTES],
+    ) -> Option<(Sector, metadata::Bytes)> {
+        let table = self.table.lock();
+        let exists = |name: &Label| {
+            table
+                .as_ref()
+                .is_some_and(|table| table.find(name).is_some())
+        };
+        let (holders, mut metadata) = (self.holders(), self.metadata());
+        // As a last resort, evict the entry of a former replica. At worst its guest has to wait after a reform.
+        let is_replica = |name: &Label| matches!(holders.of(name), Some(Holder::Group(_)));
+        let written = metadata.write(name, payload, exists);
+        written.or_else(|| metadata.write(name, payload, is_replica))
+    }
+
+    /// Records that writing a replica or a new volume has failed. The disk gets no new ones until the board restarts.
+    pub fn note_failure(&self) {
+        self.has_failed.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns true after [`note_failure`](Self::note_failure).
+    pub fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
+    }
+
+    /// Returns true if the medium is write-protected.
+    pub fn is_read_only(&self) -> bool {
+        self.driver.lock().is_read_only()
+    }
+
+    /// Returns true if the cluster's journal may be written here. A disk without a table holds somebody else's data.
+    pub fn can_hold_journal(&self) -> bool {
+        self.is_formatted && !self.is_read_only()
+    }
+
+    /// The limits that guests' block devices must keep.
+    pub fn limits(&self) -> Limits {
+        self.limits
+    }
+
+    /// Converts a sector of the volume partition to an absolute one.
+    #[inline]
+    pub fn absolute(&self, sector: Sector) -> Sector {
+        Sector(self.start.0 + sector.0)
+    }
+
+    pub(crate) fn damage(&self) -> &'static DamageReports {
+        self.hooks.damage
+    }
+
+    /// Runs blocking I/O. No other request may be in flight, so this is for the time before guests start.
+    pub(crate) fn blocking<T>(&self, body: impl FnOnce(&mut BlockingIo<'_, D>) -> T) -> T {
+        body(&mut BlockingIo::new(&mut self.driver.lock(), self.hooks))
+    }
+}

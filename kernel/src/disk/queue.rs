@@ -1,0 +1,334 @@
+//! Submits requests to the disk driver and collects their completions.
+//!
+//! Data moves by DMA. The memory of a request is either a guest's, which is not reused while the guest has requests in
+//! flight, or a [`DmaBuffer`], which its owner must leave alone until the completion.
+//!
+//! Guests and replicas can fill the driver's queue only up to a reserve, so the journal always finds a free slot.
+
+use core::sync::atomic::{AtomicU64, Ordering};
+
+use cluster_proto::manifest::MAX_DISKS;
+use el2_hyp::device::virtio::block::IN_FLIGHT;
+use el2_hyp::device::virtio::block::disk::{DmaSegment, MAX_DMA_SEGMENTS};
+use el2_hyp::lock::MutexGuard;
+use el2_hyp::volume::Sector;
+use platform::disk::any::MOST_REQUESTS;
+use platform::disk::{Fault, Flush, Operation, Segment, SubmitError, Tag};
+
+use super::buffer::DmaBuffer;
+use super::tags::{BoardIo, Requester, same_requester};
+use super::{BoardDisk, DiskDriver, IoResult};
+use crate::limits::MAX_BOARD_GUESTS;
+use crate::time::{self, AT_ONCE, Ticks};
+use crate::{alert, cores};
+
+/// Enough for every request that guests can have in flight.
+pub const MAX_DEFERRED_FLUSHES: usize = MAX_BOARD_GUESTS * MAX_DISKS * IN_FLIGHT;
+
+/// A request that the disk has finished.
+#[derive(Clone, Copy, Debug)]
+pub struct Completion {
+    tag: Tag,
+    /// Whether it succeeded.
+    pub result: IoResult,
+}
+
+impl Completion {
+    /// The `id` that was passed to [`Requester::tag`].
+    #[inline]
+    pub fn id(&self) -> u32 {
+        self.tag.0 as u32
+    }
+}
+
+/// The I/O of guests and replicas since boot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskStats {
+    /// Read requests.
+    pub reads: u64,
+    /// Bytes of those reads.
+    pub bytes_read: u64,
+    /// Write requests.
+    pub writes: u64,
+    /// Bytes of those writes.
+    pub bytes_written: u64,
+    /// Failed requests and damaged blocks.
+    pub errors: u64,
+}
+
+#[derive(Default)]
+pub struct Counters {
+    /// Reads, then writes.
+    directions: [Direction; 2],
+    errors: AtomicU64,
+}
+
+#[derive(Default)]
+struct Direction {
+    requests: AtomicU64,
+    bytes: AtomicU64,
+}
+
+/// The queue slots that guests and replicas may use.
+///
+/// One slot is reserved for each of the board's own users. One more is reserved for each core, because a core checks
+/// for a free slot and submits under separate locks, and all cores may have seen the same last slot.
+#[inline]
+pub fn shared_slots(driver: &impl DiskDriver) -> usize {
+    driver
+        .room()
+        .saturating_sub(cores::online() + BoardIo::ALL.len())
+}
+
+#[inline]
+pub fn driver_segment(segment: &DmaSegment) -> Segment {
+    Segment {
+        address: segment.address.0,
+        bytes: segment.bytes,
+    }
+}
+
+/// Queues a transfer at an absolute sector. Every read and write of the board's disk passes through here.
+#[inline(always)]
+pub fn submit(
+    driver: &mut impl DiskDriver,
+    tag: Tag,
+    operation: Operation,
+    first: Sector,
+    data: &[Segment],
+) -> Result<(), SubmitError> {
+    // SAFETY: `data` is a guest's memory or a `DmaBuffer`. EL2 holds no references to a guest's memory, and does not
+    // restart or destroy a guest with requests in flight. A buffer's owner leaves the range alone until the completion.
+    unsafe { driver.submit(tag, operation, platform::disk::Sector(first.0), data) }
+}
+
+/// Requests for replicas and guests. They fail with [`SubmitError::Full`] when only the reserved slots are left.
+impl<D: DiskDriver> BoardDisk<D> {
+    fn lock_if_slot_free(&self) -> Result<MutexGuard<'_, D>, SubmitError> {
+        let driver = self.driver.lock();
+        match shared_slots(&*driver) {
+            0 => Err(SubmitError::Full),
+            _ => Ok(driver),
+        }
+    }
+
+    /// Queues a transfer of a [segment](DmaBuffer::segment) of a replica's buffer. It starts with
+    /// [`start_submitted`](Self::start_submitted).
+    pub fn submit_segment(
+        &self,
+        tag: Tag,
+        operation: Operation,
+        first: Sector,
+        segment: Segment,
+    ) -> Result<(), SubmitError> {
+        submit(
+            &mut *self.lock_if_slot_free()?,
+            tag,
+            operation,
+            self.absolute(first),
+            &[segment],
+        )?;
+        self.count(operation, &[segment]);
+        Ok(())
+    }
+
+    /// Queues a read from a replica straight into the memory of a guest's request.
+    pub fn read_for_guest(
+        &self,
+        tag: Tag,
+        first: Sector,
+        segments: &[DmaSegment],
+    ) -> Result<(), SubmitError> {
+        let mut data: heapless::Vec<Segment, MAX_DMA_SEGMENTS> = heapless::Vec::new();
+        data.extend(segments.iter().map(driver_segment));
+        submit(
+            &mut *self.lock_if_slot_free()?,
+            tag,
+            Operation::Read,
+            self.absolute(first),
+            &data,
+        )?;
+        self.count(Operation::Read, &data);
+        Ok(())
+    }
+
+    /// Queues a replica's flush.
+    pub fn flush_replica(&self, tag: Tag) -> Result<Flush, SubmitError> {
+        self.lock_if_slot_free()?.flush(tag)
+    }
+
+    /// Starts a guest's write that a snapshot had [held back](super::VolumeRouter::hold_write). Its device has counted
+    /// it as in flight all along.
+    pub fn write_held(&self, tag: Tag, first: Sector, data: &[Segment]) -> Result<(), SubmitError> {
+        let mut driver = self.lock_if_slot_free()?;
+        let submitted = submit(
+            &mut *driver,
+            tag,
+            Operation::Write,
+            self.absolute(first),
+            data,
+        );
+        self.kick(&mut driver);
+        submitted
+    }
+
+    /// Starts the queued requests.
+    #[inline]
+    pub fn start_submitted(&self) {
+        self.kick(&mut self.driver.lock());
+    }
+
+    #[inline]
+    fn kick(&self, driver: &mut D) {
+        driver.kick();
+        // A stalled request raises no interrupt, and the driver retries it only when it is polled.
+        self.timeout_at
+            .store(driver.timeout_at(), Ordering::Relaxed);
+    }
+}
+
+/// The board's own requests. They may use the reserved slots, and start at once.
+impl<D: DiskDriver> BoardDisk<D> {
+    /// Transfers the first `length` bytes of `buffer` at the absolute sector `first`.
+    ///
+    /// # Errors
+    /// The driver has refused the request, and no completion will come.
+    pub fn transfer(
+        &self,
+        user: BoardIo,
+        operation: Operation,
+        first: Sector,
+        buffer: &mut DmaBuffer,
+        length: usize,
+    ) -> Result<(), SubmitError> {
+        let mut driver = self.driver.lock();
+        let submitted = submit(
+            &mut *driver,
+            user.tag(),
+            operation,
+            first,
+            &[buffer.segment(0, length)],
+        );
+        self.kick(&mut driver);
+        submitted
+    }
+
+    /// Makes all completed writes durable.
+    ///
+    /// # Errors
+    /// The driver has refused the request, and no completion will come.
+    pub fn flush(&self, user: BoardIo) -> Result<Flush, SubmitError> {
+        self.start_flush(user.tag())
+    }
+
+    fn start_flush(&self, tag: Tag) -> Result<Flush, SubmitError> {
+        let mut driver = self.driver.lock();
+        let flush = driver.flush(tag)?;
+        self.kick(&mut driver);
+        Ok(flush)
+    }
+}
+
+/// Completions.
+impl<D: DiskDriver> BoardDisk<D> {
+    /// Acknowledges the disk's interrupt. The work is left to [`poll`](Self::poll).
+    pub fn interrupt(&self) {
+        self.driver.lock().acknowledge_interrupt();
+        self.is_woken.store(true, Ordering::Release);
+    }
+
+    /// When [`poll`](Self::poll) must be called next.
+    pub fn next_due(&self) -> Ticks {
+        match self.is_woken.load(Ordering::Acquire) {
+            true => AT_ONCE,
+            false => self.timeout_at.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Returns true if [`poll`](Self::poll) has work now.
+    pub fn is_due(&self) -> bool {
+        let timeout_at = self.timeout_at.load(Ordering::Relaxed);
+        // Most disks have no timeout, which saves reading the counter.
+        self.is_woken.load(Ordering::Acquire)
+            || timeout_at != Ticks::NEVER && timeout_at <= time::now()
+    }
+
+    /// Collects completions, and passes each run with the same requester to `deliver`, which may submit new requests.
+    /// Call it on the housekeeping core, with no lock held.
+    ///
+    /// # Errors
+    /// The disk is broken. The requests that are still in flight will never complete.
+    pub fn poll(&self, mut deliver: impl FnMut(Requester, &[Completion])) -> Result<(), Fault> {
+        self.is_woken.store(false, Ordering::Release);
+        let mut completions: heapless::Vec<Completion, MOST_REQUESTS> = heapless::Vec::new();
+        let mut driver = self.driver.lock();
+        driver.suppress();
+        let polled = driver.completions(MOST_REQUESTS, |tag, result| {
+            let pushed = completions.push(Completion { tag, result });
+            assert!(pushed.is_ok(), "the driver keeps its budget");
+        });
+        let has_more = polled.is_ok() && driver.listen().unwrap_or(false);
+        let sd_error = driver.take_sd_error();
+        self.timeout_at
+            .store(driver.timeout_at(), Ordering::Relaxed);
+        drop(driver);
+        self.start_deferred_flushes();
+        if let Some(error) = sd_error {
+            alert!(DiskErrors, "the SD card: {error}");
+        }
+        if has_more {
+            self.is_woken.store(true, Ordering::Release);
+        }
+        for run in completions.chunk_by(|one, other| same_requester(one.tag, other.tag)) {
+            let requester = Requester::of(run[0].tag);
+            if !matches!(requester, Requester::Board(_)) {
+                let failed = run.iter().filter(|done| done.result.is_err()).count();
+                self.counters
+                    .errors
+                    .fetch_add(failed as u64, Ordering::Relaxed);
+            }
+            deliver(requester, run);
+        }
+        if let Err(fault) = polled {
+            alert!(Disk, "the disk is not used any more: {fault}");
+        }
+        polled.map(drop)
+    }
+
+    fn start_deferred_flushes(&self) {
+        let mut deferred = self.deferred_flushes.lock();
+        while let Some(tag) = deferred.front()
+            && self.start_flush(*tag) != Err(SubmitError::Full)
+        {
+            deferred.pop_front();
+        }
+    }
+}
+
+/// Statistics.
+impl<D> BoardDisk<D> {
+    pub(super) fn count(&self, operation: Operation, data: &[Segment]) {
+        let bytes = data.iter().map(|segment| u64::from(segment.bytes)).sum();
+        let direction = &self.counters.directions[usize::from(operation == Operation::Write)];
+        direction.requests.fetch_add(1, Ordering::Relaxed);
+        direction.bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Counts a block that failed its checksum. Returns the number of errors so far.
+    pub fn count_error(&self) -> u64 {
+        self.counters.errors.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// The I/O of guests and replicas since boot.
+    pub fn stats(&self) -> DiskStats {
+        let [reads, writes] = &self.counters.directions;
+        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        DiskStats {
+            reads: load(&reads.requests),
+            bytes_read: load(&reads.bytes),
+            writes: load(&writes.requests),
+            bytes_written: load(&writes.bytes),
+            errors: load(&self.counters.errors),
+        }
+    }
+}

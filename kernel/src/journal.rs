@@ -1,0 +1,251 @@
+//! Keeps the agent's persistent state (votes, log and cluster state) on the board's disk.
+//!
+//! A [`JournalWriter`] turns records into sectors. This module writes and flushes them, one request at a time, and
+//! reports how many records have become durable. It never blocks after boot, because an SD card's flush can take longer
+//! than a lease. It runs on the housekeeping core.
+//!
+//! **Lock order.** The agent, the journal, the disk.
+
+#[cfg(test)]
+mod tests;
+
+use core::fmt::Display;
+
+use cluster_proto::agent::JournalLost;
+use cluster_proto::journal_area::{
+    self, AREA_BYTES, AREA_SECTORS, Area, Found, JournalWriter, Write,
+};
+use cluster_proto::node::Journal;
+use cluster_proto::service::damage::Subject;
+use el2_hyp::lock::Mutex;
+use el2_hyp::volume::Sector;
+use el2_hyp::volume::table::{JOURNAL_SECTORS, JOURNAL_START};
+use platform::disk::{Flush, Operation, SubmitError};
+
+use crate::disk::{BoardDisk, BoardIo, BootError, DiskDriver, DmaBuffer, IoResult};
+use crate::time::{self, Ticks};
+use crate::{random, warn};
+
+const _: () = assert!(JOURNAL_SECTORS == AREA_SECTORS as u64);
+
+/// The journal is given up after this many failed requests in a row.
+const MAX_FAILURES: u32 = 3;
+/// The journal is given up if a request takes longer than this.
+const TIMEOUT_US: u64 = 30_000_000;
+
+/// The board's journal. It does nothing before it is [opened](Self::open).
+pub struct DiskJournal<D: 'static>(Mutex<Option<OpenJournal<D>>>);
+
+/// How far the sectors in the buffer have come.
+#[derive(Clone, Copy)]
+enum Step {
+    Idle,
+    WriteDue(Write),
+    Writing(Write),
+    FlushDue(Write),
+    Flushing(Write),
+    /// The journal was given up, and stays so until the board restarts.
+    Lost {
+        is_reported: bool,
+    },
+}
+
+struct OpenJournal<D: 'static> {
+    disk: &'static BoardDisk<D>,
+    writer: JournalWriter<'static>,
+    /// Holds the sectors until they are flushed, since they must be written again if the flush fails.
+    buffer: DmaBuffer,
+    step: Step,
+    failures: u32,
+    /// When the request in flight times out.
+    deadline: Ticks,
+    /// Records that have become durable since the agent last asked.
+    durable: u32,
+}
+
+impl<D: DiskDriver> Default for DiskJournal<D> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl<D: DiskDriver> DiskJournal<D> {
+    /// Creates a closed journal.
+    pub const fn new() -> Self {
+        Self(Mutex::new(None))
+    }
+
+    /// Reads the journal of `owner`, passes it to `recover`, and starts a new one. It blocks, so call it at boot.
+    ///
+    /// # Errors
+    /// The board cannot keep a journal. `recover` has not been called.
+    pub fn open(
+        &self,
+        disk: Option<&'static BoardDisk<D>>,
+        owner: u64,
+        recover: impl FnOnce(Found<'_>),
+    ) -> Result<(), BootError> {
+        let disk = disk
+            .filter(|disk| disk.can_hold_journal())
+            .ok_or(BootError::NoJournalArea)?;
+        // The previous incarnation's last writes may still be in the disk's cache, and this one will rely on them.
+        disk.blocking(|io| io.flush())?
+            .map_err(|_| BootError::Flush)?;
+        let mut is_readable = true;
+        let mut read_area = |start| {
+            let mut area = DmaBuffer::new(AREA_BYTES as u32).ok_or(BootError::NoMemory)?;
+            let read = disk.blocking(|io| {
+                io.transfer(Operation::Read, disk.absolute(start), &mut area, AREA_BYTES)
+            })?;
+            is_readable &= read.is_ok();
+            Ok(area)
+        };
+        let (staging, mut buffer) = (
+            read_area(JOURNAL_START[0])?.leak(),
+            read_area(JOURNAL_START[1])?,
+        );
+        let (found, newest) = journal_area::find([&mut *staging, buffer.bytes(AREA_BYTES)], owner);
+        // An unreadable area may have held the newest journal.
+        let found = if is_readable { found } else { Found::Damaged };
+        if matches!(found, Found::Damaged) {
+            // A new journal replaces it, and rewriting often repairs a sector. If not, `give_up` corrects this report.
+            disk.damage().metadata_repaired(Subject::Journal);
+        }
+        recover(found);
+        let salt = u64::from_le_bytes(random::draw());
+        *self.0.lock() = Some(OpenJournal {
+            disk,
+            writer: JournalWriter::new(owner, salt, newest, staging),
+            buffer,
+            step: Step::Idle,
+            failures: 0,
+            deadline: Ticks::NEVER,
+            durable: 0,
+        });
+        Ok(())
+    }
+
+    /// Queues a record for the next [`poll`](Self::poll).
+    pub fn write(&self, position: Journal, record: &[u8]) {
+        if let Some(journal) = &mut *self.0.lock()
+            && !matches!(journal.step, Step::Lost { .. })
+            && let Err(full) = journal.writer.write(position, record)
+        {
+            journal.give_up(&full);
+        }
+    }
+
+    /// Returns how many records have become durable since the last call.
+    ///
+    /// # Errors
+    /// Once, after the journal has been given up.
+    pub fn progress(&self) -> Result<u32, JournalLost> {
+        let Some(journal) = &mut *self.0.lock() else {
+            return Ok(0);
+        };
+        if let Step::Lost { is_reported: false } = journal.step {
+            journal.step = Step::Lost { is_reported: true };
+            return Err(JournalLost);
+        }
+        Ok(core::mem::take(&mut journal.durable))
+    }
+
+    /// Returns true if [`progress`](Self::progress) has something to report.
+    pub fn has_progress(&self) -> bool {
+        let journal = self.0.lock();
+        journal.as_ref().is_some_and(|it| {
+            it.durable > 0 || matches!(it.step, Step::Lost { is_reported: false })
+        })
+    }
+
+    /// Submits the next request if none is in flight, and checks the timeout otherwise.
+    pub fn poll(&self) {
+        if let Some(journal) = &mut *self.0.lock() {
+            journal.poll();
+        }
+    }
+
+    /// Takes the completion of a [`BoardIo::Journal`] request. Call [`poll`](Self::poll) afterwards.
+    pub fn complete(&self, result: IoResult) {
+        if let Some(journal) = &mut *self.0.lock() {
+            journal.complete(result);
+        }
+    }
+
+    /// Gives the journal up because the disk is broken.
+    pub fn lose_disk(&self) {
+        if let Some(journal) = &mut *self.0.lock() {
+            journal.give_up(&"the disk is broken");
+        }
+    }
+}
+
+impl<D: DiskDriver> OpenJournal<D> {
+    fn poll(&mut self) {
+        loop {
+            let next = match self.step {
+                Step::Idle => match self.writer.next(self.buffer.bytes(AREA_BYTES)) {
+                    Ok(Some(write)) => Ok(Step::WriteDue(write)),
+                    Ok(None) => return,
+                    Err(full) => return self.give_up(&full),
+                },
+                Step::WriteDue(write) => self.submit(write).map(|()| Step::Writing(write)),
+                Step::FlushDue(write) => {
+                    self.disk.flush(BoardIo::Journal).map(|flush| match flush {
+                        Flush::Underway => Step::Flushing(write),
+                        Flush::Needless => self.finish_write(),
+                    })
+                }
+                Step::Writing(_) | Step::Flushing(_) if time::now() > self.deadline => {
+                    return self.give_up(&"the disk does not answer");
+                }
+                Step::Writing(_) | Step::Flushing(_) | Step::Lost { .. } => return,
+            };
+            match next {
+                Ok(step) => (self.step, self.deadline) = (step, time::after_us(TIMEOUT_US)),
+                // The next completion frees a slot and polls again.
+                Err(SubmitError::Full) => return,
+                Err(_) => return self.give_up(&"the disk refuses the request"),
+            }
+        }
+    }
+
+    fn submit(&mut self, write: Write) -> Result<(), SubmitError> {
+        let area = JOURNAL_START[usize::from(write.area == Area::Second)];
+        let first = self.disk.absolute(Sector(area.0 + write.first as u64));
+        self.disk.transfer(
+            BoardIo::Journal,
+            Operation::Write,
+            first,
+            &mut self.buffer,
+            write.bytes,
+        )
+    }
+
+    fn complete(&mut self, result: IoResult) {
+        self.step = match (self.step, result) {
+            (Step::Writing(write), Ok(())) => Step::FlushDue(write),
+            (Step::Flushing(_), Ok(())) => self.finish_write(),
+            // A failed flush may have lost the data, so both failures repeat the write.
+            (Step::Writing(write) | Step::Flushing(write), Err(_)) => Step::WriteDue(write),
+            _ => return,
+        };
+        self.failures = if result.is_ok() { 0 } else { self.failures + 1 };
+        if self.failures == MAX_FAILURES {
+            self.give_up(&"the disk failed");
+        }
+    }
+
+    fn finish_write(&mut self) -> Step {
+        self.durable += self.writer.done();
+        Step::Idle
+    }
+
+    fn give_up(&mut self, reason: &dyn Display) {
+        if !matches!(self.step, Step::Lost { .. }) {
+            warn!("cluster: this board no longer writes its journal: {reason}");
+            self.step = Step::Lost { is_reported: false };
+            self.disk.damage().metadata_damaged(Subject::Journal);
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Sends on behalf of the board: chooses the NIC and the next hop of its datagrams, and releases buffered frames.
+
+use cluster_proto::agent::peers::{Destination, Endpoint};
+use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamKey};
+use el2_hyp::frame::Frame;
+use el2_hyp::gate::Cleared;
+use el2_hyp::switch::{Delivery, Forwarded, Loss, OwnFrame, PortId};
+
+use super::batch::{Batch, LINK_DOORBELL};
+use super::datagram::{self, BULK_PORT, FrameBuffer, LocalAddress, MAX_BYTES, PORT};
+use super::link::{LinkRoute, Payload};
+use super::neighbours::{self, UNKNOWN_MAC};
+use super::nic::Nic;
+use super::{FrameBatch, NetHost};
+use crate::time::{now, now_micros};
+
+impl<H: NetHost> FrameBatch for Batch<'_, H> {
+    #[inline(never)]
+    fn forward_buffered(&self, from: PortId, frame: &Frame, cleared: &Cleared) -> Forwarded {
+        self.network
+            .switch
+            .forward(from, frame, cleared, now(), self)
+    }
+
+    #[inline(never)]
+    fn deliver_buffered(&self, to: PortId, frame: &Frame) -> Delivery {
+        match self.touch(to) {
+            Some((slot, device)) => slot.guest.receive_frame(self.host, device, frame),
+            None => Delivery::Lost(Loss::Down),
+        }
+    }
+
+    fn port_of(&self, frame: &Frame) -> Option<PortId> {
+        self.network.switch.port_of(frame.destination())
+    }
+
+    fn is_full(&self, port: PortId) -> bool {
+        self.touch(port)
+            .is_some_and(|(slot, device)| slot.guest.is_nic_full(device))
+    }
+
+    fn poll_services(&self, now_ms: u64) {
+        self.network.switch.poll_services(now(), now_ms, self);
+    }
+
+    fn send_datagram(&self, to: Destination, frame: &[u8]) {
+        let Some(local) = self.network.local else {
+            return;
+        };
+        let mut buffer = FrameBuffer::EMPTY;
+        let fill = |payload: &mut [u8; MAX_BYTES]| {
+            payload[..frame.len()].copy_from_slice(frame);
+            frame.len()
+        };
+        if let Some(link) = &self.network.link
+            && let Some(route) = link.route(to, frame)
+        {
+            link.send(route, to, PORT, local, &mut buffer, fill);
+            self.ring_later(LINK_DOORBELL);
+            if let LinkRoute::LinkOnly(_) = route {
+                return;
+            }
+        }
+        self.send_by_switch(to, PORT, local, &mut buffer, fill);
+    }
+
+    fn send_bulk(&self, to: Endpoint, key: &StreamKey, body: &Body<'_>, buffer: &mut FrameBuffer) {
+        const { assert!(MAX_FRAME <= MAX_BYTES) };
+        let network = self.network;
+        let fill = |payload: &mut [u8; MAX_BYTES]| {
+            key.write(body, payload.first_chunk_mut().expect("a frame fits"))
+        };
+        let payload = match body {
+            Body::Seen(_) | Body::Word(_) => Payload::Ack,
+            _ => Payload::Data,
+        };
+        if let Some((link, local)) = network.link.as_ref().zip(network.local)
+            && let Some(route) = link.stream_route(to.address, payload)
+        {
+            link.send(route, Destination::One(to), BULK_PORT, local, buffer, fill);
+            self.ring_later(LINK_DOORBELL);
+            if let LinkRoute::LinkOnly(_) = route {
+                return;
+            }
+        }
+        let is_loopback = to.station == network.loopback.mac;
+        if let Some(local) = network.local.or(is_loopback.then_some(network.loopback)) {
+            self.send_by_switch(Destination::One(to), BULK_PORT, local, buffer, fill);
+        }
+    }
+
+    fn stream_capacity(&self, to: Endpoint) -> usize {
+        if to.station == self.network.loopback.mac {
+            return usize::MAX;
+        }
+        let capacity = |nic: &Nic<H::Nic>| nic.uplink.lock().stream_capacity();
+        let by_switch = || self.network.nic.as_deref().map_or(0, capacity);
+        let link = self.network.link.as_ref();
+        match link.and_then(|link| Some((link, link.stream_route(to.address, Payload::Data)?))) {
+            Some((link, LinkRoute::LinkOnly(_))) => capacity(&link.nic),
+            Some((link, LinkRoute::Both(_))) => capacity(&link.nic).max(by_switch()),
+            None => by_switch(),
+        }
+    }
+
+    fn has_link(&self) -> bool {
+        self.network.has_link()
+    }
+
+    fn report_link_loss(&self, board: [u8; 4]) {
+        self.network.report_link_loss(board);
+    }
+}
+
+impl<H: NetHost> Batch<'_, H> {
+    fn send_by_switch(
+        &self,
+        to: Destination,
+        port: u16,
+        local: LocalAddress,
+        buffer: &mut FrameBuffer,
+        fill: impl FnOnce(&mut [u8; MAX_BYTES]) -> usize,
+    ) {
+        let to = match to {
+            Destination::One(peer) => self.resolve(local, peer).map(Destination::One),
+            Destination::Everyone => Some(to),
+        };
+        let Some(to) = to else { return };
+        if let Ok(frame) = OwnFrame::new(datagram::write(to, port, local, buffer, fill)) {
+            self.network.switch.send_own(&frame, self);
+        }
+    }
+
+    /// Returns `to` with the Ethernet address of its next hop, or `None` while ARP has not found that.
+    fn resolve(&self, local: LocalAddress, to: Endpoint) -> Option<Endpoint> {
+        let network = self.network;
+        let Some(hop) = network
+            .subnet
+            .and_then(|subnet| neighbours::next_hop(subnet, to))
+        else {
+            return Some(to);
+        };
+        let lookup = network.arp_cache.lock().look_up(hop, now_micros());
+        if lookup.is_request_due
+            && let Ok(request) = OwnFrame::new(&neighbours::arp_request(local, hop))
+        {
+            network.switch.send_own(&request, self);
+        }
+        let last_seen = (to.station != UNKNOWN_MAC).then_some(to.station);
+        let station = lookup.mac.or(last_seen)?;
+        Some(Endpoint { station, ..to })
+    }
+}

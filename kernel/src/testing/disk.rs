@@ -1,0 +1,228 @@
+//! A disk in memory, with a volatile write cache and faults to inject. Clones share their state.
+
+use std::cell::{RefCell, RefMut};
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+
+use el2_hyp::volume::Label;
+use el2_hyp::volume::table::{Table, UNIT_SECTORS};
+use platform::disk::sd::SdError;
+use platform::disk::{
+    Disk, Failure, Fault, Flush, Interrupts, MAX_SEGMENTS, Operation, Sector, Segment, SubmitError,
+    Tag,
+};
+
+use super::machine::advance_us;
+use crate::disk::{BoardDisk, DiskContents, DiskDriver, DiskHooks, IoResult};
+use crate::info;
+use crate::time::Ticks;
+
+const SECTOR: usize = 512;
+const SECTORS: u64 = 16 * UNIT_SECTORS;
+
+#[derive(Clone, Default)]
+pub struct FakeDisk(Rc<RefCell<DiskState>>);
+
+#[derive(Default)]
+pub struct DiskState {
+    /// What reads return, and what survives a power cut. Absent sectors are zeros.
+    cached: BTreeMap<u64, [u8; SECTOR]>,
+    durable: BTreeMap<u64, [u8; SECTOR]>,
+    /// Requests before and after the doorbell.
+    queued: VecDeque<(Tag, Request)>,
+    started: VecDeque<(Tag, Request)>,
+    /// So many of the next requests fail. A failed flush loses the cache.
+    pub failures: usize,
+    /// Writes succeed and change nothing.
+    pub drops_writes: bool,
+    /// Nothing completes.
+    pub is_hung: bool,
+    pub is_gone: bool,
+}
+
+enum Request {
+    Transfer(Operation, Sector, Vec<Segment>),
+    Flush,
+}
+
+impl FakeDisk {
+    pub const QUEUE_DEPTH: usize = 12;
+
+    /// A disk whose table has one volume, `data`.
+    pub fn formatted() -> Self {
+        let (disk, mut table) = (Self::default(), Table::new(SECTORS).unwrap());
+        table
+            .create(Label::new("data").unwrap(), UNIT_SECTORS, false)
+            .unwrap();
+        for copy in table.commit_pair() {
+            disk.write(copy.start.0, &*copy.bytes);
+        }
+        disk
+    }
+
+    /// Opens the disk as a booting board does.
+    pub fn boot(&self) -> &'static BoardDisk<Self> {
+        let hooks = DiskHooks {
+            damage: Box::leak(Box::default()),
+            while_blocked: || advance_us(10_000),
+            on_direct_access: |volume| info!("direct access to {volume}"),
+        };
+        let contents = DiskContents::load(&mut self.clone(), hooks);
+        Box::leak(Box::new(BoardDisk::new(self.clone(), contents, hooks)))
+    }
+
+    pub fn state(&self) -> RefMut<'_, DiskState> {
+        self.0.borrow_mut()
+    }
+
+    /// Drops the requests in flight and keeps the cache, as a warm restart does.
+    pub fn reset_controller(&self) {
+        self.state().started.clear();
+    }
+
+    pub fn cut_power(&self) {
+        let durable = self.0.take().durable;
+        *self.state() = DiskState {
+            cached: durable.clone(),
+            durable,
+            ..DiskState::default()
+        };
+    }
+
+    pub fn read(&self, first: u64, sectors: u64) -> Vec<u8> {
+        (first..first + sectors)
+            .flat_map(|at| self.state().sector(at))
+            .collect()
+    }
+
+    /// Changes whole sectors on the medium, behind the kernel's back.
+    pub fn write(&self, first: u64, bytes: &[u8]) {
+        for (at, sector) in (first..).zip(bytes.as_chunks().0) {
+            self.state().cached.insert(at, *sector);
+            self.state().durable.insert(at, *sector);
+        }
+    }
+
+    fn queue(&self, tag: Tag, request: Request) -> Result<(), SubmitError> {
+        if self.room() == 0 {
+            return Err(SubmitError::Full);
+        }
+        self.state().queued.push_back((tag, request));
+        Ok(())
+    }
+}
+
+impl DiskState {
+    fn sector(&self, at: u64) -> [u8; SECTOR] {
+        self.cached.get(&at).copied().unwrap_or([0; SECTOR])
+    }
+
+    fn execute(&mut self, request: Request) -> IoResult {
+        let fails = self.failures > 0;
+        self.failures -= usize::from(fails);
+        match request {
+            Request::Flush if fails => self.cached = self.durable.clone(),
+            Request::Flush => self.durable = self.cached.clone(),
+            Request::Transfer(..) if fails => {}
+            Request::Transfer(operation, first, data) => {
+                let memory = data.iter().flat_map(|segment| {
+                    let (start, sectors) = (
+                        segment.address as *mut [u8; SECTOR],
+                        segment.bytes as usize / SECTOR,
+                    );
+                    // SAFETY: the submitter has lent this memory until the completion.
+                    unsafe { std::slice::from_raw_parts_mut(start, sectors) }
+                });
+                for (at, sector) in (first.0..).zip(memory) {
+                    match operation {
+                        Operation::Read => *sector = self.sector(at),
+                        Operation::Write if self.drops_writes => {}
+                        Operation::Write => _ = self.cached.insert(at, *sector),
+                    }
+                }
+            }
+        }
+        if fails { Err(Failure::Medium) } else { Ok(()) }
+    }
+}
+
+impl Disk for FakeDisk {
+    fn sectors(&self) -> Sector {
+        Sector(SECTORS)
+    }
+
+    fn is_read_only(&self) -> bool {
+        false
+    }
+
+    fn most_segments(&self) -> usize {
+        MAX_SEGMENTS
+    }
+
+    fn room(&self) -> usize {
+        let state = self.state();
+        Self::QUEUE_DEPTH - state.queued.len() - state.started.len()
+    }
+
+    unsafe fn submit(
+        &mut self,
+        tag: Tag,
+        operation: Operation,
+        first: Sector,
+        data: &[Segment],
+    ) -> Result<(), SubmitError> {
+        self.queue(tag, Request::Transfer(operation, first, data.to_vec()))
+    }
+
+    fn flush(&mut self, tag: Tag) -> Result<Flush, SubmitError> {
+        self.queue(tag, Request::Flush).map(|()| Flush::Underway)
+    }
+
+    fn kick(&mut self) {
+        let state = &mut *self.state();
+        state.started.append(&mut state.queued);
+    }
+
+    fn completions(
+        &mut self,
+        budget: usize,
+        mut done: impl FnMut(Tag, IoResult),
+    ) -> Result<usize, Fault> {
+        let mut state = self.state();
+        if state.is_gone {
+            return Err(Fault::Gone);
+        }
+        let count = if state.is_hung {
+            0
+        } else {
+            budget.min(state.started.len())
+        };
+        for (tag, request) in Vec::from_iter(state.started.drain(..count)) {
+            done(tag, state.execute(request));
+        }
+        Ok(count)
+    }
+
+    fn listen(&mut self) -> Result<bool, Fault> {
+        Ok(false)
+    }
+
+    fn suppress(&mut self) {}
+
+    fn acknowledge_interrupt(&self) -> Interrupts {
+        Interrupts {
+            queues: true,
+            configuration: false,
+        }
+    }
+}
+
+impl DiskDriver for FakeDisk {
+    fn timeout_at(&self) -> Ticks {
+        Ticks::NEVER
+    }
+
+    fn take_sd_error(&mut self) -> Option<SdError> {
+        None
+    }
+}

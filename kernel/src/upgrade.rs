@@ -1,0 +1,330 @@
+//! A/B upgrades of a board that boots from an SD card.
+//!
+//! The tool uploads an encrypted image. The board writes it to the boot partition that it is not running from, verifies
+//! it, and boots it once on trial. Until the tool confirms the new image, any restart returns to the old one.
+//!
+//! Only that partition and the sector with the loader's [`BootChoice`] are ever written. The housekeeping core does all
+//! the work, one disk request at a time and without blocking.
+//!
+//! **Lock order.** The agent, the upgrade, the disk.
+
+#[cfg(test)]
+mod tests;
+
+use cluster_proto::node::FrameKey;
+use cluster_proto::service::sd_card::{CardState, CardStep, Trouble};
+use cluster_proto::service::seal::Seal;
+use cluster_proto::state::types::Digest;
+use el2_hyp::lock::Mutex;
+use el2_hyp::volume::pieces::PIECE_BYTES;
+use el2_hyp::volume::slots::{BootChoice, BootSlots, SLOTS};
+use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
+use platform::disk::Operation;
+use platform::tree::Loader;
+
+use crate::disk::{BoardDisk, BoardIo, DiskDriver, DmaBuffer, IoResult};
+use crate::images::StoredImage;
+use crate::time::{self, Ticks};
+use crate::{info, warn};
+
+/// The bytes of one request. Decrypting more at once would keep the core from its other work for too long.
+const CHUNK_BYTES: u32 = 16 << 10;
+/// A board on trial restarts after this time unless it is confirmed. It is longer than any tool waits.
+const TRIAL_US: u64 = 360_000_000;
+
+/// How an upgrade restarts the board.
+pub trait BootControl {
+    /// Asks the loader to use the trial partition at the next boot. Returns false if the firmware refuses.
+    fn request_trial_boot(&self) -> bool;
+    /// Restarts the board. On hardware it does not return.
+    fn restart(&self);
+}
+
+/// A fully uploaded boot partition. It is encrypted because it contains the cluster's key.
+pub struct SealedImage {
+    stored: StoredImage,
+    key: FrameKey,
+    seal: Seal,
+}
+
+impl SealedImage {
+    /// Pairs an image with the key and the nonce that decrypt it.
+    pub fn new(stored: StoredImage, key: FrameKey, seal: Seal) -> Self {
+        Self { stored, key, seal }
+    }
+
+    fn length(&self) -> u32 {
+        self.stored.image.length
+    }
+
+    /// The ciphertext of the chunk at `offset`.
+    fn chunk(&self, offset: u32) -> &[u8] {
+        const { assert!(PIECE_BYTES.is_multiple_of(CHUNK_BYTES as usize)) };
+        &self.stored.bytes().rest(offset as usize)
+            [..CHUNK_BYTES.min(self.length() - offset) as usize]
+    }
+
+    fn next_offset(&self, offset: u32) -> Option<u32> {
+        Some(offset + CHUNK_BYTES).filter(|next| *next < self.length())
+    }
+
+    /// Decrypts or encrypts the chunk at `offset` in place.
+    fn apply_cipher(&self, offset: u32, bytes: &mut [u8]) {
+        self.seal.apply_cipher(&self.key, offset, bytes);
+    }
+}
+
+/// The board's upgrade state. It does nothing unless [`initialise`](Self::initialise) finds an A/B card.
+pub struct Upgrade<D: 'static, B> {
+    card: Mutex<Option<BootCard<D>>>,
+    boot: B,
+}
+
+/// The next disk request, or the one in flight.
+#[derive(Clone, Copy)]
+enum Job {
+    /// Writes the chunk at this byte offset.
+    Write(u32),
+    /// Reads that chunk back.
+    Verify(u32),
+    /// Tells the loader what to boot.
+    Choose(BootChoice),
+}
+
+struct BootCard<D: 'static> {
+    disk: &'static BoardDisk<D>,
+    /// The running image's index in [`SLOTS`].
+    running: usize,
+    /// The other boot partition, in absolute sectors.
+    spare: Extent,
+    choice_sector: Sector,
+    loader: Loader,
+    buffer: DmaBuffer,
+    job: Option<Job>,
+    is_in_flight: bool,
+    /// The image that is being written to the spare partition, or was last.
+    image: Option<SealedImage>,
+    verified_bytes: u32,
+    error: Trouble,
+    /// Set while the running image is on trial.
+    trial_ends_at: Option<Ticks>,
+}
+
+impl<D: DiskDriver, B: BootControl> Upgrade<D, B> {
+    /// Creates the state of a board that cannot be upgraded.
+    pub const fn new(boot: B) -> Self {
+        Self {
+            card: Mutex::new(None),
+            boot,
+        }
+    }
+
+    /// Looks for the two boot partitions, and finds out whether this boot is a trial. It blocks, so call it at boot.
+    pub fn initialise(&self, disk: &'static BoardDisk<D>, loader: Loader) {
+        *self.card.lock() = BootCard::open(disk, loader);
+    }
+
+    /// Starts the step that the tool asks for, unless one is running, and returns the progress. `find` looks up the
+    /// uploaded image with that digest.
+    pub fn step(
+        &self,
+        step: CardStep,
+        digest: &Digest,
+        find: impl FnOnce() -> Option<SealedImage>,
+    ) -> CardState {
+        let Some(card) = &mut *self.card.lock() else {
+            return CardState::NONE;
+        };
+        if card.job.is_none() {
+            card.begin(step, digest, find, &self.boot);
+            card.submit();
+        }
+        card.state()
+    }
+
+    /// Retries a request that the disk refused, and ends a trial that has timed out. Call it with every heartbeat.
+    pub fn poll(&self) {
+        let Some(card) = &mut *self.card.lock() else {
+            return;
+        };
+        if card.trial_ends_at.is_some_and(|end| end <= time::now()) {
+            warn!("this image was not kept");
+            return self.boot.restart();
+        }
+        card.submit();
+    }
+
+    /// Takes the completion of a [`BoardIo::Upgrade`] request.
+    pub fn complete(&self, result: IoResult) {
+        if let Some(card) = &mut *self.card.lock() {
+            card.complete(result, &self.boot);
+            card.submit();
+        }
+    }
+}
+
+impl<D: DiskDriver> BootCard<D> {
+    fn open(disk: &'static BoardDisk<D>, loader: Loader) -> Option<Self> {
+        let read = |at| disk.blocking(|io| io.read_sector(at));
+        let slots = BootSlots::find(&read(Sector(0))?, disk.blocking(|io| io.sectors()))?;
+        let running = SLOTS
+            .iter()
+            .position(|slot| u32::from(*slot) == loader.partition)?;
+        let choice_sector = slots.choice(&read(slots.start.first())?)?;
+        let choice = BootChoice::read(&read(choice_sector)?)?;
+        let buffer = DmaBuffer::new(CHUNK_BYTES)?;
+        let is_on_trial = choice.usual() != running;
+        if is_on_trial {
+            info!("this image is on trial: the board restarts from its old one unless it is kept");
+        }
+        // A failed trial leaves its section in the file. It must go, because older loaders would misread it.
+        let has_stale_trial = !is_on_trial && choice != BootChoice::Usual(running);
+        Some(Self {
+            disk,
+            running,
+            spare: slots.boot[1 - running],
+            choice_sector,
+            loader,
+            buffer,
+            job: has_stale_trial.then_some(Job::Choose(BootChoice::Usual(running))),
+            is_in_flight: false,
+            image: None,
+            verified_bytes: 0,
+            error: Trouble::None,
+            trial_ends_at: is_on_trial.then(|| time::after_us(TRIAL_US)),
+        })
+    }
+
+    fn begin(
+        &mut self,
+        step: CardStep,
+        digest: &Digest,
+        find: impl FnOnce() -> Option<SealedImage>,
+        boot: &impl BootControl,
+    ) {
+        let image = self
+            .image
+            .as_ref()
+            .filter(|image| image.stored.image.digest.0 == *digest);
+        let is_verified = self.verified_bytes > 0
+            && image.is_some_and(|image| image.length() == self.verified_bytes);
+        let is_on_trial = self.trial_ends_at.is_some();
+        match step {
+            // During a trial the spare partition holds the only image that is known to work.
+            CardStep::Write if is_on_trial => self.error = Trouble::OnTrial,
+            CardStep::Write if image.is_some() && self.error == Trouble::None => {}
+            CardStep::Write => self.begin_write(find()),
+            CardStep::Try if !self.loader.can_try => self.error = Trouble::OldLoader,
+            CardStep::Try if is_verified => {
+                self.job = Some(Job::Choose(BootChoice::Trial(self.running)))
+            }
+            CardStep::Try => self.error = Trouble::NotHere,
+            CardStep::Keep if is_on_trial => {
+                self.job = Some(Job::Choose(BootChoice::Usual(self.running)))
+            }
+            CardStep::GoBack if is_on_trial => boot.restart(),
+            CardStep::Look | CardStep::Keep | CardStep::GoBack => {}
+        }
+    }
+
+    fn begin_write(&mut self, image: Option<SealedImage>) {
+        let capacity = self.spare.sectors() * SECTOR_BYTES;
+        let fits =
+            |length: u64| (1..=capacity).contains(&length) && length.is_multiple_of(SECTOR_BYTES);
+        self.error = match &image {
+            None => Trouble::NotHere,
+            Some(image) if !fits(image.length().into()) => Trouble::Unfit,
+            Some(_) => Trouble::None,
+        };
+        self.job = (self.error == Trouble::None).then_some(Job::Write(0));
+        (self.image, self.verified_bytes) = (image, 0);
+    }
+
+    fn state(&self) -> CardState {
+        CardState {
+            // An MBR partition has fewer than 2^32 sectors.
+            sectors: self.spare.sectors() as u32,
+            can_try: self.loader.can_try,
+            on_trial: self.trial_ends_at.is_some(),
+            busy: self.job.is_some(),
+            checked: self.verified_bytes,
+            trouble: self.error,
+        }
+    }
+
+    fn submit(&mut self) {
+        let Some(job) = self.job.filter(|_| !self.is_in_flight) else {
+            return;
+        };
+        let sector_at =
+            |offset: u32| Sector(self.spare.first().0 + u64::from(offset) / SECTOR_BYTES);
+        let (operation, sector, length) = match (job, &self.image) {
+            (Job::Write(offset), Some(image)) => {
+                let chunk = image.chunk(offset);
+                let plain = self.buffer.bytes(chunk.len());
+                plain.copy_from_slice(chunk);
+                image.apply_cipher(offset, plain);
+                (Operation::Write, sector_at(offset), chunk.len())
+            }
+            (Job::Verify(offset), Some(image)) => (
+                Operation::Read,
+                sector_at(offset),
+                image.chunk(offset).len(),
+            ),
+            (Job::Write(_) | Job::Verify(_), None) => return,
+            (Job::Choose(choice), _) => {
+                let bytes = choice.sector();
+                self.buffer.bytes(bytes.len()).copy_from_slice(&bytes);
+                (Operation::Write, self.choice_sector, bytes.len())
+            }
+        };
+        let submitted = self.disk.transfer(
+            BoardIo::Upgrade,
+            operation,
+            sector,
+            &mut self.buffer,
+            length,
+        );
+        self.is_in_flight = submitted.is_ok();
+    }
+
+    fn complete(&mut self, result: IoResult, boot: &impl BootControl) {
+        self.is_in_flight = false;
+        let Some(job) = self.job.take() else { return };
+        if result.is_err() {
+            warn!("the disk refuses the next image");
+            self.error = Trouble::Disk;
+            return;
+        }
+        match (job, &self.image) {
+            (Job::Write(offset), Some(image)) => {
+                self.job = Some(image.next_offset(offset).map_or(Job::Verify(0), Job::Write));
+            }
+            (Job::Verify(offset), Some(image)) => {
+                let expected = image.chunk(offset);
+                let read = self.buffer.bytes(expected.len());
+                image.apply_cipher(offset, read);
+                if read == expected {
+                    self.verified_bytes = offset + expected.len() as u32;
+                    self.job = image.next_offset(offset).map(Job::Verify);
+                } else {
+                    warn!("the next image reads back from the disk with other contents");
+                    self.error = Trouble::Disk;
+                }
+            }
+            (Job::Write(_) | Job::Verify(_), None) => {}
+            (Job::Choose(BootChoice::Trial(_)), _) => {
+                info!("the next image is tried");
+                if !boot.request_trial_boot() {
+                    warn!("the firmware does not agree: the board comes back with its old image");
+                }
+                boot.restart();
+            }
+            (Job::Choose(BootChoice::Usual(_)), _) => {
+                if self.trial_ends_at.take().is_some() {
+                    info!("this image is kept");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,182 @@
+use std::cell::Cell;
+
+use cluster_proto::manifest::{self, Image};
+use cluster_proto::package::ImageView;
+use el2_hyp::volume::slots::BOOT_TYPE;
+
+use super::*;
+use crate::testing::{FakeDisk, advance_us};
+
+const DIGEST: Digest = [1; 32];
+/// The loader's partition and the two boot partitions.
+const PARTITIONS: [u64; 3] = [100, 200, 300];
+const PARTITION_SECTORS: u64 = 100;
+const CHOICE_SECTOR: u64 = PARTITIONS[0] + 1;
+/// Two chunks and a part of a third.
+const IMAGE_SECTORS: u64 = 70;
+
+#[derive(Default)]
+struct Firmware {
+    is_trial_requested: Cell<bool>,
+    has_restarted: Cell<bool>,
+}
+
+impl BootControl for Firmware {
+    fn request_trial_boot(&self) -> bool {
+        self.is_trial_requested.set(true);
+        true
+    }
+
+    fn restart(&self) {
+        self.has_restarted.set(true);
+    }
+}
+
+fn contents(sectors: u64) -> Vec<u8> {
+    (1..=251)
+        .cycle()
+        .take((sectors * SECTOR_BYTES) as usize)
+        .collect()
+}
+
+fn sealed(sectors: u64) -> Option<SealedImage> {
+    let (key, bytes) = (FrameKey::new([7; 32], "home"), contents(sectors).leak());
+    let seal = Seal {
+        cluster: key.cluster,
+        nonce: [9; 24],
+    };
+    seal.apply_cipher(&key, 0, bytes);
+    let image = Image {
+        digest: manifest::Digest(DIGEST),
+        length: bytes.len() as u32,
+        crc32c: 0,
+    };
+    Some(SealedImage::new(
+        ImageView { image, bytes }.into(),
+        key,
+        seal,
+    ))
+}
+
+struct Board {
+    card: FakeDisk,
+    disk: &'static BoardDisk<FakeDisk>,
+    upgrade: Upgrade<FakeDisk, Firmware>,
+}
+
+impl Board {
+    fn boot(choice: BootChoice, running: usize) -> Self {
+        let (card, mut mbr, mut fat) = (FakeDisk::default(), [0; 512], [0; 512]);
+        for (entry, first) in mbr[446..].chunks_mut(16).zip(PARTITIONS) {
+            entry[4] = BOOT_TYPE;
+            entry[8..].copy_from_slice(&(first | PARTITION_SECTORS << 32).to_le_bytes());
+        }
+        mbr[510..].copy_from_slice(&[0x55, 0xaa]);
+        // One sector per cluster.
+        fat[13] = 1;
+        card.write(0, &mbr);
+        card.write(PARTITIONS[0], &fat);
+        card.write(CHOICE_SECTOR, &choice.sector());
+        let (disk, upgrade) = (card.boot(), Upgrade::new(Firmware::default()));
+        upgrade.initialise(
+            disk,
+            Loader {
+                partition: SLOTS[running].into(),
+                can_try: true,
+            },
+        );
+        Self {
+            card,
+            disk,
+            upgrade,
+        }
+    }
+
+    fn run(&self, step: CardStep) -> CardState {
+        let mut state = self.upgrade.step(step, &DIGEST, || sealed(IMAGE_SECTORS));
+        while state.busy {
+            self.upgrade.poll();
+            self.disk
+                .poll(|_, run| self.upgrade.complete(run[0].result))
+                .unwrap();
+            state = self.upgrade.step(CardStep::Look, &DIGEST, || None);
+        }
+        state
+    }
+
+    fn choice(&self) -> BootChoice {
+        BootChoice::read(&self.card.read(CHOICE_SECTOR, 1).try_into().unwrap()).unwrap()
+    }
+
+    fn has_restarted(&self) -> bool {
+        self.upgrade.boot.has_restarted.get()
+    }
+}
+
+#[test]
+fn an_image_goes_to_the_spare_partition_and_is_tried() {
+    for running in [0, 1] {
+        let board = Board::boot(BootChoice::Usual(running), running);
+        assert_eq!(
+            u64::from(board.run(CardStep::Write).checked),
+            IMAGE_SECTORS * SECTOR_BYTES
+        );
+        assert_eq!(
+            board.card.read(PARTITIONS[2 - running], IMAGE_SECTORS),
+            contents(IMAGE_SECTORS)
+        );
+        assert!(
+            board
+                .card
+                .read(PARTITIONS[1 + running], PARTITION_SECTORS)
+                .iter()
+                .all(|byte| *byte == 0)
+        );
+        board.run(CardStep::Try);
+        assert_eq!(board.choice(), BootChoice::Trial(running));
+        assert!(board.upgrade.boot.is_trial_requested.get() && board.has_restarted());
+    }
+}
+
+#[test]
+fn an_image_that_does_not_fit_or_verify_is_never_tried() {
+    let board = Board::boot(BootChoice::Usual(0), 0);
+    let too_large = board
+        .upgrade
+        .step(CardStep::Write, &DIGEST, || sealed(PARTITION_SECTORS + 1));
+    assert_eq!((too_large.trouble, too_large.busy), (Trouble::Unfit, false));
+    board.card.state().drops_writes = true;
+    assert_eq!(board.run(CardStep::Write).trouble, Trouble::Disk);
+    assert_eq!(board.run(CardStep::Try).trouble, Trouble::NotHere);
+    assert!(!board.has_restarted());
+}
+
+#[test]
+fn a_trial_protects_the_old_image_and_times_out() {
+    let board = Board::boot(BootChoice::Trial(0), 1);
+    assert_eq!(board.run(CardStep::Write).trouble, Trouble::OnTrial);
+    board.upgrade.poll();
+    assert!(!board.has_restarted());
+    advance_us(TRIAL_US);
+    board.upgrade.poll();
+    assert!(board.has_restarted());
+}
+
+#[test]
+fn a_kept_image_becomes_the_usual_one() {
+    let board = Board::boot(BootChoice::Trial(0), 1);
+    assert!(!board.run(CardStep::Keep).on_trial);
+    advance_us(TRIAL_US);
+    board.upgrade.poll();
+    assert_eq!(
+        (board.choice(), board.has_restarted()),
+        (BootChoice::Usual(1), false)
+    );
+}
+
+#[test]
+fn a_failed_trial_is_removed_from_the_loaders_file() {
+    let board = Board::boot(BootChoice::Trial(0), 0);
+    assert!(!board.run(CardStep::Look).on_trial);
+    assert_eq!(board.choice(), BootChoice::Usual(0));
+}
