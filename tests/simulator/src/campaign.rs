@@ -8,13 +8,13 @@ use cluster_proto::wire::note::Note;
 
 use crate::dice::Dice;
 use crate::machine::{BOARDS, Machine, Running};
-use crate::oracle::Violation;
 use crate::plan::{
     Act, Plan, cast, leader, multicast, pace, packages, perform, plan, protections, removals,
     restores,
 };
 use crate::protection::unprotected;
 use crate::stats::Stats;
+use crate::violation::Violation;
 use crate::world::{ClusterSpec, FAIR, World};
 
 /// A healed cluster has this long, in microseconds of simulated time, and so many leases more than usual ones take.
@@ -68,7 +68,7 @@ fn both_phases(world: &mut World, plan: &Plan) -> Result<(), Violation> {
         perform(world, act)?;
     }
     heal(world)?;
-    crate::services::settle(world)
+    crate::settle::settle(world)
 }
 
 /// Ends all faults, and waits for the cluster to be whole, which it becomes without an operator.

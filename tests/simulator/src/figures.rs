@@ -12,8 +12,8 @@ use cluster_proto::wire::auth::ClusterKey;
 use cluster_proto::wire::frame::Recipient;
 
 use crate::dice::Dice;
-use crate::oracle::Violation;
 use crate::plan::leader;
+use crate::violation::Violation;
 use crate::world::{ClusterSpec, World};
 
 /// A fault-free cluster of five boards with three guests.

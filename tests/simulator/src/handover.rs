@@ -5,8 +5,8 @@ use std::collections::HashMap;
 
 use cluster_proto::ids::{Epoch, GuestId};
 
-use crate::machine::{GUESTS, Machine};
-use crate::oracle::{Violation, effective, violation};
+use crate::machine::{GUESTS, Machine, effective};
+use crate::violation::{Violation, violation};
 
 /// Bits of a guest's state that count its effects; above them is which beginning it comes from.
 pub const EFFECTS: u32 = 32;

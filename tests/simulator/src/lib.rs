@@ -1,13 +1,25 @@
-//! Whole clusters in one process, from one seed, a thousand times faster than life.
+//! A deterministic simulator for the cluster protocol. It runs the nodes that ship, a whole cluster of them in one
+//! process, about a thousand times faster than real time.
 //!
-//! A newcomer reads: [`world`] (boards, network, disks and time), [`machine`] (one board around its node), [`oracle`]
-//! (the properties that must hold after every step), [`handover`] (those of guests that move), [`protection`] (those of
-//! guests with a standby), [`plan`] (what goes wrong), [`campaign`] (a run: faults, then healing), [`figures`] (what is
-//! measured), [`steps`] (for tests that strike at each step).
-//! [`model`] puts the same nodes under a model checker: few boards, every combination of faults up to a depth.
-//! [`volumes`] has the same for guests' volumes on two boards: another world, around another part of the protocol.
-//! [`services`] adds service addresses and groups to the campaign.
-//! A seed and a commit replay any run.
+//! A run reads no real clock and draws every choice from one seed, so a seed and a commit reproduce any failure. It
+//! first injects faults and checks safety after every step. Then it ends all faults, and checks that the cluster
+//! recovers without an operator. Guests, disks and the network are models; nothing of the hypervisor is here.
+//!
+//! In reading order:
+//!
+//! 1. [`machine`]: one board around its node, with a drifting clock, a disk and guests.
+//! 2. [`world`]: the boards, the network and the event queue.
+//! 3. [`oracle`]: the invariants, with [`votes`], [`handover`] (migrations) and [`protection`] (standbys).
+//! 4. [`plan`]: a run's faults. They are drawn beforehand, so that a failing run can be shrunk.
+//! 5. [`campaign`]: a whole run. [`services`] adds service addresses and groups to it.
+//!
+//! [`steps`] lets a test inject a fault at every step of one scenario, and [`figures`] measures failover time and cost.
+//!
+//! Three parts have a world of their own:
+//!
+//! - [`model`] checks every combination of faults on three voters, up to a depth.
+//! - [`volumes`] runs volume replication over disks that fail, tear writes and rot.
+//! - [`load`] runs the balancer through weeks of changing load.
 #![forbid(unsafe_code)]
 
 pub mod campaign;
@@ -22,8 +34,10 @@ pub mod oracle;
 pub mod plan;
 pub mod protection;
 pub mod services;
+mod settle;
 pub mod stats;
 pub mod steps;
+mod violation;
 pub mod volumes;
 pub mod votes;
 pub mod world;

@@ -5,12 +5,10 @@ use std::rc::Rc;
 
 use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Incarnation, Micros, MigrationId};
 use cluster_proto::node::{Effect, Journal, Node, Sink};
+use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{Outcome, Protection, RequestId};
 use cluster_proto::wire::auth::{Authenticator, IncarnationKey, TAG};
 use cluster_proto::wire::frame::Recipient;
-
-use crate::protection::{Gate, StandbyCopy};
-use crate::services::announcers::Address;
 
 /// Boards of a simulated cluster at most.
 pub const BOARDS: usize = 8;
@@ -340,3 +338,63 @@ impl Machine {
         }
     }
 }
+
+/// The epoch in which a board's copy of a guest may have effects now, by its own clock and whether or not it is awake.
+pub(crate) fn effective(machine: &Machine, guest: usize, now: u64) -> Option<Epoch> {
+    let copy = machine.copies[guest].filter(|copy| !copy.frozen && !copy.stopped)?;
+    let permit = machine
+        .node
+        .permit(GuestId(guest as u16), machine.clock.local(now))?;
+    (permit.epoch() == copy.epoch).then_some(copy.epoch)
+}
+
+/// Where a guest's output waits for its standby.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Gate {
+    /// By which order.
+    pub id: MigrationId,
+    /// Up to which state output may leave; none: all may.
+    pub cleared: Option<u64>,
+    /// How many checkpoints were acknowledged.
+    pub safe: u32,
+    /// Whether the standby was given up.
+    pub is_given_up: bool,
+}
+
+/// A standby's copy of a guest. Memory has two halves, each of which shows the state in which it was copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StandbyCopy {
+    /// In which history.
+    pub era: Era,
+    /// In which epoch.
+    pub epoch: Epoch,
+    /// By which order.
+    pub id: MigrationId,
+    /// What the operator was promised.
+    pub wanted: Protection,
+    /// What has come and is not applied.
+    pub staged: [Option<u64>; 2],
+    /// The copy.
+    pub memory: [Option<u64>; 2],
+}
+
+impl StandbyCopy {
+    /// Applies what is staged, if that is a whole checkpoint.
+    pub fn apply(&mut self) {
+        if self.staged.iter().all(Option::is_some) {
+            self.memory = std::mem::take(&mut self.staged);
+        }
+    }
+}
+
+/// An IPv4 address in a VLAN.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Address {
+    /// The address.
+    pub address: [u8; 4],
+    /// `None` for the untagged network.
+    pub vlan: Option<u16>,
+}
+
+/// The cluster state with the simulator's capacities.
+pub(crate) type SimState = ClusterState<BOARDS, GUESTS, VOLUMES>;

@@ -1,5 +1,8 @@
 //! The god's eye: sees all boards at once, remembers everything, and says when a property does not hold.
 
+pub mod announcers;
+pub mod groups;
+
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -11,26 +14,14 @@ use cluster_proto::wire::message::Role;
 
 use crate::handover::HandOvers;
 use crate::known::Known;
-use crate::machine::{BOARDS, GUESTS, Machine, SimNode};
+use crate::machine::{BOARDS, GUESTS, Machine, SimNode, effective};
 use crate::protection::Outputs;
-use crate::services::announcers::Announcers;
-use crate::services::groups::Groups;
 use crate::stats::Stats;
+pub use crate::violation::Violation;
+use crate::violation::violation;
 use crate::votes::Votes;
-
-/// A property that does not hold.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Violation {
-    /// Which.
-    pub property: &'static str,
-    /// What was seen.
-    pub detail: String,
-}
-
-/// Says that a property does not hold.
-pub(crate) fn violation<T>(property: &'static str, detail: String) -> Result<T, Violation> {
-    Err(Violation { property, detail })
-}
+use announcers::Announcers;
+use groups::Groups;
 
 /// What was agreed in one era.
 #[derive(Debug, Default)]
@@ -485,15 +476,6 @@ impl Oracle {
         );
         stats.see_many("entries_replaced", new.truncated - old.truncated);
     }
-}
-
-/// The epoch in which a board's copy of a guest may have effects now, by its own clock and whether or not it is awake.
-pub(crate) fn effective(machine: &Machine, guest: usize, now: u64) -> Option<Epoch> {
-    let copy = machine.copies[guest].filter(|copy| !copy.frozen && !copy.stopped)?;
-    let permit = machine
-        .node
-        .permit(GuestId(guest as u16), machine.clock.local(now))?;
-    (permit.epoch() == copy.epoch).then_some(copy.epoch)
 }
 
 fn note(command: &Command, stats: &mut Stats) {

@@ -6,7 +6,7 @@ use cluster_proto::timing::{LEASE_MS_MAX, Timing};
 
 use crate::dice::Dice;
 use crate::machine::{BOARDS, GUESTS};
-use crate::oracle::Violation;
+use crate::violation::Violation;
 use crate::world::{ClusterSpec, FAIR, NetworkConditions, Workload, World};
 
 /// Something that goes wrong, or that an operator does.

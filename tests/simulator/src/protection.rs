@@ -5,52 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use cluster_proto::ids::{BoardId, BoardSet, Epoch, Era, GuestId, Index, MigrationId, Tenure};
+use cluster_proto::ids::{BoardId, BoardSet, Era, GuestId, Index, Tenure};
 use cluster_proto::placement::choose_standby;
 use cluster_proto::state::types::{Command, Origin, Phase, Protection, Standby};
 
 use crate::handover::EFFECTS;
-use crate::machine::{GUESTS, Machine, SimNode};
-use crate::oracle::{Violation, effective, violation};
-
-/// Where a guest's output waits for its standby.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Gate {
-    /// By which order.
-    pub id: MigrationId,
-    /// Up to which state output may leave; none: all may.
-    pub cleared: Option<u64>,
-    /// How many checkpoints were acknowledged.
-    pub safe: u32,
-    /// Whether the standby was given up.
-    pub is_given_up: bool,
-}
-
-/// A standby's copy of a guest. Memory has two halves, each of which shows the state in which it was copied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StandbyCopy {
-    /// In which history.
-    pub era: Era,
-    /// In which epoch.
-    pub epoch: Epoch,
-    /// By which order.
-    pub id: MigrationId,
-    /// What the operator was promised.
-    pub wanted: Protection,
-    /// What has come and is not applied.
-    pub staged: [Option<u64>; 2],
-    /// The copy.
-    pub memory: [Option<u64>; 2],
-}
-
-impl StandbyCopy {
-    /// Applies what is staged, if that is a whole checkpoint.
-    pub fn apply(&mut self) {
-        if self.staged.iter().all(Option::is_some) {
-            self.memory = std::mem::take(&mut self.staged);
-        }
-    }
-}
+use crate::machine::{GUESTS, Machine, SimNode, StandbyCopy, effective};
+use crate::violation::{Violation, violation};
 
 /// A standby that is agreed to be ready, and the owner whose fence it waits for.
 #[derive(Clone, Copy, Debug)]

@@ -5,8 +5,8 @@ use std::fmt::Debug;
 use std::ops::Range;
 
 use crate::campaign::design;
-use crate::oracle::Violation;
 use crate::plan::leader;
+use crate::violation::Violation;
 use crate::world::World;
 
 /// When three boards have a leader, in microseconds.

@@ -7,7 +7,7 @@ use cluster_proto::wire::auth::TAG;
 use cluster_proto::wire::frame::{HEADER, Party, Recipient};
 use cluster_proto::wire::message::Message;
 
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 
 /// Where a frame's header has the kind of its message.
 const KIND_AT: usize = 3;

@@ -3,16 +3,13 @@
 use std::ops::AddAssign;
 
 use cluster_proto::balance::{Controller, Rule};
-use cluster_proto::contention::CORE;
 use cluster_proto::ids::{BoardId, GuestId, Micros, MigrationId, Term};
 use cluster_proto::service::load::BoardLoad;
 use cluster_proto::service::time::FIRST_MS;
 use cluster_proto::state::types::{Command, Entry, Observation, Reason};
 
-use super::faults::{Faults, Liar};
 use super::judge::{Judge, Violation};
-use super::{BOARDS, DAY, GUESTS, HOUR, Places, STEP, WEEK, Week};
-use crate::dice::Dice;
+use super::{BOARDS, DAY, GUESTS, HOUR, Places, STEP, Week};
 
 /// Of a guest's memory a step copies so many MiB.
 const COPIED: usize = 100 * STEP;
@@ -62,80 +59,25 @@ impl AddAssign for Outcome {
 }
 
 /// A move that the cluster made by itself.
-struct AutomaticMigration {
+pub(super) struct AutomaticMigration {
     step: usize,
     from: BoardId,
 }
 
 /// A week that is being lived.
 pub(super) struct WeekRun<'w> {
-    week: &'w Week,
-    way: RunOptions,
+    pub week: &'w Week,
+    pub way: RunOptions,
     pub places: Places,
     pub steering: Box<Controller<BOARDS, GUESTS>>,
     pub judge: Judge,
     /// What boards have said last, and when.
-    told: [Option<(Micros, BoardLoad)>; BOARDS],
+    pub told: [Option<(Micros, BoardLoad)>; BOARDS],
     /// The move that is under way for each guest, and since which step.
-    in_flight: [(MigrationId, usize); GUESTS],
-    made: [Vec<AutomaticMigration>; GUESTS],
-    outcome: Outcome,
-    now: Micros,
-}
-
-impl Week {
-    /// Lives it.
-    pub fn live(&self, way: RunOptions) -> Outcome {
-        let mut living = WeekRun {
-            week: self,
-            way,
-            places: self.places(),
-            steering: Box::new(Controller::NEW),
-            judge: Judge::default(),
-            told: [const { None }; BOARDS],
-            in_flight: [(MigrationId(0), 0); GUESTS],
-            made: [const { Vec::new() }; GUESTS],
-            outcome: Outcome::default(),
-            now: Micros(0),
-        };
-        living.places.terms.balances = way.balances;
-        let mut troubles = way.troubles.then(|| Faults::new(self.seed, &mut living));
-        let mut liar = way.lies.then(|| Liar::new(self.seed));
-        living.lead(Micros(0));
-        let mut dice = Dice::new(self.seed);
-        let mut backlog = vec![0.0; self.guests.len()];
-        for step in 0..WEEK {
-            let now = Micros((step * STEP) as u64 * 1_000_000);
-            living.now = now;
-            if let Some(troubles) = &mut troubles {
-                troubles.poll(&mut living, now, step);
-            }
-            let fail = troubles.as_ref().is_some_and(Faults::migrations_fail);
-            living.carry_on(step, fail);
-            for at in 0..self.boards {
-                let board = BoardId(at as u8);
-                let mut load = self.run(&mut dice, &living.places, board, step, &mut backlog);
-                let waited = load.guests.iter().map(|it| f64::from(it.waited));
-                living.outcome.waited += waited.sum::<f64>() / f64::from(CORE) * STEP as f64;
-                if let Some(liar) = liar.as_mut().filter(|_| at == 0) {
-                    liar.twist(step, &mut load);
-                }
-                let is_silent = troubles.as_ref().is_some_and(|it| it.silences(board));
-                if !is_silent && living.places.tenure(board).0 != 0 {
-                    living.judge.record_load(now, &living.places, board, &load);
-                    living.told[at] = Some((now, load));
-                }
-            }
-            if way.balances {
-                let all_vote = !troubles.as_ref().is_some_and(Faults::is_voter_missing);
-                living.steer(now, step, all_vote);
-            }
-            if living.outcome.violation.is_some() {
-                break;
-            }
-        }
-        living.outcome
-    }
+    pub in_flight: [(MigrationId, usize); GUESTS],
+    pub made: [Vec<AutomaticMigration>; GUESTS],
+    pub outcome: Outcome,
+    pub now: Micros,
 }
 
 /// The time of day at a moment of the week.
@@ -169,7 +111,7 @@ impl WeekRun<'_> {
     }
 
     /// The leader does what follows from how busy boards are.
-    fn steer(&mut self, now: Micros, step: usize, all_vote: bool) {
+    pub fn steer(&mut self, now: Micros, step: usize, all_vote: bool) {
         let told = (0..).map(BoardId).zip(&self.told);
         let told =
             told.filter_map(|(board, told)| Some((board, told.as_ref()?.0, &told.as_ref()?.1)));
@@ -222,7 +164,7 @@ impl WeekRun<'_> {
     }
 
     /// Copies guests that are moved, and hands over or gives up those whose time has come.
-    fn carry_on(&mut self, step: usize, fail: bool) {
+    pub fn carry_on(&mut self, step: usize, fail: bool) {
         for at in 0..self.week.guests.len() {
             let id = GuestId(at as u16);
             let moving = self.places.guest(id).and_then(|it| it.moving.clone());

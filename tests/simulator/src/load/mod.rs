@@ -7,6 +7,7 @@
 mod faults;
 mod judge;
 mod live;
+mod run;
 
 use cluster_proto::contention::{CORE, Demand, contention};
 use cluster_proto::ids::{BoardId, GuestId, Incarnation, Tenure};

@@ -13,7 +13,7 @@ use cluster_proto::state::types::{Guest, Phase, SetChange};
 
 use super::checksums::BLOCK_SECTORS;
 use super::disk::{Disk, number};
-use super::world::{Agreed, GUEST, SIZES};
+use super::fixture::{Agreed, GUEST, SIZES};
 use crate::dice::Dice;
 
 /// In how many of a million turns an operator has the copies compared.

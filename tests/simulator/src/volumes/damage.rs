@@ -3,19 +3,9 @@
 use cluster_proto::ids::Micros;
 use cluster_proto::replication::comparison::Comparison;
 
+pub use super::disk::Decay;
 use super::world::World;
-use crate::oracle::{Violation, violation};
-
-/// How a block is damaged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Decay {
-    /// One of its sectors holds bytes that nobody wrote.
-    Rot,
-    /// It holds zeros again, as if the disk had kept none of its writes.
-    LostWrites,
-    /// It cannot be read until it is written again.
-    Unreadable,
-}
+use crate::violation::{Violation, violation};
 
 /// How long a check of the volumes may take, in microseconds.
 const CHECK_TIME: u64 = 20_000_000;

@@ -13,9 +13,8 @@ use cluster_proto::replication::{
 };
 
 use super::checksums::{BLOCK_SECTORS, BlockId, Checksums, Table, blocks_of, checksum};
-use super::damage::Decay;
 use crate::dice::Dice;
-use crate::oracle::Violation;
+use crate::violation::Violation;
 
 /// Requests that it takes at once.
 const QUEUE_DEPTH: usize = 16;
@@ -539,4 +538,15 @@ impl Board for Disk {
     fn intents(&mut self) -> Option<&mut WriteIntents> {
         Some(&mut self.intents)
     }
+}
+
+/// How a block is damaged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decay {
+    /// One of its sectors holds bytes that nobody wrote.
+    Rot,
+    /// It holds zeros again, as if the disk had kept none of its writes.
+    LostWrites,
+    /// It cannot be read until it is written again.
+    Unreadable,
 }

@@ -6,7 +6,7 @@ use cluster_proto::replication::queue::SectorRange;
 
 use super::checksums::{BLOCK_SECTORS, BlockId};
 use super::disk::{Disk, fill};
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Promise {

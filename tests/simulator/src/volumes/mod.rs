@@ -11,6 +11,7 @@ pub mod board;
 pub mod checksums;
 pub mod damage;
 pub mod disk;
+mod fixture;
 pub mod guest;
 pub mod leader;
 pub mod operator;
@@ -21,8 +22,8 @@ use cluster_proto::ids::Micros;
 use cluster_proto::replication::fault::{Fault, Mutation};
 use cluster_proto::state::types::Operation;
 
-use crate::oracle::{Violation, violation};
 use crate::stats::Stats;
+use crate::violation::{Violation, violation};
 use damage::Decay;
 use world::{GUEST, HEALTHY, WITHOUT, World};
 

@@ -6,7 +6,7 @@ use cluster_proto::state::types::Operation;
 use super::board::Board;
 use super::disk::Disk;
 use super::world::{GUEST, SIZES, World};
-use crate::oracle::violation;
+use crate::violation::violation;
 
 impl World {
     /// Whether the marks on the disks can say who is in step: an operator has to, where a disk is new, or where the

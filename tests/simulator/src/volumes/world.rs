@@ -2,14 +2,13 @@
 //! later than it is agreed.
 
 use cluster_proto::bulk::frame::{StreamId, peek};
-use cluster_proto::ids::{BoardId, BoardSet, Epoch, GuestId, Micros, MigrationId, Term};
+use cluster_proto::ids::{BoardId, BoardSet, Epoch, Micros, MigrationId, Term};
 use cluster_proto::limits::REPLICAS;
 use cluster_proto::replication::fault::Fault;
 use cluster_proto::replication::owner::OwnerError;
 use cluster_proto::replication::queue::SectorRange;
 use cluster_proto::replication::read_repair::RepairStart;
 use cluster_proto::replication::{SECTOR, SEGMENT};
-use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{
     Command, Entry, GuestSpec, Observation, Operation, Origin, Phase, Reason, Replica,
     ReplicaRules, Replicas, RequestId, SetChange, Volume, VolumeKind,
@@ -19,13 +18,12 @@ use super::Plan;
 use super::board::{Board, Frames, PollOutput, REPAIR_TOKEN};
 use super::checksums::BLOCK_SECTORS;
 use super::disk::Image;
+pub use super::fixture::{Agreed, GUEST, SIZES};
 use super::guest::Guest;
 use crate::dice::Dice;
-use crate::oracle::{Violation, violation};
 use crate::stats::Stats;
+use crate::violation::{Violation, violation};
 
-/// The volumes' sectors: several pieces, and less than one.
-pub const SIZES: [u64; 2] = [500, 24];
 const _: () = assert!(SIZES[0] as usize * SECTOR > 3 * SEGMENT);
 /// Sectors among which the guest writes for a while.
 const AT_ONCE: u64 = 16;
@@ -33,12 +31,8 @@ const AT_ONCE: u64 = 16;
 const TURNS_AFTER: u64 = 500;
 /// Of so many requests one is a read that fails.
 const UNREADABLE: u64 = 200;
-/// The guest.
-pub const GUEST: GuestId = GuestId(0);
 /// A board without a replica.
 pub const WITHOUT: BoardId = BoardId(2 * REPLICAS as u8);
-/// The cluster state that is agreed.
-pub type Agreed = ClusterState<{ 2 * REPLICAS + 1 }, 1, 4>;
 
 /// The least time between two steps, and the most, in microseconds.
 const STEP: u64 = 100;

@@ -9,7 +9,7 @@ use cluster_proto::state::types::{
 
 use super::{ClusterSpec, ScheduledEvent, World};
 use crate::machine::{BOARDS, GUESTS, VOLUMES};
-use crate::oracle::Violation;
+use crate::violation::Violation;
 
 /// The cluster's tag and key.
 pub(super) const CLUSTER: u32 = 7;

@@ -6,8 +6,8 @@ use cluster_proto::node::{Arrival, Local};
 use cluster_proto::state::types::{Protection, Reason, Replica, SetChange};
 
 use super::{ScheduledEvent, World};
-use crate::oracle::{Violation, violation};
-use crate::protection::{Gate, StandbyCopy};
+use crate::machine::{Gate, StandbyCopy};
+use crate::violation::{Violation, violation};
 
 /// Before each stop, in microseconds.
 const GAP_MIN: u64 = 5_000;

@@ -5,7 +5,7 @@ use cluster_proto::node::{Journal, Recovered};
 
 use super::{ScheduledEvent, World};
 use crate::machine::{Disk, SimNode, Writing};
-use crate::oracle::Violation;
+use crate::violation::Violation;
 
 /// What a write takes, microseconds; and what it takes a card that tidies up.
 const QUICK: (u64, u64) = (50, 4_000);

@@ -7,7 +7,7 @@ use cluster_proto::state::types::Reason;
 
 use super::{ScheduledEvent, World};
 use crate::machine::Arrived;
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 
 /// How long the rounds take that copy a running guest, in microseconds.
 const ROUNDS_MIN: u64 = 5_000;

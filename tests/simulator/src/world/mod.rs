@@ -10,8 +10,9 @@ use cluster_proto::timing::Timing;
 
 use crate::dice::Dice;
 use crate::machine::{BOARDS, Clock, EffectQueue, GUESTS, Machine, Running, Work};
-use crate::oracle::{Oracle, Violation};
+use crate::oracle::Oracle;
 use crate::stats::Stats;
+use crate::violation::Violation;
 
 mod agenda;
 mod boards;

@@ -5,7 +5,7 @@ use cluster_proto::node::Local;
 use cluster_proto::state::types::Reason;
 
 use super::{ScheduledEvent, World};
-use crate::oracle::Violation;
+use crate::violation::Violation;
 
 /// How long a tool takes to bring a guest, in microseconds.
 const BRING_MIN: u64 = 5_000;

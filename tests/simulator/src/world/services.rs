@@ -6,8 +6,8 @@ use cluster_proto::service::balancing::BackendReport;
 use cluster_proto::service::load::{BoardLoad, GuestLoad, PERIOD, STALE};
 
 use super::{ScheduledEvent, World};
-use crate::machine::{BOARDS, GUESTS};
-use crate::oracle::{Violation, effective};
+use crate::machine::{BOARDS, GUESTS, effective};
+use crate::violation::Violation;
 
 /// How often a board reports on its back ends, in microseconds.
 const POLL_PERIOD: u64 = 100_000;

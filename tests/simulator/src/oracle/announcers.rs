@@ -5,20 +5,9 @@ use std::collections::BTreeMap;
 use cluster_proto::ids::Micros;
 use cluster_proto::state::types::ServiceSpec;
 
-use super::SimState;
-use crate::machine::{BOARDS, Machine};
-use crate::oracle::{Violation, violation};
+use crate::machine::{Address, BOARDS, Machine, SimState};
 use crate::stats::Stats;
-use crate::world::World;
-
-/// An IPv4 address in a VLAN.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Address {
-    /// The address.
-    pub address: [u8; 4],
-    /// `None` for the untagged network.
-    pub vlan: Option<u16>,
-}
+use crate::violation::{Violation, violation};
 
 impl Address {
     fn of(&ServiceSpec { address, vlan, .. }: &ServiceSpec) -> Self {
@@ -91,11 +80,11 @@ impl Announcers {
 }
 
 /// What is wrong with the announcers of a healed cluster, if anything.
-pub(super) fn unsettled(world: &World, state: &SimState) -> Option<String> {
+pub(crate) fn unsettled(machines: &[Machine], now: u64, state: &SimState) -> Option<String> {
     let mut announcers = BTreeMap::new();
     for (id, service) in state.services() {
-        let announces = |it: &Machine| it.node.announces(id, it.clock.local(world.now));
-        let Some(board) = world.machines.iter().position(announces) else {
+        let announces = |it: &Machine| it.node.announces(id, it.clock.local(now));
+        let Some(board) = machines.iter().position(announces) else {
             return Some(format!("service {id} has no announcer"));
         };
         announcers.insert(Address::of(&service.spec), board);

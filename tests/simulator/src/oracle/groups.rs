@@ -11,10 +11,9 @@ use cluster_proto::state::types::{
     Backends, Command, Group, GroupObstacle, HealthCheck, Operation, Phase, ServiceChange, Wanted,
 };
 
-use super::SimState;
-use crate::machine::{GUESTS, SimNode};
-use crate::oracle::{Violation, violation};
+use crate::machine::{GUESTS, SimNode, SimState};
 use crate::stats::Stats;
+use crate::violation::{Violation, violation};
 
 /// [`SHRINK_DELAY`] on the fastest clock of any run, in microseconds.
 const SHORTEST_SHRINK_DELAY: u64 = SHRINK_DELAY.0 * 100 / 105;
@@ -221,7 +220,7 @@ fn check_state(state: &SimState) -> Result<(), Violation> {
 }
 
 /// What groups and back ends of a healed cluster have yet to do, if anything.
-pub(super) fn unsettled(state: &SimState) -> Option<String> {
+pub(crate) fn unsettled(state: &SimState) -> Option<String> {
     for (id, group) in state.groups() {
         let is_stopped = |member| {
             state

@@ -1,0 +1,14 @@
+//! The one guest of these runs, and its volumes.
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::limits::REPLICAS;
+use cluster_proto::state::ClusterState;
+
+/// The volumes' sectors: several pieces, and less than one.
+pub const SIZES: [u64; 2] = [500, 24];
+
+/// The guest.
+pub const GUEST: GuestId = GuestId(0);
+
+/// The cluster state that is agreed.
+pub type Agreed = ClusterState<{ 2 * REPLICAS + 1 }, 1, 4>;
