@@ -15,7 +15,8 @@ use crate::wire::codec::Writer;
 use crate::wire::frame::{self, Envelope, FIRST_OPERATOR, HEADER, Party, Recipient, View};
 use crate::wire::message::{Hello, Message, PageHead, Request, Status};
 
-use crate::node::{Random, accept_sequence};
+use crate::node::Random;
+use crate::wire::replay::accept_sequence;
 
 /// Between two tries with one board.
 const RETRY_INTERVAL: Span = Span::millis(100);

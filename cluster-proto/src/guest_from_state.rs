@@ -1,7 +1,7 @@
 //! A guest as the cluster state alone describes it: one that was created while the cluster ran, of which no package
 //! says more.
 //!
-//! What a manifest says beyond a guest's description stands in its [`DeviceSpec`]. Where the cluster state has none it
+//! What a manifest says beyond a guest's description stands in its `DeviceSpec`. Where the cluster state has none it
 //! is the same for all of them: one network card if it has an address, a source of random numbers, and disks in the
 //! order of their volumes that can be written whole. The memory that is kept for what is written is counted in the
 //! guest's `memory_mib`: whoever creates a guest asks [`memory_mib`] what to write there.

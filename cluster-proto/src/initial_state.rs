@@ -44,13 +44,16 @@ impl fmt::Display for InitialStateError {
             _ => "it is out of range",
         };
         match self {
-            Self::Boards => write!(f, "there are more boards than the ledger has room for"),
+            Self::Boards => write!(f, "there are more boards than the cluster state can hold"),
             Self::Guest(at, denied) => write!(f, "guest {at}: {}", why(denied)),
             Self::Disk(at, denied) => write!(f, "a disk of guest {at}: {}", why(denied)),
             Self::Group(at, denied) => write!(f, "group {at}: {}", why(denied)),
             Self::Service(at, denied) => write!(f, "service {at}: {}", why(denied)),
             Self::Image(at) => write!(f, "image {at}: there is no room for more"),
-            Self::NoImage(at) => write!(f, "guest {at} names an image that is not there"),
+            Self::NoImage(at) => write!(
+                f,
+                "guest {at} names an image that the manifest does not list"
+            ),
         }
     }
 }

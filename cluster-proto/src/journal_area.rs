@@ -7,9 +7,10 @@
 
 use core::fmt;
 
+use crate::checksum::fnv1a;
 use crate::ids::BoardId;
 use crate::limits::{MAX_RECORD, SECTOR_BODY};
-use crate::node::{Journal, fnv1a};
+use crate::node::Journal;
 
 /// Bytes of a sector.
 pub const SECTOR_BYTES: usize = SECTOR_BODY + NAME_BYTES + CHECKSUM_BYTES;
@@ -218,7 +219,7 @@ pub struct Full;
 
 impl fmt::Display for Full {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the journal does not fit its place on the disk")
+        f.write_str("the journal does not fit its area on the disk")
     }
 }
 

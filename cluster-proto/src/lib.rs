@@ -1,28 +1,42 @@
-//! The cluster's protocol: who is alive, who leads, who runs what, agreed among boards that forget everything when they
-//! reboot.
+//! Hearth's cluster protocol: which boards are alive, which one leads, and which board runs each guest.
 //!
-//! This crate touches no clock, socket, heap or global. Time, frames, local events and commands go into a
-//! [`node::Node`]; frames to send and effects to carry out come out. So the same code runs on a board, in the
-//! operator's tool, as a witness, and in a simulator a thousand times faster than life. `docs/internals/protocol.md`
-//! describes the protocol and argues why it is safe.
+//! Boards agree on one cluster state with Raft, extended so that a voter may reboot without its log. A board runs
+//! guests only while it holds a lease from a majority. When a board is lost, the leader waits for its lease to expire,
+//! commits a *fence*, and gives each of its guests to another board in a new *ownership epoch*. So at most one copy of
+//! a guest can send output at any time. `docs/internals/protocol.md` has the rules and the argument for their safety.
 //!
-//! It knows nothing of virtual machines or devices: a guest is a number with an ownership epoch, an image is a digest.
+//! # What it must not know
 //!
-//! A newcomer reads: [`ids`], [`limits`] and [`timing`] (quantities, capacities and intervals), [`wire`] (frames and
-//! messages), [`detector`], [`lease`] and [`log`] (the three small machines), [`state`], [`placement`], [`shares`] and
-//! [`contention`] (what is agreed, and what follows from it), [`node`] (all of it together), and [`client`] (an
-//! operator's side of it). Apart from these stand [`manifest`] and [`package`], what a board is told when it boots, and
-//! [`initial_state`], which makes the first cluster state of it. [`agent`] is a node with what every driver of one
-//! needs, [`service`] what boards and tools tell one another beside the protocol, [`bulk`] the stream of a guest that
-//! moves, [`replication`] its volumes on two boards, [`guest_from_state`] a guest as the cluster state alone has it,
-//! [`guest_from_manifest`] one of a manifest as the cluster state has it, [`journal_area`] a voter's journal on a raw
-//! disk, [`ntp`] how a board asks a server for the time of day, [`igmp`] how it tells switches of its multicast group.
+//! The crate touches no clock, socket, disk, heap or global. Time, datagrams and events go in; frames and effects come
+//! out. The same code therefore runs on a board, in a witness, in the operator's tool and in the simulator. It knows
+//! nothing of virtual machines either: a guest is a slot with an epoch, and an image is a digest.
+//!
+//! # Modules, in reading order
+//!
+//! 1. [`ids`], [`limits`], [`timing`]: identifiers, capacities and timeouts.
+//! 2. [`detector`], [`lease`]: noticing that a board is lost, and making that safe to act on.
+//! 3. [`log`], [`state`]: the Raft log and the state machine that it drives.
+//! 4. [`placement`]: where a guest should run, with [`shares`] and [`contention`] for CPU time.
+//! 5. [`wire`]: frames, authentication and messages.
+//! 6. [`node`]: all of the above as one board's state machine.
+//! 7. [`agent`]: drives a node and calls the board's hypervisor. This is what the kernel uses.
+//! 8. [`client`]: the operator's end of the protocol.
+//!
+//! The others can be read on their own:
+//!
+//! - Outside the log: [`service`] (queries, consoles, images), [`bulk`] (reliable streams), [`replication`] (volumes),
+//!   [`balance`] (automatic migration and scaling).
+//! - Booting: [`package`] and [`manifest`] (the boot package), [`initial_state`], [`guest_from_manifest`] and
+//!   [`guest_from_state`] (conversions between a manifest and the cluster state), [`journal_area`] (the journal on a
+//!   raw disk).
+//! - Small network protocols: [`ntp`], [`igmp`].
 #![cfg_attr(not(test), no_std)]
 #![forbid(unsafe_code)]
 
 pub mod agent;
 pub mod balance;
 pub mod bulk;
+mod checksum;
 pub mod client;
 pub mod contention;
 mod deprecated;
@@ -46,6 +60,7 @@ pub mod service;
 pub mod shares;
 pub mod state;
 pub mod timing;
+mod values;
 pub mod wire;
 
 pub use crate::deprecated::in_root::*;

@@ -2,6 +2,8 @@
 //! compiled.
 
 use crate::ids::Span;
+use crate::values::Name;
+use crate::values::devices::{MAX_DISKS, MAX_NIC_RULES, MAX_NICS, Serial};
 
 pub use crate::deprecated::in_limits::*;
 
@@ -18,7 +20,7 @@ pub const BOARD_GUESTS: usize = 16;
 /// Volumes of a cluster, by default.
 pub const VOLUMES: usize = 128;
 /// Images for each guest: a kernel, an initial RAM disk, and one for each disk.
-pub const IMAGES_PER_GUEST: usize = 2 + crate::manifest::MAX_DISKS;
+pub const IMAGES_PER_GUEST: usize = 2 + MAX_DISKS;
 /// Boards that are to hold each image that a guest needs.
 pub const IMAGE_COPIES: usize = 2;
 /// Boards that have a replicated volume, at least.
@@ -38,15 +40,15 @@ pub const SERVICE_MEMORY_MIB: u32 = 8;
 /// The longest path of an HTTP health check, in bytes.
 pub const CHECK_PATH_BYTES: usize = 64;
 /// How long a back end that was taken out may finish its connections, in seconds.
-pub const DRAIN_TIMEOUT_S: u8 = 60;
+pub(crate) const DRAIN_TIMEOUT_S: u8 = 60;
 /// Groups of a cluster.
 pub const GROUPS: usize = 8;
 /// The largest size of a group.
 pub const GROUP_SIZE_MAX: u8 = 32;
 /// The longest name of a group, in bytes. Members' names add a hyphen and up to two digits.
-pub const GROUP_NAME_BYTES: usize = crate::manifest::Name::MAX_BYTES - 3;
+pub const GROUP_NAME_BYTES: usize = Name::MAX_BYTES - 3;
 /// How long a new member without a health check must run before a roll goes on, in seconds.
-pub const WARM_UP_S: u8 = 10;
+pub(crate) const WARM_UP_S: u8 = 10;
 /// Name servers of a NIC.
 pub const DNS_SERVERS: usize = 3;
 /// Entries of the log, by default.
@@ -77,11 +79,11 @@ pub const MAX_LOG_COMMAND: usize = 1_264;
 /// The most that what a guest has beyond its description can take, in bytes.
 pub const MAX_DEVICE_SPEC: usize = 4
     + 2
-    + 6 * crate::manifest::MAX_NICS
+    + 6 * MAX_NICS
     + 2
-    + crate::manifest::MAX_DISKS * (1 + 5 + 2 + crate::manifest::Serial::MAX_BYTES)
+    + MAX_DISKS * (1 + 5 + 2 + Serial::MAX_BYTES)
     + 2
-    + crate::manifest::MAX_NICS * crate::manifest::MAX_NIC_RULES;
+    + MAX_NICS * MAX_NIC_RULES;
 /// Bytes of a frame or a record that are left beside the longest head of a message.
 pub const PAYLOAD: usize = MAX_FRAME - 108;
 /// The largest journal record in bytes.
@@ -159,11 +161,11 @@ pub const ERA_TIMEOUT: Span = Span::millis(2_000);
 /// together are up within this time.
 pub const RECOVERY_TIMEOUT: Span = Span::millis(5_000);
 /// The most terms that a voter skips when it goes on without an answer. Two histories meet in a term once in so many.
-pub const TERM_SKIP: u64 = 1_000;
+pub(crate) const TERM_SKIP: u64 = 1_000;
 /// Between two announcements of the same durable index.
-pub const DURABLE_REPEAT: Span = Span::millis(1_000);
+pub(crate) const DURABLE_REPEAT: Span = Span::millis(1_000);
 /// How long other voters' announcements are collected before they are written, so that an event costs one write more.
-pub const DURABLE_SAVE_DELAY: Span = Span::millis(500);
+pub(crate) const DURABLE_SAVE_DELAY: Span = Span::millis(500);
 
 const _: () = {
     assert!(
@@ -204,8 +206,6 @@ const _: () = {
         MAX_LOG_COMMAND + 16 + FRAME_HEADS <= PATH_FRAME && PATH_FRAME <= MAX_FRAME,
         "every decree, and every guest of a snapshot, passes a tunnel"
     );
-    assert!(GUESTS >= crate::manifest::MAX_GUESTS && BOARDS >= crate::manifest::MAX_BOARDS);
-    assert!(GUESTS * IMAGES_PER_GUEST >= crate::manifest::MAX_IMAGES);
     assert!(LOG >= 2 * APPEND_ENTRIES);
     assert!(
         STEADY.0 > BACKOFF_MAX.0,

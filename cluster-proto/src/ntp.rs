@@ -24,7 +24,7 @@ pub const FIRST_GAP: Span = MAX_ROUND_TRIP;
 /// So many requests are followed by that gap. Each further one that brings no time doubles it, up to [`GAP`].
 pub const FIRST_REQUESTS: u8 = 4;
 /// The longest wait for a link before the first request. A gigabit link takes about four seconds to come up.
-pub const LINK_WAIT: Span = Span::millis(10_000);
+pub(crate) const LINK_WAIT: Span = Span::millis(10_000);
 /// Between two requests once a server has answered.
 pub const GAP: Span = Span::millis(64_000);
 /// The longest gap that a server can ask for.
@@ -88,7 +88,7 @@ impl Client {
         }
     }
 
-    /// There is no link yet: the first request waits for [`link_up`](Self::link_up), at most for [`LINK_WAIT`].
+    /// There is no link yet: the first request waits for [`link_up`](Self::link_up), at most for `LINK_WAIT`.
     pub fn await_link(&mut self, now: Micros) {
         self.due = now.after(LINK_WAIT);
     }

@@ -2,7 +2,7 @@
 //!
 //! A board has no clock of its own that says what day it is. It is told by an NTP server, by a witness, whose machine
 //! has one, or by an operator's tool; its own counter goes on from there. The best that is known is kept alone
-//! ([`Clock::offer`]), since whoever knows better says so again:
+//! (`Clock::offer`), since whoever knows better says so again:
 //!
 //! - A better [`Source`] is believed at once, and keeps those behind it out for as long as it says something
 //!   ([`FRESH`]).

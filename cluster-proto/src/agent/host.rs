@@ -190,7 +190,7 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     }
 
     /// One page of the volumes on the board's disk, from the given index; `None` without such a disk.
-    fn volumes(&self, _: u8) -> Option<DiskVolumes> {
+    fn volumes(&self, _from: u8) -> Option<DiskVolumes> {
         None
     }
 
@@ -206,7 +206,7 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
 
     /// Starts to compare the replicas of a guest's volumes, and to repair them if asked. A repeated call with the same
     /// id returns the progress.
-    fn compare_volumes(&mut self, _: GuestId, _: u64, _: bool) -> Option<Comparison> {
+    fn compare_volumes(&mut self, _: GuestId, _id: u64, _repair: bool) -> Option<Comparison> {
         None
     }
 
@@ -242,17 +242,17 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
 
     /// Takes data for the volume that the command with this id fills, and returns the progress. The pair is the chunk
     /// and the fragment within it.
-    fn fill_volume(&mut self, _: u64, _: (u32, u8), _: &[u8]) -> VolumeState {
+    fn fill_volume(&mut self, _id: u64, _: (u32, u8), _: &[u8]) -> VolumeState {
         VolumeState::refused(VolumeError::NoDisk)
     }
 
     /// Seeks the first non-empty chunk, from the given one, of the volume that the command with this id reads.
-    fn seek_volume(&mut self, _: u64, _: u32) -> VolumeState {
+    fn seek_volume(&mut self, _id: u64, _chunk: u32) -> VolumeState {
         VolumeState::refused(VolumeError::NoDisk)
     }
 
     /// Reads one fragment of the chunk that [`Self::seek_volume`] found.
-    fn read_volume(&mut self, _: u64, _: u8, _: &mut [u8; CHUNK_PIECE]) {}
+    fn read_volume(&mut self, _id: u64, _fragment: u8, _: &mut [u8; CHUNK_PIECE]) {}
 
     /// The board's temperature and throttling, if its firmware reports them.
     fn health(&mut self) -> Option<BoardHealth> {

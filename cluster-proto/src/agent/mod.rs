@@ -15,6 +15,7 @@
 mod balancing;
 pub mod clock;
 mod console;
+mod effects;
 mod host;
 pub mod images;
 mod load;
@@ -31,7 +32,7 @@ use heapless::Deque;
 
 use crate::ids::{BoardId, BoardSet, Epoch, GuestId, Micros, MigrationId, Span};
 use crate::manifest::ManifestView;
-use crate::node::{Arrival, CopyState, Effect, Local, Node, Path, Setup, Sink};
+use crate::node::{Arrival, CopyState, Local, Node, Path, Setup};
 use crate::service::input::InputStreams;
 use crate::state::ClusterState;
 use crate::state::types::{Operation, Reason, RequestId, SetChange};
@@ -108,113 +109,6 @@ struct EffectSink<'a, H, const B: usize, const G: usize, const D: usize> {
     inbox: &'a mut Inbox,
     deferred: &'a mut Deque<Local, G>,
     now: Micros,
-}
-
-impl<H: AgentHost<B, G, D>, const B: usize, const G: usize, const D: usize> Sink
-    for EffectSink<'_, H, B, G, D>
-{
-    fn emit(&mut self, effect: Effect<'_>) {
-        match effect {
-            Effect::Send { to, frame } => {
-                if let Some(to) = self.peers.find(to) {
-                    self.host.send(to, frame);
-                }
-            }
-            Effect::Persist { place, record } => self.host.persist(place, record),
-            Effect::Start {
-                guest,
-                epoch,
-                arrived,
-            } => {
-                if let Some(slot) = self.pending.get_mut(guest.at()) {
-                    *slot = Some(PendingStart {
-                        epoch,
-                        frozen: false,
-                        arrived,
-                        since: self.now,
-                    });
-                }
-            }
-            Effect::Move {
-                guest,
-                epoch,
-                id,
-                to,
-                downtime,
-            } => {
-                if let Some(at) = self.peers.find(Recipient::One(Party::Board(to))) {
-                    self.host.send_guest(guest, epoch, id, to, at, downtime);
-                }
-            }
-            Effect::Abandon { guest, epoch, id } => self.host.abandon_move(guest, epoch, id),
-            Effect::Protect {
-                guest,
-                epoch,
-                id,
-                to,
-                wanted,
-            } => match self.peers.find(Recipient::One(Party::Board(to))) {
-                Some(at @ Destination::One(_)) => {
-                    self.host.protect((guest, epoch, id), (to, at), wanted)
-                }
-                // A guest's memory must not be multicast. Fail this standby, so that the leader tries the next board.
-                _ => {
-                    let reason = Reason::DestinationLost;
-                    let unbacked = Local::Unbacked {
-                        guest,
-                        epoch,
-                        id,
-                        reason,
-                    };
-                    let room = self.deferred.push_back(unbacked).is_ok();
-                    assert!(room, "more backups are given up than there are guests");
-                }
-            },
-            Effect::Unprotect { guest, epoch, id } => self.host.unprotect(guest, epoch, id),
-            Effect::Withdraw { address, vlan } => self.host.withdraw_address(address, vlan),
-            Effect::Renew { guest, from, to } => self.host.renew(guest, from, to),
-            Effect::Freeze { guest, epoch } => match self.pending_start(guest, epoch) {
-                Some(pending) => pending.frozen = true,
-                None => self.host.freeze(guest, epoch),
-            },
-            Effect::Resume { guest, epoch } => {
-                let now = self.now;
-                match self.pending_start(guest, epoch) {
-                    // No start was tried while the guest was frozen, so that time does not count.
-                    Some(pending) => (pending.frozen, pending.since) = (false, now),
-                    None => self.host.resume(guest, epoch),
-                }
-            }
-            Effect::Destroy { guest, epoch } => {
-                if self.pending_start(guest, epoch).is_none() {
-                    return self.host.destroy(guest, epoch);
-                }
-                self.pending[guest.at()] = None;
-                let gone = Local::Gone {
-                    guest,
-                    epoch,
-                    reason: Reason::Operator,
-                };
-                // The queue is emptied after every input, and an input destroys each guest at most once.
-                let room = self.deferred.push_back(gone).is_ok();
-                assert!(room, "more guests are gone than there are");
-            }
-            // The agent repeats its own operations until the cluster state shows them, and ignores their outcomes.
-            Effect::Answer { .. } => {}
-            Effect::Parcel { from, bytes } => {
-                self.inbox.from = Some(from);
-                self.inbox.length = bytes.len();
-                self.inbox.bytes[..bytes.len()].copy_from_slice(bytes);
-            }
-        }
-    }
-}
-
-impl<H, const B: usize, const G: usize, const D: usize> EffectSink<'_, H, B, G, D> {
-    fn pending_start(&mut self, guest: GuestId, epoch: Epoch) -> Option<&mut PendingStart> {
-        let pending = self.pending.get_mut(guest.at())?.as_mut()?;
-        (pending.epoch == epoch).then_some(pending)
-    }
 }
 
 /// Borrows an agent as its node and the sink for that node's effects.
@@ -493,17 +387,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     ) {
         let (epoch, arrived) = (pending.epoch, pending.arrived);
         let file = arrived.filter(|id| id.is_of_file());
-        let brought = file.map_or(RestoreProgress::All, |id| host.brought(guest, epoch, id));
+        let restored = file.map_or(RestoreProgress::All, |id| host.brought(guest, epoch, id));
         let is_late = self.now.since(pending.since) >= START_TIMEOUT;
         let state = self.node.cluster_state();
-        let stands = state.guest(guest).is_some() && state.epoch(guest) == epoch;
+        let is_current = state.guest(guest).is_some() && state.epoch(guest) == epoch;
         let missing = || images::first_missing(state, guest, host);
         let missing = if arrived.is_none() { missing() } else { None };
         let outcome = match missing {
             // The cluster state has moved on, and the node will emit whatever it demands now.
-            _ if !stands => Err(Reason::StartFailed),
-            _ if brought == RestoreProgress::Refused => Err(Reason::NotRestored),
-            _ if brought != RestoreProgress::All => match self.wait_for_tool(guest, brought) {
+            _ if !is_current => Err(Reason::StartFailed),
+            _ if restored == RestoreProgress::Refused => Err(Reason::NotRestored),
+            _ if restored != RestoreProgress::All => match self.wait_for_tool(guest, restored) {
                 true => return,
                 false => Err(Reason::NotRestored),
             },
@@ -532,18 +426,18 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 epoch,
                 reason,
             };
-            let room = self.deferred.push_back(gone).is_ok();
-            assert!(room, "more guests are gone than there are");
+            let is_queued = self.deferred.push_back(gone).is_ok();
+            assert!(is_queued, "more guests are gone than there are");
         }
     }
 
     /// True if a restore should keep waiting for the tool's upload.
-    fn wait_for_tool(&mut self, guest: GuestId, brought: RestoreProgress) -> bool {
+    fn wait_for_tool(&mut self, guest: GuestId, restored: RestoreProgress) -> bool {
         let now = self.now;
         let Some(pending) = &mut self.pending[guest.at()] else {
             return false;
         };
-        if brought == RestoreProgress::Some {
+        if restored == RestoreProgress::Some {
             pending.since = now;
         }
         now.since(pending.since) < START_TIMEOUT

@@ -1,7 +1,7 @@
 //! Tests that need the agent's private parts. Whole clusters of agents are tested in `tests/agent`.
 
 use super::*;
-use crate::node::Journal;
+use crate::node::{Effect, Journal, Sink};
 use crate::service::load::{BoardLoad, MAX_LOAD};
 use crate::state::types::Protection;
 use crate::wire::auth::ClusterKey;

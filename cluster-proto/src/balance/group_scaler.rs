@@ -3,7 +3,7 @@
 //! A member's demand is the time that its vCPUs ran or waited for a core. Four rules keep the size from oscillating:
 //!
 //! - A group grows above its target, but shrinks only to a size at which it stays well below the target.
-//! - Every sample must call for the change, for [`GROW_DELAY`] or [`SHRINK_DELAY`].
+//! - Every sample must call for the change, for `GROW_DELAY` or [`SHRINK_DELAY`].
 //! - A member that is missing, booting or silent counts as idle for growing. Shrinking needs the load of every member
 //!   that has booted, and enough healthy ones for the smaller size.
 //! - A group that had to grow again soon after it shrank waits twice as long before it next shrinks.
@@ -14,11 +14,11 @@ use crate::ids::{GuestId, Micros, Span};
 use crate::service::load::{GuestLoad, PERIOD, STALE};
 
 /// How long a group must be too busy before it grows.
-pub const GROW_DELAY: Span = Span::millis(9_000);
+pub(crate) const GROW_DELAY: Span = Span::millis(9_000);
 /// How long a group must be too large before it shrinks, at least.
 pub const SHRINK_DELAY: Span = Span::millis(60_000);
 /// A group shrinks only to a size at which its load is at most this percentage of the target.
-pub const SHRINK_PERCENT: u32 = 80;
+pub(crate) const SHRINK_PERCENT: u32 = 80;
 
 /// Higher targets count as this one, since even a saturated vCPU is measured at a little under 100 %.
 const MAX_BUSY_PERCENT: u8 = 95;
@@ -34,7 +34,7 @@ const _: () = assert!(GROW_DELAY.0 > 2 * PERIOD.0);
 
 /// What the operator has set for a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct GroupPolicy {
+pub(crate) struct GroupPolicy {
     /// The smallest size. Zero counts as one unless `max` is zero, since an empty group has no load to grow by.
     pub min: u8,
     /// The largest size.
@@ -60,7 +60,7 @@ impl GroupPolicy {
 
 /// What is known of a running member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MemberSample {
+pub(crate) struct MemberSample {
     /// The member.
     pub guest: GuestId,
     /// Whether it passes its health checks; `None` if no service checks it.
@@ -71,7 +71,7 @@ pub struct MemberSample {
 
 /// The load history of one group. Every board keeps it, so that a new leader continues where the last one stopped.
 #[derive(Clone, Copy, Debug)]
-pub struct GroupScaler {
+pub(crate) struct GroupScaler {
     last: Option<Observation>,
     trend: Option<Trend>,
     warm_up: WarmUp,

@@ -1,9 +1,9 @@
 //! Feeds each group's [`GroupScaler`] from the cluster state and the boards' loads.
 
 use super::group_scaler::{GroupPolicy, GroupScaler, MemberSample};
+use crate::checksum::fnv1a;
 use crate::ids::{BoardId, GroupId, Micros};
 use crate::limits::GROUPS;
-use crate::node::fnv1a;
 use crate::service::load::BoardLoad;
 use crate::state::ClusterState;
 use crate::state::types::{Command, ServiceChange};

@@ -11,8 +11,8 @@ use super::{
     Board, CommandLine, Guest, Image, MAX_BOARDS, MAX_DISKS, MAX_GUESTS, MAX_IMAGES, MAX_NIC_RULES,
     MAX_NICS, Name, Protection, Serial, Summary,
 };
+use crate::checksum::crc32c;
 use crate::limits::{GROUPS, SERVICES};
-use crate::package::crc32c;
 use crate::state::types::ServiceSpec;
 use crate::wire::codec::{Reader, Writer};
 
@@ -111,16 +111,16 @@ impl fmt::Display for ManifestError {
             Self::Length { said, found } => {
                 write!(
                     f,
-                    "is {found} bytes long behind its head, which says {said}"
+                    "is {found} bytes long after its header, which says {said}"
                 )
             }
             Self::TooLarge { bytes } => {
                 write!(f, "is {bytes} bytes long; the most is {MAX_MANIFEST_BYTES}")
             }
             Self::Checksum => write!(f, "is corrupted: its checksum is wrong"),
-            Self::Summary => write!(f, "has a summary that makes no sense"),
-            Self::Record { index } => write!(f, "has a record ({index}) that makes no sense"),
-            Self::Trailing => write!(f, "goes on behind its last record"),
+            Self::Summary => write!(f, "has an invalid summary"),
+            Self::Record { index } => write!(f, "has an invalid record ({index})"),
+            Self::Trailing => write!(f, "has extra bytes after its last record"),
         }
     }
 }

@@ -13,31 +13,30 @@
 //! services.
 
 mod codec;
-mod devices;
+mod disk;
 mod extension;
 mod nic;
 #[cfg(test)]
 mod tests;
-mod values;
 
+use crate::limits::{BOARDS, GUESTS, IMAGES_PER_GUEST};
 use heapless::Vec;
 use serde::{Deserialize, Serialize};
 
+pub use crate::state::nic_rules::NicRules;
 pub use crate::state::types::{NicAddress, Protection, ReplicaRules};
+pub use crate::values::devices::{
+    DiskSize, Ipv4Cidr, MAX_DISKS, MAX_NIC_MACS, MAX_NIC_RULES, MAX_NICS, MULTICAST_MAX,
+    MULTICAST_MIN, Mac, Serial, VLAN_MAX, is_station_address, octets_of,
+};
+pub use crate::values::{CommandLine, Digest, MemoryMib, Name, OutOfRange, VcpuCount};
 pub use codec::{
     EncodeError, HEAD_BYTES, MAX_MANIFEST_BYTES, ManifestError, ManifestView, encode,
     encode_workload,
 };
-pub use devices::{
-    Backing, Disk, DiskSize, Ipv4Cidr, MAX_DISKS, MAX_NICS, Mac, Serial, is_station_address,
-    octets_of,
-};
+pub use disk::{Backing, Disk};
 pub use extension::{Group, Workload};
-pub use nic::{
-    MAX_NIC_MACS, MAX_NIC_RULES, MULTICAST_MAX, MULTICAST_MIN, Nic, NicRules, VLAN_MAX,
-    addresses_of, rules_of,
-};
-pub use values::{CommandLine, Digest, MemoryMib, Name, OutOfRange, VcpuCount};
+pub use nic::{Nic, addresses_of, rules_of};
 
 pub use crate::deprecated::in_manifest::*;
 
@@ -203,3 +202,7 @@ impl Guest {
 const _: () = assert!(MAX_BOARDS < MAX_GUESTS && MAX_GUESTS <= u8::MAX as usize);
 const _: () = assert!(MAX_IMAGES <= u16::MAX as usize);
 const _: () = assert!(MAX_BOARDS <= u16::BITS as usize);
+
+// The cluster state can hold every manifest.
+const _: () = assert!(GUESTS >= MAX_GUESTS && BOARDS >= MAX_BOARDS);
+const _: () = assert!(GUESTS * IMAGES_PER_GUEST >= MAX_IMAGES);

@@ -3,60 +3,9 @@
 use heapless::Vec;
 use serde::{Deserialize, Serialize};
 
-use super::{MAX_NICS, Mac, is_station_address};
+use super::{MAX_NICS, Mac};
+use crate::state::nic_rules::NicRules;
 use crate::state::types::{NicAddress, NicAddresses};
-use crate::wire::codec::record;
-
-/// Most addresses that a card's description lists besides its own.
-pub const MAX_NIC_MACS: usize = 8;
-/// The least and the most that a description sets as a card's limit on frames to groups and unknown stations, a second.
-pub const MULTICAST_MIN: u32 = 10;
-/// See [`MULTICAST_MIN`].
-pub const MULTICAST_MAX: u32 = 100_000;
-/// The last VLAN; the first is 1 (IEEE 802.1Q, table 9-2).
-pub const VLAN_MAX: u16 = 4094;
-/// The most that the rules of one card take up, encoded, bytes.
-pub const MAX_NIC_RULES: usize = 1 + 2 + 6 * MAX_NIC_MACS + 5 + 1 + 4 + 1;
-
-record! {
-    /// What a network card may do beyond the usual. Boards know it since version 6, and manifests since theirs with
-    /// version 5.
-    #[derive(Default, Serialize, Deserialize)]
-    NicRules {
-        /// Whether it may send from every address that is nobody else's.
-        any: bool,
-        /// From which addresses it may send besides its own. Other cards may list the same.
-        macs: Vec<[u8; 6], MAX_NIC_MACS>,
-        /// How many frames to groups and unknown stations it may send a second; none: as usual.
-        multicast: Option<u32>,
-        /// Whether its driver may say anew which unfinished frames it takes, as Linux wants it for XDP programs.
-        xdp: bool,
-        /// The VLAN that it is in, whose tag its guest does not see, 1 to [`VLAN_MAX`]; none: as usual.
-        vlan: Option<u16>,
-        /// Whether it is in all VLANs, and its guest sees their tags. Then it is in none by `vlan`.
-        trunk: bool,
-    }
-}
-
-impl NicRules {
-    /// Whether it is as with cards of which nothing is said.
-    #[must_use]
-    pub fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-
-    /// Whether a description can say so.
-    #[must_use]
-    pub fn is_valid(&self) -> bool {
-        let multicast = self.multicast.unwrap_or(MULTICAST_MIN);
-        (!self.any || self.macs.is_empty())
-            && self.macs.iter().copied().all(is_station_address)
-            && (MULTICAST_MIN..=MULTICAST_MAX).contains(&multicast)
-            && self
-                .vlan
-                .is_none_or(|vlan| (1..=VLAN_MAX).contains(&vlan) && !self.trunk)
-    }
-}
 
 /// A guest's network card: a port of its board's switch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

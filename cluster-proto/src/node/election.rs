@@ -190,7 +190,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     fn request_votes(&mut self, term: Term, before: bool, out: &mut dyn Sink) {
-        let ask = Message::Ask(RequestVote {
+        let request = Message::Ask(RequestVote {
             era: self.era,
             term,
             before,
@@ -199,7 +199,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         });
         let (voters, own) = (self.config, self.board);
         for (_, board, _) in voters.members().filter(|&(_, board, _)| board != own) {
-            self.send(Recipient::One(Party::Board(board)), &ask, out);
+            self.send(Recipient::One(Party::Board(board)), &request, out);
         }
     }
 
@@ -233,8 +233,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     ) {
         if let Some(slot) = self.config.slot_of(board) {
             self.votes.granted[slot] = storage_id;
-            let stands = matches!(self.role, Role::Candidate | Role::Asking);
-            if stands && !self.awaits_disk() && self.votes.wins(&self.config) {
+            let is_candidate = matches!(self.role, Role::Candidate | Role::Asking);
+            if is_candidate && !self.awaits_disk() && self.votes.wins(&self.config) {
                 self.become_leader(out);
             }
         }
@@ -272,7 +272,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         self.staging_free();
         self.term_start = next;
-        (self.lead_at, self.best_connected_at) = (self.now, self.now);
+        (self.leader_poll_at, self.best_connected_at) = (self.now, self.now);
         self.propose(Command::Begin {}, out);
         if self.begins_cluster() {
             // This comes before all other entries, so that the next leader can tell from the log whether it is still
@@ -314,54 +314,54 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub(super) fn on_request_vote(
         &mut self,
         board: BoardId,
-        ask: &RequestVote,
+        request: &RequestVote,
         out: &mut dyn Sink,
     ) {
         #[cfg(feature = "mutations")]
         if self.mutated(super::Mutation::AmnesiacCounts)
             && self.era.is_blank()
-            && !ask.era.is_blank()
+            && !request.era.is_blank()
         {
-            self.check_era(ask.era, out);
+            self.check_era(request.era, out);
         }
         if self.log.last() == Index(0)
-            && ask.era != self.era
+            && request.era != self.era
             && self
                 .bootstrap
                 .accepted
-                .is_some_and(|(noted, _)| noted == ask.era)
+                .is_some_and(|(noted, _)| noted == request.era)
         {
             // A candidate proves that the bootstrap has completed. The founder may have died before telling this board.
-            self.check_era(ask.era, out);
+            self.check_era(request.era, out);
         }
         // A new voter may be asked before it has the entry that admits it. It answers anyway: a non-voter's vote is not
         // counted.
-        if ask.era != self.era || self.era.is_blank() {
+        if request.era != self.era || self.era.is_blank() {
             return;
         }
         // The candidate need not be a voter here, since it may know a newer membership. Only its log matters.
-        let theirs = (ask.last_term, ask.last);
-        let newer = theirs >= self.log_end()
+        let theirs = (request.last_term, request.last);
+        let is_up_to_date = theirs >= self.log_end()
             && self.recovery_allows_vote(theirs)
-            && !self.lacks_announced(ask.last);
+            && !self.lacks_announced(request.last);
         if self.hears_leader() && self.leader != Some(board) {
-            self.send_vote_response(board, ask, false, out);
+            self.send_vote_response(board, request, false, out);
             return;
         }
-        if ask.before {
+        if request.before {
             // Refuse while a vote of this term is being written, since that election may still succeed.
-            let granted = newer && ask.term > self.term && !self.awaits_disk();
-            self.send_vote_response(board, ask, granted, out);
+            let granted = is_up_to_date && request.term > self.term && !self.awaits_disk();
+            self.send_vote_response(board, request, granted, out);
             return;
         }
-        if ask.term > self.term {
-            self.become_follower(ask.term, None, out);
+        if request.term > self.term {
+            self.become_follower(request.term, None, out);
         }
         let free = self.voted_for.is_none_or(|voted| voted == board) && self.role == Role::Follower;
         #[cfg(feature = "mutations")]
         let free =
             free || (self.mutated(super::Mutation::VoteForgotten) && self.role != Role::Leader);
-        let granted = newer && ask.term == self.term && free;
+        let granted = is_up_to_date && request.term == self.term && free;
         if granted && self.voted_for != Some(board) {
             self.voted_for = Some(board);
             self.persist_vote(out);
@@ -370,22 +370,22 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.reset_round_timer();
             self.grant_vote(out);
         } else {
-            self.send_vote_response(board, ask, false, out);
+            self.send_vote_response(board, request, false, out);
         }
     }
 
     fn send_vote_response(
         &mut self,
         board: BoardId,
-        ask: &RequestVote,
+        request: &RequestVote,
         granted: bool,
         out: &mut dyn Sink,
     ) {
-        let term = if granted { ask.term } else { self.term };
+        let term = if granted { request.term } else { self.term };
         let vote = VoteResponse {
             era: self.era,
             term,
-            before: ask.before,
+            before: request.before,
             granted,
             memory: self.storage_id,
         };
@@ -407,19 +407,20 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             }
             return;
         }
-        let stood = match self.role {
+        let is_candidate = match self.role {
             Role::Candidate => true,
             Role::Asking => self.voted_for == Some(self.board),
             Role::Follower | Role::Leader => return,
         };
-        let backs = vote.before && self.role == Role::Asking && vote.term.0 == self.term.0 + 1;
-        let votes = !vote.before && stood && vote.term == self.term;
-        if backs || votes {
+        let is_pre_vote =
+            vote.before && self.role == Role::Asking && vote.term.0 == self.term.0 + 1;
+        let votes = !vote.before && is_candidate && vote.term == self.term;
+        if is_pre_vote || votes {
             #[cfg(feature = "mutations")]
             let storage_id = self.counted_storage_id(&self.config, board, vote.memory);
             #[cfg(not(feature = "mutations"))]
             let storage_id = vote.memory;
-            if backs {
+            if is_pre_vote {
                 self.count_pre_vote(board, storage_id, out);
             } else {
                 self.count_vote(board, storage_id, out);

@@ -37,8 +37,8 @@ pub(super) enum CopyReport {
 }
 
 impl From<CopyReport> for Observation {
-    fn from(seen: CopyReport) -> Self {
-        match seen {
+    fn from(report: CopyReport) -> Self {
+        match report {
             CopyReport::Running => Self::Running {},
             CopyReport::Gone { reason } => Self::Gone { reason },
             CopyReport::Stays { id, reason } => Self::Stays { id, reason },

@@ -52,16 +52,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let tenure = self.own_tenure();
         let is_due = self.standbys_at.take_if(|at| *at <= self.now).is_some();
         for at in 0..G {
-            let place = &self.cluster_state.guests[at];
-            if place.guest.is_none() && self.copies[at].state == CopyState::None {
+            let slot = &self.cluster_state.guests[at];
+            if slot.guest.is_none() && self.copies[at].state == CopyState::None {
                 continue;
             }
             // G is a small capacity, far below 65,536.
             let id = GuestId(at as u16);
-            let guest = place.guest.as_ref();
+            let guest = slot.guest.as_ref();
             let guest = guest.filter(|guest| self.is_ours(guest, tenure));
             let assignment = Assignment {
-                epoch: place.epoch,
+                epoch: slot.epoch,
                 tenure,
                 phase: guest.map(|guest| guest.phase),
                 origin: guest.map_or(Origin::Fresh {}, |guest| guest.origin.clone()),
@@ -198,9 +198,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 || match &seen {
                     CopyReport::Running => guest.phase != Phase::Starting,
                     CopyReport::Gone { .. } => false,
-                    CopyReport::Stays { id, .. } => {
-                        guest.moving.as_ref().is_none_or(|order| order.id != *id)
-                    }
+                    CopyReport::Stays { id, .. } => guest
+                        .moving
+                        .as_ref()
+                        .is_none_or(|migration| migration.id != *id),
                     CopyReport::Steady => guest.failures == 0,
                 }
         });
@@ -294,11 +295,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let Some(entry) = self.cluster_state.board(self.board) else {
             return;
         };
-        let out_of_it = entry.tenure.0 == 0 || entry.incarnation != self.incarnation;
+        let needs_tenure = entry.tenure.0 == 0 || entry.incarnation != self.incarnation;
         let clean = self.copies.iter().all(|copy| copy.state == CopyState::None);
         #[cfg(feature = "mutations")]
         let clean = clean || self.mutated(super::Mutation::EpochIgnored);
-        if self.era.is_blank() || entry.witness || !out_of_it || !clean {
+        if self.era.is_blank() || entry.witness || !needs_tenure || !clean {
             return;
         }
         let join = JoinRequest {

@@ -6,7 +6,7 @@
 
 use super::paths::by_link;
 use super::{Node, Sink};
-use crate::ids::{BoardId, BoardSet, Micros};
+use crate::ids::{BoardId, BoardSet, Incarnation, Index, Micros, StorageId, Tenure};
 use crate::lease::{Promise, PromiseBasis};
 use crate::limits::BOARDS_MAX;
 use crate::state::readiness::VolumeReport;
@@ -93,7 +93,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         scratch: &'a mut [u8; ECHO * BOARDS_MAX],
     ) -> &'a [u8] {
         let mut to = Writer::new(scratch);
-        let tells = self.common_version() >= UNICAST_SINCE;
+        let has_path_flags = self.common_version() >= UNICAST_SINCE;
         for (at, peer) in self.peers.iter().enumerate() {
             let Some(status) = peer.status.as_ref() else {
                 continue;
@@ -103,8 +103,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 board: BoardId(at as u8),
                 heard: peer.detector.is_alive(self.now),
                 promised: peer.promised,
-                unicast: tells && peer.unicast.is_unicast_only(self.now),
-                paths: match tells && self.links.has(BoardId(at as u8)) {
+                unicast: has_path_flags && peer.unicast.is_unicast_only(self.now),
+                paths: match has_path_flags && self.links.has(BoardId(at as u8)) {
                     true => peer.histories.paths(self.now),
                     false => Paths::Untold,
                 },
@@ -123,25 +123,20 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// This incarnation's tenure; zero if it has not joined, or was fenced.
-    pub(super) fn own_tenure(&self) -> crate::ids::Tenure {
+    pub(super) fn own_tenure(&self) -> Tenure {
         match self.cluster_state.board(self.board) {
             Some(Board {
                 incarnation,
                 tenure,
                 ..
             }) if *incarnation == self.incarnation => *tenure,
-            _ => crate::ids::Tenure(0),
+            _ => Tenure(0),
         }
     }
 
     /// True if this node may promise to the sender of `status`: this node is a voter in good standing, and the sender
     /// is in its current tenure and is not about to be fenced.
-    fn may_promise(
-        &self,
-        board: BoardId,
-        incarnation: crate::ids::Incarnation,
-        status: &Status,
-    ) -> bool {
+    fn may_promise(&self, board: BoardId, incarnation: Incarnation, status: &Status) -> bool {
         self.may_vote()
             && self.recovery.is_none()
             && self.bootstrap.reform.is_none()
@@ -161,30 +156,31 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         self.promises
             .promise(self.board, self.now.after(self.promise_span));
-        self.count_promise((self.board, self.storage_id), status, status.stamp);
+        self.count_promise(self.board, self.storage_id, status, status.stamp);
     }
 
     /// Counts the promise of a voter for the heartbeat that this board sent at `stamp`. `status` is the voter's.
     /// Returns true if that extends the lease.
     fn count_promise(
         &mut self,
-        voter: (BoardId, crate::ids::StorageId),
+        voter: BoardId,
+        storage_id: StorageId,
         status: &Status,
         stamp: Micros,
     ) -> bool {
         // One leader writes all entries of a term. So if two logs share their shorter one's last entry, or end in the
         // same term, one is a prefix of the other, and equal indexes mean equal memberships.
-        let same = self.log.term_at(status.last) == Some(status.last_term)
+        let logs_match = self.log.term_at(status.last) == Some(status.last_term)
             || (self.log.last() < status.last && self.log.last_term() == status.last_term);
         let under = if status.config_at <= self.cluster_state.seats_at {
             PromiseBasis::Applied
-        } else if status.config_at == self.config_at && same {
+        } else if status.config_at == self.config_at && logs_match {
             PromiseBasis::Logged
         } else {
             return false;
         };
         let promise = Promise {
-            voter,
+            voter: (voter, storage_id),
             stamp,
             under,
         };
@@ -254,7 +250,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         };
         let old = peer.status.as_ref();
-        let told = |status: &Status| {
+        let leader_inputs = |status: &Status| {
             (
                 status.memory,
                 status.tenure,
@@ -263,14 +259,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 status.commit,
             )
         };
-        let news = peer.hears != hears || old.map(told) != Some(told(&status));
+        let has_changed =
+            peer.hears != hears || old.map(leader_inputs) != Some(leader_inputs(&status));
         peer.promised = promised;
         peer.hears = hears;
         peer.volumes = VolumeReport::READY;
         peer.status = Some(status);
-        if news && self.role == Role::Leader {
+        if has_changed && self.role == Role::Leader {
             // An input to the leader's decisions has changed, so do not wait for the next periodic poll.
-            self.lead_at = now;
+            self.leader_poll_at = now;
         }
         for note in read_notes(echoes) {
             self.on_note(board, &note, out);
@@ -304,12 +301,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 own = Some(echo).filter(|echo| echo.incarnation == self.incarnation);
                 hears.set(echo.board, own.is_some() && echo.heard);
             } else if echo.heard {
-                let tenant = self.cluster_state.board(echo.board).map(|entry| {
+                let incarnation = self.cluster_state.board(echo.board).map(|entry| {
                     // A witness never joins, so the cluster state lacks its incarnation. The session has it.
-                    let met = self.peers.get(echo.board.at()).filter(|_| entry.witness);
-                    met.map_or(entry.incarnation, |peer| peer.incarnation)
+                    let session = self.peers.get(echo.board.at()).filter(|_| entry.witness);
+                    session.map_or(entry.incarnation, |peer| peer.incarnation)
                 });
-                hears.set(echo.board, tenant == Some(echo.incarnation));
+                hears.set(echo.board, incarnation == Some(echo.incarnation));
             }
         }
         let Some(echo) = own else { return hears };
@@ -325,7 +322,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 self.counted_storage_id(&self.cluster_state.seats, board, status.memory);
             #[cfg(not(feature = "mutations"))]
             let storage_id = status.memory;
-            let longer = self.count_promise((board, storage_id), status, echo.stamp);
+            let longer = self.count_promise(board, storage_id, status, echo.stamp);
             if longer && self.froze_at >= self.confirmed {
                 self.dirty = true;
             }
@@ -339,8 +336,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         &self,
         membership: &crate::state::types::Membership,
         board: BoardId,
-        storage_id: crate::ids::StorageId,
-    ) -> crate::ids::StorageId {
+        storage_id: StorageId,
+    ) -> StorageId {
         if self.mutated(super::Mutation::AmnesiacCounts) {
             membership.storage_id(board).unwrap_or(storage_id)
         } else {
@@ -366,7 +363,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Handles a leader's commit index. If this board has applied that much, its view of who owns what is current, and
     /// its frozen guests may resume.
-    pub(super) fn confirm_ownership(&mut self, commit: crate::ids::Index) {
+    pub(super) fn confirm_ownership(&mut self, commit: Index) {
         if commit <= self.cluster_state.index {
             if self.confirmed <= self.froze_at {
                 self.dirty = true;

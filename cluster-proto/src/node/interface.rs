@@ -162,9 +162,9 @@ pub enum Effect<'a> {
     },
     /// Start a guest. Its output needs a [`Grant`] of this epoch.
     Start {
-        /// Which.
+        /// The guest.
         guest: GuestId,
-        /// In which ownership epoch.
+        /// The guest's ownership epoch.
         epoch: Epoch,
         /// The migration or standby of the previous epoch whose copy is to resume; `None` to boot from images. If that
         /// copy is missing, report [`Local::Gone`]. The copy of a [restore](MigrationId::of_file) has yet to arrive,
@@ -173,11 +173,11 @@ pub enum Effect<'a> {
     },
     /// Start a live migration, and report its end by [`Local::Ready`] or [`Local::Stays`].
     Move {
-        /// Which.
+        /// The guest.
         guest: GuestId,
-        /// In which ownership epoch.
+        /// The guest's ownership epoch.
         epoch: Epoch,
-        /// Which move.
+        /// The migration's id.
         id: MigrationId,
         /// The destination.
         to: BoardId,
@@ -186,20 +186,20 @@ pub enum Effect<'a> {
     },
     /// Abort a migration, and resume the copy if it was paused for it. Nothing is to be done if it has already ended.
     Abandon {
-        /// Which.
+        /// The guest.
         guest: GuestId,
-        /// In which ownership epoch.
+        /// The guest's ownership epoch.
         epoch: Epoch,
-        /// Which move.
+        /// The migration's id.
         id: MigrationId,
     },
     /// Start sending a guest's checkpoints to a standby, and report by [`Local::Backed`] and [`Local::Unbacked`].
     Protect {
-        /// Which.
+        /// The guest.
         guest: GuestId,
-        /// In which ownership epoch.
+        /// The guest's ownership epoch.
         epoch: Epoch,
-        /// By which order.
+        /// The standby's id.
         id: MigrationId,
         /// The standby's board.
         to: BoardId,
@@ -208,17 +208,17 @@ pub enum Effect<'a> {
     },
     /// Stop sending checkpoints, and release the output that waits for this standby.
     Unprotect {
-        /// Which.
+        /// The guest.
         guest: GuestId,
-        /// In which ownership epoch.
+        /// The guest's ownership epoch.
         epoch: Epoch,
-        /// By which order it was one.
+        /// The standby's id.
         id: MigrationId,
     },
     /// The hand-over was decided for the source: move the paused copy to a new epoch. It stays paused until
     /// [`Effect::Resume`]. If it has ended meanwhile, report [`Local::Gone`] in the new epoch.
     Renew {
-        /// Which.
+        /// The guest.
         guest: GuestId,
         /// The old ownership epoch.
         from: Epoch,
@@ -227,23 +227,23 @@ pub enum Effect<'a> {
     },
     /// Pause a copy's vCPUs, because the lease has expired.
     Freeze {
-        /// Which.
+        /// The guest.
         guest: GuestId,
-        /// In which ownership epoch.
+        /// The guest's ownership epoch.
         epoch: Epoch,
     },
     /// Resume a frozen copy. One that is paused for its hand-over resumes when its migration ends.
     Resume {
-        /// Which.
+        /// The guest.
         guest: GuestId,
-        /// In which ownership epoch.
+        /// The guest's ownership epoch.
         epoch: Epoch,
     },
     /// Destroy a copy, and report it by [`Local::Gone`].
     Destroy {
-        /// Which.
+        /// The guest.
         guest: GuestId,
-        /// In which ownership epoch.
+        /// The guest's ownership epoch.
         epoch: Epoch,
     },
     /// Stop announcing a service address before any later frame is sent: the next one lets another board have it.
@@ -262,7 +262,7 @@ pub enum Effect<'a> {
     },
     /// The outcome of an operation that was submitted through [`Node::command`].
     Answer {
-        /// Which.
+        /// The request's id.
         id: RequestId,
         /// What became of it.
         outcome: Outcome,
@@ -297,60 +297,60 @@ impl<F: FnMut(Effect<'_>)> Sink for F {
 pub enum Local {
     /// The copy has started.
     Started {
-        /// Which.
+        /// The guest.
         guest: GuestId,
-        /// In which epoch.
+        /// The guest's ownership epoch.
         epoch: Epoch,
     },
     /// The copy no longer exists: it was destroyed, failed to start, or ended by itself.
     Gone {
-        /// Which.
+        /// The guest.
         guest: GuestId,
-        /// In which epoch.
+        /// The guest's ownership epoch.
         epoch: Epoch,
-        /// Why.
+        /// The reason.
         reason: Reason,
     },
     /// A migration is ready for its hand-over: the copy is paused, and the destination has all of it. The driver must
     /// not resume it until a committed entry says which of the two copies continues.
     Ready {
-        /// Which.
+        /// The guest.
         guest: GuestId,
-        /// In which epoch.
+        /// The guest's ownership epoch.
         epoch: Epoch,
-        /// Which move.
+        /// The migration's id.
         id: MigrationId,
     },
     /// A migration was aborted. Before [`Local::Ready`] the copy keeps running. After it, the node asks to keep the
     /// guest, and the log decides.
     Stays {
-        /// Which.
+        /// The guest.
         guest: GuestId,
-        /// In which epoch.
+        /// The guest's ownership epoch.
         epoch: Epoch,
-        /// Which move.
+        /// The migration's id.
         id: MigrationId,
-        /// Why.
+        /// The reason.
         reason: Reason,
     },
     /// The standby is ready. Until [`Effect::Unprotect`] it can take over, whatever output this copy has released.
     Backed {
-        /// Which.
+        /// The guest.
         guest: GuestId,
-        /// In which epoch.
+        /// The guest's ownership epoch.
         epoch: Epoch,
-        /// By which order.
+        /// The standby's id.
         id: MigrationId,
     },
     /// The standby has failed. Output that waits for it must keep waiting until [`Effect::Unprotect`].
     Unbacked {
-        /// Which copy's.
+        /// The guest.
         guest: GuestId,
-        /// In which epoch.
+        /// The guest's ownership epoch.
         epoch: Epoch,
-        /// By which order.
+        /// The standby's id.
         id: MigrationId,
-        /// Why.
+        /// The reason.
         reason: Reason,
     },
 }

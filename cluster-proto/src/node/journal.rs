@@ -6,6 +6,7 @@
 
 use super::recovery::Recovery;
 use super::{Effect, Journal, Node, Sink};
+use crate::checksum::fnv1a;
 use crate::ids::{BoardId, BoardSet, Era, Index, StorageId, Term};
 use crate::limits::{MAX_RECORD, PAYLOAD, SECTOR_BODY};
 use crate::state::page::Cursor;
@@ -81,13 +82,6 @@ pub enum Recovered {
     Nothing,
     /// The memory goes on.
     Remembered,
-}
-
-/// FNV-1a: against damage, not against people.
-pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |sum: u64, byte| {
-        (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
-    })
 }
 
 /// Whether a record was not written to its end: that is missing, or zeros. A vote may rest on any other.

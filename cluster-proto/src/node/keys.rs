@@ -6,29 +6,9 @@
 
 use super::Node;
 use crate::ids::{BoardId, Incarnation};
-use crate::wire::auth::{Authenticator, IncarnationKey, cluster_tag};
+use crate::wire::auth::{Authenticator, FrameKey, IncarnationKey};
 use crate::wire::frame::{self, Party, Recipient, Refusal, View};
 use crate::wire::message::Message;
-
-/// A cluster's key, and the tag of frames under it ([`cluster_tag`]).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FrameKey {
-    /// The key.
-    pub key: [u8; 32],
-    /// The tag.
-    pub cluster: u32,
-}
-
-impl FrameKey {
-    /// The key of the cluster with this name.
-    #[must_use]
-    pub fn new(key: [u8; 32], cluster_name: &str) -> Self {
-        Self {
-            cluster: cluster_tag(&key, cluster_name),
-            key,
-        }
-    }
-}
 
 /// Under which key a frame is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

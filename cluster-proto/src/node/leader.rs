@@ -6,6 +6,8 @@
 //!
 //! Every decision is only a proposal for the log, and is checked again when it is applied.
 
+use core::cmp::Reverse;
+
 use super::guest_copy::is_board_failure;
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, GuestId, Incarnation, Micros, Span, StorageId};
@@ -15,15 +17,22 @@ use crate::state::types::{Command, Guest, Observation, Phase, Reason, Wanted};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{HandOver, JoinRequest, Report, Role};
 
+/// The order in which waiting guests are placed: by descending priority, then by ascending slot.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct QueuePosition {
+    priority: Reverse<u8>,
+    guest: GuestId,
+}
+
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
     /// Does the leader's work if it is due: once per heartbeat interval, and whenever one of its inputs has changed.
     pub(super) fn poll_leader(&mut self, out: &mut dyn Sink) {
-        if self.now < self.lead_at {
+        if self.now < self.leader_poll_at {
             return;
         }
-        self.lead_at = self.now.after(self.heartbeat);
+        self.leader_poll_at = self.now.after(self.heartbeat);
         self.advance_commit(out);
         if self.commit >= self.term_start {
             self.confirmed = self.confirmed.max(self.last_quorum_contact());
@@ -39,7 +48,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.advance_commit(out);
         }
         self.broadcast_append(out);
-        self.lead_at = self.lead_at.max(Micros(self.now.0 + 1));
+        self.leader_poll_at = self.leader_poll_at.max(Micros(self.now.0 + 1));
     }
 
     /// Marks lost boards for fencing, and proposes each fence once this voter's promise to the board has expired.
@@ -69,7 +78,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             }
             let tenure = self.cluster_state.tenure(board);
             match self.fence_delay(board, tenure) {
-                Some(wait) => self.lead_at = self.lead_at.min(self.now.after(wait)),
+                Some(wait) => self.leader_poll_at = self.leader_poll_at.min(self.now.after(wait)),
                 None => {
                     self.propose(
                         Command::Fence {
@@ -112,9 +121,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             // Its release is too old for this cluster state, so it gets no more log entries.
             return Some(Reason::Silent);
         }
-        let unmet =
+        let awaits_contact =
             self.now.since(self.led_since) < self.quorum_timeout() && peer.incarnation.0 == 0;
-        if unmet && !self.is_disarmed(board) {
+        if awaits_contact && !self.is_disarmed(board) {
             // A new leader has no session with this board yet, and gives it time to make contact.
             return None;
         }
@@ -131,12 +140,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return Some(Reason::Leaseless);
         }
         if let Some(deadline) = peer.detector.deadline().filter(|_| heard_here) {
-            self.lead_at = self.lead_at.min(Micros(deadline.0 + 1));
+            self.leader_poll_at = self.leader_poll_at.min(Micros(deadline.0 + 1));
         }
         let listens_until = self.woke_at.after(self.timing.scaled(DETECT_MIN));
         if self.now < listens_until {
             // This leader has just resumed from a pause, so its peers' silence proves nothing yet.
-            self.lead_at = self.lead_at.min(listens_until);
+            self.leader_poll_at = self.leader_poll_at.min(listens_until);
             return None;
         }
         let heard = self.voters_hearing(board, heard_here);
@@ -227,29 +236,30 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Proposes the entry that decides whether a migration's source or its destination continues the guest.
-    pub(super) fn on_hand_over(&mut self, question: &HandOver, out: &mut dyn Sink) {
-        if !self.leads() || question.era != self.era {
+    pub(super) fn on_hand_over(&mut self, request: &HandOver, out: &mut dyn Sink) {
+        if !self.leads() || request.era != self.era {
             return;
         }
-        let Some(guest) = self.cluster_state.guest(question.guest) else {
+        let Some(guest) = self.cluster_state.guest(request.guest) else {
             return;
         };
-        if self.cluster_state.epoch(question.guest) != question.epoch
-            || guest.phase != Phase::Running
+        if self.cluster_state.epoch(request.guest) != request.epoch || guest.phase != Phase::Running
         {
             return;
         }
-        let complete = question.complete;
+        let complete = request.complete;
         #[cfg(feature = "mutations")]
         let complete = match &guest.moving {
-            Some(order) if self.mutated(super::Mutation::HandUnnamed) => complete.map(|_| order.id),
+            Some(migration) if self.mutated(super::Mutation::HandUnnamed) => {
+                complete.map(|_| migration.id)
+            }
             _ => complete,
         };
         let command = Command::Hand {
-            guest: question.guest,
-            epoch: question.epoch,
+            guest: request.guest,
+            epoch: request.epoch,
             complete,
-            reason: question.reason,
+            reason: request.reason,
         };
         if !self.is_pending(&command) {
             self.propose(command, out);
@@ -277,13 +287,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn place_guests(&mut self, away: BoardSet, out: &mut dyn Sink) {
         // A board that is cut off from the guests' network keeps its guests, but gets no new ones.
         let wants = self.cpu_demand;
-        let avoid = PlacementHints {
+        let hints = PlacementHints {
             away: away | self.cut_off(),
             wants: &wants,
         };
-        let placement = self.next_placement(avoid);
-        let departure = placement.or_else(|| self.next_evacuation(away, avoid));
-        if let Some(command) = departure.or_else(|| self.next_standby(avoid.away)) {
+        let placement = self.next_placement(hints);
+        let urgent = placement.or_else(|| self.next_evacuation(away, hints));
+        if let Some(command) = urgent.or_else(|| self.next_standby(hints.away)) {
             match &command {
                 Command::Place { guest, .. } => self.backoff[guest.at()].tried(),
                 Command::Send { guest, .. } => self.migration_backoff[guest.at()].tried(),
@@ -297,16 +307,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// The command that gives the next waiting guest an owner, or preempts another guest for it; highest priority
     /// first. A board that is being cleared for one guest takes none of lower priority, or the preemption would never
     /// end.
-    fn next_placement(&mut self, avoid: PlacementHints<'_>) -> Option<Command> {
+    fn next_placement(&mut self, hints: PlacementHints<'_>) -> Option<Command> {
         let mut cleared = BoardSet(0);
         let mut last = None;
-        while let Some((priority, id)) = self.next_waiting(last) {
-            last = Some((priority, id));
+        while let Some(position) = self.next_waiting(last) {
+            last = Some(position);
+            let id = position.guest;
             if !self.may_restart(id) || self.awaits_replica(id) {
                 continue;
             }
-            let away = avoid.away | self.unready_boards(id);
-            match choose_except(&self.cluster_state, id, PlacementHints { away, ..avoid }) {
+            let away = hints.away | self.unready_boards(id);
+            match choose_except(&self.cluster_state, id, PlacementHints { away, ..hints }) {
                 Choice::Board(board) if self.endangers_standby(id, board) => {}
                 Choice::Board(board) if self.awaits_joining_board(id, board) => {}
                 Choice::Board(board) if !self.to_fence.has(board) && !cleared.has(board) => {
@@ -324,9 +335,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 }
                 Choice::Displace(board, victim) if !cleared.has(board) => {
                     let epoch = self.cluster_state.epoch(victim);
-                    let goes =
+                    let is_leaving =
                         |guest: &Guest| guest.phase == Phase::Leaving || guest.moving.is_some();
-                    if !self.cluster_state.owned_by(board).any(|it| goes(it.2)) {
+                    if !self
+                        .cluster_state
+                        .owned_by(board)
+                        .any(|it| is_leaving(it.2))
+                    {
                         return Some(Command::Retire {
                             guest: victim,
                             epoch,
@@ -341,18 +356,19 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         None
     }
 
-    /// The next guest after `last` that should run but has no owner, by descending priority and then ascending slot.
-    fn next_waiting(&self, last: Option<(u8, GuestId)>) -> Option<(u8, GuestId)> {
+    /// The next guest after `last` that should run but has no owner.
+    fn next_waiting(&self, last: Option<QueuePosition>) -> Option<QueuePosition> {
         let waits =
             |guest: &Guest| guest.phase == Phase::Unowned && guest.wanted == Wanted::Running;
         self.cluster_state
             .guests()
             .filter(|(_, _, guest)| waits(guest))
-            .map(|(id, _, guest)| (guest.spec.priority, id))
-            .filter(|&(priority, id)| {
-                last.is_none_or(|(before, number)| (priority, number) < (before, id))
+            .map(|(id, _, guest)| QueuePosition {
+                priority: Reverse(guest.spec.priority),
+                guest: id,
             })
-            .max_by_key(|&(priority, id)| (priority, core::cmp::Reverse(id)))
+            .filter(|&position| Some(position) > last)
+            .min()
     }
 
     /// True if the backoff after a guest's failures has passed. There is none if the guest only lost its board.
@@ -374,16 +390,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// True if `until` has passed. Otherwise schedules a poll for that time.
     pub(super) fn is_due(&mut self, until: Micros) -> bool {
         if self.now < until {
-            self.lead_at = self.lead_at.min(until);
+            self.leader_poll_at = self.leader_poll_at.min(until);
         }
         self.now >= until
     }
 
     /// The command that takes the next guest off a drained board. Guests leave one at a time. One whose board is `away`
     /// leaves when the board is back, and does not hold up the others.
-    fn next_evacuation(&mut self, away: BoardSet, avoid: PlacementHints<'_>) -> Option<Command> {
+    fn next_evacuation(&mut self, away: BoardSet, hints: PlacementHints<'_>) -> Option<Command> {
         let drains = |guest: &Guest| match &guest.moving {
-            Some(order) => order.reason == Reason::Drained,
+            Some(migration) => migration.reason == Reason::Drained,
             None => guest.phase == Phase::Leaving && guest.reason == Reason::Drained,
         };
         let drains = |guest: &Guest| drains(guest) && !away.has(guest.owner);
@@ -395,7 +411,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return None;
         }
         // G is a small capacity, far below 65,536.
-        (0..G).find_map(|at| self.evacuation(GuestId(at as u16), away, avoid))
+        (0..G).find_map(|at| self.evacuation(GuestId(at as u16), away, hints))
     }
 
     /// The command that takes a guest off its board, if that is drained: a live migration if possible, or else a stop
@@ -404,7 +420,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         &mut self,
         id: GuestId,
         away: BoardSet,
-        mut avoid: PlacementHints<'_>,
+        mut hints: PlacementHints<'_>,
     ) -> Option<Command> {
         let guest = self.cluster_state.guest(id)?;
         let board = self.cluster_state.board(guest.owner)?;
@@ -414,7 +430,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         let (owner, movable) = (guest.owner, guest.stay != Reason::CannotMove);
         let (epoch, reason) = (self.cluster_state.epoch(id), Reason::Drained);
-        match choose_live_except(&self.cluster_state, id, avoid).filter(|_| movable) {
+        match choose_live_except(&self.cluster_state, id, hints).filter(|_| movable) {
             Some(to) if self.endangers_standby(id, to) => None,
             Some(to) => self.may_migrate(id).then(|| Command::Send {
                 guest: id,
@@ -424,8 +440,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 reason,
             }),
             None => {
-                avoid.away.set(owner, true);
-                fits_except(&self.cluster_state, id, avoid.away).then_some(Command::Retire {
+                hints.away.set(owner, true);
+                fits_except(&self.cluster_state, id, hints.away).then_some(Command::Retire {
                     guest: id,
                     epoch,
                     reason,

@@ -28,7 +28,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.counters.log_full += 1;
             return false;
         }
-        self.lead_at = self.now;
+        self.leader_poll_at = self.now;
         true
     }
 
@@ -113,17 +113,18 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             // An older release would apply the entries that it knows, and miss the rest.
             return;
         }
-        let said = peer
+        let reported = peer
             .status
             .as_ref()
             .map(|it| (it.era, it.memory, it.commit));
-        let known = said.map_or(commit, |it| it.2);
+        let known = reported.map_or(commit, |it| it.2);
         let progress = &mut peer.progress;
         // A follower whose disk has failed has a new storage id, and its log must be probed again.
-        let is_another = said.is_some_and(|it| it.0 == self.era && it.1 != progress.storage_id);
-        if (known < commit || is_another) && now.since(progress.sent_at) >= APPEND_RETRY {
+        let has_new_storage =
+            reported.is_some_and(|it| it.0 == self.era && it.1 != progress.storage_id);
+        if (known < commit || has_new_storage) && now.since(progress.sent_at) >= APPEND_RETRY {
             // Its heartbeat shows that it has missed the commit index.
-            let known = if is_another { Index(0) } else { known };
+            let known = if has_new_storage { Index(0) } else { known };
             progress.sent_commit = progress.sent_commit.min(known);
         }
         if progress.sent < progress.next.previous() {
@@ -397,7 +398,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if progress.storage_id != reply.memory {
             (progress.storage_id, progress.matched) = (reply.memory, Index(0));
         }
-        self.lead_at = now;
+        self.leader_poll_at = now;
         let matched = reply.matched.min(last);
         if !reply.fits {
             if matched < progress.next.previous() {
@@ -542,6 +543,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.leaseless_since = self.now;
         }
         self.dirty = true;
-        self.lead_at = self.now;
+        self.leader_poll_at = self.now;
     }
 }

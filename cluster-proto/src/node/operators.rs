@@ -5,9 +5,9 @@
 
 use super::Random;
 use super::keys::KeyAge;
-use super::session::accept_sequence;
 use crate::ids::{Incarnation, Micros, Span};
 use crate::limits::{HELLO_GAP, OPERATORS};
+use crate::wire::replay::accept_sequence;
 
 /// A session ends this long after the board drew the last challenge that the tool answered. A command that somebody
 /// holds back on the network can therefore not be delivered later than this after its tool has ended.
@@ -120,7 +120,8 @@ impl Operators {
     pub fn admit(
         &mut self,
         now: Micros,
-        (tool, key): (Tool, KeyAge),
+        tool: Tool,
+        key: KeyAge,
         sequence: u64,
         answer: u64,
     ) -> bool {

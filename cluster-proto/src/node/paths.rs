@@ -6,11 +6,11 @@
 //! there and lost goes by both.
 
 use super::Node;
-use super::session::{WINDOW, accept_sequence};
 use crate::ids::{BoardId, BoardSet, Micros, Span};
 use crate::limits::PATH_SILENCE;
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{Paths, read_echoes};
+use crate::wire::replay::{WINDOW, accept_sequence};
 
 /// One of a board's networks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

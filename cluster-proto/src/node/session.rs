@@ -12,33 +12,15 @@ use crate::wire::auth::{Authenticator, IncarnationKey};
 use crate::wire::codec::Writer;
 use crate::wire::frame::{self, Envelope, HEADER, Party, Recipient, Refusal, View};
 use crate::wire::message::{Hello, KIND_HELLO, Message};
-
-/// Sequence numbers below the highest that may still come.
-pub(super) const WINDOW: u64 = 64;
-
-/// The window of sequence numbers of one session: takes each number once. Returns whether this one is taken.
-pub(crate) fn accept_sequence(top: &mut u64, window: &mut u64, sequence: u64) -> bool {
-    if sequence > *top {
-        let shift = sequence - *top;
-        *window = if shift >= WINDOW { 0 } else { *window << shift };
-        *window |= 1;
-        *top = sequence;
-        return true;
-    }
-    let age = *top - sequence;
-    if age >= WINDOW || *window & (1 << age) != 0 {
-        return false;
-    }
-    *window |= 1 << age;
-    true
-}
+use crate::wire::replay::accept_sequence;
 
 impl Peer {
     /// Forgets the former life, if there was one, and begins a session with this one.
     fn begin_session(
         &mut self,
         timing: Timing,
-        (incarnation, life): (Incarnation, IncarnationKey),
+        incarnation: Incarnation,
+        life: IncarnationKey,
         sequence: u64,
     ) {
         let (hello_at, join_at) = (self.hello_at, self.join_at);
@@ -93,20 +75,22 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return false;
         }
         match view.sender {
-            Party::Board(board) => self.on_board_frame((board, path), (&view, age), out),
+            Party::Board(board) => self.on_board_frame(board, path, &view, age, out),
             // Tools speak on the network.
             Party::Operator(_) if path == Path::Link => {
                 self.counters.address += 1;
                 false
             }
-            Party::Operator(number) => self.on_operator_frame(number, (&view, age), out),
+            Party::Operator(number) => self.on_operator_frame(number, &view, age, out),
         }
     }
 
     fn on_board_frame(
         &mut self,
-        (board, path): (BoardId, Path),
-        (view, age): (&View<'_>, KeyAge),
+        board: BoardId,
+        path: Path,
+        view: &View<'_>,
+        age: KeyAge,
         out: &mut dyn Sink,
     ) -> bool {
         let Some(peer) = self.peers.get_mut(board.at()) else {
@@ -162,7 +146,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return false;
         };
         if let Message::Hello(hello) = message {
-            return self.on_hello(board, view, (life, age), &hello, out);
+            return self.on_hello(board, view, life, age, &hello, out);
         }
         self.counters.accepted += 1;
         self.on_message(board, message, out);
@@ -173,7 +157,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         &mut self,
         board: BoardId,
         view: &View<'_>,
-        (life, age): (IncarnationKey, KeyAge),
+        life: IncarnationKey,
+        age: KeyAge,
         hello: &Hello,
         out: &mut dyn Sink,
     ) -> bool {
@@ -194,7 +179,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return false;
         }
         if answered && peer.incarnation != view.incarnation {
-            peer.begin_session(self.timing, (view.incarnation, life), view.sequence);
+            peer.begin_session(self.timing, view.incarnation, life, view.sequence);
             peer.key = age;
             self.counters.accepted += 1;
             self.dirty = true;
@@ -256,7 +241,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn on_operator_frame(
         &mut self,
         number: u8,
-        (view, age): (&View<'_>, KeyAge),
+        view: &View<'_>,
+        age: KeyAge,
         out: &mut dyn Sink,
     ) -> bool {
         let auth = &self.keys.of(age).auth;
@@ -287,7 +273,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         match message {
             Message::Hello(hello) => {
                 let operators = &mut self.operators;
-                let proves = operators.admit(self.now, (tool, age), view.sequence, hello.answer);
+                let proves = operators.admit(self.now, tool, age, view.sequence, hello.answer);
                 if !proves && !known {
                     self.challenge_operator(number, out);
                     return false;
@@ -416,29 +402,5 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             | Message::Shown(..)
             | Message::Peers(..) => {}
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::accept_sequence;
-
-    #[test]
-    fn a_number_is_taken_once_and_old_ones_never() {
-        let (mut top, mut window) = (0, 0);
-        assert!(accept_sequence(&mut top, &mut window, 5));
-        assert!(!accept_sequence(&mut top, &mut window, 5));
-        assert!(accept_sequence(&mut top, &mut window, 3));
-        assert!(!accept_sequence(&mut top, &mut window, 3));
-        assert!(accept_sequence(&mut top, &mut window, 200));
-        assert!(
-            !accept_sequence(&mut top, &mut window, 136),
-            "below the window"
-        );
-        assert!(
-            accept_sequence(&mut top, &mut window, 137),
-            "the window's last"
-        );
-        assert!(!accept_sequence(&mut top, &mut window, 137));
     }
 }

@@ -54,7 +54,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             });
             #[cfg(feature = "mutations")]
             if self.mutated(super::Mutation::BackedAtOnce) {
-                self.on_standby_event((id, epoch, standby.id), Ok(()));
+                self.on_standby_event(id, epoch, standby.id, Ok(()));
             }
         }
     }
@@ -62,7 +62,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Records that a standby is ready or has failed. A failure is final.
     pub(super) fn on_standby_event(
         &mut self,
-        (guest, epoch, id): (GuestId, Epoch, MigrationId),
+        guest: GuestId,
+        epoch: Epoch,
+        id: MigrationId,
         seen: Result<(), Reason>,
     ) {
         if let Some(copy) = self.copies.get_mut(guest.at())

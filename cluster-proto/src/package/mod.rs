@@ -20,6 +20,7 @@ mod tests;
 
 use heapless::Vec;
 
+pub use crate::checksum::crc32c;
 use crate::manifest::{
     Backing, Board, BoardNumber, Guest, Image, ImageNumber, MAX_DISKS, ManifestView, Name,
 };
@@ -40,12 +41,6 @@ pub const KEY_BYTES: usize = 32;
 pub const SETTINGS_ENTRY: &str = "settings";
 /// What the names of images begin with.
 pub const IMAGE_PREFIX: &str = "images/";
-
-/// CRC-32C (RFC 3720, section 12.1; the polynomial of arm64's CRC32C instructions), in software.
-pub fn crc32c(bytes: &[u8]) -> u32 {
-    const CRC: crc::Crc<u32> = crc::Crc::<u32>::new(&crc::CRC_32_ISCSI);
-    CRC.checksum(bytes)
-}
 
 /// The length of an entry's bytes, which the format keeps below 4 GiB.
 fn length_of(bytes: &[u8]) -> u32 {

@@ -49,9 +49,9 @@ pub(super) fn used_mib<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     board: BoardId,
     guests: &Guests<G>,
-    counts: Accounting,
+    accounting: Accounting,
 ) -> u32 {
-    let images = match counts {
+    let images = match accounting {
         Accounting::All => images_mib(state, board, guests),
         Accounting::Guests => 0,
     };

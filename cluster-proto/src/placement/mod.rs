@@ -3,6 +3,9 @@
 //! [`verdict`] filters: it says whether a guest fits on a board, or why not. [`choose`] ranks the boards that pass, and
 //! falls back to preempting guests of lower priority. The `_live` and `_in_class` variants are for a guest that keeps
 //! its memory, and so needs a compatible CPU. [`why`] returns the same reasoning for `hearth why`.
+//!
+//! This module and [`crate::state`] import each other on purpose. Applying a command checks again that the guest fits,
+//! so these rules are part of the replicated state machine, and every board must evaluate them alike.
 
 use crate::contention::{SLIGHT, contention_by};
 use crate::ids::{BoardId, BoardSet, GuestId};
@@ -24,7 +27,9 @@ use memory::{Accounting, guests_on, used_mib};
 use preemption::displace;
 pub use spare::{absorbs, lacks_service_memory, missing_spare};
 pub(crate) use spare::{fits_instead_of, fits_somewhere};
-pub use spread::{Crowding, crowding, is_more_crowded, less_crowded_board, unwanted_neighbours};
+use spread::Crowding;
+pub(crate) use spread::crowding;
+pub use spread::{is_more_crowded, less_crowded_board, unwanted_neighbours};
 pub use standbys::{choose_standby, displaces_standby, free_mib_as_standby, is_overfull};
 
 pub use crate::deprecated::in_placement::*;
@@ -245,7 +250,7 @@ fn evaluate<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     id: GuestId,
     board: BoardId,
-    counts: Accounting,
+    accounting: Accounting,
 ) -> Verdict {
     let Some(guest) = state.guest(id) else {
         return Verdict::Absent;
@@ -262,9 +267,9 @@ fn evaluate<const B: usize, const G: usize, const D: usize>(
     }
     let mut guests = guests_on(state, board);
     guests[id.at()] = false;
-    let others = used_mib(state, board, &guests, counts);
+    let others = used_mib(state, board, &guests, accounting);
     guests[id.at()] = true;
-    let all = used_mib(state, board, &guests, counts);
+    let all = used_mib(state, board, &guests, accounting);
     let has = entry.capacity.memory_mib;
     match has.checked_sub(all) {
         Some(left) => Verdict::Fits { left },
@@ -327,7 +332,7 @@ pub fn choose_except<const B: usize, const G: usize, const D: usize>(
     id: GuestId,
     hints: PlacementHints<'_>,
 ) -> Choice {
-    let judged = state
+    let verdicts = state
         .boards()
         .map(|(board, _)| (board, verdict(state, id, board)));
     let failed = |guest: &&Guest| {
@@ -339,7 +344,7 @@ pub fn choose_except<const B: usize, const G: usize, const D: usize>(
         could_not && guest.phase == Phase::Unowned && guest.failures > 0
     };
     let failed = state.guest(id).filter(failed).map(|guest| guest.owner);
-    if let Some(board) = best_board(state, id, judged, (hints, failed), Accounting::All) {
+    if let Some(board) = best_board(state, id, verdicts, hints, failed, Accounting::All) {
         return Choice::Board(board);
     }
     displace(state, id, hints.away).map_or(Choice::Nowhere, |(board, guest)| {
@@ -358,38 +363,54 @@ fn begins_elsewhere<const B: usize, const G: usize, const D: usize>(
     replicas.is_some_and(|it| it.in_sync.is_empty() && it.first != board)
 }
 
+/// How well a board suits a guest. Less is better, and earlier fields weigh more. A shortage of CPU time only lowers
+/// the rank, since a slow guest is better than one that does not run.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    volumes_begin_elsewhere: bool,
+    evicts_standby: bool,
+    has_too_few_cores: bool,
+    /// True if some guest on the board could no longer be sure to reach its CPU cap.
+    breaks_caps: bool,
+    /// Soft anti-affinity.
+    crowding: Crowding,
+    added_contention: u32,
+    lacks_images: bool,
+    free_mib: core::cmp::Reverse<u32>,
+    board: BoardId,
+}
+
 /// The board with the best [`Rank`] among those that fit and that the hints allow. If a board has just `failed`, the
 /// next by number is taken instead, so that all others are tried before it is again.
 fn best_board<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     id: GuestId,
-    judged: impl Iterator<Item = (BoardId, Verdict)>,
-    (hints, failed): (PlacementHints<'_>, Option<BoardId>),
-    counts: Accounting,
+    verdicts: impl Iterator<Item = (BoardId, Verdict)>,
+    hints: PlacementHints<'_>,
+    failed: Option<BoardId>,
+    accounting: Accounting,
 ) -> Option<BoardId> {
-    let fits = judged.filter_map(|(board, verdict)| match verdict {
+    let fits = verdicts.filter_map(|(board, verdict)| match verdict {
         Verdict::Fits { left } if !hints.away.has(board) => Some((board, left)),
         _ => None,
     });
-    let rank = |&(board, left): &(BoardId, u32)| match failed {
-        Some(failed) => (
-            [board <= failed, false, false, false],
-            Default::default(),
-            board,
-        ),
-        None => {
-            let is_slow = shares_cores(state, id, board).is_some();
-            let is_short = !keeps_caps(state, id, board);
-            let waits = hints.added_contention(state, id, board);
-            let is_second = begins_elsewhere(state, id, board);
-            let fetches = counts == Accounting::All && !state.has_images(id, board);
-            let displaces = displaces_standby(state, id, board);
-            let is_worse = [is_second, displaces, is_slow, is_short];
-            let costs = (crowding(state, id, board), waits, fetches, u32::MAX - left);
-            (is_worse, costs, board)
-        }
-    };
-    fits.min_by_key(rank).map(|(board, _)| board)
+    if let Some(failed) = failed {
+        return fits
+            .map(|(board, _)| board)
+            .min_by_key(|&board| (board <= failed, board));
+    }
+    let ranks = fits.map(|(board, left)| Rank {
+        volumes_begin_elsewhere: begins_elsewhere(state, id, board),
+        evicts_standby: displaces_standby(state, id, board),
+        has_too_few_cores: shares_cores(state, id, board).is_some(),
+        breaks_caps: !keeps_caps(state, id, board),
+        crowding: crowding(state, id, board),
+        added_contention: hints.added_contention(state, id, board),
+        lacks_images: accounting == Accounting::All && !state.has_images(id, board),
+        free_mib: core::cmp::Reverse(left),
+        board,
+    });
+    ranks.min().map(|rank| rank.board)
 }
 
 /// Like [`verdict`], for a guest that resumes from a board of `class` and needs compatible hardware.
@@ -454,11 +475,11 @@ pub fn choose_live_except<const B: usize, const G: usize, const D: usize>(
     mut hints: PlacementHints<'_>,
 ) -> Option<BoardId> {
     hints.away.set(state.guest(id)?.owner, true);
-    let judged = state
+    let verdicts = state
         .boards()
         .map(|(board, _)| (board, verdict_live(state, id, board)));
     let failed = refused_by(state, id);
-    best_board(state, id, judged, (hints, failed), agreed_accounting(state))
+    best_board(state, id, verdicts, hints, failed, agreed_accounting(state))
 }
 
 /// The destination of the guest's last migration, if it refused or was lost, and the event is still recorded.
@@ -487,12 +508,13 @@ pub fn choose_in_class<const B: usize, const G: usize, const D: usize>(
     let asked = state
         .boards()
         .filter(|(board, _)| to.is_none_or(|to| to == *board));
-    let judged = asked.map(|(board, _)| (board, verdict_in_class(state, id, class, board)));
+    let verdicts = asked.map(|(board, _)| (board, verdict_in_class(state, id, class, board)));
     best_board(
         state,
         id,
-        judged,
-        (PlacementHints::NOTHING, None),
+        verdicts,
+        PlacementHints::NOTHING,
+        None,
         agreed_accounting(state),
     )
 }

@@ -11,7 +11,7 @@ const MAX_ATTEMPTS: u8 = 3;
 
 /// How much company a guest has on a board that it would rather not have. Less is better.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Crowding {
+pub(crate) struct Crowding {
     /// Such guests that will stay.
     pub staying: usize,
     /// Members of its group that are retiring, or that a roll will remove.
@@ -42,7 +42,7 @@ pub fn unwanted_neighbours<const B: usize, const G: usize, const D: usize>(
 
 /// How crowded `board` is for guest `id`.
 #[must_use]
-pub fn crowding<const B: usize, const G: usize, const D: usize>(
+pub(crate) fn crowding<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     id: GuestId,
     board: BoardId,

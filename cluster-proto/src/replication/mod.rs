@@ -25,7 +25,6 @@
 
 pub mod changes;
 pub mod comparison;
-pub mod fault;
 pub mod follower;
 pub mod intents;
 mod link;
@@ -48,6 +47,7 @@ use core::task::Poll;
 
 use crate::ids::{BoardSet, Epoch};
 use crate::limits::REPLICAS;
+pub use crate::state::fault;
 use crate::wire::codec::record;
 use changes::Changes;
 use intents::WriteIntents;

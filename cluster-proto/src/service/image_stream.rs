@@ -15,8 +15,8 @@ use crate::bulk::{
     Transport,
 };
 use crate::ids::{Epoch, Era, Micros, MigrationId, Span};
-use crate::node::FrameKey;
 use crate::state::types::Digest;
+use crate::wire::auth::FrameKey;
 use crate::wire::codec::record;
 
 /// A stream that delivers nothing for this long is replaced by a new one.

@@ -4,7 +4,7 @@
 use chacha20::XChaCha20;
 use chacha20::cipher::{KeyIvInit as _, StreamCipher as _, StreamCipherSeek as _};
 
-use crate::node::FrameKey;
+use crate::wire::auth::FrameKey;
 use crate::wire::auth::card_key;
 use crate::wire::codec::record;
 

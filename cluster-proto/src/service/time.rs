@@ -1,13 +1,8 @@
 //! How late it is, as boards, witnesses and tools tell one another.
 
 use crate::ids::Span;
+pub use crate::state::timestamps::{END_MS, FIRST_MS, is_time};
 use crate::wire::codec::{choice, record};
-
-/// The first moment that is a time of day: 2026-01-01, 00:00 UTC, milliseconds since 1970. A clock that says less was
-/// never set.
-pub const FIRST_MS: u64 = 1_767_225_600_000;
-/// The first moment behind the last one: 2101-01-01, 00:00 UTC, milliseconds since 1970.
-pub const END_MS: u64 = 4_133_980_800_000;
 
 choice! {
     /// Who says how late it is, the best first.
@@ -35,9 +30,3 @@ record! {
 }
 
 impl Copy for TimeOfDay {}
-
-/// Whether so many milliseconds since 1970 are a time of day: nothing before 2026 or after 2100 is.
-#[must_use]
-pub fn is_time(unix_ms: u64) -> bool {
-    (FIRST_MS..END_MS).contains(&unix_ms)
-}

@@ -8,7 +8,7 @@ use super::ClusterState;
 use super::records::{Denied, Phase};
 use crate::ids::{GroupId, GuestId, ServiceId};
 use crate::limits::DNS_SERVERS;
-use crate::manifest::{Ipv4Cidr, MAX_NICS};
+use crate::values::devices::{Ipv4Cidr, MAX_NICS};
 use crate::wire::codec::record;
 
 record! {
@@ -99,7 +99,7 @@ pub struct GuestNic {
 
 /// Who has been given an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AddressUser {
+pub(crate) enum AddressUser {
     /// A NIC of this guest.
     Guest(GuestId),
     /// This service.
@@ -137,7 +137,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     /// Everybody who has been given `address` in `vlan`. Boards' addresses are not in the cluster state.
-    pub fn address_users(
+    pub(crate) fn address_users(
         &self,
         address: [u8; 4],
         vlan: Option<u16>,
@@ -170,7 +170,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     ///
     /// # Errors
     /// `Unknown`, `Running`, `AddressTaken`, and `Invalid` for a bad address, a missing NIC or a guest of a group.
-    pub fn set_addresses(
+    pub(crate) fn set_addresses(
         &mut self,
         id: GuestId,
         addresses: &NicAddresses,

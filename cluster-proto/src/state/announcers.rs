@@ -50,7 +50,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// True if `board` announces an address, or has yet to confirm that it stopped.
     #[must_use]
-    pub fn may_be_announcing(&self, board: BoardId) -> bool {
+    pub(crate) fn may_be_announcing(&self, board: BoardId) -> bool {
         self.announcements.iter().any(|it| it.board == board)
     }
 

@@ -2,9 +2,9 @@
 
 use super::ClusterState;
 use super::events::EventKind;
-use super::records::{Denied, Guest, Migration, Phase, Reason};
+use super::records::{Denied, Guest, Migration, Phase, Reason, Target};
 use super::settings::{CapLimits, Overload};
-use crate::ids::{BoardId, Epoch, GuestId, Tenure};
+use crate::ids::{Epoch, GuestId};
 use crate::wire::frame::VERSION_6;
 
 impl Guest {
@@ -34,7 +34,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         &mut self,
         id: GuestId,
         epoch: Epoch,
-        to: (BoardId, Tenure),
+        to: Target,
         reason: Reason,
         strain: &Overload,
     ) {

@@ -16,14 +16,14 @@ tagged! {
         0 => Running {},
         /// The copy no longer exists.
         1 => Gone {
-            /// Why.
+            /// The reason.
             reason: Reason,
         },
         /// A migration was aborted before its hand-over was requested, and the copy keeps running.
         2 => Stays {
-            /// Which move.
+            /// The migration's id.
             id: MigrationId,
-            /// Why.
+            /// The reason.
             reason: Reason,
         },
         /// The copy has run long enough for its earlier failures to be forgotten.
@@ -35,14 +35,14 @@ tagged! {
         },
         /// The standby is ready to take over. Since version 6.
         5 => Backed {
-            /// By which order.
+            /// The standby's id.
             id: MigrationId,
         },
         /// The standby has failed. Since version 6.
         6 => Unbacked {
-            /// By which order it was one.
+            /// The standby's id.
             id: MigrationId,
-            /// Why.
+            /// The reason.
             reason: Reason,
         },
     }
@@ -64,7 +64,7 @@ tagged! {
         },
         /// Lets a board own guests. This entry's index becomes its tenure.
         2 => Join {
-            /// Which.
+            /// The board.
             board: BoardId,
             /// The board's incarnation.
             incarnation: Incarnation,
@@ -75,68 +75,68 @@ tagged! {
         },
         /// Ends a board's tenure, and takes its guests away.
         3 => Fence {
-            /// Whose.
+            /// The board.
             board: BoardId,
             /// The tenure that ends.
             tenure: Tenure,
-            /// Why.
+            /// The reason.
             reason: Reason,
         },
         /// Gives a guest an owner, and increments its ownership epoch.
         4 => Place {
-            /// Which guest.
+            /// The guest.
             guest: GuestId,
             /// The epoch before.
             epoch: Epoch,
             /// The owner.
             board: BoardId,
-            /// In which of its tenures.
+            /// That board's tenure.
             tenure: Tenure,
-            /// Why.
+            /// The reason.
             reason: Reason,
         },
         /// Has the owner destroy its copy, so that the guest can be placed elsewhere.
         5 => Retire {
-            /// Which guest.
+            /// The guest.
             guest: GuestId,
-            /// In which epoch.
+            /// The guest's ownership epoch.
             epoch: Epoch,
-            /// Why.
+            /// The reason.
             reason: Reason,
         },
         /// Records an owner's report.
         6 => Observe {
-            /// Which guest.
+            /// The guest.
             guest: GuestId,
-            /// In which epoch.
+            /// The guest's ownership epoch.
             epoch: Epoch,
             /// The report.
             seen: Observation,
         },
         /// An operator's command.
         7 => Operate {
-            /// Which command.
+            /// The request's id.
             id: RequestId,
-            /// What.
+            /// The operator's command.
             operation: Operation,
         },
         /// Starts a live migration.
         8 => Send {
-            /// Which guest.
+            /// The guest.
             guest: GuestId,
-            /// In which epoch.
+            /// The guest's ownership epoch.
             epoch: Epoch,
-            /// Where to.
+            /// The destination.
             to: BoardId,
-            /// In which tenure of the destination.
+            /// That board's tenure.
             tenure: Tenure,
-            /// Why.
+            /// The reason.
             reason: Reason,
         },
         /// The hand-over of a migration: decides which copy continues, after the source has paused its own. The epoch
         /// is incremented either way, so only the first of two requests counts.
         9 => Hand {
-            /// Which guest.
+            /// The guest.
             guest: GuestId,
             /// The epoch before.
             epoch: Epoch,
@@ -162,46 +162,46 @@ tagged! {
         12 => Balance {},
         /// Rebalances: starts a live migration to a board with more free CPU time. Since version 6.
         13 => Relieve {
-            /// Which guest.
+            /// The guest.
             guest: GuestId,
-            /// In which epoch.
+            /// The guest's ownership epoch.
             epoch: Epoch,
-            /// Where to.
+            /// The destination.
             to: BoardId,
-            /// In which tenure of the destination.
+            /// That board's tenure.
             tenure: Tenure,
-            /// Why.
+            /// The reason.
             reason: Reason,
             /// The load that caused it.
             strain: Overload,
         },
         /// Adjusts a guest's CPU cap to its demand. Since version 6.
         14 => Cap {
-            /// Which guest.
+            /// The guest.
             guest: GuestId,
-            /// In which epoch.
+            /// The guest's ownership epoch.
             epoch: Epoch,
             /// Percent of one core, all its vCPUs together.
             cap: u16,
         },
         /// Assigns a standby to a protected guest. Since version 6.
         15 => Back {
-            /// Which guest.
+            /// The guest.
             guest: GuestId,
-            /// In which epoch.
+            /// The guest's ownership epoch.
             epoch: Epoch,
             /// The standby's board.
             to: BoardId,
-            /// In which of its tenures.
+            /// That board's tenure.
             tenure: Tenure,
         },
         /// Drops a guest's standby. Since version 6.
         16 => Unback {
-            /// Which guest's.
+            /// The guest.
             guest: GuestId,
-            /// By which order it was one.
+            /// The standby's id.
             id: MigrationId,
-            /// Why.
+            /// The reason.
             reason: Reason,
         },
         /// Records a fact about services or groups. Known since version 7.

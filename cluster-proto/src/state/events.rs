@@ -170,7 +170,7 @@ pub struct Event {
     pub index: Index,
     /// The kind of event.
     pub what: EventKind,
-    /// Why.
+    /// The reason.
     pub reason: Reason,
     /// To which board, if to one.
     pub board: Option<BoardId>,
@@ -178,7 +178,7 @@ pub struct Event {
     pub guest: Option<GuestId>,
     /// The name of that guest, or else of the service, group or removed board. Its slot may be another's by now.
     pub name: Name,
-    /// In which ownership epoch.
+    /// The guest's ownership epoch.
     pub epoch: Epoch,
     /// The cap that the guest has since then, if it was given another share, percent of one core; zero for as much as
     /// there is. Known since version 6.

@@ -40,15 +40,19 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 continue;
             };
             if guest.phase != Phase::Unowned && guest.owner == board && guest.tenure == tenure {
-                let was_to_end = guest.phase == Phase::Leaving;
+                let was_leaving = guest.phase == Phase::Leaving;
                 guest.phase = Phase::Unowned;
                 guest.reason = reason;
                 guest.moving = None;
-                if self.is_protected(id) && !was_to_end {
+                if self.is_protected(id) && !was_leaving {
                     self.record_event(EventKind::Unbacked, reason, board, Some(id));
                 }
                 self.record_event(EventKind::Left, reason, board, Some(id));
-            } else if guest.moving.as_ref().is_some_and(|order| order.to == board) {
+            } else if guest
+                .moving
+                .as_ref()
+                .is_some_and(|migration| migration.to == board)
+            {
                 self.abort_migration(id, Reason::DestinationLost);
             }
         }

@@ -237,7 +237,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// `Capacity` when guests need all that there are.
     pub(super) fn hold_image(
         &mut self,
-        (digest, size): (&Digest, u64),
+        digest: &Digest,
+        size: u64,
         board: BoardId,
         holds: bool,
     ) -> Result<u16, Denied> {

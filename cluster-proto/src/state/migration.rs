@@ -3,11 +3,11 @@
 
 use super::ClusterState;
 use super::events::EventKind;
-use super::records::{Denied, Guest, Migration, Origin, Phase, Reason, Wanted};
-use crate::ids::{BoardId, Epoch, GuestId, MigrationId, Tenure};
+use super::fault::Mutation;
+use super::records::{Denied, Guest, Migration, Origin, Phase, Reason, Target, Wanted};
+use crate::ids::{BoardId, Epoch, GuestId, MigrationId};
 use crate::limits::{DOWNTIME_MS_MAX, DOWNTIME_MS_MIN};
 use crate::placement::{Verdict, choose_live, pinned_by_volume, verdict_live};
-use crate::replication::fault::Mutation;
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     pub(super) fn guest_mut(&mut self, id: GuestId) -> Option<&mut Guest> {
@@ -20,7 +20,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         &mut self,
         id: GuestId,
         epoch: Epoch,
-        (to, tenure): (BoardId, Tenure),
+        Target { board: to, tenure }: Target,
         reason: Reason,
     ) {
         let Some(guest) = self.guest(id) else {
@@ -36,7 +36,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             let from = self.guest(id).map(|guest| guest.owner);
             let from = from.and_then(|owner| self.board(owner));
             let downtime = from.and_then(|board| board.downtime);
-            self.record_migration(id, to, (reason, downtime));
+            self.record_migration(id, to, reason, downtime);
         }
     }
 
@@ -44,7 +44,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         &mut self,
         id: GuestId,
         to: BoardId,
-        (reason, downtime): (Reason, Option<u16>),
+        reason: Reason,
+        downtime: Option<u16>,
     ) {
         let order = Migration {
             id: MigrationId(self.index.0),
@@ -206,7 +207,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         };
         let to = to.ok_or(Denied::NoBoard)?;
         self.reset_migration_failures(id);
-        self.record_migration(id, to, (Reason::Operator, downtime));
+        self.record_migration(id, to, Reason::Operator, downtime);
         Ok(id.0)
     }
 

@@ -6,7 +6,7 @@ use super::groups::{GroupSpec, Template};
 use super::options::Manager;
 use super::protection::Protection;
 use super::records::{Digest, GuestSpec, Name, Volume, VolumeKind, Wanted};
-use super::replica_policy::{ReplicaObstacle, ReplicaRules};
+use super::replica_rules::{ReplicaObstacle, ReplicaRules};
 use super::services::ServiceSpec;
 use super::settings::{CapLimits, DeviceSpec};
 use crate::ids::{BoardId, BoardSet, GroupId, GuestId, MigrationId, ServiceId, VolumeId};
@@ -23,24 +23,24 @@ tagged! {
         },
         /// Removes a guest that does not run, and its volumes.
         1 => DeleteGuest {
-            /// Which.
+            /// The guest.
             guest: GuestId,
         },
         /// Sets a guest's desired state.
         2 => Want {
-            /// Which guest.
+            /// The guest.
             guest: GuestId,
             /// The desired state.
             wanted: Wanted,
         },
         /// Destroys the guest's copy and starts it afresh.
         3 => Restart {
-            /// Which guest.
+            /// The guest.
             guest: GuestId,
         },
         /// Starts or ends the draining of a board.
         4 => Drain {
-            /// Which board.
+            /// The board.
             board: BoardId,
             /// True to move its guests away, false to allow guests again.
             on: bool,
@@ -49,7 +49,7 @@ tagged! {
         },
         /// Turns failover off or on for one board.
         5 => Disarm {
-            /// Which board.
+            /// The board.
             board: BoardId,
             /// True turns failover off.
             on: bool,
@@ -66,7 +66,7 @@ tagged! {
         },
         /// Removes a volume of a guest that does not run.
         8 => DeleteVolume {
-            /// Which.
+            /// The volume.
             volume: VolumeId,
         },
         /// A board has an image now, or no longer.
@@ -75,14 +75,14 @@ tagged! {
             digest: Digest,
             /// Its size in bytes.
             size: u64,
-            /// Which board.
+            /// The board.
             board: BoardId,
             /// Whether it has it.
             holds: bool,
         },
         /// Starts a live migration.
         10 => Migrate {
-            /// Which guest.
+            /// The guest.
             guest: GuestId,
             /// The destination; `None` for the best board.
             to: Option<BoardId>,
@@ -92,12 +92,12 @@ tagged! {
         },
         /// Cancels a live migration.
         11 => CancelMove {
-            /// Which guest.
+            /// The guest.
             guest: GuestId,
         },
         /// Changes a guest's CPU weight or cap. `None` leaves a value as it is.
         12 => Scale {
-            /// Which guest.
+            /// The guest.
             guest: GuestId,
             /// Its vCPUs' weight.
             weight: Option<u16>,
@@ -106,7 +106,7 @@ tagged! {
         },
         /// Restores a stopped guest from a file, which the tool uploads to the new owner.
         13 => Restore {
-            /// Which guest.
+            /// The guest.
             guest: GuestId,
             /// The id of the upload ([`MigrationId::of_file`]).
             id: MigrationId,
@@ -129,12 +129,12 @@ tagged! {
         },
         /// Removes a board or witness that has no guest.
         15 => Dismiss {
-            /// Which.
+            /// The board.
             board: BoardId,
         },
         /// Updates the settings that can change while a guest runs.
         16 => Revise {
-            /// Which guest.
+            /// The guest.
             guest: GuestId,
             /// Its name.
             name: Name,
@@ -151,14 +151,14 @@ tagged! {
         },
         /// Sets the device spec of a guest that does not run.
         17 => Equip {
-            /// Which guest.
+            /// The guest.
             guest: GuestId,
             /// The device spec.
             gear: DeviceSpec,
         },
         /// Names a stopped guest as the successor that replaces this one when it next stops.
         18 => Replace {
-            /// Which guest.
+            /// The guest.
             guest: GuestId,
             /// The successor.
             by: GuestId,
@@ -177,67 +177,67 @@ tagged! {
         },
         /// Makes a guest's CPU cap follow its demand, or fixes it at its current value.
         21 => Limit {
-            /// Which guest.
+            /// The guest.
             guest: GuestId,
             /// The range of the cap; `None` fixes it.
             limits: Option<CapLimits>,
         },
         /// Declares one replica of a stopped guest's volumes current, even if others are newer.
         22 => Force {
-            /// Which guest.
+            /// The guest.
             guest: GuestId,
             /// On whose disk.
             board: BoardId,
         },
         /// Sets the boards of a guest's replicas. Replicas elsewhere are dropped, and new ones are resynced.
         23 => Relocate {
-            /// Which guest's.
+            /// The guest.
             guest: GuestId,
             /// The boards.
             boards: BoardSet,
         },
         /// Sets a guest's protection mode.
         24 => Protect {
-            /// Which guest's.
+            /// The guest.
             guest: GuestId,
             /// The mode.
             wanted: Protection,
         },
         /// Sets the replication policy of a guest's volumes.
         25 => SetRules {
-            /// Which guest's.
+            /// The guest.
             guest: GuestId,
             /// The policy.
             rules: ReplicaRules,
         },
         /// A board says that it cannot keep its copy of a guest's volumes, or that it can again.
         26 => Decline {
-            /// Which guest's.
+            /// The guest.
             guest: GuestId,
-            /// Which board.
+            /// The board.
             board: BoardId,
             /// Why not.
             why: Option<ReplicaObstacle>,
         },
         /// A board takes over a copy of a guest's volumes that is lost.
         27 => Volunteer {
-            /// Which guest's.
+            /// The guest.
             guest: GuestId,
             /// The generation of the set in which it has found that.
             generation: u32,
-            /// Which board.
+            /// The board.
             board: BoardId,
         },
         /// Converts a running guest's local volumes to replicated ones.
         28 => Replicate {
-            /// Which guest's.
+            /// The guest.
             guest: GuestId,
             /// The board of the new replica.
             to: BoardId,
         },
         /// Converts a running guest's replicated volumes to local ones.
         29 => Localize {
-            /// Which guest's.
+            /// The guest.
             guest: GuestId,
         },
         /// Sets the addresses of a guest without an owner. This and what follows is known since version 7.

@@ -63,7 +63,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     ///
     /// # Errors
     /// `Unknown` if there is no such guest.
-    pub fn set_prefer_apart(&mut self, id: GuestId, set: u8) -> Result<u16, Denied> {
+    pub(crate) fn set_prefer_apart(&mut self, id: GuestId, set: u8) -> Result<u16, Denied> {
         self.options_mut(id)?.prefer_apart = set;
         Ok(id.0)
     }

@@ -4,7 +4,7 @@
 //! What came with version 6 stands behind the head, in its section, and is left out for whoever knows version 5 only.
 
 use super::ClusterState;
-use super::page_v7;
+use super::page_v7::{self, put_unless};
 use super::settings::{ClusterSettings, GuestExtensions};
 use crate::limits::{EVENTS, PAYLOAD};
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
@@ -279,14 +279,3 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
 /// Section, place and length before an item's value.
 const ITEM_HEAD: usize = 5;
-
-/// Writes a value unless it is the one that is meant where nothing is said.
-pub(super) fn put_unless<T: Wire + PartialEq>(
-    value: Option<&T>,
-    usual: &T,
-    to: &mut Writer<'_>,
-) -> Result<(), Full> {
-    value
-        .filter(|value| *value != usual)
-        .map_or(Ok(()), |value| value.put(to))
-}

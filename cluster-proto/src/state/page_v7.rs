@@ -5,7 +5,6 @@ use super::addresses::NicAddress;
 use super::announcers::Announcement;
 use super::groups::Group;
 use super::options::GuestOptions;
-use super::page::put_unless;
 use super::services::{Backends, Service};
 use crate::ids::BoardSet;
 use crate::limits::{GROUPS, SERVICES};
@@ -96,4 +95,15 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             && service.candidates().iter().all(|it| it.at() < G)
             && (service.healthy & service.draining).is_empty()
     }
+}
+
+/// Writes a value unless it is the one that is meant where nothing is said.
+pub(super) fn put_unless<T: Wire + PartialEq>(
+    value: Option<&T>,
+    usual: &T,
+    to: &mut Writer<'_>,
+) -> Result<(), Full> {
+    value
+        .filter(|value| *value != usual)
+        .map_or(Ok(()), |value| value.put(to))
 }

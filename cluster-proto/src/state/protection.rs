@@ -3,10 +3,10 @@
 
 use super::ClusterState;
 use super::events::EventKind;
-use super::records::{Denied, Guest, Origin, Phase, Reason, VolumeKind, Wanted};
+use super::fault::Mutation;
+use super::records::{Denied, Guest, Origin, Phase, Reason, Target, VolumeKind, Wanted};
 use crate::ids::{BoardId, BoardSet, Epoch, GuestId, MigrationId, Tenure};
 use crate::placement::{anti_affinity_conflict, free_mib_as_standby, is_overfull};
-use crate::replication::fault::Mutation;
 use crate::wire::codec::{choice, record};
 use crate::wire::frame::VERSION_6;
 
@@ -39,9 +39,9 @@ record! {
     Standby {
         /// The log index of the entry that assigned it.
         id: MigrationId,
-        /// Which board.
+        /// The board.
         board: BoardId,
-        /// In which of its tenures.
+        /// That board's tenure.
         tenure: Tenure,
         /// True once it has a complete checkpoint and can take over. From then on the owner keeps it usable.
         ready: bool,
@@ -174,7 +174,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         &mut self,
         id: GuestId,
         epoch: Epoch,
-        (board, tenure): (BoardId, Tenure),
+        Target { board, tenure }: Target,
     ) {
         self.terms.version = self.terms.version.max(VERSION_6);
         let protection = self.protection_state(id);
@@ -196,9 +196,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     /// Records that a standby can take over from now on.
-    pub(super) fn mark_standby_ready(&mut self, id: GuestId, order: MigrationId) {
+    pub(super) fn mark_standby_ready(&mut self, id: GuestId, standby_id: MigrationId) {
         let protection = &mut self.outfits[id.at()].shelter;
-        if let Some(standby) = protection.backup.filter(|it| it.id == order && !it.ready) {
+        if let Some(standby) = protection
+            .backup
+            .filter(|it| it.id == standby_id && !it.ready)
+        {
             protection.reset(Some(Standby {
                 ready: true,
                 ..standby
@@ -208,12 +211,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     /// Drops a guest's standby, unless it has been replaced already.
-    pub(super) fn drop_standby(&mut self, id: GuestId, order: MigrationId, reason: Reason) {
+    pub(super) fn drop_standby(&mut self, id: GuestId, standby_id: MigrationId, reason: Reason) {
         let Some(extensions) = self.outfits.get_mut(id.at()) else {
             return;
         };
         let protection = &mut extensions.shelter;
-        let Some(standby) = protection.backup.take_if(|it| it.id == order) else {
+        let Some(standby) = protection.backup.take_if(|it| it.id == standby_id) else {
             return;
         };
         protection.lapses = protection.lapses.saturating_add(1);

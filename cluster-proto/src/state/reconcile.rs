@@ -44,7 +44,7 @@ tagged! {
             /// The new size.
             to: u8,
         },
-        /// A member without a health check has run for [`WARM_UP_S`](crate::limits::WARM_UP_S).
+        /// A member without a health check has run for `WARM_UP_S`.
         4 => Warm {
             /// The member.
             guest: GuestId,

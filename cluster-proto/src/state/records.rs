@@ -8,9 +8,9 @@ use crate::wire::codec::{choice, record, tagged};
 use crate::wire::frame::SERVICES_SINCE;
 
 /// A name of a board, guest or volume: at most 63 bytes of UTF-8, as in a manifest.
-pub type Name = String<{ crate::manifest::Name::MAX_BYTES }, u8>;
+pub type Name = String<{ crate::values::Name::MAX_BYTES }, u8>;
 /// A guest's kernel command line: at most 1,024 bytes of UTF-8, as in a manifest.
-pub type CommandLine = String<{ crate::manifest::CommandLine::MAX_BYTES }, u16>;
+pub type CommandLine = String<{ crate::values::CommandLine::MAX_BYTES }, u16>;
 /// The SHA-256 of an image. The cluster state only compares it.
 pub type Digest = [u8; 32];
 /// Where a digest is all zeros, there is no image.
@@ -184,13 +184,13 @@ tagged! {
 record! {
     /// A live migration in flight.
     Migration {
-        /// Which move.
+        /// The migration's id.
         id: MigrationId,
         /// The destination.
         to: BoardId,
-        /// In which tenure of the destination.
+        /// That board's tenure.
         tenure: Tenure,
-        /// Why.
+        /// The reason.
         reason: Reason,
         /// The longest allowed downtime in milliseconds; `None` for the default.
         downtime: Option<u16>,
@@ -430,7 +430,7 @@ tagged! {
         },
         /// It changed nothing.
         1 => Refused {
-            /// Why.
+            /// The reason.
             why: Denied,
         },
     }
@@ -449,7 +449,7 @@ record! {
 record! {
     /// A command that was carried out, kept so that repeating it changes nothing.
     CompletedRequest {
-        /// Which.
+        /// The request's id.
         id: RequestId,
         /// What became of it.
         outcome: Outcome,
@@ -467,5 +467,18 @@ impl CompletedRequest {
             *why = Denied::Invalid;
         }
         told
+    }
+}
+
+/// A board in one tenure. A command that names one does nothing if the board was fenced since it was proposed.
+#[derive(Clone, Copy)]
+pub(super) struct Target {
+    pub board: BoardId,
+    pub tenure: Tenure,
+}
+
+impl Target {
+    pub fn new(board: BoardId, tenure: Tenure) -> Self {
+        Self { board, tenure }
     }
 }

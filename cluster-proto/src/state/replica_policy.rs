@@ -1,84 +1,11 @@
 //! How a guest's replicated volumes are kept, and how a copy that is lost comes to be made on another board
 //! (`docs/concepts/replication.md`).
 
-use serde::{Deserialize, Serialize};
-
 use super::ClusterState;
 use super::events::EventKind;
 use super::records::{Denied, Phase, Reason};
+use super::replica_rules::{Declined, ReplicaObstacle, ReplicaRules};
 use crate::ids::{BoardId, BoardSet, GuestId, Span};
-use crate::limits::{MIN_REPLICAS, REPLICAS};
-use crate::wire::codec::{choice, record};
-
-record! {
-    /// What an operator says of a guest's replicated volumes.
-    #[derive(Copy, Serialize, Deserialize)]
-    ReplicaRules {
-        /// On how many boards they are kept: [`MIN_REPLICAS`] to [`REPLICAS`].
-        copies: u8,
-        /// With fewer copies in step the guest waits for its volumes: 1 to `copies`.
-        min_copies: u8,
-        /// A copy whose board lives leaves the set after so many seconds without an answer: 1 to
-        /// [`MAX_TIMEOUT_S`](Self::MAX_TIMEOUT_S).
-        patience_s: u16,
-        /// A copy whose board is out for so many seconds is made on another board. Zero: the cluster replaces no copy
-        /// by itself.
-        replace_after_s: u32,
-    }
-}
-
-impl ReplicaRules {
-    /// The longest patience. The guest's writes wait that long.
-    pub const MAX_TIMEOUT_S: u16 = 600;
-
-    /// Those of which nothing is said. An SD card's flush is slow, and a board that is restarted or upgraded is back
-    /// within minutes.
-    pub const DEFAULT: Self = Self {
-        copies: MIN_REPLICAS as u8,
-        min_copies: 1,
-        patience_s: 10,
-        replace_after_s: 600,
-    };
-
-    /// Whether each value is within its range.
-    #[must_use]
-    pub fn is_valid(&self) -> bool {
-        (MIN_REPLICAS..=REPLICAS).contains(&self.copies.into())
-            && (1..=self.copies).contains(&self.min_copies)
-            && (1..=Self::MAX_TIMEOUT_S).contains(&self.patience_s)
-    }
-
-    /// How long another copy may take for a step.
-    #[must_use]
-    pub const fn timeout(&self) -> Span {
-        Span::millis(self.patience_s as u64 * 1000)
-    }
-}
-
-choice! {
-    /// Why a board that is in the cluster cannot keep a copy.
-    ReplicaObstacle {
-        /// It has no disk with volumes that can be written to.
-        NoDisk = 0,
-        /// Its disk has no room.
-        NoRoom = 1,
-        /// Its disk has failed to write since the board started.
-        DiskFailed = 2,
-        /// It has a volume of that name that is something else.
-        NameTaken = 3,
-    }
-}
-
-record! {
-    /// A board has said that it cannot keep its copy.
-    #[derive(Copy)]
-    Declined {
-        /// Its number.
-        board: BoardId,
-        /// What keeps it from that.
-        why: ReplicaObstacle,
-    }
-}
 
 /// A copy that another board may take over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,7 +78,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     #[must_use]
     pub fn may_volunteer(&self, id: GuestId, board: BoardId) -> bool {
         let is_free = |it: &super::Board| it.tenure.0 != 0 && !it.drained;
-        let is_new = |it: &super::types::Replicas| !it.boards.has(board);
+        let is_new = |it: &super::replicas::Replicas| !it.boards.has(board);
         self.board(board).is_some_and(is_free)
             && self.has_replica_slot(board)
             && (self.replicas(id))

@@ -5,13 +5,12 @@ use heapless::Vec;
 
 use super::ClusterState;
 use super::events::EventKind;
+use super::fault::Mutation;
 use super::records::{Denied, Phase, Reason, Volume, VolumeKind};
-use super::replica_policy::{Declined, ReplicaRules};
+use super::replica_rules::{Declined, ReplicaRules};
 use crate::ids::{BoardId, BoardSet, GuestId, Incarnation};
 use crate::limits::{BOARD_REPLICAS, MIN_REPLICAS, REPLICAS};
-use crate::manifest::MAX_DISKS;
-use crate::replication::PEERS;
-use crate::replication::fault::Mutation;
+use crate::values::devices::MAX_DISKS;
 use crate::wire::codec::record;
 
 record! {
@@ -52,7 +51,7 @@ record! {
         /// What their operator says.
         rules: ReplicaRules,
         /// The boards that cannot keep their copies.
-        declined: Vec<Declined, PEERS, u8>,
+        declined: Vec<Declined, { REPLICAS - 1 }, u8>,
         /// Boards whose copy the cluster has made elsewhere by itself. What is left of it there may be used again.
         former: BoardSet,
     }

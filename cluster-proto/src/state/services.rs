@@ -9,8 +9,8 @@ use super::options::Manager;
 use super::records::{Denied, Name};
 use crate::ids::{GroupId, GuestSet, Index, ServiceId};
 use crate::limits::{CHECK_PATH_BYTES, SERVICE_PORTS};
-use crate::manifest::VLAN_MAX;
 use crate::placement::lacks_service_memory;
+use crate::values::devices::VLAN_MAX;
 use crate::wire::codec::{choice, record, tagged};
 
 /// The first bytes of every service's MAC address.

@@ -7,13 +7,14 @@ use heapless::{String, Vec};
 
 use super::ClusterState;
 use super::events::EventKind;
+use super::nic_rules::NicRules;
 use super::protection::ProtectionState;
 use super::records::{Denied, NO_NUMBER};
 use super::replicas::Replicas;
 use crate::ids::{BoardId, GuestId, Index};
 use crate::limits::MIGRATIONS_PER_DAY;
-use crate::manifest::{MAX_DISKS, MAX_NICS, NicRules, Serial};
 use crate::timing::Timing;
+use crate::values::devices::{MAX_DISKS, MAX_NICS, Serial};
 use crate::wire::codec::record;
 use crate::wire::frame::{VERSION, VERSION_6};
 
@@ -122,7 +123,7 @@ impl Copy for CapLimits {}
 record! {
     /// The load for which the balancer migrated a guest away from a board.
     Overload {
-        /// Which board.
+        /// The board.
         board: BoardId,
         /// What was used of its cores, thousandths of all of them.
         busy: u16,

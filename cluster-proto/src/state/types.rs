@@ -1,6 +1,6 @@
 //! What the cluster state is made of, for those who use it. Its own modules import one another.
 
-pub use super::addresses::{AddressRange, AddressUser, GuestNic, NicAddress, NicAddresses};
+pub use super::addresses::{AddressRange, GuestNic, NicAddress, NicAddresses};
 pub use super::announcers::Announcement;
 pub use super::backends::BackendChange;
 pub use super::class::{Class, Incompatibility};
@@ -14,7 +14,8 @@ pub use super::options::{GuestOptions, Manager};
 pub use super::protection::{Protection, ProtectionState, Standby};
 pub use super::reconcile::ServiceChange;
 pub use super::records::*;
-pub use super::replica_policy::{Declined, ReplicaObstacle, ReplicaRules, Vacancy};
+pub use super::replica_policy::Vacancy;
+pub use super::replica_rules::{Declined, ReplicaObstacle, ReplicaRules};
 pub use super::replicas::{InSync, Replica, Replicas, SetChange, Sizes};
 pub use super::services::{
     Backends, CheckPath, HealthCheck, Protocol, RESERVED_UDP_PORTS, SERVICE_MAC_PREFIX, Service,

@@ -165,3 +165,23 @@ impl Authenticator for ClusterKey {
         tag(life, bytes)
     }
 }
+
+/// A cluster's key, and the tag of frames under it ([`cluster_tag`]).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FrameKey {
+    /// The key.
+    pub key: [u8; 32],
+    /// The tag.
+    pub cluster: u32,
+}
+
+impl FrameKey {
+    /// The key of the cluster with this name.
+    #[must_use]
+    pub fn new(key: [u8; 32], cluster_name: &str) -> Self {
+        Self {
+            cluster: cluster_tag(&key, cluster_name),
+            key,
+        }
+    }
+}

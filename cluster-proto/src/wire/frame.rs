@@ -3,7 +3,6 @@
 use crate::ids::{BoardId, Incarnation};
 use crate::limits::{BOARDS_MAX, MAX_FRAME};
 use crate::wire::auth::TAG;
-use crate::wire::message::KIND_SERVICE_MESSAGE;
 
 pub use crate::deprecated::in_wire_frame::*;
 
@@ -20,6 +19,8 @@ pub const VERSION_6: u8 = 6;
 pub const SERVICES_SINCE: u8 = 7;
 /// Bytes before the body.
 pub const HEADER: usize = 28;
+/// The kind of a service message.
+pub const KIND_SERVICE_MESSAGE: u8 = 18;
 /// The largest body in bytes.
 pub const MAX_BODY: usize = MAX_FRAME - HEADER - TAG;
 /// The destination that means every board.

@@ -10,6 +10,7 @@ use crate::state::types::{
     Capacity, Entry, Membership, Observation, Operation, Outcome, Reason, RequestId, ServiceChange,
 };
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record, tagged};
+pub use crate::wire::frame::KIND_SERVICE_MESSAGE;
 
 pub use crate::deprecated::in_wire_message::*;
 
@@ -163,7 +164,7 @@ impl Wire for Echo {
 record! {
     /// Raft's RequestVote.
     RequestVote {
-        /// In which history.
+        /// The sender's era.
         era: Era,
         /// For which term.
         term: Term,
@@ -179,7 +180,7 @@ record! {
 record! {
     /// Answers [`RequestVote`].
     VoteResponse {
-        /// In which history.
+        /// The sender's era.
         era: Era,
         /// The term that was asked for, or a newer one that the voter knows.
         term: Term,
@@ -195,7 +196,7 @@ record! {
 record! {
     /// The header of Raft's AppendEntries. The entries follow it.
     AppendHead {
-        /// In which history.
+        /// The sender's era.
         era: Era,
         /// The leader's term.
         term: Term,
@@ -213,7 +214,7 @@ record! {
 record! {
     /// Answers an append or a snapshot's last page.
     AppendResponse {
-        /// In which history.
+        /// The sender's era.
         era: Era,
         /// The follower's term.
         term: Term,
@@ -231,7 +232,7 @@ record! {
 record! {
     /// The head of a snapshot's page; the page follows it.
     PageHead {
-        /// In which history.
+        /// The sender's era.
         era: Era,
         /// The leader's term.
         term: Term,
@@ -249,7 +250,7 @@ record! {
 record! {
     /// Asks for a snapshot's next page.
     PageAck {
-        /// In which history.
+        /// The sender's era.
         era: Era,
         /// The follower's term.
         term: Term,
@@ -297,7 +298,7 @@ record! {
 record! {
     /// Asks the leader for a new tenure.
     JoinRequest {
-        /// In which history.
+        /// The sender's era.
         era: Era,
         /// The last index that the board has applied.
         after: Index,
@@ -309,11 +310,11 @@ record! {
 record! {
     /// Tells the leader what became of a copy.
     Report {
-        /// In which history.
+        /// The sender's era.
         era: Era,
-        /// Which guest.
+        /// The guest.
         guest: GuestId,
-        /// In which epoch.
+        /// The guest's ownership epoch.
         epoch: Epoch,
         /// What was seen.
         seen: Observation,
@@ -323,11 +324,11 @@ record! {
 record! {
     /// Asks the leader to decide a migration's hand-over. The sender's copy is paused until the decision commits.
     HandOver {
-        /// In which history.
+        /// The sender's era.
         era: Era,
-        /// Which guest.
+        /// The guest.
         guest: GuestId,
-        /// In which epoch.
+        /// The guest's ownership epoch.
         epoch: Epoch,
         /// The migration that the destination has received completely; `None` if the sender wants to keep the guest.
         complete: Option<MigrationId>,
@@ -351,14 +352,14 @@ tagged! {
     Request {
         /// Submits a command to the log.
         0 => Order {
-            /// Which command.
+            /// The request's id.
             id: RequestId,
-            /// What.
+            /// The operator's command.
             operation: Operation,
         },
         /// Starts a new era from that board's state, after a majority has lost its own.
         1 => Reform {
-            /// Which command.
+            /// The request's id.
             id: RequestId,
             /// The voters that are off and have lost their state, as the operator vouches.
             lost: BoardSet,
@@ -388,9 +389,9 @@ tagged! {
 record! {
     /// A command on its way from a board to the leader.
     Forward {
-        /// Which command.
+        /// The request's id.
         id: RequestId,
-        /// What.
+        /// The operator's command.
         operation: Operation,
     }
 }
@@ -398,9 +399,9 @@ record! {
 record! {
     /// What became of a command.
     Answer {
-        /// Which.
+        /// The request's id.
         id: RequestId,
-        /// What.
+        /// The outcome.
         outcome: Outcome,
     }
 }
@@ -441,8 +442,6 @@ pub enum Message<'a> {
 
 /// The kind of [`Hello`], the only message that is looked at without a session.
 pub const KIND_HELLO: u8 = 1;
-/// The kind of a service message.
-pub const KIND_SERVICE_MESSAGE: u8 = 18;
 
 impl<'a> Message<'a> {
     /// The message's kind, as in a frame's header.

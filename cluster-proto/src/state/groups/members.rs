@@ -4,9 +4,9 @@ use core::fmt::Write as _;
 
 use super::Group;
 use super::plan::Step;
+use crate::checksum::fnv1a;
 use crate::ids::{GroupId, GuestId, GuestSet};
 use crate::limits::GROUP_SIZE_MAX;
-use crate::node::fnv1a;
 use crate::state::ClusterState;
 use crate::state::addresses::NicAddress;
 use crate::state::events::EventKind;

@@ -1,8 +1,8 @@
 //! Weeks in the life of guests that use cores now more, now less, with and without a cluster that balances itself.
 //!
 //! What each guest wants is drawn beforehand, so that both lives of a week are the same but for where guests are, and
-//! so that it can be said of each move whether somebody who knew the next hour would have made it. [`live`] lives them,
-//! [`faults`] sees to it that not all goes well, and [`judge`] knows the rules.
+//! so that it can be said of each move whether somebody who knew the next hour would have made it. `run` runs them,
+//! `faults` sees to it that not all goes well, and `judge` knows the rules.
 
 mod faults;
 mod judge;

@@ -1,11 +1,14 @@
-//! The values that a manifest is made of, each with its own rule.
+//! Validated values, such as names and sizes, that both the manifest and the cluster state use. They are public through
+//! [`crate::manifest`].
+
+pub mod devices;
 
 use core::fmt;
 
 use heapless::String;
 use serde::{Deserialize, Serialize};
 
-use super::{Ipv4Cidr, Serial};
+use devices::{Ipv4Cidr, Serial};
 
 /// A value that breaks its type's rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,19 +17,19 @@ pub enum OutOfRange {
     Name,
     /// Not one to eight; see [`VcpuCount`].
     Vcpus,
-    /// Odd, zero or beyond the guest machine's room; see [`MemoryMib`].
+    /// Odd, zero or too large; see [`MemoryMib`].
     Memory,
     /// Too long or with control characters; see [`CommandLine`].
     CommandLine,
-    /// Not six bytes that an operator may give; see [`super::Mac`].
+    /// Not a locally administered unicast address; see [`Mac`](crate::manifest::Mac).
     Mac,
-    /// Not a host's address with its network's length; see [`super::Ipv4Cidr`].
+    /// Not a host address with a prefix length; see [`Ipv4Cidr`].
     Address,
-    /// Not another host of the same network; see [`super::Ipv4Cidr`].
+    /// Not another host of the same subnet; see [`Ipv4Cidr`].
     Gateway,
-    /// Nothing, or too much; see [`super::DiskSize`].
+    /// Zero or too large; see [`DiskSize`](crate::manifest::DiskSize).
     DiskSize,
-    /// Too long, or not visible; see [`super::Serial`].
+    /// Empty, too long, or not visible ASCII; see [`Serial`].
     Serial,
 }
 

@@ -1,4 +1,4 @@
-//! The devices of boards and guests, each value with its own rule.
+//! Validated addresses, sizes and serial numbers of devices, and the limits on a guest's devices.
 
 use core::fmt;
 use core::net::Ipv4Addr;
@@ -7,25 +7,34 @@ use core::str::FromStr;
 use heapless::String;
 use serde::{Deserialize, Serialize};
 
-use super::values::{Name, OutOfRange};
-use super::{ImageNumber, MemoryMib, ReplicaRules};
+use super::OutOfRange;
 
-/// Most network cards of a guest.
+/// The most NICs that a guest can have.
 pub const MAX_NICS: usize = 4;
-/// Most disks of a guest.
+/// The most disks that a guest can have.
 pub const MAX_DISKS: usize = 4;
+/// The most MAC addresses that a NIC can list besides its own.
+pub const MAX_NIC_MACS: usize = 8;
+/// The lowest configurable limit on a NIC's multicast and flooded frames, per second.
+pub const MULTICAST_MIN: u32 = 10;
+/// The highest configurable limit on a NIC's multicast and flooded frames, per second.
+pub const MULTICAST_MAX: u32 = 100_000;
+/// The last VLAN; the first is 1 (IEEE 802.1Q, table 9-2).
+pub const VLAN_MAX: u16 = 4094;
+/// The longest encoding of one NIC's rules, in bytes.
+pub const MAX_NIC_RULES: usize = 1 + 2 + 6 * MAX_NIC_MACS + 5 + 1 + 4 + 1;
 
-/// An Ethernet address that an operator may give: unicast and locally administered (IEEE Std 802, section 8.4), so that
-/// it is nobody's by manufacture.
+/// A MAC address that an operator may assign: unicast and locally administered (IEEE Std 802, section 8.4), so that it
+/// cannot clash with a manufacturer's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "[u8; 6]")]
 pub struct Mac([u8; 6]);
 
 impl Mac {
-    /// The address of these bytes, in the order in which they are sent.
+    /// The address with these bytes, in transmission order.
     ///
     /// # Errors
-    /// [`OutOfRange::Mac`] for a group's address, or one that belongs to a manufacturer.
+    /// [`OutOfRange::Mac`] for a multicast address, or one that belongs to a manufacturer.
     pub const fn new(octets: [u8; 6]) -> Result<Self, OutOfRange> {
         if octets[0] & 0b11 == 0b10 {
             Ok(Self(octets))
@@ -57,7 +66,7 @@ impl FromStr for Mac {
     }
 }
 
-/// The six bytes that a text writes as pairs of hexadecimal digits with colons between them, whosever address that is.
+/// Parses any MAC address, written as six pairs of hexadecimal digits with colons.
 #[must_use]
 pub fn octets_of(text: &str) -> Option<[u8; 6]> {
     let mut octets = [0; 6];
@@ -70,7 +79,7 @@ pub fn octets_of(text: &str) -> Option<[u8; 6]> {
     pairs.next().is_none().then_some(octets)
 }
 
-/// Whether a station can have that address: it is no group's, and not all zeros.
+/// True if the address is neither multicast nor all zeros.
 #[must_use]
 pub fn is_station_address(octets: [u8; 6]) -> bool {
     octets[0] & 1 == 0 && octets != [0; 6]
@@ -83,7 +92,7 @@ impl fmt::Display for Mac {
     }
 }
 
-/// A board's own place on an IPv4 network: its address, how many bits of it are the network's, and the way out.
+/// A host's IPv4 address, with its prefix length and its gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "RawIpv4Cidr", into = "RawIpv4Cidr")]
 pub struct Ipv4Cidr {
@@ -92,18 +101,18 @@ pub struct Ipv4Cidr {
     gateway: Option<Ipv4Addr>,
 }
 
-/// What stands for an [`Ipv4Cidr`] in a manifest: address, prefix, gateway.
+/// The encoding of an [`Ipv4Cidr`] in a manifest: address, prefix length, gateway.
 type RawIpv4Cidr = ([u8; 4], u8, Option<[u8; 4]>);
 
 impl Ipv4Cidr {
-    /// The longest prefix: of a network of two there is one other.
+    /// The longest prefix that leaves an address for a second host.
     pub const MAX_PREFIX: u8 = 30;
 
-    /// `address` in the network that its first `prefix` bits name, which is left through `gateway`.
+    /// Validates an address, a prefix length and a gateway.
     ///
     /// # Errors
-    /// [`OutOfRange::Address`] for a prefix that is none or beyond [`Self::MAX_PREFIX`], or an address that is no
-    /// single host's in that network; [`OutOfRange::Gateway`] for a gateway that is no other host of it.
+    /// [`OutOfRange::Address`] if the prefix is zero or above [`Self::MAX_PREFIX`], or the address is not a host
+    /// address; [`OutOfRange::Gateway`] if the gateway is not another host of the subnet.
     pub fn new(
         address: Ipv4Addr,
         prefix: u8,
@@ -142,12 +151,12 @@ impl Ipv4Cidr {
         self.address
     }
 
-    /// How many bits of the address are its network's, 1 to [`Self::MAX_PREFIX`].
+    /// The prefix length, 1 to [`Self::MAX_PREFIX`].
     pub const fn prefix(self) -> u8 {
         self.prefix
     }
 
-    /// Who forwards to other networks.
+    /// The default gateway.
     pub const fn gateway(self) -> Option<Ipv4Addr> {
         self.gateway
     }
@@ -195,10 +204,10 @@ impl DiskSize {
         }
     }
 
-    /// The least that holds `bytes`.
+    /// The smallest size that holds `bytes`.
     ///
     /// # Errors
-    /// [`OutOfRange::DiskSize`] for none or more than 2 TiB.
+    /// [`OutOfRange::DiskSize`] for zero, or more than 2 TiB.
     pub fn holding(bytes: u64) -> Result<Self, OutOfRange> {
         let sectors = u32::try_from(bytes.div_ceil(Self::SECTOR_BYTES));
         Self::from_sectors(sectors.map_err(|_| OutOfRange::DiskSize)?)
@@ -223,20 +232,19 @@ impl TryFrom<u32> for DiskSize {
     }
 }
 
-/// What a disk tells when asked who it is: 1 to 20 visible characters (VIRTIO 1.2, section 5.2.6.1,
-/// `VIRTIO_BLK_ID_BYTES`).
+/// A disk's serial number: 1 to 20 visible characters (VIRTIO 1.2, section 5.2.6.1, `VIRTIO_BLK_ID_BYTES`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String<{ Serial::MAX_BYTES }, u8>")]
 pub struct Serial(String<{ Serial::MAX_BYTES }, u8>);
 
 impl Serial {
-    /// The longest.
+    /// The longest serial number, in bytes.
     pub const MAX_BYTES: usize = 20;
 
-    /// The serial `text`.
+    /// Validates a serial number.
     ///
     /// # Errors
-    /// [`OutOfRange::Serial`] for nothing, too much, or what is not visible ASCII.
+    /// [`OutOfRange::Serial`] if it is empty, too long, or not visible ASCII.
     pub fn new(text: &str) -> Result<Self, OutOfRange> {
         String::try_from(text)
             .map_err(|_| OutOfRange::Serial)?
@@ -259,43 +267,4 @@ impl TryFrom<String<{ Serial::MAX_BYTES }, u8>> for Serial {
             Err(OutOfRange::Serial)
         }
     }
-}
-
-/// Where a disk's bytes are.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Backing {
-    /// An image of the package, as it was packed at every start of the guest. What the guest writes is kept beside it,
-    /// in memory.
-    Ephemeral {
-        /// The image; behind its end the disk is zero.
-        image: ImageNumber,
-        /// The disk's size, no less than the image's.
-        size: DiskSize,
-        /// How much the guest can write before writes fail, whole blocks of memory; none for a disk that is only read.
-        overlay: Option<MemoryMib>,
-    },
-    /// A volume on the disk of the board. It keeps what is written, and keeps the guest on that board.
-    Local {
-        /// The volume's name on that disk.
-        volume: Name,
-    },
-    /// A volume that is kept in step on the disks of two boards, on either of which the guest can run. Boards of
-    /// version 5 do not know it.
-    Replicated {
-        /// The volume's name on each of these disks.
-        volume: Name,
-        /// How it is kept: the same for all such volumes of a guest.
-        rules: ReplicaRules,
-    },
-}
-
-/// A guest's disk.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Disk {
-    /// Where its bytes are.
-    pub backing: Backing,
-    /// Whether the guest cannot write to it.
-    pub read_only: bool,
-    /// Who it says it is, different from the guest's other disks.
-    pub serial: Serial,
 }
