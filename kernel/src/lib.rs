@@ -17,10 +17,15 @@ pub mod led;
 pub mod limits;
 pub mod log;
 pub mod memory;
+pub mod migration;
 pub mod net;
+pub mod protection;
 pub mod random;
+pub mod rehearsal;
 pub mod run_queue;
+pub mod stream;
 pub mod system;
+pub mod tasks;
 #[cfg(test)]
 mod testing;
 pub mod time;

@@ -6,42 +6,24 @@ use alloc::boxed::Box;
 use el2_hyp::gate::{Authority, Gate, Ticks};
 use el2_hyp::host::Host;
 use el2_hyp::record::intake::GuestState;
-pub use kernel::guests::{self as slots, CopyError, CreateError, GuestEvent, Guests, LoadJob};
+pub use kernel::guests::{
+    self as slots, CopyError, CreateError, GuestEvent, GuestSlot, Guests, LoadJob,
+};
 use kernel::images::GuestSource;
 
 use crate::host::CoreHost;
 
 pub static GUESTS: Guests = Guests::new();
 
-/// The library's slot, as a type for which this crate can implement foreign traits.
-#[repr(transparent)]
-pub struct GuestSlot(slots::GuestSlot);
-
-impl core::ops::Deref for GuestSlot {
-    type Target = slots::GuestSlot;
-    fn deref(&self) -> &Self::Target {
-        &self.0
-    }
-}
-
-impl GuestSlot {
-    fn wrap(slot: &slots::GuestSlot) -> &Self {
-        // SAFETY: the type is transparent.
-        unsafe { &*core::ptr::from_ref(slot).cast() }
-    }
-    pub fn stage2(&self) -> &el2_hyp::lock::Mutex<el2_hyp::stage2::Logged<slots::TableFrames>> {
-        self.0.stage2()
-    }
-}
 #[inline]
 pub fn find(id: usize) -> Option<&'static GuestSlot> {
-    GUESTS.find(id).map(GuestSlot::wrap)
+    GUESTS.find(id)
 }
 pub fn all() -> impl Iterator<Item = &'static GuestSlot> {
-    GUESTS.all().map(GuestSlot::wrap)
+    GUESTS.all()
 }
 pub fn is_copied(id: usize) -> Option<&'static GuestSlot> {
-    GUESTS.being_copied(id).map(GuestSlot::wrap)
+    GUESTS.being_copied(id)
 }
 pub fn next_due() -> u64 {
     GUESTS.next_due().0

@@ -13,9 +13,9 @@ use platform::gic::{GicError, KICK};
 
 use crate::interrupts::{self, Interrupts};
 use crate::percore::{self, PerCore};
-use crate::protection::traffic;
 use crate::wiring::disk::Volumes;
 use crate::{console, disk, fault, guests, housekeeping, net, run_queue, smp, wall_clock, work};
+use kernel::protection::Traffic;
 
 /// QEMU's GICv2 does not look at its lines when a guest ends a physical interrupt through a list register: a timer that
 /// is due again by then is told of only when something else happens at the controller, which on a board that waits may
@@ -369,7 +369,7 @@ impl Sink for GuestConsole {
     fn put(&mut self, byte: u8) {
         match guests::gate(self.0).clear() {
             Some(cleared) => console::CONSOLE.put(self.0, byte, &cleared),
-            None => traffic::hold_console_byte(self.0, byte),
+            None => Traffic::of(&CoreHost::current(), self.0).hold_console_byte(byte),
         }
     }
 

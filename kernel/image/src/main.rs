@@ -46,12 +46,12 @@ mod interrupts;
 mod led;
 mod libcalls;
 mod memory;
-mod migration;
 mod net;
 mod operator;
+#[cfg(feature = "packing")]
+mod packing;
 mod percore;
 mod power;
-mod protection;
 mod random;
 mod replication;
 mod run_queue;

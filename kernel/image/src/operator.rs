@@ -7,9 +7,9 @@ use el2_hyp::guest::Stop;
 
 use crate::console::{self, Command};
 use crate::host::CoreHost;
+use crate::wiring::streams::{MIGRATIONS, PROTECTIONS};
 use crate::{
-    agent, guests, health, info, memory, migration, net, percore, power, protection, replication,
-    standalone, usage, warn,
+    agent, guests, health, info, memory, net, percore, power, replication, standalone, usage, warn,
 };
 
 /// Sees to everything that has come in on the line.
@@ -41,30 +41,35 @@ pub fn serve(host: &CoreHost) {
         }
         Command::Migrate { guest } => {
             if let Some(slot) = guests::find(guest) {
-                standalone::migrate_locally(slot);
+                kernel::rehearsal::migrate(host, slot);
             }
         }
         Command::Protect { guest } => {
             if let Some(slot) = guests::find(guest) {
-                standalone::protect_locally(slot);
+                kernel::rehearsal::toggle_protection(host, slot);
             }
         }
         Command::MeasureDirtyRate { guest, every_ms } => {
             if let Some(slot) = guests::find(guest)
-                && let Err(why) = migration::dirty_rate::begin(slot, every_ms)
+                && let Err(why) = kernel::migration::DirtyRateProbe::start(host, guest, every_ms)
             {
                 warn!("guest {} is not measured: {why}", slot.guest.name);
             }
         }
+        #[cfg(not(feature = "packing"))]
+        Command::MeasureCompression { .. } => {
+            warn!("only the image from `scripts/build packing` measures that")
+        }
+        #[cfg(feature = "packing")]
         Command::MeasureCompression { guest } => {
             if let Some(slot) = guests::find(guest)
-                && let Err(why) = migration::packing::begin(slot)
+                && let Err(why) = crate::packing::start(host, guest)
             {
                 warn!("guest {} is not measured: {why}", slot.guest.name);
             }
         }
-        Command::Hold { step } => migration::breakpoint::set(step),
-        Command::History => migration::history::print(),
+        Command::Hold { step } => MIGRATIONS.breakpoint.set(step),
+        Command::History => MIGRATIONS.log_history(),
         Command::Status => print_status(),
         Command::PowerOff => {
             guests::all().for_each(|slot| slot.guest.end(host, Stop::Ended));
@@ -106,7 +111,7 @@ fn print_status() {
     health::print_status();
     agent::log_status();
     replication::print_status();
-    protection::stats::print_status();
+    PROTECTIONS.stats.log_status(&guests::GUESTS);
     if let Some(network) = net::network() {
         network.print_status(&guests::GUESTS);
     }

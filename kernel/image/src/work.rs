@@ -5,45 +5,51 @@ use alloc::boxed::Box;
 use el2_hyp::arch::timer;
 
 use crate::guests::{self, LoadJob};
-use crate::migration::dirty_rate::{self, DirtyRateProbe};
-use crate::migration::packing::{self, Packing};
-use crate::migration::tasks::{self, StreamTask};
+#[cfg(feature = "packing")]
+use crate::packing::{self, Packing};
+use crate::wiring::streams::{MIGRATIONS, STREAMS, TASKS};
+use kernel::migration::DirtyRateProbe;
+use kernel::tasks::RunningTask;
 
 /// What a core has begun.
 pub enum Work {
     /// A guest is put into memory.
     Placing(LoadJob),
     /// A guest moves: it leaves, or comes.
-    Carrying(StreamTask),
+    Carrying(RunningTask),
     /// What a guest writes is measured.
     Watching(Box<DirtyRateProbe>),
     /// What packing its pages would bring is measured.
+    #[cfg(feature = "packing")]
     Packing(Box<Packing>),
 }
 
 /// Whether something waits for a core.
 pub fn is_waiting() -> bool {
+    #[cfg(feature = "packing")]
+    if packing::is_waiting() {
+        return true;
+    }
     guests::is_work_waiting()
-        || tasks::is_waiting()
-        || dirty_rate::next_due() <= timer::now()
-        || packing::is_waiting()
+        || TASKS.has_runnable(&STREAMS)
+        || MIGRATIONS.probes.next_due().0 <= timer::now()
 }
 
 /// When some core is to take up what rests now, by the counter.
 pub fn next_due() -> u64 {
-    dirty_rate::next_due().min(tasks::next_due())
+    MIGRATIONS.probes.next_due().0.min(TASKS.next_due().0)
 }
 
 /// The next that waits, for this core.
 pub fn next() -> Option<Work> {
     let placing = || guests::next_to_load().map(Work::Placing);
-    let carrying = || tasks::next().map(Work::Carrying);
-    let watching = || dirty_rate::next().map(Work::Watching);
-    let packing = || packing::next().map(Work::Packing);
-    placing()
-        .or_else(carrying)
-        .or_else(watching)
-        .or_else(packing)
+    let carrying = || TASKS.take_runnable(&STREAMS).map(Work::Carrying);
+    let watching = || MIGRATIONS.probes.take_due().map(Work::Watching);
+    #[cfg(feature = "packing")]
+    if let Some(packing) = packing::next() {
+        return Some(Work::Packing(packing));
+    }
+    placing().or_else(carrying).or_else(watching)
 }
 
 impl Work {
@@ -52,7 +58,8 @@ impl Work {
         match self {
             Self::Placing(placing) => placing.poll(host).map(Self::Placing),
             Self::Carrying(end) => end.poll(host).map(Self::Carrying),
-            Self::Watching(watch) => watch.poll().map(Self::Watching),
+            Self::Watching(watch) => watch.poll(host).map(Self::Watching),
+            #[cfg(feature = "packing")]
             Self::Packing(packing) => packing.poll(host).map(Self::Packing),
         }
     }

@@ -220,7 +220,11 @@ fn start() -> f64 {
 fn packing() -> [Value; 3] {
     let guest = Guest::debian("web", 1, "idle");
     let package = Package::of([guest]).on(&["alpha"]).pack("bench-packing");
-    let card = [
+    let image = paths::packing_image().display().to_string();
+    let options = [
+        // QEMU boots the last kernel that it is given.
+        "-kernel",
+        &image,
         "-global",
         "virtio-mmio.force-legacy=false",
         "-netdev",
@@ -228,9 +232,10 @@ fn packing() -> [Value; 3] {
         "-device",
         "virtio-net-device,netdev=wire",
     ];
-    let card = card.map(String::from);
+    let options = options.map(String::from);
     let machine = Machine::virt(1).counted();
-    let mut board = Board::boot_with("bench-packing", machine, Some(&package), &card).allow(LIFE);
+    let mut board =
+        Board::boot_with("bench-packing", machine, Some(&package), &options).allow(LIFE);
     board.expect("hearth-guest: idle", LIMIT);
     board.send(b"\x1dp");
     let line = board.expect("packing: ", LIMIT);

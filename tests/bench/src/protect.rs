@@ -112,7 +112,7 @@ impl Spent {
             return [0.0, 0.0, 0.0, 0.0, 0.0, el2_us];
         };
         let [a, b, c, d, e] =
-            [": ", " with ", " in ", "still for ", "have taken "].map(|it| number(told, it));
+            [": ", " with ", " in ", "paused for ", "have taken "].map(|it| number(told, it));
         [a, b, c, d, e, el2_us]
     }
 
@@ -125,7 +125,7 @@ impl Spent {
 /// Protects the first guest.
 fn protect(board: &mut Board) {
     board.send(b"\x1d1\x1dc");
-    board.expect(" has a backup", LIMIT);
+    board.expect(" has a standby", LIMIT);
 }
 
 /// Of a guest that changes every word of so many pages between two stops. All of them went before, so they are compared

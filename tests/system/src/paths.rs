@@ -20,6 +20,14 @@ pub fn image() -> PathBuf {
     std::env::var_os("HEARTH_IMAGE").map_or_else(|| made("target/hearth.img"), PathBuf::from)
 }
 
+/// The image that can measure page compression, from `scripts/build packing`.
+///
+/// # Panics
+/// If it is not there.
+pub fn packing_image() -> PathBuf {
+    made("target/hearth-packing.img")
+}
+
 /// The image with its symbols, as an ELF file; `HEARTH_ELF` names another.
 ///
 /// # Panics

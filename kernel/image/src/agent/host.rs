@@ -32,31 +32,29 @@ use cluster_proto::state::types::ReplicaObstacle;
 use cluster_proto::state::types::{DeviceSpec, Digest, Protection, Reason};
 use el2_hyp::gate::Ticks;
 use el2_hyp::guest::Stop;
-use el2_hyp::host::Host;
 use el2_hyp::sched::{Cap, Weight};
+use kernel::tasks::TaskHost;
 
 use super::BoardClusterState;
-use super::arrivals::is_freeing_slot;
 use super::copy::{GuestCopy, PendingMigration, PendingStandby};
-use super::saves::save_failure;
 use super::state::AgentHost;
 use crate::boot::image;
 use crate::clock::ticks_at;
 use crate::guests::{self, GuestEvent};
-use crate::migration::{events, inbox, progress};
 use crate::net::datagram::{BULK_PORT, FrameBuffer};
-use crate::protection::stats;
 use crate::run_queue;
+use crate::wiring::streams::{MIGRATIONS, PROTECTIONS, STREAMS};
 use crate::{console, disk, health, info, replication, volumes, warn};
 use kernel::agent::addresses::nic_counts;
 use kernel::agent::services;
+use kernel::agent::{arrivals, saves};
 use kernel::net::FrameBatch as _;
 use kernel::upgrade::SealedImage;
 
-impl<H: Host> AgentHost<'_, H> {
+impl<H: TaskHost> AgentHost<'_, H> {
     /// What became of a guest that the agent does not know yet.
     pub fn next_event(&mut self) -> Option<Local> {
-        while let Some(what) = events::take_event() {
+        while let Some(what) = STREAMS.events.pop() {
             match what {
                 Local::Stays {
                     guest,
@@ -64,7 +62,7 @@ impl<H: Host> AgentHost<'_, H> {
                     id,
                     reason,
                 } if id.is_of_file() => {
-                    self.note_save_failure(guest, epoch, id, save_failure(reason))
+                    saves::note_failure(self.state, StreamId { guest, epoch, id }, reason)
                 }
                 what => return Some(what),
             }
@@ -140,7 +138,7 @@ impl<H> Store for AgentHost<'_, H> {
     }
 }
 
-impl<H: Host> agent::AgentHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
+impl<H: TaskHost> agent::AgentHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
     fn send(&mut self, to: Destination, frame: &[u8]) {
         self.view.send_datagram(to, frame);
     }
@@ -192,7 +190,7 @@ impl<H: Host> agent::AgentHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
     }
 }
 
-impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
+impl<H: TaskHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
     fn start(
         &mut self,
         guest: GuestId,
@@ -201,7 +199,7 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
         state: &BoardClusterState,
     ) -> Result<(), Reason> {
         if let Some(id) = arrived {
-            return self.commit_arrival(guest, epoch, id);
+            return arrivals::commit(self.state, self.host, guest, epoch, id);
         }
         if state.replicas(guest).is_some()
             && let Err(why) = replication::prepare(state, guest, None)
@@ -238,7 +236,11 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
                 Ok(())
             }
             // A standby may have what it needs, and is about to give way.
-            Err(why) if why.is_out_of_resources() && is_freeing_slot(state) => Err(Reason::Busy),
+            Err(why)
+                if why.is_out_of_resources() && arrivals::is_freeing_slot(self.host, state) =>
+            {
+                Err(Reason::Busy)
+            }
             Err(why) => {
                 warn!("guest {name} cannot be started: {why}");
                 self.state.note_start(guest, Some(&why));
@@ -290,11 +292,11 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
     }
 
     fn checkpoints(&self) -> BoardCheckpoints {
-        stats::recent()
+        PROTECTIONS.stats.recent()
     }
 
     fn progress(&self, guest: GuestId) -> Option<Progress> {
-        progress::of(guest)
+        MIGRATIONS.progress.of(guest)
     }
 
     fn gear(&self, guest: GuestId, state: &BoardClusterState) -> Option<DeviceSpec> {
@@ -454,7 +456,7 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
         {
             copy.migration = copy.migration.filter(|ordered| ordered.id != id);
             copy.standby = copy.standby.filter(|ordered| ordered.id != id);
-            inbox::cancel(place, StreamId { guest, epoch, id });
+            STREAMS.inboxes.cancel(place, StreamId { guest, epoch, id });
         }
     }
 
@@ -464,13 +466,15 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
         {
             copy.epoch = to;
             guests::freeze(place);
-            inbox::cancel_any(place);
+            STREAMS.inboxes.cancel_any(place);
         }
     }
 
     fn brought(&self, guest: GuestId, epoch: Epoch, id: MigrationId) -> RestoreProgress {
         let epoch = Epoch(epoch.0 - 1);
-        inbox::arrival_status(StreamId { guest, epoch, id })
+        STREAMS
+            .inboxes
+            .arrival_status(StreamId { guest, epoch, id })
     }
 
     fn save(
@@ -480,12 +484,12 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
         id: MigrationId,
         at: Destination,
     ) -> Option<SaveRefusal> {
-        self.save_guest(StreamId { guest, epoch, id }, at)
+        saves::request(self.state, self.host, StreamId { guest, epoch, id }, at).err()
     }
 
     fn freeze(&mut self, guest: GuestId, epoch: Epoch) {
         if let Some(place) = self.state.slot_of(guest, epoch) {
-            self.cancel_save(place);
+            saves::cancel(self.state, &STREAMS, place);
             guests::freeze(place);
         }
     }
@@ -500,14 +504,14 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
         let Some(place) = self.state.slot_of(guest, epoch) else {
             return;
         };
-        if inbox::is_migrating_out(place) {
+        if STREAMS.inboxes.is_migrating_out(place) {
             // It may be another board's by now: its cards leave the network at once.
             guests::depart(self.host, place);
-            progress::has_left(guest, epoch);
-            inbox::cancel_any(place);
+            MIGRATIONS.progress.note_handed_over(guest, epoch);
+            STREAMS.inboxes.cancel_any(place);
         } else {
             guests::destroy(self.host, place);
-            inbox::wake(place);
+            STREAMS.inboxes.wake(place);
         }
     }
 

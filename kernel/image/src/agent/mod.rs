@@ -16,12 +16,8 @@
 //!
 //! **Locks.** The agent's is the first of all; only core 0 takes it, and never waits for it.
 
-mod arrivals;
-mod departures;
 mod host;
 mod load;
-mod saves;
-mod standbys;
 mod state;
 mod volumes;
 
@@ -53,11 +49,12 @@ use smoltcp::wire::EthernetAddress;
 
 use crate::clock::{now, ticks_at};
 use crate::host::CoreHost;
-use crate::migration::{events, pending};
 use crate::net::datagram::FRAME_BYTES;
 use crate::run_queue::MAX_BOARD_GUESTS;
+use crate::wiring::streams::STREAMS;
 use crate::{alert, disk, guests, info, led, memory, random, smp, wall_clock, warn};
 use crate::{image_streams, net};
+use kernel::agent::{arrivals, departures, standbys};
 use state::{AgentHost, State};
 
 /// The cluster state of a board.
@@ -274,8 +271,8 @@ pub fn is_due() -> bool {
     let datagram = || net::network().is_some_and(net::Network::has_datagram);
     guests::has_event()
         || disk::JOURNAL.has_progress()
-        || events::has_events()
-        || pending::has_pending()
+        || !STREAMS.events.is_empty()
+        || !STREAMS.pending.is_empty()
         || next_event() <= timer::now()
         || datagram()
 }
@@ -324,7 +321,7 @@ fn take_turn(host: &CoreHost, network: &'static net::Network) {
         }
     }
     image_streams::drain(|frame| agent.receive_stream(now(), frame, &mut hands));
-    hands.answer_pending_streams(agent, now());
+    arrivals::answer_pending(agent, &mut hands, host);
     while let Some(event) = hands.next_event() {
         agent.local(now(), event, &mut hands);
     }
@@ -342,12 +339,12 @@ fn take_turn(host: &CoreHost, network: &'static net::Network) {
     }
     if !agent.node().keeps_former_key() && hands.state.retire_former_key() {
         // Their streams would go on under the former key for ever.
-        (0..MAX_BOARD_GUESTS).for_each(standbys::replace_standby);
+        (0..MAX_BOARD_GUESTS).for_each(|slot| standbys::replace(&STREAMS, slot));
     }
-    hands.resume_arrivals();
-    hands.begin_migrations(agent.node().era());
-    hands.begin_protection(agent.node().era());
-    hands.drop_stale_arrivals(agent);
+    arrivals::resume_committed(hands.state, host);
+    departures::start_pending(hands.state, host, agent.node().era());
+    standbys::start_pending(hands.state, host, agent.node().era());
+    arrivals::drop_stale(hands.state, host, agent);
     hands.apply_shares(agent.node().cluster_state());
     hands.keep_volumes(agent);
     if let Some(package) = &hands.state.package

@@ -15,3 +15,9 @@ pub struct AgentHost<'a, H> {
     pub network: &'static Network,
     pub view: &'a Batch<'a, CoreHost>,
 }
+
+impl<H> AsMut<State> for AgentHost<'_, H> {
+    fn as_mut(&mut self) -> &mut State {
+        self.state
+    }
+}

@@ -1,14 +1,14 @@
 //! Volumes that another board has, too: what the cluster state says of them, and what their owners ask of it.
 
 use cluster_proto::state::types::Reason;
-use el2_hyp::host::Host;
+use kernel::tasks::TaskHost;
 
 use super::BoardAgent;
 use super::state::AgentHost;
 use crate::clock::now;
 use crate::{guests, replication};
 
-impl<H: Host> AgentHost<'_, H> {
+impl<H: TaskHost> AgentHost<'_, H> {
     /// Takes the word of either to the other.
     pub(super) fn keep_volumes(&mut self, agent: &mut BoardAgent) {
         if let Some(secret) = &self.state.secret {

@@ -24,7 +24,7 @@ use el2_hyp::volume::Sector;
 
 use super::ReplicatedDevice;
 use crate::guests;
-use crate::protection::traffic;
+use kernel::protection::Traffic;
 use reading::ReadState;
 
 /// The most requests that one guest can have in flight.
@@ -156,7 +156,7 @@ impl Requests {
     ) -> Result<(), Refused> {
         let checkpoint = guests::gate(device.address.guest).awaited();
         if checkpoint != 0 && operation == Operation::Write {
-            traffic::note_waiting(device.address.guest);
+            Traffic::of(&crate::host::CoreHost::current(), device.address.guest).note_output();
         }
         let kind = match operation {
             Operation::Read => Kind::Read,

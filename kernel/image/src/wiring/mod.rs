@@ -3,3 +3,4 @@
 pub mod disk;
 mod guests;
 mod net;
+pub mod streams;

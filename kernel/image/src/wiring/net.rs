@@ -9,9 +9,9 @@ use kernel::wall_clock::WallClock;
 use platform::nic::any::AnyNic;
 
 use crate::host::CoreHost;
-use crate::migration::inbox;
-use crate::protection::traffic;
+use crate::wiring::streams::STREAMS;
 use crate::{image_streams, net, replication, wall_clock};
+use kernel::protection::Traffic;
 
 impl NetHost for CoreHost {
     type Nic = AnyNic;
@@ -33,12 +33,12 @@ impl NetHost for CoreHost {
         frame: &Frame,
         batch: &impl FrameBatch,
     ) -> Forwarded {
-        traffic::send(guest, from, frame, batch)
+        Traffic::of(self, guest).hold_frame(from, frame, batch)
     }
 
     #[inline(always)]
     fn diverts_inbound(&self, guest: usize) -> bool {
-        traffic::diverts(guest)
+        Traffic::of(self, guest).is_input_diverted()
     }
 
     #[inline(always)]
@@ -49,7 +49,7 @@ impl NetHost for CoreHost {
         frame: &Frame,
         batch: &impl FrameBatch,
     ) -> Delivery {
-        traffic::receive(guest, to, frame, batch)
+        Traffic::of(self, guest).buffer_input(to, frame, batch)
     }
 
     #[inline]
@@ -57,12 +57,12 @@ impl NetHost for CoreHost {
         match peek(datagram) {
             Some((stream, _)) if stream.is_image() => image_streams::enqueue(datagram),
             Some((stream, _)) if stream.id.is_of_volumes() => replication::receive(datagram),
-            _ => inbox::receive(from, datagram),
+            _ => STREAMS.receive(from, datagram),
         }
     }
 
     #[inline]
     fn receive_loopback(&self, datagram: &[u8]) {
-        inbox::receive_loopback(datagram);
+        STREAMS.receive_loopback(datagram);
     }
 }

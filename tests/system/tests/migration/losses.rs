@@ -94,7 +94,7 @@ fn outcome(step: &Step, lost: End) -> (Option<bool>, usize, usize) {
 /// Later steps cannot be held, only be noticed: the source has asked for the hand-over, the guest goes on at the
 /// destination.
 const ASKED: &str = "guest web is at board";
-const GOES_ON: &str = "guest 0 has come and goes on here";
+const GOES_ON: &str = "guest 0 has arrived and resumes here";
 
 /// How long a cable is cut: longer than a source waits for a destination that is silent, 3 s, so that no move goes on
 /// behind it.
@@ -169,7 +169,12 @@ fn at_each_step(test: &str, gic: &str, lost: End, how: Loss) {
         let holder = step.holder.board(at);
         let from = end(&cluster, holder);
         cluster.good(&["lab", "type", holder, &format!(r"\x1dh{}", step.key)]);
-        says(&cluster, holder, &from, "hold: the next move waits before");
+        says(
+            &cluster,
+            holder,
+            &from,
+            "hold: the next migration waits before",
+        );
         order(&cluster, at);
         says(&cluster, holder, &from, "hold: guest web waits before");
         lose(&cluster, at, (lost, how), Some(holder));

@@ -134,7 +134,7 @@ fn a_guests_clients_stay_connected_while_it_moves() {
         loop {
             client.keeps(VALUES, VALUE_BYTES, n);
             let said = lab.good(&["log", "board-1"]);
-            assert!(!said.contains("does not move"), "{said}");
+            assert!(!said.contains("cannot migrate"), "{said}");
             if said.matches("has moved: ").count() == n {
                 break;
             }
