@@ -16,6 +16,7 @@ const ID: Range<usize> = 64..72;
 const MEMORY_MAX: u64 = 64 << 20;
 
 /// An image for boards.
+#[derive(Clone)]
 pub struct BoardImage {
     /// Its bytes.
     pub bytes: Vec<u8>,

@@ -8,11 +8,6 @@
 //! and [`manual`] writes man pages and shell completions. [`witness`] votes in a cluster, [`lab`] runs boards under
 //! QEMU, and [`drill`] judges how they fail.
 
-#[allow(
-    dead_code,
-    reason = "what the client library has replaced goes with the last long operation"
-)]
-mod cluster;
 mod commands;
 mod flash;
 mod image;
@@ -51,7 +46,7 @@ struct Arguments {
 /// What to do.
 #[derive(Subcommand)]
 enum Command {
-    Apply(cluster::apply::Arguments),
+    Apply(commands::apply::Arguments),
     /// Turn failover on, for a board or everywhere.
     Arm(commands::maintain::Arming),
     Balance(commands::balance::Arguments),
@@ -59,7 +54,7 @@ enum Command {
     Completions(manual::Completions),
     /// Turn failover off, for a board or everywhere.
     Disarm(commands::maintain::Arming),
-    Down(cluster::up::Down),
+    Down(commands::up::Down),
     Drain(commands::maintain::Drain),
     Drill(drill::Arguments),
     Events(commands::events::Arguments),
@@ -70,8 +65,8 @@ enum Command {
     Lab(lab::Arguments),
     Manual(manual::Pages),
     Metrics(commands::metrics::Arguments),
-    Migrate(cluster::migrate::Arguments),
-    New(cluster::new::Arguments),
+    Migrate(commands::migrate::Arguments),
+    New(commands::new::Arguments),
     Pack(pack::Arguments),
     Protect(commands::protect::Arguments),
     Reform(commands::maintain::Reform),
@@ -82,9 +77,9 @@ enum Command {
     Symbolize(symbolize::Arguments),
     Top(commands::top::Arguments),
     Undrain(commands::maintain::Undrain),
-    Up(Box<cluster::up::Up>),
-    Upgrade(cluster::upgrade::Arguments),
-    Volume(volume::Arguments),
+    Up(Box<commands::up::Up>),
+    Upgrade(commands::upgrade::Arguments),
+    Volume(commands::volume::Arguments),
     Why(commands::why::Arguments),
     Witness(witness::Arguments),
 }
@@ -95,7 +90,7 @@ pub fn main() -> ExitCode {
     start_tracing(arguments.verbose);
     let json = arguments.json;
     let outcome = match &arguments.command {
-        Command::Apply(command) => adapt(cluster::apply::run(command), Code::Failed),
+        Command::Apply(command) => commands::apply::run(command),
         Command::Arm(command) => commands::maintain::set_armed(command, true),
         Command::Balance(command) => commands::balance::run(command),
         Command::Board(command) => commands::board::run(command, json),
@@ -105,15 +100,15 @@ pub fn main() -> ExitCode {
             return ExitCode::SUCCESS;
         }
         Command::Disarm(command) => commands::maintain::set_armed(command, false),
-        Command::Down(command) => adapt(cluster::up::down(command), Code::Failed),
+        Command::Down(command) => commands::up::down(command),
         Command::Drain(command) => commands::maintain::drain(command),
         Command::Events(command) => commands::events::run(command, json),
         Command::Flash(command) => adapt(flash::run(command), Code::File),
         Command::Group(command) => commands::group::run(command),
         Command::Guest(command) => commands::guest::run(command, json),
         Command::Metrics(command) => commands::metrics::run(command),
-        Command::Migrate(command) => adapt(cluster::migrate::run(command), Code::Failed),
-        Command::New(command) => adapt(cluster::new::run(command), Code::Failed),
+        Command::Migrate(command) => commands::migrate::run(command),
+        Command::New(command) => commands::new::run(command),
         Command::Protect(command) => commands::protect::run(command),
         Command::Scale(command) => commands::scale::run(command),
         Command::Reform(command) => commands::maintain::reform(command),
@@ -121,8 +116,8 @@ pub fn main() -> ExitCode {
         Command::Status(command) => commands::status::run(command, json),
         Command::Top(command) => commands::top::run(command, json),
         Command::Undrain(command) => commands::maintain::undrain(command),
-        Command::Up(command) => adapt(cluster::up::up(command), Code::Failed),
-        Command::Upgrade(command) => adapt(cluster::upgrade::run(command), Code::Failed),
+        Command::Up(command) => commands::up::up(command),
+        Command::Upgrade(command) => commands::upgrade::run(command),
         Command::Why(command) => commands::why::run(command),
         Command::Witness(command) => adapt(witness::run(command, json), Code::Failed),
         Command::Drill(command) => adapt(drill::run(command, json), Code::Failed),
@@ -131,7 +126,7 @@ pub fn main() -> ExitCode {
         Command::Pack(command) => adapt(pack::run(command), Code::File),
         Command::Show(command) => adapt(show::run(command), Code::File),
         Command::Symbolize(command) => adapt(symbolize::run(command), Code::File),
-        Command::Volume(command) => adapt(volume::run(command), Code::Failed),
+        Command::Volume(command) => commands::volume::run(command),
     };
     finish(outcome, json)
 }
@@ -166,11 +161,46 @@ mod tests {
         assert!(parses("hearth migrate web --cancel --json"));
         for wrong in [
             "hearth migrate",
-            "hearth migrate web --patience 9",
+            "hearth migrate web --no-wait --patience 9",
             "hearth migrate web --cancel --to beta",
             "hearth migrate web --cancel --follow",
         ] {
             assert!(!parses(wrong), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn long_operations_share_the_waiting_options() {
+        for command in [
+            "apply",
+            "up",
+            "migrate web",
+            "guest create web.toml",
+            "volume create data --size 1M",
+            "volume grow data --size 2M",
+            "volume snapshot data old",
+            "volume check data --repair",
+            "volume copies data 2",
+            "volume move web",
+        ] {
+            for option in ["--wait", "--no-wait", "--timeout 9"] {
+                assert!(
+                    parses(&format!("hearth {command} {option}")),
+                    "{command} {option}"
+                );
+            }
+        }
+        // These do their work in this process.
+        for command in [
+            "upgrade --trial-timeout 9",
+            "guest save web",
+            "guest restore web --from file",
+            "volume import data file",
+            "volume export data file",
+            "flash cluster.toml -o file",
+        ] {
+            assert!(parses(&format!("hearth {command} --wait")), "{command}");
+            assert!(!parses(&format!("hearth {command} --no-wait")), "{command}");
         }
     }
 

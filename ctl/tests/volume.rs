@@ -374,7 +374,7 @@ fn mistakes_are_told_with_what_to_do() {
                 "create", "disk.img", "more", "--from", "image", "--size", "4M",
             ],
             3,
-            "give a greater --size",
+            "give a larger --size",
         ),
         (
             &["create", "disk.img", "more", "--from", "empty"],
@@ -389,7 +389,7 @@ fn mistakes_are_told_with_what_to_do() {
         (
             &["import", "disk.img", "data", "image"],
             3,
-            "make a greater volume",
+            "make a larger volume",
         ),
         (&["export", "disk.img", "web", "out"], 3, "it has: data"),
     ];

@@ -12,7 +12,7 @@ describe alpha beta gamma >"$HEARTH_CLUSTER"
 hearth apply --yes
 renew 3 alpha beta gamma
 hearth lab sleep 1s
-hearth apply --dry-run | grep 'as its description says'
+hearth apply --dry-run | grep 'matches its configuration'
 
 for board in alpha beta gamma; do hearth lab faults "$board" --from --delay 400ms --jitter 500ms; done
 hearth lab sleep 20s

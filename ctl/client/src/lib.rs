@@ -45,31 +45,47 @@
 //! | talking to boards | [`clock`], [`transport`], [`connection`], [`submit`], [`wait`] |
 //! | queries | [`status`], [`why`], [`events`], [`metrics`] |
 //! | boards and guests | [`boards`], [`guests`], [`migrate`], [`scheduling`], [`protection`], [`replicas`] |
+//! | guests' files and data | [`create`], [`volumes`], [`save`], [`restore`] |
+//! | the whole cluster | [`startup`], [`apply`], [`lock`], [`upgrade`] |
 //! | load balancing | [`services`], [`groups`] |
 //! | vocabulary | [`ids`], [`words`] |
 
+pub mod apply;
 pub mod boards;
 pub mod clock;
 mod config;
 pub mod connection;
+pub mod create;
 mod environment;
 mod error;
 pub mod events;
 pub mod groups;
 pub mod guests;
 pub mod ids;
+mod load;
+pub mod lock;
 pub mod metrics;
 pub mod migrate;
+mod partial_file;
 mod plan;
+mod planned;
 mod progress;
 pub mod protection;
 pub mod replicas;
+pub mod restore;
+pub mod save;
+mod saved;
 pub mod scheduling;
 pub mod services;
+mod standalone;
+pub mod startup;
 pub mod status;
 pub mod submit;
 pub mod testing;
 pub mod transport;
+pub mod upgrade;
+mod upload;
+pub mod volumes;
 pub mod wait;
 pub mod why;
 pub mod words;
@@ -79,5 +95,6 @@ pub use connection::{Client, ClusterView};
 pub use environment::{CancelToken, Environment};
 pub use error::{Code, ConfigProblem, Error, Result, WithCode};
 pub use plan::{Done, Plan, Preview};
+pub use planned::{Cancellable, Loss, LossKind, Planned, VolumeSize};
 pub use progress::{Meter, Progress, ProgressSink};
 pub use wait::{Wait, Waited};

@@ -2,12 +2,11 @@
 
 use clap::{Args, Subcommand};
 use hearth_client::guests::lifecycle::{self, PowerAction, PowerRequest};
-use hearth_client::{Code, Plan as _, Result, Wait, status};
+use hearth_client::{Plan as _, Result, Wait, status};
 use hearth_common::report::EXIT_CODES;
 
-use super::output::adapt;
 use super::{Output, Target, WaitOptions, console, execute};
-use crate::cluster::{create, restore, save};
+use super::{create, restore, save};
 
 /// The limit of `--wait` without `--timeout`.
 const DEFAULT_TIMEOUT: Wait = Wait::Seconds(60);
@@ -87,9 +86,9 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
             Ok(Output::done(&plan.execute(client)?))
         }),
         Command::Console(arguments) => console::run(arguments, json),
-        Command::Create(arguments) => adapt(create::run(arguments), Code::Failed),
-        Command::Save(arguments) => adapt(save::run(arguments), Code::Failed),
-        Command::Restore(arguments) => adapt(restore::run(arguments), Code::Failed),
+        Command::Create(arguments) => create::run(arguments),
+        Command::Save(arguments) => save::run(arguments),
+        Command::Restore(arguments) => restore::run(arguments),
     }
 }
 

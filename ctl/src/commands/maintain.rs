@@ -25,7 +25,7 @@ pub struct Drain {
     cancel: bool,
     /// The longest pause of each guest during its migration, in milliseconds: 2 to 10,000 (see `hearth migrate
     /// --help`).
-    #[arg(long, value_name = "MS", value_parser = crate::cluster::migrate::downtime())]
+    #[arg(long, value_name = "MS", value_parser = super::migrate::downtime())]
     downtime: Option<u16>,
     #[command(flatten)]
     target: Target,

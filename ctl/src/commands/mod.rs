@@ -3,23 +3,34 @@
 //!
 //! They share `target` (which cluster), `waiting` (`--wait`, `--timeout` and Ctrl-C), `confirm` and `output`.
 
+pub mod apply;
 pub mod balance;
 pub mod board;
 mod confirm;
 mod console;
+mod create;
 pub mod events;
+pub mod execute;
 pub mod group;
 pub mod guest;
 pub mod key;
 pub mod maintain;
 pub mod metrics;
+pub mod migrate;
+pub mod new;
 pub mod output;
 pub mod protect;
+mod quick;
+mod restore;
+mod save;
 pub mod scale;
 pub mod service;
 pub mod status;
 mod target;
 pub mod top;
+pub mod up;
+pub mod upgrade;
+pub mod volume;
 mod waiting;
 pub mod why;
 

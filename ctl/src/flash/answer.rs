@@ -49,7 +49,8 @@ impl SdCard {
         path: PathBuf,
         packed: &Packed,
         layout: &Layout,
-        (content, firmware): (u64, Option<&str>),
+        content: u64,
+        firmware: Option<&str>,
     ) -> Self {
         let partition = |purpose, extent: Extent, used_bytes| Partition {
             purpose,
@@ -107,7 +108,7 @@ impl fmt::Display for SdCard {
         let (path, size) = (path.display(), Size(*bytes));
         writeln!(
             f,
-            "{path} is a card of {size} for board {board} of cluster {cluster}:"
+            "{path} is an SD card image of {size} for board {board} of cluster {cluster}:"
         )?;
         for (partition, number) in self.partitions.iter().zip(1..) {
             let (purpose, mib) = (partition.purpose, (partition.sectors * SECTOR_BYTES) >> 20);

@@ -103,7 +103,8 @@ impl Contents<'_> {
 /// Writes an empty table of volumes, as `hearth volume init` does; how many bytes of the partition have a meaning then.
 fn init_volume_table(image: &File, extent: Extent) -> io::Result<u64> {
     let table = Table::new(extent.sectors());
-    let mut table = table.ok_or_else(|| io::Error::other("the card has no room for volumes"))?;
+    let mut table =
+        table.ok_or_else(|| io::Error::other("the SD card has no space for volumes"))?;
     for copy in table.commit_pair() {
         let at = extent.first().0 + copy.start.0;
         image.write_all_at(&copy.bytes[..], at * SECTOR_BYTES)?;

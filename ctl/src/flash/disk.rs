@@ -52,22 +52,22 @@ impl System<'_> {
         if folder.join("partition").exists() {
             let disk = folder.parent().map(name).unwrap_or_default();
             return Err(format!(
-                "it is a partition, and a card is a whole disk: /dev/{disk}"
+                "it is a partition, and an SD card is a whole disk: /dev/{disk}"
             ));
         }
         let disk = self.describe(&folder);
         if disk.bytes == 0 {
-            return Err("there is no card in it".into());
+            return Err("there is no SD card in it".into());
         }
         if value(&folder, "ro") == "1" {
             return Err(
-                "it is write-protected: many cards have a slide for that at their edge".into(),
+                "it is write-protected: many SD cards have a switch for that at their edge".into(),
             );
         }
         self.check_unused(&folder)?;
         if !disk.is_removable && !takes_fixed {
             return Err(format!(
-                "it is built in ({disk}), and no card: look again which one you mean (`lsblk`); --fixed writes to it all the same"
+                "it is built in ({disk}), and not an SD card: check which one you mean (`lsblk`); --fixed writes to it all the same"
             ));
         }
         Ok(disk)

@@ -143,11 +143,11 @@ fn what_is_no_whole_disk_with_a_card_in_it_is_refused() {
     let fake = Fake::new();
     fake.refuses(
         "8:17",
-        "it is a partition, and a card is a whole disk: /dev/sdb",
+        "it is a partition, and an SD card is a whole disk: /dev/sdb",
     );
     fake.refuses("8:99", "no disk that this system knows");
     fake.write("sys/devices/sdb/ro", "1\n");
     fake.refuses("8:16", "write-protected");
     fake.write("sys/devices/sdb/size", "0\n");
-    fake.refuses("8:16", "there is no card in it");
+    fake.refuses("8:16", "there is no SD card in it");
 }

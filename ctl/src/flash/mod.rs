@@ -23,6 +23,7 @@ use hearth_common::report::{EXIT_CODES, Failure};
 use hearth_common::source::Source;
 use hearth_pack::{self as pack, Packed, Size};
 
+use crate::commands::execute::AlwaysWaits;
 use crate::image::BoardImage;
 use answer::{Flashed, SdCard};
 use contents::Contents;
@@ -39,30 +40,30 @@ const PACKAGE_MAX: u64 = 700 << 20;
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
 pub struct Arguments {
-    /// The description of the cluster.
+    /// The cluster's configuration.
     cluster: PathBuf,
-    /// Which of the cluster's boards the card is for; needed where there are several.
+    /// Which of the cluster's boards the SD card is for; needed where there are several.
     #[arg(long, value_name = "NAME")]
     board: Option<String>,
     /// Make the images of all boards: NAME.img in the folder that -o names.
     #[arg(long, conflicts_with_all = ["board", "to"])]
     all: bool,
-    /// The image to make, for any program that writes images to cards.
+    /// The image to make, for any program that writes images to SD cards.
     #[arg(short, long, value_name = "FILE", required_unless_present = "to")]
     output: Option<PathBuf>,
     /// Replace images that exist. Volumes in them are lost.
     #[arg(long, conflicts_with = "to")]
     force: bool,
-    /// The image's size, as 16G or 4096M; 4G unless told.
+    /// The image's size, as 16G or 4096M; 4G by default.
     #[arg(long, value_parser = Size::parse, conflicts_with = "to")]
     size: Option<u64>,
-    /// Write to the card in this disk, /dev/sdX or the like. All that is on it is lost.
+    /// Write to the SD card in this device, /dev/sdX or the like. Everything on it is lost.
     #[arg(long, value_name = "DISK", conflicts_with = "output")]
     to: Option<PathBuf>,
-    /// Do not ask before the card is written.
+    /// Do not ask before the SD card is written.
     #[arg(long, requires = "to")]
     yes: bool,
-    /// Write even to a disk that cannot be taken out.
+    /// Write even to a disk that is not removable.
     #[arg(long, requires = "to")]
     fixed: bool,
     /// The cluster's key; otherwise what cluster.toml says, or cluster.key beside it.
@@ -71,9 +72,11 @@ pub struct Arguments {
     /// The board's image; otherwise the one of this program.
     #[arg(long, value_name = "FILE")]
     image: Option<PathBuf>,
-    /// A folder with the Raspberry Pi's own files; otherwise they are fetched from Debian, once.
+    /// A folder with the Raspberry Pi's firmware; otherwise it is fetched from Debian, once.
     #[arg(long, value_name = "FOLDER")]
     firmware: Option<PathBuf>,
+    #[command(flatten)]
+    wait: AlwaysWaits,
 }
 
 const EXAMPLES: &str = "\
@@ -85,7 +88,7 @@ Examples:
 /// Makes cards.
 ///
 /// # Errors
-/// Mistakes in the description, no place for the card, or one that may not be overwritten.
+/// Mistakes in the configuration, no place for the card, or one that may not be overwritten.
 pub fn run(arguments: &Arguments) -> Result<Flashed, Failure> {
     let cards = if arguments.all {
         all_boards(arguments)?
@@ -121,7 +124,7 @@ fn output(arguments: &Arguments) -> Result<PathBuf, Failure> {
         .ok_or_else(|| Failure::Trouble("give -o or --to".into()))
 }
 
-/// The boards of the description, each with its image's path.
+/// The boards of the configuration, each with its image's path.
 fn all_boards(arguments: &Arguments) -> Result<Vec<(Option<String>, PathBuf)>, Failure> {
     let folder = output(arguments)?;
     let source = Source::read(&arguments.cluster)?;
@@ -147,7 +150,8 @@ pub fn boot_partition(
     file: &File,
     sectors: u64,
     board: &str,
-    (image, package): (&[u8], &Path),
+    image: &[u8],
+    package: &Path,
     firmware: &Firmware,
 ) -> io::Result<u64> {
     let extent = Extent::new(Sector(0), sectors).ok_or(io::ErrorKind::InvalidInput)?;
@@ -200,7 +204,7 @@ fn make(
             "{board} is a witness, and no board: `hearth witness` runs it on any machine"
         )));
     }
-    let trouble = |error| Failure::file("make a card of", &package, error);
+    let trouble = |error| Failure::file("make an SD card image of", &package, error);
     check_package(package.metadata().map_err(trouble)?.len())?;
     let contents = Contents {
         board,
@@ -212,11 +216,17 @@ fn make(
     let content = contents.length().map_err(trouble)?;
     let layout = Layout::new(target.bytes(), content).map_err(|least| target.too_small(least))?;
     let path = target.fill(&scratch, board, |file| contents.write(file, &layout))?;
-    let content = (content, firmware.remark());
-    Ok(SdCard::new(path, &packed, &layout, content))
+    Ok(SdCard::new(
+        path,
+        &packed,
+        &layout,
+        content,
+        firmware.remark(),
+    ))
 }
 
-/// Gives a key that `sudo hearth flash` has just made to whom the description belongs: he is to use it without `sudo`.
+/// Gives a key that `sudo hearth flash` has just made to whom the configuration belongs: he is to use it without
+/// `sudo`.
 fn leave_to_owner(configuration: &Path, packed: &Packed) {
     let Ok(owner) = fs::metadata(configuration) else {
         return;

@@ -140,14 +140,14 @@ impl Target {
     pub fn too_small(&self, least: u64) -> Failure {
         match self {
             Self::Image { .. } => Failure::Trouble(format!(
-                "a card for this board has at least {0}: give --size {1}M or more",
+                "an SD card for this board has at least {0}: give --size {1}M or more",
                 Size(least),
                 least >> 20
             )),
             Self::Disk { path, disk, .. } => path_error(
                 path,
                 format!(
-                    "this card ({disk}) is too small: take one with at least {}",
+                    "this SD card ({disk}) is too small: take one with at least {}",
                     Size(least)
                 ),
             ),
@@ -231,7 +231,7 @@ fn ask(path: &Path, disk: &Disk, board: &str) -> Result<(), Failure> {
 }
 
 fn question(path: &Path, disk: &Disk, board: &str) -> String {
-    losses(path, disk) + &format!(" Write the card of board {board} to it? Type yes: ")
+    losses(path, disk) + &format!(" Write the SD card of board {board} to it? Type yes: ")
 }
 
 /// What is on a disk, and that it will be lost.
@@ -277,14 +277,14 @@ fn describe(why: &WriteError) -> String {
         WriteError::Cancelled => ("stopped".into(), "run this again to write it whole"),
         WriteError::System(doing, error) => (
             format!("{doing} failed ({error})"),
-            "put it in anew and try again, or take another card",
+            "reinsert it and try again, or take another SD card",
         ),
         WriteError::Mismatch(at) => (
             format!("what it gives back at byte {at} is not what was written"),
-            "it is worn out, or smaller than it says: take another card",
+            "it is worn out, or smaller than it says: take another SD card",
         ),
     };
-    format!("{what}. The card is not complete, and no board boots from it: {advice}")
+    format!("{what}. The SD card is not complete, and no board boots from it: {advice}")
 }
 
 #[cfg(test)]

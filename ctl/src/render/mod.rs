@@ -3,6 +3,7 @@
 mod events;
 mod groups;
 mod migrate;
+mod operations;
 pub mod progress;
 mod services;
 mod short;
@@ -10,6 +11,7 @@ mod status;
 pub mod table;
 pub mod time;
 mod top;
+mod volumes;
 mod why;
 
 use std::fmt;

@@ -22,6 +22,7 @@ use cluster_proto::node::{FrameKey, Recovered, Setup};
 use cluster_proto::package::{Package, Settings};
 use cluster_proto::service::time::Source;
 use cluster_proto::wire::auth::ClusterKey;
+use hearth_client::Done;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_common::state;
@@ -31,9 +32,8 @@ use hearth_pack::{self as pack, secret};
 use lab_clock::{Instant, instant};
 use serde::Serialize;
 
-use crate::cluster::clock::own_ms;
-use crate::cluster::orders::Done;
-use crate::cluster::reach::Target;
+use crate::commands::Target;
+use crate::render;
 use host::Host;
 use journal::{Journal, RecoveredState};
 
@@ -132,7 +132,8 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
     let mut tell_at = Instant::now();
     while !interrupt.wait(Duration::ZERO) {
         if Instant::now() >= tell_at {
-            agent.set_time(now(), Source::Witness, own_ms());
+            let unix_ms = lab_clock::instant::since_epoch().as_millis().try_into();
+            agent.set_time(now(), Source::Witness, unix_ms.unwrap_or(u64::MAX));
             tell_at = Instant::now() + TELL_TIME;
         }
         turn(&mut agent, &mut host);
@@ -146,7 +147,8 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
         }
         teller.watch(&agent);
     }
-    Ok(Done::new(format!("witness {} has ended; it remembers", identity.name)).into())
+    let done = Done::new(format!("witness {} has ended; it remembers", identity.name));
+    Ok(Answer::new(render::text(&done), &done))
 }
 
 /// Takes in one datagram, or lets time pass, and does what follows.

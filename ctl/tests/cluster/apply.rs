@@ -13,7 +13,7 @@ fn a_description_is_carried_out_and_an_older_one_is_not() {
     boards.well();
     let configuration = boards.path("cluster.toml");
     let same = boards.says(0, &["apply"]);
-    assert!(same.contains("is as its description says"), "{same}");
+    assert!(same.contains("matches its configuration"), "{same}");
     let before = fs::read_to_string(&configuration).unwrap();
     let lock = fs::read_to_string(boards.path("cluster.lock")).unwrap();
 
@@ -43,13 +43,13 @@ fn a_description_is_carried_out_and_an_older_one_is_not() {
         );
     }
     let again = boards.says(0, &["apply", "--dry-run"]);
-    assert!(again.contains("is as its description says"), "{again}");
+    assert!(again.contains("matches its configuration"), "{again}");
 
     // Somebody has an older copy of both files.
     fs::write(&configuration, before).unwrap();
     fs::write(boards.path("cluster.lock"), lock).unwrap();
     let refused = boards.says(3, &["apply", "--yes"]);
-    assert!(refused.contains("was carried out already"), "{refused}");
+    assert!(refused.contains("was applied already"), "{refused}");
 }
 
 #[test]

@@ -63,5 +63,5 @@ fn a_guest_is_made_while_the_cluster_runs() {
     let events = boards.says(0, &["events"]);
     assert!(events.contains("  late was made: an operator"), "{events}");
     let text = boards.says(0, &["guest", "create", "last.toml"]);
-    assert!(text.contains("guest last is made"), "{text}");
+    assert!(text.contains("guest last is created"), "{text}");
 }

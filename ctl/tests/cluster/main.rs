@@ -372,7 +372,7 @@ fn a_guest_is_moved_while_it_runs() {
     let status = boards.well();
     assert_eq!(named(&status, "guests", "web")["moves_to"], home);
     let text = boards.says(1, &["migrate", "web", "--follow", "--timeout", "1"]);
-    assert!(text.contains("and goes on moving"), "{text}");
+    assert!(text.contains("and keeps migrating"), "{text}");
     let other = NAMES.iter().find(|name| ![home, there].contains(name));
     let text = boards.says(3, &["migrate", "web", "--to", other.unwrap()]);
     assert!(
@@ -383,7 +383,7 @@ fn a_guest_is_moved_while_it_runs() {
     );
     let text = boards.says(0, &["migrate", "web", "--cancel"]);
     assert!(
-        text.contains(&format!("its move to {home} is called off")),
+        text.contains(&format!("its migration to {home} is cancelled")),
         "{text}"
     );
     let text = boards.says(3, &["migrate", "web", "--cancel"]);

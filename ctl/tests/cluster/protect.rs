@@ -133,7 +133,7 @@ fn a_description_protects_and_is_changed_without_a_restart() {
         &boards,
         0,
         "guest create --name late --kernel kernel --memory 16 --protect",
-        &["is made"],
+        &["is created"],
     );
     boards.well();
     says(&boards, 0, "protect late", &["is protected (memory)"]);

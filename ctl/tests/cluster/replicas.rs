@@ -43,7 +43,7 @@ fn a_guest_waits_for_a_board_with_all_its_data_or_goes_on_by_force() {
     let text = boards.says(3, &["guest", "save", "web"]);
     assert!(text.contains("has no disk with volumes"), "{text}");
     let text = boards.says(0, &["apply", "--dry-run"]);
-    assert!(text.contains("as its description says"), "{text}");
+    assert!(text.contains("matches its configuration"), "{text}");
 
     // The other board takes over, and nobody brings the first one up to date.
     boards.apart(true);
@@ -78,13 +78,13 @@ fn a_guest_waits_for_a_board_with_all_its_data_or_goes_on_by_force() {
     let force = ["volume", "force", "web", "--board", home];
     let text = boards.says(3, &force);
     for told in [
-        &format!("whatever web wrote since {home} was last in step"),
+        &format!("whatever web wrote since {home} was last in sync"),
         "nobody is there to ask: --yes carries it out",
     ] {
         assert!(text.contains(told), "{text}");
     }
     let text = boards.says(0, &[&force[..], &["--yes"]].concat());
-    let goes = format!("web goes on from the copy of its volumes on {home}");
+    let goes = format!("web continues from the copy of its volumes on {home}");
     assert!(text.contains(&goes), "{text}");
     boards.eventually(&["why", "web"], |why| {
         why["phase"] == "running" && why["board"] == home

@@ -258,7 +258,11 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
         _: Destination,
     ) -> Option<SaveRefusal> {
         // A fake guest has no memory to save.
-        Some(SaveRefusal::NotHere)
+        Some(if self.script.is_busy {
+            SaveRefusal::Busy
+        } else {
+            SaveRefusal::NotHere
+        })
     }
 
     fn protect(

@@ -34,7 +34,7 @@ pub struct Script {
     pub consoles: Consoles,
     /// What the data plane reports about services.
     pub switches: Switches,
-    /// True while boards answer every start with `Busy`.
+    /// True while boards answer every start and save with `Busy`.
     pub is_busy: bool,
     /// The message with which every start fails.
     pub start_error: Option<&'static str>,

@@ -11,7 +11,7 @@ use super::progress::{Downtime, MigrationProgress, with_progress};
 use super::stage::{self, MigrationWatch, Stage};
 use crate::clock::Stopwatch;
 use crate::ids::ReasonId;
-use crate::submit::{accepted, share_cores};
+use crate::submit::{refusal_code, share_cores};
 use crate::wait::wait_until;
 use crate::{Client, ClusterView, Result, Waited, words};
 
@@ -28,7 +28,7 @@ pub struct Migration {
 }
 
 /// What has become of a migration.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MigrationReport {
     /// A summary sentence.
     pub done: String,
@@ -163,10 +163,8 @@ pub fn propose(
     let Outcome::Refused { why } = outcome else {
         return Ok(());
     };
-    let why = stage::refusal(&client.view()?, guest, to, why);
-    accepted(outcome)
-        .map(drop)
-        .map_err(|error| error.map_message(|_| format!("the cluster refuses: {why}")))
+    let text = stage::refusal(&client.view()?, guest, to, why);
+    Err(refusal_code(why).error(format!("the cluster refuses: {text}")))
 }
 
 /// A migration as this client has seen it so far. All times count from the request.
@@ -198,16 +196,15 @@ impl Tracker {
         }
     }
 
-    /// Takes in what is seen of it.
-    pub fn update(&mut self, view: &ClusterView, since_order: Duration) {
+    fn update(&mut self, view: &ClusterView, elapsed: Duration) {
         self.stage = self.watched.stage(view);
         if !matches!(self.stage, Stage::Ordered | Stage::Copying) {
-            self.after.get_or_insert(since_order);
+            self.after.get_or_insert(elapsed);
         }
         self.report = report(view, &self.watched, self.stage, self.after);
     }
 
-    pub fn ended(&self) -> bool {
+    fn ended(&self) -> bool {
         !matches!(
             self.stage,
             Stage::Ordered | Stage::Copying | Stage::HandedOver
@@ -232,13 +229,13 @@ impl Tracker {
         line.text.clone()
     }
 
-    /// What is told if nobody waits for the end any longer.
-    pub fn unfinished(&self) -> MigrationReport {
+    /// The report for a caller that has stopped waiting.
+    fn unfinished(&self) -> MigrationReport {
         let guest = &self.report.guest;
         let done = match self.stage {
             Stage::HandedOver => format!("{}, and does not run there yet", self.report.done),
             _ => format!(
-                "{}, and goes on moving; `hearth migrate {guest} --cancel` calls that off",
+                "{}, and keeps migrating; `hearth migrate {guest} --cancel` cancels that",
                 self.report.done
             ),
         };
@@ -250,7 +247,7 @@ impl Tracker {
     }
 }
 
-/// What there is to say of a move in that stage.
+/// Describes a migration at `stage`.
 fn report(
     view: &ClusterView,
     watched: &MigrationWatch,
@@ -289,14 +286,18 @@ fn report(
         Stage::Ended { handed, reason } => {
             let why = words::reason(reason);
             let what = if handed {
-                format!("was handed over to {there} in epoch {epoch}, and did not go on there")
+                format!("was handed over to {there} in epoch {epoch}, and did not resume there")
             } else {
                 format!("did not move, and left {from} otherwise{took}")
             };
             let done = format!("{guest} {what}: {why} ({where_is})");
             (MigrationOutcome::Lost, Some(why), done)
         }
-        Stage::Gone => (MigrationOutcome::Lost, None, format!("{guest} is no more")),
+        Stage::Gone => (
+            MigrationOutcome::Lost,
+            None,
+            format!("{guest} has been deleted"),
+        ),
     };
     let handed = matches!(
         stage,
@@ -310,7 +311,10 @@ fn report(
         outcome,
         epoch: handed.then_some(epoch.0),
         reason: reason.map(String::from),
-        reason_id: None,
+        reason_id: match stage {
+            Stage::Aborted(reason) | Stage::Ended { reason, .. } => Some(reason.into()),
+            _ => None,
+        },
         timed_out: false,
         seconds,
         progress: MigrationProgress::of(view, watched.guest).filter(|_| stage == Stage::Copying),
@@ -319,5 +323,137 @@ fn report(
             MigrationOutcome::Moving => None,
             outcome => Some(outcome == MigrationOutcome::Moved),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_proto::state::types::{Observation, Operation, Reason, Wanted};
+
+    use super::*;
+    use crate::testing::{ALPHA, BETA, GAMMA, Scene, WEB};
+
+    /// A cluster in which `web` migrates to gamma.
+    fn moving() -> (Scene, Tracker) {
+        let mut scene = Scene::new();
+        let watched = MigrationWatch::before_order(&scene.0, WEB, Some(GAMMA));
+        let tracker = Tracker::new(watched, &scene.0);
+        scene.migrate(GAMMA);
+        (scene, tracker)
+    }
+
+    fn seen(tracker: &mut Tracker, scene: &Scene, millis: u64) -> String {
+        tracker.update(&scene.0, Duration::from_millis(millis));
+        tracker.report.done.clone()
+    }
+
+    #[test]
+    fn a_move_is_followed_to_its_destination() {
+        let (mut scene, mut tracker) = moving();
+        let text = seen(&mut tracker, &scene, 10);
+        assert_eq!(text, "web moves from alpha to gamma while it runs");
+        assert_eq!(tracker.unfinished().complete, Some(false));
+        assert_eq!(
+            tracker.unfinished().done,
+            format!("{text}, and keeps migrating; `hearth migrate web --cancel` cancels that")
+        );
+        scene.hand_over(true, Reason::None);
+        let text = seen(&mut tracker, &scene, 1_320);
+        assert_eq!(text, "web was handed over to gamma in epoch 2, after 1.3 s");
+        assert!(!tracker.ended());
+        assert_eq!(
+            tracker.unfinished().done,
+            format!("{text}, and does not run there yet")
+        );
+        scene.observe(WEB, Observation::Running {});
+        let text = seen(&mut tracker, &scene, 1_650);
+        assert_eq!(
+            text,
+            "web has moved from alpha to gamma: handed over in epoch 2, after 1.3 s"
+        );
+        let reported = &tracker.report;
+        assert_eq!(
+            (reported.outcome, reported.complete),
+            (MigrationOutcome::Moved, Some(true))
+        );
+        assert_eq!((reported.epoch, reported.seconds), (Some(2), Some(1.3)));
+        assert!(!tracker.report.has_failed());
+    }
+
+    #[test]
+    fn a_guest_that_stays_is_an_answer_that_is_not_well() {
+        let (mut scene, mut tracker) = moving();
+        seen(&mut tracker, &scene, 10);
+        scene.abort_migration(Reason::NotConverged);
+        assert_eq!(
+            seen(&mut tracker, &scene, 2_000),
+            "web stays on alpha, after 2.0 s: it wrote to its memory faster than that could be copied"
+        );
+        assert_eq!(tracker.report.outcome, MigrationOutcome::Stays);
+        assert!(tracker.report.has_failed());
+    }
+
+    #[test]
+    fn an_end_between_order_and_first_look_is_seen_too() {
+        let (mut scene, mut tracker) = moving();
+        scene.abort_migration(Reason::CannotMove);
+        // Further attempts follow before the tracker sees the first.
+        scene.migrate(BETA);
+        scene.abort_migration(Reason::Operator);
+        scene.migrate(GAMMA);
+        scene.hand_over(false, Reason::DestinationLost);
+        assert_eq!(
+            seen(&mut tracker, &scene, 100),
+            "web stays on alpha, after 0.1 s: the other board left the cluster or no longer answered"
+        );
+    }
+
+    #[test]
+    fn a_look_that_does_not_know_of_the_order_says_nothing_of_its_end() {
+        let mut scene = Scene::new();
+        scene.migrate(BETA);
+        scene.abort_migration(Reason::NotConverged);
+        let mut tracker = Tracker::new(MigrationWatch::before_order(&scene.0, WEB, None), &scene.0);
+        let text = seen(&mut tracker, &scene, 10);
+        assert_eq!(text, "web moves from alpha to another board while it runs");
+        assert_eq!(tracker.stage, Stage::Ordered);
+    }
+
+    #[test]
+    fn what_else_ends_a_move_is_named() {
+        let (mut scene, mut tracker) = moving();
+        seen(&mut tracker, &scene, 10);
+        scene.fence(ALPHA);
+        scene.place(WEB, BETA);
+        assert_eq!(
+            seen(&mut tracker, &scene, 700),
+            "web did not move, and left alpha otherwise, after 0.7 s: too few voters \
+             heard the board (`hearth why web` says where it is)"
+        );
+        assert_eq!(tracker.report.outcome, MigrationOutcome::Lost);
+
+        let (mut scene, mut tracker) = moving();
+        scene.hand_over(true, Reason::None);
+        let reason = Reason::StartFailed;
+        scene.observe(WEB, Observation::Gone { reason });
+        assert_eq!(
+            seen(&mut tracker, &scene, 700),
+            "web was handed over to gamma in epoch 2, and did not resume there: the \
+             board could not start it (`hearth why web` says where it is)"
+        );
+
+        // The guest resumed at the destination, and was then stopped.
+        let (mut scene, mut tracker) = moving();
+        scene.hand_over(true, Reason::None);
+        scene.observe(WEB, Observation::Running {});
+        let wanted = Wanted::Stopped;
+        scene.submit(Operation::Want { guest: WEB, wanted });
+        seen(&mut tracker, &scene, 700);
+        assert_eq!(tracker.stage, Stage::Moved);
+
+        let (mut scene, mut tracker) = moving();
+        scene.0.state.guests[WEB.at()].guest = None;
+        seen(&mut tracker, &scene, 700);
+        assert_eq!(tracker.stage, Stage::Gone);
     }
 }

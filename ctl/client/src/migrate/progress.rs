@@ -13,27 +13,27 @@ use crate::{Client, ClusterView, Result};
 /// Bytes of a megabyte.
 const MB: f64 = 1e6;
 
-/// How a move goes that is under way.
+/// The progress of a migration in flight.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MigrationProgress {
     /// `waiting` for the destination, `copying`, `stopped` for the rest, or `handing over`.
     pub step: String,
-    /// Rounds that are over.
+    /// The number of completed pre-copy rounds.
     pub rounds: u32,
-    /// Bytes that have gone, in all.
+    /// The total sent so far.
     pub sent_bytes: u64,
-    /// Bytes that are left of this round, at the most.
+    /// An upper bound on what remains of this round.
     pub left_bytes: u64,
-    /// Megabytes in a second, in this round.
+    /// The transfer rate in this round.
     pub mb_per_second: f64,
-    /// How long the round goes on at the speed at which it has gone so far; nothing if nobody knows.
+    /// The estimated time to the end of this round, if there is an estimate.
     pub seconds_left: Option<f64>,
-    /// Percent of its speed that is left to the guest.
+    /// The guest's speed in percent; below 100 while it is throttled.
     pub guest_speed: u8,
 }
 
 impl MigrationProgress {
-    /// How the move of a guest goes that is under way, if its board tells.
+    /// The progress of a guest's migration, if its source reports one.
     pub fn of(view: &ClusterView, guest: GuestId) -> Option<Self> {
         let (_, reported) = view.migrations.iter().find(|(of, _)| *of == guest)?;
         let step = match reported.step {
@@ -41,7 +41,7 @@ impl MigrationProgress {
             Step::Copies => "copying",
             Step::Stopped => "stopped",
             Step::Asks => "handing over",
-            // What else a board may say is no move under way from it.
+            // The other steps belong to a destination, or to a migration that has ended.
             _ => return None,
         };
         let known = reported.left_ms != Progress::UNKNOWN;
@@ -60,20 +60,20 @@ impl MigrationProgress {
 impl fmt::Display for MigrationProgress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.step.as_str() {
-            "waiting" => return f.write_str("waits to be let in"),
-            "stopped" => return f.write_str("still, for what is left"),
-            "handing over" => return f.write_str("still, until the cluster has agreed"),
+            "waiting" => return f.write_str("waits for the destination"),
+            "stopped" => return f.write_str("paused, for what is left"),
+            "handing over" => return f.write_str("paused, until the cluster has agreed"),
             _ => {}
         }
         write!(
             f,
-            "round {}: {:.1} MB left, at {:.1} MB in a second",
+            "round {}: {:.1} MB left, at {:.1} MB/s",
             self.rounds + 1,
             self.left_bytes as f64 / MB,
             self.mb_per_second
         )?;
         if let Some(seconds) = self.seconds_left {
-            write!(f, ", some {seconds:.1} s")?;
+            write!(f, ", about {seconds:.1} s")?;
         }
         match self.guest_speed {
             100.. => Ok(()),
@@ -82,7 +82,7 @@ impl fmt::Display for MigrationProgress {
     }
 }
 
-/// What is said of a move, with how it goes behind it.
+/// Appends the progress to a sentence about a migration.
 pub fn with_progress(text: String, progress: &Option<MigrationProgress>) -> String {
     match progress {
         Some(progress) => format!("{text} ({progress})"),
@@ -90,21 +90,21 @@ pub fn with_progress(text: String, progress: &Option<MigrationProgress>) -> Stri
     }
 }
 
-/// How long a guest was still for its move, as both boards have measured it.
+/// How long a migration paused the guest, as both boards have measured it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Downtime {
-    /// In all.
+    /// The sum of the three parts.
     pub ms: f64,
     /// Until its vCPUs had left their cores, by the source's clock.
     pub stop_ms: f64,
-    /// From then until the destination had said that it has all, by the source's clock.
+    /// From then until the destination acknowledged the remaining state, by the source's clock.
     pub rest_ms: f64,
-    /// From when the destination had all until the guest went on, by the destination's clock.
+    /// From then until the guest resumed, by the destination's clock.
     pub hand_over_ms: f64,
 }
 
 impl Downtime {
-    /// What the two ends of a move told.
+    /// Combines both boards' reports, if they are of the same completed migration.
     fn of(source: &Progress, destination: &Progress) -> Option<Self> {
         let reported = (source.step, destination.step, source.id, source.epoch);
         if reported != (Step::Left, Step::GoesOn, destination.id, destination.epoch) {
@@ -120,7 +120,7 @@ impl Downtime {
         })
     }
 
-    /// Of a move that is over, if both boards tell.
+    /// Asks both boards about a completed migration.
     pub fn ask(client: &mut Client, watched: &MigrationWatch) -> Result<Option<Self>> {
         let Some(to) = watched.to else {
             return Ok(None);
@@ -137,7 +137,7 @@ impl fmt::Display for Downtime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "still for {:.1} ms: {:.1} to stop, {:.1} for what was left, {:.1} to hand over",
+            "paused for {:.1} ms: {:.1} to stop, {:.1} for what was left, {:.1} to hand over",
             self.ms, self.stop_ms, self.rest_ms, self.hand_over_ms
         )
     }
@@ -178,7 +178,7 @@ mod tests {
         let progress = MigrationProgress::of(&scene.0, WEB);
         assert_eq!(
             with_progress("web moves".into(), &progress),
-            "web moves (round 2: 12.3 MB left, at 45.7 MB in a second, some 0.3 s; slowed to 80 %)"
+            "web moves (round 2: 12.3 MB left, at 45.7 MB/s, about 0.3 s; slowed to 80 %)"
         );
         scene.0.migrations[0].1.left_ms = Progress::UNKNOWN;
         let progress = MigrationProgress::of(&scene.0, WEB).expect("told");
@@ -193,7 +193,7 @@ mod tests {
         let downtime = Downtime::of(&source, &destination).expect("both tell");
         assert_eq!(
             downtime.to_string(),
-            "still for 7.1 ms: 0.0 to stop, 5.3 for what was left, 1.7 to hand over"
+            "paused for 7.1 ms: 0.0 to stop, 5.3 for what was left, 1.7 to hand over"
         );
         assert_eq!(downtime.ms, 7.06);
         assert_eq!(Downtime::of(&source, &reported(Step::Whole)), None);

@@ -6,33 +6,33 @@ use cluster_proto::state::types::{Denied, Event, EventKind, Guest, Origin, Phase
 
 use crate::{ClusterView, words};
 
-/// Why the last move of a guest was given up, if it was, the guest runs on, and no other move is under way.
+/// Why a running guest's latest migration was aborted, unless another one is in flight.
 pub fn abort_reason(guest: &Guest) -> Option<Reason> {
     let stays = guest.phase == Phase::Running && guest.stays > 0 && guest.moving.is_none();
     stays.then_some(guest.stay)
 }
 
-/// A move that was ordered, and is watched.
+/// Identifies one migration in successive views of the cluster.
 #[derive(Clone, Debug)]
 pub struct MigrationWatch {
-    /// Whose.
+    /// The guest that migrates.
     pub guest: GuestId,
-    /// From which board.
+    /// The source.
     pub from: BoardId,
-    /// To which board, once it was seen.
+    /// The destination, once it is known.
     pub to: Option<BoardId>,
-    /// In which epoch the guest moves.
+    /// The guest's ownership epoch at the source.
     epoch: Epoch,
-    /// Which move, once it was seen.
+    /// The migration's ID, once a view has shown it.
     id: Option<MigrationId>,
-    /// It is newer than this.
+    /// The migration starts after this log index.
     since: Index,
 }
 
-/// How far a move is.
+/// How far a migration is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// Whoever tells does not know of the order yet.
+    /// The view does not show the migration yet.
     Ordered,
     /// The guest runs and is copied.
     Copying,
@@ -40,9 +40,9 @@ pub enum Stage {
     HandedOver,
     /// It runs at the destination.
     Moved,
-    /// The move was given up, and the guest stays.
+    /// The migration was aborted, and the guest keeps running at the source.
     Aborted(Reason),
-    /// The guest left its board otherwise, before it was handed over or after.
+    /// The guest stopped running for another reason, before or after the hand-over.
     Ended {
         /// Whether it was handed over before.
         handed: bool,
@@ -54,8 +54,7 @@ pub enum Stage {
 }
 
 impl MigrationWatch {
-    /// The move of `guest` that is about to be ordered, to that board if one is named; or the one that is under way
-    /// already.
+    /// Watches the migration that is about to be requested, or the one that is already in flight.
     pub fn before_order(view: &ClusterView, guest: GuestId, to: Option<BoardId>) -> Self {
         let known = view.state.guest(guest);
         let order = known.and_then(|known| known.moving.as_ref());
@@ -74,12 +73,12 @@ impl MigrationWatch {
         Epoch(self.epoch.0 + 1)
     }
 
-    /// Whether it is that one.
+    /// True if this is the migration with that ID.
     pub fn is(&self, id: MigrationId) -> bool {
         self.id == Some(id)
     }
 
-    /// How far it is.
+    /// The migration's stage according to `view`.
     pub fn stage(&mut self, view: &ClusterView) -> Stage {
         let Some(guest) = view.state.guest(self.guest) else {
             return Stage::Gone;
@@ -102,7 +101,7 @@ impl MigrationWatch {
         }
         if epoch == self.next_epoch() {
             match (&guest.origin, guest.phase) {
-                // The move was given up, and a standby has taken over since.
+                // The migration was aborted, and the guest has since failed over to its standby.
                 (Origin::Arrived { id: by }, _) if *by != id => {}
                 (Origin::Arrived { .. }, Phase::Starting) => return Stage::HandedOver,
                 (Origin::Arrived { .. }, Phase::Running) => return Stage::Moved,
@@ -110,7 +109,7 @@ impl MigrationWatch {
                 _ => {}
             }
         }
-        // More than the move has happened since.
+        // The guest's entry has changed again since, so only the events show how the migration ended.
         let handed = self.has_event(view, EventKind::Handed);
         if handed && self.has_event(view, EventKind::Ran) {
             return Stage::Moved;
@@ -136,7 +135,7 @@ impl MigrationWatch {
         left.map(|event| event.reason)
     }
 
-    /// Which move it is, if `look` shows it.
+    /// Learns the migration's ID and destination, if `view` shows them.
     fn identify(&mut self, view: &ClusterView, guest: &Guest) {
         let now = view.state.epoch(self.guest);
         let ordered = |event: &&Event| {
@@ -160,7 +159,7 @@ impl MigrationWatch {
         }
     }
 
-    /// Whether that happened to the guest in the epoch after the move.
+    /// True if the guest has such an event in the epoch after the hand-over.
     fn has_event(&self, view: &ClusterView, what: EventKind) -> bool {
         let mut events = view.state.events.iter();
         events.any(|event| {
@@ -169,7 +168,7 @@ impl MigrationWatch {
     }
 }
 
-/// Why the cluster refuses to move guest `id`, to that board if one was named, or to call its move off, and what to do.
+/// Explains why the cluster refuses to start or cancel a migration of guest `id`, and what to do.
 pub fn refusal(view: &ClusterView, id: GuestId, to: Option<BoardId>, why: Denied) -> String {
     let Some(guest) = view.state.guest(id) else {
         return words::denied(why).into();
@@ -192,14 +191,14 @@ pub fn refusal(view: &ClusterView, id: GuestId, to: Option<BoardId>, why: Denied
             let order = guest.moving.as_ref();
             let to = order.map_or_else(|| "another board".into(), |it| view.board_name(it.to));
             format!(
-                "{name} is on its way to {to}: wait for that (`hearth why {name}` shows it), or call it off first (`hearth migrate {name} --cancel`)"
+                "{name} is on its way to {to}: wait for that (`hearth why {name}` shows it), or cancel it first (`hearth migrate {name} --cancel`)"
             )
         }
         Denied::NotMoving if guest.phase == Phase::Unowned => {
-            format!("{name} is not being moved: it does not run")
+            format!("{name} is not migrating: it does not run")
         }
         Denied::NotMoving => format!(
-            "{name} is not being moved: it is {} on {on}",
+            "{name} is not migrating: it is {} on {on}",
             words::phase(guest.phase)
         ),
         other => words::denied(other).into(),
@@ -210,18 +209,18 @@ fn not_running(name: &str, on: &str, guest: &Guest) -> String {
     let what = match (guest.phase, guest.wanted) {
         (Phase::Unowned, Wanted::Stopped) => {
             return format!(
-                "{name} is stopped, and only a guest that runs is moved: `hearth guest start {name}` starts it"
+                "{name} is stopped, and only a running guest can migrate: `hearth guest start {name}` starts it"
             );
         }
         (Phase::Unowned, Wanted::Running) => "does not run now".into(),
         (phase, _) => format!("is {} on {on}", words::phase(phase)),
     };
     format!(
-        "{name} {what}, and only a guest that runs is moved: `hearth why {name}` says what it waits for; order it again then"
+        "{name} {what}, and only a running guest can migrate: `hearth why {name}` says what it waits for; try again then"
     )
 }
 
-/// What keeps a guest that runs from the board that was named, or from every other one, and what to do.
+/// Says what keeps a running guest from `to`, or from every other board, and what to do.
 fn no_board(view: &ClusterView, id: GuestId, guest: &Guest, to: Option<BoardId>) -> String {
     let name = &guest.spec.name;
     let others = view.state.boards().map(|(board, _)| board);
@@ -236,7 +235,7 @@ fn no_board(view: &ClusterView, id: GuestId, guest: &Guest, to: Option<BoardId>)
         .collect();
     let fits = |(_, verdict): &(BoardId, Verdict)| matches!(verdict, Verdict::Fits { .. });
     if verdicts.iter().any(fits) {
-        return format!("no board could take {name} just now, and one can by now: order it again");
+        return format!("no board could take {name} just now, and one can by now: try again");
     }
     let board = |board: BoardId| view.board_name(board);
     let reasons = verdicts.iter().map(|(at, verdict)| {
@@ -283,7 +282,7 @@ mod tests {
     use super::*;
     use crate::testing::{ALPHA, BETA, GAMMA, Scene, WEB};
 
-    /// What the operator reads of an order to move `web` that is refused.
+    /// The explanation for refusing to migrate `web`.
     fn refused(scene: &mut Scene, to: Option<BoardId>) -> String {
         let why = scene.refused(Operation::Migrate {
             guest: WEB,
@@ -315,10 +314,10 @@ mod tests {
         assert!(text.starts_with("web does not run now"), "{text}");
         assert!(text.contains("`hearth why web`"), "{text}");
         let cancel = Operation::CancelMove { guest: WEB };
-        let why = scene.refused(cancel).expect("nothing to call off");
+        let why = scene.refused(cancel).expect("nothing to cancel");
         assert_eq!(
             refusal(&scene.0, WEB, None, why),
-            "web is not being moved: it does not run"
+            "web is not migrating: it does not run"
         );
     }
 
@@ -328,10 +327,10 @@ mod tests {
         let text = refused(&mut scene, Some(ALPHA));
         assert!(text.starts_with("web is on alpha already"), "{text}");
         let cancel = Operation::CancelMove { guest: WEB };
-        let why = scene.refused(cancel).expect("nothing to call off");
+        let why = scene.refused(cancel).expect("nothing to cancel");
         assert_eq!(
             refusal(&scene.0, WEB, None, why),
-            "web is not being moved: it is running on alpha"
+            "web is not migrating: it is running on alpha"
         );
         scene.migrate(GAMMA);
         let text = refused(&mut scene, Some(BETA));

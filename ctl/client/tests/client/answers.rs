@@ -4,7 +4,10 @@ use std::fs;
 
 use hearth_client::ids::{PhaseId, TroubleId};
 use hearth_client::scheduling::{balance, scale};
-use hearth_client::{Code, Error, events, guests, metrics, migrate, protection, status, why};
+use hearth_client::{
+    Code, Error, apply, create, events, guests, metrics, migrate, protection, save, status,
+    upgrade, volumes, why,
+};
 use schemars::{JsonSchema, schema_for};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -74,6 +77,14 @@ fn released_answers_keep_their_keys_and_values() {
     released::<status::ClusterStatus>("status");
     released::<status::Top>("top");
     released::<why::Explanation>("why");
+    released::<apply::Applied>("apply-dry-run");
+    released::<create::Created>("guest-create");
+    released::<save::SaveReport>("guest-save");
+    released::<upgrade::Upgraded>("upgrade-dry-run");
+    released::<volumes::CheckReport>("volume-check");
+    released::<volumes::Exported>("volume-export");
+    released::<volumes::VolumeList>("volume-list");
+    released::<volumes::VolumeChanged>("volume-snapshot");
     released::<Error>("why-unknown");
 }
 

@@ -2,4 +2,5 @@
 
 mod answers;
 mod fake;
+mod operations;
 mod plans;

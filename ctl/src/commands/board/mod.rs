@@ -2,9 +2,8 @@
 
 mod log;
 
-use hearth_client::{Code, Result};
+use hearth_client::Result;
 
-use super::output::adapt;
 use super::{Output, Target};
 
 /// Read a board's log, or replace its hardware.
@@ -34,20 +33,6 @@ enum Command {
 pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
     match &arguments.command {
         Command::Log(arguments) => log::run(arguments, json),
-        Command::Replace { name, target } => {
-            let Target {
-                cluster,
-                key,
-                lab,
-                at,
-            } = target.clone();
-            let target = crate::cluster::reach::Target {
-                cluster,
-                key,
-                lab,
-                at,
-            };
-            adapt(crate::cluster::board::replace(name, &target), Code::Failed)
-        }
+        Command::Replace { name, target } => super::apply::replace_board(name, target),
     }
 }

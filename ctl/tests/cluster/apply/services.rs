@@ -18,7 +18,7 @@ kernel = 'kernel'
 nic = [{}]
 ";
 const SERVICE: &str = "[[service]]\nname = 'www'\naddress = '10.7.0.50:80'\nto = 'group:app'\n";
-const SAME: &str = "the cluster is as its description says\n";
+const SAME: &str = "the cluster matches its configuration\n";
 
 /// A guest with the address 10.7.0.`host`.
 fn guest(name: &str, host: u8) -> String {
@@ -94,7 +94,7 @@ fn what_commands_made_is_listed_until_the_file_takes_it_over() {
         &boards,
         "guest create --name one --kernel kernel --memory 16 --nic",
         0,
-        "is made",
+        "is created",
     );
     expect(&boards, "group app --from one --size 2", 0, "app");
     expect(
@@ -226,7 +226,7 @@ fn a_created_guest_gets_an_address_and_a_name_that_nobody_has() {
         "is in the range of group app",
     );
     expect(&boards, &create("app-7", 11), 3, "belongs to group app");
-    expect(&boards, &create("one", 11), 0, "is made");
+    expect(&boards, &create("one", 11), 0, "is created");
     expect(
         &boards,
         &create("two", 11),

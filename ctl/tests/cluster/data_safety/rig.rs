@@ -317,7 +317,7 @@ impl Rig {
         let child = child.spawn().unwrap();
         eventually(|| (!NAMES.iter().any(is_filling)).then(|| format!("{line} fills no volume")));
         kill(Pid::from_raw(child.id() as i32), Signal::SIGINT).unwrap();
-        check(line, &child.wait_with_output().unwrap(), 3, "called off");
+        check(line, &child.wait_with_output().unwrap(), 3, "cancelled");
         stall(false);
     }
 

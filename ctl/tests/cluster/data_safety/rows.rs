@@ -21,7 +21,7 @@ pub const NO_ROW: [&str; 3] = [
 ];
 
 /// `apply` finds nothing to do. It would fail otherwise, since nobody is there to ask.
-const SAME: Step = Run("apply --restart", "the cluster is as its description says");
+const SAME: Step = Run("apply --restart", "the cluster matches its configuration");
 
 const FILES: &str = "[[guest]]\nname = 'files'\nmemory = 32\nkernel = 'kernel'\nboard = 'gamma'\n[[guest.nic]]\n\
                      [[guest.disk]]\nimage = 'seed.img'\nvolume = 'store'\n";
@@ -104,7 +104,7 @@ pub const ROWS: &[Row] = &[
         covers: "file cluster.lock",
         steps: &[
             Write("cluster.lock", "id = 'other'\nedition = 1\nboards = ['alpha', 'beta', 'gamma']"),
-            Refused("apply --restart", 3, "other network cards (address 02:"),
+            Refused("apply --restart", 3, "other NICs (address 02:"),
         ],
         changes: &[],
     },
@@ -155,7 +155,7 @@ pub const ROWS: &[Row] = &[
             Edit("[[board]]\nname = 'gamma'", "[[board.link]]\n[[board]]\nname = 'gamma'"),
             Edit("[[guest]]", "[[board.link]]\n[[guest]]"),
             Edit("# end", "[lab]\ndisk_size = '1M'"),
-            Asks("apply", 0, "once all boards are packed anew"),
+            Asks("apply", 0, "once all boards are repacked"),
         ],
         changes: &[],
     },
@@ -285,7 +285,7 @@ pub const ROWS: &[Row] = &[
         steps: &[
             Edit("[[guest.nic]]",
                  "[[guest.nic]]\nmacs = 'any'\nmulticast = 900\nxdp = true\nvlan = 20\n[[guest.nic]]\ntrunk = true"),
-            Asks("apply --restart", 0, "other network cards"),
+            Asks("apply --restart", 0, "other NICs"),
         ],
         changes: &[],
     },
@@ -563,7 +563,7 @@ pub const ROWS: &[Row] = &[
             Edit("copies = 3", "copies = 2"),
             Asks("apply --restart", 0, "one of its copies (4096.0 KiB on alpha, beta and gamma) is removed"),
             Edit("copies = 2", "copies = 1"),
-            Refused("apply --yes --restart", 3, "`hearth volume copies data 1` comes first"),
+            Refused("apply --yes --restart", 3, "run `hearth volume copies data 1` first"),
         ],
         changes: &[],
     },
@@ -610,7 +610,7 @@ pub const ROWS: &[Row] = &[
             Write("late.toml",
                   "[[guest]]\nname='copy'\nmemory=16\nkernel='kernel'\ndisk=[{image='seed.img', volume='store'}]"),
             Interrupted("guest create late.toml"),
-            Run("guest create late.toml", "is made"),
+            Run("guest create late.toml", "is created"),
             Refused("guest create late.toml", 3, "there is a guest copy already"),
             Refused("apply --restart", 3, "guest copy gives it up; it is kept (4096.0 KiB on alpha)"),
         ],

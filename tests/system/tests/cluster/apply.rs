@@ -60,7 +60,7 @@ fn a_large_disk_is_changed_again_and_again() {
     write_disk(&image, 5, 120);
     let refused = cluster.run(&["apply", "--yes", "--restart"]);
     let complaint = String::from_utf8_lossy(&refused.stderr);
-    let says = "no board could run guest pages as it is described. Nothing was changed";
+    let says = "no board could run guest pages as it is configured. Nothing was changed";
     assert!(
         !refused.status.success() && complaint.contains(says),
         "{complaint}"

@@ -252,7 +252,7 @@ fn a_move_ends_well_on_a_network_that_loses_doubles_and_reorders_frames() {
 /// How long `writer` is still for the move that said this, milliseconds.
 #[track_caller]
 fn still_ms(said: &str) -> f64 {
-    let still = said.split("still for ").nth(1);
+    let still = said.split("paused for ").nth(1);
     let millis = still.and_then(|still| still.split(' ').next()?.parse().ok());
     millis.unwrap_or_else(|| panic!("it is not told: {said}"))
 }

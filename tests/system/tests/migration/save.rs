@@ -56,7 +56,7 @@ fn save(cluster: &Cluster, test: &str, at: &str) -> (u64, u64) {
     let said = cluster.good(&["guest", "save", "mover", "--to", FILE]);
     let after = ticks(cluster, at).last().copied().expect("it ticks");
     saw!(test, "{}", said.trim_end());
-    assert!(said.contains("and runs on"), "{said}");
+    assert!(said.contains("and keeps running"), "{said}");
     goes_on(cluster, at);
     (before + 1, after + 1)
 }
@@ -423,5 +423,5 @@ fn a_renamed_guest_of_a_new_cluster_goes_on_from_the_file() {
     assert!(cluster.until(GIVEN_UP, || ticks(&cluster, "alpha").len() > known));
     goes_on(&cluster, "alpha");
     let said = cluster.good(&["apply", "--dry-run"]);
-    assert!(said.contains("is as its description says"), "{said}");
+    assert!(said.contains("matches its configuration"), "{said}");
 }

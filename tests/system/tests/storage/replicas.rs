@@ -113,7 +113,7 @@ fn a_volume_on_three_boards_keeps_two_copies_when_its_owner_is_lost() {
     let refused = cluster.run(&["apply", "--yes"]);
     let why = String::from_utf8_lossy(&refused.stderr);
     assert!(
-        why.contains("`hearth volume copies data 1` comes first"),
+        why.contains("run `hearth volume copies data 1` first"),
         "the copy that stays could fall behind: {refused:?}"
     );
     fs::write(&configuration, three).expect("it is written");
@@ -167,7 +167,7 @@ fn a_lost_copy_is_made_anew_by_itself() {
         cluster.good(&["lab", "kill", other]);
         cluster.gets_disk(other, 2 * VOLUME);
         cluster.good(&["lab", "restart", other]);
-        cluster.wait_for_line(other, "disk: volume data is made");
+        cluster.wait_for_line(other, "disk: volume data is created");
     });
     writer.settles();
     writer.outlives(|cluster| {
@@ -285,7 +285,7 @@ fn a_local_volume_moves_with_its_guest_is_saved_and_gets_a_second_copy() {
         let listed = cluster.good(&["volume", "list"]);
         assert_eq!(listed.matches("data").count(), 1, "{listed}");
         let said = cluster.good(&["apply", "--dry-run"]);
-        assert!(said.contains("as its description says"), "{said}");
+        assert!(said.contains("matches its configuration"), "{said}");
     }
     goes_back_to_its_file(&writer);
     let owner = cluster.owner(GUEST);

@@ -1,0 +1,160 @@
+//! What `hearth apply` checks about volumes before it changes anything.
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::placement::pinned_by_volume;
+use cluster_proto::state::types::VolumeKind;
+use hearth_pack::FullClusterState;
+
+use super::step::{Change, Step};
+use crate::planned::refusal;
+use crate::protection::volume_conflict;
+use crate::replicas::{self, board_names, names_of};
+use crate::standalone::find_guest;
+use crate::volumes::provision::Absent;
+use crate::{ClusterView, Code, Result};
+
+/// The board of a guest's local volumes, if it is not the configured one and that matters: when they get a second copy,
+/// or further volumes beside them.
+fn moved_home(
+    now: &FullClusterState,
+    guest: GuestId,
+    wanted: &FullClusterState,
+    id: GuestId,
+) -> Option<BoardId> {
+    let home = pinned_by_volume(now, guest)?;
+    let (has, wants) = (names_of(now, guest), names_of(wanted, id));
+    let (kept, new): (Vec<_>, Vec<_>) = wants.iter().partition(|it| has.contains(it));
+    let is_wrong = match (wanted.replicas(id), pinned_by_volume(wanted, id)) {
+        (Some(set), _) => set.first != home,
+        (None, Some(board)) => !new.is_empty() && now.current_home(guest, board) != board,
+        (None, None) => false,
+    };
+    (is_wrong && !kept.is_empty()).then_some(home)
+}
+
+/// Checks that each changed guest will find all of its data on its configured boards.
+pub fn check_data(view: &ClusterView, wanted: &FullClusterState, found: &[Change]) -> Result<()> {
+    for Change { step, name, .. } in found {
+        let Step::Replace { guest, .. } = step else {
+            continue;
+        };
+        let home =
+            find_guest(wanted, name).and_then(|it| moved_home(&view.state, *guest, wanted, it.0));
+        if let Some(home) = home.map(|it| view.board_name(it)) {
+            return Err(Code::Conflict.error(format!(
+                "the volumes of guest {name} are on {home}: give it `board = \"{home}\"` \
+                 before its disks change. Nothing was changed"
+            )));
+        }
+        let id = find_guest(wanted, name).map(|it| it.0);
+        let names = id.map(|it| names_of(wanted, it)).unwrap_or_default();
+        let mut replicated = view.state.replicated(*guest);
+        let Some(kept) = replicated.find(|it| names.iter().any(|name| name.as_str() == it.name))
+        else {
+            continue;
+        };
+        let holder = id.and_then(|it| pinned_by_volume(wanted, it));
+        // Until the guest restarts, the copy that it keeps could fall behind.
+        if holder.is_some() && view.is_owned(*guest) {
+            return Err(Code::Conflict.error(format!(
+                "guest {name} runs, and is to keep one copy of its volumes: run `hearth \
+                 volume copies {} 1` first, or `hearth guest stop {name} --wait`. Nothing was \
+                 changed",
+                kept.name
+            )));
+        }
+        if let Some(holder) = holder.filter(|it| replicas::lacks_data(view, *guest, *it)) {
+            let holder = view.board_name(holder);
+            return Err(Code::Conflict.error(format!(
+                "guest {name} is to have its volumes on {holder} only, which does not have \
+                 all of its data: `hearth why {name}` names a `board` that has. Nothing was \
+                 changed"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that each guest can get its configured protection without a restart.
+pub fn check_protection(view: &ClusterView, found: &[Change]) -> Result<()> {
+    for Change { step, name, .. } in found {
+        if let Step::Protect { guest, wanted } = *step
+            && view.is_owned(guest)
+            && let Some((why, _)) = volume_conflict(&view.state, guest, wanted)
+        {
+            return Err(Code::Conflict.error(format!(
+                "guest {name} cannot be protected before it has its new disks: {why}. \
+                 --restart does both. Nothing was changed"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that each guest to be restarted has its volumes. Otherwise it would stop and not come back.
+pub fn check_volumes(view: &ClusterView, found: &[Change], absent: &[Absent]) -> Result<()> {
+    let is_restarted = |absent: &&Absent| {
+        let mut replaced = found.iter().filter(|it| it.name == absent.guest);
+        replaced.any(|it| matches!(it.step, Step::Replace { .. }))
+    };
+    let Some(absent) = absent.iter().find(is_restarted) else {
+        return Ok(());
+    };
+    let (guest, volume) = (&absent.guest, &absent.name);
+    let why = match absent.silent.is_empty() {
+        true => format!(
+            "no board has: `hearth volume create {volume} --size 8G --board BOARD`, say, \
+             makes it on its board, or on both"
+        ),
+        false => format!(
+            "is not there: {} does not answer, or has no disk with volumes",
+            board_names(view, absent.silent)
+        ),
+    };
+    Err(refusal(
+        Code::NotFound,
+        format!("guest {guest} is to have a volume {volume}, which {why}"),
+    ))
+}
+
+/// Checks that the boards to be removed will hold no guest's volume by then. The cluster would refuse that too, but
+/// only after the board has been drained.
+pub fn check_removed_boards(view: &ClusterView, found: &[Change]) -> Result<()> {
+    for (at, Change { step, name, .. }) in found.iter().enumerate() {
+        let Step::Dismiss { board } = *step else {
+            continue;
+        };
+        let changes_before = |id: GuestId| {
+            found[..at].iter().any(|it| match it.step {
+                Step::Delete { guest }
+                | Step::Replace { guest, .. }
+                | Step::SetRules { guest, .. } => guest == id,
+                _ => false,
+            })
+        };
+        let volumes = view.state.volumes.iter().flatten();
+        let mut there = volumes.filter(|it| view.state.boards_of(it).has(board));
+        let stays =
+            there.find(|it| !view.state.is_successor(it.guest) && !changes_before(it.guest));
+        if let Some(volume) = stays {
+            let guest = view.guest_name(volume.guest);
+            let advice = match volume.kind {
+                VolumeKind::Replicated => {
+                    format!("`hearth volume move {guest} --from {name}` moves that copy")
+                }
+                _ => format!(
+                    "`hearth migrate {guest}` takes it along, and `hearth guest delete {guest}` gives it up"
+                ),
+            };
+            return Err(refusal(
+                Code::Conflict,
+                format!(
+                    "{name} still has the volume {} of guest {guest}. With {name} in the \
+                     configuration, {advice}",
+                    volume.name
+                ),
+            ));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,274 @@
+//! Runs the steps one by one. Each is safe to repeat, so an interrupted `apply` can simply be run again.
+
+use std::cmp::Ordering;
+use std::time::Duration;
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::state::types::{Manager, Operation, ReplicaRules, Wanted};
+use hearth_pack as pack;
+use hearth_pack::FullClusterState;
+
+use super::step::{Change, Step, not_configured};
+use super::{images, starting};
+use crate::boards::drain::remaining_guests;
+use crate::connection::successor_name;
+use crate::create::entry::Purpose;
+use crate::create::images::upload_and_create;
+use crate::standalone::find_guest;
+use crate::submit::submit;
+use crate::volumes::grow;
+use crate::volumes::provision::Growth;
+use crate::volumes::relocate::{DroppedReplica, NewReplica};
+use crate::wait::wait_for;
+use crate::{Client, ClusterView, Code, Error, Result, Wait, Waited};
+
+const RESUMABLE: &str = "what was changed stays so, and `hearth apply` does the rest";
+
+/// The state of an `apply` in flight.
+pub struct Executor<'a> {
+    pub client: &'a mut Client,
+    pub plan: &'a pack::Plan,
+    /// The state with which a cluster of that plan would begin.
+    pub wanted: &'a FullClusterState,
+    pub edition: u32,
+    pub restart: bool,
+    pub changes: &'a [Change],
+    /// A wait fails when nothing has changed for this long.
+    pub timeout: Duration,
+}
+
+impl Executor<'_> {
+    /// Grows the `small` volumes, and then makes all changes.
+    pub fn run(&mut self, small: &[Growth]) -> Result<()> {
+        let edition = self.edition;
+        submit(self.client, Operation::Follow { edition })?;
+        small.iter().try_for_each(|growth| self.grow(growth))?;
+        for change in self.changes {
+            self.check_cancelled()?;
+            self.client.step(&change.text);
+            self.run_step(change)?;
+        }
+        Ok(())
+    }
+
+    fn check_cancelled(&self) -> Result<()> {
+        match self.client.is_cancelled() {
+            true => Err(Code::Cancelled.error(format!("interrupted; {RESUMABLE}"))),
+            false => Ok(()),
+        }
+    }
+
+    fn run_step(&mut self, Change { step, name, .. }: &Change) -> Result<()> {
+        match *step {
+            Step::Admit { board, witness } => {
+                let admit = Operation::Admit {
+                    board,
+                    name: name.as_str().try_into().unwrap_or_default(),
+                    witness,
+                    edition: self.edition,
+                };
+                submit(self.client, admit).map(|_| ())
+            }
+            Step::Dismiss { board } => self.dismiss(board, name),
+            Step::Upload { machine, digest } => {
+                let files = self
+                    .plan
+                    .files(machine)
+                    .ok_or_else(|| not_configured(name))?;
+                images::upload(self.client, files, &digest)
+            }
+            Step::Create => {
+                let guest = self.create(self.configured_slot(name)?, Purpose::Stopped)?;
+                // This records the configured desired state, which starts the guest.
+                self.revise(guest, name)
+            }
+            Step::Revise { guest } => self.revise(guest, name),
+            Step::Protect { guest, wanted } => {
+                submit(self.client, Operation::Protect { guest, wanted }).map(|_| ())
+            }
+            Step::SetRules { guest, rules } => self.set_rules(guest, rules),
+            Step::Replace { guest, by } => self.replace(guest, by, name),
+            Step::DropPending { by, .. } => {
+                submit(self.client, Operation::DeleteGuest { guest: by }).map(|_| ())
+            }
+            Step::Delete { guest } => self.delete(guest, name),
+            Step::SetGroup {
+                group,
+                new_template,
+            } => self.set_group(name, group, new_template),
+            Step::Roll { group } => self.roll(name, group),
+            Step::DeleteGroup { group } => self.delete_group(name, group),
+            Step::SetService => self.set_service(name),
+            Step::DeleteService { service } => {
+                submit(self.client, Operation::DeleteService { service }).map(drop)
+            }
+            Step::Pack => Ok(()),
+        }
+    }
+
+    /// Waits until nothing is `pending`. The timeout restarts whenever that list changes.
+    pub(super) fn wait<F>(&mut self, mut pending: F) -> Result<()>
+    where
+        F: FnMut(&mut Client, &ClusterView) -> Result<Vec<String>>,
+    {
+        let (mut before, mut since) = (Vec::new(), self.client.stopwatch());
+        let waited = wait_for(self.client, None, &mut |client: &mut Client| {
+            let now = match client.view() {
+                Ok(view) => pending(client, &view)?,
+                Err(error) => vec![error.message],
+            };
+            if now != before {
+                (before, since) = (now.clone(), client.stopwatch());
+            } else if !now.is_empty() && since.elapsed() > self.timeout {
+                return Err(unfinished(Code::Timeout, "nothing changes any more", &now));
+            }
+            Ok(now)
+        });
+        match waited? {
+            Waited::Complete => Ok(()),
+            Waited::Cancelled(left) | Waited::TimedOut(left) => {
+                Err(unfinished(Code::Cancelled, "interrupted", &left))
+            }
+        }
+    }
+
+    /// The position of a guest in the configuration.
+    fn configured_slot(&self, name: &str) -> Result<GuestId> {
+        Ok(find_guest(self.wanted, name)
+            .ok_or_else(|| not_configured(name))?
+            .0)
+    }
+
+    /// Creates the guest or template at that position of the configuration.
+    pub(super) fn create(&mut self, slot: GuestId, purpose: Purpose) -> Result<GuestId> {
+        let files = self.plan.files(slot.at());
+        let files = files
+            .ok_or_else(|| Code::InvalidRequest.error(format!("guest {slot} has no files")))?;
+        let view = self.client.view()?;
+        upload_and_create(self.client, &view, &files, purpose)
+    }
+
+    /// Changes the replication rules. Volumes that are in use gain or lose a third copy as with `hearth volume copies`.
+    fn set_rules(&mut self, guest: GuestId, rules: ReplicaRules) -> Result<()> {
+        let view = self.client.view()?;
+        let used = view.state.replicas(guest).filter(|it| it.generation != 0);
+        match used.map(|it| it.rules.copies.cmp(&rules.copies)) {
+            Some(Ordering::Less) => {
+                NewReplica::third(self.client, &view, guest, None)?.add(
+                    self.client,
+                    &view,
+                    Wait::Unlimited,
+                )?;
+            }
+            Some(Ordering::Greater) => {
+                let dropped = DroppedReplica::check(self.client, &view, guest, None)?;
+                self.client.step(format!("  {}", dropped.loss));
+                dropped.remove(self.client)?;
+            }
+            _ => {}
+        }
+        submit(self.client, Operation::SetRules { guest, rules }).map(|_| ())
+    }
+
+    fn revise(&mut self, guest: GuestId, name: &str) -> Result<()> {
+        let (slot, configured) =
+            find_guest(self.wanted, name).ok_or_else(|| not_configured(name))?;
+        // These two operations shut out boards of earlier releases, so they are sent only when needed.
+        let now = self.client.view()?.state;
+        let (set, manager) = (self.wanted.prefer_apart(slot), Manager::File);
+        if now.prefer_apart(guest) != set {
+            submit(self.client, Operation::PreferApart { guest, set })?;
+        }
+        if now.manager(guest) != manager {
+            submit(self.client, Operation::SetManager { guest, manager })?;
+        }
+        let stay = self.wanted.is_to_stay(slot);
+        let revise = Operation::revise(guest, configured.spec.clone(), stay);
+        submit(self.client, revise).map(|_| ())
+    }
+
+    fn replace(&mut self, guest: GuestId, by: Option<GuestId>, name: &str) -> Result<()> {
+        let now = self.restart;
+        let by = match by {
+            Some(_) if !now => return Ok(()),
+            Some(by) => by,
+            None => self.successor(guest, name)?,
+        };
+        let served = self.served_by(guest)?;
+        self.check_cancelled()?;
+        submit(self.client, Operation::Replace { guest, by, now })?;
+        if !now {
+            return Ok(());
+        }
+        // Restarts are sequential, so that guests that serve the same clients are not all down at once.
+        self.wait(starting::watch(guest, name))?;
+        self.wait_healthy(guest, &served)
+    }
+
+    /// Creates a guest's successor from the configuration, after removing any that an interrupted run has left.
+    fn successor(&mut self, of: GuestId, name: &str) -> Result<GuestId> {
+        let next = successor_name(name);
+        let view = self.client.view()?;
+        let left = view
+            .state
+            .guests()
+            .find(|it| it.2.spec.name == next.as_str());
+        if let Some((guest, _, _)) = left {
+            submit(self.client, Operation::DeleteGuest { guest })?;
+        }
+        self.create(self.configured_slot(name)?, Purpose::Successor(of))
+    }
+
+    /// Grows a volume. Its guest is stopped for that, and started again even if growing fails or is interrupted.
+    fn grow(&mut self, growth: &Growth) -> Result<()> {
+        self.check_cancelled()?;
+        let view = self.client.view()?;
+        let Some(guest) = growth.guest else {
+            return grow::to_size(self.client, growth);
+        };
+        let name = view.guest_name(guest);
+        let wanted = view.state.guest(guest).map(|it| it.wanted);
+        let stopped = self.stop(guest, &name);
+        let grown = stopped.and_then(|()| grow::to_size(self.client, growth));
+        if let Some(wanted @ Wanted::Running) = wanted {
+            submit(self.client, Operation::Want { guest, wanted })?;
+        }
+        grown.and_then(|()| self.wait(starting::watch(guest, &name)))
+    }
+
+    fn stop(&mut self, guest: GuestId, name: &str) -> Result<()> {
+        let wanted = Wanted::Stopped;
+        submit(self.client, Operation::Want { guest, wanted })?;
+        self.wait(|_, view| {
+            let wait = view.is_owned(guest).then(|| format!("{name} is stopping"));
+            Ok(wait.into_iter().collect())
+        })
+    }
+
+    fn delete(&mut self, guest: GuestId, name: &str) -> Result<()> {
+        self.wait_drained(guest)?;
+        self.stop(guest, name)?;
+        submit(self.client, Operation::DeleteGuest { guest }).map(|_| ())
+    }
+
+    fn dismiss(&mut self, board: BoardId, name: &str) -> Result<()> {
+        let drain = Operation::Drain {
+            board,
+            on: true,
+            downtime: None,
+        };
+        submit(self.client, drain)?;
+        self.wait(|_, view| Ok(remaining_guests(view, board)))?;
+        submit(self.client, Operation::Dismiss { board })
+            .map_err(|error| error.map_message(|why| format!("{name} is not removed: {why}")))?;
+        Ok(())
+    }
+}
+
+/// The error for a wait that has ended while these things were `left`.
+pub fn unfinished(code: Code, why: &str, left: &[String]) -> Error {
+    code.error(format!(
+        "{why}; {RESUMABLE}. It waited for: {}",
+        left.join("; ")
+    ))
+}

@@ -1,0 +1,143 @@
+//! How two versions of a guest, or of a group's template, differ.
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::manifest::MAX_NICS;
+use cluster_proto::state::types::{DeviceSpec, GuestSpec, Volume, VolumeKind};
+use hearth_pack::{FullClusterState, address_text, written};
+
+use super::step::difference;
+
+/// A guest in the cluster's state, or in the one that the configuration would begin with.
+pub struct Machine<'a> {
+    pub state: &'a FullClusterState,
+    pub id: GuestId,
+    pub spec: &'a GuestSpec,
+    pub device_spec: &'a DeviceSpec,
+}
+
+impl<'a> Machine<'a> {
+    pub fn of(
+        state: &'a FullClusterState,
+        id: GuestId,
+        device_spec: &'a DeviceSpec,
+    ) -> Option<Self> {
+        let spec = &state.guest(id)?.spec;
+        Some(Self {
+            state,
+            id,
+            spec,
+            device_spec,
+        })
+    }
+
+    /// The differences in placement, which can change while the guest runs.
+    pub fn placement_differences(&self, wanted: &Self) -> Vec<String> {
+        let (old, new) = (self.spec, wanted.spec);
+        let boards = |spec: &GuestSpec| {
+            if spec.allowed.is_empty() {
+                return "everywhere".to_string();
+            }
+            let names = self.state.boards().filter(|it| spec.allowed.has(it.0));
+            let names: Vec<_> = names.map(|it| it.1.name.to_string()).collect();
+            let has_new = spec.allowed.len() > names.len();
+            names.join(", ") + if has_new { " and new ones" } else { "" }
+        };
+        let prefer_apart = |it: &Self| it.state.prefer_apart(it.id);
+        let stay = |it: &Self| it.state.is_to_stay(it.id);
+        let differences = [
+            difference("priority", old.priority, new.priority),
+            difference("apart", old.apart, new.apart),
+            difference("prefer_apart", prefer_apart(self), prefer_apart(wanted)),
+            (old.allowed != new.allowed)
+                .then(|| format!("may run on: {} -> {}", boards(old), boards(new))),
+            difference("stay", stay(self), stay(wanted)),
+        ];
+        differences.into_iter().flatten().collect()
+    }
+
+    /// The differences that need a restart. `home` maps a local volume's configured board to the one that has it now.
+    pub fn device_differences(
+        &self,
+        wanted: &Self,
+        home: &dyn Fn(BoardId) -> BoardId,
+    ) -> Vec<String> {
+        let (old, new) = (self.spec, wanted.spec);
+        let (old_device_spec, device_spec) = (self.device_spec, wanted.device_spec);
+        let mib = |spec: &GuestSpec| format!("{} MiB", spec.memory_mib);
+        let another = |differs: bool, what: &str| differs.then(|| what.to_string());
+        let nics = self.macs() != wanted.macs();
+        let rules = old_device_spec.rules != device_spec.rules;
+        let disks = self.volumes(home) != wanted.volumes(home)
+            || old_device_spec.disks != device_spec.disks;
+        // A guest's network and its mounts may depend on these, so the plan names them.
+        let serials = |device_spec: &DeviceSpec| {
+            device_spec
+                .disks
+                .iter()
+                .map(|it| it.serial.to_string())
+                .collect()
+        };
+        let macs = replaced("address", self.macs(), wanted.macs());
+        let serials = replaced("serial", serials(old_device_spec), serials(device_spec));
+        let differences = [
+            difference("memory", mib(old), mib(new)),
+            difference("vCPUs", old.vcpus, new.vcpus),
+            another(old.kernel != new.kernel, "another kernel"),
+            another(old.initrd != new.initrd, "another initrd"),
+            another(old.command_line != new.command_line, "another command line"),
+            another(nics, &format!("other NICs{macs}")),
+            another(rules && !nics, "other rules for its NICs"),
+            another(disks, &format!("other disks{serials}")),
+            difference(
+                "virtio console",
+                old_device_spec.virtio_console,
+                device_spec.virtio_console,
+            ),
+            difference("entropy", old_device_spec.entropy, device_spec.entropy),
+        ];
+        let addresses =
+            (0..MAX_NICS).map(|nic| difference("address", self.address(nic), wanted.address(nic)));
+        differences.into_iter().chain(addresses).flatten().collect()
+    }
+
+    /// Its NICs' MAC addresses. A template's are blank: members get their own, so only their number matters.
+    fn macs(&self) -> Vec<String> {
+        let all = [&self.spec.mac].into_iter().chain(&self.device_spec.cards);
+        let text = |mac| match self.state.is_template(self.id) {
+            true => String::new(),
+            false => written(mac),
+        };
+        all.filter(|it| **it != [0; 6]).map(text).collect()
+    }
+
+    fn address(&self, nic: usize) -> String {
+        self.state
+            .nic_address(self.id, nic)
+            .map_or("none".into(), address_text)
+    }
+
+    /// Its volumes, normalised for comparison.
+    fn volumes(&self, home: &dyn Fn(BoardId) -> BoardId) -> Vec<Volume> {
+        let all = self.state.volumes.iter().flatten();
+        let comparable = |it: &Volume| Volume {
+            guest: GuestId(0),
+            // A local volume stays where it has moved to. The boards of a replicated one were settled when it was
+            // created.
+            board: match it.kind {
+                VolumeKind::Local => home(it.board),
+                VolumeKind::Ephemeral | VolumeKind::Replicated => BoardId(0),
+            },
+            ..it.clone()
+        };
+        all.filter(|it| it.guest == self.id)
+            .map(comparable)
+            .collect()
+    }
+}
+
+/// Returns " (what a -> b)" for each position at which the two lists differ.
+fn replaced(what: &str, now: Vec<String>, wanted: Vec<String>) -> String {
+    let pairs = now.into_iter().zip(wanted);
+    let differences = pairs.filter_map(|(now, wanted)| difference(what, now, wanted));
+    differences.map(|it| format!(" ({it})")).collect()
+}

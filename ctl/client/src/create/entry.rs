@@ -1,0 +1,165 @@
+//! Adds a guest to the cluster state, or to a private copy of it. That takes several log commands.
+
+use cluster_proto::guest_from_manifest::{
+    default_device_spec, device_spec_of, guest_spec, guest_volume, replica_rules,
+};
+use cluster_proto::ids::{BoardSet, GuestId};
+use cluster_proto::manifest::{Guest, ImageNumber, Nic, addresses_of};
+use cluster_proto::state::types::{
+    self, GuestSpec, Operation, Protection, ReplicaRules, Volume, Wanted,
+};
+use hearth_pack::{AddressMap, Claim, FullClusterState, GuestFiles, is_member_name};
+
+use crate::connection::successor_name;
+use crate::submit::rehearse;
+use crate::{Code, Result};
+
+/// The keys of a guest that boards of earlier releases do not support.
+pub const GUEST_KEYS: &str = "guests' addresses and `prefer_apart`";
+/// What a guest is created for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// To start at once.
+    Running,
+    /// To be started later.
+    Stopped,
+    /// To take the place of this guest.
+    Successor(GuestId),
+    /// To become a group's template.
+    Template,
+}
+
+/// Checks that nobody else has the addresses of a guest's NICs.
+pub fn check_addresses(taken: &AddressMap, guest: &Guest) -> Result<(), String> {
+    let claim = |nic: &Nic| {
+        Some(Claim::guest(
+            guest.name.as_str(),
+            nic.address.as_ref()?,
+            nic.rules.vlan,
+        ))
+    };
+    guest
+        .nics
+        .iter()
+        .filter_map(claim)
+        .try_for_each(|it| taken.check(&it))
+}
+
+/// Checks that a new guest's name is not one that a group gives its members.
+pub fn check_name(state: &FullClusterState, name: &str) -> Result<(), String> {
+    match state
+        .groups()
+        .find(|it| is_member_name(&it.1.spec.name, name))
+    {
+        Some((_, group)) => Err(format!(
+            "the name {name} belongs to group {}: choose another",
+            group.spec.name
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Creates a guest in a private copy of the cluster state.
+pub fn rehearse_guest(
+    goal: &mut FullClusterState,
+    files: &GuestFiles,
+    purpose: Purpose,
+) -> Result<GuestId> {
+    // The images are not uploaded yet.
+    for found in files.all() {
+        let (digest, size) = (found.image.digest.0, found.image.length.into());
+        let held = BoardSet(0);
+        if !goal.images.iter().any(|it| it.digest == digest) {
+            // If the table is full, creating the guest fails below.
+            let _ = goal.images.push(types::Image { digest, size, held });
+        }
+    }
+    submit_guest(&mut |it| rehearse(goal, it), files, purpose)
+}
+
+pub fn spec_of(files: &GuestFiles) -> Result<GuestSpec> {
+    let spec = guest_spec(&files.guest, &|number| digest_of(files, number));
+    spec.ok_or_else(|| Code::InvalidRequest.error("an image of the guest is missing"))
+}
+
+fn digest_of(files: &GuestFiles, number: ImageNumber) -> Option<[u8; 32]> {
+    files.image(number).map(|image| image.digest.0)
+}
+
+/// Creates a guest and its volumes through `submit`. If any operation fails, the guest is deleted again.
+pub fn submit_guest(
+    submit: &mut dyn FnMut(Operation) -> Result<u16>,
+    files: &GuestFiles,
+    purpose: Purpose,
+) -> Result<GuestId> {
+    let mut spec = spec_of(files)?;
+    if matches!(purpose, Purpose::Successor(_) | Purpose::Template) {
+        spec.name = successor_name(&spec.name)
+            .as_str()
+            .try_into()
+            .unwrap_or_default();
+    }
+    // Volumes can be added only while the guest has no owner.
+    spec.wanted = Wanted::Stopped;
+    // A successor inherits protection and `prefer_apart`, and may have the same addresses.
+    let replaces = match purpose {
+        Purpose::Successor(of) => Some(of),
+        _ => None,
+    };
+    let stays = files.guest.stay.then(|| spec.clone());
+    let guest = GuestId(submit(Operation::CreateGuest { spec })?);
+    let digest = |number| digest_of(files, number);
+    let disks = files.guest.disks.iter();
+    let volumes = disks.map(|disk| guest_volume(&files.guest, disk, guest, &digest));
+    let volumes: Option<Vec<Volume>> = volumes.collect();
+    let device_spec = device_spec_of(&files.guest);
+    let mut made = volumes
+        .ok_or_else(|| Code::InvalidRequest.error("an image of a disk is missing"))
+        .and_then(|volumes| {
+            let special = device_spec != default_device_spec(&volumes);
+            volumes
+                .into_iter()
+                .try_for_each(|volume| submit(Operation::CreateVolume { volume }).map(|_| ()))?;
+            // Boards of older releases do not know the following commands, so each is sent only when needed.
+            if special {
+                submit(Operation::Equip {
+                    guest,
+                    gear: device_spec,
+                })?;
+            }
+            if let Some(rules) =
+                replica_rules(&files.guest).filter(|it| *it != ReplicaRules::DEFAULT)
+            {
+                submit(Operation::SetRules { guest, rules })?;
+            }
+            let wanted = files.guest.protect;
+            if wanted != Protection::None && replaces.is_none() {
+                submit(Operation::Protect { guest, wanted })?;
+            }
+            let (addresses, set) = (addresses_of(&files.guest.nics), files.guest.prefer_apart);
+            if !addresses.is_empty() {
+                submit(Operation::SetAddresses {
+                    guest,
+                    addresses,
+                    replaces,
+                })?;
+            }
+            if set != 0 && replaces.is_none() {
+                submit(Operation::PreferApart { guest, set })?;
+            }
+            match stays {
+                Some(spec) => submit(Operation::revise(guest, spec, true)).map(|_| ()),
+                None => Ok(()),
+            }
+        });
+    if made.is_ok() && purpose == Purpose::Running {
+        let wanted = Wanted::Running;
+        made = submit(Operation::Want { guest, wanted }).map(|_| ());
+    }
+    if let Err(error) = made {
+        // This may fail for the same reason; the first error is the one to report.
+        let _ = submit(Operation::DeleteGuest { guest });
+        return Err(error);
+    }
+    Ok(guest)
+}

@@ -1,0 +1,107 @@
+//! Uploads a new guest's images to one board. The other boards fetch them from there.
+
+use std::time::Duration;
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::manifest::Image;
+use cluster_proto::placement::free_mib;
+use cluster_proto::state::types::{self, GuestSpec};
+use hearth_pack::{FoundImage, GuestFiles};
+
+use super::entry::{Purpose, spec_of, submit_guest};
+use crate::submit::submit;
+use crate::upload::upload;
+use crate::wait::POLL_INTERVAL;
+use crate::{Client, ClusterView, Code, Result};
+
+/// How long it may take until the cluster state records an upload.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Uploads a guest's images, and adds it to the cluster state.
+pub fn upload_and_create(
+    client: &mut Client,
+    view: &ClusterView,
+    files: &GuestFiles,
+    purpose: Purpose,
+) -> Result<GuestId> {
+    upload_images(client, view, files, &files.all())?;
+    submit_guest(&mut |it| submit(client, it), files, purpose)
+}
+
+/// Uploads images of a guest to a board that may run it, and waits until the cluster state records them.
+pub fn upload_images(
+    client: &mut Client,
+    view: &ClusterView,
+    files: &GuestFiles,
+    images: &[&FoundImage],
+) -> Result<()> {
+    let board = upload_target(view, &spec_of(files)?, images)?;
+    for found in images {
+        // A board that already has the image says so at once, and keeps it for the coming guest.
+        upload(client, board, found)?;
+        wait_recorded(client, &found.image, board)?;
+    }
+    Ok(())
+}
+
+/// Chooses the board for the upload: of those that answer and may run the guest, the one with the most memory left
+/// afterwards.
+pub fn upload_target(
+    view: &ClusterView,
+    spec: &GuestSpec,
+    images: &[&FoundImage],
+) -> Result<BoardId> {
+    let answers = |board: BoardId| view.report(board).is_some();
+    let allowed = |board| spec.allowed.is_empty() || spec.allowed.has(board);
+    // Images that a board already has are accounted for in its free memory, or are in its package.
+    let needs = |board: BoardId| {
+        let missing = images.iter().map(|found| {
+            let (digest, size) = (found.image.digest.0, found.image.length.into());
+            let mut known = view.state.images.iter();
+            let has = known.any(|it| it.digest == digest && it.held.has(board));
+            let held = BoardSet(0);
+            let image = types::Image { digest, size, held };
+            if has { 0 } else { image.memory_mib(board) }
+        });
+        missing.sum::<u32>()
+    };
+    let boards = view.state.boards();
+    let boards = boards.filter(|(id, board)| {
+        !board.witness && board.tenure.0 != 0 && answers(*id) && allowed(*id)
+    });
+    let candidates = boards.map(|(id, _)| (id, free_mib(&view.state, id), needs(id)));
+    let best = candidates.max_by_key(|(_, left, needs)| i64::from(*left) - i64::from(*needs));
+    let Some((board, left, needs)) = best else {
+        return Err(Code::Unreachable.error(
+            "no board that may run the guest is in the cluster and answers: `hearth status`",
+        ));
+    };
+    if needs > left {
+        return Err(Code::NoSpace.error(format!(
+            "no board has enough memory for the images of guest {}: they take {needs} \
+             MiB, and {} has the most left, {left} MiB. Stop a guest that is not needed \
+             (`hearth guest list`), or make the images smaller",
+            spec.name,
+            view.board_name(board)
+        )));
+    }
+    Ok(board)
+}
+
+/// Waits until the cluster knows that `board` has `image`.
+fn wait_recorded(client: &mut Client, image: &Image, board: BoardId) -> Result<()> {
+    let started = client.stopwatch();
+    while started.elapsed() < RECORD_TIMEOUT {
+        let view = client.view()?;
+        let mut images = view.state.images.iter();
+        if images.any(|it| it.digest == image.digest.0 && it.held.has(board)) {
+            return Ok(());
+        }
+        client.sleep(POLL_INTERVAL);
+    }
+    Err(Code::Timeout.error(format!(
+        "{} has the image, and the cluster has not recorded it: `hearth status` says \
+         whether there is a leader",
+        client.board_name(board)
+    )))
+}

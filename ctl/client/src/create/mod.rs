@@ -1,0 +1,207 @@
+//! Creates a guest in a running cluster. `images` uploads its files, and `entry` adds it to the cluster state.
+
+pub(crate) mod entry;
+pub(crate) mod images;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::manifest::addresses_of;
+use cluster_proto::state::types::Phase;
+use hearth_common::source::Source;
+use hearth_pack::{AddressMap, GuestFiles};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::connection::require_services;
+use crate::load::load_guest;
+use crate::planned::{Planned, authorize, refusal};
+use crate::volumes::provision::{Configured, Growth, Provision, Scope, create_missing, survey};
+use crate::wait::{POLL_INTERVAL, wait_until};
+use crate::why::{self, GuestExplanation};
+use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait, Waited};
+use entry::{GUEST_KEYS, Purpose, check_addresses, check_name, rehearse_guest, spec_of};
+use images::{upload_and_create, upload_target};
+
+/// How long the cluster may take to choose a board.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Asks for a new guest.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateGuestRequest {
+    /// One `[[guest]]` table, as in `cluster.toml`.
+    pub table: String,
+    /// The file that `table` came from. Errors name it, and relative paths start in its folder.
+    #[serde(default)]
+    pub origin: PathBuf,
+    /// Do not start the guest.
+    #[serde(default)]
+    pub stopped: bool,
+    /// How long to wait until it runs. The default waits only a moment, for the cluster to choose a board.
+    pub wait: Option<Wait>,
+}
+
+/// A guest that was created.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Created {
+    /// A summary sentence.
+    pub done: String,
+    /// The guest's slot in the cluster state.
+    pub number: u16,
+    /// Whether it came to run, if that was waited for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub complete: Option<bool>,
+    /// Where it is and why, if a board answers.
+    #[serde(flatten)]
+    pub explanation: Option<GuestExplanation>,
+}
+
+/// Plans a new guest and its volumes.
+///
+/// # Errors
+/// The table has mistakes, its name, address or volume is taken, or a disk has no space.
+pub fn plan_create(
+    client: &mut Client,
+    request: &CreateGuestRequest,
+) -> Result<Planned<CreateGuestRequest>> {
+    let Prepared {
+        view,
+        files,
+        volumes,
+        ..
+    } = prepare(client, request)?;
+    let mut steps: Vec<_> = volumes.new.iter().map(|it| it.describe(&view)).collect();
+    steps.extend(volumes.effects.into_iter().map(|it| it.text));
+    steps.push(format!("guest {} is new", files.guest.name));
+    Ok(Planned {
+        request: request.clone(),
+        steps,
+        destroys: volumes.losses,
+    })
+}
+
+impl Plan for Planned<CreateGuestRequest> {
+    type Output = Created;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Created> {
+        let Prepared {
+            view,
+            files,
+            volumes,
+            notes,
+        } = prepare(client, &self.request)?;
+        authorize(client, &self.destroys, &volumes.losses)?;
+        client.notes(notes);
+        volumes
+            .effects
+            .iter()
+            .for_each(|it| client.step(format!("  {}", it.text)));
+        client.notes(volumes.notes);
+        client.notes(volumes.small.iter().map(Growth::advice));
+        // The volumes come first, so that a cancelled request leaves no guest and can be repeated.
+        create_missing(client, volumes.new)?;
+        let starts = files.guest.starts && !self.request.stopped;
+        let purpose = if starts {
+            Purpose::Running
+        } else {
+            Purpose::Stopped
+        };
+        let guest = upload_and_create(client, &view, &files, purpose)?;
+        let wait = self.request.wait.filter(|it| starts && it.waits());
+        Ok(Created {
+            done: format!("guest {} is created (number {guest})", files.guest.name),
+            number: guest.0,
+            complete: wait
+                .map(|it| wait_running(client, guest, it.timeout()))
+                .transpose()?,
+            explanation: wait_placed(client, guest, starts && self.request.wait.is_none()),
+        })
+    }
+}
+
+struct Prepared {
+    view: ClusterView,
+    files: GuestFiles,
+    volumes: Provision,
+    notes: Vec<String>,
+}
+
+fn prepare(client: &mut Client, request: &CreateGuestRequest) -> Result<Prepared> {
+    let source = Source {
+        path: request.origin.clone(),
+        text: request.table.clone(),
+    };
+    let (files, notes) = load_guest(client, source)?;
+    let (name, view) = (&files.guest.name, client.view()?);
+    check_name(&view.state, name.as_str()).map_err(|why| refusal(Code::AlreadyExists, why))?;
+    if view
+        .state
+        .guests()
+        .any(|it| it.2.spec.name == name.as_str())
+    {
+        return Err(Code::AlreadyExists.error(format!(
+            "there is a guest {name} already: `hearth guest delete {name}` removes it"
+        )));
+    }
+    if files.guest.prefer_apart != 0 || !addresses_of(&files.guest.nics).is_empty() {
+        require_services(&view, GUEST_KEYS)?;
+    }
+    let taken = AddressMap::of(&client.outline.boards, &view.state);
+    check_addresses(&taken, &files.guest).map_err(|why| refusal(Code::AlreadyExists, why))?;
+    let volumes = volumes_for(client, &view, &files)?;
+    Ok(Prepared {
+        view,
+        files,
+        volumes,
+        notes,
+    })
+}
+
+/// Creates the guest in a copy of the cluster state, which says where its volumes would be, and checks them there.
+fn volumes_for(client: &mut Client, view: &ClusterView, files: &GuestFiles) -> Result<Provision> {
+    if files.new_volumes.is_empty() {
+        return Ok(Provision::default());
+    }
+    let mut goal = view.state.clone();
+    upload_target(view, &spec_of(files)?, &files.all())?;
+    let slot = rehearse_guest(&mut goal, files, Purpose::Stopped)?;
+    let configured = Configured::of(&goal, slot, None, &files.guest, &files.new_volumes);
+    survey(client, view, &configured, Scope::Listed, &[])
+}
+
+/// Returns true if the guest comes to run in time.
+fn wait_running(client: &mut Client, guest: GuestId, timeout: Option<Duration>) -> Result<bool> {
+    let waited = wait_until(client, timeout, &mut |view| {
+        let runs = view
+            .state
+            .guest(guest)
+            .is_some_and(|it| it.phase == Phase::Running);
+        let reason = || {
+            why::explain(view, guest).map_or("the guest is not in the cluster state".into(), |it| {
+                it.in_short()
+            })
+        };
+        Vec::from_iter((!runs).then(reason))
+    })?;
+    Ok(waited == Waited::Complete)
+}
+
+/// Explains where a new guest is, after waiting for an owner if it `starts`. The guest exists even if no board answers,
+/// so that is no error.
+fn wait_placed(client: &mut Client, guest: GuestId, starts: bool) -> Option<GuestExplanation> {
+    let started = client.stopwatch();
+    loop {
+        let view = client.view().ok()?;
+        let waits = starts && view.state.guest(guest)?.phase == Phase::Unowned;
+        if !waits || started.elapsed() > PLACEMENT_TIMEOUT {
+            return why::explain(&view, guest);
+        }
+        client.sleep(POLL_INTERVAL);
+    }
+}

@@ -1,0 +1,61 @@
+//! Reads a configuration and the images that it names, and reports the progress to the client's sink.
+
+use std::fmt;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use hearth_common::source::Source;
+use hearth_pack as pack;
+use hearth_pack::{GuestFiles, Lock};
+
+use crate::{Client, Error, Meter, Result};
+
+/// Reads the client's configuration file. Remarks on its images are left in the result, because an operation reads it
+/// for the plan and again for the execution, and should report them once.
+pub fn load_configuration(client: &Client) -> Result<(pack::Plan, Lock)> {
+    let observer: Arc<dyn pack::Observer> = Collector::new(client);
+    Ok(pack::load(&client.config().path, &observer)?)
+}
+
+/// Reads a single `[[guest]]` table. Also returns the remarks on its images.
+pub fn load_guest(client: &Client, source: Source) -> Result<(GuestFiles, Vec<String>)> {
+    let collector = Collector::new(client);
+    let observer: Arc<dyn pack::Observer> = collector.clone();
+    let folder = source.path.parent().unwrap_or(Path::new(""));
+    let files = pack::load_guest(&source, folder, &client.outline, &observer)
+        .map_err(|problems| Error::configuration(source, problems))?;
+    Ok((
+        files,
+        collector
+            .notes
+            .lock()
+            .map(|it| it.clone())
+            .unwrap_or_default(),
+    ))
+}
+
+struct Collector {
+    meter: Meter,
+    notes: Mutex<Vec<String>>,
+}
+
+impl Collector {
+    fn new(client: &Client) -> Arc<Self> {
+        Arc::new(Self {
+            meter: client.meter("reading images"),
+            notes: Mutex::default(),
+        })
+    }
+}
+
+impl pack::Observer for Collector {
+    fn status(&self, text: fmt::Arguments<'_>) {
+        self.meter.status(text.to_string());
+    }
+
+    fn note(&self, text: &str) {
+        if let Ok(mut notes) = self.notes.lock() {
+            notes.push(text.into());
+        }
+    }
+}

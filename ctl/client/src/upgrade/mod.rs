@@ -1,0 +1,279 @@
+//! A rolling upgrade: boards get a new image and boot package one after another, while guests keep running.
+//!
+//! `outdated` finds the boards that need it and checks that it is safe to begin, and `claim` keeps other clients from
+//! upgrading at the same time. `rollout` takes each board through its restart. A `loader` boots a board on trial;
+//! `sd_card` is the one for real boards.
+
+mod claim;
+mod loader;
+mod outdated;
+mod rollout;
+mod sd_card;
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use hearth_pack as pack;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::load::load_configuration;
+use crate::planned::{refusal, stale_plan};
+use crate::volumes::disks::optional_board;
+use crate::{Client, ClusterView, Code, Preview, Result, WithCode as _, lock};
+use claim::{UpgradeClaim, already_claimed, running_image};
+use outdated::{UpgradeGoal, stuck};
+use rollout::{End, Rollout, loader_for};
+use sd_card::check_package;
+
+pub use loader::{Loader, UpgradeHost};
+pub use outdated::{OutdatedBoard, UpgradeReason};
+
+/// Asks to bring boards to an [`UpgradeHost`]'s image and the client's configuration.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[serde(default)]
+pub struct UpgradeRequest {
+    /// Upgrade only this board.
+    pub board: Option<String>,
+    /// Also restart boards that are up to date.
+    pub all: bool,
+    /// How many seconds a board may take to rejoin after its restart, before it goes back to its old image.
+    pub trial_timeout_s: u64,
+}
+
+impl UpgradeRequest {
+    /// The valid values of `trial_timeout_s`.
+    pub const TRIAL_TIMEOUTS_S: RangeInclusive<u64> = 5..=300;
+    /// Its default.
+    pub const DEFAULT_TRIAL_TIMEOUT_S: u64 = 120;
+}
+
+impl Default for UpgradeRequest {
+    fn default() -> Self {
+        Self {
+            board: None,
+            all: false,
+            trial_timeout_s: Self::DEFAULT_TRIAL_TIMEOUT_S,
+        }
+    }
+}
+
+/// What was found, and what was done about it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Upgraded {
+    /// A summary.
+    pub done: String,
+    /// True if all boards are up to date.
+    pub complete: bool,
+    /// The image's ID, as boards report it.
+    pub image: String,
+    /// The boards that needed the upgrade.
+    pub boards: Vec<OutdatedBoard>,
+    /// Those of them that have it now.
+    pub upgraded: Vec<String>,
+    /// What is left to do by hand.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub next: Vec<String>,
+}
+
+/// What an upgrade would do. Executing it needs an [`UpgradeHost`], so it does not implement [`crate::Plan`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct UpgradePlan {
+    /// What was asked for.
+    pub request: UpgradeRequest,
+    /// A digest of the configuration that boards will get.
+    pub configuration: String,
+    /// The answer of a dry run. The execution restarts no boards but those listed here.
+    pub report: Upgraded,
+}
+
+/// Plans an upgrade.
+///
+/// # Errors
+/// The cluster is not well, a guest could not leave its board, or the boot package is too large.
+pub fn plan_upgrade(
+    client: &mut Client,
+    request: &UpgradeRequest,
+    host: &dyn UpgradeHost,
+) -> Result<UpgradePlan> {
+    let found = Outdated::find(client, request, host)?;
+    client.notes(found.configuration.images.notes());
+    found.check(client, host)?;
+    Ok(found.plan(request, host))
+}
+
+impl UpgradePlan {
+    /// The boards that will be restarted, and why.
+    pub fn preview(&self) -> Preview {
+        Preview {
+            steps: self.report.boards.iter().map(ToString::to_string).collect(),
+            destroys: Vec::new(),
+        }
+    }
+
+    /// Upgrades the boards. If one fails its trial, or the client is cancelled, that board goes back to its old image
+    /// and the answer is not `complete`.
+    ///
+    /// # Errors
+    /// Those of [`plan_upgrade`], the plan is out of date, another upgrade is in flight, or a board refuses its image.
+    pub fn execute(self, client: &mut Client, host: &dyn UpgradeHost) -> Result<Upgraded> {
+        let found = Outdated::find(client, &self.request, host)?;
+        let Self {
+            configuration,
+            mut report,
+            ..
+        } = found.plan(&self.request, host);
+        if report.complete {
+            return Ok(report);
+        }
+        if found.is_claimed {
+            return Err(already_claimed());
+        }
+        found.check(client, host)?;
+        if configuration != self.configuration || report.image != self.report.image {
+            return Err(stale_plan("the image or the configuration has changed"));
+        }
+        for board in &report.boards {
+            if !self.report.boards.iter().any(|it| it.name == board.name) {
+                return Err(stale_plan(board));
+            }
+            loader_for(client, board, host)?;
+        }
+        let mut rollout = Rollout {
+            client,
+            host,
+            package: found.package,
+            trial_timeout: Duration::from_secs(self.request.trial_timeout_s),
+            claim: UpgradeClaim::new()?,
+        };
+        let end = rollout.run(&report.boards, &mut report.upgraded);
+        rollout.claim.release(rollout.client);
+        report.done = match &report.upgraded[..] {
+            [] => "no board has the new image".into(),
+            names => format!("upgraded: {}", names.join(", ")),
+        };
+        match end? {
+            End::Done => report.complete = true,
+            End::Stopped(why) => {
+                report.done = format!("{why}. The upgrade stops here; {}", report.done)
+            }
+        }
+        Ok(report)
+    }
+}
+
+/// The boards that need an upgrade according to `view`.
+struct Outdated {
+    view: ClusterView,
+    configuration: pack::Plan,
+    /// The digest that boards report for a package of that configuration.
+    package: u64,
+    boards: Vec<OutdatedBoard>,
+    /// Instructions for the witnesses that have to be restarted by hand.
+    next: Vec<String>,
+    /// True if another client is upgrading boards.
+    is_claimed: bool,
+}
+
+impl Outdated {
+    fn find(client: &mut Client, request: &UpgradeRequest, host: &dyn UpgradeHost) -> Result<Self> {
+        let valid = UpgradeRequest::TRIAL_TIMEOUTS_S;
+        if !valid.contains(&request.trial_timeout_s) {
+            return Err(Code::InvalidRequest.error(format!(
+                "the trial timeout must be from {} to {} s",
+                valid.start(),
+                valid.end()
+            )));
+        }
+        let (configuration, _) = load_configuration(client)?;
+        let wanted = configuration
+            .first_cluster_state()
+            .code(Code::InvalidRequest)?;
+        let view = client.view()?;
+        lock::refuse_if_lost(&client.config().path, &view, &wanted)?;
+        let goal = UpgradeGoal {
+            image: host.image_id(),
+            package: wanted.package_digest(),
+            without_key: client.without_new_key()?.unwrap_or_default(),
+            all: request.all,
+        };
+        let only = optional_board(client, request.board.as_deref())?;
+        let (mut boards, mut next, mut is_claimed) = (Vec::new(), Vec::new(), false);
+        for (board, _) in view
+            .state
+            .boards()
+            .filter(|it| only.is_none_or(|only| only == it.0))
+        {
+            let running = running_image(client, board)?;
+            is_claimed |= running.is_some_and(|it| it.claimant.is_some());
+            match goal.compare(&view, board, running.map(|it| it.id)) {
+                Some(OutdatedBoard {
+                    name,
+                    witness: true,
+                    ..
+                }) if host.external_loader().is_none() => next.push(format!(
+                    "{name}: restart the witness from the configuration (`hearth witness \
+                     {name}`), or from a package of it"
+                )),
+                outdated => boards.extend(outdated),
+            }
+        }
+        Ok(Self {
+            view,
+            configuration,
+            package: goal.package,
+            boards,
+            next,
+            is_claimed,
+        })
+    }
+
+    fn check(&self, client: &mut Client, host: &dyn UpgradeHost) -> Result<()> {
+        if self.boards.is_empty() {
+            return Ok(());
+        }
+        let troubles = outdated::troubles(client.outline.cluster.as_str(), &self.view);
+        if !troubles.is_empty() {
+            return Err(refusal(
+                Code::Conflict,
+                format!("the cluster is not well: {}", troubles.join("; ")),
+            ));
+        }
+        if let Some(why) = stuck(&self.view, &self.boards) {
+            return Err(refusal(Code::Conflict, why));
+        }
+        // The images are all but a few KiB of a package. Its exact size is checked before each board is drained.
+        let bytes = self.configuration.images.total_bytes();
+        self.boards
+            .iter()
+            .try_for_each(|it| check_package(client, it, host, bytes))
+    }
+
+    fn plan(&self, request: &UpgradeRequest, host: &dyn UpgradeHost) -> UpgradePlan {
+        let done = match (&self.boards[..], &request.board) {
+            ([], Some(board)) => format!("{board} has this image and this configuration"),
+            ([], None) => "all boards have this image and this configuration".into(),
+            (boards, _) => {
+                boards
+                    .iter()
+                    .map(|it| format!("  {it}\n"))
+                    .collect::<String>()
+                    + "nothing was changed"
+            }
+        };
+        let report = Upgraded {
+            done,
+            complete: self.boards.is_empty(),
+            image: format!("{:016x}", host.image_id()),
+            boards: self.boards.clone(),
+            upgraded: Vec::new(),
+            next: self.next.clone(),
+        };
+        UpgradePlan {
+            request: request.clone(),
+            configuration: format!("{:016x}", self.package),
+            report,
+        }
+    }
+}

@@ -1,0 +1,347 @@
+//! Creates a volume, empty or from an image.
+
+use std::path::PathBuf;
+
+use cluster_proto::ids::BoardId;
+use cluster_proto::limits::REPLICAS;
+use cluster_proto::state::types::{Guest, Operation, Phase, Reason, VolumeKind, Wanted};
+use el2_hyp::volume::Label;
+use hearth_pack::{DiskImage, Size};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::disks::{
+    Disk, VolumeCopy, board_ids, disk, disk_of, disks, expected_boards, marked_disks, mib,
+    name_list, no_disk, volume_name,
+};
+use super::job::{Job, Task};
+use super::read::to_temporary;
+use crate::planned::{Planned, authorize};
+use crate::submit::submit;
+use crate::words::listed;
+use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait};
+
+/// Asks for a new volume.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateVolumeRequest {
+    /// The volume's name.
+    pub name: String,
+    /// Its size, rounded up to whole MiB. The default is the image's size.
+    pub bytes: Option<u64>,
+    /// A raw or qcow2 image to fill it with.
+    pub image: Option<PathBuf>,
+    /// The boards that get it. The default is wherever a guest is missing it.
+    #[serde(default)]
+    pub boards: Vec<String>,
+    /// Instead of `boards`: this many, either its guest's or the first that have space.
+    pub copies: Option<u8>,
+    /// How long to wait for the boards to clear it. Contents are always sent in full.
+    #[serde(default = "crate::planned::wait_unlimited")]
+    pub wait: Wait,
+}
+
+/// A volume that was created, replaced or removed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct VolumeChanged {
+    /// The volume's name.
+    pub volume: String,
+    /// Its size; absent if it was removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<u64>,
+    /// The boards on which that happened.
+    pub boards: Vec<String>,
+    /// True if the boards are still working on it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pending: bool,
+}
+
+/// Plans a new volume.
+///
+/// # Errors
+/// The image cannot be read or does not fit, the name is taken, or a board has no space or does not answer.
+pub fn plan_create(
+    client: &mut Client,
+    request: &CreateVolumeRequest,
+) -> Result<Planned<CreateVolumeRequest>> {
+    let Creation {
+        view,
+        name,
+        mib,
+        boards,
+        ..
+    } = prepare(client, request)?;
+    let (size, boards) = (
+        Size(u64::from(mib) << 20),
+        listed(&name_list(&view, &boards), "and"),
+    );
+    Ok(Planned::new(
+        request,
+        format!("volume {name} ({size}) is created on {boards}"),
+        Vec::new(),
+    ))
+}
+
+impl Plan for Planned<CreateVolumeRequest> {
+    type Output = VolumeChanged;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<VolumeChanged> {
+        let creation = prepare(client, &self.request)?;
+        authorize(client, &self.destroys, &[])?;
+        creation.start(client, self.request.wait)
+    }
+}
+
+fn prepare(client: &mut Client, request: &CreateVolumeRequest) -> Result<Creation> {
+    let name = volume_name(&request.name)?;
+    let image = request.image.as_deref().map(DiskImage::open).transpose()?;
+    let image_bytes = image.as_ref().map_or(0, DiskImage::length);
+    let bytes = request.bytes.unwrap_or(image_bytes);
+    if bytes < image_bytes {
+        return Err(Code::InvalidRequest.error(format!(
+            "the image has {}, more than the {} of the volume: give a larger --size, or none",
+            Size(image_bytes),
+            Size(bytes)
+        )));
+    }
+    if bytes == 0 {
+        return Err(Code::InvalidRequest.error("a volume needs a size or an image"));
+    }
+    let mib = mib(bytes)?;
+    let boards = match request.copies {
+        Some(_) if !request.boards.is_empty() => {
+            return Err(Code::InvalidRequest.error("give either boards or a number of copies"));
+        }
+        Some(copies) => boards_with_space(client, &name, mib, check_copy_count(copies)?)?,
+        None => board_ids(client, &request.boards)?,
+    };
+    Creation::check(
+        client,
+        &name,
+        bytes,
+        image.map_or(Task::Create, Task::Fill),
+        &boards,
+    )
+}
+
+/// Checks that a volume can have this many copies.
+pub fn check_copy_count(copies: u8) -> Result<usize> {
+    match usize::from(copies) {
+        copies @ 1..=REPLICAS => Ok(copies),
+        _ => Err(Code::InvalidRequest.error(format!("a volume has 1 to {REPLICAS} copies"))),
+    }
+}
+
+/// The first boards that have space for a new volume; empty if a guest determines where it goes.
+fn boards_with_space(
+    client: &mut Client,
+    name: &Label,
+    mib: u32,
+    copies: usize,
+) -> Result<Vec<BoardId>> {
+    let view = client.view()?;
+    match expected_boards(&view.state, name.as_str()).len() {
+        0 => {}
+        expected if expected == copies => return Ok(Vec::new()),
+        expected => {
+            return Err(Code::Conflict.error(format!(
+                "the guest of {name} has `copies = {expected}`: leave --copies out, or \
+                 change its configuration"
+            )));
+        }
+    }
+    let mut disks = disks(client, &view, &[])?;
+    // A board that already has the name is chosen first, so that the clash is reported.
+    disks
+        .retain(|(_, disk)| disk.volume(name).is_some() || disk.check_creatable(name, mib).is_ok());
+    if disks.len() < copies {
+        return Err(Code::NoSpace.error(format!(
+            "only {} of the boards have space for it: `hearth volume list` shows how much each has",
+            disks.len()
+        )));
+    }
+    disks.sort_by_key(|it| it.1.volume(name).is_none());
+    Ok(disks[..copies].iter().map(|it| it.0).collect())
+}
+
+/// Checks and creates a volume as part of another operation.
+pub fn create_volume(
+    client: &mut Client,
+    name: &Label,
+    bytes: u64,
+    task: Task,
+    boards: &[BoardId],
+) -> Result<()> {
+    Creation::check(client, name, bytes, task, boards)?
+        .start(client, Wait::Unlimited)
+        .map(drop)
+}
+
+/// A new volume that has passed all checks.
+pub struct Creation {
+    view: ClusterView,
+    name: Label,
+    mib: u32,
+    task: Task,
+    boards: Vec<BoardId>,
+    /// A board whose copy the new ones must start from, instead of being empty.
+    seed: Option<BoardId>,
+}
+
+impl Creation {
+    /// Checks a new volume on the `named` boards or, if there are none, wherever a guest is missing it.
+    pub fn check(
+        client: &mut Client,
+        name: &Label,
+        bytes: u64,
+        task: Task,
+        named: &[BoardId],
+    ) -> Result<Self> {
+        let (mib, view) = (mib(bytes)?, client.view()?);
+        let disks = marked_disks(client, &view, named)?;
+        let expected = expected_boards(&view.state, name.as_str());
+        let boards = match named {
+            [] => missing_on(&view, name, &disks, &expected)?,
+            _ => named.to_vec(),
+        };
+        let other = expected.iter().copied().find(|it| !boards.contains(it));
+        if let (Task::Fill(_), Some(other), []) = (&task, other, named) {
+            return Err(Code::Conflict.error(format!(
+                "{} may have a volume {name} already, and its guest would start with that \
+                 one: remove it first, or leave --from out",
+                view.board_name(other)
+            )));
+        }
+        for &board in &boards {
+            disk_of(&disks, board)
+                .ok_or_else(|| no_disk(&view, board))?
+                .check_creatable(name, mib)?;
+        }
+        // Until a guest has used its volume, an empty copy could win over one that holds data.
+        let seed = match (&task, other) {
+            (Task::Create, Some(other)) if !is_settled(&view, name) => {
+                has_copy(client, &view, other, name, mib)?.then_some(other)
+            }
+            _ => None,
+        };
+        Ok(Self {
+            view,
+            name: name.clone(),
+            mib,
+            task,
+            boards,
+            seed,
+        })
+    }
+
+    /// Creates the volume, and waits for it as long as `wait` says.
+    pub fn start(self, client: &mut Client, wait: Wait) -> Result<VolumeChanged> {
+        let (name, bytes) = (&self.name, u64::from(self.mib) << 20);
+        let task = match self.seed {
+            Some(board) => Task::Fill(to_temporary(client, name, VolumeCopy { board, bytes })?),
+            None => self.task,
+        };
+        let is_finished =
+            Job::new(name, self.mib, task).start(client, &self.view, &self.boards, wait)?;
+        if is_finished {
+            retry_waiting_guests(client, name)?;
+        }
+        Ok(VolumeChanged {
+            volume: name.to_string(),
+            bytes: Some(bytes),
+            boards: name_list(&self.view, &self.boards),
+            pending: !is_finished,
+        })
+    }
+}
+
+/// The `expected` boards that do not have the volume. It is an error if there are none.
+fn missing_on(
+    view: &ClusterView,
+    name: &Label,
+    disks: &[(BoardId, Disk)],
+    expected: &[BoardId],
+) -> Result<Vec<BoardId>> {
+    let mut missing = expected.to_vec();
+    missing.retain(|it| disk_of(disks, *it).is_none_or(|disk| disk.volume(name).is_none()));
+    if !missing.is_empty() {
+        return Ok(missing);
+    }
+    Err(match &name_list(view, expected)[..] {
+        [] => Code::InvalidRequest.error(format!(
+            "say on which boards: `--board {}`; for a guest with `copies = 2` on two of them",
+            disks.first().map_or("BOARD", |it| &it.1.board)
+        )),
+        [one] => Code::AlreadyExists.error(format!(
+            "{one} has a volume {name} already, and its guest wants no other"
+        )),
+        all => Code::AlreadyExists.error(format!(
+            "{} have a volume {name} already",
+            listed(all, "and")
+        )),
+    })
+}
+
+/// True if `board` has the volume. It is an error if that is unknown, or if the size differs.
+fn has_copy(
+    client: &mut Client,
+    view: &ClusterView,
+    board: BoardId,
+    name: &Label,
+    mib: u32,
+) -> Result<bool> {
+    let holder = view.board_name(board);
+    let Some(disk) = disk(client, view, board)? else {
+        return Err(Code::Unreachable.error(format!(
+            "{holder} does not answer, or has no disk with volumes. It should have the \
+             volume too, so it is unclear which copy would count. Bring it back first"
+        )));
+    };
+    match disk.volume(name) {
+        Some(it) if it.bytes != u64::from(mib) << 20 => Err(Code::Conflict.error(format!(
+            "{holder} has a volume {name} of {}: the other copy has to be as large (`--size {}M`)",
+            Size(it.bytes),
+            it.bytes >> 20
+        ))),
+        found => Ok(found.is_some()),
+    }
+}
+
+/// True if the cluster knows which copy of a volume counts, which it does once a guest has used it.
+fn is_settled(view: &ClusterView, name: &Label) -> bool {
+    let volumes = view.state.volumes.iter().flatten();
+    let mut matching = volumes.filter(|it| it.name == name.as_str());
+    matching.any(|it| match it.kind {
+        VolumeKind::Local => true,
+        VolumeKind::Replicated => {
+            let replicas = view.state.replicas(it.guest);
+            replicas.is_some_and(|it| !it.in_sync.is_empty())
+        }
+        VolumeKind::Ephemeral => false,
+    })
+}
+
+/// True if a guest has failed to start, possibly because a volume is missing. A cluster that may still have boards of
+/// frame version 5 records only that the start failed.
+fn may_lack_volume(guest: &Guest) -> bool {
+    (guest.phase, guest.wanted) == (Phase::Unowned, Wanted::Running)
+        && matches!(guest.reason, Reason::NoVolume | Reason::StartFailed)
+}
+
+/// Retries at once the guests that could not start without this volume.
+fn retry_waiting_guests(client: &mut Client, name: &Label) -> Result<()> {
+    let view = client.view()?;
+    let volumes = view.state.volumes.iter().flatten();
+    for volume in volumes.filter(|it| it.name == name.as_str()) {
+        let (guest, wanted) = (volume.guest, Wanted::Running);
+        let known = view.state.guest(guest);
+        if known.is_some_and(may_lack_volume) {
+            submit(client, Operation::Want { guest, wanted })?;
+        }
+    }
+    Ok(())
+}

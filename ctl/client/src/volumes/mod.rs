@@ -1,0 +1,39 @@
+//! Volumes on the disks of running boards. Each board changes its own disk; the client tells it what to do.
+//!
+//! The building blocks, in reading order: `disks` lists what boards have, `job` runs one task on them (`trouble` has
+//! its errors), `fill` and `read` transfer a volume's contents, and `cleanup` frees what is no longer needed.
+//!
+//! `create`, `remove` (with import), `grow`, `snapshot` and `export` work on one volume. The last two choose a copy
+//! with `source`, and handle damaged blocks with `repair`. `check`, `copies`, `relocate` and `force` work on all
+//! replicas of a guest. `provision` works out which volumes a configuration needs.
+
+mod check;
+pub(crate) mod cleanup;
+pub(crate) mod copies;
+mod create;
+pub(crate) mod disks;
+mod export;
+pub(crate) mod fill;
+mod force;
+pub(crate) mod grow;
+pub(crate) mod job;
+pub(crate) mod provision;
+pub(crate) mod read;
+pub(crate) mod relocate;
+mod remove;
+pub(crate) mod repair;
+mod snapshot;
+mod source;
+pub(crate) mod trouble;
+
+pub use check::{CheckReport, CheckRequest, plan_check};
+pub use copies::{CopiesRequest, plan_copies};
+pub use create::{CreateVolumeRequest, VolumeChanged, plan_create};
+pub use disks::{Disk, VolumeInfo, VolumeList, list, volume_name};
+pub use export::{ExportRequest, Exported, plan_export};
+pub use force::{ForceRequest, plan_force};
+pub use grow::{GrowRequest, Grown, plan_grow};
+
+pub use relocate::{MoveRequest, plan_move};
+pub use remove::{ImportRequest, RemoveRequest, plan_import, plan_remove};
+pub use snapshot::{SnapshotRequest, plan_snapshot};

@@ -1,0 +1,87 @@
+//! Works out what it takes to give guests their configured volumes.
+//!
+//! A volume is a name on one board's disk. The same name on another board may be a replica, another guest's volume or
+//! an old snapshot, so every decision is made for one guest and its boards. [`types`] has the input and the result of
+//! the [`survey`], which changes nothing. [`attach`] is its part for volumes that a guest does not have yet, and
+//! [`missing`] creates volumes.
+
+mod attach;
+mod missing;
+mod survey;
+mod types;
+
+use cluster_proto::state::types::VolumeKind;
+
+use super::disks::disks;
+use crate::load::load_configuration;
+use crate::{Client, ClusterView, Result};
+use survey::Survey;
+use types::volume_of;
+
+pub use missing::create_missing;
+pub use types::{Absent, Compared, Configured, Growth, Provision, Scope};
+
+/// Works out what it takes to give the guests these volumes. The copies in `compared` are not read again.
+///
+/// Fails if a guest would get another guest's volume, if it is unclear which copy is meant, or if a disk is too full.
+pub fn survey(
+    client: &mut Client,
+    view: &ClusterView,
+    configured: &[Configured],
+    scope: Scope,
+    compared: &[Compared],
+) -> Result<Provision> {
+    let mut present = view.state.volumes.iter().flatten();
+    if configured.is_empty() && present.all(|it| it.kind == VolumeKind::Ephemeral) {
+        return Ok(Provision::default());
+    }
+    let mut survey = Survey {
+        disks: disks(client, view, &[])?,
+        client,
+        view,
+        configured,
+        scope,
+        found: Provision {
+            compared: compared.to_vec(),
+            ..Provision::default()
+        },
+    };
+    for volume in configured {
+        let present = (volume.id).and_then(|id| volume_of(&view.state, id, &volume.name));
+        let boards = match present {
+            Some(present) => survey.keep(volume, present)?,
+            None => survey.attach(volume)?,
+        };
+        survey.complete(volume, boards, present)?;
+        survey.check_size(volume, boards, present)?;
+    }
+    survey.note_released();
+    Ok(survey.found)
+}
+
+/// Creates the volumes that the guests of a newly started cluster have never had. The cluster state says which and
+/// where. The configuration only supplies their images, since changing the cluster is left to [`apply`](crate::apply).
+///
+/// # Errors
+/// The configuration cannot be read, it is unclear which copy of a volume is meant, or a board cannot create one.
+pub fn create_initial(client: &mut Client) -> Result<()> {
+    let (plan, _) = load_configuration(client)?;
+    client.notes(plan.images.notes());
+    let view = client.view()?;
+    let mut configured = Vec::new();
+    for planned in &plan.guests {
+        if let Ok(id) = view.guest_named(planned.guest.name.as_str()) {
+            configured.extend(Configured::of(
+                &view.state,
+                id,
+                Some(id),
+                &planned.guest,
+                &planned.new_volumes,
+            ));
+        }
+    }
+    let volumes = survey(client, &view, &configured, Scope::Listed, &[])?;
+    client.notes(volumes.notes);
+    client.notes(volumes.small.iter().map(Growth::advice));
+    create_missing(client, volumes.new)
+}

@@ -1,0 +1,156 @@
+//! The input and the result of a survey.
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::manifest::{self, Backing};
+use cluster_proto::state::types::{Volume, VolumeKind};
+use el2_hyp::volume::Label;
+use hearth_pack::{FullClusterState, NewVolume, Size};
+
+use super::missing::Missing;
+use crate::planned::Loss;
+
+/// A volume as the configuration has it.
+pub struct Configured {
+    pub(super) name: Label,
+    pub(super) source: NewVolume,
+    /// The guest's name in the configuration.
+    pub(super) guest: String,
+    /// The same guest in the cluster, unless it is new.
+    pub(super) id: Option<GuestId>,
+    pub(super) kind: VolumeKind,
+    /// The guest's `board`.
+    pub(super) home: BoardId,
+    /// Where a new cluster would keep the volume.
+    pub(super) boards: BoardSet,
+    pub(super) copies: usize,
+    pub(super) read_only: bool,
+}
+
+impl Configured {
+    /// The volumes of `guest`, which has `slot` in the cluster state `goal` and `id` in the running cluster.
+    pub fn of(
+        goal: &FullClusterState,
+        slot: GuestId,
+        id: Option<GuestId>,
+        guest: &manifest::Guest,
+        sources: &[NewVolume],
+    ) -> Vec<Self> {
+        let configured = |source: &NewVolume| {
+            let name = Label::new(source.name.as_str())?;
+            let volume = volume_of(goal, slot, &name)?;
+            let is_read_only = |disk: &manifest::Disk| {
+                matches!(&disk.backing, Backing::Local { volume } if *volume == source.name)
+                    && disk.read_only
+            };
+            Some(Self {
+                name,
+                source: source.clone(),
+                guest: guest.name.to_string(),
+                id,
+                kind: volume.kind,
+                home: volume.board,
+                boards: goal.boards_of(volume),
+                copies: goal.boards_of(volume).len(),
+                read_only: guest.disks.iter().any(is_read_only),
+            })
+        };
+        sources.iter().filter_map(configured).collect()
+    }
+}
+
+/// Which guests a list of [`Configured`] volumes covers.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Scope {
+    /// All of them: a volume that is not listed is taken from its guest.
+    Cluster,
+    /// Only those listed. All others keep their volumes.
+    Listed,
+}
+
+/// What it takes to give the guests their volumes.
+#[derive(Default)]
+pub struct Provision {
+    /// Volumes to create.
+    pub new: Vec<Missing>,
+    /// Volumes that are smaller than their `size`.
+    pub small: Vec<Growth>,
+    /// What the change does to data that exist.
+    pub effects: Vec<Effect>,
+    /// Those of the effects that destroy data.
+    pub losses: Vec<Loss>,
+    /// The copies that have been found identical.
+    pub compared: Vec<Compared>,
+    /// Differences that the tool leaves as they are, and what to do about them.
+    pub notes: Vec<String>,
+    /// Volumes without which their guests cannot start.
+    pub absent: Vec<Absent>,
+}
+
+/// Copies of a volume that were read in full and found identical.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Compared {
+    pub name: String,
+    pub boards: BoardSet,
+    pub bytes: u64,
+}
+
+/// A line of the plan about an existing volume.
+pub struct Effect {
+    /// The volume.
+    pub name: String,
+    /// What happens to it, with its size.
+    pub text: String,
+    /// Whether it happens only when its guest next starts.
+    pub at_next_start: bool,
+}
+
+/// A volume that has to grow.
+pub struct Growth {
+    /// The volume.
+    pub name: Label,
+    /// The guest that has it now, which must be stopped meanwhile.
+    pub guest: Option<GuestId>,
+    /// The boards that have it.
+    pub boards: BoardSet,
+    /// Its present size in bytes.
+    pub from: u64,
+    /// Its configured size in bytes.
+    pub to: u64,
+}
+
+impl Growth {
+    /// What to tell an operator whose command does not grow it.
+    pub fn advice(&self) -> String {
+        format!(
+            "volume {} has {}, less than its `size` of {}: `hearth apply --restart` \
+             stops its guest, grows it, and starts the guest again",
+            self.name,
+            Size(self.from),
+            Size(self.to)
+        )
+    }
+}
+
+/// A volume that no answering board has, and that is not created now.
+pub struct Absent {
+    /// The volume.
+    pub name: Label,
+    /// The guest that needs it.
+    pub guest: String,
+    /// The boards that should have it and do not answer, or have no disk with volumes.
+    pub silent: BoardSet,
+    /// Whether the guest has run with it, so that data are gone.
+    pub is_lost: bool,
+}
+
+/// A guest's local or replicated volume of this name.
+pub fn volume_of<'a>(
+    state: &'a FullClusterState,
+    guest: GuestId,
+    name: &Label,
+) -> Option<&'a Volume> {
+    let mut volumes = state.volumes.iter().flatten();
+    volumes.find(|it| {
+        it.guest == guest && it.kind != VolumeKind::Ephemeral && it.name == name.as_str()
+    })
+}

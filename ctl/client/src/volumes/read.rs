@@ -1,0 +1,188 @@
+//! Reads a volume from a board's disk into a file, one chunk at a time. Chunks of zeros are skipped.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+use cluster_proto::ids::BoardId;
+use cluster_proto::service::ServiceMessage;
+use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, ChunkProgress};
+use cluster_proto::service::volumes::MAX_REQUEST;
+use el2_hyp::volume::Label;
+use hearth_pack::DiskImage;
+
+use super::disks::VolumeCopy;
+use super::job::{Job, Task, job_message};
+use super::trouble::job_error;
+use crate::{Client, Code, Error, Result};
+
+/// How long to wait for a reply before a request is repeated.
+const RETRANSMIT_INTERVAL: Duration = Duration::from_millis(100);
+/// How often to poll while the board reads its disk.
+const READ_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// How long the board may be silent.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Where a volume's contents are written. The file must end at or before `offset`, so that holes read as zeros.
+pub struct Destination<'a> {
+    pub file: &'a File,
+    /// The file's name in error messages.
+    pub path: &'a Path,
+    pub offset: u64,
+}
+
+/// A chunk whose fragments are arriving.
+struct PartialChunk {
+    chunk: u32,
+    /// One bit for each fragment that has arrived.
+    received: u64,
+    bytes: Box<[u8; CHUNK]>,
+}
+
+/// Reads one copy of a volume. `task` is [`Task::Read`] or [`Task::Salvage`].
+pub fn read_volume(
+    client: &mut Client,
+    name: &Label,
+    copy: VolumeCopy,
+    task: Task,
+    to: Destination<'_>,
+) -> Result<()> {
+    let (board, job) = (copy.board, Job::new(name, 0, task).request()?);
+    let write_error = |error| Error::file("write", to.path, error);
+    to.file
+        .set_len(to.offset + copy.bytes)
+        .map_err(write_error)?;
+    request(
+        client,
+        board,
+        job.id,
+        &job_message(&job, &mut [0; MAX_REQUEST]),
+        None,
+    )?;
+    let meter = client.meter(format!("reading {name}"));
+    let mut next = 0;
+    while let Some(chunk) = fetch(client, board, job.id, next)? {
+        let at = u64::from(chunk.chunk) * CHUNK as u64;
+        let length = copy.bytes.saturating_sub(at).min(CHUNK as u64) as usize;
+        to.file
+            .write_all_at(&chunk.bytes[..length], to.offset + at)
+            .map_err(write_error)?;
+        next = chunk.chunk + 1;
+        meter.show_part(at, copy.bytes);
+        if client.is_cancelled() {
+            end(client, board, job.id)?;
+            return Err(Code::Cancelled.error("cancelled: no file was written"));
+        }
+    }
+    end(client, board, job.id)?;
+    to.file.sync_data().map_err(write_error)
+}
+
+/// Reads a volume into a private temporary file, which is gone once the image is dropped or the process ends.
+pub fn to_temporary(client: &mut Client, name: &Label, copy: VolumeCopy) -> Result<DiskImage> {
+    let folder = std::env::temp_dir();
+    let named =
+        tempfile::NamedTempFile::new().map_err(|error| Error::file("write to", &folder, error))?;
+    // The contents are raw even if they begin like a qcow2 file.
+    let image = DiskImage::within(named.path(), 0, copy.bytes)?;
+    let to = Destination {
+        file: &named.into_file(),
+        path: &image.path,
+        offset: 0,
+    };
+    read_volume(client, name, copy, Task::Read, to)?;
+    Ok(image)
+}
+
+/// Fetches the first chunk at or after `from` that is not all zeros, if there is one.
+fn fetch(client: &mut Client, board: BoardId, id: u64, from: u32) -> Result<Option<PartialChunk>> {
+    let mut incoming = PartialChunk {
+        chunk: from,
+        received: 0,
+        bytes: Box::new([0; CHUNK]),
+    };
+    loop {
+        let message = ServiceMessage::AskContents {
+            id,
+            chunk: incoming.chunk,
+            pieces: !incoming.received,
+        };
+        let found = request(client, board, id, &message, Some(&mut incoming))?;
+        if !found.has_room {
+            client.sleep(READ_POLL_INTERVAL);
+        } else if found.chunk == u32::MAX {
+            return Ok(None);
+        } else if found.chunk == incoming.chunk && found.missing & !incoming.received == 0 {
+            return Ok(Some(incoming));
+        }
+    }
+}
+
+/// Repeats `message` until the board reports its position. Fragments that arrive meanwhile go to `incoming`.
+fn request(
+    client: &mut Client,
+    board: BoardId,
+    id: u64,
+    message: &ServiceMessage<'_>,
+    mut incoming: Option<&mut PartialChunk>,
+) -> Result<ChunkProgress> {
+    let started = client.stopwatch();
+    while started.elapsed() < TIMEOUT {
+        client.send(board, message)?;
+        let sent = client.stopwatch();
+        while let Some(left) = RETRANSMIT_INTERVAL.checked_sub(sent.elapsed()) {
+            let Some((from, bytes)) = client.receive(left)? else {
+                continue;
+            };
+            match ServiceMessage::get(&bytes) {
+                Ok(ServiceMessage::VolumeIs { id: of, state }) if (from, of) == (board, id) => {
+                    return state
+                        .gathered
+                        .ok_or_else(|| job_error(client, board, state.trouble));
+                }
+                Ok(ServiceMessage::Contents {
+                    id: of,
+                    chunk,
+                    piece,
+                    bytes,
+                    ..
+                }) if (from, of) == (board, id) => {
+                    if let Some(incoming) = &mut incoming {
+                        incoming.take(chunk, piece, bytes);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+    Err(Code::Unreachable.error(format!("{} no longer answers", client.board_name(board))))
+}
+
+/// Ends the job. A board that misses this times it out.
+fn end(client: &mut Client, board: BoardId, id: u64) -> Result<()> {
+    let end = ServiceMessage::Contents {
+        id,
+        chunk: 0,
+        piece: 0,
+        asks: false,
+        bytes: &[],
+    };
+    client.send(board, &end).map(drop)
+}
+
+impl PartialChunk {
+    /// Stores a fragment. One of a later chunk means that the chunks in between are all zeros.
+    fn take(&mut self, chunk: u32, piece: u8, bytes: &[u8]) {
+        let at = usize::from(piece) * CHUNK_PIECE;
+        if chunk < self.chunk || at >= CHUNK || bytes.len() != CHUNK_PIECE {
+            return;
+        }
+        if chunk > self.chunk {
+            (self.chunk, self.received) = (chunk, 0);
+            self.bytes.fill(0);
+        }
+        self.received |= 1 << piece;
+        self.bytes[at..][..CHUNK_PIECE].copy_from_slice(bytes);
+    }
+}

@@ -1,0 +1,499 @@
+//! Changes which boards hold the replicas of a guest's volumes: moves one, adds a third, or drops one of three.
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::state::types::{Operation, Phase, Replicas};
+use el2_hyp::volume::Label;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::cleanup::remove_dropped;
+use super::create::create_volume;
+use super::disks::{Disk, disk_of, disks, optional_board, volume_sizes};
+use super::job::Task;
+use crate::planned::{Loss, LossKind, Planned, VolumeSize, authorize};
+use crate::replicas::{self, board_names};
+use crate::submit::{submit, would_accept};
+use crate::words::listed;
+use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result, Wait, Waited};
+
+/// Asks to move one replica of a guest's volumes to another board.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MoveRequest {
+    /// The guest's name.
+    pub guest: String,
+    /// The board that gets a copy. The default is the one with the most free space.
+    pub to: Option<String>,
+    /// The board whose copy is dropped; its volumes stay there, unused. The default is the least valuable copy.
+    pub from: Option<String>,
+    /// How long to wait until the new copy is in sync.
+    #[serde(default)]
+    pub wait: Wait,
+}
+
+/// Plans to move a replica. Unused volumes of the same names on the destination are listed as losses.
+///
+/// # Errors
+/// The old copy is the owner's or the only complete one, or no board can take the new one.
+pub fn plan_move(client: &mut Client, request: &MoveRequest) -> Result<Planned<MoveRequest>> {
+    let view = client.view()?;
+    let (replica, _) = prepare(client, &view, request)?;
+    Ok(Planned::new(
+        request,
+        replica.step(&view),
+        replica.losses(&view),
+    ))
+}
+
+impl Plan for Planned<MoveRequest> {
+    type Output = Done;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Done> {
+        let view = client.view()?;
+        let (replica, from) = prepare(client, &view, &self.request)?;
+        authorize(client, &self.destroys, &replica.losses(&view))?;
+        let complete = replica.create(client, self.request.wait)?;
+        let (new, old) = (view.board_name(replica.to), view.board_name(from));
+        let names: Vec<_> = replica
+            .volumes
+            .iter()
+            .map(|it| it.name.to_string())
+            .collect();
+        let commands: Vec<_> = names
+            .iter()
+            .map(|it| format!("`hearth volume remove {it} --board {old}`"))
+            .collect();
+        let is = if complete == Some(true) {
+            "is"
+        } else {
+            "will be"
+        };
+        let done = format!(
+            "the copy of {} that was on {old} {is} on {new}. What is on {old} is unused \
+             now: {} frees its space",
+            listed(&names, "and"),
+            listed(&commands, "and")
+        );
+        Ok(Done {
+            complete,
+            ..Done::new(done)
+        })
+    }
+}
+
+/// Returns the new replica, and the board whose replica it replaces.
+fn prepare(
+    client: &mut Client,
+    view: &ClusterView,
+    request: &MoveRequest,
+) -> Result<(NewReplica, BoardId)> {
+    let guest = view.guest_named(&request.guest)?;
+    let to = optional_board(client, request.to.as_deref())?;
+    let from = choose_from(
+        view,
+        guest,
+        optional_board(client, request.from.as_deref())?,
+    )?;
+    let replica = NewReplica::check(client, view, guest, Some(from), to)?;
+    if request.wait.waits() && !view.is_owned(guest) {
+        return Err(Code::Conflict.error(format!(
+            "{} does not run, and the new copy gets its data when it does: leave --wait out",
+            view.guest_name(guest)
+        )));
+    }
+    Ok((replica, from))
+}
+
+/// A replica that a further board is to get.
+pub struct NewReplica {
+    guest: GuestId,
+    /// The board whose replica it replaces, if any.
+    from: Option<BoardId>,
+    to: BoardId,
+    /// All boards that have a replica afterwards.
+    boards: BoardSet,
+    volumes: Vec<ReplicaVolume>,
+}
+
+struct ReplicaVolume {
+    name: Label,
+    bytes: u64,
+    /// True if the destination has an unused volume of this name, which the resync overwrites.
+    exists: bool,
+}
+
+impl NewReplica {
+    fn check(
+        client: &mut Client,
+        view: &ClusterView,
+        guest: GuestId,
+        from: Option<BoardId>,
+        to: Option<BoardId>,
+    ) -> Result<Self> {
+        let guest_name = view.guest_name(guest);
+        let replicas = replicas::require(view, guest)?;
+        let disks = disks(client, view, &[])?;
+        let Some(to) = to.or_else(|| most_free_space(view, guest, replicas, &disks)) else {
+            return Err(Code::NoSpace.error(format!(
+                "no other board may run {guest_name}, answers and has a disk with volumes: \
+                 see `hearth volume list`"
+            )));
+        };
+        let new = view.board_name(to);
+        if replicas.boards.has(to) {
+            return Err(Code::AlreadyExists.error(format!("{new} has a copy already")));
+        }
+        let boards =
+            from.map_or(replicas.boards, |it| replicas.boards.without(it)) | BoardSet::of(to);
+        would_accept(view, &Operation::Relocate { guest, boards })?;
+        let Some(sizes) = replica_sizes(view, guest, replicas, from, &disks) else {
+            return Err(Code::Unreachable.error(format!(
+                "no board that has the volumes of {guest_name} answers, so their sizes are unknown"
+            )));
+        };
+        let mut volumes = Vec::new();
+        for (name, bytes) in sizes {
+            let existing = disk_of(&disks, to).and_then(|it| it.volume(&name));
+            if existing.is_some_and(|it| it.used || !it.ready || it.bytes != bytes) {
+                return Err(Code::AlreadyExists.error(format!(
+                    "{new} has another volume {name}: `hearth volume list` shows it, and `hearth \
+                     volume remove {name} --board {new}` removes it if it is unused"
+                )));
+            }
+            volumes.push(ReplicaVolume {
+                name,
+                bytes,
+                exists: existing.is_some(),
+            });
+        }
+        Ok(Self {
+            guest,
+            from,
+            to,
+            boards,
+            volumes,
+        })
+    }
+
+    /// The replica that a running guest needs before it can migrate to `to`, if it needs one.
+    pub fn for_migration(
+        client: &mut Client,
+        view: &ClusterView,
+        guest: GuestId,
+        to: BoardId,
+    ) -> Result<Option<Self>> {
+        if view
+            .state
+            .replicas(guest)
+            .is_none_or(|it| it.boards.has(to))
+            || !view.is_owned(guest)
+        {
+            return Ok(None);
+        }
+        let replica = choose_from(view, guest, None)
+            .and_then(|from| Self::check(client, view, guest, Some(from), Some(to)));
+        let holders = view.state.with_data(guest);
+        let have = if holders.len() == 1 { "has" } else { "have" };
+        let context = format!(
+            "{} does not have all of the guest's data, which {} {have}, and cannot get a copy",
+            view.board_name(to),
+            board_names(view, holders)
+        );
+        replica
+            .map(Some)
+            .map_err(|error| error.map_message(|why| format!("{context}: {why}")))
+    }
+
+    /// A third replica, on `to` or on the board with the most free space. It never overwrites a volume.
+    pub fn third(
+        client: &mut Client,
+        view: &ClusterView,
+        guest: GuestId,
+        to: Option<BoardId>,
+    ) -> Result<Self> {
+        let replica = Self::check(client, view, guest, None, to)?;
+        if let Some(ReplicaVolume { name, .. }) = replica.volumes.iter().find(|it| it.exists) {
+            let board = view.board_name(replica.to);
+            return Err(Code::AlreadyExists.error(format!(
+                "{board} has an unused volume {name}: run `hearth volume remove {name} \
+                 --board {board}` first"
+            )));
+        }
+        Ok(replica)
+    }
+
+    pub fn step(&self, view: &ClusterView) -> String {
+        let instead = self
+            .from
+            .map(|it| format!(", instead of {}", view.board_name(it)));
+        format!(
+            "{} gets a copy of the volumes of {}{}",
+            view.board_name(self.to),
+            view.guest_name(self.guest),
+            instead.unwrap_or_default()
+        )
+    }
+
+    pub fn losses(&self, view: &ClusterView) -> Vec<Loss> {
+        let existing = self.volumes.iter().filter(|it| it.exists);
+        existing
+            .map(|it| Loss::volume(&it.name, &view.board_name(self.to), it.bytes))
+            .collect()
+    }
+
+    /// Announces and [creates](Self::create) the replica. A stopped guest's is not waited for, since only a running
+    /// guest's board can resync it.
+    pub fn add(&self, client: &mut Client, view: &ClusterView, wait: Wait) -> Result<Option<bool>> {
+        client.note(self.step(view));
+        self.create(
+            client,
+            if view.is_owned(self.guest) {
+                wait
+            } else {
+                Wait::No
+            },
+        )
+    }
+
+    /// Creates the volumes and makes them a replica. Returns whether that got in sync in time, if it was waited for.
+    fn create(&self, client: &mut Client, wait: Wait) -> Result<Option<bool>> {
+        let Self {
+            guest, boards, to, ..
+        } = *self;
+        let advice = "The copies are where they were: repeat this command";
+        for volume in self.volumes.iter().filter(|it| !it.exists) {
+            create_volume(client, &volume.name, volume.bytes, Task::Create, &[to])
+                .map_err(|error| error.map_message(|why| format!("{why}. {advice}")))?;
+        }
+        submit(client, Operation::Relocate { guest, boards })?;
+        if !wait.waits() {
+            return Ok(None);
+        }
+        match replicas::wait_in_sync(client, guest, to, wait.timeout())? {
+            Waited::Cancelled(_) => Err(Code::Cancelled.error(format!(
+                "stopped waiting: {} continues to resync, and `hearth status` shows its progress",
+                client.board_name(to)
+            ))),
+            waited => Ok(Some(waited == Waited::Complete)),
+        }
+    }
+}
+
+/// One of three replicas that is to be removed.
+pub struct DroppedReplica {
+    guest: GuestId,
+    from: BoardId,
+    remaining: BoardSet,
+    pub loss: Loss,
+}
+
+impl DroppedReplica {
+    /// Checks that the replica on `from`, or else the least valuable one, can be spared.
+    pub fn check(
+        client: &mut Client,
+        view: &ClusterView,
+        guest: GuestId,
+        from: Option<BoardId>,
+    ) -> Result<Self> {
+        let from = choose_from(view, guest, from)?;
+        let boards = replicas::require(view, guest)?.boards.without(from);
+        would_accept(view, &Operation::Relocate { guest, boards })?;
+        let loss = replica_loss(view, guest, from, &volume_sizes(client, view, guest)?);
+        Ok(Self {
+            guest,
+            from,
+            remaining: boards,
+            loss,
+        })
+    }
+
+    /// Drops the replica, and frees its space.
+    pub fn remove(&self, client: &mut Client) -> Result<()> {
+        submit(
+            client,
+            Operation::Relocate {
+                guest: self.guest,
+                boards: self.remaining,
+            },
+        )?;
+        remove_dropped(client, self.guest, BoardSet::of(self.from))
+    }
+}
+
+/// The loss of a guest's replica on `board`.
+pub fn replica_loss(
+    view: &ClusterView,
+    guest: GuestId,
+    board: BoardId,
+    volumes: &[VolumeSize],
+) -> Loss {
+    let (guest, board) = (view.guest_name(guest), view.board_name(board));
+    let text = format!(
+        "the copy on {board} of the volumes of {guest} is removed: {}. `hearth \
+         volume check` shows whether what stays is sound",
+        VolumeSize::list(volumes)
+    );
+    Loss::new(LossKind::Replica, &guest, text)
+        .on(&board)
+        .of(volumes)
+}
+
+/// Chooses the replica to drop unless `from` names it, and checks that it can be spared.
+fn choose_from(view: &ClusterView, guest: GuestId, from: Option<BoardId>) -> Result<BoardId> {
+    let replicas = replicas::require(view, guest)?;
+    let from = from
+        .or_else(|| least_valuable(view, guest, replicas))
+        .ok_or_else(|| {
+            Code::InvalidRequest.error(format!(
+                "{} does not run, and both copies are there: choose the one to drop with --from",
+                view.guest_name(guest)
+            ))
+        })?;
+    obstacle(view, guest, replicas, from).map_or(Ok(from), |why| Err(Code::Conflict.error(why)))
+}
+
+/// The replica to drop by default: one that is out of the cluster or out of sync, or else one that is neither the
+/// owner's nor the standby's. A tie between two gives `None`; among three the last board loses.
+fn least_valuable(view: &ClusterView, id: GuestId, replicas: &Replicas) -> Option<BoardId> {
+    let guest = view.state.guest(id)?;
+    let owner = (guest.phase != Phase::Unowned).then_some(guest.owner);
+    let is_out = |board: &BoardId| view.state.tenure(*board).0 == 0;
+    let lacks = |board: &BoardId| !view.state.in_sync(id).has(*board);
+    let standby = view
+        .state
+        .protection_state(id)
+        .backup
+        .as_ref()
+        .map(|it| it.board);
+    let worth = |it: &BoardId| {
+        (
+            !is_out(it),
+            !lacks(it),
+            Some(*it) == owner,
+            Some(*it) == standby,
+        )
+    };
+    let mut boards: Vec<_> = replicas.boards.iter().collect();
+    boards.sort_by_key(|it| (worth(it), std::cmp::Reverse(*it)));
+    match boards[..] {
+        [least, other] if worth(&least) == worth(&other) => None,
+        _ => boards.first().copied(),
+    }
+}
+
+/// Says why the replica on `from` cannot be dropped, and what to do.
+fn obstacle(view: &ClusterView, id: GuestId, replicas: &Replicas, from: BoardId) -> Option<String> {
+    let (name, on) = (view.guest_name(id), view.board_name(from));
+    if !replicas.boards.has(from) {
+        let boards: Vec<_> = replicas
+            .boards
+            .iter()
+            .map(|it| view.board_name(it))
+            .collect();
+        let boards = listed(&boards, "and");
+        return Some(format!(
+            "{on} has no copy of the volumes of {name}: they are on {boards}"
+        ));
+    }
+    let guest = view.state.guest(id)?;
+    if guest.phase != Phase::Unowned && guest.owner == from {
+        return Some(format!(
+            "{name} runs on {on}, and writes there: run `hearth migrate {name}` first"
+        ));
+    }
+    let others: Vec<_> = replicas.boards.iter().filter(|it| *it != from).collect();
+    if replicas.in_sync.is_empty() {
+        return Some(format!(
+            "it is not known yet which copy has the data of {name}: start it first \
+             (`hearth why {name}` says what it waits for)"
+        ));
+    }
+    let has_data =
+        |it: &&BoardId| view.state.has_data_on(id, **it) && view.state.tenure(**it).0 != 0;
+    let has_data = others.iter().any(|it| has_data(&it));
+    (!has_data).then(|| {
+        let others: Vec<_> = others.iter().map(|it| view.board_name(*it)).collect();
+        format!(
+            "only {on} has all of the data of {name}: wait until {} has it, too (`hearth status`)",
+            listed(&others, "or")
+        )
+    })
+}
+
+/// A guest's replicated volumes and their sizes in bytes, preferably according to a board other than `from`.
+fn replica_sizes(
+    view: &ClusterView,
+    id: GuestId,
+    replicas: &Replicas,
+    from: Option<BoardId>,
+    disks: &[(BoardId, Disk)],
+) -> Option<Vec<(Label, u64)>> {
+    let mut holders: Vec<_> = disks
+        .iter()
+        .filter(|it| replicas.boards.has(it.0))
+        .collect();
+    holders.sort_by_key(|it| Some(it.0) == from);
+    let mut all = holders.into_iter().map(|(_, disk)| {
+        let volumes = view.state.replicated(id).map(|volume| {
+            let mut matching = disk.volumes.iter();
+            let found = matching.find(|it| it.name == volume.name.as_str())?;
+            Some((Label::new(&volume.name)?, found.bytes))
+        });
+        volumes.collect::<Option<Vec<_>>>()
+    });
+    all.find_map(|it| it)
+}
+
+/// The board with the most free disk space, among those that may run the guest and have no replica.
+fn most_free_space(
+    view: &ClusterView,
+    id: GuestId,
+    replicas: &Replicas,
+    disks: &[(BoardId, Disk)],
+) -> Option<BoardId> {
+    let allowed = view.state.guest(id)?.spec.allowed;
+    let may =
+        |board: BoardId| !replicas.boards.has(board) && (allowed.is_empty() || allowed.has(board));
+    let others = disks.iter().filter(|it| may(it.0));
+    others.max_by_key(|it| it.1.free_bytes).map(|it| it.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{ALPHA, BETA, GAMMA, Scene, WEB};
+
+    #[test]
+    fn nobody_gives_up_the_only_copy() {
+        let mut scene = Scene::new();
+        scene.replicate();
+        let replicas = |scene: &Scene| scene.0.state.replicas(WEB).cloned().expect("it has some");
+        let why = |scene: &Scene, board| {
+            obstacle(&scene.0, WEB, &replicas(scene), board).unwrap_or_default()
+        };
+        assert_eq!(
+            why(&scene, GAMMA),
+            "gamma has no copy of the volumes of web: they are on alpha and beta"
+        );
+        assert!(why(&scene, ALPHA).starts_with("web runs on alpha, and writes there"));
+        assert_eq!(least_valuable(&scene.0, WEB, &replicas(&scene)), Some(BETA));
+        assert!(why(&scene, BETA).starts_with("it is not known yet"));
+        scene.in_sync(&[ALPHA, BETA]);
+        assert_eq!(why(&scene, BETA), "");
+        scene.in_sync(&[ALPHA]);
+        let boards = [ALPHA, GAMMA].into_iter().collect();
+        let relocate = Operation::Relocate { guest: WEB, boards };
+        assert!(would_accept(&scene.0, &relocate).is_ok());
+        scene.fence(ALPHA);
+        assert!(why(&scene, ALPHA).starts_with("only alpha has all of the data of web"));
+
+        assert!(
+            would_accept(&scene.0, &relocate).is_err(),
+            "alpha may be gone"
+        );
+    }
+}

@@ -1,0 +1,218 @@
+//! Removes an unused volume, or replaces its contents with an image.
+
+use std::path::PathBuf;
+
+use cluster_proto::ids::BoardId;
+use el2_hyp::volume::Label;
+use hearth_pack::{DiskImage, Size};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::create::{VolumeChanged, create_volume};
+use super::disks::{
+    VolumeCopy, board_ids, disk_of, expected_boards, marked_disks, name_list, no_disk, no_volume,
+    volume_name,
+};
+use super::job::{Job, Task};
+use crate::planned::{Loss, Planned, authorize};
+use crate::{Client, ClusterView, Code, Plan, Preview, Result};
+
+/// Asks to remove a volume that no guest has.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RemoveRequest {
+    /// The volume's name.
+    pub name: String,
+    /// The boards to remove it from. The default is all that have it.
+    #[serde(default)]
+    pub boards: Vec<String>,
+}
+
+/// Asks to replace the contents of a volume that no guest has. It is removed and created again at the same size.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ImportRequest {
+    /// The volume's name.
+    pub name: String,
+    /// A raw or qcow2 image.
+    pub image: PathBuf,
+    /// The boards whose copies are replaced. The default is all that have one.
+    #[serde(default)]
+    pub boards: Vec<String>,
+}
+
+/// Plans the removal of a volume.
+///
+/// # Errors
+/// The volume does not exist or belongs to a guest, or a named board does not answer.
+pub fn plan_remove(client: &mut Client, request: &RemoveRequest) -> Result<Planned<RemoveRequest>> {
+    let losses = request.prepare(client)?.losses();
+    Ok(Planned::new(
+        request,
+        format!("volume {} is removed", request.name),
+        losses,
+    ))
+}
+
+impl Plan for Planned<RemoveRequest> {
+    type Output = VolumeChanged;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<VolumeChanged> {
+        let removal = self.request.prepare(client)?;
+        removal.run(client, &self.destroys)?;
+        Ok(removal.answer(None))
+    }
+}
+
+impl RemoveRequest {
+    fn prepare(&self, client: &mut Client) -> Result<Removal> {
+        let (name, named) = (volume_name(&self.name)?, board_ids(client, &self.boards)?);
+        Removal::check(client, name, &named)
+    }
+}
+
+/// Plans the import of an image.
+///
+/// # Errors
+/// The volume does not exist or belongs to a guest, or the image cannot be read or does not fit.
+pub fn plan_import(client: &mut Client, request: &ImportRequest) -> Result<Planned<ImportRequest>> {
+    let losses = request.prepare(client)?.losses();
+    let step = format!(
+        "volume {} is filled from {}",
+        request.name,
+        request.image.display()
+    );
+    Ok(Planned::new(request, step, losses))
+}
+
+impl Plan for Planned<ImportRequest> {
+    type Output = VolumeChanged;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<VolumeChanged> {
+        let all = self.request.prepare(client)?;
+        authorize(client, &self.destroys, &all.losses())?;
+        let (name, image) = (&all.name, &self.request.image);
+        for (index, &VolumeCopy { board, bytes }) in all.copies.iter().enumerate() {
+            let board_name = all.view.board_name(board);
+            if index > 0 && client.is_cancelled() {
+                return Err(Code::Cancelled.error(format!(
+                    "cancelled: only the copies before that on {board_name} were replaced"
+                )));
+            }
+            let task = Task::Fill(DiskImage::open(image)?);
+            // Filling the previous copy may have taken long, so each one is checked again.
+            Removal::check(client, name.clone(), &[board])?.run(client, &self.destroys)?;
+            let advice = format!(
+                "There is no volume {name} now: `hearth volume create {name} --from {} \
+                 --board {board_name}` creates it",
+                image.display()
+            );
+            create_volume(client, name, bytes, task, &[board])
+                .map_err(|error| error.map_message(|why| format!("{why}. {advice}")))?;
+        }
+        Ok(all.answer(all.copies.iter().map(|it| it.bytes).min()))
+    }
+}
+
+impl ImportRequest {
+    fn prepare(&self, client: &mut Client) -> Result<Removal> {
+        let (name, view) = (volume_name(&self.name)?, client.view()?);
+        let named = board_ids(client, &self.boards)?;
+        let mut copies = Vec::new();
+        for (board, disk) in marked_disks(client, &view, &named)? {
+            if disk.volume(&name).is_some() {
+                copies.push(VolumeCopy {
+                    board,
+                    bytes: disk.check_removable(&name)?,
+                });
+            }
+        }
+        let smallest = copies
+            .iter()
+            .map(|it| it.bytes)
+            .min()
+            .ok_or_else(|| no_volume(&name))?;
+        let length = DiskImage::open(&self.image)?.length();
+        if length > smallest {
+            return Err(Code::NoSpace.error(format!(
+                "the image has {}, and the volume {}: create a larger one (`hearth volume \
+                 create NAME --from {}`)",
+                Size(length),
+                Size(smallest),
+                self.image.display()
+            )));
+        }
+        Ok(Removal { view, name, copies })
+    }
+}
+
+/// Copies of a volume that no guest has according to `view`.
+struct Removal {
+    view: ClusterView,
+    name: Label,
+    copies: Vec<VolumeCopy>,
+}
+
+impl Removal {
+    /// Checks the copies on the `named` boards or, if there are none, on all that have one.
+    fn check(client: &mut Client, name: Label, named: &[BoardId]) -> Result<Self> {
+        let view = client.view()?;
+        let disks = marked_disks(client, &view, named)?;
+        let holders = disks.iter().filter(|it| it.1.volume(&name).is_some());
+        let boards = match named {
+            [] => holders.map(|it| it.0).collect(),
+            _ => named.to_vec(),
+        };
+        if boards.is_empty() {
+            return Err(Code::NotFound.error(format!(
+                "no board has a volume {name}: see `hearth volume list`"
+            )));
+        }
+        let mut copies = Vec::new();
+        for board in boards {
+            let disk = disk_of(&disks, board).ok_or_else(|| no_disk(&view, board))?;
+            copies.push(VolumeCopy {
+                board,
+                bytes: disk.check_removable(&name)?,
+            });
+        }
+        Ok(Self { view, name, copies })
+    }
+
+    fn boards(&self) -> Vec<BoardId> {
+        self.copies.iter().map(|it| it.board).collect()
+    }
+
+    fn losses(&self) -> Vec<Loss> {
+        let loss =
+            |it: &VolumeCopy| Loss::volume(&self.name, &self.view.board_name(it.board), it.bytes);
+        self.copies.iter().map(loss).collect()
+    }
+
+    fn run(&self, client: &mut Client, planned: &[Loss]) -> Result<()> {
+        // Somebody may have given the volume to a guest while the disks were listed.
+        let expected = |view: &ClusterView| expected_boards(&view.state, self.name.as_str());
+        if expected(&client.view()?) != expected(&self.view) {
+            return Err(Code::StalePlan.error("a guest has the volume by now"));
+        }
+        authorize(client, planned, &self.losses())?;
+        Job::new(&self.name, 0, Task::Remove).run(client, &self.view, &self.boards())
+    }
+
+    fn answer(&self, bytes: Option<u64>) -> VolumeChanged {
+        VolumeChanged {
+            volume: self.name.to_string(),
+            bytes,
+            boards: name_list(&self.view, &self.boards()),
+            pending: false,
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Copies a volume as it is at one instant to a new volume on the same disk, while its guest keeps writing.
+
+use el2_hyp::volume::Label;
+use hearth_pack::Size;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::create::{Creation, VolumeChanged};
+use super::disks::{Disk, VolumeCopy, board_ids, disks, volume_name};
+use super::job::Task;
+use super::repair::{first_sound, with_repair};
+use super::source;
+use crate::planned::{Planned, authorize};
+use crate::{Client, Code, Plan, Preview, Result, Wait};
+
+/// Asks for a snapshot of a volume.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SnapshotRequest {
+    /// The volume's name.
+    pub name: String,
+    /// The name of the new volume.
+    pub snapshot: String,
+    /// The boards that take a snapshot. The default is one that has the current data.
+    #[serde(default)]
+    pub boards: Vec<String>,
+    /// How long to wait for the copy. Damaged blocks are reported and repaired only while waiting.
+    #[serde(default = "crate::planned::wait_unlimited")]
+    pub wait: Wait,
+}
+
+/// Plans a snapshot.
+///
+/// # Errors
+/// No board has the volume's current data, the new name is taken, or there is no space.
+pub fn plan_snapshot(
+    client: &mut Client,
+    request: &SnapshotRequest,
+) -> Result<Planned<SnapshotRequest>> {
+    let snapshot = Snapshot::check(client, request)?;
+    let first = snapshot.copies[0];
+    snapshot.creation(client, first)?;
+    let step = format!(
+        "volume {} ({}) is copied to {}",
+        request.name,
+        Size(first.bytes),
+        request.snapshot
+    );
+    Ok(Planned::new(request, step, Vec::new()))
+}
+
+impl Plan for Planned<SnapshotRequest> {
+    type Output = VolumeChanged;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<VolumeChanged> {
+        with_repair(client, |client| {
+            let snapshot = Snapshot::check(client, &self.request)?;
+            authorize(client, &self.destroys, &[])?;
+            first_sound(
+                client,
+                &snapshot.source,
+                &snapshot.copies,
+                |client, copy| {
+                    snapshot
+                        .creation(client, copy)?
+                        .start(client, self.request.wait)
+                },
+            )
+        })
+    }
+}
+
+struct Snapshot {
+    source: Label,
+    name: Label,
+    /// The copies that may be read; at least one.
+    copies: Vec<VolumeCopy>,
+    /// Several boards get a snapshot only when they are named. Their copies are in sync, so it is the same one.
+    on_all: bool,
+}
+
+impl Snapshot {
+    fn check(client: &mut Client, request: &SnapshotRequest) -> Result<Self> {
+        let (source, name) = (volume_name(&request.name)?, volume_name(&request.snapshot)?);
+        let view = client.view()?;
+        let (named, disks) = (
+            board_ids(client, &request.boards)?,
+            disks(client, &view, &[])?,
+        );
+        let mut copies = source::choose(&view, &source, &disks, &named, |it| client.note(it))?;
+        // A configuration refers to a snapshot by its name alone, so no other board may have that name.
+        if let Some((_, Disk { board, .. })) = disks.iter().find(|it| it.1.volume(&name).is_some())
+        {
+            return Err(Code::AlreadyExists.error(format!(
+                "{board} has a volume {name} already: choose another name, or remove it \
+                 first (`hearth volume remove {name} --board {board}`)"
+            )));
+        }
+        if let Some((guest, owner)) = copies
+            .iter()
+            .find_map(|it| source::writer(&view, &source, it.board))
+        {
+            // Only the owner's copy is consistent at every instant: replicas apply writes in any order.
+            copies.retain(|it| it.board == owner);
+            if copies.is_empty() {
+                let (guest, owner) = (view.guest_name(guest), view.board_name(owner));
+                return Err(Code::Conflict.error(format!("{guest} runs on {owner}, so the snapshot must be taken there: leave --board out")));
+            }
+        }
+        Ok(Self {
+            source,
+            name,
+            copies,
+            on_all: !named.is_empty(),
+        })
+    }
+
+    fn creation(&self, client: &mut Client, copy: VolumeCopy) -> Result<Creation> {
+        let boards = self.copies.iter().map(|it| it.board);
+        let boards: Vec<_> = boards
+            .filter(|it| self.on_all || *it == copy.board)
+            .collect();
+        Creation::check(
+            client,
+            &self.name,
+            copy.bytes,
+            Task::Snapshot(self.source.clone()),
+            &boards,
+        )
+    }
+}

@@ -1,0 +1,265 @@
+//! Three fake boards with disks, and a client of theirs.
+
+use std::fmt::{self, Debug};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::state::types::{Class, Operation, Phase, ReplicaObstacle, Wanted};
+use el2_hyp::record::header::{Header, VERSIONS};
+use el2_hyp::record::{Decoder, Section};
+use hearth_client::{
+    CancelToken, Client, ClusterConfig, Code, ConfigSource, Environment, Progress, Result, Waited,
+    startup,
+};
+use hearth_pack as pack;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use test_kit::{BoardSpec, Cluster, Disk, Migrations, SharedCluster};
+
+use crate::answers::round_trip;
+use crate::fake::Fake;
+
+pub const MIB: usize = 1 << 20;
+pub const ALPHA: usize = 0;
+pub const BETA: usize = 1;
+pub const GAMMA: usize = 2;
+pub const DB: GuestId = GuestId(0);
+pub const FILES: GuestId = GuestId(1);
+const BOARDS: [&str; 3] = ["alpha", "beta", "gamma"];
+/// The volumes at the start, as [`Rig::volumes`] lists them.
+pub const VOLUMES: [&str; 3] = ["alpha/data: rows", "beta/data: rows", "gamma/store: mail"];
+const CLUSTER: &str = "\
+cluster = { name = 'home', patience = 1500 }
+board = [
+  { name = 'alpha', address = '10.7.0.1/24' },
+  { name = 'beta', address = '10.7.0.2/24' },
+  { name = 'gamma', address = '10.7.0.3/24' },
+]
+[[guest]]
+name = 'db'
+memory = 16
+kernel = 'count.elf'
+nic = [{}]
+disk = [{ image = 'seed.img', volume = 'data', copies = 2 }]
+[[guest]]
+name = 'files'
+memory = 32
+kernel = 'count.elf'
+board = 'gamma'
+disk = [{ image = 'seed.img', volume = 'store' }]
+";
+
+/// Builds a request from its JSON, as a server would.
+macro_rules! request {
+    ($($fields:tt)*) => { &serde_json::from_value(serde_json::json!({ $($fields)* })).unwrap() };
+}
+pub(crate) use request;
+
+/// Unwraps a plan or an answer, and passes it through JSON.
+#[track_caller]
+pub fn stored<T: Serialize + DeserializeOwned + schemars::JsonSchema>(value: Result<T>) -> T {
+    serde_json::from_value(round_trip(&value.unwrap())).unwrap()
+}
+
+#[track_caller]
+pub fn assert_fails(result: Result<impl Debug>, code: Code) {
+    let error = result.unwrap_err();
+    assert_eq!(error.code, code, "{error}");
+}
+
+pub struct Rig {
+    pub fake: Fake,
+    cancel_at: Arc<Mutex<Option<&'static str>>>,
+}
+
+impl Rig {
+    /// Boots the boards.
+    pub fn start() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let class = write_files(folder.path());
+        let (path, package) = (
+            folder.path().join("cluster.toml"),
+            folder.path().join("boot.cpio"),
+        );
+        let specs = BOARDS.map(|board| {
+            pack_board(&path, board, &package).unwrap();
+            let mut spec = BoardSpec::from_package(&fs::read(&package).unwrap());
+            spec.setup.capacity.class = class;
+            spec
+        });
+        let mut cluster = Cluster::new(specs.into());
+        cluster.script.migrations = Migrations::Done;
+        for board in &mut cluster.boards {
+            board.disk = Some(Disk::default());
+            board.replica_obstacle = Some(ReplicaObstacle::NoDisk);
+        }
+        let rig = Self {
+            fake: Fake {
+                cluster: SharedCluster::new(cluster),
+                folder,
+            },
+            cancel_at: Arc::default(),
+        };
+        rig.put(ALPHA, "data", "rows", 1);
+        rig.put(BETA, "data", "rows", 1);
+        rig.put(GAMMA, "store", "mail", 1);
+        rig
+    }
+
+    /// Connects, and waits until the cluster is well.
+    pub fn connect(&self) -> Client {
+        let source = ConfigSource::new(self.path("cluster.toml"));
+        let mut client =
+            Client::connect(ClusterConfig::load(&source).unwrap(), self.environment()).unwrap();
+        assert_eq!(
+            startup::wait_until_up(&mut client, Some(Duration::from_secs(60))).unwrap(),
+            Waited::Complete
+        );
+        self.settle();
+        client
+    }
+
+    fn environment(&self) -> Environment {
+        let cancel = CancelToken::default();
+        let (token, cancel_at) = (cancel.clone(), self.cancel_at.clone());
+        let progress = move |event: Progress| {
+            let event = format!("{event:?}");
+            if cancel_at
+                .lock()
+                .unwrap()
+                .take_if(|text| event.contains(*text))
+                .is_some()
+            {
+                token.cancel();
+            }
+        };
+        Environment {
+            progress: Arc::new(progress),
+            cancel,
+            ..self.fake.environment()
+        }
+    }
+
+    /// Cancels the client at the next progress event whose `Debug` form contains `text`.
+    pub fn cancel_at(&self, text: &'static str) {
+        *self.cancel_at.lock().unwrap() = Some(text);
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.fake.folder.path().join(name)
+    }
+
+    /// The number of files beside the configuration, including hidden ones.
+    pub fn file_count(&self) -> usize {
+        fs::read_dir(&self.fake.folder).unwrap().count()
+    }
+
+    /// Replaces a text in the configuration.
+    pub fn edit(&self, old: &str, new: &str) {
+        let text = fs::read_to_string(self.path("cluster.toml")).unwrap();
+        assert!(text.contains(old));
+        fs::write(self.path("cluster.toml"), text.replace(old, new)).unwrap();
+    }
+
+    /// Gives a board a volume that begins with `word`.
+    pub fn put(&self, board: usize, name: &str, word: &str, mib: usize) {
+        let mut bytes = vec![0; mib * MIB];
+        bytes[..word.len()].copy_from_slice(word.as_bytes());
+        self.fake.cluster.lock().boards[board]
+            .disk
+            .as_mut()
+            .unwrap()
+            .put(name, bytes);
+    }
+
+    /// Every volume with its first four bytes, once the boards are idle.
+    pub fn volumes(&self) -> Vec<String> {
+        self.settle();
+        let mut all = Vec::new();
+        for (board, fake) in BOARDS.iter().zip(&self.fake.cluster.lock().boards) {
+            let disk = fake.disk.as_ref().unwrap();
+            assert!(!disk.is_filling(), "{board} has a half-written volume");
+            for (name, volume) in &disk.volumes {
+                all.push(format!(
+                    "{board}/{name}: {}",
+                    String::from_utf8_lossy(&volume.bytes[..4])
+                ));
+            }
+        }
+        all
+    }
+
+    pub fn has(&self, volume: &str) -> bool {
+        self.volumes().iter().any(|it| it == volume)
+    }
+
+    /// Starts or stops a guest, as another operator would.
+    pub fn want(&self, guest: GuestId, wanted: Wanted) {
+        self.fake
+            .cluster
+            .lock()
+            .submit(Operation::Want { guest, wanted });
+        self.settle();
+        assert_eq!(self.runs(guest), wanted == Wanted::Running);
+    }
+
+    pub fn runs(&self, guest: GuestId) -> bool {
+        self.fake
+            .cluster
+            .lock()
+            .state()
+            .guest(guest)
+            .is_some_and(|it| it.phase == Phase::Running)
+    }
+
+    fn settle(&self) {
+        self.fake.cluster.sleep(Duration::from_secs(3));
+    }
+}
+
+/// Writes the configuration, its images and a saved `db`. Returns the class of the board that saved it.
+fn write_files(folder: &Path) -> Class {
+    let release = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/releases/d9584c5");
+    fs::write(folder.join("cluster.toml"), CLUSTER).unwrap();
+    fs::write(folder.join("seed.img"), "seed").unwrap();
+    fs::copy(release.join("count.elf"), folder.join("count.elf")).unwrap();
+    let saved = Command::new("xz")
+        .arg("-dc")
+        .arg(release.join("count.hearth.xz"))
+        .output()
+        .expect("xz is installed")
+        .stdout;
+    fs::write(folder.join("db.hearth"), &saved).unwrap();
+    let first = Section::read(&saved, 0).unwrap().unwrap();
+    let header = Header::from_record(&mut Decoder::new(first.payload)).unwrap();
+    Class {
+        processor: header.identity.midr as u32,
+        features: header.identity.features(),
+        gic: header.gic.number(),
+        priorities: header.priority_registers,
+        frequency: header.frequency,
+        format: VERSIONS,
+    }
+}
+
+pub fn pack_board(configuration: &Path, board: &str, to: &Path) -> Result<()> {
+    let arguments = pack::Arguments {
+        cluster: configuration.into(),
+        output: to.into(),
+        board: Some(board.into()),
+        key: None,
+    };
+    pack::pack(&arguments, &(Arc::new(Quiet) as _))?;
+    Ok(())
+}
+
+struct Quiet;
+
+impl pack::Observer for Quiet {
+    fn status(&self, _: fmt::Arguments<'_>) {}
+    fn note(&self, _: &str) {}
+}

@@ -1,0 +1,70 @@
+//! Runs the client library's plans from the command line.
+
+use hearth_client::{Cancellable, Client, Plan, Preview, Result, Wait};
+use serde::Serialize;
+
+use super::confirm::{Prompt, confirmed};
+use super::output::Output;
+use crate::render::Render;
+
+/// Executes a plan, with Ctrl-C cancelling it.
+pub fn execute<P: Plan>(client: &mut Client, plan: P) -> Result<P::Output> {
+    super::waiting::execute(client, plan, Wait::Unlimited)
+}
+
+/// Shows what a plan destroys and asks `question`, unless it destroys nothing. Returns true to go ahead.
+pub fn accepts_losses(plan: &impl Plan, question: &'static str, yes: bool) -> Result<bool> {
+    let Preview { steps, destroys } = plan.preview();
+    let prompt = Prompt {
+        question,
+        unattended: "--yes carries it out",
+    };
+    Ok(destroys.is_empty() || confirmed(&[steps, destroys].concat(), prompt, yes)?)
+}
+
+/// Executes a plan if the user [accepts its losses](accepts_losses), and passes its answer to `output`.
+pub fn ask_and_execute<P: Plan>(
+    client: &mut Client,
+    plan: P,
+    question: &'static str,
+    yes: bool,
+    output: impl FnOnce(&P::Output) -> Output,
+) -> Result<Output> {
+    match accepts_losses(&plan, question, yes)? {
+        true => Ok(output(&execute(client, plan)?)),
+        false => Ok(declined()),
+    }
+}
+
+/// The output of a command whose plan the user has declined.
+pub fn declined() -> Output {
+    Output::message("nothing was changed")
+}
+
+/// The output of an operation that ends with exit code 1 when it is cancelled.
+pub fn unless_cancelled<T: Render + Serialize>(answer: Cancellable<T>) -> Output {
+    match answer {
+        Cancellable::Complete(answer) => Output::of(&answer),
+        Cancellable::Cancelled(done) => Output::done(&done),
+    }
+}
+
+// The waiting options of a command whose work this process does itself, so that it cannot return early.
+#[derive(clap::Args)]
+pub struct AlwaysWaits {
+    /// Wait until it is done. This is the default and the only choice, because this program does the work itself.
+    #[arg(long)]
+    wait: bool,
+    #[arg(long, hide = true, value_parser = refuse_no_wait)]
+    no_wait: bool,
+}
+
+fn refuse_no_wait(is_set: &str) -> Result<bool, &'static str> {
+    match is_set {
+        "false" => Ok(false),
+        _ => Err(
+            "this program does the work itself, so it cannot return early; run it in the \
+             background instead",
+        ),
+    }
+}

@@ -1,0 +1,187 @@
+//! IPv4 addresses with a prefix length, and the search for free ones.
+
+use std::net::{Ipv4Addr, UdpSocket};
+use std::time::Duration;
+use std::{fmt, fs, thread};
+
+use hearth_client::Result;
+use hearth_lab::address::network;
+use nix::ifaddrs::getifaddrs;
+use nix::net::if_::InterfaceFlags;
+use serde::{Serialize, Serializer};
+
+/// How many addresses at the end of a network are probed. DHCP servers mostly hand out the earlier ones.
+const CANDIDATES: u32 = 30;
+/// How long a host may take to answer an ARP request.
+const ARP_TIMEOUT: Duration = Duration::from_millis(400);
+/// The port of the discard service (RFC 863).
+const DISCARD: u16 = 9;
+
+/// An address, and the length of its network's prefix.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ipv4Cidr {
+    pub address: Ipv4Addr,
+    pub prefix: u8,
+}
+
+impl fmt::Display for Ipv4Cidr {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.address, self.prefix)
+    }
+}
+
+impl Serialize for Ipv4Cidr {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(self)
+    }
+}
+
+impl Ipv4Cidr {
+    /// Parses a host address such as `192.168.1.241/24`.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        Self::read(text, None)
+    }
+
+    /// Like [`Ipv4Cidr::parse`], with a default prefix length.
+    fn read(text: &str, usual: Option<u8>) -> Result<Self, String> {
+        let wrong = || format!("`{text}` is no address with a network: write 192.168.1.241/24");
+        let read = match usual {
+            Some(prefix) if !text.contains('/') => network(&format!("{text}/{prefix}")),
+            _ => network(text),
+        };
+        let (address, prefix) = read.map_err(|_| wrong())?;
+        let cidr = Self { address, prefix };
+        let host = cidr.address.to_bits() & !cidr.mask();
+        let is_one = (8..=30).contains(&cidr.prefix) && host != 0 && host != !cidr.mask();
+        is_one.then_some(cidr).ok_or_else(wrong)
+    }
+
+    /// Parses an address that must be in the network of `other`, if that is known. The prefix is then optional.
+    pub fn parse_in_network(text: &str, other: Option<Self>) -> Result<Self, String> {
+        let cidr = Self::read(text, other.map(|it| it.prefix))?;
+        match other {
+            Some(other) if !other.contains(cidr.address) || other.prefix != cidr.prefix => {
+                Err(format!("{} is not in the network of {other}", cidr.address))
+            }
+            _ => Ok(cidr),
+        }
+    }
+
+    fn mask(self) -> u32 {
+        u32::MAX << (32 - u32::from(self.prefix))
+    }
+
+    /// Whether an address is in the same network.
+    pub fn contains(self, other: Ipv4Addr) -> bool {
+        (self.address.to_bits() ^ other.to_bits()) & self.mask() == 0
+    }
+
+    /// The last addresses of the network, the lowest last.
+    fn candidates(self) -> impl Iterator<Item = Ipv4Addr> {
+        let network = self.address.to_bits() & self.mask();
+        let last = network | !self.mask();
+        // Skip the network and broadcast addresses, and their neighbours, which are often the router's.
+        let numbers = (network + 2).max(last.saturating_sub(CANDIDATES))..last - 1;
+        numbers.rev().map(Ipv4Addr::from_bits)
+    }
+}
+
+/// This machine's address on its first network.
+pub fn own() -> Option<Ipv4Cidr> {
+    let is_one = |flags: InterfaceFlags| {
+        flags.contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_BROADCAST)
+            && !flags.contains(InterfaceFlags::IFF_LOOPBACK)
+    };
+    getifaddrs()
+        .ok()?
+        .filter(|it| is_one(it.flags))
+        .find_map(|it| {
+            let address = it.address?.as_sockaddr_in()?.ip();
+            let mask = it.netmask?.as_sockaddr_in()?.ip();
+            let prefix = mask.to_bits().leading_ones() as u8;
+            (8..=30)
+                .contains(&prefix)
+                .then_some(Ipv4Cidr { address, prefix })
+        })
+}
+
+/// The candidates in the network of `own` that do not answer ARP, the lowest last. Hosts that are off go unnoticed.
+pub fn free(own: Ipv4Cidr) -> Vec<Ipv4Addr> {
+    let candidates: Vec<_> = own.candidates().filter(|it| *it != own.address).collect();
+    // Sending a datagram makes the kernel resolve the address, and record the answer in its ARP table.
+    if let Ok(socket) = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)) {
+        for address in &candidates {
+            // An unreachable address counts as free.
+            let _ = socket.send_to(&[], (*address, DISCARD));
+        }
+        thread::sleep(ARP_TIMEOUT);
+    }
+    let heard = fs::read_to_string("/proc/net/arp").unwrap_or_default();
+    candidates
+        .into_iter()
+        .filter(|it| !is_in_arp_table(&heard, *it))
+        .collect()
+}
+
+/// True if `/proc/net/arp` has a complete entry for the address. Its columns are the address, the hardware type, and
+/// flags in which 0x2 means complete.
+fn is_in_arp_table(table: &str, address: Ipv4Addr) -> bool {
+    let address = address.to_string();
+    table.lines().any(|line| {
+        let mut words = line.split_whitespace();
+        words.next() == Some(&address)
+            && words
+                .nth(1)
+                .and_then(|flags| u32::from_str_radix(flags.trim_start_matches("0x"), 16).ok())
+                .is_some_and(|flags| flags & 2 != 0)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_addresses_of_a_network_are_proposed() {
+        let all = |text: &str| {
+            Ipv4Cidr::parse(text)
+                .unwrap()
+                .candidates()
+                .collect::<Vec<_>>()
+        };
+        let usual = all("192.168.1.7/24");
+        assert_eq!(usual.last(), Some(&Ipv4Addr::new(192, 168, 1, 225)));
+        assert_eq!(usual.first(), Some(&Ipv4Addr::new(192, 168, 1, 253)));
+        let small = all("10.0.0.5/29");
+        assert_eq!(small.len(), 4);
+        assert!(
+            small
+                .iter()
+                .all(|it| Ipv4Cidr::parse("10.0.0.5/29").unwrap().contains(*it))
+        );
+    }
+
+    #[test]
+    fn who_has_answered_is_heard() {
+        let table = "\
+IP address       HW type     Flags       HW address            Mask     Device
+192.168.1.1      0x1         0x2         02:00:5e:10:20:30     *        eth0
+192.168.1.241    0x1         0x0         00:00:00:00:00:00     *        eth0
+";
+        let heard = |last| is_in_arp_table(table, Ipv4Addr::new(192, 168, 1, last));
+        assert_eq!([1, 241, 24].map(heard), [true, false, false]);
+    }
+
+    #[test]
+    fn places_are_addresses_of_machines() {
+        for wrong in [
+            "192.168.1.7",
+            "192.168.1.0/24",
+            "192.168.1.255/24",
+            "192.168.1.7/31",
+            "x/24",
+        ] {
+            assert!(Ipv4Cidr::parse(wrong).is_err(), "{wrong}");
+        }
+    }
+}

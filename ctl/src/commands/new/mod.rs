@@ -1,0 +1,323 @@
+//! `hearth new`: generates the configuration of a cluster of real boards.
+
+mod cidr;
+
+use std::collections::BTreeSet;
+use std::fmt::{self, Write as _};
+use std::fs;
+use std::io::{BufRead, IsTerminal as _, Write, stderr, stdin};
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+
+use cluster_proto::manifest::Name;
+use hearth_client::{Code, Error, Result};
+use hearth_common::report::EXIT_CODES;
+use serde::Serialize;
+
+use super::output::Output;
+use super::quick;
+use crate::render::Render;
+use cidr::Ipv4Cidr;
+
+const ABOUT: &str = "\
+Creates the folder NAME with the configuration of a cluster and a small web server as its guest. Each board and the \
+guest need an address of their own in your network, outside of those that your router gives out. \
+Hearth proposes free ones, and asks; without a terminal, give them all, or --yes.";
+
+/// The boards' names.
+const BOARDS: [&str; 16] = [
+    "alpha", "beta", "gamma", "delta", "epsilon", "zeta", "eta", "theta", "iota", "kappa",
+    "lambda", "mu", "nu", "xi", "omicron", "pi",
+];
+/// The fewest boards that survive the loss of one without a witness.
+const DEFAULT_BOARDS: u8 = 3;
+/// Added to a configuration with two boards.
+const WITNESS: &str = "\
+[[witness]]                # the vote that decides when one of two boards is lost: run `hearth witness` on any machine
+name = \"witness\"
+
+";
+
+/// Configure a cluster of real boards in a new folder.
+#[derive(clap::Args)]
+#[command(after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
+pub struct Arguments {
+    /// The name of the cluster and of its folder.
+    name: String,
+    /// How many boards it has.
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_BOARDS, value_parser = clap::value_parser!(u8).range(1..=BOARDS.len() as i64))]
+    boards: u8,
+    /// A board's address with the length of its network's prefix, such as 192.168.1.241/24; once for each board.
+    #[arg(long = "address", value_name = "ADDRESS/PREFIX", value_parser = Ipv4Cidr::parse)]
+    addresses: Vec<Ipv4Cidr>,
+    /// The web server's address.
+    #[arg(long, value_name = "ADDRESS")]
+    guest_address: Option<Ipv4Addr>,
+    /// Take what is proposed, and ask nothing.
+    #[arg(short, long)]
+    yes: bool,
+}
+
+/// The answer of `hearth new`.
+#[derive(Serialize)]
+struct Created {
+    folder: PathBuf,
+    boards: Vec<Ipv4Cidr>,
+    guest: Ipv4Addr,
+}
+
+impl Render for Created {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let folder = self.folder.display();
+        write!(
+            f,
+            "{folder}/{} describes the cluster.\n\n  cd {folder}\n  hearth up                                  rehearses it on this machine, under QEMU\n  hearth flash cluster.toml --all -o cards   makes an SD card for each Raspberry Pi 4\n\nWhen the boards run, their page is at http://{}/",
+            quick::CONFIGURATION,
+            self.guest
+        )
+    }
+}
+
+/// Asks for the missing addresses, and writes the configuration.
+pub fn run(arguments: &Arguments) -> Result<Output> {
+    let name = Name::new(&arguments.name)
+        .map_err(|rule| Code::InvalidRequest.error(format!("{}: {rule}", arguments.name)))?;
+    let folder = PathBuf::from(name.as_str());
+    if folder.exists() {
+        return Err(
+            Code::AlreadyExists.error(format!("there is a {} here already", folder.display()))
+        );
+    }
+    // Fail before the user has answered questions in vain.
+    quick::guest()?;
+    if arguments.addresses.len() > arguments.boards.into() {
+        return Err(Code::InvalidRequest.error(format!(
+            "there are {} boards: --boards says how many",
+            arguments.boards
+        )));
+    }
+    let own = arguments.addresses.first().copied().or_else(cidr::own);
+    let mut prompt = AddressPrompt {
+        given: arguments
+            .addresses
+            .iter()
+            .map(|it| it.address)
+            .chain(arguments.guest_address)
+            .collect(),
+        proposals: arguments.proposals(own),
+        own,
+        is_silent: arguments.yes,
+    };
+    if !arguments.yes && !stdin().is_terminal() && arguments.needs_addresses() {
+        return Err(Code::ConfirmationRequired.error(
+            "nobody is there to ask: give each board's --address and the \
+             --guest-address, or --yes to take free ones",
+        ));
+    }
+    let answers = &mut stdin().lock();
+    let mut boards = arguments.addresses.clone();
+    for board in &BOARDS[boards.len()..arguments.boards.into()] {
+        boards.push(prompt.ask(&format!("address of board {board}"), answers, &mut stderr())?);
+    }
+    let guest = match arguments.guest_address {
+        Some(address) => address,
+        None => {
+            prompt
+                .ask("address of the web server", answers, &mut stderr())?
+                .address
+        }
+    };
+    prompt.check(&boards, guest)?;
+    fs::create_dir(&folder).map_err(|error| Error::file("make", &folder, error))?;
+    quick::write(&folder, &configuration(name.as_str(), &boards, guest))
+        .inspect_err(|_| drop(fs::remove_dir(&folder)))?;
+    Ok(Output::of(&Created {
+        folder,
+        boards,
+        guest,
+    }))
+}
+
+impl Arguments {
+    /// Free addresses in the network of `own`, the next one last. The network is probed only if addresses are needed.
+    fn proposals(&self, own: Option<Ipv4Cidr>) -> Vec<Ipv4Addr> {
+        own.filter(|_| self.needs_addresses())
+            .map_or_else(Vec::new, cidr::free)
+    }
+
+    fn needs_addresses(&self) -> bool {
+        self.addresses.len() < self.boards.into() || self.guest_address.is_none()
+    }
+}
+
+/// Asks the user for addresses.
+struct AddressPrompt {
+    given: BTreeSet<Ipv4Addr>,
+    /// Free addresses, the next one last.
+    proposals: Vec<Ipv4Addr>,
+    /// Some address in the boards' network.
+    own: Option<Ipv4Cidr>,
+    is_silent: bool,
+}
+
+impl AddressPrompt {
+    /// Asks until the answer is an address.
+    fn ask(
+        &mut self,
+        whose: &str,
+        answers: &mut impl BufRead,
+        out: &mut impl Write,
+    ) -> Result<Ipv4Cidr> {
+        let given = &self.given;
+        let proposal = self
+            .proposals
+            .iter()
+            .rfind(|address| !given.contains(address))
+            .copied();
+        let proposal = proposal
+            .zip(self.own)
+            .map(|(address, own)| Ipv4Cidr { address, ..own });
+        if self.is_silent {
+            let cidr = proposal
+                .ok_or_else(|| Code::NotFound.error("no free address was found: give --address"))?;
+            self.given.insert(cidr.address);
+            return Ok(cidr);
+        }
+        loop {
+            // Standard error may be closed.
+            let _ = match proposal {
+                Some(cidr) => write!(out, "{whose} [{cidr}]: "),
+                None => write!(out, "{whose}, such as 192.168.1.241/24: "),
+            };
+            let mut answer = String::new();
+            let read = answers.read_line(&mut answer);
+            if !matches!(read, Ok(1..)) {
+                return Err(Code::ConfirmationRequired.error("no answer: nothing was made"));
+            }
+            let cidr = match (answer.trim(), proposal) {
+                ("", Some(cidr)) => Ok(cidr),
+                (text, _) => Ipv4Cidr::parse_in_network(text, self.own),
+            };
+            let cidr = cidr.and_then(|cidr| match self.given.contains(&cidr.address) {
+                true => Err(format!("{} is already taken", cidr.address)),
+                false => Ok(cidr),
+            });
+            match cidr {
+                Ok(cidr) => {
+                    self.given.insert(cidr.address);
+                    self.own = self.own.or(Some(cidr));
+                    return Ok(cidr);
+                }
+                Err(why) => drop(writeln!(out, "  {why}")),
+            }
+        }
+    }
+
+    /// Checks that all addresses are distinct and in one network, so that they can reach each other.
+    fn check(&self, boards: &[Ipv4Cidr], guest: Ipv4Addr) -> Result<()> {
+        let all: BTreeSet<_> = boards.iter().map(|it| it.address).chain([guest]).collect();
+        if all.len() <= boards.len() {
+            return Err(Code::InvalidRequest
+                .error("each board and the web server need an address of their own"));
+        }
+        let first = boards[0];
+        let outside = all.iter().find(|address| !first.contains(**address));
+        outside.map_or(Ok(()), |address| {
+            Err(Code::InvalidRequest.error(format!("{address} is not in the network of {first}")))
+        })
+    }
+}
+
+/// The quick start's configuration, with this name and these addresses.
+fn configuration(name: &str, boards: &[Ipv4Cidr], guest: Ipv4Addr) -> String {
+    let (head, rest) = quick::FIRST.split_once("[[board]]").expect("it has boards");
+    let (_, rest) = rest.split_once("[[guest]]").expect("and a guest");
+    let mut text = head.replace(&format!("\"{}\"", quick::NAME), &format!("\"{name}\""));
+    for (board, cidr) in BOARDS.iter().zip(boards) {
+        let _ = write!(
+            text,
+            "[[board]]\nname = \"{board}\"\naddress = \"{cidr}\"\n\n"
+        );
+    }
+    if boards.len() == 2 {
+        text += WITNESS;
+    }
+    let own = Ipv4Cidr {
+        address: guest,
+        ..boards[0]
+    };
+    text + "[[guest]]"
+        + &rest
+            .replace("10.7.0.11/24", &own.to_string())
+            .replace("10.7.0.11:", &format!("{guest}:"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cidr(text: &str) -> Ipv4Cidr {
+        Ipv4Cidr::parse(text).unwrap()
+    }
+
+    #[test]
+    fn the_first_clusters_description_comes_out_again() {
+        let boards = ["10.7.0.1/24", "10.7.0.2/24", "10.7.0.3/24"].map(cidr);
+        let text = configuration(quick::NAME, &boards, Ipv4Addr::new(10, 7, 0, 11));
+        assert_eq!(text, quick::FIRST);
+    }
+
+    #[test]
+    fn no_network_is_asked_where_all_addresses_are_given() {
+        let own = cidr("127.7.0.1/24");
+        let given = Arguments {
+            name: "home".into(),
+            boards: 1,
+            addresses: vec![own],
+            guest_address: Some(Ipv4Addr::new(127, 7, 0, 11)),
+            yes: false,
+        };
+        assert_eq!(given.proposals(Some(own)), [Ipv4Addr::LOCALHOST; 0]);
+    }
+
+    #[test]
+    fn it_asks_until_the_answer_is_a_free_address_of_the_network() {
+        let own = cidr("192.168.1.7/24");
+        let mut prompt = AddressPrompt {
+            given: [own.address].into(),
+            proposals: vec![
+                Ipv4Addr::new(192, 168, 1, 242),
+                Ipv4Addr::new(192, 168, 1, 241),
+            ],
+            own: Some(own),
+            is_silent: false,
+        };
+        let mut output = Vec::new();
+        let mut ask = |answers: &str| {
+            let place = prompt.ask(
+                "address of board alpha",
+                &mut answers.as_bytes(),
+                &mut output,
+            );
+            place.map(|it| it.to_string()).map_err(|_| ())
+        };
+        // The proposal, then typed addresses with and without a prefix, then invalid ones until the input ends.
+        assert_eq!(ask("\n").unwrap(), "192.168.1.241/24");
+        assert_eq!(
+            ask("what?\n192.168.1.7\n10.0.0.1\n192.168.1.9\n").unwrap(),
+            "192.168.1.9/24"
+        );
+        assert_eq!(ask("192.168.1.10/24\n").unwrap(), "192.168.1.10/24");
+        assert_eq!(ask("\n").unwrap(), "192.168.1.242/24");
+        assert!(ask("192.168.1.242\n").is_err());
+        let output = String::from_utf8(output).unwrap();
+        assert!(
+            output.contains("address of board alpha [192.168.1.241/24]: "),
+            "{output}"
+        );
+        assert!(
+            output.contains("10.0.0.1 is not in the network"),
+            "{output}"
+        );
+    }
+}

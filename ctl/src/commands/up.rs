@@ -1,0 +1,247 @@
+//! `hearth up` and `down`: a whole cluster on this machine, boards under QEMU and witnesses beside them.
+
+use std::fmt;
+use std::net::{SocketAddr, SocketAddrV4};
+use std::path::{Path, PathBuf};
+
+use hearth_client::status::ClusterStatus;
+use hearth_client::{Code, Done, Result, Wait, Waited, WithCode as _, startup};
+use hearth_common::report::EXIT_CODES;
+use hearth_lab as lab;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::output::Output;
+use super::quick::{self, Choice};
+use super::target::Target;
+use super::waiting::{WaitOptions, cancel_on_interrupt};
+use crate::render::Render;
+
+const ABOUT: &str = "\
+Starts a lab (see `hearth lab --help`) with the boards of the cluster, a witness process for each [[witness]], and \
+waits until there is a leader, all boards have joined, every wanted guest runs, every group has its minimum size, \
+and every service has a healthy back end.
+It waits for 180 s by default, and creates missing volumes meanwhile; after --no-wait, `hearth apply` creates them. \
+Ctrl-C ends only the waiting; `hearth down` ends the lab and its witnesses.
+
+Without a configuration (no argument, no HEARTH_CLUSTER, no cluster.toml here) an empty folder gets one, of three \
+boards and a web server, and that is started.";
+
+const DEFAULT_WAIT: Wait = Wait::Seconds(180);
+const HTTP_PORT: u16 = 80;
+
+/// Start a cluster on this machine, under QEMU, and wait until it is well.
+#[derive(clap::Args)]
+#[command(after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
+pub struct Up {
+    /// The lab's name.
+    #[arg(env = "HEARTH_LAB", long, value_name = "LAB")]
+    name: Option<String>,
+    #[command(flatten)]
+    wait: WaitOptions,
+    #[command(flatten)]
+    lab: lab::UpArguments,
+}
+
+/// End the lab that `up` started, and its witnesses.
+#[derive(clap::Args)]
+#[command(after_long_help = EXIT_CODES)]
+pub struct Down {
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Starts a cluster, and waits until it is well.
+pub fn up(arguments: &Up) -> Result<Output> {
+    let path = configuration(arguments)?;
+    let cluster = lab::cluster_of(&path)?.ok_or_else(|| {
+        Code::InvalidRequest.error(format!(
+            "{} describes no cluster; `hearth lab up` starts other labs",
+            path.display()
+        ))
+    })?;
+    let target = |lab| Target {
+        cluster: cluster.clone(),
+        key: None,
+        lab,
+        at: Vec::new(),
+    };
+    let started = lab::up(arguments.name.as_deref(), &arguments.lab, &path)?;
+    let mut state: Value = serde_json::from_str(&started.json()).unwrap_or_default();
+    let forwards = serde_json::from_value(state["forwards"].take()).unwrap_or_default();
+    let Some(name) = state["lab"].as_str().map(str::to_string) else {
+        // The lab ran in the foreground, and has ended.
+        return Ok(Output::message("the lab is down"));
+    };
+    cancel_on_interrupt()?;
+    let target = target(Some(name.clone()));
+    let known = target.config()?;
+    let addressed = known.addresses.iter().any(Option::is_some);
+    if !addressed {
+        return Ok(Output::message(format!(
+            "lab {name} is up; its board has no address, so there is nobody to ask how it is"
+        )));
+    }
+    let output = |done: Done, guests| {
+        let has_failed = done.complete == Some(false);
+        let started = Started {
+            done,
+            forwards,
+            guests,
+            lab: name.clone(),
+            alone: lab::labs().is_ok_and(|labs| labs.len() == 1),
+        };
+        Output::of(&started).failed_if(has_failed)
+    };
+    let wait = arguments.wait.resolve(DEFAULT_WAIT);
+    if !wait.waits() {
+        let done = Done::new(format!(
+            "lab {name} is up, and its boards are starting: see `hearth status`"
+        ));
+        return Ok(output(done, Vec::new()));
+    }
+    let mut client = target.connect()?;
+    let cluster = client.outline.cluster.to_string();
+    match startup::wait_until_up(&mut client, wait.timeout())? {
+        Waited::Complete => {
+            let done = Done {
+                complete: Some(true),
+                ..Done::new(format!(
+                    "cluster {cluster} is up in lab {name}: `hearth status` shows it, `hearth down` ends it"
+                ))
+            };
+            let status = ClusterStatus::of(&cluster, &client.view()?);
+            let guests = status.guests.into_iter().filter_map(|guest| {
+                Some(RunningGuest {
+                    name: guest.name,
+                    board: guest.board?,
+                    protected: guest.protection.ready,
+                })
+            });
+            Ok(output(done, guests.collect()))
+        }
+        Waited::Cancelled(left) | Waited::TimedOut(left) => {
+            let done = Done {
+                complete: Some(false),
+                waits_for: left,
+                ..Done::new(format!("lab {name} is up, and the cluster is not yet:"))
+            };
+            Ok(output(done, Vec::new()))
+        }
+    }
+}
+
+/// The configuration to start. In an empty folder one is created, but only once it is clear that it can be started.
+fn configuration(arguments: &Up) -> Result<PathBuf> {
+    let variable = std::env::var_os("HEARTH_CLUSTER").map(PathBuf::from);
+    let here = Path::new("");
+    let choice = quick::choose(arguments.lab.description.as_deref(), variable, here)?;
+    let old = lab::check_emulator(&arguments.lab).code(Code::Failed)?;
+    match (choice, old) {
+        (Choice::First, Some(old)) => Err(Code::Unsupported.error(old)),
+        (Choice::First, None) => {
+            let name = arguments.name.as_deref().unwrap_or(quick::NAME);
+            lab::check_free(name).code(Code::AlreadyExists)?;
+            let made = quick::write(here, quick::FIRST)?;
+            eprintln!(
+                "made {}: three boards, and a web server on one of them; they start",
+                made.join(" and ")
+            );
+            Ok(here.join(quick::CONFIGURATION))
+        }
+        (Choice::Existing(path), old) => {
+            if let Some(old) = old {
+                eprintln!("warning: {old}");
+            }
+            Ok(path)
+        }
+    }
+}
+
+/// A port of this machine that is forwarded to a guest.
+#[derive(Debug, Serialize, Deserialize)]
+struct Forwarded {
+    listen: SocketAddr,
+    to: SocketAddrV4,
+}
+
+/// Where a guest runs.
+#[derive(Debug, Serialize)]
+struct RunningGuest {
+    name: String,
+    board: String,
+    /// Whether its standby is ready.
+    protected: bool,
+}
+
+/// The answer of `hearth up`.
+#[derive(Debug, Serialize)]
+struct Started {
+    #[serde(flatten)]
+    done: Done,
+    lab: String,
+    forwards: Vec<Forwarded>,
+    guests: Vec<RunningGuest>,
+    /// True if no other lab is up, so that commands need not name this one.
+    #[serde(skip)]
+    alone: bool,
+}
+
+impl Render for Started {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.done.render(f)?;
+        if self.forwards.is_empty() {
+            return Ok(());
+        }
+        writeln!(f)?;
+        for Forwarded { listen, to } in &self.forwards {
+            match to.port() {
+                HTTP_PORT => writeln!(f, "  http://{listen}/")?,
+                _ => writeln!(f, "  {listen} leads to {to}")?,
+            }
+        }
+        let Some(RunningGuest {
+            name: guest,
+            board,
+            protected,
+        }) = self.guests.first()
+        else {
+            return Ok(());
+        };
+        let lab = match self.alone {
+            true => String::new(),
+            false => format!(" --name {}", self.lab),
+        };
+        let then = if *protected {
+            "keeps running"
+        } else {
+            "restarts"
+        };
+        writeln!(
+            f,
+            "\n{guest} runs on board {board}. Pull its plug, and {guest} {then} on another one:\n"
+        )?;
+        writeln!(f, "  hearth lab kill{lab} {board}")?;
+        writeln!(f, "  hearth lab restart{lab} {board}")
+    }
+}
+
+/// Ends a lab.
+pub fn down(arguments: &Down) -> Result<Output> {
+    let named = arguments.target.lab.clone();
+    let named = match named {
+        Some(name) => Some(name),
+        None => {
+            let known = arguments.target.config()?;
+            arguments
+                .target
+                .lab_of(&known.outline)
+                .code(Code::InvalidRequest)?
+        }
+    };
+    let name = named.ok_or_else(|| {
+        Code::NotFound.error("no lab with these boards is up; `hearth lab list` shows all")
+    })?;
+    lab::down(&name).code(Code::Failed)?;
+    Ok(Output::message(format!("lab {name} is down")))
+}

@@ -1,0 +1,198 @@
+//! `hearth upgrade`, and the boot files and the lab's loader that the client library needs for it.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use hearth_client::upgrade::{Loader, OutdatedBoard, UpgradeHost, UpgradeRequest, plan_upgrade};
+use hearth_client::{Client, Code, Error, Result, WithCode as _};
+use hearth_common::report::EXIT_CODES;
+use hearth_lab as lab;
+use hearth_pack as pack;
+
+use super::confirm::{Prompt, confirmed};
+use super::execute::AlwaysWaits;
+use super::output::Output;
+use super::target::Target;
+use super::waiting::cancel_on_interrupt;
+use crate::flash::{self, Firmware};
+use crate::image::BoardImage;
+
+const ABOUT: &str = "\
+Upgrades one board after another, the leader last: its guests are live-migrated, it restarts from this tool's image \
+and a package of the cluster's configuration, and it takes guests again. The new image becomes permanent only once \
+the board has rejoined the cluster with it. A board that hangs, or does not rejoin in time, goes back to its old \
+image; the upgrade then stops, and says so.
+
+It can be interrupted and repeated at any time: boards that are up to date are skipped. Ctrl-C leaves the current \
+board as it was.
+
+Changes to guests in cluster.toml are made by `hearth apply`, before or after this.";
+
+const PROMPT: Prompt = Prompt {
+    question: "Restart them, one after another, while guests keep running?",
+    unattended: "--yes upgrades these boards, --dry-run only shows them",
+};
+
+/// How much longer than this tool the lab waits before it ends a trial by itself.
+const LAB_TRIAL_MARGIN: Duration = Duration::from_secs(30);
+
+/// Give the boards a new image and configuration, one after another, while guests keep running.
+#[derive(clap::Args)]
+#[command(after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
+pub struct Arguments {
+    /// Only this board.
+    #[arg(long, value_name = "NAME")]
+    board: Option<String>,
+    /// The boards' image; otherwise the one of this program.
+    #[arg(long, value_name = "FILE")]
+    image: Option<PathBuf>,
+    /// Only show what would happen.
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask. The plan is printed all the same.
+    #[arg(long, short)]
+    yes: bool,
+    /// Also restart boards that are up to date.
+    #[arg(long)]
+    all: bool,
+    /// How long a board may take to rejoin the cluster after its restart; then it goes back to its old image.
+    #[arg(long, visible_alias = "patience", value_name = "SECONDS")]
+    #[arg(default_value_t = UpgradeRequest::DEFAULT_TRIAL_TIMEOUT_S)]
+    #[arg(value_parser = clap::value_parser!(u64).range(UpgradeRequest::TRIAL_TIMEOUTS_S))]
+    trial_timeout: u64,
+    /// A folder with the Raspberry Pi's firmware, for boards that boot from an SD card; otherwise as for
+    /// `hearth flash`.
+    #[arg(long, value_name = "FOLDER")]
+    firmware: Option<PathBuf>,
+    #[command(flatten)]
+    wait: AlwaysWaits,
+    #[command(flatten)]
+    target: Target,
+}
+
+pub fn run(arguments: &Arguments) -> Result<Output> {
+    let image = BoardImage::find(arguments.image.as_deref())?;
+    let request = UpgradeRequest {
+        board: arguments.board.clone(),
+        all: arguments.all,
+        trial_timeout_s: arguments.trial_timeout,
+    };
+    arguments.target.change(|client| {
+        let host = Host {
+            arguments,
+            image,
+            lab: client.network_name(),
+        };
+        let plan = plan_upgrade(client, &request, &host)?;
+        if plan.report.complete
+            || arguments.dry_run
+            || !confirmed(&plan.report.boards, PROMPT, arguments.yes)?
+        {
+            return Ok(Output::of(&plan.report));
+        }
+        cancel_on_interrupt()?;
+        let report = plan.execute(client, &host)?;
+        Ok(Output::of(&report).failed_if(!report.complete))
+    })
+}
+
+struct Host<'a> {
+    arguments: &'a Arguments,
+    image: BoardImage,
+    lab: Option<String>,
+}
+
+impl Host<'_> {
+    fn firmware(&self) -> Result<Firmware> {
+        Ok(Firmware::find(self.arguments.firmware.as_deref())?)
+    }
+}
+
+impl UpgradeHost for Host<'_> {
+    fn image_id(&self) -> u64 {
+        self.image.id
+    }
+
+    fn pack(&self, board: &str, to: &Path) -> Result<()> {
+        let target = &self.arguments.target;
+        pack::run(&pack::Arguments {
+            cluster: target.cluster.clone(),
+            output: to.into(),
+            board: Some(board.into()),
+            key: target.key.clone(),
+        })?;
+        Ok(())
+    }
+
+    fn check_package(&self, bytes: u64) -> Result<()> {
+        flash::check_package(bytes).map_err(|it| Code::NoSpace.error(Error::from(it).message))
+    }
+
+    fn check_firmware(&self) -> Result<Option<String>> {
+        Ok(self.firmware()?.remark().map(String::from))
+    }
+
+    fn write_boot_partition(
+        &self,
+        file: &File,
+        sectors: u64,
+        board: &str,
+        package: &Path,
+    ) -> Result<u64> {
+        let image = self.image.clone().with_memory();
+        flash::boot_partition(file, sectors, board, &image, package, &self.firmware()?).map_err(
+            |error| {
+                Code::File.error(format!(
+                    "cannot build the boot partition of {board}: {error}"
+                ))
+            },
+        )
+    }
+
+    fn external_loader(&self) -> Option<Box<dyn Loader + '_>> {
+        Some(Box::new(LabLoader {
+            lab: self.lab.as_deref()?,
+            image: &self.image,
+        }))
+    }
+}
+
+/// A lab acts as the boot loader of its boards and witnesses.
+struct LabLoader<'a> {
+    lab: &'a str,
+    image: &'a BoardImage,
+}
+
+impl Loader for LabLoader<'_> {
+    fn start_trial(
+        &mut self,
+        _: &mut Client,
+        board: &OutdatedBoard,
+        package: &Path,
+        timeout: Duration,
+    ) -> Result<()> {
+        let image = (!board.witness).then(|| package.with_file_name("hearth.img"));
+        if let Some(path) = &image {
+            fs::write(path, &self.image.bytes)
+                .map_err(|error| Error::file("write", path, error))?;
+        }
+        lab::try_out(
+            self.lab,
+            &board.name,
+            image,
+            package.into(),
+            timeout + LAB_TRIAL_MARGIN,
+        )
+        .code(Code::Failed)
+    }
+
+    fn commit(&mut self, _: &mut Client, board: &OutdatedBoard) -> Result<()> {
+        lab::keep(self.lab, &board.name).code(Code::Failed)
+    }
+
+    fn roll_back(&mut self, _: &mut Client, board: &OutdatedBoard) -> Result<()> {
+        // A restart ends the trial.
+        lab::restart(self.lab, &board.name).code(Code::Failed)
+    }
+}

@@ -1,0 +1,481 @@
+//! `hearth volume`. Most of its commands work either on a running cluster, through the client library, or on the disk
+//! of a board that is off, through [`crate::volume`].
+
+mod replicas;
+
+use std::path::{Path, PathBuf};
+
+use cluster_proto::limits::REPLICAS;
+use el2_hyp::volume::Label;
+use hearth_client::volumes::{
+    CheckRequest, CreateVolumeRequest, ExportRequest, GrowRequest, ImportRequest, RemoveRequest,
+    SnapshotRequest, plan_check, plan_export, plan_import, plan_remove, volume_name,
+};
+use hearth_client::{Code, Planned, Result, Wait};
+use hearth_common::report::{EXIT_CODES, Failure};
+use hearth_pack::Size;
+use hearth_pack::disk::VolumeRegion;
+
+use super::execute::{AlwaysWaits, ask_and_execute, execute};
+use super::output::{Output, adapt};
+use super::target::Target;
+use super::waiting::WaitOptions;
+use crate::volume as offline;
+
+const ABOUT: &str = "\
+A guest of cluster.toml gets a volume as a disk by
+  [[guest.disk]]
+  volume = \"web-data\"
+With copies = 2 or 3 below that, it is replicated on so many boards, each of which needs a volume of that name and size.
+
+Without a DISK the commands work on the boards of a running cluster. With one they work on that disk alone, while \
+its board is off, and always wait.
+
+DISK is a raw image file or a block device. If it has partitions, the volumes are in the first one of type da \
+(Non-FS data), and the others stay as they are. Sizes are in bytes, or end in K, M, G or T (1024 bytes, and so on). \
+A volume's size is rounded up to whole MiB.";
+
+/// Manage the volumes on boards' disks, and their replicas.
+#[derive(clap::Args)]
+#[command(after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
+pub struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    Init(Init),
+    Create(Create),
+    /// List the volumes.
+    List {
+        /// The disk, if its board is off.
+        disk: Option<PathBuf>,
+        #[command(flatten)]
+        target: Target,
+    },
+    #[command(visible_alias = "delete")]
+    Remove(Remove),
+    Import(Import),
+    Export(Export),
+    Snapshot(Snapshot),
+    Check(Check),
+    Grow(Grow),
+    /// Rewrite both copies of a disk's volume table from the intact one, while its board is off.
+    ///
+    /// A board does this by itself when it boots, unless the damaged copy may have held a later change. Then look at
+    /// `hearth volume list DISK` first: a volume that was created, grown or restored last may be missing or show old
+    /// data. Replicated volumes are resynced from another copy afterwards.
+    RepairTable {
+        /// The disk.
+        disk: PathBuf,
+    },
+    Copies(replicas::Copies),
+    Move(replicas::Move),
+    Force(replicas::Force),
+}
+
+pub fn run(arguments: &Arguments) -> Result<Output> {
+    match &arguments.command {
+        Command::List { disk: None, target } => {
+            target.change(|client| Ok(Output::of(&hearth_client::volumes::list(client)?)))
+        }
+        Command::List {
+            disk: Some(disk), ..
+        } => offline_output(offline::list(existing_disk(disk)?)),
+        Command::RepairTable { disk } => {
+            offline_output(offline::repair_table(existing_disk(disk)?))
+        }
+        Command::Init(it) => it.run(),
+        Command::Create(it) => it.run(),
+        Command::Remove(it) => it.run(),
+        Command::Import(it) => it.run(),
+        Command::Export(it) => it.run(),
+        Command::Snapshot(it) => it.run(),
+        Command::Check(it) => it.run(),
+        Command::Grow(it) => it.run(),
+        Command::Copies(it) => it.run(),
+        Command::Move(it) => it.run(),
+        Command::Force(it) => it.run(),
+    }
+}
+
+/// Prepare a disk for volumes: a new image file, or an existing file or block device.
+#[derive(clap::Args)]
+struct Init {
+    /// The disk.
+    disk: PathBuf,
+    /// Create a sparse image file of this size.
+    #[arg(long, value_parser = Size::parse)]
+    size: Option<u64>,
+    /// Continue even though the disk is not empty. Its volumes, or whatever begins there, are lost; so are all
+    /// partitions, if none of them is for volumes.
+    #[arg(long)]
+    force: bool,
+    /// Take the whole disk even though it has a partition for volumes. All partitions are lost.
+    #[arg(long, conflicts_with = "size")]
+    whole: bool,
+}
+
+impl Init {
+    fn run(&self) -> Result<Output> {
+        let region = match (self.whole, self.force) {
+            (true, _) => VolumeRegion::Whole,
+            (false, true) => VolumeRegion::Forced,
+            (false, false) => VolumeRegion::Found,
+        };
+        offline_output(offline::init(&self.disk, self.size, region, self.force))
+    }
+}
+
+/// Create a volume. It holds zeros, or an image followed by zeros.
+#[derive(clap::Args)]
+struct Create {
+    /// The disk, if its board is off; or else the volume's name.
+    #[arg(value_name = "DISK|NAME")]
+    first: PathBuf,
+    /// The volume's name on that disk: up to 63 lower-case letters, digits and hyphens.
+    #[arg(value_parser = volume_name)]
+    name: Option<Label>,
+    /// Its size; otherwise the image's.
+    #[arg(long, value_parser = Size::parse, required_unless_present = "from")]
+    size: Option<u64>,
+    /// An image to fill it with, raw or qcow2. This is always waited for.
+    #[arg(long, value_name = "IMAGE", conflicts_with_all = ["no_wait", "timeout"])]
+    from: Option<PathBuf>,
+    /// Guests may only read it.
+    #[arg(long)]
+    read_only: bool,
+    /// Create it on so many boards: those of its guest, or else the first that have space.
+    #[arg(long, conflicts_with = "boards", value_parser = clap::value_parser!(u8).range(1..=REPLICAS as i64))]
+    copies: Option<u8>,
+    #[command(flatten)]
+    wait: WaitOptions,
+    #[command(flatten)]
+    on: OnBoards,
+}
+
+impl Create {
+    fn run(&self) -> Result<Output> {
+        let (disk, name) = named(&self.first, self.name.as_ref());
+        if disk.is_some() && self.copies.is_some() {
+            needs_cluster("--copies");
+        }
+        if let Some(disk) = self.on.offline(disk) {
+            return offline_output(offline::create(
+                existing_disk(disk)?,
+                &name,
+                self.size,
+                self.from.as_deref(),
+                self.read_only,
+            ));
+        }
+        if self.read_only {
+            usage_error(
+                "--read-only works only on a disk whose board is off: `hearth volume create \
+                 DISK NAME --read-only …`",
+            );
+        }
+        let wait = self.wait.resolve(Wait::Unlimited);
+        let request = CreateVolumeRequest {
+            name: name.to_string(),
+            bytes: self.size,
+            image: self.from.clone(),
+            boards: self.on.boards.clone(),
+            copies: self.copies,
+            wait,
+        };
+        self.on.target.change(|client| {
+            let created = execute(client, Planned::lossless(request))?;
+            Ok(Output::of(&created).failed_if(created.pending && wait.waits()))
+        })
+    }
+}
+
+/// Remove a volume. Its bytes stay on the disk until the space is used again.
+#[derive(clap::Args)]
+struct Remove {
+    /// The disk, if its board is off; or else the volume.
+    #[arg(value_name = "DISK|NAME")]
+    first: PathBuf,
+    /// The volume on that disk.
+    #[arg(value_parser = volume_name)]
+    name: Option<Label>,
+    /// Do not ask. The command asks in a running cluster, whose volumes may belong to several people.
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    on: OnBoards,
+}
+
+impl Remove {
+    fn run(&self) -> Result<Output> {
+        let (disk, name) = named(&self.first, self.name.as_ref());
+        if let Some(disk) = self.on.offline(disk) {
+            return offline_output(offline::remove(existing_disk(disk)?, &name));
+        }
+        let request = RemoveRequest {
+            name: name.to_string(),
+            boards: self.on.boards.clone(),
+        };
+        self.on.target.change(|client| {
+            let plan = plan_remove(client, &request)?;
+            ask_and_execute(client, plan, "Remove it?", self.yes, Output::of)
+        })
+    }
+}
+
+/// Replace a volume's contents with an image followed by zeros.
+#[derive(clap::Args)]
+struct Import {
+    /// The disk, if its board is off; or else the volume, which no guest may have.
+    #[arg(value_name = "DISK|NAME")]
+    first: PathBuf,
+    /// The volume on that disk; or else the image, raw or qcow2.
+    #[arg(value_name = "NAME|IMAGE")]
+    second: PathBuf,
+    /// The image, after a disk and a volume.
+    image: Option<PathBuf>,
+    /// Do not ask. The command asks in a running cluster, whose volumes may belong to several people.
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    wait: AlwaysWaits,
+    #[command(flatten)]
+    on: OnBoards,
+}
+
+impl Import {
+    fn run(&self) -> Result<Output> {
+        let (disk, name, image) = named_file(&self.first, &self.second, self.image.as_deref());
+        if let Some(disk) = self.on.offline(disk) {
+            return offline_output(offline::import(disk, &name, image));
+        }
+        let request = ImportRequest {
+            name: name.to_string(),
+            image: image.into(),
+            boards: self.on.boards.clone(),
+        };
+        self.on.target.change(|client| {
+            let plan = plan_import(client, &request)?;
+            ask_and_execute(client, plan, "Replace its contents?", self.yes, Output::of)
+        })
+    }
+}
+
+/// Copy a volume to a new image file.
+#[derive(clap::Args)]
+struct Export {
+    /// The disk, if its board is off; or else the volume, to which no guest may write meanwhile.
+    #[arg(value_name = "DISK|NAME")]
+    first: PathBuf,
+    /// The volume on that disk; or else the file to write.
+    #[arg(value_name = "NAME|IMAGE")]
+    second: PathBuf,
+    /// The file to write, after a disk and a volume.
+    image: Option<PathBuf>,
+    /// Replace the file if it exists.
+    #[arg(long)]
+    force: bool,
+    /// Write the file even if blocks are damaged, and list them. Exit code 1: there are some.
+    #[arg(long)]
+    salvage: bool,
+    #[command(flatten)]
+    wait: AlwaysWaits,
+    #[command(flatten)]
+    on: OnBoards,
+}
+
+impl Export {
+    fn run(&self) -> Result<Output> {
+        let (disk, name, file) = named_file(&self.first, &self.second, self.image.as_deref());
+        if let Some(disk) = self.on.offline(disk) {
+            return offline_output(offline::export(disk, &name, file, self.force, self.salvage));
+        }
+        let request = ExportRequest {
+            name: name.to_string(),
+            file: file.into(),
+            overwrite: self.force,
+            salvage: self.salvage,
+            boards: self.on.boards.clone(),
+        };
+        self.on.target.change(|client| {
+            let plan = plan_export(client, &request)?;
+            let exported = execute(client, plan)?;
+            Ok(Output::of(&exported).failed_if(exported.damage.is_some()))
+        })
+    }
+}
+
+/// Copy a volume as it is now to a new volume on the same disk, while its guest keeps writing.
+#[derive(clap::Args)]
+struct Snapshot {
+    /// The volume.
+    #[arg(value_parser = volume_name)]
+    name: Label,
+    /// The snapshot's name.
+    #[arg(value_parser = volume_name)]
+    new: Label,
+    #[command(flatten)]
+    wait: WaitOptions,
+    #[command(flatten)]
+    on: OnBoards,
+}
+
+impl Snapshot {
+    fn run(&self) -> Result<Output> {
+        let wait = self.wait.resolve(Wait::Unlimited);
+        let request = SnapshotRequest {
+            name: self.name.to_string(),
+            snapshot: self.new.to_string(),
+            boards: self.on.boards.clone(),
+            wait,
+        };
+        self.on.target.change(|client| {
+            let created = execute(client, Planned::lossless(request))?;
+            Ok(Output::of(&created).failed_if(created.pending && wait.waits()))
+        })
+    }
+}
+
+/// Compare the copies of a volume while its guest runs, and repair blocks that fail their checksums. Exit code 1: they
+/// differed.
+#[derive(clap::Args)]
+struct Check {
+    /// The volume. Its guest's other replicated volumes are compared too.
+    #[arg(value_parser = volume_name)]
+    name: Label,
+    /// Also overwrite differing blocks that have no checksum, with those on the board that runs the guest.
+    #[arg(long, visible_alias = "mend")]
+    repair: bool,
+    #[command(flatten)]
+    wait: WaitOptions,
+    #[command(flatten)]
+    target: Target,
+}
+
+impl Check {
+    fn run(&self) -> Result<Output> {
+        let wait = self.wait.resolve(Wait::Unlimited);
+        let request = CheckRequest {
+            name: self.name.to_string(),
+            repair: self.repair,
+            wait,
+        };
+        self.target.change(|client| {
+            let plan = plan_check(client, &request)?;
+            let report = execute(client, plan)?;
+            Ok(Output::of(&report)
+                .failed_if(report.found_damage() || report.pending && wait.waits()))
+        })
+    }
+}
+
+/// Make a volume larger while its guest is stopped. The new part holds zeros.
+///
+/// Its other copies are resynced from one of them afterwards, so run `hearth volume check` before you stop the guest.
+#[derive(clap::Args)]
+struct Grow {
+    /// The volume.
+    #[arg(value_parser = volume_name)]
+    name: Label,
+    /// Its new size. If the space after it is in use, it is copied, and the disk needs this much free space.
+    #[arg(long, value_parser = Size::parse)]
+    size: u64,
+    #[command(flatten)]
+    wait: WaitOptions,
+    #[command(flatten)]
+    on: OnBoards,
+}
+
+impl Grow {
+    fn run(&self) -> Result<Output> {
+        let wait = self.wait.resolve(Wait::Unlimited);
+        let request = GrowRequest {
+            name: self.name.to_string(),
+            bytes: self.size,
+            boards: self.on.boards.clone(),
+            wait,
+        };
+        self.on.target.change(|client| {
+            let grown = execute(client, Planned::lossless(request))?;
+            Ok(Output::of(&grown).failed_if(grown.pending && wait.waits()))
+        })
+    }
+}
+
+#[derive(clap::Args)]
+struct OnBoards {
+    /// The board whose disk is meant; may be given several times. Otherwise the boards of the volume's guest.
+    #[arg(long = "board", value_name = "BOARD", value_delimiter = ',')]
+    boards: Vec<String>,
+    #[command(flatten)]
+    target: Target,
+}
+
+impl OnBoards {
+    /// Passes `disk` through, unless boards were named as well.
+    fn offline<'a>(&self, disk: Option<&'a Path>) -> Option<&'a Path> {
+        if disk.is_some() && !self.boards.is_empty() {
+            needs_cluster("--board");
+        }
+        disk
+    }
+}
+
+fn offline_output(result: Result<offline::Done, Failure>) -> Result<Output> {
+    adapt(result, Code::File)
+}
+
+fn needs_cluster(option: &str) -> ! {
+    usage_error(&format!(
+        "{option} is for the boards of a running cluster: leave out the disk"
+    ))
+}
+
+/// Interprets the arguments `[DISK] NAME`.
+fn named<'a>(first: &'a Path, name: Option<&Label>) -> (Option<&'a Path>, Label) {
+    if let Some(name) = name {
+        return (Some(first), name.clone());
+    }
+    let text = first.to_str().unwrap_or_default();
+    let name = volume_name(text).unwrap_or_else(|why| {
+        usage_error(&format!(
+            "{text:?} is no name for a volume of a running cluster: {why}. On a disk \
+             whose board is off, the name comes after the disk"
+        ))
+    });
+    (None, name)
+}
+
+/// Interprets the arguments `[DISK] NAME FILE`.
+fn named_file<'a>(
+    first: &'a Path,
+    second: &'a Path,
+    third: Option<&'a Path>,
+) -> (Option<&'a Path>, Label, &'a Path) {
+    let Some(file) = third else {
+        return (None, named(first, None).1, second);
+    };
+    let name = volume_name(second.to_str().unwrap_or_default());
+    let name =
+        name.unwrap_or_else(|why| usage_error(&format!("{second:?} is no volume's name: {why}")));
+    (Some(first), name, file)
+}
+
+/// Exits as clap does for an invalid command line.
+fn usage_error(why: &str) -> ! {
+    clap::Error::raw(clap::error::ErrorKind::ValueValidation, format!("{why}\n")).exit()
+}
+
+/// Catches a board's name in the place of a disk, which means that the running cluster was intended.
+fn existing_disk(disk: &Path) -> Result<&Path> {
+    let name = disk.to_str().and_then(Label::new);
+    match name.filter(|_| !disk.exists()) {
+        Some(name) => Err(Code::NotFound.error(format!(
+            "there is no disk {name}; on a board of that name, in a running cluster: \
+             `hearth volume list`, and `--board {name}` for the other commands"
+        ))),
+        None => Ok(disk),
+    }
+}

@@ -1,0 +1,54 @@
+//! The answers of `apply`, `upgrade`,  and `guest create`, `save` and `restore`.
+
+use std::fmt;
+
+use hearth_client::apply::Applied;
+use hearth_client::create::Created;
+use hearth_client::restore::Restored;
+use hearth_client::save::SaveReport;
+use hearth_client::upgrade::Upgraded;
+
+use super::Render;
+
+impl Render for Applied {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.applied {
+            indented(f, &self.changes)?;
+        }
+        writeln!(f, "{}", self.done)?;
+        indented(f, &self.next)?;
+        self.unmanaged
+            .iter()
+            .try_for_each(|it| writeln!(f, "not in the file, and left alone: {it}"))
+    }
+}
+
+impl Render for Upgraded {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.done)?;
+        indented(f, &self.next)
+    }
+}
+
+impl Render for Created {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.done)?;
+        self.explanation.iter().try_for_each(|it| it.render(f))
+    }
+}
+
+impl Render for SaveReport {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.done)
+    }
+}
+
+impl Render for Restored {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.done)
+    }
+}
+
+fn indented(f: &mut fmt::Formatter<'_>, lines: &[impl fmt::Display]) -> fmt::Result {
+    lines.iter().try_for_each(|line| writeln!(f, "  {line}"))
+}

@@ -1,0 +1,160 @@
+//! The answers of `hearth volume` in a running cluster.
+
+use std::fmt;
+
+use hearth_client::volumes::{CheckReport, Exported, Grown, VolumeChanged, VolumeList};
+use hearth_client::words::listed;
+use hearth_pack::Size;
+
+use super::Render;
+
+const IN_PROGRESS: &str = "`hearth volume list` shows when that is done";
+
+impl Render for VolumeList {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for disk in &self.boards {
+            let (all, free) = (Size(disk.bytes), Size(disk.free_bytes));
+            writeln!(f, "{}: {all}, space for a volume of {free}", disk.board)?;
+            let widest = disk.volumes.iter().map(|it| it.name.len()).max();
+            let width = widest.unwrap_or(0);
+            for volume in &disk.volumes {
+                let size = Size(volume.bytes).to_string();
+                let used = match (volume.ready, volume.used) {
+                    (false, _) => ", is being created",
+                    (true, true) => "",
+                    (true, false) => ", unused",
+                };
+                let only = if volume.read_only { ", read-only" } else { "" };
+                writeln!(f, "  {:width$}  {size:>9}{used}{only}", volume.name)?;
+            }
+            if disk.volumes.is_empty() {
+                writeln!(f, "  no volumes")?;
+            }
+        }
+        if !self.without.is_empty() {
+            let boards = listed(&self.without, "and");
+            writeln!(f, "no answer, or no disk with volumes: {boards}")?;
+        }
+        Ok(())
+    }
+}
+
+impl Render for VolumeChanged {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (volume, boards) = (&self.volume, listed(&self.boards, "and"));
+        match self.bytes.map(Size) {
+            Some(size) if self.pending => write!(
+                f,
+                "creating volume {volume} of {size} on {boards}: {IN_PROGRESS}"
+            ),
+            Some(size) => write!(f, "made volume {volume} of {size} on {boards}"),
+            None => write!(f, "removed volume {volume} from {boards}"),
+        }
+    }
+}
+
+impl Render for Grown {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (volume, boards) = (&self.volume, listed(&self.boards, "and"));
+        if self.pending {
+            return write!(
+                f,
+                "growing volume {volume} to {} on {boards}: {IN_PROGRESS}",
+                Size(self.bytes)
+            );
+        }
+        write!(f, "volume {volume} has {} on {boards}", Size(self.bytes))?;
+        if !self.later.is_empty() {
+            write!(f, ", and later on {}", listed(&self.later, "and"))?;
+        }
+        write!(
+            f,
+            ". The file system on it is as large as before: `resize2fs` in the guest, \
+             say, changes that"
+        )
+    }
+}
+
+impl Render for Exported {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (volume, board, file) = (&self.volume, &self.board, self.file.display());
+        let size = Size(self.bytes);
+        write!(f, "wrote volume {volume} of {board} to {file} ({size})")?;
+        let Some(damage) = &self.damage else {
+            return Ok(());
+        };
+        write!(
+            f,
+            "\nit has blocks that fail their checksums, or zeros where the disk could not be read"
+        )?;
+        damage
+            .iter()
+            .try_for_each(|it| write!(f, "\n  {}", it.location()))
+    }
+}
+
+impl Render for CheckReport {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (volumes, board, guest) = (self.volumes.join(", "), &self.board, &self.guest);
+        if self.pending {
+            return write!(
+                f,
+                "{board} is comparing {volumes}: `hearth board log {board}` will show the result"
+            );
+        }
+        let (repaired, lost, unreadable) =
+            (self.right_blocks, self.wrong_blocks, self.unreadable_pieces);
+        let undecided = self
+            .differing_blocks
+            .saturating_sub(repaired)
+            .saturating_sub(lost);
+        let (both, copy) = match self.other_boards.len() {
+            1 => ("both", "copy"),
+            _ => ("all three", "copies"),
+        };
+        let amount = |blocks: u32| format!("{} KiB of {volumes}", 4 * u64::from(blocks));
+        if unreadable > 0 {
+            writeln!(
+                f,
+                "the disk of {board} cannot read {unreadable} segments of 64 KiB of \
+                 {volumes}: run `hearth migrate {guest}`, and replace that disk"
+            )?;
+        }
+        if repaired > 0 {
+            writeln!(
+                f,
+                "the disk of {} had lost {}: they were repaired from a good copy",
+                listed(&self.differing_on, "and that of"),
+                amount(repaired)
+            )?;
+        }
+        if lost > 0 {
+            writeln!(
+                f,
+                "the disk of {board} has lost {}, and no copy in sync has them: {guest} gets \
+                 an error when it reads them, and `hearth status` says where they are. Write \
+                 them again, or restore a backup. (A board of an earlier release repairs its \
+                 own copy only when the guest reads it.)",
+                amount(lost)
+            )?;
+        }
+        match undecided {
+            0 if [unreadable, repaired, lost] == [0; 3] => {
+                write!(f, "{both} copies of {volumes} are the same")
+            }
+            0 => write!(f, "all else is the same on {both} boards"),
+            _ if self.repaired => write!(
+                f,
+                "{} differed, and are as on {board} now",
+                amount(undecided)
+            ),
+            _ => write!(
+                f,
+                "{} differ, and have no checksums: one of the disks has lost something. \
+                 {guest} sees what {board} has. --repair makes the other {copy} the same; if \
+                 another one is right, run `hearth migrate {guest} --wait` first",
+                amount(undecided)
+            ),
+        }
+    }
+}
