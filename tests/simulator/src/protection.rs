@@ -111,8 +111,14 @@ impl Outputs {
         for (id, ready) in (0..).map(GuestId).zip(&mut self.ready) {
             let guest = state.guest(id);
             if let Some(Ready { standby, .. }) = ready.filter(is_only_fenced) {
+                // The same entry may let a roll take its next step, and retire the member that has just failed over.
+                let is_retiring = state.groups().any(|it| it.1.retiring.has(id));
                 let goes_on = (
-                    Phase::Starting,
+                    if is_retiring {
+                        Phase::Leaving
+                    } else {
+                        Phase::Starting
+                    },
                     standby.board,
                     &Origin::Arrived { id: standby.id },
                 );

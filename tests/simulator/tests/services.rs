@@ -52,6 +52,12 @@ fn a_corrected_template_lets_a_roll_finish() {
 }
 
 #[test]
+fn a_protected_member_fails_over_during_a_roll() {
+    let (_, failure) = run_seed(8291);
+    assert!(failure.is_none(), "{failure:#?}");
+}
+
+#[test]
 fn a_second_announcer_is_seen() {
     for mutation in [Mutation::AnnounceWithoutLease, Mutation::ReleaseUnconfirmed] {
         let found = (1..=100).find_map(|seed| {
