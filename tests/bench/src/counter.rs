@@ -40,8 +40,8 @@ impl Counter {
         let questions = br#"{"execute":"qmp_capabilities"}{"execute":"query-replay"}"#;
         qemu.write_all(questions).expect("QEMU takes a question");
         let mut lines = BufReader::new(qemu).lines().map_while(Result::ok);
-        let count =
-            lines.find_map(|line| json::values(&line, "icount").first()?.trim().parse().ok());
+        let count = lines
+            .find_map(|line| json::parse::<serde_json::Value>(line)["return"]["icount"].as_f64());
         count.expect("QEMU tells how many instructions it has counted")
     }
 }

@@ -34,8 +34,8 @@ impl LabTime {
     pub fn of(lab: &str) -> Option<Self> {
         let list = ["lab", "--name", lab, "list", "--json"];
         let said = Command::new(paths::tool()).args(list).output();
-        let said = String::from_utf8_lossy(&said.expect("hearth started").stdout).into_owned();
-        let path = PathBuf::from(json::values(&said, "clock").first()?.trim_matches('"'));
+        let said = Some(said.expect("hearth started")).filter(|it| it.status.success())?;
+        let path: PathBuf = json::field(said.stdout, "/labs/0/clock");
         Some(Self(Arc::new((Reader::open(&path).ok()?, path))))
     }
 

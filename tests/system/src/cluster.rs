@@ -6,10 +6,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 
+use hearth_client::replicas::{ReplicaStatus, SyncState};
+use hearth_client::why::GuestExplanation;
+use serde::de::DeserializeOwned;
+
 use crate::client::{Client, Connection, LabTime};
 use crate::lab::{OWNER, UP};
 use crate::slots::{self, Slots};
-use crate::{Package, paths};
+use crate::{Package, json, paths};
 
 /// What the boards are called, where it does not matter.
 pub const BOARDS: [&str; 3] = ["alpha", "beta", "gamma"];
@@ -136,6 +140,32 @@ impl Cluster {
         said
     }
 
+    /// Runs a command with `--json`.
+    ///
+    /// # Panics
+    /// If it fails, or its answer is not a `T`.
+    #[track_caller]
+    pub fn query<T: DeserializeOwned>(&self, words: &[&str]) -> T {
+        json::parse(self.good(&[words, &["--json"]].concat()))
+    }
+
+    /// The copies of a guest's replicated volumes.
+    #[track_caller]
+    pub fn replicas(&self, guest: &str) -> Vec<ReplicaStatus> {
+        let why: GuestExplanation = self.query(&["why", guest]);
+        why.replicas.map_or_else(Vec::new, |it| it.boards)
+    }
+
+    /// The boards whose copy of a guest's volumes is in sync.
+    #[track_caller]
+    pub fn in_sync_boards(&self, guest: &str) -> Vec<String> {
+        let replicas = self.replicas(guest).into_iter();
+        replicas
+            .filter(|it| it.standing == SyncState::Current)
+            .map(|it| it.board)
+            .collect()
+    }
+
     /// Waits until a board has said this.
     ///
     /// # Panics
@@ -179,15 +209,15 @@ impl Cluster {
     /// If there is no board of that name.
     #[track_caller]
     pub fn numbers(&self, board: &str, before: &str) -> Vec<u64> {
-        // For people the tool ends the last line, whatever it is. In JSON a line's end is two letters.
-        let said = self.good(&["lab", "log", board, "--json"]);
-        let (whole, _) = said.rsplit_once("\\n").unwrap_or_default();
+        // Without `--json` the tool would end an incomplete last line.
+        let said: String = json::field(self.good(&["lab", "log", board, "--json"]), "/text");
+        let (whole, _) = said.rsplit_once('\n').unwrap_or_default();
         let number = |line: &str| {
             let (_, rest) = line.split_once(before)?;
             let digits = rest.split(|c: char| !c.is_ascii_digit()).next()?;
             digits.parse().ok()
         };
-        whole.split("\\n").filter_map(number).collect()
+        whole.lines().filter_map(number).collect()
     }
 
     /// Says how the boards stand, of a test that has failed.

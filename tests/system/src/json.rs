@@ -1,22 +1,29 @@
-//! Single fields of the tool's JSON, for tests that need no more of it.
+//! Reads the tool's `--json` answers: a cluster's by the client library's types, the lab's as plain values.
 
-/// The values of all fields called `name`, in their order and as they stand: numbers, or texts in their quotes that
-/// have no comma or bracket.
-pub fn values<'a>(json: &'a str, name: &str) -> Vec<&'a str> {
-    let key = format!("\"{name}\":");
-    let value = |rest: &'a str| rest.split([',', '}', ']']).next().map(str::trim);
-    json.split(&key).skip(1).filter_map(value).collect()
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+/// Parses an answer.
+///
+/// # Panics
+/// If it is not a `T`.
+#[track_caller]
+pub fn parse<T: DeserializeOwned>(answer: impl AsRef<[u8]>) -> T {
+    match serde_json::from_slice(answer.as_ref()) {
+        Ok(parsed) => parsed,
+        Err(error) => panic!("{error}: {}", String::from_utf8_lossy(answer.as_ref())),
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn fields_of_one_name_are_found() {
-        let json = r#"{"ok":true,"pid":7,"boards":[{"pid": 8},{"pid":9,"name":"beta"}]}"#;
-        assert_eq!(values(json, "pid"), ["7", "8", "9"]);
-        assert_eq!(values(json, "name"), ["\"beta\""]);
-        assert!(values(json, "lab").is_empty());
+/// The part of an answer that a JSON pointer names, such as `/boards/0/pid`.
+///
+/// # Panics
+/// If there is no `T` there.
+#[track_caller]
+pub fn field<T: DeserializeOwned>(answer: impl AsRef<[u8]>, pointer: &str) -> T {
+    let answer: Value = parse(answer);
+    match answer.pointer(pointer).map(T::deserialize) {
+        Some(Ok(field)) => field,
+        _ => panic!("no {} at {pointer} of {answer}", std::any::type_name::<T>()),
     }
 }

@@ -146,8 +146,5 @@ pub fn under_redis(test: &str, moves: usize) -> Noticed {
 /// If the boards do not tell.
 #[track_caller]
 pub fn heartbeats_late(cluster: &Cluster) -> u64 {
-    let said = cluster.good(&["drill", "late", "--json"]);
-    let late = json::values(&said, "late_us");
-    let late = late.first().and_then(|late| late.parse().ok());
-    late.unwrap_or_else(|| panic!("no lateness in {said}"))
+    json::field(cluster.good(&["drill", "late", "--json"]), "/late_us")
 }

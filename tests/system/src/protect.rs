@@ -5,6 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use hearth_client::protection::ProtectionReport;
+use serde_json::Value;
+
 use crate::client::Client;
 use crate::cluster::{BOARDS, Cluster};
 use crate::replicas::WHOLE;
@@ -23,13 +26,14 @@ impl Cluster {
     /// If that takes too long.
     #[track_caller]
     pub fn standby(&self, guest: &str) -> &'static str {
-        let mut said = String::new();
+        let mut standby = None;
         let is_ready = self.until(WHOLE, || {
-            said = self.good(&["protect", guest, "--json"]);
-            json::values(&said, "ready") == ["true"]
+            let report: ProtectionReport = self.query(&["protect", guest]);
+            standby = report.protection.backup;
+            report.protection.ready
         });
-        assert!(is_ready, "{said}");
-        let is_named = |board: &&str| json::values(&said, "backup") == [format!("{board:?}")];
+        assert!(is_ready, "{}", self.good(&["why", guest]));
+        let is_named = |board: &&str| standby.as_deref() == Some(board);
         BOARDS.into_iter().find(is_named).expect("a board")
     }
 
@@ -86,12 +90,14 @@ impl Cluster {
     pub fn kill_pauses(&self) -> Vec<Duration> {
         let said = self.good(&["lab", "events", "--json"]);
         let (mut killed, mut pauses) = (None, Vec::new());
-        for event in said.split("\"at_us\":").skip(1) {
-            let (at, what) = event.split_once(',').expect("what happened then");
-            let at = Duration::from_micros(at.parse().expect("a time"));
-            if what.contains(" is killed") {
+        for event in json::field::<Vec<Value>>(said, "/happened") {
+            let at = Duration::from_micros(event["at_us"].as_u64().expect("a time"));
+            if event["lab"]
+                .as_str()
+                .is_some_and(|it| it.contains(" is killed"))
+            {
                 killed = Some(at);
-            } else if let Some(since) = killed.take_if(|_| what.starts_with("\"heard\"")) {
+            } else if let Some(since) = killed.take_if(|_| event["heard"].is_object()) {
                 pauses.push(at - since);
             }
         }

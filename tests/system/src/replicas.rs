@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use hearth_client::replicas::SyncState;
+use serde_json::Value;
+
 use crate::cluster::{BOARDS, Cluster};
 use crate::disk::Disk;
 use crate::programs::hearth;
@@ -228,9 +231,11 @@ impl Cluster {
     pub fn damages_volume(&self, board: &str, volume: &str, block: u64) {
         let disk = self.disk(board).image();
         let listed = self.good(&["volume", "list", &disk, "--json"]);
-        let [names, firsts] = ["name", "first_sector"].map(|it| json::values(&listed, it));
-        let at = names.iter().position(|name| *name == format!("{volume:?}"));
-        let first: u64 = firsts[at.expect("it is there")].parse().expect("a number");
+        let volumes: Vec<Value> = json::field(listed, "/volumes");
+        let found = volumes.iter().find(|it| it["name"] == volume);
+        let first = found
+            .and_then(|it| it["first_sector"].as_u64())
+            .expect("the volume is there");
         let disk = File::options().write(true).open(disk);
         let written = disk.and_then(|disk| {
             disk.write_all_at(&[board.as_bytes()[0]; 4096], first * 512 + block * 4096)?;
@@ -246,9 +251,8 @@ impl Cluster {
     #[track_caller]
     pub fn is_in_sync(&self) {
         let is_whole = self.until(WHOLE, || {
-            let why = self.good(&["why", GUEST, "--json"]);
-            let standings = json::values(&why, "standing");
-            standings.len() > 1 && standings.iter().all(|it| *it == "\"current\"")
+            let replicas = self.replicas(GUEST);
+            replicas.len() > 1 && replicas.iter().all(|it| it.standing == SyncState::Current)
         });
         assert!(is_whole, "{}", self.good(&["why", GUEST]));
     }
@@ -281,9 +285,8 @@ impl Cluster {
     /// If they differ.
     #[track_caller]
     pub fn ends_with_equal_copies(&self) -> PathBuf {
-        let why = self.good(&["why", GUEST, "--json"]);
-        let has_copy =
-            |board: &&str| why.contains(&format!("{{\"board\":\"{board}\",\"standing\""));
+        let replicas = self.replicas(GUEST);
+        let has_copy = |board: &&str| replicas.iter().any(|it| it.board == *board);
         let boards: Vec<_> = BOARDS.into_iter().filter(has_copy).collect();
         self.good(&["guest", "stop", GUEST, "--wait"]);
         self.sleep(LAST_WRITE);
@@ -297,9 +300,9 @@ impl Cluster {
         });
         let copies: Vec<_> = copies.collect();
         let [copy, others @ ..] = &copies[..] else {
-            panic!("no board has it: {why}");
+            panic!("no board has it: {replicas:?}");
         };
-        assert!(!others.is_empty(), "one board has it: {why}");
+        assert!(!others.is_empty(), "one board has it: {replicas:?}");
         for other in others {
             let same = Command::new("cmp").args([copy, other]).output();
             let same = same.expect("cmp started");

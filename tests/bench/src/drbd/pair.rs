@@ -3,6 +3,8 @@
 use std::fs::{self, File};
 use std::time::Duration;
 
+use hearth_client::replicas::SyncState;
+use hearth_client::why::GuestExplanation;
 use system::cluster::BOARDS;
 use system::{Cluster, Guest, Package, json, paths};
 
@@ -123,11 +125,15 @@ impl Pair {
     pub fn in_sync(&self) -> Option<u64> {
         match self.keeper {
             Keeper::Hearth => {
-                let why = self.cluster.good(&["why", GUEST, "--json"]);
-                let current = |board| format!(r#"{{"board":"{board}","standing":"current"}}"#);
-                let have_all = PAIR.iter().all(|board| why.contains(&current(board)));
-                let generation = json::values(&why, "generation").first()?.parse().ok();
-                generation.filter(|_| have_all && self.cluster.owner(GUEST) == PAIR[0])
+                let why: GuestExplanation = self.cluster.query(&["why", GUEST]);
+                let set = why.replicas?;
+                let is_current = |board: &&str| {
+                    set.boards
+                        .iter()
+                        .any(|it| it.board == *board && it.standing == SyncState::Current)
+                };
+                (PAIR.iter().all(is_current) && why.board? == PAIR[0])
+                    .then_some(set.generation.into())
             }
             Keeper::Drbd => {
                 let said = self.order("drbd");
@@ -145,7 +151,10 @@ impl Pair {
         let lab = |words: &[&str]| self.cluster.good(&[&["lab"], words].concat());
         let known = self.cluster.log(PAIR[0]).trim_end().len();
         let boards = lab(&["list", "--json"]);
-        let after = format!("--after={}", json::values(&boards, "said")[0]);
+        let after = format!(
+            "--after={}",
+            json::field::<u64>(boards, "/labs/0/boards/0/said")
+        );
         lab(&["type", PAIR[0], &format!("{what}\\n")]);
         let end = format!("--for={what} ended");
         let limit = format!("--timeout={}s", LIMIT.as_secs());

@@ -6,8 +6,9 @@
 use std::fs;
 use std::time::Duration;
 
+use hearth_client::services::ServiceList;
 use system::cluster::BOARDS;
-use system::{Cluster, Package, json, paths};
+use system::{Cluster, Package, paths};
 
 use super::reading::Reading;
 use super::{FAILOVER_TIMEOUT_MS, add_details};
@@ -154,9 +155,9 @@ impl Testbed {
         let mut found = None;
         self.cluster.until(TIMEOUT, || {
             found = (0..SERVICES.len()).find(|&at| {
-                let list = self.cluster.good(&["service", "list", &name(at), "--json"]);
-                json::values(&list, "announcer") == [format!("{BALANCER:?}")]
-                    && json::values(&list, "healthy") == ["2"]
+                let list: ServiceList = self.cluster.query(&["service", "list", &name(at)]);
+                let service = &list.services[0];
+                service.announcer.as_deref() == Some(BALANCER) && service.healthy == 2
             });
             found.is_some()
         });

@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+use hearth_client::connection::TimeSource;
+use hearth_client::events::EventList;
+use hearth_client::ids::PhaseId;
+use hearth_client::status::ClusterStatus;
+use hearth_client::why::GuestExplanation;
 use system::cluster::BOARDS;
 use system::{Cluster, Guest, Lab, Package, json, saw, seconds};
 
@@ -14,9 +19,8 @@ const BACK: Duration = Duration::from_secs(60);
 
 /// When each event happened, in UTC, as JSON has it: text that sorts as time does.
 fn dates(cluster: &Cluster) -> Vec<String> {
-    let events = cluster.good(&["events", "--json"]);
-    let times = json::values(&events, "time").into_iter();
-    times.map(str::to_owned).collect()
+    let events = cluster.query::<EventList>(&["events"]).events.into_iter();
+    events.map(|it| it.time.unwrap_or_default()).collect()
 }
 
 /// Waits until everything that happened has a time, and more than `count` did.
@@ -25,7 +29,7 @@ fn all_dated(cluster: &Cluster, count: usize) -> Vec<String> {
     let mut seen = Vec::new();
     let dated = cluster.until(BACK, || {
         seen = dates(cluster);
-        seen.len() > count && seen.iter().all(|time| time.starts_with("\"20"))
+        seen.len() > count && seen.iter().all(|time| time.starts_with("20"))
     });
     assert!(dated, "{seen:?}");
     seen
@@ -50,8 +54,8 @@ fn events_have_their_time_and_it_does_not_go_back_when_all_boards_restart() {
 
     let before = all_dated(&cluster, 1);
     assert!(before.is_sorted(), "{before:?}");
-    let status = cluster.good(&["status", "--json"]);
-    assert!(status.contains("\"source\":\"ntp\""), "{status}");
+    let status: ClusterStatus = cluster.query(&["status"]);
+    assert_eq!(status.clock.and_then(|it| it.source), Some(TimeSource::Ntp));
     cluster.wait_for_line("alpha", "the time server 192.0.2.1 answers");
 
     for board in BOARDS {
@@ -64,10 +68,12 @@ fn events_have_their_time_and_it_does_not_go_back_when_all_boards_restart() {
     let last = before.last().expect("it was founded");
     // The guest is started again, and that is the last that happens.
     let again = cluster.until(BACK, || {
-        let why = cluster.run(&["why", "web", "--json"]).stdout;
-        let why = String::from_utf8_lossy(&why).into_owned();
-        let since = json::values(&why, "since").first().copied();
-        why.contains("\"phase\":\"running\"") && since.is_some_and(|since| since > last.as_str())
+        let why = cluster.run(&["why", "web", "--json"]);
+        let why = why
+            .status
+            .success()
+            .then(|| json::parse::<GuestExplanation>(why.stdout));
+        why.is_some_and(|it| it.phase_id == PhaseId::Running && it.since.as_ref() > Some(last))
     });
     assert!(again, "{}", cluster.good(&["events"]));
     let after = all_dated(&cluster, before.len());

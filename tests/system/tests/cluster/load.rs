@@ -7,7 +7,8 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use system::json::values;
+use hearth_client::status::{ClusterStatus, Top};
+use system::json;
 use system::{Cluster, Guest, Package, paths, saw};
 
 const NAME: &str = "load";
@@ -18,12 +19,6 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The guests, in their order: three share alpha's only core, and one has beta's for itself.
 const GUESTS: [&str; 4] = ["busy", "rival", "idle", "alone"];
-
-/// What a field of each guest or board says, in their order; nothing yet if one does not know.
-fn percents(json: &str, field: &str) -> Option<Vec<f64>> {
-    let told = values(json, field);
-    told.into_iter().map(|value| value.parse().ok()).collect()
-}
 
 /// A program that is ended with the test.
 struct Ended(Child);
@@ -126,8 +121,13 @@ fn who_works_and_who_waits_is_seen() {
     let mut seen = String::new();
     let is_so = cluster.until(LOOKS, || {
         seen = cluster.good(&["status", "--json"]);
-        let fields = ["cpu_used_percent", "cpu_waited_percent", "busy_percent"];
-        let [Some(used), Some(waited), Some(busy)] = fields.map(|it| percents(&seen, it)) else {
+        let ClusterStatus { guests, boards, .. } = json::parse(&seen);
+        let percents: [Option<Vec<f64>>; 3] = [
+            guests.iter().map(|it| it.cpu_used_percent).collect(),
+            guests.iter().map(|it| it.cpu_waited_percent).collect(),
+            boards.iter().map(|it| it.busy_percent).collect(),
+        ];
+        let [Some(used), Some(waited), Some(busy)] = percents else {
             return false;
         };
         let shared = [used[0], used[1], waited[0], waited[1]];
@@ -139,11 +139,13 @@ fn who_works_and_who_waits_is_seen() {
     });
     assert!(is_so, "{seen}");
 
-    let top = cluster.good(&["top", "--once", "--json"]);
-    let names = values(&top, "name");
-    // Boards stand before guests; the busiest of each first.
-    assert_eq!(names[0], "\"alpha\"", "{top}");
-    assert!(["\"busy\"", "\"rival\""].contains(&names[3]), "{top}");
+    let top: Top = cluster.query(&["top", "--once"]);
+    // The busiest come first.
+    assert_eq!(top.boards[0].name, "alpha", "{top:?}");
+    assert!(
+        ["busy", "rival"].contains(&top.guests[0].name.as_str()),
+        "{top:?}"
+    );
     let text = cluster.good(&["top"]);
     assert!(text.contains("\nalpha ") && text.contains('█'), "{text}");
 
@@ -182,7 +184,12 @@ fn who_works_and_who_waits_is_seen() {
     );
     saw!(
         NAME,
-        "guests on one core: {}",
-        percents(&seen, "cpu_waited_percent").map_or_else(String::new, |it| format!("{it:?}"))
+        "guests on one core: {:?}",
+        Vec::from_iter(
+            json::parse::<ClusterStatus>(seen)
+                .guests
+                .iter()
+                .filter_map(|it| it.cpu_waited_percent)
+        )
     );
 }

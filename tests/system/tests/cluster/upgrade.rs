@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::thread;
 use std::time::Duration;
 
+use hearth_client::upgrade::Upgraded;
 use system::cluster::{BOARDS, Cluster};
 use system::loader::Loader;
 use system::moves::comes_to;
@@ -58,7 +59,7 @@ fn guests_run_on_while_boards_get_another_image() {
         thread::sleep(THINKS);
     }
     let said = comes_to(upgrade, 0);
-    assert_eq!(json::values(&said, "complete"), ["true"], "{said}");
+    assert!(json::parse::<Upgraded>(&said).complete, "{said}");
     client.has(VALUES, VALUE_BYTES, rounds);
     let stall = client.take_longest();
     let again = cluster.good(&words);

@@ -120,7 +120,7 @@ fn asked(test: &str, gic: &str) -> Cluster {
 #[track_caller]
 fn end(cluster: &Cluster, board: &str) -> String {
     let said = cluster.good(&["lab", "log", board, "--lines=0", "--json"]);
-    json::values(&said, "at")[0].to_string()
+    json::field::<u64>(said, "/at").to_string()
 }
 
 /// Waits until a board has said this behind `from`.
@@ -206,10 +206,8 @@ fn judge(cluster: &Cluster, test: &str, (least, most): (usize, usize)) {
     let said = cluster.run(&["drill", "judge", "--stall", "8s", "--json"]);
     let text = String::from_utf8_lossy(&said.stdout);
     assert!(said.status.success(), "{text}");
-    // Each boot says when it was heard first; the longest stall, how long it was.
-    let boots = text.matches("\"first_us\"").count();
-    let stalls = json::values(&text, "length_us");
-    let stall = stalls.first().unwrap_or(&"?");
+    let boots = json::field::<Vec<serde_json::Value>>(&said.stdout, "/boots").len();
+    let stall: u64 = json::field(&said.stdout, "/stall/length_us");
     saw!(test, "{boots} boots, the longest stall {stall} us");
     assert!((least..=most).contains(&boots), "{boots} boots: {text}");
 }

@@ -3,11 +3,12 @@
 use std::process::Child;
 use std::time::{Duration, Instant};
 
+use hearth_client::migrate::MigrationReport;
 use system::campaign::some;
 use system::cluster::{BOARDS, next};
 use system::lab::longest_downtime;
 use system::moves::{comes_to, moves, moves_on, order, under_redis};
-use system::{Cluster, Guest, Package, campaign, saw};
+use system::{Cluster, Guest, Package, campaign, json, saw};
 
 /// Moves of a guest that watches itself: a sample, and the whole campaign.
 const MOVES: (usize, usize) = (6, 100);
@@ -249,14 +250,6 @@ fn a_move_ends_well_on_a_network_that_loses_doubles_and_reorders_frames() {
     judge(&cluster, test, "1", "2s");
 }
 
-/// How long `writer` is still for the move that said this, milliseconds.
-#[track_caller]
-fn still_ms(said: &str) -> f64 {
-    let still = said.split("paused for ").nth(1);
-    let millis = still.and_then(|still| still.split(' ').next()?.parse().ok());
-    millis.unwrap_or_else(|| panic!("it is not told: {said}"))
-}
-
 /// A guest that rewrites all that it has faster than a board copies: it goes when it may be still for as long as that
 /// takes, and only then.
 #[test]
@@ -269,7 +262,13 @@ fn a_guest_is_still_for_no_longer_than_was_allowed() {
     cluster.wait_for_line(at, "DIRTY pages=");
     let order = |downtime| {
         let to = ["migrate", "writer", "--to", next(at), "--follow"];
-        cluster.run(&[&to[..], &["--patience=240", "--downtime", downtime]].concat())
+        cluster.run(
+            &[
+                &to[..],
+                &["--patience=240", "--json", "--downtime", downtime],
+            ]
+            .concat(),
+        )
     };
     let refused = order("2");
     let said = String::from_utf8_lossy(&refused.stdout);
@@ -282,6 +281,10 @@ fn a_guest_is_still_for_no_longer_than_was_allowed() {
     assert_eq!(moved.status.code(), Some(0), "{said}");
     saw!(test, "{}", said.trim_end());
     // Longer than it may be if nothing is said.
-    assert!((300.0..=10_000.0).contains(&still_ms(&said)), "{said}");
+    let downtime = json::parse::<MigrationReport>(&moved.stdout).downtime;
+    assert!(
+        downtime.is_some_and(|it| (300.0..=10_000.0).contains(&it.ms)),
+        "{said}"
+    );
     cluster.wait_for_line(next(at), "DIRTY pages=");
 }

@@ -19,7 +19,7 @@ const VALUE_BYTES: usize = 1000;
 fn latencies(lab: &Lab) -> Vec<u64> {
     let answer = |_| {
         let said = lab.good(&["ping", WEB, "--json"]);
-        json::values(&said, "micros")[0].parse().expect("a number")
+        json::field::<u64>(said, "/micros")
     };
     (0..QUESTIONS).map(answer).collect()
 }

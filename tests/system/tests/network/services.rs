@@ -1,5 +1,6 @@
 //! Service addresses on booted boards. The drills `service-*` have the other losses.
 
+use hearth_client::services::ServiceList;
 use system::cluster::BOARDS;
 use system::console::Console;
 use system::{Cluster, Guest, Package, json, saw};
@@ -24,12 +25,9 @@ fn a_service_outlives_the_board_that_announces_it() {
     assert!(hearth("lab ping www").contains("10.7.0.50"));
     hearth("drill watch www --service 10.7.0.50:80 --connections 60 --every 50ms");
     let list = hearth("service list --json");
-    let counts = json::values(&list, "accepted");
+    let backends = &json::parse::<ServiceList>(&list).services[0].backends;
     assert!(
-        counts.len() == 3
-            && counts
-                .iter()
-                .all(|it| it.parse().is_ok_and(|count: u64| count > 0)),
+        backends.len() == 3 && backends.iter().all(|it| it.accepted > Some(0)),
         "{list}"
     );
 

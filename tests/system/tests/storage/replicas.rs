@@ -4,6 +4,7 @@
 use std::fs;
 use std::time::Duration;
 
+use hearth_client::volumes::CheckReport;
 use system::campaign::{campaign, kills, some};
 use system::cluster::BOARDS;
 use system::replicas::{GUEST, WHOLE};
@@ -128,7 +129,7 @@ fn a_volume_on_three_boards_keeps_two_copies_when_its_owner_is_lost() {
         let found = cluster.good(&["apply", "--dry-run"]);
         assert!(found.contains("copies 2 -> 3"), "{found}");
         cluster.good(&["apply", "--yes"]);
-        cluster.wait_for_reason("in step on alpha, beta and gamma");
+        cluster.wait_for_reason("in sync on alpha, beta and gamma");
     });
     ends(&writer);
     saw!(
@@ -151,7 +152,7 @@ fn a_lost_copy_is_made_anew_by_itself() {
         let flushes = writer.flushes();
         cluster.sleep(Duration::from_secs(3));
         assert_eq!(writer.flushes(), flushes, "it goes on with one copy");
-        cluster.wait_for_reason(&format!("in step on {owner} and gamma"));
+        cluster.wait_for_reason(&format!("in sync on {owner} and gamma"));
     });
     // The next disk of that board is too small, so the first board has its turn again.
     writer.bears(|cluster| {
@@ -160,7 +161,7 @@ fn a_lost_copy_is_made_anew_by_itself() {
         cluster.good(&["lab", "kill", "gamma"]);
         cluster.gets_disk("gamma", VOLUME / 2);
         cluster.good(&["lab", "restart", "gamma"]);
-        cluster.wait_for_reason("in step on alpha and beta");
+        cluster.wait_for_reason("in sync on alpha and beta");
     });
     // That one's has room, and no volume.
     writer.bears(|cluster| {
@@ -356,11 +357,14 @@ fn what_a_disk_cannot_read_or_has_lost_comes_from_the_other_copy() {
     );
     let check = |more: &[&str]| {
         let said = cluster.run(&[&["volume", "check", "data", "--json"], more].concat());
-        let said = String::from_utf8_lossy(&said.stdout);
-        let blocks = ["differing_blocks", "right_blocks", "wrong_blocks"];
-        blocks.map(|it| json::values(&said, it).concat())
+        let report: CheckReport = json::parse(said.stdout);
+        [
+            report.differing_blocks,
+            report.right_blocks,
+            report.wrong_blocks,
+        ]
     };
-    assert_eq!(check(&[]), ["0", "0", "0"]);
+    assert_eq!(check(&[]), [0, 0, 0]);
 
     let write = format!(
         "dd if=/dev/zero of=/dev/vdb bs=4096 count=1 oflag=direct,seek_bytes seek={} conv=fsync",
@@ -370,10 +374,10 @@ fn what_a_disk_cannot_read_or_has_lost_comes_from_the_other_copy() {
     cluster.damages(other, UNUSED[0]);
     cluster.damages(owner, UNUSED[1]);
     cluster.damages(owner, PART);
-    assert_eq!(check(&[]), ["3", "2", "0"]);
-    assert_eq!(check(&["--mend"]), ["1", "0", "0"]);
+    assert_eq!(check(&[]), [3, 2, 0]);
+    assert_eq!(check(&["--mend"]), [1, 0, 0]);
     reads(UNUSED[0], "and that", "0");
-    assert_eq!(check(&[]), ["0", "0", "0"]);
+    assert_eq!(check(&[]), [0, 0, 0]);
 }
 
 #[test]

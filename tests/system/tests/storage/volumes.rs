@@ -32,8 +32,7 @@ fn database(volume: &str) -> Guest {
 
 /// Whether a board has a copy of the guest's volumes that is in step.
 fn is_in_sync(cluster: &Cluster, board: &str) -> bool {
-    let why = cluster.good(&["why", "db", "--json"]);
-    why.contains(&format!("\"board\":\"{board}\",\"standing\":\"current\""))
+    cluster.in_sync_boards("db").iter().any(|it| it == board)
 }
 
 #[test]
@@ -107,10 +106,7 @@ fn volumes_are_made_of_images_and_copied_while_their_guest_writes() {
     let refused = cluster.run(&twice("again"));
     assert_eq!(refused.status.code(), Some(3), "gamma has one: {refused:?}");
 
-    let is_whole = cluster.until(WHOLE, || {
-        let why = cluster.good(&["why", "db", "--json"]);
-        why.matches("\"standing\":\"current\"").count() == 2
-    });
+    let is_whole = cluster.until(WHOLE, || cluster.in_sync_boards("db").len() == 2);
     assert!(is_whole, "{}", cluster.good(&["why", "db"]));
 
     // The other board's disk forgets a block, which shows while the guest writes.
@@ -139,10 +135,7 @@ fn volumes_are_made_of_images_and_copied_while_their_guest_writes() {
     describe(vec![database("then")]);
     assert!(cluster.until(WHOLE, || goes_on().len() > starts));
     assert!(goes_on().contains(&count), "{:?}: {count}", goes_on());
-    let is_whole = cluster.until(WHOLE, || {
-        let why = cluster.good(&["why", "db", "--json"]);
-        why.matches("\"standing\":\"current\"").count() == 2
-    });
+    let is_whole = cluster.until(WHOLE, || cluster.in_sync_boards("db").len() == 2);
     assert!(is_whole, "{}", cluster.good(&["why", "db"]));
     let (owner, starts) = (cluster.owner("db"), goes_on().len());
     cluster.good(&["lab", "kill", owner]);

@@ -16,9 +16,8 @@ const BETWEEN: Duration = Duration::from_millis(200);
 /// The processes of a lab's boards.
 fn processes(cluster: &Cluster) -> Vec<String> {
     let list = cluster.good(&["lab", "list", "--json"]);
-    // The lab's own comes after them.
-    let numbers = json::values(&list, "pid").into_iter().take(BOARDS.len());
-    numbers.map(str::to_owned).collect()
+    let pid = |at| json::field::<u32>(&list, &format!("/labs/0/boards/{at}/pid")).to_string();
+    (0..BOARDS.len()).map(pid).collect()
 }
 
 fn signal(name: &str, processes: &[String]) {
