@@ -52,6 +52,7 @@
 
 pub mod apply;
 pub mod boards;
+mod bulk;
 pub mod clock;
 mod config;
 pub mod connection;

@@ -1,163 +1,238 @@
-//! Giving a board an image: the tool offers it, and the board pulls it piece by piece.
+//! Uploads an image to a board.
+//!
+//! The client offers the image, and the board drives the transfer. It asks for a bulk stream, and for pieces while no
+//! stream flows. A board of an earlier release asks only for pieces.
 
 use std::path::Path;
 use std::time::Duration;
 
-use cluster_proto::ids::BoardId;
-use cluster_proto::manifest::Image;
+use cluster_proto::bulk::frame::{Body, StreamKey};
+use cluster_proto::ids::{BoardId, Micros, Span};
+use cluster_proto::service::image_stream::{ImageIo, ImageSender};
 use cluster_proto::service::{ImageRefusal, PIECE, ServiceMessage, WINDOW, piece_range};
+use cluster_proto::state::types::Digest;
 use hearth_pack::content::Content;
 use hearth_pack::{FoundImage, Size};
 
-use crate::clock::Stopwatch;
-use crate::{Client, Code, Error, Meter, Result};
+use crate::bulk::{FrameWriter, Ring, new_ring};
+use crate::{Client, Code, Error, Result};
 
-/// An offer of which nothing has come is made again.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// A board that says nothing for so long is given up.
-const TIMEOUT: Duration = Duration::from_secs(10);
-/// A board that is busy with another image is waited for.
-const BUSY_TIMEOUT: Duration = Duration::from_secs(120);
+/// How often the offer is repeated, unless the board is asking for pieces. Its answer reports progress.
+const OFFER_INTERVAL: Span = Span::millis(250);
+/// How long the board may be silent.
+const TIMEOUT: Span = Span::millis(10_000);
+/// How long to wait for a board that is busy with another upload.
+const BUSY_TIMEOUT: Span = Span::millis(120_000);
 
-/// An image on its way to a board.
-struct Upload<'a> {
-    client: &'a mut Client,
-    board: BoardId,
-    image: Image,
-    content: Content,
-    path: &'a Path,
-    /// How far pieces were asked for, bytes.
-    asked: u64,
-    meter: Meter,
-}
-
-/// Uploads an image to `board`.
+/// Uploads an image, and returns once `board` has verified its digest.
 pub fn upload(client: &mut Client, board: BoardId, found: &FoundImage) -> Result<()> {
-    let path = found.path.as_path();
+    let (path, now) = (found.path.as_path(), client.now());
     let content = found.open().map_err(|why| why.into_failure(path))?;
     let mut upload = Upload {
-        meter: client.meter(path.display().to_string()),
         client,
         board,
-        image: found.image,
-        content,
-        path,
-        asked: 0,
+        digest: found.image.digest.0,
+        length: found.image.length,
+        file: ImageFile { content, path },
+        stream: None,
+        sent: 0,
+        is_complete: false,
+        started_at: now,
+        heard_at: now,
+        offer_at: now,
     };
     upload.run()
 }
 
-impl Upload<'_> {
-    fn run(&mut self) -> Result<()> {
-        let started = self.client.stopwatch();
-        let mut heard = self.client.stopwatch();
-        let mut offered: Option<Stopwatch> = None;
-        loop {
-            if offered
-                .as_ref()
-                .is_none_or(|at| at.elapsed() > POLL_INTERVAL)
-            {
-                let offer = ServiceMessage::Offer {
-                    digest: self.image.digest.0,
-                    length: self.image.length,
-                };
-                self.client.send(self.board, &offer)?;
-                offered = Some(self.client.stopwatch());
-            }
-            if heard.elapsed() > TIMEOUT {
-                return Err(self.silent());
-            }
-            if self.client.is_cancelled() {
-                return Err(Code::Cancelled
-                    .error(format!("cancelled while uploading {}", self.path.display())));
-            }
-            let Some((from, bytes)) = self.client.receive(POLL_INTERVAL)? else {
-                continue;
-            };
-            if from != self.board {
-                continue;
-            }
-            match ServiceMessage::get(&bytes) {
-                Ok(ServiceMessage::Ask {
-                    digest,
-                    first,
-                    wanted,
-                }) if digest == self.image.digest.0 => {
-                    (heard, offered) = (self.client.stopwatch(), Some(self.client.stopwatch()));
-                    self.give(first, wanted)?;
-                }
-                Ok(ServiceMessage::Have { digest, bytes }) if digest == self.image.digest.0 => {
-                    heard = self.client.stopwatch();
-                    if bytes == self.image.length {
-                        return Ok(());
-                    }
-                }
-                Ok(ServiceMessage::Refuse { digest, why }) if digest == self.image.digest.0 => {
-                    heard = self.client.stopwatch();
-                    self.refused(why, &started)?;
-                }
-                _ => {}
-            }
-        }
+struct ImageFile<'a> {
+    content: Content,
+    path: &'a Path,
+}
+
+impl ImageFile<'_> {
+    fn read(&mut self, offset: u32, buffer: &mut [u8]) -> Result<()> {
+        self.content
+            .read_at(buffer, offset.into())
+            .map_err(|error| Error::file("read", self.path, error))
+    }
+}
+
+struct StreamIo<'a, 'path> {
+    file: &'a mut ImageFile<'path>,
+    writer: FrameWriter<'a>,
+}
+
+impl ImageIo for StreamIo<'_, '_> {
+    type Error = Error;
+
+    fn read(&mut self, offset: u32, buffer: &mut [u8]) -> Result<()> {
+        self.file.read(offset, buffer)
     }
 
-    /// Sends the pieces that were asked for.
-    fn give(&mut self, first: u32, wanted: u16) -> Result<()> {
-        for place in 0..WINDOW {
-            let number = first.saturating_add(place);
-            let range = piece_range(number, self.image.length);
-            let Some((from, size)) = range.filter(|_| wanted & 1 << place != 0) else {
-                continue;
-            };
-            let mut room = [0; PIECE];
-            let bytes = &mut room[..size];
-            self.content
-                .read_at(bytes, from.into())
-                .map_err(|error| Error::file("read", self.path, error))?;
-            let piece = ServiceMessage::Piece {
-                digest: self.image.digest.0,
-                number,
-                bytes,
-            };
-            self.client.send(self.board, &piece)?;
-            self.asked = self.asked.max(u64::from(from));
+    fn send(&mut self, key: &StreamKey, body: &Body<'_>) {
+        self.writer.send(key, body);
+    }
+}
+
+struct Upload<'a> {
+    client: &'a mut Client,
+    board: BoardId,
+    digest: Digest,
+    length: u32,
+    file: ImageFile<'a>,
+    stream: Option<ImageSender<Ring>>,
+    /// The highest offset that has been sent, for the progress display.
+    sent: u32,
+    is_complete: bool,
+    started_at: Micros,
+    heard_at: Micros,
+    /// When to send the next offer.
+    offer_at: Micros,
+}
+
+impl Upload<'_> {
+    fn run(&mut self) -> Result<()> {
+        let path = self.file.path.display();
+        let meter = self.client.meter(path.to_string());
+        while !self.is_complete {
+            let now = self.client.now();
+            if self.client.is_cancelled() {
+                return Err(Code::Cancelled.error(format!("cancelled while uploading {path}")));
+            }
+            if now.since(self.heard_at) > TIMEOUT {
+                let board = self.client.board_name(self.board);
+                return Err(Code::Unreachable.error(format!(
+                    "board {board} stopped answering during the upload of {path}: try again"
+                )));
+            }
+            if now >= self.offer_at {
+                self.offer_at = now.after(OFFER_INTERVAL);
+                self.client.send(
+                    self.board,
+                    &ServiceMessage::Offer {
+                        digest: self.digest,
+                        length: self.length,
+                    },
+                )?;
+            }
+            let due = self
+                .poll_stream()?
+                .map_or(self.offer_at, |due| due.min(self.offer_at));
+            // This also returns early when one of the stream's frames arrives.
+            if let Some((from, bytes)) = self
+                .client
+                .receive(Duration::from_micros(due.since(self.client.now()).0))?
+                && from == self.board
+                && let Ok(message) = ServiceMessage::get(&bytes)
+            {
+                self.on_message(message)?;
+            }
+            if self.sent > 0 {
+                meter.show_part(self.sent.into(), self.length.into());
+            }
         }
-        let percent = self.asked * 100 / u64::from(self.image.length.max(1));
-        self.meter.show(percent, self.asked);
         Ok(())
     }
 
-    /// What a refusal means; one that will pass is waited for.
-    fn refused(&self, why: ImageRefusal, started: &Stopwatch) -> Result<()> {
-        let board = self.client.board_name(self.board);
-        let why = match why {
-            ImageRefusal::Busy | ImageRefusal::Silent if started.elapsed() < BUSY_TIMEOUT => {
-                self.client.sleep(POLL_INTERVAL);
-                return Ok(());
-            }
-            ImageRefusal::Busy => "it is busy with another image".to_string(),
-            ImageRefusal::Silent => "it did not hear this tool any more".to_string(),
-            ImageRefusal::NoRoom => format!(
-                "it has no memory left for {}: stop or delete a guest there, or make images smaller",
-                Size(self.image.length.into())
-            ),
-            ImageRefusal::Length => "it is empty or longer than a board takes".to_string(),
-            ImageRefusal::Digest => {
-                "what arrived is not what was offered: the file changed meanwhile".to_string()
-            }
+    /// Handles the stream's acks and sends a batch. Returns when to poll again, if there is a stream.
+    fn poll_stream(&mut self) -> Result<Option<Micros>> {
+        self.stream
+            .take_if(|stream| stream.is_over(self.client.now()));
+        let Some(stream) = &mut self.stream else {
+            return Ok(None);
         };
-        Err(Code::Refused.error(format!(
-            "board {board} does not take {}: {why}",
-            self.path.display()
-        )))
+        while let Some(frame) = self.client.receive_bulk(Duration::ZERO)? {
+            stream.on_frame(self.client.now(), &frame);
+        }
+        let now = self.client.now();
+        let mut io = StreamIo {
+            file: &mut self.file,
+            writer: FrameWriter::new(self.client, self.board),
+        };
+        let sent = stream.poll(now, &mut io)?;
+        io.writer.finish()?;
+        self.sent = self.sent.max(stream.offset());
+        Ok(Some(if sent.chunks > 0 {
+            now
+        } else {
+            stream.deadline()
+        }))
     }
 
-    fn silent(&self) -> Error {
-        Code::Unreachable.error(format!(
-            "board {} no longer answers while it is given {}: try again, what it has it \
-             keeps for a moment",
-            self.client.board_name(self.board),
-            self.path.display()
-        ))
+    fn on_message(&mut self, message: ServiceMessage<'_>) -> Result<()> {
+        let (now, key) = (self.client.now(), *self.client.key());
+        match message {
+            ServiceMessage::AskStream { request }
+                if request.digest == self.digest && request.cluster == key.cluster =>
+            {
+                self.stream = Some(ImageSender::new(
+                    &request,
+                    self.length,
+                    &key,
+                    new_ring(),
+                    now,
+                ));
+            }
+            ServiceMessage::Ask {
+                digest,
+                first,
+                wanted,
+            } if digest == self.digest => {
+                self.offer_at = now.after(OFFER_INTERVAL);
+                self.send_pieces(first, wanted)?;
+            }
+            ServiceMessage::Have { digest, bytes } if digest == self.digest => {
+                self.is_complete = bytes == self.length
+            }
+            ServiceMessage::Refuse { digest, why } if digest == self.digest => {
+                self.on_refusal(why)?
+            }
+            _ => return Ok(()),
+        }
+        self.heard_at = now;
+        Ok(())
+    }
+
+    /// Answers a request for pieces. Bit `n` of `wanted` asks for piece `first + n`.
+    fn send_pieces(&mut self, first: u32, wanted: u16) -> Result<()> {
+        for bit in (0..WINDOW).filter(|bit| wanted >> bit & 1 != 0) {
+            let number = first.saturating_add(bit);
+            let Some((offset, size)) = piece_range(number, self.length) else {
+                break;
+            };
+            let bytes = &mut [0; PIECE][..size];
+            self.file.read(offset, bytes)?;
+            self.client.send(
+                self.board,
+                &ServiceMessage::Piece {
+                    digest: self.digest,
+                    number,
+                    bytes,
+                },
+            )?;
+            self.sent = self.sent.max(offset + size as u32);
+        }
+        Ok(())
+    }
+
+    /// Fails, unless the refusal is temporary and a later offer may succeed.
+    fn on_refusal(&self, refusal: ImageRefusal) -> Result<()> {
+        let may_retry = self.client.now().since(self.started_at) < BUSY_TIMEOUT;
+        let (code, reason) = match refusal {
+            ImageRefusal::Busy | ImageRefusal::Silent if may_retry => return Ok(()),
+            ImageRefusal::Busy => (Code::Busy, "it is busy with another image".into()),
+            ImageRefusal::Silent => (Code::Unreachable, "it lost contact with this client".into()),
+            ImageRefusal::NoRoom => (
+                Code::NoSpace,
+                format!(
+                    "it has no memory left for {}: stop or delete a guest there, or make images smaller",
+                    Size(self.length.into())
+                ),
+            ),
+            ImageRefusal::Length => (Code::Refused, "the image is empty or too large".into()),
+            ImageRefusal::Digest => (Code::Damaged, "the file changed during the upload".into()),
+        };
+        let (board, path) = (self.client.board_name(self.board), self.file.path.display());
+        Err(code.error(format!("board {board} does not take {path}: {reason}")))
     }
 }

@@ -1,33 +1,29 @@
-//! Receives a running guest's record from its board, checks it, and writes it to a file.
+//! Receives a running guest's record over a bulk stream, checks it, and writes it to a file.
 
 use std::time::Duration;
 
-use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamId, StreamKey};
-use cluster_proto::bulk::{Chunk, MAX_RING, ReceiveWindow, ReceiverStatus, Refusal, SaveSummary};
-use cluster_proto::ids::BoardId;
+use cluster_proto::bulk::frame::{Body, StreamId, StreamKey};
+use cluster_proto::bulk::{BATCH, Receiver, ReceiverStatus, Refusal, SaveSummary, Sink};
+use cluster_proto::ids::{BoardId, Micros, Span};
 use cluster_proto::service::{SaveRefusal, ServiceMessage};
 use el2_hyp::record::MAX_SECTION;
 
-use crate::clock::Stopwatch;
+use crate::bulk::{FrameWriter, Ring, new_ring};
 use crate::partial_file::PartialFile;
 use crate::saved::RecordChecker;
-use crate::{Client, Code, Result};
+use crate::{Client, Code, Error, Result};
 
-/// A board is asked again after this silence. One that has given up a guest's backup for the save has to be asked every
-/// 500 ms.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// It is told what has come at least so often.
-const TELL_EVERY: Duration = Duration::from_millis(200);
-/// A board that says nothing for so long is given up.
-const TIMEOUT: Duration = Duration::from_secs(10);
-/// One that is busy is waited for.
-const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Frames that are taken before the board is told what has come.
-const BATCH: usize = 16;
+/// The request is repeated after this much silence. A board that has dropped a guest's standby for the save needs a
+/// request at least every 500 ms.
+const REQUEST_INTERVAL: Span = Span::millis(250);
+/// How long the board may be silent.
+const TIMEOUT: Span = Span::millis(10_000);
+/// How long to wait for a board that is busy.
+const BUSY_TIMEOUT: Span = Span::millis(60_000);
 /// The longest wait for a frame.
-const STEP: Duration = Duration::from_millis(20);
-/// The last word may be lost: it is said so often.
-const FAREWELLS: usize = 3;
+const MAX_WAIT: Duration = Duration::from_millis(20);
+/// How often the final ack is sent, since nothing confirms it.
+const FINAL_ACKS: usize = 3;
 
 /// A record that has arrived in full.
 pub struct Received {
@@ -35,7 +31,7 @@ pub struct Received {
     pub summary: SaveSummary,
 }
 
-/// Asks `board` for the guest's record, and returns `None` if that is cancelled. `keep_alive` is called on every turn.
+/// Asks `board` for the guest's record, and returns `None` if that is cancelled. `keep_alive` is called regularly.
 pub fn receive(
     client: &mut Client,
     board: BoardId,
@@ -44,208 +40,216 @@ pub fn receive(
     file: &mut PartialFile,
     keep_alive: &mut dyn FnMut(&mut Client) -> Result<()>,
 ) -> Result<Option<Received>> {
-    let record = Record {
-        checker: RecordChecker::new(),
-        section: Vec::new(),
-        is_over: false,
-        draft: file,
-        told: None,
-    };
-    let mut saving = Saving {
+    let now = client.now();
+    let mut transfer = Transfer {
         key: client.stream_key(stream),
-        begun: client.stopwatch(),
-        heard: client.stopwatch(),
-        said: client.stopwatch(),
-        asked: None,
         client,
         guest,
         board,
-        name: stream,
-        into: ReceiveWindow::new(vec![Chunk::EMPTY; MAX_RING]),
-        record,
+        receiver: Receiver::new(new_ring(), now),
+        sink: RecordSink {
+            checker: RecordChecker::new(),
+            section: Vec::new(),
+            is_complete: false,
+            file,
+            summary: None,
+        },
+        started_at: now,
+        heard_at: now,
+        requested_at: None,
     };
-    let summary = saving.go(keep_alive);
-    saving.bid_farewell(match summary {
+    let summary = transfer.run(keep_alive);
+    transfer.close(match summary {
         Ok(Some(_)) => ReceiverStatus::Whole,
         _ => ReceiverStatus::Refused(Refusal::CalledOff),
     });
     Ok(summary?.map(|summary| Received {
-        bytes: saving.record.checker.bytes(),
+        bytes: transfer.sink.checker.bytes(),
         summary,
     }))
 }
 
-/// What comes, on its way to the file.
-struct Record<'a> {
+/// Reassembles the record's sections, and writes each to the file once it has been checked.
+struct RecordSink<'a> {
     checker: RecordChecker,
     section: Vec<u8>,
-    is_over: bool,
-    draft: &'a mut PartialFile,
-    told: Option<SaveSummary>,
+    /// True after the last section. Only the summary follows it.
+    is_complete: bool,
+    file: &'a mut PartialFile,
+    summary: Option<SaveSummary>,
 }
 
-impl Record<'_> {
-    /// Takes the next chunk.
-    fn take(&mut self, chunk: &[u8]) -> Result<()> {
-        let wrong =
-            |why: String| Code::Damaged.error(format!("what the board sends is wrong: {why}"));
-        if self.is_over {
-            let reported = SaveSummary::from_bytes(chunk).filter(|_| self.told.is_none());
-            self.told = Some(reported.ok_or_else(|| wrong("something follows its end".into()))?);
+impl Sink for RecordSink<'_> {
+    type Error = Error;
+
+    fn write(&mut self, chunk: &[u8]) -> Result<()> {
+        let invalid =
+            |why: String| Code::Damaged.error(format!("the board sent an invalid record: {why}"));
+        if self.is_complete {
+            let summary = SaveSummary::from_bytes(chunk).filter(|_| self.summary.is_none());
+            self.summary = Some(summary.ok_or_else(|| invalid("data follows its end".into()))?);
             return Ok(());
         }
         self.section.extend(chunk);
         if self.section.len() > MAX_SECTION {
-            return Err(wrong("a section is too long".into()));
+            return Err(invalid("a section is too long".into()));
         }
-        // Chunks do not reach from one section into the next.
-        if let Some(is_last) = self.checker.take(&self.section).map_err(wrong)? {
-            self.draft.write(&self.section)?;
+        // A chunk never spans two sections.
+        if let Some(is_last) = self.checker.take(&self.section).map_err(invalid)? {
+            self.file.write(&self.section)?;
             self.section.clear();
-            self.is_over = is_last;
+            self.is_complete = is_last;
         }
         Ok(())
     }
 }
 
-/// A guest on its way to a file.
-struct Saving<'a> {
+struct Transfer<'a> {
     client: &'a mut Client,
     guest: &'a str,
     board: BoardId,
-    name: StreamId,
     key: StreamKey,
-    into: ReceiveWindow<Vec<Chunk>>,
-    record: Record<'a>,
-    begun: Stopwatch,
-    heard: Stopwatch,
-    asked: Option<Stopwatch>,
-    /// When the board was told last what has come.
-    said: Stopwatch,
+    receiver: Receiver<Ring>,
+    sink: RecordSink<'a>,
+    started_at: Micros,
+    /// When the board last sent a frame, or answered that it is busy.
+    heard_at: Micros,
+    requested_at: Option<Micros>,
 }
 
-impl Saving<'_> {
-    fn go(
+impl Transfer<'_> {
+    fn run(
         &mut self,
         keep_alive: &mut dyn FnMut(&mut Client) -> Result<()>,
     ) -> Result<Option<SaveSummary>> {
         let meter = self.client.meter(self.guest);
-        loop {
-            if self.client.is_cancelled() {
-                return Ok(None);
-            }
-            self.ask()?;
+        while !self.client.is_cancelled() {
+            self.request()?;
             keep_alive(self.client)?;
-            let heard = self.hear()?;
-            self.hear_service_messages()?;
-            if heard || self.said.elapsed() > TELL_EVERY {
-                self.say(ReceiverStatus::Going)?;
+            self.receive_batch()?;
+            self.check_for_refusal()?;
+            self.ack()?;
+            if self.sink.summary.is_some() {
+                return Ok(self.sink.summary);
             }
-            if let Some(saved) = self.record.told {
-                return Ok(Some(saved));
-            }
-            if self.heard.elapsed() > TIMEOUT {
+            if self.client.now().since(self.heard_at) > TIMEOUT {
                 let board = self.client.board_name(self.board);
                 return Err(Code::Unreachable.error(format!(
                     "board {board} does not answer any more; no file was written"
                 )));
             }
-            let checker = &self.record.checker;
-            meter.show(checker.percent(), checker.bytes());
+            meter.show(self.sink.checker.percent(), self.sink.checker.bytes());
         }
+        Ok(None)
     }
 
-    /// Asks the board to begin, or how it goes, if nothing was heard for a while.
-    fn ask(&mut self) -> Result<()> {
-        let due = |at: &Stopwatch| at.elapsed() > POLL_INTERVAL;
-        if self
-            .asked
-            .as_ref()
-            .is_some_and(|at| !due(at) || !due(&self.heard))
+    /// Asks the board to start. A repeated request makes a board that has given up report why.
+    fn request(&mut self) -> Result<()> {
+        let now = self.client.now();
+        let is_due = self
+            .requested_at
+            .is_none_or(|at| now.since(at.max(self.heard_at)) > REQUEST_INTERVAL);
+        let StreamId { guest, epoch, id } = self.key.name();
+        // Nothing is sent until the client has a session with the board.
+        if is_due
+            && self
+                .client
+                .send(self.board, &ServiceMessage::Save { guest, epoch, id })?
         {
-            return Ok(());
-        }
-        let StreamId { guest, epoch, id } = self.name;
-        let question = ServiceMessage::Save { guest, epoch, id };
-        // Not before the board knows this tool: then it is asked again.
-        if self.client.send(self.board, &question)? {
-            self.asked = Some(self.client.stopwatch());
+            self.requested_at = Some(now);
         }
         Ok(())
     }
 
-    /// Takes what comes; whether something did.
-    fn hear(&mut self) -> Result<bool> {
-        let mut timeout = STEP;
-        for count in 0..BATCH {
-            let Some(frame) = self.client.receive_bulk(timeout)? else {
-                return Ok(count > 0);
+    fn receive_batch(&mut self) -> Result<()> {
+        let mut wait = MAX_WAIT;
+        for _ in 0..BATCH {
+            let Some(frame) = self.client.receive_bulk(wait)? else {
+                break;
             };
-            timeout = Duration::ZERO;
+            wait = Duration::ZERO;
             if let Some(body) = self.key.read(&frame) {
-                self.heard = self.client.stopwatch();
-                let record = &mut self.record;
-                self.into.receive(&body, |chunk| record.take(chunk))?;
+                self.heard_at = self.client.now();
+                self.receiver
+                    .on_frame(self.heard_at, &body, &mut self.sink)?;
             }
-        }
-        Ok(true)
-    }
-
-    /// Hears whether the board will not.
-    fn hear_service_messages(&mut self) -> Result<()> {
-        while let Some((from, bytes)) = self.client.try_receive() {
-            let Ok(ServiceMessage::NotSaved { guest, id, why }) = ServiceMessage::get(&bytes)
-            else {
-                continue;
-            };
-            if from != self.board || (guest, id) != (self.name.guest, self.name.id) {
-                continue;
-            }
-            if why == SaveRefusal::Busy && self.begun.elapsed() < BUSY_TIMEOUT {
-                self.heard = self.client.stopwatch();
-                continue;
-            }
-            let (guest, board) = (self.guest, self.client.board_name(self.board));
-            let why = match why {
-                SaveRefusal::NotHere => {
-                    format!(
-                        "it does not run on {board} any more: `hearth why {guest}` says where it is; try again"
-                    )
-                }
-                SaveRefusal::Busy => {
-                    format!("{board} moves or saves others, or it: try again later")
-                }
-                SaveRefusal::NoRoom => {
-                    format!("{board} has no memory left for the log of what it writes")
-                }
-                SaveRefusal::TooFast => {
-                    "it writes to its memory faster than that can be sent".into()
-                }
-                SaveRefusal::Silent => format!("{board} did not hear this tool any more"),
-                SaveRefusal::Pinned => format!("{board} does not copy its volumes: try again"),
-                SaveRefusal::Frozen => format!("it is frozen: {board} has no lease just now"),
-            };
-            return Err(Code::Refused.error(format!("{guest} is not saved: {why}")));
         }
         Ok(())
     }
 
-    fn say(&mut self, verdict: ReceiverStatus) -> Result<()> {
-        self.said = self.client.stopwatch();
-        let mut frame = [0; MAX_FRAME];
-        let seen = self.into.ack(verdict);
-        let length = self.key.write(&Body::Seen(seen), &mut frame);
-        self.client.send_bulk(self.board, &frame[..length])
+    fn check_for_refusal(&mut self) -> Result<()> {
+        let stream = self.key.name();
+        while let Some((from, bytes)) = self.client.try_receive() {
+            if let Ok(ServiceMessage::NotSaved { guest, id, why }) = ServiceMessage::get(&bytes)
+                && (from, guest, id) == (self.board, stream.guest, stream.id)
+            {
+                self.heard_at = self.client.now();
+                if why != SaveRefusal::Busy || self.heard_at.since(self.started_at) >= BUSY_TIMEOUT
+                {
+                    return Err(refusal_error(
+                        why,
+                        self.guest,
+                        &self.client.board_name(self.board),
+                    ));
+                }
+            }
+        }
+        Ok(())
     }
 
-    /// Tells the board the end, as surely as can be without waiting for an answer: one that does not hear it finds out
-    /// by itself.
-    fn bid_farewell(&mut self, last: ReceiverStatus) {
-        for _ in 0..FAREWELLS {
-            if self.say(last).is_err() {
+    /// Sends an ack if one is due.
+    fn ack(&mut self) -> Result<()> {
+        let now = self.client.now();
+        let mut writer = FrameWriter::new(self.client, self.board);
+        self.receiver
+            .poll(now, &mut |body: &Body<'_>| writer.send(&self.key, body));
+        writer.finish()
+    }
+
+    /// Reports the final status. A board that misses it times out.
+    fn close(&mut self, status: ReceiverStatus) {
+        for _ in 0..FINAL_ACKS {
+            self.receiver.set_status(status);
+            if self.ack().is_err() {
                 return;
             }
-            self.client.sleep(STEP);
+            self.client.sleep(MAX_WAIT);
         }
     }
+}
+
+fn refusal_error(refusal: SaveRefusal, guest: &str, board: &str) -> Error {
+    let (code, reason) = match refusal {
+        SaveRefusal::NotHere => (
+            Code::Conflict,
+            format!(
+                "it does not run on {board} any more: `hearth why {guest}` says where it is; try again"
+            ),
+        ),
+        SaveRefusal::Busy => (
+            Code::Busy,
+            format!("{board} is busy with other migrations or saves: try again later"),
+        ),
+        SaveRefusal::NoRoom => (
+            Code::NoSpace,
+            format!("{board} has no memory left for its dirty log"),
+        ),
+        SaveRefusal::TooFast => (
+            Code::Refused,
+            "it writes to its memory faster than that can be sent".into(),
+        ),
+        SaveRefusal::Silent => (
+            Code::Unreachable,
+            format!("{board} lost contact with this client"),
+        ),
+        SaveRefusal::Pinned => (
+            Code::Refused,
+            format!("{board} does not copy its volumes: try again"),
+        ),
+        SaveRefusal::Frozen => (
+            Code::Conflict,
+            format!("it is frozen: {board} has no lease just now"),
+        ),
+    };
+    code.error(format!("{guest} is not saved: {reason}"))
 }

@@ -103,3 +103,32 @@ fn a_cancelled_restore_puts_volumes_and_addresses_back() {
     assert_eq!(rig.volumes(), VOLUMES);
     assert_eq!((mac(), rig.runs(DB)), (before, false));
 }
+
+#[test]
+fn an_image_is_uploaded_over_a_lossy_path_as_a_stream_or_by_pieces() {
+    // Pieces do not fit into packets of 1,280 bytes, so only a stream can get through there.
+    for (has_streams, mtu) in [(true, 1_280), (false, 1_500)] {
+        let rig = Rig::start();
+        let client = &mut rig.connect();
+        let image: Vec<u8> = (0..MIB).map(|at| (at % 251) as u8).collect();
+        fs::write(rig.path("web.img"), &image).unwrap();
+        let table = format!("{WEB}\ndisk = [{{ image = 'web.img' }}]");
+        let (origin, wait) = (rig.path("web.toml"), Wait::Seconds(30));
+        let plan = plan_create(
+            client,
+            request!("table": table, "origin": origin, "wait": wait),
+        )
+        .unwrap();
+        {
+            let mut cluster = rig.fake.cluster.lock();
+            (cluster.network.mtu, cluster.network.loss_per_mille) = (mtu, 20);
+            if has_streams {
+                (ALPHA..=GAMMA).for_each(|board| cluster.enable_image_streams(board));
+            }
+        }
+        assert_eq!(plan.execute(client).unwrap().complete, Some(true));
+        let cluster = rig.fake.cluster.lock();
+        let mut held = cluster.boards.iter().flat_map(|it| it.images.values());
+        assert!(held.any(|it| it.is_complete && it.bytes == image));
+    }
+}
