@@ -239,7 +239,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Sends the requests, chunks and acks that are due, and replaces silent sources.
     pub(super) fn poll_images<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
-        self.images.streams.poll(self.now, host);
+        self.poll_streams(host);
         for origin in Origin::ALL {
             let Some(download) = self.images.download(origin) else {
                 continue;

@@ -46,7 +46,13 @@ pub trait Sink {
         None
     }
 
-    /// Takes the next chunk. It is never called while the [capacity](Self::capacity) is zero.
+    /// Whether the sink takes a chunk now. One that bounds the work of a step can pause without withdrawing its credit,
+    /// and resume through [`Receiver::deliver`](super::Receiver::deliver) right after the next ack.
+    fn is_ready(&self) -> bool {
+        self.capacity() != Some(0)
+    }
+
+    /// Takes the next chunk. It is called only while the sink [is ready](Self::is_ready).
     ///
     /// # Errors
     /// The chunk is rejected, which ends the stream.

@@ -78,7 +78,7 @@ impl<R: AsMut<[Chunk]>> ReceiveWindow<R> {
         sink: &mut S,
     ) -> Result<(), S::Error> {
         match *body {
-            Body::Chunk { number, bytes } if number == self.next && sink.capacity() != Some(0) => {
+            Body::Chunk { number, bytes } if number == self.next && sink.is_ready() => {
                 // Fragments of this chunk may have arrived earlier.
                 self.slot(number).fragments = 0;
                 sink.write(bytes)?;
@@ -102,7 +102,7 @@ impl<R: AsMut<[Chunk]>> ReceiveWindow<R> {
 
     /// Delivers buffered chunks up to the first gap, or until `sink` is full.
     pub(super) fn drain<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
-        while self.buffered & 1 != 0 && sink.capacity() != Some(0) {
+        while self.buffered & 1 != 0 && sink.is_ready() {
             sink.write(self.slot(self.next).bytes())?;
             self.advance();
         }

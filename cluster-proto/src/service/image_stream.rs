@@ -11,7 +11,7 @@ use core::ops::Range;
 use super::fetch::{self, Fetch, State, Store};
 use crate::bulk::frame::{Body, StreamId, StreamKey, StreamSecret};
 use crate::bulk::{
-    CHUNK, Chunk, Receiver, ReceiverStatus, Refusal, SAFE_CHUNK, Sender, Sent, Sink, Source,
+    BATCH, CHUNK, Chunk, Receiver, ReceiverStatus, Refusal, SAFE_CHUNK, Sender, Sent, Sink, Source,
     Transport,
 };
 use crate::ids::{Epoch, Era, Micros, MigrationId, Span};
@@ -25,6 +25,10 @@ const _: () = assert!(
     2 * STALL_TIMEOUT.0 < fetch::TIMEOUT.0,
     "a source gets more than one request"
 );
+
+/// The most chunks that are hashed between two polls. One retransmission can release a whole ring of them, and
+/// heartbeats wait meanwhile.
+const DELIVERY_BUDGET: usize = 2 * BATCH;
 
 record! {
     /// Asks for the rest of an image as a stream.
@@ -192,6 +196,9 @@ pub(crate) struct ImageReceiver<R> {
     offset: u32,
     /// When the stream was requested, or last delivered a chunk.
     progress_at: Micros,
+    /// What is left of [`DELIVERY_BUDGET`].
+    budget: usize,
+    has_backlog: bool,
 }
 
 impl<R: AsMut<[Chunk]>> ImageReceiver<R> {
@@ -201,34 +208,47 @@ impl<R: AsMut<[Chunk]>> ImageReceiver<R> {
             receiver: Receiver::new(ring, now),
             offset: request.offset,
             progress_at: now,
+            budget: DELIVERY_BUDGET,
+            has_backlog: false,
         }
     }
 
-    /// Handles a frame from the bulk port, and lets the sender have `credit` chunks in flight. Returns the state of the
-    /// fetch if the frame has advanced the stream.
-    pub fn on_frame(
+    /// Handles a `frame` from the bulk port, or without one continues with the [backlog](Self::has_backlog). The sender
+    /// may have `credit` chunks in flight. Returns the state of the fetch if the stream has advanced.
+    pub fn receive(
         &mut self,
         now: Micros,
-        frame: &[u8],
+        frame: Option<&[u8]>,
         credit: u32,
         fetch: &mut Fetch,
         store: &mut impl Store,
     ) -> Option<State> {
-        let body = self.key.read(frame)?;
         let mut sink = ImageSink {
             fetch,
             store,
             offset: &mut self.offset,
+            budget: &mut self.budget,
             now,
             credit,
             state: None,
         };
-        let Ok(()) = self.receiver.on_frame(now, &body, &mut sink);
+        let Ok(()) = match frame {
+            Some(frame) => self
+                .receiver
+                .on_frame(now, &self.key.read(frame)?, &mut sink),
+            None => self.receiver.deliver(&mut sink),
+        };
+        self.has_backlog = !sink.is_ready();
         sink.state.inspect(|_| self.progress_at = now)
     }
 
+    /// True if chunks may be waiting in the ring because the budget ran out.
+    pub fn has_backlog(&self) -> bool {
+        self.has_backlog
+    }
+
     /// True once the source has sent a chunk. One that does not know streams is sent no acks.
-    fn is_answered(&self) -> bool {
+    pub fn is_answered(&self) -> bool {
         self.receiver.delivered() > 0
     }
 
@@ -241,8 +261,11 @@ impl<R: AsMut<[Chunk]>> ImageReceiver<R> {
         now.since(self.progress_at) >= STALL_TIMEOUT
     }
 
-    /// When an ack is due, or the stream counts as stalled. It is never before `now`.
+    /// When an ack or the backlog is due, or the stream counts as stalled. It is never before `now`.
     pub fn deadline(&self, now: Micros) -> Micros {
+        if self.has_backlog {
+            return now;
+        }
         let mut due = self.progress_at.after(STALL_TIMEOUT);
         if self.is_answered() {
             due = due.min(self.receiver.deadline());
@@ -250,8 +273,9 @@ impl<R: AsMut<[Chunk]>> ImageReceiver<R> {
         due.max(now)
     }
 
-    /// Sends an ack if one is due.
+    /// Sends an ack if one is due, and renews the budget.
     pub fn poll(&mut self, now: Micros, mut send: impl FnMut(&StreamKey, &Body<'_>)) {
+        self.budget = DELIVERY_BUDGET;
         if self.is_answered() {
             self.receiver
                 .poll(now, &mut |body: &Body<'_>| send(&self.key, body));
@@ -271,6 +295,7 @@ struct ImageSink<'a, S> {
     fetch: &'a mut Fetch,
     store: &'a mut S,
     offset: &'a mut u32,
+    budget: &'a mut usize,
     now: Micros,
     credit: u32,
     /// The state of the fetch after the last chunk that was written.
@@ -284,11 +309,63 @@ impl<S: Store> Sink for ImageSink<'_, S> {
         Some(self.credit)
     }
 
+    fn is_ready(&self) -> bool {
+        *self.budget > 0
+    }
+
     fn write(&mut self, chunk: &[u8]) -> Result<(), Infallible> {
+        *self.budget -= 1;
         if self.state.is_none_or(|state| state == State::Going) {
             self.state = Some(self.fetch.append(*self.offset, chunk, self.now, self.store));
             *self.offset = self.offset.saturating_add(chunk.len() as u32);
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bulk::MAX_RING;
+    use crate::bulk::frame::MAX_FRAME;
+
+    struct Discard;
+
+    impl Store for Discard {
+        fn write(&mut self, _: &Digest, _: u32, _: &[u8]) {}
+        fn read(&self, _: &Digest, _: u32, _: &mut [u8]) -> bool {
+            false
+        }
+    }
+
+    #[test]
+    fn chunks_behind_a_gap_are_hashed_in_bounded_steps() {
+        let (now, key) = (Micros(0), FrameKey::new([9; 32], "home"));
+        let request = StreamRequest {
+            digest: [7; 32],
+            offset: 0,
+            nonce: 1,
+            cluster: key.cluster,
+        };
+        let mut fetch = Fetch::new(request.digest, 1_000, now);
+        let mut receiver =
+            ImageReceiver::new(&request, &key, std::vec![Chunk::EMPTY; MAX_RING], now);
+        for number in (0..88).rev() {
+            let mut frame = [0; MAX_FRAME];
+            let length = receiver.key.write(
+                &Body::Chunk {
+                    number,
+                    bytes: &[1],
+                },
+                &mut frame,
+            );
+            receiver.receive(now, Some(&frame[..length]), 88, &mut fetch, &mut Discard);
+        }
+        for received in [32, 64, 88] {
+            assert_eq!(fetch.received(), received);
+            receiver.poll(now, |_, _| {});
+            assert_eq!(receiver.deadline(now) == now, received < 88);
+            receiver.receive(now, None, 88, &mut fetch, &mut Discard);
+        }
     }
 }

@@ -10,7 +10,7 @@ use crate::agent::peers::Destination;
 use crate::agent::{Agent, AgentHost, StreamPeer};
 use crate::bulk::frame::{Body, StreamKey};
 use crate::bulk::{Chunk, MAX_RING};
-use crate::ids::{BoardId, Micros};
+use crate::ids::{BoardId, Micros, Span};
 use crate::node::{FrameKey, Setup};
 use crate::service::image_stream::{ImageIo, ImageReceiver, ImageSender, StreamRequest};
 use crate::service::{ServiceMessage, fetch};
@@ -27,8 +27,11 @@ const RINGS: usize = MAX_OUTBOUND + Origin::ALL.len();
 /// The chunks that all downloads together may have in flight. They share them as credit.
 const DOWNLOAD_CREDIT: usize = MAX_RING;
 /// How many frames a host should be able to queue for [`Agent::receive_stream`]: the downloads' credit, and a margin
-/// for the acks and credits of outbound streams.
-pub const STREAM_INBOX: usize = DOWNLOAD_CREDIT + MAX_OUTBOUND * 16;
+/// for the acks and credits of outbound streams. On a board with two networks, every frame may arrive twice.
+pub const STREAM_INBOX: usize = 2 * (DOWNLOAD_CREDIT + MAX_OUTBOUND * 16);
+/// The time from one batch of an outbound stream to the next, about what a batch takes on a gigabit link. It lets the
+/// core run its vCPUs in between.
+const BATCH_INTERVAL: Span = Span(200);
 
 const NEVER: Micros = Micros(u64::MAX);
 
@@ -121,14 +124,11 @@ impl Streams {
     }
 
     /// Sends the acks and chunks that are due, and closes streams that have ended or stalled.
-    pub fn poll<const B: usize, const G: usize, const D: usize>(
+    fn poll<const B: usize, const G: usize, const D: usize>(
         &mut self,
         now: Micros,
         host: &mut impl AgentHost<B, G, D>,
     ) {
-        if now < self.poll_at {
-            return;
-        }
         self.poll_at = NEVER;
         for origin in Origin::ALL {
             match &mut self.inbound[origin as usize] {
@@ -171,7 +171,7 @@ impl Outbound {
         };
         let sent = self.sender.poll(now, &mut io).ok()?;
         Some(if sent.chunks > 0 {
-            now
+            now.after(BATCH_INTERVAL)
         } else {
             self.sender.deadline().clamp(now, now.after(fetch::TIMEOUT))
         })
@@ -241,21 +241,48 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             streams.poll_at = now;
             return;
         }
-        let credit = (DOWNLOAD_CREDIT / streams.inbound.iter().flatten().count().max(1)) as u32;
         for origin in Origin::ALL {
-            let (Some(stream), Some(download)) = (
-                &mut streams.inbound[origin as usize],
-                &mut self.images.downloads[origin as usize],
-            ) else {
-                continue;
-            };
-            let progress = stream
-                .receiver
-                .on_frame(now, frame, credit, &mut download.fetch, host);
-            streams.poll_at = streams.poll_at.min(stream.receiver.deadline(now));
+            self.feed_download(origin, Some(frame), host);
+        }
+    }
+
+    /// Continues with the downloads' backlogs, and then sends what is due on all streams.
+    pub(super) fn poll_streams<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
+        if self.now < self.images.streams.poll_at {
+            return;
+        }
+        for origin in Origin::ALL {
+            let stream = self.images.streams.inbound[origin as usize].as_ref();
+            if stream.is_some_and(|it| it.receiver.has_backlog()) {
+                self.feed_download(origin, None, host);
+            }
+        }
+        self.images.streams.poll(self.now, host);
+    }
+
+    /// Offers a frame to a download's stream, or without one continues with its backlog.
+    #[inline(never)]
+    fn feed_download<H: AgentHost<B, G, D>>(
+        &mut self,
+        origin: Origin,
+        frame: Option<&[u8]>,
+        host: &mut H,
+    ) {
+        let (now, streams) = (self.now, &mut self.images.streams);
+        let answered = streams
+            .inbound
+            .iter()
+            .flatten()
+            .filter(|it| it.receiver.is_answered());
+        let credit = (DOWNLOAD_CREDIT / answered.count().max(1)) as u32;
+        if let Some(Inbound { receiver, .. }) = &mut streams.inbound[origin as usize]
+            && let Some(download) = &mut self.images.downloads[origin as usize]
+        {
+            let progress = receiver.receive(now, frame, credit, &mut download.fetch, host);
+            streams.poll_at = streams.poll_at.min(receiver.deadline(now));
             if let Some(state) = progress {
                 let digest = *download.fetch.digest();
-                return self.on_download_progress(origin, &digest, state, host);
+                self.on_download_progress(origin, &digest, state, host);
             }
         }
     }
