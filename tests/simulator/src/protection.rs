@@ -111,10 +111,11 @@ impl Outputs {
         for (id, ready) in (0..).map(GuestId).zip(&mut self.ready) {
             let guest = state.guest(id);
             if let Some(Ready { standby, .. }) = ready.filter(is_only_fenced) {
-                // The same entry may let a roll take its next step, and retire the member that has just failed over.
-                let is_retiring = state.groups().any(|it| it.1.retiring.has(id));
+                // The same entry may let a roll take its next step, and stop the member that has just failed over.
+                let is_stopped = state.groups().any(|it| it.1.retiring.has(id))
+                    && !state.services().any(|it| it.1.draining.has(id));
                 let goes_on = (
-                    if is_retiring {
+                    if is_stopped {
                         Phase::Leaving
                     } else {
                         Phase::Starting

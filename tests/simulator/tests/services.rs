@@ -53,8 +53,11 @@ fn a_corrected_template_lets_a_roll_finish() {
 
 #[test]
 fn a_protected_member_fails_over_during_a_roll() {
-    let (_, failure) = run_seed(8291);
-    assert!(failure.is_none(), "{failure:#?}");
+    // In the first run it is stopped at once, in the second it drains.
+    for seed in [8291, 8412] {
+        let (_, failure) = run_seed(seed);
+        assert!(failure.is_none(), "{failure:#?}");
+    }
 }
 
 #[test]
