@@ -4,6 +4,7 @@
 extern crate alloc;
 
 pub mod agent;
+pub mod board;
 pub mod console;
 pub mod cores;
 pub mod damage;
@@ -23,6 +24,7 @@ pub mod protection;
 pub mod random;
 pub mod rehearsal;
 pub mod run_queue;
+pub mod standalone;
 pub mod stream;
 pub mod system;
 pub mod tasks;
@@ -30,4 +32,5 @@ pub mod tasks;
 mod testing;
 pub mod time;
 pub mod upgrade;
+pub mod volumes;
 pub mod wall_clock;

@@ -2,7 +2,6 @@
 
 use core::fmt::{self, Write};
 
-pub use kernel::console::{Command, Mode};
 use kernel::console::{Console, RemoteLog, Uart};
 use platform::tree::Tree;
 use platform::uart;

@@ -6,6 +6,7 @@
 use alloc::vec::Vec;
 
 use el2_hyp::arch::timer;
+use kernel::{alert, info, memory};
 use platform::device::BoardHost;
 use platform::disk::any::AnyDisk;
 use platform::disk::sd::{self, IdentifyError};
@@ -15,8 +16,6 @@ use platform::nic::any::AnyNic;
 use platform::tree::{Genet, Interrupt, Region, SdHost, Tree, VirtioSlot};
 use platform::virtio::{Device, Kind, OpenError};
 use platform::{disk, nic};
-
-use crate::{alert, info, memory};
 
 /// A device and the interrupt that is its own.
 pub struct Opened<D, I = Interrupt> {

@@ -14,7 +14,7 @@ use crate::{health, power};
 
 pub type BoardDisk = kernel::disk::BoardDisk<AnyDisk>;
 
-static DISK: Once<BoardDisk> = Once::new();
+pub static DISK: Once<BoardDisk> = Once::new();
 pub static DAMAGE: DamageReports = DamageReports::new();
 pub static JOURNAL: DiskJournal<AnyDisk> = DiskJournal::new();
 pub static UPGRADE: Upgrade<AnyDisk, Firmware> = Upgrade::new(Firmware);

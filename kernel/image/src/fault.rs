@@ -11,7 +11,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use crate::boot::image;
 use crate::console::emergency;
 use crate::smp::{halt, this_core};
-use crate::{interrupts, percore, power, run_queue};
+use crate::{interrupts, percore, power};
 
 /// Frames of a backtrace, at most.
 const DEPTH: usize = 32;
@@ -104,9 +104,9 @@ fn begin() {
 }
 
 fn backtrace(out: &mut impl Write, pc: u64, mut frame: u64) {
-    match percore::of(this_core())
-        .current()
-        .map(run_queue::guest_and_vcpu)
+    match percore::CORES[this_core()]
+        .loaded()
+        .map(kernel::run_queue::guest_and_vcpu)
     {
         Some((guest, vcpu)) => {
             let _ = writeln!(out, "hearth: guest {guest}, vCPU {vcpu} was loaded");

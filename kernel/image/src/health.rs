@@ -5,12 +5,13 @@ use alloc::vec::Vec;
 use cluster_proto::service::health::BoardHealth;
 use el2_hyp::lock::Mutex;
 use kernel::health::HealthCache;
+use kernel::{alert, info};
 use platform::bcm2835::firmware::Firmware;
 use platform::device::BoardHost;
 use platform::dma::Page;
 use platform::tree::Tree;
 
-use crate::{alert, devices, info};
+use crate::devices;
 
 static HEALTH: Mutex<HealthCache> = Mutex::new(HealthCache::new());
 static FIRMWARE: Mutex<Option<Firmware<BoardHost>>> = Mutex::new(None);

@@ -23,7 +23,7 @@ pub struct Interrupts {
     pub timer_errata: [Option<&'static str>; TIMER_ERRATA.len()],
     /// The console line's.
     pub console: Option<Interrupt>,
-    /// The controller is of the kind that QEMU has forget lines: see [`crate::host`].
+    /// The controller is of the kind that QEMU has forget lines: see [`crate::hardware`].
     pub forgets_lines: bool,
     /// The virtual timer misses its time for guests that are older than the board: see there, too.
     pub misses_when_ahead: bool,
@@ -88,7 +88,7 @@ pub fn initialise(tree: &Tree) -> Result<(), InterruptError> {
     };
     let timers = tree.timer.ok_or(InterruptError::Missing("generic timer"))?;
     for erratum in timers.errata.iter().flatten() {
-        crate::alert!(
+        kernel::alert!(
             Hardware,
             "this board's counter has a fault ({erratum}): guests are told, and the board's own clock may err"
         );

@@ -1,6 +1,5 @@
 //! Shows the [`StatusLed`]'s pattern on the board's GPIO LED.
 
-pub use kernel::led::ClusterRole;
 use kernel::led::StatusLed;
 use kernel::time::{self, Ticks};
 use platform::bcm2835::gpio::Light;

@@ -29,69 +29,55 @@
 
 extern crate alloc;
 
-mod agent;
+mod board;
 mod boot;
-mod clock;
 mod console;
-mod core_loop;
 mod devices;
 mod disk;
 mod fault;
-mod guests;
+mod hardware;
 mod health;
-mod host;
-mod housekeeping;
-mod image_streams;
 mod interrupts;
 mod led;
 mod libcalls;
 mod memory;
 mod net;
-mod operator;
 #[cfg(feature = "packing")]
 mod packing;
 mod percore;
 mod power;
 mod random;
 mod replication;
-mod run_queue;
 mod smp;
 mod spectre;
-mod standalone;
+mod storage;
 mod system;
-mod usage;
 mod volumes;
 mod wall_clock;
-mod wiring;
-mod work;
 
 use alloc::boxed::Box;
-use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use core::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::manifest::ConsoleMode;
 use cluster_proto::package::Package;
 use el2_hyp::addr::Pa;
 use el2_hyp::arch::lists::Interface;
 use el2_hyp::arch::{maintenance, setup, vectors};
 use el2_hyp::frame::Mac;
 use el2_hyp::guest::Hardware;
+use kernel::board::Core;
 use kernel::guests::GuestHardware;
-use kernel::{alert, images, info, warn};
+use kernel::time::Ticks;
+use kernel::{agent, alert, info, warn};
 use platform::tree::{Gic, Tree};
 use spin::Once;
 
-static STARTED_AT: AtomicU64 = AtomicU64::new(0);
-
-/// The counter at the image's first instruction.
-fn started_at() -> u64 {
-    STARTED_AT.load(Ordering::Relaxed)
-}
+use hardware::{BOARD, PhysicalCore, STARTED_AT};
 
 /// The boot core comes here from `start.S`, on the early tables, with its stack.
 #[unsafe(no_mangle)]
 extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
-    STARTED_AT.store(started_at, Ordering::Relaxed);
+    STARTED_AT.store(Ticks(started_at), Ordering::Relaxed);
     memory::initialise_heap();
     // SAFETY: the vectors are the image's.
     unsafe { setup::initialise_core() };
@@ -107,7 +93,7 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
         "Hearth {} on {} ({} MiB)",
         env!("CARGO_PKG_VERSION"),
         tree.model,
-        memory::frames().1 >> 8
+        kernel::memory::total_frames() / kernel::memory::FRAMES_PER_MIB
     );
     if let Some((node, fault)) = &tree.left_out.first {
         info!(
@@ -137,7 +123,7 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
             // it.
             let archive =
                 unsafe { core::slice::from_raw_parts(r.base() as *const u8, r.size() as usize) };
-            read_package(archive)
+            BOARD.read_package(archive)
         }
         None => {
             warn!("there is no boot package: give one as the initrd");
@@ -146,47 +132,24 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
     };
     wall_clock::initialise(&tree, package.as_ref().map_or(0, |it| it.settings().date));
     start_devices(&tree, package.as_ref());
-    guests::GUESTS.initialise(GuestHardware {
+    BOARD.guests.initialise(GuestHardware {
         cores: hardware,
         gicv: virtual_cpu_interface(&tree),
         timer_errata: &interrupts::get().timer_errata,
     });
     let member = package.as_ref().is_some_and(agent::is_for_member);
     if let Some(package) = package.as_ref().filter(|_| !member) {
-        standalone::start_package(package);
+        BOARD.standalone.start_package(&host, package);
     }
     INTERFACE.call_once(|| interface);
-    smp::start_others(&tree);
+    smp::start_others(&tree, power::feed_watchdog);
     info!("{} cores", smp::running());
     if let Some(package) = package.as_ref().filter(|_| member) {
-        agent::initialise(package, hardware);
+        BOARD.member.join(&host, package, board::take_image_rings());
     }
-    run_queue::initialise();
+    BOARD.guests.run_queue().start();
     BOOTED.store(true, Ordering::Release);
-    core_loop::run(&host)
-}
-
-/// Reads the boot package, tells what it is, and shows consoles as it says.
-fn read_package(archive: &'static [u8]) -> Option<Package<'static>> {
-    let package = Package::parse(archive)
-        .map_err(|error| warn!("the boot package is not usable: {error}"))
-        .ok()?;
-    if let Some(damage) = package.damage() {
-        alert!(Package, "the boot package is damaged: {damage}");
-    }
-    console::CONSOLE.set_mode(match package.manifest().summary().console {
-        ConsoleMode::All => console::Mode::All,
-        ConsoleMode::Focus => console::Mode::Focus,
-    });
-    if let Some(key) = package.settings().escape {
-        console::CONSOLE.set_escape(key);
-    }
-    info!(
-        "board {} of cluster {}",
-        package.board().name,
-        package.cluster()
-    );
-    Some(package)
+    host.run()
 }
 
 /// Takes the disk into use. Its driver and table are moved over the stack, in a frame that is not to lie below the
@@ -260,21 +223,21 @@ extern "C" fn secondary_main(core: usize) -> ! {
     // Only now: a core that is counted has to do its part, or no guest is ever taken apart.
     smp::report_online();
     while !BOOTED.load(Ordering::Acquire) {
-        smp::relax();
+        kernel::cores::relax();
     }
-    core_loop::run(&host)
+    host.run()
 }
 
-fn initialise_core(core: usize, interface: Interface) -> host::CoreHost {
+fn initialise_core(core: usize, interface: Interface) -> Core<PhysicalCore> {
     maintenance::invalidate_core();
     // SAFETY: no guest has run on this core yet, and `setup::initialise_core` has set the vectors.
     if unsafe { vectors::drop_errors() } {
         warn!("core {core} came up with an SError waiting; it was dropped");
     }
-    match host::CoreHost::new(core) {
-        Ok(host) => {
+    match PhysicalCore::new(core) {
+        Ok(platform) => {
             interface.initialise_core();
-            host
+            Core::new(platform)
         }
         Err(error) => {
             warn!("core {core} cannot run guests: {error}");

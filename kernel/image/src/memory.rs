@@ -12,7 +12,7 @@ use buddy_system_allocator::LockedHeap;
 use el2_hyp::addr::{PAGE_SIZE, Pa};
 use el2_hyp::lock::Mutex;
 use kernel::frame_pool::FramePool;
-pub use kernel::memory::*;
+use kernel::memory::HEAP_BYTES;
 use platform::tree::{Gic, ReservedKind, Tree};
 use spin::Once;
 
@@ -206,9 +206,4 @@ fn map_range(map: &mut IdMap<El2>, range: Range<u64>, attributes: Attributes) {
 /// Writes a value back to memory, for a core whose caches are still off.
 pub fn publish_to_uncached<T>(value: &T) {
     el2_hyp::arch::maintenance::clean_to_coherency((&raw const *value).cast(), size_of::<T>());
-}
-
-/// The free frames, and all frames.
-pub fn frames() -> (usize, usize) {
-    (free_frames(), total_frames())
 }

@@ -1,7 +1,7 @@
 //! The board's [`kernel::net::Network`] on its physical NICs.
 
 use kernel::net::FrameQueues;
-pub use kernel::net::{Addresses, addresses, datagram};
+pub use kernel::net::{Addresses, datagram};
 use platform::nic::any::AnyNic;
 use spin::Once;
 
@@ -9,7 +9,7 @@ use crate::devices::OpenedNic;
 
 pub type Network = kernel::net::Network<AnyNic>;
 
-static NETWORK: Once<Network> = Once::new();
+pub static NETWORK: Once<Network> = Once::new();
 static QUEUES: FrameQueues = FrameQueues::new();
 
 /// The network; `None` early in the boot.

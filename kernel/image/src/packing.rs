@@ -40,12 +40,12 @@ static WAITING: Mutex<Option<Box<Packing>>> = Mutex::new(None);
 static IS_WAITING: AtomicBool = AtomicBool::new(false);
 
 /// True if a measurement needs a core.
-pub fn is_waiting() -> bool {
+fn is_waiting() -> bool {
     IS_WAITING.load(Ordering::Relaxed)
 }
 
 /// Takes the waiting measurement for the calling core.
-pub fn next() -> Option<Box<Packing>> {
+fn next() -> Option<Box<Packing>> {
     if !is_waiting() {
         return None;
     }
@@ -58,7 +58,7 @@ pub fn next() -> Option<Box<Packing>> {
 ///
 /// # Errors
 /// If the guest cannot be copied now.
-pub fn start(host: &impl StreamHost, slot: usize) -> Result<(), CopyError> {
+fn start(host: &impl StreamHost, slot: usize) -> Result<(), CopyError> {
     host.guests().begin_copy(host, slot)?;
     let stream = StreamId {
         guest: GuestId(0),
@@ -113,9 +113,27 @@ pub struct Packing {
     packed: Cost,
 }
 
+impl kernel::board::CompressionProbe for Box<Packing> {
+    fn start(host: &impl StreamHost, slot: usize) -> Result<(), CopyError> {
+        start(host, slot)
+    }
+
+    fn is_waiting() -> bool {
+        is_waiting()
+    }
+
+    fn take() -> Option<Self> {
+        next()
+    }
+
+    fn step(self, host: &impl StreamHost) -> Option<Self> {
+        self.poll(host)
+    }
+}
+
 impl Packing {
     /// Measures one section. Returns `None` when the measurement has finished.
-    pub fn poll(mut self: Box<Self>, host: &impl StreamHost) -> Option<Box<Self>> {
+    fn poll(mut self: Box<Self>, host: &impl StreamHost) -> Option<Box<Self>> {
         if let Some(slot) = host.guests().being_copied(self.slot) {
             let memory = &slot.guest.memory;
             let pages = self.next_page

@@ -6,19 +6,19 @@
 //! runs on a real Pi alone, which its loader has marked in the device tree, and wherever the loader has started it:
 //! QEMU's resets the board as soon as it is set.
 
-use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use el2_hyp::arch::timer;
 use el2_hyp::lock::Mutex;
 use el2_hyp::published::Round;
+use kernel::time::{self, AT_ONCE, AtomicTicks, Ticks};
+use kernel::{cores, info, warn};
 use platform::bcm2835::power::{HANG_US, PowerManager};
 use platform::device::BoardHost;
 use platform::tree::{Psci, Tree};
 use spin::Once;
 
 use crate::boot::MAX_CORES;
-use crate::percore::{self, LAPS};
-use crate::{console, devices, info, led, smp, warn};
+use crate::{console, devices, led, smp};
 
 struct Power {
     firmware: Option<Psci>,
@@ -26,10 +26,10 @@ struct Power {
 }
 
 static POWER: Once<Power> = Once::new();
-/// When core 0 has something to do here, by the counter: one moment for all, since it is looked at often.
-static DUE: AtomicU64 = AtomicU64::new(u64::MAX);
+/// When core 0 has something to do here: one moment for all, since it is looked at often.
+static DUE: AtomicTicks = AtomicTicks::new(Ticks::NEVER);
 /// When it is to look whether all cores are well.
-static CHECK_AT: AtomicU64 = AtomicU64::new(u64::MAX);
+static CHECK_AT: AtomicTicks = AtomicTicks::new(Ticks::NEVER);
 /// Whether the watchdog runs.
 static WATCHING: AtomicBool = AtomicBool::new(false);
 /// How often all cores have passed.
@@ -55,9 +55,9 @@ pub fn manager() -> Option<&'static PowerManager<BoardHost>> {
 /// Starts the watchdog, if there is one that can be trusted.
 pub fn start_watchdog(tree: &Tree) {
     // For the LED.
-    DUE.store(0, Ordering::Relaxed);
+    DUE.store(AT_ONCE, Ordering::Relaxed);
     let Some(manager) = manager() else { return };
-    CHECK_AT.store(0, Ordering::Relaxed);
+    CHECK_AT.store(AT_ONCE, Ordering::Relaxed);
     if tree.revision.is_some() || manager.is_watching() {
         WATCHING.store(true, Ordering::Relaxed);
         feed_watchdog();
@@ -78,35 +78,35 @@ pub fn feed_watchdog() {
     }
 }
 
-/// When core 0 has something to do here, by the counter.
-pub fn next_due() -> u64 {
+/// When core 0 has something to do here.
+pub fn next_due() -> Ticks {
     DUE.load(Ordering::Relaxed)
 }
 
 /// Sees to the watchdog and the LED. Core 0 calls when it is due.
 pub fn poll() {
     if let Some(manager) = manager()
-        && CHECK_AT.load(Ordering::Relaxed) <= timer::now()
+        && CHECK_AT.load(Ordering::Relaxed) <= time::now()
     {
         check_cores(manager);
     }
-    let next = led::poll().0.min(CHECK_AT.load(Ordering::Relaxed));
+    let next = led::poll().min(CHECK_AT.load(Ordering::Relaxed));
     DUE.store(next, Ordering::Relaxed);
 }
 
 /// Puts the watchdog off if every core has done its part.
 fn check_cores(manager: &PowerManager<BoardHost>) {
     let mut round = ROUND.lock();
-    let over = round.is_none_or(|round| round.is_over(&LAPS));
+    let over = round.is_none_or(|round| cores::is_round_over(&round));
     let next = manager.feed_watchdog(over, WATCHING.load(Ordering::Relaxed));
     if over {
         if round.is_some() {
             PASSED.fetch_add(1, Ordering::Relaxed);
         }
-        *round = Some(LAPS.begin_round(smp::running()));
-        percore::reschedule_all();
+        *round = Some(cores::begin_round());
+        cores::reschedule_all();
     }
-    CHECK_AT.store(timer::now() + timer::ticks(next), Ordering::Relaxed);
+    CHECK_AT.store(time::after_us(next), Ordering::Relaxed);
 }
 
 /// Tells the operator whether the cores are well.

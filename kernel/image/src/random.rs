@@ -11,9 +11,8 @@ use chacha20::ChaCha20Rng;
 use chacha20::rand_core::{Rng, SeedableRng};
 use el2_hyp::arch::timer;
 use el2_hyp::lock::Mutex;
+use kernel::info;
 use platform::tree::{RngSeed, Tree};
-
-use crate::info;
 
 /// Whether the board had any source of random numbers.
 static IS_RANDOM: AtomicBool = AtomicBool::new(false);
@@ -48,13 +47,6 @@ pub fn is_random() -> bool {
 pub fn fill(bytes: &mut [u8]) {
     let mut generator = GENERATOR.lock();
     generator.as_mut().expect("seeded").fill_bytes(bytes);
-}
-
-/// A random value.
-pub fn draw<const N: usize>() -> [u8; N] {
-    let mut bytes = [0; N];
-    fill(&mut bytes);
-    bytes
 }
 
 /// ID_AA64ISAR0_EL1.RNDR.

@@ -6,7 +6,7 @@ use el2_hyp::arch::{config, timer};
 use el2_hyp::errata::rules::is_same_kind;
 use platform::tree::{StartMethod, Tree};
 
-use crate::{boot, power};
+use crate::boot;
 
 pub use crate::boot::MAX_CORES;
 
@@ -34,13 +34,6 @@ pub fn running() -> usize {
 /// A secondary core tells that it is up.
 pub fn report_online() {
     RUNNING.fetch_add(1, Ordering::AcqRel);
-}
-
-/// Lets others go first while this core waits for one of them. Unlike [`core::hint::spin_loop`], which is a barrier,
-/// this also makes an emulator that runs its cores in turn go to the next.
-pub fn relax() {
-    // SAFETY: a hint.
-    unsafe { core::arch::asm!("yield", options(nomem, nostack, preserves_flags)) };
 }
 
 /// Nothing more on this core.
@@ -85,20 +78,20 @@ enum StartOutcome {
 
 /// Starts the other cores, one after another, and waits for each. Cores that do not come, or are of another kind, are
 /// told and left out. The numbers are dense: a core gets the next number only when the one before it is up.
-pub fn start_others(tree: &Tree) {
+pub fn start_others(tree: &Tree, feed_watchdog: fn()) {
     let own = aarch64_mpidr();
     core_affinities[0].store(own, Ordering::Relaxed);
     KIND.store(config::midr(), Ordering::Relaxed);
     for core in tree.cores.iter().filter(|core| core.affinity.get() != own) {
         let number = running();
         if number == MAX_CORES {
-            crate::warn!(
+            kernel::warn!(
                 "core {:#x} stays off: {MAX_CORES} cores are used at most",
                 core.affinity.get()
             );
             continue;
         }
-        power::feed_watchdog();
+        feed_watchdog();
         let others = OTHERS.load(Ordering::Relaxed);
         core_affinities[number].store(core.affinity.get(), Ordering::Release);
         crate::memory::publish_to_uncached(&core_affinities);
@@ -110,16 +103,16 @@ pub fn start_others(tree: &Tree) {
         let started = unsafe { platform::smp::start(core, tree.psci, entry, number as u64) };
         let name = core.affinity.get();
         if let Err(error) = started {
-            crate::alert!(Hardware, "core {name:#x} does not start: {error}");
+            kernel::alert!(Hardware, "core {name:#x} does not start: {error}");
             continue;
         }
         match wait_for(number + 1, others + 1) {
             StartOutcome::Up => {}
-            StartOutcome::Other => crate::warn!(
+            StartOutcome::Other => kernel::warn!(
                 "core {name:#x} stays off: it is of another kind than the first, and guests run on one kind"
             ),
             StartOutcome::Late => {
-                crate::alert!(Hardware, "core {name:#x} was started and does not come up");
+                kernel::alert!(Hardware, "core {name:#x} was started and does not come up");
                 // It may still come with this number: give it to nobody else.
                 return;
             }
@@ -137,7 +130,7 @@ fn wait_for(count: usize, others: usize) -> StartOutcome {
         if OTHERS.load(Ordering::Acquire) >= others {
             return StartOutcome::Other;
         }
-        relax();
+        kernel::cores::relax();
     }
     StartOutcome::Late
 }

@@ -32,7 +32,7 @@ unsafe impl System for Image {
     }
 
     fn quiescence() -> &'static QuiescenceCounters {
-        &percore::LAPS
+        &percore::QUIESCENCE
     }
 
     fn fill_random(bytes: &mut [u8]) {

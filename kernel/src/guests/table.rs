@@ -59,6 +59,7 @@ pub struct Guests {
     /// A bit for each slot that was `Waiting` when the bit was set.
     pub(super) to_load: AtomicU16,
     has_event: AtomicBool,
+    was_entered: AtomicBool,
     run_queue: RunQueue,
     pub(super) lifecycles: [Mutex<Lifecycle>; MAX_BOARD_GUESTS],
     hardware: Once<GuestHardware>,
@@ -84,6 +85,7 @@ impl Guests {
             to_poll: AtomicU16::new(0),
             to_load: AtomicU16::new(0),
             has_event: AtomicBool::new(false),
+            was_entered: AtomicBool::new(false),
             run_queue: RunQueue::new(),
             lifecycles: [const { Mutex::new(Lifecycle::new(Stage::Free)) }; MAX_BOARD_GUESTS],
             hardware: Once::new(),
@@ -139,6 +141,12 @@ impl Guests {
         }
         let (stage2, log, mut tlb) = slot.log();
         stage2.lock().fault(fault, log, &mut tlb)
+    }
+
+    /// Notes that a core is about to enter a guest. Returns true the first time.
+    #[inline]
+    pub(crate) fn note_entry(&self) -> bool {
+        !self.was_entered.load(Ordering::Relaxed) && !self.was_entered.swap(true, Ordering::Relaxed)
     }
 
     /// Whether a guest has started and not stopped. It may be frozen.

@@ -29,7 +29,7 @@ use el2_hyp::gate::Cleared;
 
 use crate::limits::MAX_BOARD_GUESTS;
 use crate::memory::Owned;
-use crate::stream::StreamHost;
+use crate::stream::{StreamHost, Streams};
 
 pub(crate) use protector::Protector;
 pub(crate) use standby::StandbyTask;
@@ -71,6 +71,11 @@ impl Protections {
             traffic: [const { TrafficState::new() }; MAX_BOARD_GUESTS],
             stats: CheckpointStats::new(),
         }
+    }
+
+    /// Like [`Traffic::note_output`], for a volume write that replication holds back.
+    pub fn note_held_write(&self, streams: &Streams, slot: usize) {
+        self.traffic[slot].note_output(streams, slot);
     }
 }
 

@@ -20,6 +20,7 @@ use el2_hyp::switch::{Delivery, Forwarded, Loss, PortId};
 use super::ProtectionHost;
 use super::held_frames::HeldFrames;
 use crate::net::FrameBatch;
+use crate::stream::Streams;
 use crate::time::{self, AtomicTicks, Ticks};
 
 /// The value of [`TrafficState::output_since`] while no output waits.
@@ -44,6 +45,13 @@ impl TrafficState {
             inbound: Mutex::new(None),
             is_diverted: AtomicBool::new(false),
             output_since: AtomicTicks::new(NO_OUTPUT),
+        }
+    }
+
+    pub fn note_output(&self, streams: &Streams, slot: usize) {
+        if self.output_since.load(Ordering::SeqCst) == NO_OUTPUT {
+            self.output_since.store(time::now(), Ordering::SeqCst);
+            streams.inboxes.wake(slot);
         }
     }
 }
@@ -106,12 +114,7 @@ impl<'a, H: ProtectionHost> Traffic<'a, H> {
 
     /// Notes that output is waiting, and wakes the guest's protector to bring the next checkpoint forward.
     pub fn note_output(&self) {
-        if !self.is_output_waiting() {
-            self.state()
-                .output_since
-                .store(time::now(), Ordering::SeqCst);
-            self.host.streams().inboxes.wake(self.slot);
-        }
+        self.state().note_output(self.host.streams(), self.slot);
     }
 
     /// True if frames for the guest must go to [`buffer_input`](Self::buffer_input) instead of its NIC.

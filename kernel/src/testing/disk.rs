@@ -62,13 +62,17 @@ impl FakeDisk {
 
     /// Opens the disk as a booting board does.
     pub fn boot(&self) -> &'static BoardDisk<Self> {
+        Box::leak(Box::new(self.open()))
+    }
+
+    pub fn open(&self) -> BoardDisk<Self> {
         let hooks = DiskHooks {
             damage: Box::leak(Box::default()),
             while_blocked: || advance_us(10_000),
             on_direct_access: |volume| info!("direct access to {volume}"),
         };
         let contents = DiskContents::load(&mut self.clone(), hooks);
-        Box::leak(Box::new(BoardDisk::new(self.clone(), contents, hooks)))
+        BoardDisk::new(self.clone(), contents, hooks)
     }
 
     pub fn state(&self) -> RefMut<'_, DiskState> {

@@ -18,7 +18,7 @@ const KERNELS: [&[u8]; 2] = [program::COUNTER, program::SILENT];
 /// The kernel that runs [`program::SILENT`].
 pub const SILENT_KERNEL: ImageNumber = ImageNumber(1);
 
-/// A small guest with one NIC, which runs [`program::COUNTER`] and starts on the first board.
+/// A small guest with one NIC, which runs [`program::COUNTER`].
 pub fn guest(name: &str) -> Guest {
     let [a, b, c, d] = crc32c(name.as_bytes()).to_be_bytes();
     let nic = Nic {
@@ -34,7 +34,7 @@ pub fn guest(name: &str) -> Guest {
         kernel: ImageNumber(0),
         initrd: None,
         command_line: CommandLine::default(),
-        board: Some(BoardNumber(0)),
+        board: None,
         allowed: 0,
         apart: 0,
         starts: true,
@@ -69,6 +69,11 @@ pub fn board_mac(board: u8) -> [u8; 6] {
 
 /// The package of one board in a cluster of `boards`.
 pub fn package(board: u8, boards: u8, guests: &[Guest]) -> Package<'static> {
+    Package::parse(archive(board, boards, guests).leak()).unwrap()
+}
+
+/// The bytes of that package.
+pub fn archive(board: u8, boards: u8, guests: &[Guest]) -> Vec<u8> {
     let summary = Summary {
         cluster: Name::new(CLUSTER).unwrap(),
         board: BoardNumber(board),
@@ -115,5 +120,5 @@ pub fn package(board: u8, boards: u8, guests: &[Guest]) -> Package<'static> {
         add(&EntryName::Image(image.digest).to_string(), bytes);
     }
     cpio::newc::trailer(&mut archive).unwrap();
-    Package::parse(archive.leak()).unwrap()
+    archive
 }

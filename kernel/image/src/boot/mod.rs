@@ -9,9 +9,8 @@ use core::arch::global_asm;
 use core::cell::UnsafeCell;
 
 pub use early::tree_size;
+pub use kernel::limits::MAX_CORES;
 
-/// Cores that are used; a board with more leaves the rest off.
-pub const MAX_CORES: usize = 8;
 /// Size of a core's stack with its guard page.
 pub const STACK_SIZE: usize = 128 << 10;
 /// Size of the stack on which a core reports a fault of its own.

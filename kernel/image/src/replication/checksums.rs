@@ -13,9 +13,9 @@ use el2_hyp::lock::Mutex;
 use el2_hyp::volume::Sector;
 use el2_hyp::volume::checksums::{BLOCK_BYTES, Block, Checksums, MAX_NOTED, Sum, area};
 use el2_hyp::volume::table::{BLOCK_SECTORS, Table};
+use kernel::{info, memory};
 
 use crate::disk::{BoardDisk, BoardIo, DmaBuffer, disk};
-use crate::{info, memory};
 
 /// How often those that have changed are written.
 const WRITE_BACK_INTERVAL: Span = Span::millis(5_000);
@@ -48,7 +48,7 @@ impl Cache {
     fn new(table: &Table) -> Option<Self> {
         let area = area(table)?;
         let all = (area.sectors() / BLOCK_SECTORS).next_power_of_two();
-        let share = 1 << (memory::frames().1 / BOARD_SHARE).checked_ilog2()?;
+        let share = 1 << (memory::total_frames() / BOARD_SHARE).checked_ilog2()?;
         let pages = all.min(MAX_PAGES.min(share) as u64) as usize;
         let memory = DmaBuffer::new((pages * BLOCK) as u32)?.leak();
         Some(Self {

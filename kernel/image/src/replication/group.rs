@@ -27,13 +27,15 @@ use cluster_proto::service::volumes::ResyncProgress;
 use cluster_proto::state::types::{Replicas, SetChange};
 use el2_hyp::device::virtio::block::disk::{self, DmaSegment, Operation, Refused};
 use el2_hyp::volume::{Extent, Sector};
+use kernel::{info, random};
 
 use super::requests::{Completions, Requests, Transfer};
 use super::store::Store;
 use super::{Mismatch, ReplicatedDevice};
+use crate::board::GUESTS;
 use crate::disk::{ReplicaIo, VolumeError};
+use crate::net;
 use crate::net::datagram::FrameBuffer;
-use crate::{guests, info, net, random};
 use conversion::Conversion;
 
 /// The chunks that each end of a stream buffers, for retransmission and reordering.
@@ -282,7 +284,7 @@ impl ReplicaGroup {
         let Some(view) = &self.view else { return };
         match &mut self.role {
             Role::Owner(owner) if chunk.is_none() => {
-                owner.receive(crate::clock::now(), name, frame);
+                owner.receive(kernel::time::now_micros(), name, frame);
             }
             Role::Follower(follower) if chunk.is_some() => {
                 let Some(owner) = view.owner.filter(|it| *it != view.board) else {
@@ -476,7 +478,7 @@ impl ReplicaGroup {
 
     /// Returns true if the guest is stopping or is not on this board.
     fn is_guest_gone(&self) -> bool {
-        let slot = self.guest_slot.and_then(guests::find);
+        let slot = self.guest_slot.and_then(|slot| GUESTS.find(slot));
         slot.is_none_or(|slot| slot.guest.is_stopping())
     }
 

@@ -44,12 +44,13 @@ use el2_hyp::volume::{Extent, Sector};
 use kernel::cores::{self, HOUSEKEEPING_CORE};
 use kernel::guests::DeviceAddress;
 use kernel::limits::{BoardClusterState, MAX_BOARD_GUESTS};
-use kernel::memory;
 use kernel::net::{FrameBatch as _, NetHost};
 use kernel::time::{self, AT_ONCE, AtomicTicks, Ticks, now_micros, ticks_at};
+use kernel::{memory, warn};
 
+use crate::board::GUESTS;
 use crate::disk::{self, Holder, IoResult, ReplicaIo, VolumeError};
-use crate::{guests, net, warn};
+use crate::net;
 use group::conversion::{self, Conversion};
 use group::{ClusterView, ReplicaGroup};
 
@@ -363,7 +364,7 @@ pub fn prepare(
         |slot: &usize| disk::disk().is_some_and(|it| it.holders().has(Holder::Guest(*slot)));
     let guest = guest_slot
         .filter(holds_volumes)
-        .and_then(guests::find)
+        .and_then(|slot| GUESTS.find(slot))
         .map(|it| &it.guest);
     let group = ReplicaGroup::new(index, id, volumes(state, id), guest.map(|it| it.id))?;
     let extents = group.extents();
@@ -527,7 +528,7 @@ pub fn serve(host: &impl NetHost) {
         }
         batch.finish();
         let found = guest
-            .and_then(guests::find)
+            .and_then(|slot| GUESTS.find(slot))
             .filter(|_| !completions.is_empty());
         if let Some(found) = found {
             for done in &completions {

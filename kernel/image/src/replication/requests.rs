@@ -23,8 +23,7 @@ use el2_hyp::gate::Cleared;
 use el2_hyp::volume::Sector;
 
 use super::ReplicatedDevice;
-use crate::guests;
-use kernel::protection::Traffic;
+use crate::board::{GUESTS, PROTECTIONS, STREAMS};
 use reading::ReadState;
 
 /// The most requests that one guest can have in flight.
@@ -154,9 +153,9 @@ impl Requests {
         operation: Operation,
         transfer: Transfer<'_>,
     ) -> Result<(), Refused> {
-        let checkpoint = guests::gate(device.address.guest).awaited();
+        let checkpoint = GUESTS.gate(device.address.guest).awaited();
         if checkpoint != 0 && operation == Operation::Write {
-            Traffic::of(&crate::host::CoreHost::current(), device.address.guest).note_output();
+            PROTECTIONS.note_held_write(&STREAMS, device.address.guest);
         }
         let kind = match operation {
             Operation::Read => Kind::Read,
@@ -211,7 +210,7 @@ impl Requests {
                 }
                 Kind::Write if request.sectors_submitted >= request.range.sectors => {}
                 Kind::Write => {
-                    let gate = guests::gate(request.device.address.guest);
+                    let gate = GUESTS.gate(request.device.address.guest);
                     let Some(cleared) = gate.clear_before(request.checkpoint) else {
                         continue;
                     };

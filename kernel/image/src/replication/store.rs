@@ -19,12 +19,12 @@ use el2_hyp::volume::checksums::Sum;
 use el2_hyp::volume::metadata::{self, PAYLOAD_BYTES};
 use el2_hyp::volume::table::BLOCK_SECTORS;
 use el2_hyp::volume::{Extent, Label, SECTOR_BYTES, Sector};
+use kernel::warn;
 use platform::disk::{self as driver, Flush, SubmitError};
 
 use super::checksums;
 use crate::disk::{self, BoardDisk, DAMAGE, DmaBuffer, Holder, ReplicaIo, Requester, VolumeError};
 use crate::volumes::snapshot;
-use crate::warn;
 
 /// After this many disk errors, only those whose number is a power of two are logged.
 const ERRORS_ALWAYS_LOGGED: u64 = 16;

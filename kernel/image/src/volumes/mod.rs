@@ -24,9 +24,10 @@ use el2_hyp::lock::Mutex;
 use el2_hyp::volume::table::UNIT_SECTORS;
 use el2_hyp::volume::{Extent, Label};
 use heapless::{Deque, Vec};
+use kernel::{info, warn};
 
 use crate::disk::{DAMAGE, Holder, disk};
-use crate::{info, replication, warn};
+use crate::replication;
 use job::{Job, Outcome, Submitted};
 pub use provision::{provide, readiness};
 

@@ -8,11 +8,11 @@ use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{ReplicaObstacle, Volume, VolumeKind};
 use el2_hyp::volume::Label;
 use el2_hyp::volume::table::UNIT_SECTORS;
+use kernel::limits::BoardClusterState;
+use kernel::random;
 
 use super::RUNNER;
-use crate::agent::BoardClusterState;
 use crate::disk::{BoardDisk, Holder, disk};
-use crate::random;
 
 /// What the disk has of a guest's volumes. One that is being made or filled is not in the table yet.
 pub fn readiness(state: &BoardClusterState, guest: GuestId) -> Readiness {

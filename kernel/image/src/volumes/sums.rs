@@ -9,9 +9,9 @@ use el2_hyp::lock::Mutex;
 use el2_hyp::volume::checksums::{Sum, area};
 use el2_hyp::volume::verify::{Eraser, SumStore};
 use el2_hyp::volume::{Label, Sector};
+use kernel::time::now_micros as now;
 
 use super::IS_BUSY;
-use crate::clock::now;
 use crate::disk::{BoardDisk, Holder};
 use crate::replication::{self, checksums};
 
@@ -87,7 +87,7 @@ impl SumStore for BoardSums {
 /// A guest writes to this volume directly from now on, so its checksums are about to be stale.
 pub fn erase_later(name: &Label) {
     // A board that stands alone keeps no checksums.
-    if !crate::agent::is_member() {
+    if !crate::board::MEMBER.has_joined() {
         return;
     }
     let taken = &mut BACKGROUND.lock().taken;

@@ -10,9 +10,9 @@ use cluster_proto::replication::queue::SectorRange;
 use el2_hyp::volume::Extent;
 use el2_hyp::volume::table::{BLOCK_SECTORS, Volume};
 use el2_hyp::volume::verify::{self, ChunkSums};
+use kernel::time::now_micros as now;
 
 use super::sums::BoardSums;
-use crate::clock::now;
 use crate::disk::{BoardDisk, DAMAGE, Holder};
 use crate::replication::{self, Mismatch};
 

@@ -11,11 +11,12 @@ use cluster_proto::ids::{BoardSet, Epoch};
 use cluster_proto::state::types::{Replica, Replicas};
 use el2_hyp::host::Host;
 use el2_hyp::lock::Mutex;
+use kernel::info;
 
 use super::{ReplicaGroup, Role};
+use crate::board::GUESTS;
 use crate::disk::{Holder, disk};
 use crate::replication::{request_reconcile, unroute};
-use crate::{guests, info};
 
 /// The phase of a conversion.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -63,7 +64,7 @@ impl ReplicaGroup {
 /// Advances a group's conversion. Call it with no lock held.
 pub fn poll(host: &impl Host, entry: &Mutex<Option<Box<ReplicaGroup>>>) {
     let guest = entry.lock().as_ref().and_then(|group| group.guest_slot);
-    let guest = guest.and_then(guests::find).map(|it| &it.guest);
+    let guest = guest.and_then(|slot| GUESTS.find(slot)).map(|it| &it.guest);
     let in_flight = guest.map_or(0, |it| it.in_flight());
     let mut locked = entry.lock();
     let Some(group) = locked.as_mut() else { return };

@@ -2,9 +2,9 @@
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::replication::owner::{Owner, OwnerError};
+use kernel::{info, warn};
 
 use super::{ReplicaGroup, Ring, Role};
-use crate::{info, warn};
 
 impl ReplicaGroup {
     /// Prints the group's role and progress.
@@ -28,7 +28,7 @@ impl ReplicaGroup {
                 );
                 let others = owner.in_sync().len();
                 info!("status: volumes of guest {guest}: other copies in sync: {others}");
-                if let Some((part, _)) = owner.resync_progress(crate::clock::now()) {
+                if let Some((part, _)) = owner.resync_progress(kernel::time::now_micros()) {
                     info!(
                         "status: volumes of guest {guest}: another copy is being resynced, {} %",
                         part / 10

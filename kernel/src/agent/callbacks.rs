@@ -1,0 +1,418 @@
+//! The calls that the cluster agent makes during a turn, each forwarded to the part of the board that it concerns.
+//!
+//! The traits in [`cluster_proto::agent`] document the methods. None of them blocks: whatever takes time is queued, and
+//! its outcome reaches the agent as an event in a later turn.
+
+use cluster_proto::agent::peers::Destination;
+use cluster_proto::agent::{self, JournalLost, Provision, RestoreProgress};
+use cluster_proto::bulk::frame::{Body, StreamId, StreamKey};
+use cluster_proto::guest_from_manifest::device_spec_of;
+use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, ServiceId};
+use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES};
+use cluster_proto::node::Journal;
+use cluster_proto::replication::comparison::Comparison;
+use cluster_proto::service::alerts::Alert;
+use cluster_proto::service::balancing::{AnnouncerReport, BackendReport, LearnedAddresses};
+use cluster_proto::service::checkpoints::BoardCheckpoints;
+use cluster_proto::service::contents::CHUNK_PIECE;
+use cluster_proto::service::damage::DamagePage;
+use cluster_proto::service::fetch::Store;
+use cluster_proto::service::health::BoardHealth;
+use cluster_proto::service::load::{Counts, Totals};
+use cluster_proto::service::log::LogRange;
+use cluster_proto::service::nics::GuestNicCounters;
+use cluster_proto::service::overlays::FullDisks;
+use cluster_proto::service::progress::Progress;
+use cluster_proto::service::sd_card::{CardState, CardStep};
+use cluster_proto::service::seal::Seal;
+use cluster_proto::service::silent::{MAX_SILENT, SilentGuest, SilentGuests};
+use cluster_proto::service::volumes::{DiskVolumes, Resyncs, VolumeRequest, VolumeState};
+use cluster_proto::service::{SaveRefusal, StartError};
+use cluster_proto::state::readiness::Readiness;
+use cluster_proto::state::types::{DeviceSpec, Digest, Protection, Reason, ReplicaObstacle};
+
+use super::addresses::nic_counts;
+use super::copy::{PendingMigration, PendingStandby};
+use super::host::{BoardInfo as _, MemberHost};
+use super::turn::Turn;
+use super::{arrivals, saves, services};
+use crate::limits::BoardClusterState;
+use crate::net::FrameBatch as _;
+use crate::net::datagram::{BULK_PORT, FrameBuffer};
+use crate::time;
+use crate::upgrade::SealedImage;
+use crate::volumes::{Replication as _, VolumeManager as _};
+
+impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
+    // Ownership and leases.
+
+    fn start(
+        &mut self,
+        guest: GuestId,
+        epoch: Epoch,
+        arrived: Option<MigrationId>,
+        cluster: &BoardClusterState,
+    ) -> Result<(), Reason> {
+        match arrived {
+            // The guest's state is here already, from a migration, a restore or a standby's checkpoints.
+            Some(id) => arrivals::commit(self.state, self.host, guest, epoch, id),
+            None => self.boot_guest(guest, epoch, cluster),
+        }
+    }
+
+    fn permit(&mut self, guest: GuestId, epoch: Epoch, until: Micros) {
+        if let Some(slot) = self.state.slot_of(guest, epoch) {
+            self.host
+                .guests()
+                .permit(&self.state.authority, slot, time::ticks_at(until), epoch.0);
+        }
+    }
+
+    fn freeze(&mut self, guest: GuestId, epoch: Epoch) {
+        if let Some(slot) = self.state.slot_of(guest, epoch) {
+            saves::cancel(self.state, self.host.streams(), slot);
+            self.host.guests().freeze(slot);
+        }
+    }
+
+    fn resume(&mut self, guest: GuestId, epoch: Epoch) {
+        if let Some(slot) = self.state.slot_of(guest, epoch) {
+            self.host.guests().resume(slot);
+        }
+    }
+
+    fn renew(&mut self, guest: GuestId, from: Epoch, to: Epoch) {
+        if let Some((slot, copy)) = self.copy_mut(guest, from) {
+            copy.epoch = to;
+            self.host.guests().freeze(slot);
+            self.host.streams().inboxes.cancel_any(slot);
+        }
+    }
+
+    fn destroy(&mut self, guest: GuestId, epoch: Epoch) {
+        self.destroy_guest(guest, epoch);
+    }
+
+    // Migrations, standbys and saves.
+
+    fn send_guest(
+        &mut self,
+        guest: GuestId,
+        epoch: Epoch,
+        id: MigrationId,
+        to: BoardId,
+        at: Destination,
+        downtime: Option<u16>,
+    ) {
+        if let Some((_, copy)) = self.copy_mut(guest, epoch) {
+            copy.migration = Some(PendingMigration {
+                id,
+                to,
+                at,
+                downtime,
+            });
+        }
+    }
+
+    fn abandon_move(&mut self, guest: GuestId, epoch: Epoch, id: MigrationId) {
+        if let Some((slot, copy)) = self.copy_mut(guest, epoch) {
+            copy.migration = copy.migration.filter(|pending| pending.id != id);
+            copy.standby = copy.standby.filter(|pending| pending.id != id);
+            self.host
+                .streams()
+                .inboxes
+                .cancel(slot, StreamId { guest, epoch, id });
+        }
+    }
+
+    fn protect(
+        &mut self,
+        (guest, epoch, id): (GuestId, Epoch, MigrationId),
+        (to, at): (BoardId, Destination),
+        kind: Protection,
+    ) {
+        if let Some((_, copy)) = self.copy_mut(guest, epoch) {
+            copy.standby = Some(PendingStandby { id, to, at, kind });
+        }
+    }
+
+    fn unprotect(&mut self, guest: GuestId, epoch: Epoch, id: MigrationId) {
+        self.abandon_move(guest, epoch, id);
+    }
+
+    fn save(
+        &mut self,
+        guest: GuestId,
+        epoch: Epoch,
+        id: MigrationId,
+        at: Destination,
+    ) -> Option<SaveRefusal> {
+        saves::request(self.state, self.host, StreamId { guest, epoch, id }, at).err()
+    }
+
+    fn brought(&self, guest: GuestId, epoch: Epoch, id: MigrationId) -> RestoreProgress {
+        // A stream is named by the epoch before the handover.
+        let epoch = Epoch(epoch.0 - 1);
+        self.host
+            .streams()
+            .inboxes
+            .arrival_status(StreamId { guest, epoch, id })
+    }
+
+    fn progress(&self, guest: GuestId) -> Option<Progress> {
+        self.host.migrations().progress.of(guest)
+    }
+
+    fn checkpoints(&self) -> BoardCheckpoints {
+        self.host.protections().stats.recent()
+    }
+
+    // Images.
+
+    fn has_image(&self, digest: &Digest) -> bool {
+        self.state.images.find(digest).is_some()
+    }
+
+    fn image_length(&self, digest: &Digest) -> Option<u32> {
+        self.state.images.find(digest).map(|it| it.image.length)
+    }
+
+    fn is_fetched(&self, digest: &Digest) -> bool {
+        self.state.images.is_fetched(digest)
+    }
+
+    fn begin_image(&mut self, digest: &Digest, length: u32) -> bool {
+        self.state.images.begin(digest, length)
+    }
+
+    fn end_image(&mut self, digest: &Digest, is_complete: bool) {
+        match is_complete {
+            true => self.state.images.commit(digest),
+            false => self.state.images.abort(digest),
+        }
+    }
+
+    fn drop_images(&mut self, needs: &dyn Fn(&Digest) -> bool) {
+        self.state.images.retain(needs);
+    }
+
+    // Volumes.
+
+    fn volumes(&self, from: u8) -> Option<DiskVolumes> {
+        self.host.volumes().list(from)
+    }
+
+    fn volume_readiness(&self, cluster: &BoardClusterState, guest: GuestId) -> Readiness {
+        self.host.volumes().readiness(cluster, guest)
+    }
+
+    fn provide_replica(
+        &mut self,
+        cluster: &BoardClusterState,
+        (board, guest): (BoardId, GuestId),
+        provision: Provision,
+    ) -> Result<(), ReplicaObstacle> {
+        self.host
+            .volumes()
+            .provide(cluster, board, guest, provision)
+    }
+
+    fn change_volume(&mut self, request: &VolumeRequest) -> VolumeState {
+        self.host.volumes().start_job(request)
+    }
+
+    fn fill_volume(&mut self, job: u64, (chunk, fragment): (u32, u8), bytes: &[u8]) -> VolumeState {
+        self.host
+            .volumes()
+            .write_fragment(job, chunk, fragment, bytes)
+    }
+
+    fn seek_volume(&mut self, job: u64, chunk: u32) -> VolumeState {
+        self.host.volumes().seek(job, chunk)
+    }
+
+    fn read_volume(&mut self, job: u64, fragment: u8, to: &mut [u8; CHUNK_PIECE]) {
+        self.host.volumes().read_fragment(job, fragment, to);
+    }
+
+    fn compare_volumes(&mut self, guest: GuestId, id: u64, repairs: bool) -> Option<Comparison> {
+        self.host.volumes().compare(guest, id, repairs)
+    }
+
+    fn renewals(&self) -> Resyncs {
+        self.host.volumes().resyncs()
+    }
+
+    fn damage(&self, from: u32) -> DamagePage {
+        self.host.damage().page(from)
+    }
+
+    // Service addresses.
+
+    fn backend_report(&self, service: ServiceId, guest: GuestId) -> Option<BackendReport> {
+        services::report_backend(self.host.net().balancer(), service, self.find(guest)?)
+    }
+
+    fn announcer_report(&self, service: ServiceId) -> Option<AnnouncerReport> {
+        services::report_announcer(self.host.net().balancer(), service)
+    }
+
+    fn learned_addresses(&self, guest: GuestId) -> LearnedAddresses {
+        self.find(guest)
+            .map(services::report_addresses)
+            .unwrap_or_default()
+    }
+
+    fn withdraw_address(&mut self, address: [u8; 4], vlan: Option<u16>) {
+        self.balancer
+            .withdraw(self.host.net().balancer(), address, vlan);
+    }
+
+    // Consoles and suspended guests.
+
+    fn listen(&mut self, guest: GuestId, from: u64, to: &mut [u8]) -> Option<(u64, usize)> {
+        self.host
+            .consoles()
+            .read(self.state.slot_of_any_epoch(guest)?, from, to)
+    }
+
+    fn offer_input(&mut self, guest: GuestId, bytes: &[u8]) -> usize {
+        let slot = self.state.slot_of_any_epoch(guest);
+        slot.map_or(0, |slot| {
+            self.host.guests().offer_input(self.host, slot, bytes)
+        })
+    }
+
+    fn type_in(&mut self, guest: GuestId, bytes: &[u8]) -> bool {
+        let Some(slot) = self.find(guest) else {
+            return false;
+        };
+        for &byte in bytes {
+            // A guest that does not read loses what its FIFO cannot hold, as on a real line.
+            let _ = slot.guest.receive(self.host, byte);
+        }
+        true
+    }
+
+    fn is_asleep(&self, guest: GuestId) -> bool {
+        self.find(guest).is_some_and(|slot| slot.guest.is_asleep())
+    }
+
+    fn wake(&mut self, guest: GuestId) -> bool {
+        self.find(guest)
+            .map(|slot| slot.guest.wake(self.host))
+            .is_some()
+    }
+
+    // Reports.
+
+    fn gear(&self, guest: GuestId, cluster: &BoardClusterState) -> Option<DeviceSpec> {
+        let source = self.state.source_of(cluster, guest)?;
+        Some(device_spec_of(&source.guest))
+    }
+
+    fn cards(&self, guest: GuestId) -> Option<GuestNicCounters> {
+        let slot = self.find(guest)?;
+        let nics = slot.source().guest.nics.iter().zip(slot.ports());
+        let counters =
+            nics.map(|(nic, &port)| nic_counts(nic, self.host.net().port_counters(port)));
+        Some(counters.collect())
+    }
+
+    fn silent(&self) -> SilentGuests {
+        let silent = self.owned_guests().filter_map(|(guest, slot)| {
+            let seconds = self.host.guests().silent_for(self.host, slot.guest.id)?;
+            Some(SilentGuest { guest, seconds })
+        });
+        silent.take(MAX_SILENT).collect()
+    }
+
+    fn health(&mut self) -> Option<BoardHealth> {
+        self.host.info().health()
+    }
+
+    fn full_disks(&self) -> FullDisks {
+        self.full_overlays()
+    }
+
+    fn unstarted(&self, guest: GuestId) -> StartError {
+        self.state.start_error(guest)
+    }
+
+    fn totals(&self) -> Option<Totals> {
+        Some(self.load_totals())
+    }
+
+    fn counts(&self, guest: Option<GuestId>) -> Option<Counts> {
+        match guest {
+            Some(guest) => self.guest_counts(guest),
+            None => Some(self.board_counts()),
+        }
+    }
+}
+
+impl<H: MemberHost> Store for Turn<'_, H> {
+    fn write(&mut self, digest: &Digest, from: u32, bytes: &[u8]) {
+        self.state.images.write(digest, from, bytes);
+    }
+
+    fn pass(&mut self, digest: &Digest, bytes: &[u8]) {
+        self.state.images.update_checksum(digest, bytes);
+    }
+
+    fn read(&self, digest: &Digest, from: u32, to: &mut [u8]) -> bool {
+        self.state.images.read(digest, from, to)
+    }
+}
+
+impl<H: MemberHost> agent::AgentHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
+    fn send(&mut self, to: Destination, frame: &[u8]) {
+        self.batch.send_datagram(to, frame);
+    }
+
+    fn send_stream(&mut self, to: agent::StreamPeer, key: &StreamKey, body: &Body<'_>) {
+        let mut buffer = FrameBuffer::EMPTY;
+        self.batch
+            .send_bulk(to.endpoint(BULK_PORT), key, body, &mut buffer);
+    }
+
+    fn stream_capacity(&mut self, to: agent::StreamPeer) -> usize {
+        self.batch.stream_capacity(to.endpoint(BULK_PORT))
+    }
+
+    fn doubt_link(&mut self, to: Destination) {
+        if let Destination::One(one) = to {
+            self.host.net().report_link_loss(one.address);
+        }
+    }
+
+    fn persist(&mut self, position: Journal, record: &[u8]) {
+        self.host.journal().write(position, record);
+    }
+
+    fn persisted(&mut self) -> Result<u32, JournalLost> {
+        self.host.journal().progress()
+    }
+
+    fn card(&mut self, step: CardStep, digest: &Digest, seal: &Seal) -> CardState {
+        let state = &self.state;
+        self.host.upgrade().step(step, digest, || {
+            let mut keys = state.keys.iter().flatten();
+            let key = keys.find(|key| key.cluster == seal.cluster)?;
+            let image = state.images.find(digest)?.clone();
+            Some(SealedImage::new(image, *key, *seal))
+        })
+    }
+
+    fn read_log(&self, from: u64, to: &mut [u8]) -> LogRange {
+        self.host.remote_log().read(from, to)
+    }
+
+    fn alert(&self, index: u8) -> Option<Alert> {
+        self.host.remote_log().alert(index)
+    }
+
+    fn image(&self) -> u64 {
+        self.host.info().image_id()
+    }
+}

@@ -1,0 +1,277 @@
+//! The loop that drives the cluster agent.
+//!
+//! The housekeeping core gives the agent a *turn* whenever a datagram or an event is waiting, or its deadline has
+//! passed. EL2's timer interrupts a running guest for that. All other work at EL2 is cut into short steps, so a
+//! heartbeat is never late by more than one of them.
+
+use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use cluster_proto::agent::images::StreamRings;
+use cluster_proto::ids::{Micros, Span};
+use cluster_proto::node::Path;
+use cluster_proto::package::Package;
+use cluster_proto::service::time::Source;
+use cluster_proto::state::types::Reason;
+use el2_hyp::host::Network as _;
+use el2_hyp::lock::Mutex;
+use el2_hyp::machine::Version;
+
+use super::addresses::AddressSync;
+use super::host::{BoardInfo as _, MemberHost};
+use super::image_inbox::ImageInbox;
+use super::services::BalancerSync;
+use super::state::AgentState;
+use super::status::{self, LoggedStatus};
+use super::turn::Turn;
+use super::{arrivals, departures, join, standbys};
+use crate::limits::{BoardAgent, MAX_BOARD_GUESTS};
+use crate::net::datagram::FRAME_BYTES;
+use crate::time::{self, AT_ONCE, AtomicTicks, Ticks, now_micros};
+use crate::volumes::{Replication as _, VolumeManager as _};
+use crate::wall_clock::TimeSample;
+
+/// The most datagrams that one turn takes from each network, so that a flood cannot starve the core's vCPUs.
+const DATAGRAMS_PER_TURN: usize = 32;
+/// The protocol version since which boards can run version 3 of the guest machine.
+const MACHINE_V3_SINCE: u8 = 6;
+
+/// The board's membership in a cluster. It is far too large for a stack.
+// The fields that every pass of the core loop reads come first, at short offsets.
+#[repr(C)]
+pub struct Member {
+    has_joined: AtomicBool,
+    due: AtomicTicks,
+    /// The instructions that all turns have taken, on cores that count them.
+    instructions: AtomicU64,
+    image_inbox: ImageInbox,
+    locked: Mutex<Locked>,
+}
+
+struct Locked {
+    agent: BoardAgent,
+    state: AgentState,
+    addresses: AddressSync,
+    balancer: BalancerSync,
+    logged: LoggedStatus,
+    /// The longest that a deadline was overrun since the status was last logged.
+    worst_delay: Span,
+}
+
+impl Default for Member {
+    fn default() -> Self {
+        const { Self::new() }
+    }
+}
+
+impl Member {
+    /// A board that has not joined a cluster.
+    pub const fn new() -> Self {
+        Self {
+            has_joined: AtomicBool::new(false),
+            due: AtomicTicks::new(Ticks::NEVER),
+            instructions: AtomicU64::new(0),
+            image_inbox: ImageInbox::new(),
+            locked: Mutex::new(Locked {
+                agent: BoardAgent::new(),
+                state: AgentState::new(),
+                addresses: AddressSync::NEW,
+                balancer: BalancerSync::NEW,
+                logged: LoggedStatus::NONE,
+                worst_delay: Span(0),
+            }),
+        }
+    }
+
+    /// Joins the cluster that the package describes, or logs why that is impossible. All cores must be online.
+    /// `rings` is the memory for the streams that carry images.
+    #[inline(never)]
+    pub fn join(
+        &self,
+        host: &impl MemberHost,
+        package: &Package<'static>,
+        rings: &'static mut StreamRings,
+    ) {
+        let Locked { agent, state, .. } = &mut *self.locked.lock();
+        let Some(setup) = join::boot_agent(agent, host, package) else {
+            return;
+        };
+        agent.enable_image_streams(rings);
+        state.begin(package, setup.key, setup.former_key);
+        host.wall_clock().follow_cluster();
+        host.net().join_cluster();
+        self.has_joined.store(true, Ordering::Relaxed);
+        self.due.store(AT_ONCE, Ordering::Release);
+    }
+
+    /// Whether a cluster decides over this board's guests.
+    #[inline]
+    pub fn has_joined(&self) -> bool {
+        self.has_joined.load(Ordering::Relaxed)
+    }
+
+    /// Queues an unauthenticated datagram of an image stream for the next turn.
+    #[inline]
+    pub(crate) fn receive_image_frame(&self, datagram: &[u8]) {
+        self.image_inbox.push(datagram);
+    }
+
+    #[inline]
+    pub(crate) fn next_due(&self) -> Ticks {
+        self.due
+            .load(Ordering::Relaxed)
+            .min(self.image_inbox.next_due())
+    }
+
+    #[inline]
+    pub(crate) fn is_due(&self, host: &impl MemberHost) -> bool {
+        host.guests().has_event()
+            || host.journal().has_progress()
+            || !host.streams().events.is_empty()
+            || !host.streams().pending.is_empty()
+            || self.next_due() <= time::now()
+            || host.net().has_datagram()
+    }
+
+    /// Gives the agent a turn. No lock may be held.
+    #[inline(never)]
+    pub(crate) fn poll(&self, host: &impl MemberHost) {
+        let before = host.info().instructions();
+        let deadline = self.locked.lock().take_turn(host, &self.image_inbox);
+        self.due.store(time::ticks_at(deadline), Ordering::Relaxed);
+        if let Some((before, after)) = before.zip(host.info().instructions()) {
+            self.instructions
+                .fetch_add(after.wrapping_sub(before).into(), Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn log_status(&self) {
+        if self.has_joined() {
+            let Locked {
+                agent, worst_delay, ..
+            } = &mut *self.locked.lock();
+            status::log_counters(
+                agent,
+                *worst_delay,
+                self.instructions.load(Ordering::Relaxed),
+            );
+            *worst_delay = Span(0);
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn inspect<R>(&self, read: impl FnOnce(&BoardAgent) -> R) -> R {
+        read(&self.locked.lock().agent)
+    }
+}
+
+impl Locked {
+    /// Returns when the next turn is due.
+    fn take_turn(&mut self, host: &impl MemberHost, image_inbox: &ImageInbox) -> Micros {
+        let (agent, net) = (&mut self.agent, host.net());
+        let batch = net.batch(host);
+        let turn = &mut Turn {
+            state: &mut self.state,
+            balancer: &mut self.balancer,
+            host,
+            batch: &batch,
+        };
+
+        // Inputs come before timeouts, so that a heartbeat which is already waiting does not count as missed.
+        if let Some(sample) = net.take_time() {
+            agent.set_time(sample.at, Source::Ntp, sample.unix_ms);
+        }
+        receive_datagrams(agent, turn);
+        image_inbox.drain(|frame| agent.receive_stream(now_micros(), frame, turn));
+        arrivals::answer_pending(agent, turn, host);
+        while let Some(event) = turn.take_event() {
+            agent.local(now_micros(), event, turn);
+        }
+        self.worst_delay = self.worst_delay.max(now_micros().since(agent.deadline()));
+        if agent.deadline() <= now_micros() || host.journal().has_progress() {
+            agent.tick(now_micros(), turn);
+            // A new guest must be able to migrate to every board, including those that have not been upgraded yet.
+            let is_v3_common = agent.node().common_version() >= MACHINE_V3_SINCE;
+            turn.state.machine = if is_v3_common {
+                Version::V3
+            } else {
+                Version::V2
+            };
+        }
+
+        // Bring the rest of the board in line with what the agent now knows.
+        if let Some(time) = agent.time_of_day(now_micros()) {
+            host.wall_clock().set(TimeSample {
+                at: now_micros(),
+                unix_ms: time.unix_ms,
+            });
+        }
+        reconcile_streams(agent, turn.state, host);
+        turn.apply_cpu_shares(agent.node().cluster_state());
+        reconcile_volumes(agent, turn);
+        if let Some(package) = &self.state.package
+            && let Some(reserved) = self.addresses.poll(agent, package)
+        {
+            net.reserve_addresses(reserved);
+        }
+        self.balancer.poll(agent, &self.state, host, &batch);
+        if net.has_link() {
+            net.set_link_peers(agent.linked());
+        }
+
+        // Start the I/O that this turn has queued.
+        batch.finish();
+        host.journal().poll();
+        host.upgrade().poll();
+        host.volumes().poll_job();
+        self.logged.update(agent, host);
+        self.balancer
+            .deadline()
+            .into_iter()
+            .fold(agent.deadline(), Ord::min)
+    }
+}
+
+/// Alternates between the main network and the boards' private link, so that a flood on one does not block the other.
+fn receive_datagrams(agent: &mut BoardAgent, turn: &mut Turn<'_, impl MemberHost>) {
+    let net = turn.host.net();
+    let paths = &[Path::Network, Path::Link][..1 + usize::from(net.has_link())];
+    let mut buffer = [0; FRAME_BYTES];
+    for _ in 0..DATAGRAMS_PER_TURN {
+        let mut is_drained = true;
+        for &path in paths {
+            if let Some((from, length)) = net.next_datagram(path, &mut buffer) {
+                agent.receive_by(path, now_micros(), from, &buffer[..length], turn);
+                is_drained = false;
+            }
+        }
+        if is_drained {
+            break;
+        }
+    }
+}
+
+/// Starts and ends the migrations and checkpoint streams that the cluster has decided on.
+fn reconcile_streams(agent: &BoardAgent, state: &mut AgentState, host: &impl MemberHost) {
+    if !agent.node().keeps_former_key() && state.retire_former_key() {
+        // Checkpoint streams never end by themselves, so they would use the old key for ever.
+        (0..MAX_BOARD_GUESTS).for_each(|slot| standbys::replace(host.streams(), slot));
+    }
+    arrivals::resume_committed(state, host);
+    departures::start_pending(state, host, agent.node().era());
+    standbys::start_pending(state, host, agent.node().era());
+    arrivals::drop_stale(state, host, agent);
+}
+
+/// Passes the committed in-sync sets to replication, and its proposals to the cluster.
+fn reconcile_volumes(agent: &mut BoardAgent, turn: &mut Turn<'_, impl MemberHost>) {
+    let volumes = turn.host.volumes();
+    if let Some(secret) = &turn.state.secret {
+        volumes.reconcile(agent, secret, &|guest| turn.state.slot_of_any_epoch(guest));
+    }
+    volumes.proposals(|guest, epoch, change| {
+        agent.request_in_sync_set(now_micros(), (guest, epoch), change, turn)
+    });
+    while let Some(slot) = volumes.take_failed_guest() {
+        turn.fail_guest(slot, Reason::OldVolumes);
+    }
+}

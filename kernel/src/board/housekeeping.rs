@@ -1,0 +1,116 @@
+//! What one core does for the whole board, beside its vCPUs: it polls the devices, the guests' timers and the agent.
+//!
+//! An interrupt handler only marks its part as due. The work is done here, with no lock held, so a part may call any
+//! other.
+
+use el2_hyp::device::virtio::block::disk::Tag;
+use platform::disk::Failure;
+
+use super::core::Core;
+use super::parts::Platform;
+use crate::disk::{BoardDisk, BoardIo, Completion, Requester};
+use crate::net::Network;
+use crate::time::{self, Ticks};
+use crate::volumes::{Replication as _, VolumeManager as _};
+
+impl<P: Platform> Core<P> {
+    /// The earliest deadline of any part.
+    pub(super) fn housekeeping_due(&self) -> Ticks {
+        let board = self.board();
+        board
+            .network
+            .get()
+            .map_or(Ticks::NEVER, Network::next_due)
+            .min(board.disk.get().map_or(Ticks::NEVER, BoardDisk::next_due))
+            .min(self.platform.volumes().next_due())
+            .min(board.guests.next_due())
+            .min(self.platform.next_due())
+            .min(board.member.next_due())
+            .min(board.console.next_due())
+    }
+
+    #[inline(always)]
+    pub(super) fn do_housekeeping(&self) {
+        if self.is_housekeeper() {
+            self.poll_parts();
+        }
+    }
+
+    /// Devices come first, so that the agent sees their results in the same pass. The console is left to the core
+    /// loop, which serves it with no vCPU loaded.
+    fn poll_parts(&self) {
+        let board = self.board();
+        if let Some(disk) = board.disk.get()
+            && disk.is_due()
+        {
+            self.poll_disk(disk);
+        }
+        let net = board.net();
+        if net.is_due() {
+            net.poll(self);
+        }
+        self.platform.volumes().poll(self);
+        let now = time::now();
+        if board.guests.next_due() <= now {
+            board.guests.poll(self);
+        }
+        if self.platform.next_due() <= now {
+            self.platform.poll();
+        }
+        if board.member.has_joined() {
+            if board.member.is_due(self) {
+                board.member.poll(self);
+            }
+        } else if board.standalone.is_due(self) {
+            board.standalone.poll(self);
+        }
+    }
+
+    /// Delivers the disk's completions, and resumes those who wait for space in its queue.
+    fn poll_disk(&self, disk: &BoardDisk<P::Disk>) {
+        let (board, volumes) = (self.board(), self.platform.volumes());
+        if disk
+            .poll(|requester, completions| self.deliver(requester, completions))
+            .is_ok()
+        {
+            // These two come first: each needs only one entry of the queue, and the guests would take all.
+            board.journal.poll();
+            volumes.poll_job();
+            board
+                .guests
+                .all()
+                .for_each(|slot| slot.guest.resume_disks(self));
+        } else {
+            volumes.complete_job_io(Err(Failure::Medium));
+            board.journal.lose_disk();
+            board
+                .guests
+                .all()
+                .for_each(|slot| slot.guest.lose_disk(self));
+            volumes.lose_disk();
+        }
+    }
+
+    fn deliver(&self, requester: Requester, completions: &[Completion]) {
+        let (board, volumes) = (self.board(), self.platform.volumes());
+        // Each of the board's own users has one request in flight at most.
+        let result = completions[0].result;
+        match requester {
+            Requester::Guest { guest, device } => {
+                if let Some(slot) = board.guests.find(guest) {
+                    let results = completions
+                        .iter()
+                        .map(|done| (Tag(done.id()), done.result.is_ok()));
+                    slot.guest.complete(self, device, results);
+                }
+            }
+            Requester::Replica(group, io) => completions
+                .iter()
+                .for_each(|done| volumes.complete(group, io, done)),
+            Requester::Board(BoardIo::Journal) => board.journal.complete(result),
+            Requester::Board(BoardIo::Upgrade) => board.upgrade.complete(result),
+            Requester::Board(BoardIo::VolumeJob) => volumes.complete_job_io(result),
+            Requester::Board(BoardIo::Checksums) => volumes.complete_checksum_io(result),
+        }
+    }
+}

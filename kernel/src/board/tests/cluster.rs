@@ -1,0 +1,284 @@
+//! Boards on one Ethernet segment, with an operator's tool and a client that records what the guests send.
+
+use std::collections::VecDeque;
+
+use cluster_proto::agent::peers::{Destination, Endpoint};
+use cluster_proto::client::{Client, Question, Reply};
+use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::manifest::Guest;
+use cluster_proto::node::FrameKey;
+use cluster_proto::state::types::{Operation, Outcome};
+use cluster_proto::wire::auth::ClusterKey;
+use el2_hyp::arch::model;
+
+use super::hardware::TestBoard;
+use crate::limits::BoardClusterState;
+use crate::net::datagram::{self, FrameBuffer, LocalAddress, PORT};
+use crate::testing::{FakeDisk, package, program};
+use crate::time::{self, AT_ONCE, Ticks, now_micros};
+
+/// The shortest step of the clock, which is also the network's latency.
+const MIN_STEP_US: u64 = 50;
+/// The longest step. A waiting guest checks its clock once in each step.
+const MAX_STEP_US: u64 = 1_000;
+/// How long [`Cluster::run_until`] waits, in virtual time.
+const TIMEOUT_US: u64 = 30_000_000;
+pub const TOOL: LocalAddress = LocalAddress {
+    mac: [2, 0, 0, 0, 1, 2],
+    address: [10, 7, 0, 200],
+};
+
+/// A frame on its way to one receiver. `None` stands for the tool and the client.
+pub struct Hop<'a> {
+    pub from: Option<usize>,
+    pub to: Option<usize>,
+    pub frame: &'a [u8],
+}
+
+/// A number that the client has received from a [counting guest](program::COUNTER).
+#[derive(Clone, Copy, Debug)]
+pub struct Received {
+    pub number: u64,
+    pub board: usize,
+    pub at_us: u64,
+}
+
+pub struct Cluster {
+    pub boards: Vec<TestBoard>,
+    pub received: Vec<Received>,
+    /// Decides which frames are lost.
+    pub drops: Box<dyn FnMut(&Hop<'_>) -> bool>,
+    pub tool: Client<ClusterKey>,
+    /// The frames that have reached the tool, and those that it sends in the next step.
+    pub to_tool: VecDeque<Vec<u8>>,
+    pub from_tool: Vec<Vec<u8>>,
+    archives: Vec<&'static [u8]>,
+}
+
+impl Cluster {
+    /// Boots boards without disks, and waits until all guests run. A single board is standalone.
+    pub fn start(boards: u8, guests: &[Guest]) -> Self {
+        Self::start_with(boards, guests, || None)
+    }
+
+    pub fn start_with(boards: u8, guests: &[Guest], disk: fn() -> Option<FakeDisk>) -> Self {
+        let mut cluster = Self::boot(
+            (0..boards)
+                .map(|board| package::archive(board, boards, guests))
+                .collect(),
+            disk,
+        );
+        cluster.run_until("all guests run", |cluster| {
+            guests
+                .iter()
+                .all(|guest| cluster.owner(guest.name.as_str()).is_some())
+        });
+        cluster
+    }
+
+    /// Boots a board from each package.
+    pub fn boot(archives: Vec<Vec<u8>>, disk: fn() -> Option<FakeDisk>) -> Self {
+        model::set_guest(program::run);
+        let archives = Vec::from_iter(archives.into_iter().map(|archive| &*archive.leak()));
+        let key = FrameKey::new(package::KEY, package::CLUSTER);
+        let everyone = BoardSet((1 << archives.len()) - 1);
+        Self {
+            boards: (0..)
+                .zip(&archives)
+                .map(|(number, archive)| TestBoard::boot(number, archive, disk()))
+                .collect(),
+            received: Vec::new(),
+            drops: Box::new(|_| false),
+            tool: Client::new(
+                ClusterKey::new(&key.key),
+                &key.key,
+                key.cluster,
+                everyone,
+                1,
+            ),
+            to_tool: VecDeque::new(),
+            from_tool: Vec::new(),
+            archives,
+        }
+    }
+
+    /// Power-cycles a board. It keeps only what it had flushed to its disk.
+    pub fn reboot(&mut self, board: usize) {
+        self.boards[board].kill();
+        self.boards[board] = TestBoard::boot(
+            board as u8,
+            self.archives[board],
+            self.boards[board].disk.clone(),
+        );
+    }
+
+    /// Cuts a board off from the other boards. The client still hears it, and so would notice a second copy of a guest.
+    pub fn isolate(&mut self, board: usize) {
+        self.drops = Box::new(move |hop| {
+            hop.from
+                .zip(hop.to)
+                .is_some_and(|(from, to)| from == board || to == board)
+        });
+    }
+
+    pub fn heal(&mut self) {
+        self.drops = Box::new(|_| false);
+    }
+
+    /// The board that runs a guest.
+    pub fn owner(&self, guest: &str) -> Option<usize> {
+        self.boards.iter().position(|board| board.runs(guest))
+    }
+
+    /// Reads one board's copy of the cluster state.
+    pub fn state<R>(&self, board: usize, read: impl FnOnce(&BoardClusterState) -> R) -> R {
+        self.boards[board]
+            .parts
+            .member
+            .inspect(|agent| read(agent.node().cluster_state()))
+    }
+
+    /// The boards that the client has heard from, in order, without repetitions.
+    pub fn senders(&self) -> Vec<usize> {
+        self.received
+            .chunk_by(|a, b| a.board == b.board)
+            .map(|run| run[0].board)
+            .collect()
+    }
+
+    /// How often the client has seen the count start.
+    pub fn boots(&self) -> usize {
+        self.received.chunk_by(|a, b| a.number < b.number).count()
+    }
+
+    /// The longest time for which the client has heard nothing.
+    pub fn longest_gap_ms(&self) -> u64 {
+        self.received
+            .windows(2)
+            .map(|pair| pair[1].at_us - pair[0].at_us)
+            .max()
+            .unwrap()
+            / 1_000
+    }
+
+    /// Sends a command as the tool does, and waits for the cluster's answer.
+    pub fn submit(&mut self, operation: Operation) -> Outcome {
+        self.tool.ask(
+            now_micros(),
+            Question::Order(operation),
+            &mut sender(&mut self.from_tool),
+        );
+        loop {
+            self.step();
+            let send = &mut sender(&mut self.from_tool);
+            while let Some(frame) = self.to_tool.pop_front() {
+                if let Some((_, bytes)) = datagram::read(&frame, TOOL, PORT)
+                    && let Some(Reply::Outcome(_, outcome)) =
+                        self.tool.receive(now_micros(), bytes, send)
+                {
+                    return outcome;
+                }
+            }
+            self.tool
+                .tick(now_micros(), send)
+                .expect("the cluster answers");
+        }
+    }
+
+    pub fn run_ms(&mut self, milliseconds: u64) {
+        let end = time::after_us(milliseconds * 1_000);
+        while time::now() < end {
+            self.step();
+        }
+    }
+
+    #[track_caller]
+    pub fn run_until(&mut self, what: &str, is_reached: impl Fn(&Self) -> bool) {
+        let end = time::after_us(TIMEOUT_US);
+        while !is_reached(self) {
+            assert!(time::now() < end, "timed out waiting until {what}");
+            self.step();
+        }
+    }
+
+    /// Runs each board once, delivers their frames, and advances the clock to the next deadline.
+    pub fn step(&mut self) {
+        let mut frames = Vec::from_iter(self.from_tool.drain(..).map(|frame| (None, frame)));
+        let mut due = Ticks::NEVER;
+        for (number, board) in self
+            .boards
+            .iter_mut()
+            .enumerate()
+            .filter(|(_, board)| board.is_on())
+        {
+            due = due.min(board.step());
+            for frame in board.nic.take_sent() {
+                frames.push((Some(number), frame));
+                // The transmit ring has space again.
+                board.parts.net().interrupt();
+            }
+        }
+        for (from, frame) in &frames {
+            due = AT_ONCE;
+            for to in (0..self.boards.len())
+                .map(Some)
+                .chain([None])
+                .filter(|to| to != from)
+            {
+                self.deliver(&Hop {
+                    from: *from,
+                    to,
+                    frame,
+                });
+            }
+        }
+        model::pass(
+            due.since(time::now())
+                .clamp(time::ticks(MIN_STEP_US), time::ticks(MAX_STEP_US))
+                .0,
+        );
+    }
+
+    fn deliver(&mut self, hop: &Hop<'_>) {
+        let number = program::number_in(hop.frame);
+        let is_multicast = hop.frame[0] & 1 != 0;
+        let is_addressed = match hop.to {
+            Some(board) => is_multicast || hop.frame.starts_with(&package::board_mac(board as u8)),
+            None => number.is_some() || hop.frame.starts_with(&TOOL.mac),
+        };
+        if !is_addressed || (self.drops)(hop) {
+            return;
+        }
+        match (hop.to, number.zip(hop.from)) {
+            (Some(board), _) => {
+                self.boards[board].nic.inject(hop.frame);
+                self.boards[board].parts.net().interrupt();
+            }
+            (None, Some((number, board))) => self.received.push(Received {
+                number,
+                board,
+                at_us: now_micros().0,
+            }),
+            (None, None) => self.to_tool.push_back(hop.frame.to_vec()),
+        }
+    }
+}
+
+/// A datagram from the tool to a board, between the same port on both.
+pub fn tool_frame(board: BoardId, port: u16, bytes: &[u8]) -> Vec<u8> {
+    let to = Endpoint {
+        address: package::board_address(board.0),
+        port,
+        station: package::board_mac(board.0),
+    };
+    let mut buffer = FrameBuffer::EMPTY;
+    let frame = datagram::write(Destination::One(to), port, TOOL, &mut buffer, |payload| {
+        payload[..bytes.len()].copy_from_slice(bytes);
+        bytes.len()
+    });
+    frame.to_vec()
+}
+
+pub fn sender(frames: &mut Vec<Vec<u8>>) -> impl FnMut(BoardId, &[u8]) {
+    |board, bytes| frames.push(tool_frame(board, PORT, bytes))
+}

@@ -1,0 +1,270 @@
+//! A board with one model core, and a fake UART, NIC and disk.
+
+use std::cell::Cell;
+
+use cluster_proto::bulk::Chunk;
+use cluster_proto::service::health::BoardHealth;
+use el2_hyp::guest::Guest;
+use el2_hyp::host::{Host as _, HostInterrupt};
+use spin::Once;
+
+use super::volumes::NoVolumes;
+use crate::agent::{BoardInfo, is_for_member};
+use crate::board::work::Work;
+use crate::board::{Board, Core, CoreState, NoProbe, Platform};
+use crate::disk::BoardDisk;
+use crate::net::{Addresses, Network};
+use crate::testing::machine::Machine;
+use crate::testing::{FakeDisk, FakeNic, FakeUart, TestHost, advance_us, package};
+use crate::time::{self, AT_ONCE, Ticks};
+use crate::upgrade::{BootControl, Upgrade};
+
+/// The key that starts a console command.
+const ESCAPE: u8 = 0x1d;
+
+pub struct TestBoard {
+    pub core: Core<ModelCore>,
+    pub parts: &'static Board<ModelCore>,
+    pub machine: &'static Machine,
+    pub uart: FakeUart,
+    pub nic: FakeNic,
+    pub disk: Option<FakeDisk>,
+    /// The core executes nothing, while frames for it pile up.
+    pub is_hung: bool,
+    work: Option<Work<ModelCore>>,
+}
+
+fn leak<T>(value: T) -> &'static T {
+    Box::leak(Box::new(value))
+}
+
+fn part<T: Default>() -> &'static T {
+    Box::leak(Box::default())
+}
+
+impl TestBoard {
+    /// Takes the same steps as the image's `kernel_main`.
+    pub fn boot(number: u8, archive: &'static [u8], disk: Option<FakeDisk>) -> Self {
+        let machine = Machine::new(&format!("board {number}"));
+        machine.select();
+        let parts = leak(Board::<ModelCore> {
+            cores: part(),
+            console: part(),
+            log: part(),
+            led: part(),
+            wall_clock: part(),
+            guests: part(),
+            network: part(),
+            disk: leak(
+                disk.as_ref()
+                    .map(FakeDisk::open)
+                    .map_or_else(Once::new, Once::initialized),
+            ),
+            journal: part(),
+            upgrade: leak(Upgrade::new(NoLoader)),
+            damage: part(),
+            streams: part(),
+            migrations: part(),
+            protections: part(),
+            tasks: part(),
+            member: part(),
+            standalone: part(),
+        });
+        machine
+            .on_reschedule
+            .get_or_init(|| Box::new(|| parts.cores[0].request_reschedule()));
+        let core = Core::new(ModelCore {
+            parts,
+            started_at: time::now(),
+            is_on: Cell::new(true),
+        });
+        let (uart, nic) = (
+            FakeUart::default(),
+            FakeNic::new(package::board_mac(number)),
+        );
+        parts.console.attach(uart.clone(), "");
+        let package = parts.read_package(archive);
+        let addresses = Addresses {
+            mac: None,
+            ipv4: package.as_ref().and_then(|package| package.board().address),
+            member: package.as_ref().is_some_and(is_for_member),
+        };
+        parts
+            .network
+            .call_once(|| Network::new(Some(nic.parts()), None, addresses, part()));
+        parts.guests.initialise(TestHost::HARDWARE);
+        match &package {
+            Some(package) if addresses.member => {
+                parts
+                    .member
+                    .join(&core, package, Box::leak(Box::new([Chunk::EMPTY; _])))
+            }
+            Some(package) => parts.standalone.start_package(&core, package),
+            None => {}
+        }
+        parts.guests.run_queue().start();
+        Self {
+            core,
+            parts,
+            machine,
+            uart,
+            nic,
+            disk,
+            is_hung: false,
+            work: None,
+        }
+    }
+
+    /// Runs one pass of the core loop, and returns when the next one is due.
+    pub fn step(&mut self) -> Ticks {
+        if self.is_hung {
+            return Ticks::NEVER;
+        }
+        self.machine.select();
+        // The fake disk completes a request whenever it is asked.
+        self.parts
+            .disk
+            .get()
+            .into_iter()
+            .for_each(BoardDisk::interrupt);
+        self.core.run_once(&mut self.work);
+        let is_busy = self.work.is_some() || self.core.has_work() || self.core.is_asked();
+        if is_busy {
+            AT_ONCE
+        } else {
+            self.core.next_due()
+        }
+    }
+
+    pub fn is_on(&self) -> bool {
+        self.core.platform.is_on.get()
+    }
+
+    /// Cuts the power.
+    pub fn kill(&self) {
+        self.core.platform.power_off();
+        self.disk.iter().for_each(FakeDisk::cut_power);
+    }
+
+    pub fn type_keys(&self, keys: &[u8]) {
+        self.uart.type_keys(keys);
+        self.parts.cores[0].request_console();
+    }
+
+    /// Types the escape key, and then `keys`.
+    pub fn command(&self, keys: &str) {
+        self.type_keys(&[ESCAPE]);
+        self.type_keys(keys.as_bytes());
+    }
+
+    /// How often the board has logged `text` since it booted.
+    pub fn logged(&self, text: &str) -> usize {
+        self.machine.log.borrow().matches(text).count()
+    }
+
+    /// Whether a guest of that name is running here, and is not frozen.
+    pub fn runs(&self, name: &str) -> bool {
+        let guests = self.parts.guests;
+        let mut copies = guests
+            .all()
+            .filter(|slot| slot.guest.name == name)
+            .map(|slot| slot.guest.id);
+        self.is_on() && copies.any(|id| guests.is_running(id) && !guests.is_frozen(id))
+    }
+
+    pub fn free_frames(&self) -> usize {
+        self.machine.select();
+        crate::memory::free_frames()
+    }
+}
+
+impl Drop for TestBoard {
+    /// Unfinished work returns its memory to the selected machine.
+    fn drop(&mut self) {
+        self.machine.select();
+    }
+}
+
+pub struct ModelCore {
+    parts: &'static Board<Self>,
+    started_at: Ticks,
+    is_on: Cell<bool>,
+}
+
+/// Tests raise interrupts by calling the parts, and the core never sleeps.
+impl Platform for ModelCore {
+    type Uart = FakeUart;
+    type Nic = FakeNic;
+    type Disk = FakeDisk;
+    type Volumes = NoVolumes;
+    type Boot = NoLoader;
+    type Probe = NoProbe;
+
+    fn board(&self) -> &'static Board<Self> {
+        self.parts
+    }
+    fn volumes(&self) -> NoVolumes {
+        NoVolumes
+    }
+    fn core(&self) -> u8 {
+        0
+    }
+    fn state(&self) -> &CoreState {
+        &self.parts.cores[0]
+    }
+    fn interrupt(&self, _: impl Fn() + Copy) -> HostInterrupt {
+        HostInterrupt::Other
+    }
+    fn end_console_interrupt(&self) {}
+    fn activate(&self, _: u32) {}
+    fn deactivate(&self, _: u32) {}
+    fn kick(&self, _: u8) {}
+    fn wait_for_interrupt(&self) {}
+    fn track_timer_of(&self, _: Option<&Guest>) {}
+
+    /// The core loop asks after each step of work. Charging a little time here makes its slices end.
+    fn next_due(&self) -> Ticks {
+        advance_us(2);
+        Ticks::NEVER
+    }
+
+    fn poll(&self) {}
+    fn power_off(&self) {
+        self.is_on.set(false);
+    }
+    fn reboot(&self) {
+        self.power_off();
+    }
+    fn log_status(&self, log_parts: impl FnOnce()) {
+        log_parts();
+    }
+}
+
+impl BoardInfo for ModelCore {
+    fn image_id(&self) -> u64 {
+        1
+    }
+    fn started_at(&self) -> Ticks {
+        self.started_at
+    }
+    fn has_entropy(&self) -> bool {
+        true
+    }
+    fn health(&self) -> Option<BoardHealth> {
+        None
+    }
+    fn instructions(&self) -> Option<u32> {
+        None
+    }
+}
+
+pub struct NoLoader;
+
+impl BootControl for NoLoader {
+    fn request_trial_boot(&self) -> bool {
+        false
+    }
+    fn restart(&self) {
+        unreachable!("test boards have no boot partitions")
+    }
+}

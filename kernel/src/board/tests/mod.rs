@@ -1,0 +1,11 @@
+//! Whole boards on the host: the code that ships, from the core loop down to the switch and the cluster agent.
+//!
+//! Only the hardware is fake (`hardware`, `volumes`). `cluster` connects boards and runs them under virtual time. A
+//! failed test prints the logs of all its boards.
+
+mod cluster;
+mod failover;
+mod hardware;
+mod packages;
+mod standalone;
+mod volumes;
