@@ -1,4 +1,26 @@
-//! What a board does with its guests, devices and cluster. The image (`kernel/image`) supplies the hardware.
+//! Everything that a board does, without its hardware.
+//!
+//! This library joins three crates that do not know each other: `el2_hyp` (virtual machines), `cluster_proto` (the
+//! cluster protocol) and `platform` (drivers). The image in `kernel/image` boots a real board and runs the library on
+//! it. The tests run the same code on any machine, several boards at a time, under virtual time.
+//!
+//! - Each part is a struct that owns its state. There are no statics and no device addresses here.
+//! - A module imports only from its own layer and from lower ones, which the table lists first. A part that has
+//!   to call upwards declares a *host trait*, which [`board::Core`] implements.
+//! - Nothing blocks. A part has a `poll` method and a deadline, and long work is cut into steps.
+//!
+//! | layer | modules |
+//! |---|---|
+//! | the machine | [`limits`], [`time`], [`frame_pool`], [`system`], [`memory`], [`cores`], [`random`], [`log`] |
+//! | simple parts | [`console`], [`run_queue`], [`images`], [`wall_clock`], [`led`], [`health`], [`damage`] |
+//! | the guests' lifecycle | [`guests`] |
+//! | I/O | [`net`], [`disk`], [`journal`], [`upgrade`], [`volumes`] |
+//! | copying running guests | [`stream`], [`migration`], [`protection`], [`tasks`] |
+//! | who decides | [`agent`] in a cluster; otherwise [`standalone`] and [`rehearsal`] |
+//! | the core loop and all wiring | [`board`] |
+//!
+//! Start with [`board`] and [`guests`]. Then [`agent`] explains a failover, [`protection`] a checkpoint, and [`disk`] a
+//! guest's write.
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;

@@ -19,13 +19,13 @@ pub struct Interrupts {
     pub el2_timer: IntId,
     /// The virtual CPU interface's maintenance.
     pub maintenance: IntId,
-    /// What the counter has, and guests have to know.
+    /// The counter's errata, which guests have to know, too.
     pub timer_errata: [Option<&'static str>; TIMER_ERRATA.len()],
     /// The console line's.
     pub console: Option<Interrupt>,
-    /// The controller is of the kind that QEMU has forget lines: see [`crate::hardware`].
+    /// This is a GICv2, whose model in QEMU can miss a pending timer. See [`crate::hardware`].
     pub forgets_lines: bool,
-    /// The virtual timer misses its time for guests that are older than the board: see there, too.
+    /// The virtual timer does not fire for a guest whose counter is ahead of the board's.
     pub misses_when_ahead: bool,
 }
 

@@ -1,29 +1,13 @@
-//! The image: it boots the board, owns EL2, wires the parts together and runs for ever.
+//! The bootable image: it takes over EL2, finds the hardware, and runs the [`kernel`] library on every core.
 //!
 //! It decides nothing about guests or clusters. In reading order:
-//! - [`boot`]: from the loader's jump to [`kernel_main`]. - [`memory`]: EL2's map, heap and frames.
-//! - [`console`]: the board's line, shared with its guests. - [`fault`]: when EL2 itself fails.
-//! - [`smp`], [`spectre`]: the cores.
-//! - [`interrupts`], [`percore`], [`run_queue`]: what they share.
-//! - [`power`]: the switch and the watchdog.
-//! - [`health`]: clock and temperature.
-//! - [`led`]: how the board is, for who stands before it.
-//! - [`random`]: random numbers.
-//! - [`clock`], [`wall_clock`]: the time.
-//! - [`usage`]: who has what of the cores.
-//! - [`host`]: the board as its guests need it.
-//! - [`guests`], [`assemble`], [`loader`]: guests from the boot package, with their devices, into memory.
-//! - [`migration`]: guests move while they run.
-//! - [`protection`]: they outlive their board.
-//! - [`standalone`]: what becomes of guests when no cluster decides.
-//! - [`devices`], [`net`], [`disk`]: the board's own card and disk, and what they are for. [`replication`]: volumes
-//!   that another board has, too.
-//! - [`agent`]: the board's part in its cluster.
-//! - [`images`]: what guests are started from.
-//! - [`housekeeping`]: what core 0 does for the whole board.
-//! - [`operator`]: what is asked for at the console.
-//! - [`work`]: what takes long, in steps.
-//! - [`core_loop`]: what every core does for ever.
+//! - [`boot`]: from the loader's jump to [`kernel_main`]. [`memory`]: EL2's own translation and heap.
+//! - [`smp`], [`spectre`], [`interrupts`], [`percore`]: bringing up the cores and the GIC.
+//! - [`devices`]: opening the drivers. [`console`], [`net`], [`disk`]: the library's parts on top of them.
+//! - [`power`], [`health`], [`led`], [`random`], [`wall_clock`]: the small devices.
+//! - [`board`]: the remaining statics. [`system`], [`hardware`], [`storage`]: the library's traits.
+//! - [`replication`], [`volumes`]: volumes and their replicas on other boards.
+//! - [`fault`]: the crash report. [`libcalls`]: `memcpy` and its relatives.
 #![no_std]
 #![no_main]
 
@@ -152,14 +136,14 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
     host.run()
 }
 
-/// Takes the disk into use. Its driver and table are moved over the stack, in a frame that is not to lie below the
-/// opening of the devices as well.
+/// Not inlined: the driver and the volume table pass over the stack, which cannot hold them together with the
+/// temporaries of opening the devices.
 #[inline(never)]
 fn start_disk(found: &mut devices::Devices) {
     disk::initialise(found.disk.take(), volumes::sums::erase_later);
 }
 
-/// Opens the board's own devices. What it needs of the stack is not to lie below the guests' making.
+/// Opens the NICs and the disk. Not inlined, so that its stack frame is gone before guests are created.
 #[inline(never)]
 fn start_devices(tree: &Tree, package: Option<&Package<'static>>) {
     let has_link = package.is_some_and(|package| {
@@ -175,7 +159,7 @@ fn start_devices(tree: &Tree, package: Option<&Package<'static>>) {
     }
     interrupts::enable_devices(
         [&found.nic, &found.link_nic]
-            .map(|card| card.as_ref().map_or([None; 2], |card| card.interrupt)),
+            .map(|nic| nic.as_ref().map_or([None; 2], |nic| nic.interrupt)),
         found.disk.as_ref().map(|disk| disk.interrupt),
     );
     let board = package.map(Package::board);
@@ -195,8 +179,8 @@ fn start_devices(tree: &Tree, package: Option<&Package<'static>>) {
     if let Some((disk, loader)) = disk::disk().zip(tree.loader) {
         disk::UPGRADE.initialise(disk, loader);
     }
-    // What they had to say before their interrupts were let through left a line up, and an edge that nobody saw:
-    // without this look there would never be another.
+    // A device that interrupted before its interrupt was enabled has left its line high. Until that is acknowledged
+    // there would be no further edge.
     if let Some(network) = net::network() {
         network.interrupt();
     }
@@ -205,10 +189,10 @@ fn start_devices(tree: &Tree, package: Option<&Package<'static>>) {
     }
 }
 
-/// What the other cores need to take part: known before they are started.
+/// Set before the secondary cores are started.
 static INTERFACE: Once<Interface> = Once::new();
 
-/// Set when everything that they use then is there.
+/// Set when the secondary cores may enter their loops.
 static BOOTED: AtomicBool = AtomicBool::new(false);
 
 /// The other cores come here from `start.S`, on the final tables.
@@ -220,7 +204,7 @@ extern "C" fn secondary_main(core: usize) -> ! {
     spectre::initialise_core();
     let interface = INTERFACE.get().expect("known before a core is started");
     let host = initialise_core(core, *interface);
-    // Only now: a core that is counted has to do its part, or no guest is ever taken apart.
+    // Only after the last step that can fail: a counted core that halts would block every grace period.
     smp::report_online();
     while !BOOTED.load(Ordering::Acquire) {
         kernel::cores::relax();
@@ -249,7 +233,7 @@ fn initialise_core(core: usize, interface: Interface) -> Core<PhysicalCore> {
     }
 }
 
-/// The device tree, if there is one at that address. It is too large to lie on the stack below all else.
+/// Parses the device tree, if there is one at that address. The result is too large to stay on the stack.
 #[inline(never)]
 fn read_tree(address: usize) -> Option<Box<Tree>> {
     let size = boot::tree_size(address);

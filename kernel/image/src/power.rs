@@ -1,10 +1,10 @@
-//! The board's switch, and its watchdog: a core that hangs at EL2 has the board restart.
+//! Power-off, reboot, and the hardware watchdog that reboots a board when a core hangs at EL2.
 //!
-//! A Raspberry Pi has both in its power manager, other boards ask their firmware, and have no watchdog here.
+//! A Raspberry Pi has all three in its power manager. Other boards use PSCI, and have no watchdog.
 //!
-//! Core 0 has every core pass its loop, again and again, and puts the watchdog off only when all have. The watchdog
-//! runs on a real Pi alone, which its loader has marked in the device tree, and wherever the loader has started it:
-//! QEMU's resets the board as soon as it is set.
+//! The housekeeping core feeds the watchdog only after every core has passed through its loop. QEMU's model resets the
+//! board as soon as it is started. So the watchdog is used only on a real Pi, whose loader puts a revision into the
+//! device tree, and where the loader has started it already.
 
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
@@ -26,18 +26,18 @@ struct Power {
 }
 
 static POWER: Once<Power> = Once::new();
-/// When core 0 has something to do here: one moment for all, since it is looked at often.
+/// The earlier of the watchdog's and the LED's deadline, kept as one value because it is read often.
 static DUE: AtomicTicks = AtomicTicks::new(Ticks::NEVER);
-/// When it is to look whether all cores are well.
+/// When the cores are checked next.
 static CHECK_AT: AtomicTicks = AtomicTicks::new(Ticks::NEVER);
 /// Whether the watchdog runs.
 static WATCHING: AtomicBool = AtomicBool::new(false);
 /// How often all cores have passed.
 static PASSED: AtomicU32 = AtomicU32::new(0);
-/// Since when every core is to have passed.
+/// The grace period that all cores have to pass.
 static ROUND: Mutex<Option<Round<MAX_CORES>>> = Mutex::new(None);
 
-/// Notes what there is.
+/// Finds the power manager and the PSCI firmware.
 pub fn initialise(tree: &Tree) {
     POWER.call_once(|| Power {
         firmware: tree.psci,
@@ -68,8 +68,8 @@ pub fn start_watchdog(tree: &Tree) {
     }
 }
 
-/// Puts the watchdog off before a part of the boot that waits: for a disk, or for another core. Each has its own limit,
-/// below a hang's, but all of them together may take longer.
+/// Feeds the watchdog before the boot waits for a disk or a core. Each wait is shorter than the watchdog's timeout, but
+/// their sum may not be.
 pub fn feed_watchdog() {
     if let Some(manager) = manager()
         && WATCHING.load(Ordering::Relaxed)
@@ -94,7 +94,7 @@ pub fn poll() {
     DUE.store(next, Ordering::Relaxed);
 }
 
-/// Puts the watchdog off if every core has done its part.
+/// Feeds the watchdog if every core has made progress.
 fn check_cores(manager: &PowerManager<BoardHost>) {
     let mut round = ROUND.lock();
     let over = round.is_none_or(|round| cores::is_round_over(&round));
@@ -121,8 +121,8 @@ pub fn log_status() {
     }
 }
 
-/// This image cannot go on here. The board restarts where that needs no firmware, so that one on trial ends in the old
-/// image. Another board stops, with its complaint on the console.
+/// Ends a boot that has failed. A board with a power manager reboots, so that an image on trial falls back to the old
+/// one. Any other board halts, with the error on its console.
 pub fn give_up() -> ! {
     if manager().is_some() {
         restart();
@@ -147,7 +147,7 @@ pub fn off() -> ! {
     smp::halt()
 }
 
-/// Starts the board anew.
+/// Reboots the board.
 pub fn restart() -> ! {
     info!("the board restarts");
     console::CONSOLE.flush();
