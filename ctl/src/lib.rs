@@ -213,6 +213,27 @@ mod tests {
     }
 
     #[test]
+    fn commands_that_take_time_share_the_options_for_waiting() {
+        for command in [
+            "guest start web",
+            "guest stop web",
+            "guest restart web",
+            "drain alpha",
+            "protect web --on",
+            "scale web --cpu-cap 50",
+            "balance --now",
+            "group web --size 2",
+            "service create www 10.7.0.50:80 --to web",
+        ] {
+            for options in ["--wait", "--no-wait", "--timeout 5m", "--wait --patience 9"] {
+                let line = format!("hearth {command} {options}");
+                assert!(parses(&line), "{line}");
+            }
+            assert!(!parses(&format!("hearth {command} --no-wait --timeout 9")));
+        }
+    }
+
+    #[test]
     fn malformed_services_and_groups_are_usage_errors() {
         assert!(parses(
             "hearth service create www 10.7.0.50 --port 80,53/udp --to a,b"

@@ -13,7 +13,7 @@ for guest in job alphas betas gammas; do hearth drill until "$guest" --running; 
 web=$(hearth drill owner web) job=$(hearth drill owner job)
 # Longer than the minute after which a guest leaves a busy board.
 hearth lab sleep 75s
-hearth why job | grep "job waited for a core .* no move would help"
-hearth balance --now | grep "nobody is moved"
+hearth why job | grep "job waited for a core .* no migration would help"
+hearth balance --now | grep "no guest is migrated"
 [ "$(hearth drill owner web) $(hearth drill owner job)" = "$web $job" ]
 hearth drill judge --stall 2s --boots 1

@@ -21,7 +21,7 @@ hearth lab kill "$other"
 hearth drill until web --members 2 --running --owner "$owner" --led
 hearth lab restart "$other"
 hearth drill until web --members 3 --running --owner "$owner" --led
-hearth why web | grep "its last move was given up"
+hearth why web | grep "its last migration was aborted"
 # Boards tell their loads every three seconds, and nobody is to be moved before all hear the board that is back.
 for _ in {1..20}; do
     hearth lab sleep 3s

@@ -58,7 +58,7 @@ for _ in {1..20}; do
     talk
     hearth lab sleep 500ms
 done
-hearth balance | grep "no move would help now"
+hearth balance | grep "no migration would help now"
 overloaded=$(when tail "rival was handed over")
 raised=$(when head "$greater")
 echo "from the overload to the greater share: $((raised - overloaded)) s"

@@ -39,7 +39,7 @@ impl ConfigSource {
         let path = self.cluster.clone();
         let text = source::read(&path).map_err(|error| {
             Code::File.error(format!(
-                "cannot read the cluster's description {}: {error}; --cluster or HEARTH_CLUSTER names it",
+                "cannot read the cluster's configuration {}: {error}; --cluster or HEARTH_CLUSTER names it",
                 path.display()
             ))
         })?;
@@ -91,7 +91,8 @@ impl ClusterConfig {
         );
         let secret = secret::read(&key_file)?.ok_or_else(|| {
             Code::File.error(format!(
-                "the cluster's key {} is not there: `hearth pack` makes it; if boards were packed elsewhere, bring it from there (--key names it)",
+                "the cluster's key {} is not there: `hearth pack` makes it; if boards were packed elsewhere, bring \
+                 it from there (--key names it)",
                 key_file.display()
             ))
         })?;

@@ -74,7 +74,8 @@ pub fn reason(reason: Reason) -> &'static str {
         Reason::NoVolume => "its board's disk does not have its volume",
         Reason::NotRestored => "what was to come from a file did not come whole, or was not taken",
         Reason::Busy => {
-            "its board could not move it just then: it was frozen or being copied for something else, its volumes took too long to end what it had asked of them, or memory was short"
+            "its board could not move it just then: it was frozen or being copied for something else, its volumes \
+             took too long to end what it had asked of them, or memory was short"
         }
     }
 }
@@ -114,16 +115,16 @@ pub fn abort_reason(why: Reason) -> &'static str {
 /// Why a standby was dropped.
 pub fn standby_loss(why: Reason) -> &'static str {
     match why {
-        Reason::DestinationLost => "the backup's board left the cluster or no longer answered",
-        Reason::DestinationRefused => "the backup's board had no memory for the copy",
-        Reason::Busy => "the guest was being saved, or the stream to its backup was renewed",
+        Reason::DestinationLost => "the standby's board left the cluster or no longer answered",
+        Reason::DestinationRefused => "the standby's board had no memory for the copy",
+        Reason::Busy => "the guest was being saved, or the stream to its standby was renewed",
         Reason::CannotMove => "the guest's own board had no memory for its checkpoints",
-        Reason::Drained => "the backup's board is being drained",
+        Reason::Drained => "the standby's board is being drained",
         Reason::Displaced => {
-            "another guest needed the room on the backup's board, or is kept apart from it"
+            "another guest needed the room on the standby's board, or is kept apart from it"
         }
-        Reason::OldVolumes => "the copy of its volumes on the backup's board fell out of step",
-        Reason::Operator => "the guest is no longer allowed on the backup's board",
+        Reason::OldVolumes => "the copy of its volumes on the standby's board fell out of sync",
+        Reason::Operator => "the guest is no longer allowed on the standby's board",
         other => abort_reason(other),
     }
 }
@@ -142,8 +143,8 @@ pub fn time_source(source: TimeSource) -> &'static str {
 pub fn event(what: EventKind) -> &'static str {
     match what {
         EventKind::Founded => "the cluster was founded",
-        EventKind::Joined => "was let in",
-        EventKind::Fenced => "was put out, and its guests are started elsewhere",
+        EventKind::Joined => "has joined",
+        EventKind::Fenced => "was fenced, and its guests are started elsewhere",
         EventKind::Vacated => "lost its vote",
         EventKind::Seated => "votes",
         EventKind::Owned => "was given to",
@@ -151,34 +152,34 @@ pub fn event(what: EventKind) -> &'static str {
         EventKind::Leaving => "is to leave",
         EventKind::Left => "has left",
         EventKind::Scaled => "was given another share of its board",
-        EventKind::Moving => "is to move, while it runs, to",
+        EventKind::Moving => "begins a live migration to",
         EventKind::Handed => "was handed over, while it ran, to",
-        EventKind::Stayed => "was not moved and stays on",
+        EventKind::Stayed => "was not migrated and stays on",
         EventKind::Created => "was made",
         EventKind::Deleted => "was deleted",
         EventKind::Started => "is to run",
         EventKind::Stopped => "is to stop",
-        EventKind::Restarted => "is to start afresh",
+        EventKind::Restarted => "is to restart",
         EventKind::Drained => "is being drained",
         EventKind::Undrained => "is no longer drained",
         EventKind::Disarmed => "was disarmed",
         EventKind::Armed => "was armed",
         EventKind::Admitted => "belongs to the cluster",
         EventKind::Dismissed => "was removed from the cluster",
-        EventKind::Revised => "was described anew",
-        EventKind::Replaced => "starts as it was described anew",
-        EventKind::Described => "follows another edition of its description",
+        EventKind::Revised => "was reconfigured",
+        EventKind::Replaced => "starts with its new configuration",
+        EventKind::Described => "follows another edition of its configuration",
         EventKind::Balancing => "has guests leave busy boards by themselves",
         EventKind::Unbalancing => "no longer has guests leave busy boards by themselves",
-        EventKind::InStep => "has its volumes in step on",
-        EventKind::OutOfStep => "goes on without the copy of its volumes on",
-        EventKind::Forced => "is to go on from the copy of its volumes on",
+        EventKind::InStep => "has its volumes in sync on",
+        EventKind::OutOfStep => "continues without the copy of its volumes on",
+        EventKind::Forced => "is to start from the copy of its volumes on",
         EventKind::Relocated => "is to have a copy of its volumes on",
         EventKind::Protected => "is to be protected",
         EventKind::Unprotected => "is no longer protected",
-        EventKind::Backed => "is protected by a backup on",
-        EventKind::Unbacked => "has lost its backup on",
-        EventKind::Continued => "has survived its board, and goes on from its backup on",
+        EventKind::Backed => "is protected by a standby on",
+        EventKind::Unbacked => "has lost its standby on",
+        EventKind::Continued => "has survived its board, and resumes from its standby on",
         EventKind::Rebuilding => "has lost a copy of its volumes, and gets a new one on",
         EventKind::Localized => "has its volumes only on",
         EventKind::ServiceCreated => "was created",
@@ -246,7 +247,7 @@ pub fn verdict(
     match verdict {
         Verdict::Absent => "there is no such board".into(),
         Verdict::Witness => "is a witness, which runs no guests".into(),
-        Verdict::Out => "is out of the cluster: off, cut off, or not let in yet".into(),
+        Verdict::Out => "is out of the cluster: off, cut off, or not joined yet".into(),
         Verdict::Drained => "is drained (`hearth undrain` takes that back)".into(),
         Verdict::NotAllowed => "is not among the boards that the guest is allowed on".into(),
         Verdict::VolumeOn(other) => {
@@ -266,7 +267,10 @@ pub fn verdict(
         }
         Verdict::Class(other) => format!("is of another class: {}", difference(other)),
         Verdict::Cores { need, has } => {
-            format!("{}, and takes it only afresh", shared_cores(*need, *has))
+            format!(
+                "{}, and takes it only by a restart",
+                shared_cores(*need, *has)
+            )
         }
         Verdict::Apart(other) => {
             format!("runs {}, from which the guest is kept apart", guest(*other))
@@ -286,23 +290,26 @@ pub fn denied(why: Denied) -> &'static str {
             "the cluster knows no such guest, board or volume: `hearth status` shows what there is"
         }
         Denied::Taken => "the name is taken: choose another",
-        Denied::Capacity => "the cluster has no room for one more: delete what is not needed",
+        Denied::Capacity => "the cluster has no capacity for one more: delete what is not needed",
         Denied::Running => "not while it runs: `hearth guest stop` first",
         Denied::Busy => {
             "the cluster is busy and did not get to it in time: look whether it was done, or try again"
         }
         Denied::NoLeader => {
-            "there is no leader, so nothing can be agreed: `hearth status` says who is missing. If a majority of the voters is gone for good, see `hearth reform --help`"
+            "there is no leader, so nothing can be agreed: `hearth status` says who is missing. If a majority of the \
+             voters is gone for good, see `hearth reform --help`"
         }
         Denied::Invalid => "a value is out of its range",
         Denied::NotAlone => {
-            "a leader speaks, or enough voters remember to elect one: no reform is needed. Wait, or see `hearth status`"
+            "there is a leader, or enough voters have their state to elect one: no reform is needed. Wait, or see \
+             `hearth status`"
         }
         Denied::Behind => {
-            "another board remembers more than this one: a reform around this one would lose what that one knows. Order it for the other"
+            "another board has a newer cluster state than this one: a reform around this one would lose what that \
+             one knows. Run the command for the other"
         }
         Denied::NotRunning => {
-            "it does not run, or not yet: only a guest that runs is moved (`hearth guest start` starts it)"
+            "it does not run, or not yet: only a running guest can migrate (`hearth guest start` starts it)"
         }
         Denied::LocalVolume => {
             "a volume on a board's disk holds it there: `hearth why` names the boards of a guest's volumes"
@@ -312,15 +319,15 @@ pub fn denied(why: Denied) -> &'static str {
         }
         Denied::AlreadyThere => "it is on that board",
         Denied::Moving => {
-            "it is being moved to another board: wait, or call that move off first (`hearth migrate --cancel`)"
+            "it is migrating to another board: wait, or cancel that first (`hearth migrate --cancel`)"
         }
-        Denied::NotMoving => "it is not being moved",
+        Denied::NotMoving => "it is not migrating",
         Denied::OldRelease => {
-            "a board runs an older release that does not know this order, or is down and its release is unknown: \
+            "a board runs an older release that does not know this command, or is down and its release is unknown: \
              start all boards from the present image first"
         }
         Denied::Outdated => {
-            "a newer edition of the description was carried out already: get that, and change it"
+            "a newer edition of the configuration was carried out already: get that, and change it"
         }
         Denied::AddressTaken => "a guest, service or group already has that address",
         Denied::PortTaken => "another service already has that port on that address",
@@ -330,7 +337,8 @@ pub fn denied(why: Denied) -> &'static str {
             "nobody would be left that has all of its data: `hearth why` says who has"
         }
         Denied::Unaccounted => {
-            "a voter is neither heard nor given as lost, and nobody knows what it remembers: switch it on, or, if it is off and stays so until the reform is done, name it with --lost"
+            "a voter is neither heard nor given as lost, and it may have a newer cluster state: switch it on, or, if \
+             it is off and stays so until the reform is done, name it with --lost"
         }
     }
 }

@@ -56,7 +56,7 @@ impl Interrupt {
         Ok(Self { signals })
     }
 
-    /// Begins anew: what came is done with, and a further one is waited for.
+    /// Discards the signals that have arrived, so that the next one can be waited for.
     pub fn forget(&self) {
         while let Ok(Some(_)) = self.signals.read_signal() {}
     }

@@ -1,8 +1,6 @@
-//! A process of this program's own, which goes on when the command that began it has returned: the lab's, a drill's
-//! watch.
+//! Background processes of this program that outlive the command that starts them, such as a lab.
 //!
-//! It is given its order as one line of JSON on its standard input, tells by one line on its standard output how the
-//! beginning went, and complains in a file.
+//! The child reads its request as one line of JSON, reports its start in one line, and logs its errors to a file.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Write as _};
@@ -14,8 +12,7 @@ use serde::de::DeserializeOwned;
 
 pub use crate::deprecated::in_process::*;
 
-/// Starts this program with the words `verb`, which are to [`read_request`]. What it tells of its beginning; nothing,
-/// if it ended before.
+/// Runs a subcommand that calls [`read_request`]. Returns its start report, which is empty if it has ended early.
 ///
 /// # Errors
 /// What the system says.
@@ -37,7 +34,7 @@ pub fn spawn(command: &[&str], request: &impl Serialize, log: &Path) -> io::Resu
     Ok(reply.trim_end().into())
 }
 
-/// Leaves the terminal, and takes the order.
+/// Detaches from the terminal, and reads the request.
 ///
 /// # Errors
 /// What comes is none.
@@ -52,7 +49,7 @@ pub fn read_request<T: DeserializeOwned>() -> Result<T, String> {
     serde_json::from_str(&line).map_err(|error| format!("no order: {error}"))
 }
 
-/// Tells whoever began this process, if he is still there, how the beginning went; whether he was.
+/// Reports the start to the parent, and returns whether that is still listening.
 pub fn report_start(line: &str) -> bool {
     let mut out = io::stdout();
     writeln!(out, "{line}").and_then(|()| out.flush()).is_ok()

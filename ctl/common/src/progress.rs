@@ -10,8 +10,7 @@ use crate::size::Size;
 /// Between two times that a line is written. What takes no longer shows nothing.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A line on standard error that is written anew as something goes on, if that is a terminal, and leaves nothing
-/// behind.
+/// A line on standard error that is redrawn in place and erased when dropped. It appears only on a terminal.
 #[derive(Debug)]
 pub struct Line {
     is_terminal: bool,

@@ -11,7 +11,7 @@ use annotate_snippets::Renderer;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::source::{Problem, Source};
+use crate::source::{self, Problem, Source};
 
 /// For every command's help.
 pub const EXIT_CODES: &str = "\
@@ -80,6 +80,19 @@ pub enum Failure {
     Trouble(String),
     /// The command has done its work, and found what may not be.
     Found(Answer),
+}
+
+// This is here so that `source` need not know `Failure`.
+impl Source {
+    /// The file at `path`.
+    ///
+    /// # Errors
+    /// It cannot be read, or is no text.
+    pub fn read(path: &Path) -> Result<Self, Failure> {
+        let text = source::read(path).map_err(|error| Failure::file("read", path, error))?;
+        let path = path.to_path_buf();
+        Ok(Self { path, text })
+    }
 }
 
 impl Failure {

@@ -9,8 +9,6 @@ use std::{fs, io};
 use annotate_snippets::{AnnotationKind, Level, Renderer, Snippet};
 use serde::Serialize;
 
-use super::report::Failure;
-
 /// A text file.
 #[derive(Clone, Debug)]
 pub struct Source {
@@ -131,16 +129,6 @@ impl Located<'_> {
 }
 
 impl Source {
-    /// The file at `path`.
-    ///
-    /// # Errors
-    /// It cannot be read, or is no text.
-    pub fn read(path: &Path) -> Result<Self, Failure> {
-        let text = read(path).map_err(|error| Failure::file("read", path, error))?;
-        let path = path.to_path_buf();
-        Ok(Self { path, text })
-    }
-
     /// The line and column of a byte, both from 1, columns in characters.
     fn position(&self, offset: usize) -> (usize, usize) {
         let before = &self.text[..self.text.floor_char_boundary(offset)];

@@ -14,7 +14,7 @@ pub const LINK_PORT: u16 = PORT + 2;
 pub const GROUP: Ipv4Addr = Ipv4Addr::new(239, 72, 69, 65);
 /// The longest datagram that is received whole; a frame of the protocol is shorter.
 const MAX_DATAGRAM: usize = 2_048;
-/// The system takes no shorter patience.
+/// A socket's timeout cannot be zero.
 const MIN_TIMEOUT: Duration = Duration::from_micros(100);
 
 /// What carries datagrams to boards and theirs back. Any of them may be lost, doubled, or come late.
@@ -25,7 +25,7 @@ pub trait Wire {
     /// If the wire itself is broken.
     fn send(&mut self, to: SocketAddrV4, bytes: &[u8]) -> io::Result<()>;
 
-    /// Waits up to `patience` for a datagram, and gives it with its sender.
+    /// Waits up to `timeout` for a datagram, and returns it with its sender.
     ///
     /// # Errors
     /// If the wire itself is broken.

@@ -7,10 +7,11 @@ use hearth_common::report::EXIT_CODES;
 use super::{Output, Target, WaitOptions, execute};
 
 const ABOUT: &str = "\
-A guest leaves a board, while it runs, when that has been busy to more than 85 % for a minute, the guest has waited for a core, and another board has one for it. One guest moves at a
-time, and is left alone for half an hour then. Nothing moves while a board is away or drained. A guest with `stay = true` in cluster.toml is left where it is.
-
-New clusters do so from the beginning. One that a release founded which did not know of it does so from --on on.";
+A guest is migrated when its board has been more than 85 % busy for a minute, the guest has waited for a core, and \
+another board has one to spare.
+One guest migrates at a time, and is then left alone for half an hour. None does while a board is away or drained, \
+or if it has `stay = true` in cluster.toml.
+Balancing is on in new clusters. In one that was founded by a release without it, use --on.";
 
 /// Show or switch the automatic migration of guests away from busy boards.
 #[derive(clap::Args)]

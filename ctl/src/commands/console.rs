@@ -17,8 +17,10 @@ use super::{Output, Target};
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 const ABOUT: &str = "\
-Every key goes to the guest, as fast as it reads, Ctrl-C and Tab, too; Ctrl-\\ x leaves (--escape chooses another key). When the guest moves to another board, or goes on at its backup, the console goes with it, and begins with what was said there.
-With --json, or --once, what the board has kept of the guest's output is printed, and nothing is typed.";
+Every key goes to the guest, as fast as it reads, including Ctrl-C and Tab. Ctrl-\\ x leaves; --escape chooses \
+another key.
+The console follows the guest when it migrates or fails over.
+With --json or --once, the output that the board has kept is printed, and nothing is typed.";
 
 /// Attach to a guest's serial console.
 #[derive(clap::Args)]

@@ -24,10 +24,10 @@ pub struct Arguments {
     #[arg(long)]
     follow: bool,
     /// Only events since this time.
-    #[arg(long, value_name = "MOMENT")]
+    #[arg(long, value_name = "TIME")]
     since: Option<TimeSpec>,
     /// Only events up to this time.
-    #[arg(long, value_name = "MOMENT", conflicts_with = "follow")]
+    #[arg(long, value_name = "TIME", conflicts_with = "follow")]
     until: Option<TimeSpec>,
     #[command(flatten)]
     target: Target,

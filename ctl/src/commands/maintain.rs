@@ -8,9 +8,10 @@ use hearth_common::report::EXIT_CODES;
 use super::{Output, Target, WaitOptions, execute};
 
 const DRAIN: &str = "\
-Guests leave one after another: while they run, where both boards can move them so; otherwise they are stopped and started elsewhere.
-A guest that no other board can run stays where it is, and keeps running: --wait names it and why. It waits, too, until protected guests have backups elsewhere, if they can.
-Ctrl-C ends the waiting only; the board goes on being drained until `hearth undrain` or `hearth drain --cancel`.";
+Guests leave one at a time: by live migration where both boards support that, and otherwise by a restart on another \
+board. A guest that no other board can run keeps running where it is.
+--wait waits until guests, service addresses and standbys have left, and says what each waits for. After Ctrl-C or a \
+timeout the drain continues, until `hearth undrain` or `hearth drain --cancel`.";
 
 /// Move all guests off a board, one at a time, and keep others away.
 #[derive(clap::Args)]
@@ -42,8 +43,9 @@ pub struct Undrain {
 }
 
 const ARMING: &str = "\
-While a board is disarmed, nobody takes its guests over when it goes away: for a short reboot or a cable that is moved. Without a board, it is the
-whole cluster. A board that comes back with another life is put out and let in again all the same.";
+The guests of a disarmed board do not fail over when it goes away, which suits a short reboot or moving a cable. \
+Without a board, the command applies to the whole cluster.
+A board that comes back after a reboot is still fenced, and then joins again.";
 
 /// Turn failover on or off, for a board or everywhere.
 #[derive(clap::Args)]
@@ -56,12 +58,14 @@ pub struct Arming {
 }
 
 const REFORM: &str = "\
-For when a majority of the voters lost its memory for good, so that no leader can be elected any more: boards that burned, or several that rebooted
-at once while the rest was off. The cluster goes on around BOARD with what that board remembers. It is refused
-  - while a leader speaks or enough voters remember to elect one: no reform is needed;
-  - if another board that is heard remembers more: order it for that one;
-  - if a voter is neither heard nor named with --lost: nobody knows what it remembers.
-With --lost you vouch that the board is off, and that nothing of its memory is left when it comes back. If that is not true, there can be two clusters.";
+Use this when a majority of the voters have lost their persistent state for good, so that no leader can be elected: \
+boards were destroyed, or several rebooted at once while the rest were off.
+The cluster continues from the cluster state on BOARD. The command is refused
+  - while there is a leader, or enough voters have their state to elect one;
+  - if another board that is heard has a newer state: run it for that one;
+  - if a voter is neither heard nor named with --lost, since it may have a newer state.
+With --lost you guarantee that the board is off, and will not come back with its state. Otherwise there can be two \
+clusters.";
 
 /// Re-form the cluster around one board, after a majority of the voters have lost their persistent state.
 #[derive(clap::Args)]

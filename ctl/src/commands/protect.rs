@@ -8,11 +8,12 @@ use hearth_common::report::EXIT_CODES;
 use super::{Output, Target, WaitOptions, execute};
 
 const ABOUT: &str = "\
-Another board, the guest's backup, keeps a copy of it. If the guest's board is lost, the guest goes on there instead of booting anew. Without an option this tells how the guest stands.
-
---on and --snapshot wait until the backup is ready. If there can be none as things are, they say why, and the exit code is 1. The order stands then, and after Ctrl-C, too: the guest gets a backup as soon as it can.
-
-Write `protect = \"memory\"` or `\"snapshot\"` under its [[guest]] in cluster.toml, too: `hearth apply` sets what the description says.";
+Another board, the standby, keeps a copy of the guest. If the guest's board is lost, the guest resumes there instead \
+of rebooting. Without an option, the command shows the guest's protection.
+--on and --snapshot wait until the standby is ready. If there can be none, they say why, and the exit code is 1. The \
+setting stays in effect then, as it does after Ctrl-C: the guest gets a standby as soon as it can.
+Also write `protect = \"memory\"` or `\"snapshot\"` under its [[guest]] in cluster.toml, or the next `hearth apply` \
+undoes this.";
 
 /// Have a guest resume on a standby board, with its memory, when its own board is lost.
 #[derive(clap::Args)]

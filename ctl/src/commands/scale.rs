@@ -8,19 +8,18 @@ use hearth_common::report::EXIT_CODES;
 use super::{Output, Target, WaitOptions, execute};
 
 const ABOUT: &str = "\
-A cap is in percent of one core: a guest with two vCPUs has up to 200. It is the most that the guest has, over ten milliseconds, whether its board has other things to do or not. It is a
-promise, too: the guest can have as much when all guests on its board are busy.
-
-A weight counts when guests want more than there is: each vCPU of a guest with weight 300 gets three times as much as one of a guest with 100, which is what they have
-if nobody says otherwise.
-
-If its board cannot give the guest that, because others would have their part, or would have less of what their own caps promise, the guest moves to a board that can, while it runs, and
-has it there. If none can, nothing is changed, and each board's reason is told.
-
-A guest that does not run has both when it starts.
-
-With --auto the cap follows the guest's need, never below and never above what you say: up within seconds, down after five quiet minutes. If its board has not as much for a
-minute, the guest moves to one that has. `hearth why` says who keeps it from more, and another --cpu-cap ends it.";
+A cap is in percent of one core, so a guest with two vCPUs can have up to 200. It limits the guest over every ten \
+milliseconds, even on an idle board. It is also a guarantee: the guest can have that much when all guests on its \
+board are busy.
+A weight counts when guests want more than there is: a vCPU with weight 300 gets three times as much as one with the \
+default of 100.
+If its board cannot guarantee the new share, or would break its guarantee to another guest, the guest migrates to a \
+board that can. The command waits for that, and sets the share only if the guest arrives; --no-wait sets it at once. \
+If no board can, nothing is changed, and each board's reason is shown. A stopped guest gets its share when it \
+starts.
+With --auto the cap follows the guest's demand within your bounds: up within seconds, and down after five quiet \
+minutes. If its board has too little for a minute, the guest migrates. `hearth why` shows which guests limit it, and \
+--cpu-cap fixes the cap again.";
 
 /// Change a guest's share of its board's cores, and migrate it if that board has too little left.
 #[derive(clap::Args)]

@@ -34,11 +34,11 @@ impl Render for BalanceStatus {
             false => writeln!(f, "guests stay where they are: `hearth balance --on`")?,
         }
         match (&self.would_move, &self.held_back) {
-            (_, Some(why)) => writeln!(f, "  none would be moved now: {why}"),
+            (_, Some(why)) => writeln!(f, "  none would be migrated now: {why}"),
             (Some(SuggestedMigration { guest, to, why, .. }), _) => {
-                writeln!(f, "  it would help now to move {guest} to {to}: {why}")
+                writeln!(f, "  it would help now to migrate {guest} to {to}: {why}")
             }
-            (None, None) => writeln!(f, "  no move would help now"),
+            (None, None) => writeln!(f, "  no migration would help now"),
         }
     }
 }

@@ -69,7 +69,7 @@ fn write_boards(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Resu
         "MEMORY FREE",
         "CORES",
         "BUSY",
-        "LIFE",
+        "BOOT",
         "GUESTS"
     ]];
     for board in &status.boards {
@@ -119,7 +119,7 @@ fn write_protected(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::R
     let mut rows = vec![row![
         "PROTECTED",
         "KIND",
-        "BACKUP",
+        "STANDBY",
         "STATE",
         "LAG",
         "CHECKPOINTS",
@@ -305,7 +305,7 @@ mod tests {
         scene.migrate(GAMMA);
         let shown = web(&scene);
         assert!(shown.contains("running  alpha"), "{shown}");
-        assert!(shown.ends_with("400 MiB  moves to gamma"), "{shown}");
+        assert!(shown.ends_with("400 MiB  migrating to gamma"), "{shown}");
         let status = ClusterStatus::of("home", &scene.0);
         assert_eq!(status.guests[0].moves_to.as_deref(), Some("gamma"));
         assert_eq!(status.guests[0].trouble, None);
@@ -313,7 +313,7 @@ mod tests {
         let shown = web(&scene);
         assert!(
             shown.ends_with(
-                "its last move was given up: it wrote to its memory faster than that could be copied"
+                "its last migration was aborted: it wrote to its memory faster than that could be copied"
             ),
             "{shown}"
         );

@@ -11,7 +11,7 @@ use lab_clock::instant;
 
 /// For the help of options that take a [`TimeSpec`].
 pub const FORMATS: &str = "\
-A moment is a time of day (02:00, the last one that was), a date and a time (\"2026-12-20 02:00\"), or so long ago: 45s, 90m, 2h, 3d.
+TIME is a time of day (02:00, the last one that was), a date and a time (\"2026-12-20 02:00\"), or so long ago: 45s, 90m, 2h, 3d.
 All in local time, which TZ changes.";
 
 /// A time zone and the present time, which is a lab's once the process has connected to one.

@@ -8,6 +8,7 @@ mod create;
 mod damage;
 mod data_safety;
 mod groups;
+mod output;
 mod protect;
 mod replicas;
 mod services;
@@ -134,7 +135,10 @@ fn an_operator_looks_after_a_cluster() {
     );
     boards.says(0, &["guest", "stop", "spare", "--wait"]);
     let text = boards.says(3, &["guest", "console", "spare", "--once"]);
-    assert!(text.contains("does not run, so it says nothing"), "{text}");
+    assert!(
+        text.contains("does not run, so it has no console"),
+        "{text}"
+    );
     boards.says(0, &["guest", "delete", "spare"]);
     let text = boards.says(3, &["why", "spare"]);
     assert!(
@@ -157,7 +161,7 @@ fn an_operator_looks_after_a_cluster() {
     let events = boards.says(0, &["events"]);
     for part in [
         "the cluster was founded by alpha\n",
-        "alpha was let in",
+        "alpha has joined",
         "spare was deleted: an operator ordered it",
         "the cluster was disarmed: an operator ordered it",
         "web runs on ",
@@ -228,7 +232,7 @@ fn a_disk_without_room_is_named() {
         (&32.into(), &3.into())
     );
     let why = boards.says(0, &["why", "web"]);
-    for told in ["3 writes found no room in 32 MiB", KEY] {
+    for told in ["3 writes found no space in 32 MiB", KEY] {
         assert!(why.contains(told), "{why}");
     }
 }
@@ -274,7 +278,7 @@ fn what_is_wrong_is_named() {
     let events = boards.says(0, &["events"]);
     assert!(
         events.contains(&format!(
-            "{lost} was put out, and its guests are started elsewhere: too few voters heard"
+            "{lost} was fenced, and its guests are started elsewhere: too few voters heard"
         )),
         "{events}"
     );
@@ -316,7 +320,7 @@ fn what_is_wrong_is_named() {
     assert_eq!(status["quorum"]["present"], 3);
     let events = boards.says(0, &["events"]);
     assert!(
-        events.contains(&format!("the cluster was founded anew around {other}, ")),
+        events.contains(&format!("the cluster was founded again around {other}, ")),
         "{events}"
     );
 
@@ -344,7 +348,7 @@ fn a_guest_is_moved_while_it_runs() {
     assert!(text.contains(&stays) && text.contains(why), "{text}");
     let list = boards.says(0, &["guest", "list"]);
     assert!(
-        list.contains(&format!("its last move was given up: {why}")),
+        list.contains(&format!("its last migration was aborted: {why}")),
         "{list}"
     );
 
@@ -392,7 +396,7 @@ fn a_guest_is_moved_while_it_runs() {
         "{text}"
     );
     let events = boards.says(0, &["events"]);
-    let off = format!("web was not moved and stays on {there} (epoch ");
+    let off = format!("web was not migrated and stays on {there} (epoch ");
     assert!(
         events.contains(&off) && events.contains("an operator called it off"),
         "{events}"

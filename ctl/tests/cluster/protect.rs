@@ -31,7 +31,12 @@ fn a_guest_is_protected_and_goes_on_at_its_backup() {
         "protect web --on --off",
         &["cannot be used with"],
     );
-    says(&boards, 0, "protect spare --on", &["a backup when it runs"]);
+    says(
+        &boards,
+        0,
+        "protect spare --on",
+        &["a standby when it runs"],
+    );
     says(
         &boards,
         0,
@@ -73,14 +78,14 @@ fn a_guest_is_protected_and_goes_on_at_its_backup() {
         &boards,
         0,
         "why web",
-        &["from its backup, since its board was lost"],
+        &["from its standby, since its board was lost"],
     );
     says(
         &boards,
         0,
         "events",
         &[
-            "web is protected by a backup on",
+            "web is protected by a standby on",
             "web has survived its board",
         ],
     );
@@ -96,7 +101,7 @@ fn a_guest_without_a_backup_is_a_trouble_with_a_reason() {
         &boards,
         1,
         "protect web --on --timeout 1",
-        &["the order stands"],
+        &["the setting stays"],
     );
     boards.eventually(&["protect", "web"], |it| {
         it["protection"]["first_copy_left_bytes"] == 48 << 20

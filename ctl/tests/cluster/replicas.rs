@@ -34,7 +34,7 @@ fn a_guest_waits_for_a_board_with_all_its_data_or_goes_on_by_force() {
     let other = other.unwrap();
     let why = boards.says(0, &["why", "web"]);
     assert!(
-        why.contains("its volumes are in step on alpha and beta"),
+        why.contains("its volumes are in sync on alpha and beta"),
         "{why}"
     );
     let text = boards.says(3, &["migrate", "web", "--to", "gamma"]);
@@ -57,7 +57,7 @@ fn a_guest_waits_for_a_board_with_all_its_data_or_goes_on_by_force() {
     assert!(why.contains("too few voters are left"), "{why}");
     boards.on(home);
     let alone = json!(format!(
-        "only {other} has all of its data: {home} is being brought up to date"
+        "only {other} has all of its data: {home} is resyncing"
     ));
     boards.eventually(&["status"], |status| {
         named(status, "guests", "web")["trouble"] == alone && status["quorum"]["present"] == 3
@@ -95,9 +95,9 @@ fn a_guest_waits_for_a_board_with_all_its_data_or_goes_on_by_force() {
     boards.well();
     let events = boards.says(0, &["events"]);
     for told in [
-        format!("web goes on without the copy of its volumes on {home} "),
-        format!("web is to go on from the copy of its volumes on {home} "),
-        format!("web has its volumes in step on {other} "),
+        format!("web continues without the copy of its volumes on {home} "),
+        format!("web is to start from the copy of its volumes on {home} "),
+        format!("web has its volumes in sync on {other} "),
     ] {
         assert!(events.contains(&told), "{told}: {events}");
     }

@@ -9,8 +9,8 @@ use cluster_proto::state::types::{Image, Phase, Wanted};
 use hearth_pack::Size;
 
 use crate::clock::Stopwatch;
+use crate::guests::trouble::guest_trouble;
 use crate::guests::unstarted;
-use crate::status::troubles::guest_trouble;
 use crate::{Client, ClusterView, Code, Error, Result, replicas, words};
 
 /// The wait ends once a guest has failed to start as often as there are boards, and at least this often.

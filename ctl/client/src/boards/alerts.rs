@@ -68,7 +68,7 @@ impl fmt::Display for Alert {
 }
 
 /// The alerts of all boards and witnesses that answer, also those that have ended. Older releases report none.
-pub fn ask_all(client: &mut Client, view: &ClusterView) -> Result<Vec<Alert>> {
+pub(crate) fn ask_all(client: &mut Client, view: &ClusterView) -> Result<Vec<Alert>> {
     let boards = view.state.boards().map(|(board, _)| board);
     let boards: Vec<BoardId> = boards.filter(|it| view.report(*it).is_some()).collect();
     let mut all = Vec::new();

@@ -149,13 +149,19 @@ impl Damage {
                 "`hearth volume check {volume}` repairs it if another copy is good; otherwise restore a backup"
             ),
             DamageSubject::Blocks => format!(
-                "there is no other copy: `hearth volume export {volume} FILE --salvage` saves the rest, then remove the volume"
+                "there is no other copy: `hearth volume export {volume} FILE --salvage` saves the rest, then remove \
+                 the volume"
             ),
             DamageSubject::TableCopy => "the other copy serves; replace the disk".into(),
-            DamageSubject::Table => "the board uses none of its volumes; switch it off and see `hearth volume repair-table --help`, or replace the disk".into(),
+            DamageSubject::Table => {
+                "the board uses none of its volumes; switch it off and see `hearth volume \
+             repair-table --help`, or replace the disk"
+                    .into()
+            }
             DamageSubject::Journal => {
-                "the board forgets its votes when it reboots; replace the disk".into() }
-DamageSubject::Unknown => "replace the disk".into(),
+                "the board forgets its votes when it reboots; replace the disk".into()
+            }
+            DamageSubject::Unknown => "replace the disk".into(),
         }
     }
 }
@@ -177,7 +183,11 @@ impl fmt::Display for Damage {
 }
 
 /// What a board has found; `None` if it does not answer, as boards of older releases do not.
-pub fn ask(client: &mut Client, view: &ClusterView, board: BoardId) -> Result<Option<BoardDamage>> {
+pub(crate) fn ask(
+    client: &mut Client,
+    view: &ClusterView,
+    board: BoardId,
+) -> Result<Option<BoardDamage>> {
     let mut damage: Option<BoardDamage> = None;
     let mut from = 0;
     // A board that keeps finding damage must not keep the tool reading.
@@ -205,7 +215,10 @@ pub fn ask(client: &mut Client, view: &ClusterView, board: BoardId) -> Result<Op
 }
 
 /// What all boards that answer have found.
-pub fn ask_all(client: &mut Client, view: &ClusterView) -> Result<Vec<(BoardId, BoardDamage)>> {
+pub(crate) fn ask_all(
+    client: &mut Client,
+    view: &ClusterView,
+) -> Result<Vec<(BoardId, BoardDamage)>> {
     let mut all = Vec::new();
     for board in reporting_boards(view) {
         all.extend(ask(client, view, board)?.map(|damage| (board, damage)));
@@ -214,7 +227,11 @@ pub fn ask_all(client: &mut Client, view: &ClusterView) -> Result<Vec<(BoardId, 
 }
 
 /// The unrepaired damage to a guest's volumes and what to do about it, a line each.
-pub fn of_guest(client: &mut Client, view: &ClusterView, guest: GuestId) -> Result<Vec<String>> {
+pub(crate) fn of_guest(
+    client: &mut Client,
+    view: &ClusterView,
+    guest: GuestId,
+) -> Result<Vec<String>> {
     if names_of(&view.state, guest).is_empty() {
         return Ok(Vec::new());
     }

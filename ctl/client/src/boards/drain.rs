@@ -80,9 +80,9 @@ impl Plan for DrainPlan {
         })?;
         let incomplete = match waited {
             Waited::Cancelled(_) => format!(
-                "{name} goes on being drained; `hearth undrain {name}` takes it back. Still there:"
+                "{name} is still being drained; `hearth undrain {name}` takes it back. Still there:"
             ),
-            _ => format!("{name} is not empty yet, and goes on being drained:"),
+            _ => format!("{name} is not empty yet, and is still being drained:"),
         };
         Ok(Done::after(
             waited,
@@ -103,7 +103,11 @@ pub fn undrain(client: &mut Client, name: &str) -> Result<Done> {
 }
 
 /// Marks `board` as drained. `downtime` limits each guest's pause during its migration, in milliseconds.
-pub fn start_drain(client: &mut Client, board: BoardId, downtime: Option<u16>) -> Result<()> {
+pub(crate) fn start_drain(
+    client: &mut Client,
+    board: BoardId,
+    downtime: Option<u16>,
+) -> Result<()> {
     let_share_cores(client, board)?;
     let drain = Operation::Drain {
         board,
@@ -114,7 +118,7 @@ pub fn start_drain(client: &mut Client, board: BoardId, downtime: Option<u16>) -
 }
 
 /// Clears the drain mark of `board`.
-pub fn end_drain(client: &mut Client, board: BoardId) -> Result<()> {
+pub(crate) fn end_drain(client: &mut Client, board: BoardId) -> Result<()> {
     let drain = Operation::Drain {
         board,
         on: false,
@@ -124,7 +128,7 @@ pub fn end_drain(client: &mut Client, board: BoardId) -> Result<()> {
 }
 
 /// What keeps `board` from being switched off: guests, service addresses, and voters that are about to return.
-pub fn shutdown_blockers(view: &ClusterView, board: BoardId) -> Vec<String> {
+pub(crate) fn shutdown_blockers(view: &ClusterView, board: BoardId) -> Vec<String> {
     let mut left = remaining_guests(view, board);
     // The drain itself revokes the board's addresses, unless no other board could take them.
     let revoked = view
@@ -151,7 +155,7 @@ fn let_share_cores(client: &mut Client, board: BoardId) -> Result<()> {
 }
 
 /// Which guests are still on `board`, and what each waits for.
-pub fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<String> {
+pub(crate) fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<String> {
     let leaving = |phase: Phase| phase == Phase::Leaving;
     let goes = |guest: &Guest| leaving(guest.phase) || guest.moving.is_some();
     let one_leaves = view.state.guests().any(|it| goes(it.2));
@@ -162,7 +166,7 @@ pub fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<String> {
         }
         if let Some(order) = &guest.moving {
             let to = view.board_name(order.to);
-            let moves = format!("{name} moves to {to} while it runs");
+            let moves = format!("{name} is migrating to {to}");
             return progress::with_progress(moves, &MigrationProgress::of(view, id));
         }
         if guest.phase == Phase::Starting {
@@ -176,7 +180,8 @@ pub fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<String> {
         }
         if placement::awaits_first_use(&view.state, id) {
             return format!(
-                "{name} stays: it has not used its volumes yet, so no other board has a copy that is in sync. It leaves once it has"
+                "{name} stays: it has not used its volumes yet, so no other board has a copy that is in sync. It \
+                 leaves once it has"
             );
         }
         if !placement::fits_elsewhere(&view.state, id, board) {
@@ -186,7 +191,9 @@ pub fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<String> {
             format!("{name} waits for its turn")
         } else if guest.stays > 0 {
             let why = words::abort_reason(guest.stay);
-            format!("{name} waits to be moved again: the last move was given up, because {why}")
+            format!(
+                "{name} waits for another attempt: the last migration was aborted, because {why}"
+            )
         } else {
             format!("{name} is about to leave")
         }
@@ -236,13 +243,14 @@ mod tests {
         scene.migrate(GAMMA);
         assert_eq!(
             remaining_guests(&scene.0, ALPHA),
-            ["web moves to gamma while it runs", "db waits for its turn"]
+            ["web is migrating to gamma", "db waits for its turn"]
         );
         scene.abort_migration(Reason::NotConverged);
         assert_eq!(
             remaining_guests(&scene.0, ALPHA),
             [
-                "web waits to be moved again: the last move was given up, because it wrote to its memory faster than that could be copied",
+                "web waits for another attempt: the last migration was aborted, because it wrote to its memory \
+                 faster than that could be copied",
                 "db is about to leave"
             ]
         );

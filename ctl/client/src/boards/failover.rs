@@ -70,7 +70,7 @@ pub fn plan_reform(client: &mut Client, request: &ReformRequest) -> Result<Refor
     let lost = lost.collect::<Result<BoardSet>>()?;
     if lost.has(board) {
         return Err(Code::InvalidRequest.error(format!(
-            "{} cannot be both lost and what the cluster goes on around",
+            "{} cannot be both lost and the board to re-form the cluster around",
             request.board
         )));
     }
@@ -98,7 +98,7 @@ impl Plan for ReformPlan {
     fn execute(self, client: &mut Client) -> Result<Done> {
         accepted(client.reform(self.board, self.lost)?)?;
         Ok(Done::new(format!(
-            "the cluster goes on around {}; the others are let in as newcomers",
+            "the cluster was re-formed around {}; the others join as new members",
             self.request.board
         )))
     }

@@ -11,7 +11,7 @@ use crate::{Client, ClusterConfig, Code, Done, Plan, Preview, Result};
 pub fn renew(config: &ClusterConfig) -> Result<Done> {
     secret::renew(&config.key_file)?;
     Ok(Done::new(format!(
-        "{} is new. `hearth upgrade` packs all boards anew, one after another; `hearth status` says who is missing",
+        "{} is new. `hearth upgrade` repacks all boards, one after another; `hearth status` says who is missing",
         config.key_file.display()
     )))
 }
@@ -30,7 +30,7 @@ pub struct FinishRotationPlan {
 pub fn plan_finish(client: &Client, force: bool) -> Result<FinishRotationPlan> {
     match client.without_new_key()? {
         Some(silent) if !silent.is_empty() && !force => Err(Code::Unreachable.error(format!(
-            "{}: no answer under the new key. Pack and start them anew first; --force leaves them outside until then",
+            "{}: no answer under the new key. Repack and restart them first; --force leaves them outside until then",
             silent.join(", ")
         ))),
         locked_out => Ok(FinishRotationPlan { locked_out }),

@@ -9,7 +9,7 @@ use crate::connection::QUERIES_SINCE;
 use crate::{Client, ClusterView, Result};
 
 /// The boards, without witnesses, that have answered and support queries.
-pub fn reporting_boards(view: &ClusterView) -> Vec<BoardId> {
+pub(crate) fn reporting_boards(view: &ClusterView) -> Vec<BoardId> {
     let boards = view.state.boards().filter(|(_, board)| !board.witness);
     let tells = |board: &BoardId| view.supports(*board, QUERIES_SINCE);
     boards.map(|(board, _)| board).filter(tells).collect()
@@ -29,7 +29,10 @@ fn ask(client: &mut Client, board: BoardId) -> Result<Option<BoardLoad>> {
 }
 
 /// Queries the load of every board that reports one.
-pub fn ask_all(client: &mut Client, view: &ClusterView) -> Result<Vec<(BoardId, BoardLoad)>> {
+pub(crate) fn ask_all(
+    client: &mut Client,
+    view: &ClusterView,
+) -> Result<Vec<(BoardId, BoardLoad)>> {
     let mut loads = Vec::new();
     for board in reporting_boards(view) {
         loads.extend(ask(client, board)?.map(|load| (board, load)));

@@ -35,8 +35,9 @@ use crate::{
     CancelToken, ClusterConfig, Code, Environment, Error, ProgressSink, Result, WithCode as _,
 };
 
-pub use names::{SUCCESSOR_SUFFIX, parse_name, successor_name, template_name};
-pub use release::{QUERIES_SINCE, require_services};
+pub use names::parse_name;
+pub(crate) use names::{SUCCESSOR_SUFFIX, successor_name, template_name};
+pub(crate) use release::{QUERIES_SINCE, require_services};
 pub use time_of_day::{ClusterTime, TimeSource};
 pub use view::{BoardReport, ClusterView};
 
@@ -129,7 +130,7 @@ macro_rules! with_protocol {
 }
 
 fn broken(error: &io::Error) -> Error {
-    Code::Transport.error(format!("the way to the boards is broken: {error}"))
+    Code::Transport.error(format!("the connection to the boards has failed: {error}"))
 }
 
 impl Client {
@@ -386,7 +387,7 @@ impl Client {
         let mut buffer = [0; MAX_BODY];
         let mut to = Writer::new(&mut buffer);
         if message.put(&mut to).is_err() {
-            return Err(Code::InvalidRequest.error("a parcel outgrew its frame"));
+            return Err(Code::InvalidRequest.error("a service message does not fit into a frame"));
         }
         let bytes = to.bytes();
         with_protocol!(self, |protocol, _now, send| protocol
@@ -446,7 +447,8 @@ impl Client {
 
     fn nobody_answers(&self) -> Error {
         Code::Unreachable.error(format!(
-            "nobody of cluster {} answers; asked: {}. Are the boards on (`hearth up` starts those of a lab), is this machine on their network, and were they packed with this key?",
+            "nobody of cluster {} answers; asked: {}. Are the boards on (`hearth up` starts those of a lab), is this \
+             machine on their network, and were they packed with this key?",
             self.outline.cluster,
             self.asked()
         ))
@@ -454,7 +456,8 @@ impl Client {
 
     fn unanswered_order(&self) -> Error {
         Code::Timeout.error(format!(
-            "no answer came; asked: {}. It may have been carried out or not: `hearth events` shows it if it was; look before you order it again",
+            "no answer came; asked: {}. It may have been carried out or not: `hearth events` shows it if it was; \
+             check before you repeat the command",
             self.asked()
         ))
     }

@@ -123,7 +123,8 @@ impl Client {
                 .is_some_and(|it| it != number)
             {
                 return Err(Code::Configuration.error(format!(
-                    "cluster.lock is missing, and without it {} would be taken for another board. Put it back, or have `hearth apply --dry-run` rebuild it",
+                    "cluster.lock is missing, and without it {} would be taken for another board. Put it back, or \
+                     have `hearth apply --dry-run` rebuild it",
                     board.name
                 )));
             }

@@ -13,7 +13,7 @@ pub const QUERIES_SINCE: u8 = 6;
 /// # Errors
 /// Names those of an earlier release. Until the cluster has used such a feature, it also names those that do not
 /// answer, because the first use locks earlier releases out for good.
-pub fn require_services(view: &ClusterView, what: &str) -> Result<()> {
+pub(crate) fn require_services(view: &ClusterView, what: &str) -> Result<()> {
     let (mut earlier, mut silent) = (Vec::new(), Vec::new());
     for (id, board) in view.state.boards() {
         match view.report(id) {

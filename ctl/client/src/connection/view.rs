@@ -192,9 +192,13 @@ impl Client {
         })
     }
 
-    /// Takes a view, and checks that the guest of a plan was not deleted since: its number would be reused.
+    /// Takes the view with which a plan's execution begins. Fails if that was cancelled meanwhile, or if the plan's
+    /// guest was deleted, since its number would be reused.
     pub(crate) fn view_with_guest(&mut self, guest: GuestId, name: &str) -> Result<ClusterView> {
         let view = self.view()?;
+        if self.is_cancelled() {
+            return Err(Code::Cancelled.error("interrupted; nothing was changed"));
+        }
         if view.guest_named(name).ok() != Some(guest) {
             return Err(
                 Code::StalePlan.error(format!("{name} was deleted after the plan was made"))

@@ -17,7 +17,8 @@ use crate::{Client, ClusterView, Result};
 use record::records;
 use reported::ReportedEvents;
 
-pub use record::{EventRecord, happened_at};
+pub use record::EventRecord;
+pub(crate) use record::happened_at;
 
 /// How long to wait for the cluster to timestamp its newest events, and the pause between polls meanwhile.
 const DATING_TIMEOUT: Duration = Duration::from_secs(3);

@@ -53,7 +53,7 @@ pub struct EventRecord {
 }
 
 /// When the log entry `index` was applied, in milliseconds since 1970, if the cluster knew the time then.
-pub fn happened_at(view: &ClusterView, index: Index) -> Option<u64> {
+pub(crate) fn happened_at(view: &ClusterView, index: Index) -> Option<u64> {
     view.state.happened_at(index).filter(|&at| is_time(at))
 }
 
@@ -146,21 +146,22 @@ pub(super) fn text(event: &Event, board: Option<&str>, guest: Option<&str>) -> S
     }
     match (event.what, guest, board) {
         (EventKind::Founded, _, Some(board)) => match event.reason {
-            Reason::Operator => format!("{what} anew around {board}, as an operator ordered"),
+            Reason::Operator => format!("{what} again around {board}, as an operator ordered"),
             Reason::Rebooted => format!("the cluster came back by itself around {board}{because}"),
             // Boards of the previous release give this reason for both of the above.
-            Reason::Reformed => format!("{what} anew around {board}"),
+            Reason::Reformed => format!("{what} again around {board}"),
             _ => format!("{what} by {board}{because}"),
         },
         (EventKind::Unbacked, Some(guest), Some(board)) if event.reason == Reason::StartFailed => {
             format!(
-                "{guest} has lost its memory, and boots anew: it could not go on from its backup on {board} (epoch {})",
+                "{guest} has lost its memory, and reboots: it could not resume from its standby on {board} (epoch {})",
                 event.epoch
             )
         }
         (EventKind::Unbacked, Some(guest), Some(board)) if is_own_loss(event) => {
             format!(
-                "{guest} has lost its memory with {board}, and boots anew, since no backup could take over (epoch {}){because}",
+                "{guest} has lost its memory with {board}, and reboots, since no standby could take over (epoch \
+                 {}){because}",
                 event.epoch
             )
         }

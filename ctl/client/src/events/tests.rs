@@ -103,11 +103,11 @@ fn a_move_and_its_end_have_a_line_each() {
     assert_eq!(
         lines,
         [
-            "web is to move, while it runs, to beta (epoch 1): an operator ordered it",
-            "web was not moved and stays on alpha (epoch 1): the other board would not take it",
-            "web is to move, while it runs, to beta (epoch 1): an operator ordered it",
-            "web was not moved and stays on alpha (epoch 1): an operator called it off",
-            "web is to move, while it runs, to gamma (epoch 1): an operator ordered it",
+            "web begins a live migration to beta (epoch 1): an operator ordered it",
+            "web was not migrated and stays on alpha (epoch 1): the other board would not take it",
+            "web begins a live migration to beta (epoch 1): an operator ordered it",
+            "web was not migrated and stays on alpha (epoch 1): an operator called it off",
+            "web begins a live migration to gamma (epoch 1): an operator ordered it",
             "web was handed over, while it ran, to gamma (epoch 2): an operator ordered it",
         ]
     );
@@ -172,7 +172,7 @@ fn each_order_has_a_line_that_names_what_it_was_and_for_whom() {
         [
             "old was deleted: an operator ordered it",
             "new is to run: an operator ordered it",
-            "web is to start afresh: an operator ordered it",
+            "web is to restart: an operator ordered it",
             "web is to leave alpha (epoch 1): an operator ordered it",
             "gamma is being drained: an operator ordered it",
             "gamma was disarmed: an operator ordered it",
@@ -201,21 +201,23 @@ fn a_lost_backup_is_told_from_lost_memory() {
     };
     assert_eq!(
         line(Reason::DestinationRefused),
-        "web has lost its backup on beta (epoch 1): the backup's board had no memory for the copy"
+        "web has lost its standby on beta (epoch 1): the standby's board had no memory for the copy"
     );
-    assert!(line(Reason::StartFailed).contains("could not go on from its backup on beta"));
-    assert!(line(Reason::Silent).starts_with("web has lost its memory with beta, and boots anew"));
+    assert!(line(Reason::StartFailed).contains("could not resume from its standby on beta"));
+    assert!(line(Reason::Silent).starts_with("web has lost its memory with beta, and reboots"));
 }
 
 #[test]
 fn only_an_ordered_reform_is_put_down_to_an_operator() {
     let mut event = Scene::new().0.state.events.iter().last().unwrap().clone();
     event.what = EventKind::Founded;
-    let mut said = |reason| {
+    let mut reported = |reason| {
         event.reason = reason;
         text(&event, Some("alpha"), None)
     };
-    assert!(said(Reason::Operator).ends_with("around alpha, as an operator ordered"));
-    assert!(said(Reason::Rebooted).starts_with("the cluster came back by itself around alpha: a"));
-    assert!(said(Reason::Reformed).ends_with("anew around alpha"));
+    assert!(reported(Reason::Operator).ends_with("around alpha, as an operator ordered"));
+    assert!(
+        reported(Reason::Rebooted).starts_with("the cluster came back by itself around alpha: a")
+    );
+    assert!(reported(Reason::Reformed).ends_with("again around alpha"));
 }

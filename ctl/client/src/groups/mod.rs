@@ -17,7 +17,7 @@ use crate::guests::addresses::LearnedAddressTable;
 use crate::submit::Batch;
 use crate::{Client, Done, Plan, Preview, Result, Wait, Waited};
 
-pub use follow::follow_roll;
+pub(crate) use follow::follow_roll;
 pub use operations::{GroupRequest, SizeRange};
 pub(crate) use status::Sources;
 pub use status::{GroupState, GroupStatus, MemberState, MemberStatus};

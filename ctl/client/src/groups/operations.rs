@@ -54,7 +54,7 @@ pub struct GroupRequest {
 ///
 /// # Errors
 /// What is wrong with the request, and what to do about it.
-pub fn plan_change(
+pub(crate) fn plan_change(
     outline: &Outline,
     view: &ClusterView,
     learned: &LearnedAddressTable,
@@ -78,7 +78,7 @@ pub fn plan_change(
 ///
 /// # Errors
 /// There is no such group, or a service uses it.
-pub fn plan_delete(view: &ClusterView, name: &str) -> Result<Batch> {
+pub(crate) fn plan_delete(view: &ClusterView, name: &str) -> Result<Batch> {
     let (group, state) = view.group_named(name)?;
     if let Some(service) = services_of(view, group).first() {
         return Err(Code::Conflict.error(format!(

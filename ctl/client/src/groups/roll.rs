@@ -14,7 +14,7 @@ const STUCK_MINUTES: u64 = 5;
 
 /// Why the group's roll makes no progress, if it has one that does not. `obstacle` keeps it from adding a member, and
 /// `now_ms` counts from 1970.
-pub fn why_stuck(
+pub(crate) fn why_stuck(
     view: &ClusterView,
     id: GroupId,
     obstacle: Option<&str>,

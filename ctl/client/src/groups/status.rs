@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 use super::roll;
 use crate::boards::load;
 use crate::guests::lost_images;
+use crate::guests::trouble::{guest_trouble, nearest_fit};
 use crate::ids::ManagerId;
 use crate::services::{BackendState, ServiceReports, ServiceStatus};
-use crate::status::troubles::{guest_trouble, nearest_fit};
 use crate::{Client, ClusterView, Result};
 
 /// What a group is doing.
@@ -119,7 +119,7 @@ pub struct Sources<'a> {
 
 impl GroupStatus {
     /// All groups, with what their boards report.
-    pub fn ask(client: &mut Client, view: &ClusterView) -> Result<Vec<Self>> {
+    pub(crate) fn ask(client: &mut Client, view: &ClusterView) -> Result<Vec<Self>> {
         let (reports, loads) = (
             &ServiceReports::ask(client, view)?,
             &load::ask_all(client, view)?,
@@ -264,7 +264,7 @@ impl MemberStatus {
 }
 
 /// The names of the services whose back ends are the group's members.
-pub fn services_of(view: &ClusterView, group: GroupId) -> Vec<String> {
+pub(crate) fn services_of(view: &ClusterView, group: GroupId) -> Vec<String> {
     let specs = view.state.services().map(|it| &it.1.spec);
     let using = specs.filter(|it| it.backends == Backends::Group { group });
     using.map(|it| it.name.to_string()).collect()

@@ -52,11 +52,11 @@ impl fmt::Display for GuestAddress {
 
 /// The addresses that boards have learned. The default has none.
 #[derive(Debug, Default)]
-pub struct LearnedAddressTable(Vec<(GuestId, LearnedAddresses)>);
+pub(crate) struct LearnedAddressTable(Vec<(GuestId, LearnedAddresses)>);
 
 impl LearnedAddressTable {
     /// Asks the board of each guest that has a NIC. Boards of earlier releases learn nothing.
-    pub fn ask(client: &mut Client, view: &ClusterView) -> Result<Self> {
+    pub(crate) fn ask(client: &mut Client, view: &ClusterView) -> Result<Self> {
         let (mut learned, mut silent) = (Vec::new(), BoardSet(0));
         for (guest, _, state) in view.state.guests() {
             let has_nic = view.state.nics(guest).next().is_some();
@@ -72,7 +72,7 @@ impl LearnedAddressTable {
     }
 
     /// A guest's configured addresses, followed by the other ones that it uses.
-    pub fn addresses(&self, view: &ClusterView, guest: GuestId) -> Vec<GuestAddress> {
+    pub(crate) fn addresses(&self, view: &ClusterView, guest: GuestId) -> Vec<GuestAddress> {
         let configured = view.state.nic_addresses(guest).iter().enumerate();
         let configured = configured.filter_map(|(nic, it)| {
             it.as_ref().map(|it| GuestAddress {
@@ -104,7 +104,7 @@ impl LearnedAddressTable {
     }
 
     /// The first IPv4 address of a guest's NIC.
-    pub fn ipv4(&self, view: &ClusterView, guest: GuestId, nic: usize) -> Option<Ipv4Addr> {
+    pub(crate) fn ipv4(&self, view: &ClusterView, guest: GuestId, nic: usize) -> Option<Ipv4Addr> {
         self.addresses(view, guest)
             .iter()
             .find_map(|it| match it.address {
@@ -117,7 +117,7 @@ impl LearnedAddressTable {
     ///
     /// # Errors
     /// Names the guest and the address.
-    pub fn check_unused(
+    pub(crate) fn check_unused(
         &self,
         view: &ClusterView,
         range: RangeInclusive<Ipv4Addr>,

@@ -107,7 +107,7 @@ impl Plan for PowerPlan {
             ),
             PowerAction::Restart => (
                 Operation::Restart { guest },
-                "is to start afresh",
+                "is to restart",
                 Phase::Running,
                 "runs",
             ),
@@ -134,7 +134,7 @@ impl Plan for PowerPlan {
         Ok(Done::after(
             waited,
             format!("{name} {result}"),
-            format!("{name} {intent}, and that stands; it is not so yet:"),
+            format!("{name} {intent}; the cluster keeps trying, but it is not so yet:"),
         ))
     }
 }
@@ -155,7 +155,7 @@ pub fn plan_delete(client: &mut Client, name: &str) -> Result<DeleteGuestPlan> {
     let guest = view.guest_named(name)?;
     if let Some(hint) = shrink_hint(&view, guest).filter(|_| view.is_owned(guest)) {
         return Err(Code::Conflict.error(format!(
-            "{name} is a running member of a group: {hint}. `hearth guest restart {name}` starts it afresh"
+            "{name} is a running member of a group: {hint}. `hearth guest restart {name}` restarts it"
         )));
     }
     Ok(DeleteGuestPlan {

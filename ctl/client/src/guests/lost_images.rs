@@ -5,7 +5,7 @@ use cluster_proto::state::types::{Digest, Phase};
 use hearth_pack::FullClusterState;
 
 /// Whether any board holds an image.
-pub fn is_held(state: &FullClusterState, digest: &Digest) -> bool {
+pub(crate) fn is_held(state: &FullClusterState, digest: &Digest) -> bool {
     state
         .images
         .iter()
@@ -13,7 +13,7 @@ pub fn is_held(state: &FullClusterState, digest: &Digest) -> bool {
 }
 
 /// The cause and the remedy, if a guest cannot start for lack of an image.
-pub fn trouble(state: &FullClusterState, id: GuestId) -> Option<String> {
+pub(crate) fn trouble(state: &FullClusterState, id: GuestId) -> Option<String> {
     let has_started = !matches!(state.guest(id)?.phase, Phase::Unowned | Phase::Starting);
     if has_started || state.images_of(id).all(|it| is_held(state, it)) {
         return None;

@@ -4,8 +4,9 @@
 pub mod addresses;
 pub mod console;
 pub mod lifecycle;
-pub mod lost_images;
+pub(crate) mod lost_images;
 pub mod nics;
 pub mod overlays;
 pub(crate) mod silent;
-pub mod unstarted;
+pub(crate) mod trouble;
+pub(crate) mod unstarted;

@@ -57,7 +57,11 @@ pub struct DroppedFrames {
 }
 
 /// Queries the counters of a guest's NICs; empty if its board does not report them.
-pub fn ask(client: &mut Client, view: &ClusterView, guest: GuestId) -> Result<Vec<NicStats>> {
+pub(crate) fn ask(
+    client: &mut Client,
+    view: &ClusterView,
+    guest: GuestId,
+) -> Result<Vec<NicStats>> {
     let owner = view.state.guest(guest).map(|guest| guest.owner);
     let Some(owner) = owner.filter(|owner| view.supports(*owner, QUERIES_SINCE)) else {
         return Ok(Vec::new());
@@ -96,25 +100,25 @@ impl NicStats {
             by_source(
                 counts.source,
                 DropRule::SourceNotAllowed,
-                "came from an address that the card may not send from",
+                "came from an address that the NIC may not send from",
                 Some(format!("macs = \"any\", or macs = [\"{last}\"]")),
             ),
             by_source(
                 counts.taken,
                 DropRule::SourceTaken,
-                "came from an address that is another card's or a board's",
+                "came from an address that is another NIC's or a board's",
                 None,
             ),
             by_source(
                 counts.crowd,
                 DropRule::TooManySources,
-                "came from more stations than there can be behind one card",
+                "came from more stations than there can be behind one NIC",
                 None,
             ),
             others(
                 counts.storm,
                 DropRule::FloodLimit,
-                "went to groups or unknown stations, more than the card may send a second",
+                "went to groups or unknown stations, more than the NIC may send a second",
                 Some("multicast = 5000"),
             ),
             others(
@@ -132,7 +136,7 @@ impl NicStats {
             others(
                 counts.tag,
                 DropRule::VlanNotAllowed,
-                "had the tag of a VLAN that is not for the card to send",
+                "had the tag of a VLAN that is not for the NIC to send",
                 Some("trunk = true"),
             ),
         ];
@@ -150,7 +154,7 @@ impl NicStats {
         self.dropped.iter().map(|it| {
             let frames = if it.frames == 1 { "frame" } else { "frames" };
             let mut note = format!(
-                "its network card {}: {} {frames} dropped that {}",
+                "its NIC {}: {} {frames} dropped that {}",
                 self.mac, it.frames, it.why
             );
             if let Some(from) = &it.from {
@@ -196,10 +200,14 @@ mod tests {
         let nic = NicStats::of(&refused);
         let notes: Vec<_> = nic.notes().collect();
         let expected = [
-            "its network card 02:00:5e:10:20:31: 1204 frames dropped that came from an address that the card may not send from, the last from 02:42:ac:11:00:02 (`macs = \"any\", or macs = [\"02:42:ac:11:00:02\"]` under its [[guest.nic]] allows that)",
-            "its network card 02:00:5e:10:20:31: 1 frame dropped that went to groups or unknown stations, more than the card may send a second (`multicast = 5000` under its [[guest.nic]] allows that)",
-            "its network card 02:00:5e:10:20:31: 2 frames dropped that could have been the cluster's own; no key allows that",
-            "its network card 02:00:5e:10:20:31: 3 frames dropped that had the tag of a VLAN that is not for the card to send (`trunk = true` under its [[guest.nic]] allows that)",
+            "its NIC 02:00:5e:10:20:31: 1204 frames dropped that came from an address that the NIC may not send \
+             from, the last from 02:42:ac:11:00:02 (`macs = \"any\", or macs = [\"02:42:ac:11:00:02\"]` under its \
+             [[guest.nic]] allows that)",
+            "its NIC 02:00:5e:10:20:31: 1 frame dropped that went to groups or unknown stations, more than the NIC \
+             may send a second (`multicast = 5000` under its [[guest.nic]] allows that)",
+            "its NIC 02:00:5e:10:20:31: 2 frames dropped that could have been the cluster's own; no key allows that",
+            "its NIC 02:00:5e:10:20:31: 3 frames dropped that had the tag of a VLAN that is not for the NIC to send \
+             (`trunk = true` under its [[guest.nic]] allows that)",
         ];
         assert_eq!(notes, expected);
         let json = serde_json::to_value(&nic).unwrap();

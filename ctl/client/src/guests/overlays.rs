@@ -24,7 +24,7 @@ pub struct OverlayUsage {
 }
 
 /// Queries the overlays that are full or nearly full, on all boards or on `only` one.
-pub fn ask(
+pub(crate) fn ask(
     client: &mut Client,
     view: &ClusterView,
     only: Option<BoardId>,
@@ -68,8 +68,8 @@ impl OverlayUsage {
         } = self;
         match failed {
             0 => format!("its disk {disk} is nearly full: {written} of {most} MiB are written"),
-            1 => format!("its disk {disk} is full: 1 write found no room in {most} MiB"),
-            _ => format!("its disk {disk} is full: {failed} writes found no room in {most} MiB"),
+            1 => format!("its disk {disk} is full: 1 write found no space in {most} MiB"),
+            _ => format!("its disk {disk} is full: {failed} writes found no space in {most} MiB"),
         }
     }
 
@@ -79,8 +79,8 @@ impl OverlayUsage {
         [
             self.trouble(),
             format!(
-                "`overlay = {}` under the [[guest.disk]] of {disk} makes room, and without that key there is room for all of the disk; \
-                 `hearth apply`, and the guest has it from its next start. What it deletes makes room only if the disk is mounted with `discard`",
+                "`overlay = {}` under the [[guest.disk]] of {disk} enlarges it, and without that key all of the disk can be written; \
+                 `hearth apply`, and the guest has it from its next start. What it deletes frees space only if the disk is mounted with `discard`",
                 2 * u64::from(most)
             ),
         ]
@@ -114,7 +114,7 @@ mod tests {
         .notes();
         assert_eq!(
             full,
-            "its disk web-root is full: 7 writes found no room in 32 MiB"
+            "its disk web-root is full: 7 writes found no space in 32 MiB"
         );
         assert!(repair.starts_with("`overlay = 64` under the [[guest.disk]] of web-root"));
     }

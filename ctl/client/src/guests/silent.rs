@@ -9,7 +9,7 @@ use crate::connection::QUERIES_SINCE;
 use crate::{Client, ClusterView, Result};
 
 /// Queries the silent guests of all boards or of `only` one, with the seconds for which each has run.
-pub fn ask(
+pub(crate) fn ask(
     client: &mut Client,
     view: &ClusterView,
     only: Option<BoardId>,
@@ -31,7 +31,7 @@ pub fn ask(
 
 /// Sends a query to each board that has guests and supports queries, or to `only` one, and collects the answers by
 /// guest.
-pub fn ask_owners<T>(
+pub(crate) fn ask_owners<T>(
     client: &mut Client,
     view: &ClusterView,
     only: Option<BoardId>,
@@ -60,7 +60,8 @@ pub fn ask_owners<T>(
 pub fn notes(guest: &str, seconds: u32) -> [String; 2] {
     [
         format!(
-            "it has run for {seconds} s without a sign of life: not a byte on its console, no virtio driver that is up, no frame"
+            "it has run for {seconds} s without a sign of life: not a byte on its console, no virtio driver that is \
+             up, no frame"
         ),
         format!(
             "`console=ttyAMA0 earlycon=pl011,0x9000000` on its `command_line` makes Linux speak from its first moments, to `hearth guest console {guest}`; \

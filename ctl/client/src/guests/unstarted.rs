@@ -9,7 +9,11 @@ use crate::{Client, ClusterView, Result};
 
 /// For a guest that has failed and does not run, returns the name of each board that could not start it, with the
 /// reason. Boards of older releases report none.
-pub fn ask(client: &mut Client, view: &ClusterView, id: GuestId) -> Result<Vec<(String, String)>> {
+pub(crate) fn ask(
+    client: &mut Client,
+    view: &ClusterView,
+    id: GuestId,
+) -> Result<Vec<(String, String)>> {
     let mut all = Vec::new();
     let guest = view.state.guest(id);
     if guest.is_none_or(|guest| guest.failures == 0 || guest.phase == Phase::Running) {

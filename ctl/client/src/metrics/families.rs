@@ -214,7 +214,7 @@ fn guests(page: &mut Page, status: &ClusterStatus) {
         ),
         (
             "hearth_guest_failures",
-            "How often the guest has failed of late.",
+            "How often the guest has failed recently.",
             |guest| Some(guest.failures.into()),
         ),
     ];

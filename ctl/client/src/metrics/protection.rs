@@ -19,7 +19,7 @@ const GAUGES: [Gauge; 8] = [
     ),
     (
         "hearth_guest_protection_ready",
-        "Whether the guest can go on at its backup.",
+        "Whether the guest can resume on its standby.",
         |it| Some(u8::from(it.ready).into()),
     ),
     (
@@ -39,7 +39,7 @@ const GAUGES: [Gauge; 8] = [
     ),
     (
         "hearth_guest_checkpoint_bytes_per_second",
-        "What goes to the backup.",
+        "What goes to the standby.",
         |it| Some(it.measured.checkpoints.as_ref()?.bytes_per_second),
     ),
     (
@@ -49,7 +49,7 @@ const GAUGES: [Gauge; 8] = [
     ),
     (
         "hearth_guest_checkpoint_throttled_ratio",
-        "How much of the time the guest waits for the line to its backup.",
+        "How much of the time the guest waits for the link to its standby.",
         |it| Some(it.measured.checkpoints.as_ref()?.throttled_percent / 100.0),
     ),
 ];

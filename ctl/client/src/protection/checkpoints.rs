@@ -50,7 +50,7 @@ pub struct CheckpointRates {
 }
 
 /// Queries the measurements of guests that have a standby, on all boards or on `only` one.
-pub fn ask(
+pub(crate) fn ask(
     client: &mut Client,
     view: &ClusterView,
     only: Option<BoardId>,
@@ -69,9 +69,9 @@ pub fn ask(
                 return None;
             };
             let guests: BoardCheckpoints = whole(guests).ok()?;
-            let backed = guests.iter().filter(|it| has_standby(it.guest));
+            let protected = guests.iter().filter(|it| has_standby(it.guest));
             Some(
-                backed
+                protected
                     .map(|it| (it.guest, CheckpointStats::of(it)))
                     .collect(),
             )

@@ -1,10 +1,10 @@
 //! Protected guests, which resume on a standby board when their own is lost.
 //!
-//! `status` describes a guest's protection, `checkpoints` has its board's measurements, and [`obstacles`] explains a
+//! `status` describes a guest's protection, `checkpoints` has its board's measurements, and `obstacles` explains a
 //! missing standby.
 
 pub(crate) mod checkpoints;
-pub mod obstacles;
+pub(crate) mod obstacles;
 mod status;
 
 use std::time::Duration;
@@ -20,7 +20,8 @@ use crate::wait::POLL_INTERVAL;
 use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result, Wait};
 
 pub use checkpoints::{CheckpointRates, CheckpointStats};
-pub use obstacles::volume_conflict;
+pub use obstacles::ObstacleId;
+pub(crate) use obstacles::volume_conflict;
 pub use status::ProtectionStatus;
 
 /// A guest's protection, with advice.
@@ -88,7 +89,7 @@ pub fn plan_protect(client: &mut Client, request: &ProtectRequest) -> Result<Pro
     let next = view.state.successor(guest);
     if let Some((why, help)) = next.and_then(|it| volume_conflict(&view.state, it, wanted)) {
         return Err(Code::Conflict.error(format!(
-            "{name} cannot be protected as it is described for its next start: {why}; {help}"
+            "{name} cannot be protected as it is configured for its next start: {why}; {help}"
         )));
     }
     Ok(ProtectPlan {
@@ -149,7 +150,7 @@ impl Plan for ProtectPlan {
                 || client.pause(POLL_INTERVAL)
             {
                 answer.notes.push(format!(
-                    "the order stands: `hearth protect {name} --off` takes it back"
+                    "the setting stays: `hearth protect {name} --off` takes it back"
                 ));
                 return Ok(answer);
             }

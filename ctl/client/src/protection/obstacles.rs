@@ -46,7 +46,7 @@ fn find_obstacle(view: &ClusterView, id: GuestId) -> Option<Obstacle> {
     let state = &view.state;
     let (guest, protection) = (state.guest(id)?, state.protection_state(id));
     let neighbours = state.owned_by(guest.owner);
-    let backed = neighbours
+    let protected = neighbours
         .filter(|it| state.protection_state(it.0).backup.is_some())
         .count();
     Some(match protection.backup {
@@ -58,41 +58,41 @@ fn find_obstacle(view: &ClusterView, id: GuestId) -> Option<Obstacle> {
         }
         None if guest.phase != Phase::Running => Obstacle::NotRunning(guest.phase),
         None if guest.moving.is_some() => Obstacle::Moving,
-        None if backed >= BOARD_STANDBYS => Obstacle::Limit(guest.owner),
+        None if protected >= BOARD_STANDBYS => Obstacle::Limit(guest.owner),
         None => choose_standby(state, id, BoardSet(0))
             .map_or(Obstacle::NoBoard(guest.owner), Obstacle::Candidate),
     })
 }
 
 /// Says briefly why a guest lacks the protection that it should have.
-pub fn why(view: &ClusterView, id: GuestId) -> Option<String> {
+pub(crate) fn why(view: &ClusterView, id: GuestId) -> Option<String> {
     let name = |board| view.board_name(board);
     Some(match find_obstacle(view, id)? {
         Obstacle::FirstCopy(to) => format!("its first copy is on its way to {}", name(to)),
         Obstacle::Volumes((why, _)) => why.into(),
-        Obstacle::NotRunning(_) => "it gets a backup when it runs".into(),
-        Obstacle::Moving => "it gets a backup when it has moved".into(),
+        Obstacle::NotRunning(_) => "it gets a standby when it runs".into(),
+        Obstacle::Moving => "it gets a standby when it has migrated".into(),
         Obstacle::Limit(own) => format!(
             "{} protects {BOARD_STANDBYS} guests, as many as a board can",
             name(own)
         ),
-        Obstacle::NoBoard(_) => "no board can be its backup".into(),
+        Obstacle::NoBoard(_) => "no board can be its standby".into(),
         Obstacle::Candidate(_) if view.leader.is_none() => {
-            "no leader is there to name a backup".into()
+            "no leader is there to name a standby".into()
         }
-        Obstacle::Candidate(to) => format!("{} is about to be tried as its backup", name(to)),
+        Obstacle::Candidate(to) => format!("{} is about to be tried as its standby", name(to)),
     })
 }
 
 /// Like [`why`], worded as a trouble of a running guest.
-pub fn trouble(view: &ClusterView, id: GuestId) -> Option<String> {
+pub(crate) fn trouble(view: &ClusterView, id: GuestId) -> Option<String> {
     let (why, name) = (why(view, id)?, view.guest_name(id));
     Some(format!("not protected: {why} (`hearth why {name}`)"))
 }
 
 /// Lists the troubles of the guests whose obstacle [`is_permanent`], or else of the other guests, worded as in the
 /// status.
-pub fn troubles(view: &ClusterView, permanent: bool) -> impl Iterator<Item = String> {
+pub(crate) fn troubles(view: &ClusterView, permanent: bool) -> impl Iterator<Item = String> {
     let guests = view
         .state
         .guests()
@@ -101,13 +101,13 @@ pub fn troubles(view: &ClusterView, permanent: bool) -> impl Iterator<Item = Str
 }
 
 /// Lists the standbys that must still be set up elsewhere once the guests have left a drained board.
-pub fn after_drain(view: &ClusterView, board: BoardId) -> impl Iterator<Item = String> {
+pub(crate) fn after_drain(view: &ClusterView, board: BoardId) -> impl Iterator<Item = String> {
     let state = &view.state;
     let can_leave = move |id: &GuestId| choose_standby(state, *id, BoardSet(board.bit())).is_some();
     let here = state
         .standbys_on(board)
         .filter(can_leave)
-        .map(|id| format!("the backup of {}", view.guest_name(id)));
+        .map(|id| format!("the standby of {}", view.guest_name(id)));
     let copied = state.guests().filter(|it| {
         // A guest that has just migrated is `Starting` until its new board reports, and gets its standby only then.
         let is_coming = matches!(
@@ -120,11 +120,11 @@ pub fn after_drain(view: &ClusterView, board: BoardId) -> impl Iterator<Item = S
         );
         is_coming && !is_permanent(view, it.0)
     });
-    here.chain(copied.map(|it| format!("the next backup of {}", it.2.spec.name)))
+    here.chain(copied.map(|it| format!("the next standby of {}", it.2.spec.name)))
 }
 
 /// Whether the guest will get no standby unless something else changes.
-pub fn is_permanent(view: &ClusterView, id: GuestId) -> bool {
+pub(crate) fn is_permanent(view: &ClusterView, id: GuestId) -> bool {
     let is_resyncing = |board| {
         let verdict = verdict_live(&view.state, id, board);
         matches!(verdict, Verdict::NoReplica(_)) && has_replica(view, id, board)
@@ -142,18 +142,21 @@ pub fn is_permanent(view: &ClusterView, id: GuestId) -> bool {
 }
 
 /// What keeps each board from being the standby, what became of the last one, and what to do.
-pub fn notes(view: &ClusterView, id: GuestId) -> Vec<String> {
+pub(crate) fn notes(view: &ClusterView, id: GuestId) -> Vec<String> {
     let name = view.guest_name(id);
     let mut notes = match find_obstacle(view, id) {
         None => return Vec::new(),
         Some(Obstacle::Volumes((_, help))) => vec![help.into()],
         Some(Obstacle::Limit(_)) => vec![format!(
-            "move it (`hearth migrate {name}`), or protect another guest of its board no longer"
+            "migrate it (`hearth migrate {name}`), or protect another guest of its board no longer"
         )],
         Some(Obstacle::NoBoard(own)) => {
             let help = match view.state.replicas(id) {
-                Some(_) => format!("its backup is the board with the other copy of its volumes: bring that in and make room there, or give the copy to another one (`hearth volume move {name} --to BOARD`)"),
-                None => "a backup needs a second board of the same class that may run the guest and has room for it: bring one in, or stop or move guests there".into(),
+                Some(_) => format!("its standby is the board with the other copy of its volumes: bring that in and \
+                 free memory there, or give the copy to another one (`hearth volume move {name} \
+                 --to BOARD`)"),
+                None => "a standby needs a second board of the same class that may run the guest and has memory for \
+                 it: bring one in, or stop or migrate guests there".into(),
             };
             let boards = others(view, own).map(|board| board_obstacle(view, id, board));
             boards.chain([help]).collect()
@@ -163,7 +166,7 @@ pub fn notes(view: &ClusterView, id: GuestId) -> Vec<String> {
     let protection = view.state.protection_state(id);
     if protection.lapse != Reason::None {
         let why = words::standby_loss(protection.lapse);
-        notes.push(format!("its last backup was given up: {why}"));
+        notes.push(format!("its last standby was dropped: {why}"));
     }
     notes
 }
@@ -185,10 +188,10 @@ fn board_obstacle(view: &ClusterView, id: GuestId, board: BoardId) -> String {
     let name = view.board_name(board);
     match verdict_live(&view.state, id, board) {
         Verdict::NoReplica(_) if has_replica(view, id, board) => {
-            format!("{name} can be the backup when its copy of the guest's volumes is in step")
+            format!("{name} can be the standby when its copy of the guest's volumes is in sync")
         }
         Verdict::Fits { .. } if view.state.standbys_on(board).count() >= BOARD_STANDBYS => {
-            format!("{name} is the backup of {BOARD_STANDBYS} guests, as many as a board can be")
+            format!("{name} is the standby of {BOARD_STANDBYS} guests, as many as a board can be")
         }
         Verdict::Fits { .. } => {
             let kept = view
@@ -203,7 +206,7 @@ fn board_obstacle(view: &ClusterView, id: GuestId, board: BoardId) -> String {
                     )
                 })
                 .collect();
-            format!("{name} has no room for a copy beside its guests{kept}")
+            format!("{name} has no memory for a copy beside its guests{kept}")
         }
         other => view.verdict_text(board, &other),
     }
@@ -215,7 +218,7 @@ pub(super) fn why_id(view: &ClusterView, id: GuestId) -> Option<ObstacleId> {
 }
 
 /// Why a guest's volumes do not allow that protection, and what to do.
-pub fn volume_conflict(
+pub(crate) fn volume_conflict(
     state: &FullClusterState,
     guest: GuestId,
     wanted: Protection,
@@ -264,7 +267,7 @@ mod tests {
         let mut scene = protected();
         scene.replicate();
         scene.in_sync(&[ALPHA]);
-        assert!(notes(&scene.0, WEB)[0].starts_with("beta can be the backup when"));
+        assert!(notes(&scene.0, WEB)[0].starts_with("beta can be the standby when"));
         assert!(!is_permanent(&scene.0, WEB));
         scene.fence(BETA);
         assert!(is_permanent(&scene.0, WEB));
@@ -279,7 +282,7 @@ mod tests {
         scene.hand_over(true, Reason::None);
         assert_eq!(scene.0.state.guest(WEB).unwrap().phase, Phase::Starting);
         let left: Vec<_> = after_drain(&scene.0, ALPHA).collect();
-        assert_eq!(left, ["the next backup of web"]);
+        assert_eq!(left, ["the next standby of web"]);
     }
 
     #[test]
@@ -302,6 +305,6 @@ mod tests {
                 .unwrap()
                 .starts_with("alpha protects 4 guests")
         );
-        assert!(board_obstacle(&scene.0, WEB, BETA).starts_with("beta is the backup of 4 guests"));
+        assert!(board_obstacle(&scene.0, WEB, BETA).starts_with("beta is the standby of 4 guests"));
     }
 }

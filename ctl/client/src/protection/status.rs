@@ -34,7 +34,7 @@ pub struct ProtectionStatus {
 
 impl ProtectionStatus {
     /// Derives the status from the cluster state, without measurements.
-    pub fn of(view: &ClusterView, id: GuestId) -> Self {
+    pub(crate) fn of(view: &ClusterView, id: GuestId) -> Self {
         let protection = view.state.protection_state(id);
         let owner = view
             .state
@@ -52,7 +52,7 @@ impl ProtectionStatus {
     }
 
     /// Like [`of`](Self::of), with the measurements of the guest's board.
-    pub fn ask(client: &mut Client, view: &ClusterView, id: GuestId) -> Result<Self> {
+    pub(crate) fn ask(client: &mut Client, view: &ClusterView, id: GuestId) -> Result<Self> {
         let owner = view.state.guest(id).map(|guest| guest.owner);
         let reported = checkpoints::ask(client, view, owner)?;
         let own = reported.into_iter().find(|it| it.0 == id);
@@ -71,11 +71,11 @@ impl ProtectionStatus {
     pub fn outlook(&self) -> Option<String> {
         let standby = self.backup.as_ref().filter(|_| self.ready)?;
         Some(match self.kind {
-            _ if self.disarmed => format!("it goes on at {standby} only after `hearth arm`"),
+            _ if self.disarmed => format!("it resumes on {standby} only after `hearth arm`"),
             ProtectionKind::Snapshot => {
-                format!("it goes on at {standby} as it was some seconds before")
+                format!("it resumes on {standby} as it was some seconds before")
             }
-            _ => format!("it goes on at {standby} with its memory and its connections"),
+            _ => format!("it resumes on {standby} with its memory and its connections"),
         })
     }
 
@@ -85,12 +85,12 @@ impl ProtectionStatus {
             _ if self.ready => "ready".into(),
             (Some(_), Some(left)) => format!("first copy, {} left", Size(left)),
             (Some(_), None) => "first copy".into(),
-            (None, _) => "no backup yet".into(),
+            (None, _) => "no standby yet".into(),
         }
     }
 
     /// What it costs, what is in the way, and what would help.
-    pub fn notes(&self, view: &ClusterView, id: GuestId) -> Vec<String> {
+    pub(crate) fn notes(&self, view: &ClusterView, id: GuestId) -> Vec<String> {
         let mut notes = obstacles::notes(view, id);
         notes.extend(self.measured.first_copy_left_bytes.map(|_| self.progress()));
         let Some(rates) = &self.measured.checkpoints else {
@@ -102,12 +102,19 @@ impl ProtectionStatus {
         ));
         if rates.is_too_fast() {
             let (name, waits) = (view.guest_name(id), rates.throttled_percent);
-            notes.push(format!("it writes to its memory too fast for the line to its backup, and waits for that {waits:.0} % of the time"));
-            notes.push(format!("a link of the cluster's own would help ([[board.link]] in cluster.toml), or a cap (`hearth scale {name} --cpu-cap PERCENT`)"));
+            notes.push(format!(
+                "it writes to its memory too fast for the link to its standby, and waits for that \
+             {waits:.0} % of the time"
+            ));
+            notes.push(format!(
+                "a link of the cluster's own would help ([[board.link]] in cluster.toml), or a cap \
+             (`hearth scale {name} --cpu-cap PERCENT`)"
+            ));
             let allows =
                 obstacles::volume_conflict(&view.state, id, Protection::Snapshot).is_none();
             if self.kind == ProtectionKind::Memory && allows {
-                notes.push(format!("if it may lose some seconds, `hearth protect {name} --snapshot` sends less and delays no answer"));
+                notes.push(format!("if it may lose some seconds, `hearth protect {name} --snapshot` sends less and \
+                 delays no answer"));
             }
         }
         notes

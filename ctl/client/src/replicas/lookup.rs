@@ -9,21 +9,21 @@ use crate::ClusterView;
 use crate::words::listed;
 
 /// A guest's volumes on boards' disks, in the order of its disks.
-pub fn names_of(state: &FullClusterState, guest: GuestId) -> Vec<Label> {
+pub(crate) fn names_of(state: &FullClusterState, guest: GuestId) -> Vec<Label> {
     let volumes = state.volumes.iter().flatten();
     let its = volumes.filter(|it| it.guest == guest && it.kind != VolumeKind::Ephemeral);
     its.filter_map(|it| Label::new(&it.name)).collect()
 }
 
 /// The boards that are assigned a guest's volumes.
-pub fn boards_of(state: &FullClusterState, guest: GuestId) -> BoardSet {
+pub(crate) fn boards_of(state: &FullClusterState, guest: GuestId) -> BoardSet {
     let volumes = state.volumes.iter().flatten();
     let its = volumes.filter(|it| it.guest == guest);
     its.flat_map(|it| state.boards_of(it).iter()).collect()
 }
 
 /// The names of these boards, as "alpha and beta".
-pub fn board_names(view: &ClusterView, boards: BoardSet) -> String {
+pub(crate) fn board_names(view: &ClusterView, boards: BoardSet) -> String {
     let names: Vec<_> = boards.iter().map(|it| view.board_name(it)).collect();
     listed(&names, "and")
 }

@@ -21,8 +21,8 @@ use crate::wait::POLL_INTERVAL;
 use crate::words::listed;
 use crate::{Client, ClusterView, Code, Result, Waited};
 
-pub use lookup::{board_names, boards_of, names_of};
-pub use waiting::before_placement;
+pub(crate) use lookup::{board_names, boards_of, names_of};
+pub(crate) use waiting::before_placement;
 
 /// The state of the guest's replicated volumes.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -68,7 +68,7 @@ pub enum SyncState {
 
 impl ReplicaSetStatus {
     /// The status of a guest's replicas, if it has any.
-    pub fn of(view: &ClusterView, id: GuestId) -> Option<Self> {
+    pub(crate) fn of(view: &ClusterView, id: GuestId) -> Option<Self> {
         let known = view.state.replicas(id)?;
         let replica = |board| ReplicaStatus {
             board: view.board_name(board),
@@ -103,7 +103,7 @@ impl fmt::Display for ReplicaSetStatus {
             let all: Vec<_> = self.boards.iter().map(|it| it.board.clone()).collect();
             write!(f, "its volumes are on {}", listed(&all, "and"))
         } else {
-            write!(f, "its volumes are in step on {}", listed(&current, "and"))
+            write!(f, "its volumes are in sync on {}", listed(&current, "and"))
         }
     }
 }
@@ -112,10 +112,10 @@ impl fmt::Display for ReplicaSetStatus {
 ///
 /// # Errors
 /// The guest has no replicated volumes.
-pub fn require(view: &ClusterView, id: GuestId) -> Result<&types::Replicas> {
+pub(crate) fn require(view: &ClusterView, id: GuestId) -> Result<&types::Replicas> {
     view.state.replicas(id).ok_or_else(|| {
         Code::Conflict.error(format!(
-            "{} has no volume that is kept in step on several boards (`copies = 2` in its description)",
+            "{} has no volume that is kept in sync on several boards (`copies = 2` in its configuration)",
             view.guest_name(id)
         ))
     })
@@ -142,7 +142,7 @@ impl fmt::Display for ResyncStatus {
 }
 
 /// Queries the resyncs in flight, for the guests of all boards or of `only` one.
-pub fn ask_resyncs(
+pub(crate) fn ask_resyncs(
     client: &mut Client,
     view: &ClusterView,
     only: Option<BoardId>,
@@ -203,12 +203,14 @@ fn unopened(view: &ClusterView, id: GuestId) -> Option<String> {
     let (name, here) = (&guest.spec.name, view.board_name(guest.owner));
     let away = listed(&away, "and");
     Some(format!(
-        "it waits for its disk: nobody knows whether the volumes of {here} or of {away} count. If {away} is gone for good: `hearth guest stop {name} --wait`, `hearth volume force {name} --board {here}`, `hearth guest start {name}`"
+        "it waits for its disk: nobody knows whether the volumes of {here} or of {away} count. If {away} is gone for \
+         good: `hearth guest stop {name} --wait`, `hearth volume force {name} --board {here}`, `hearth guest start \
+         {name}`"
     ))
 }
 
 /// Describes the replicas of a running guest that are out of sync, if there are any.
-pub fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
+pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
     if let Some(why) = unopened(view, id) {
         return Some(why);
     }
@@ -221,7 +223,7 @@ pub fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
             (Some(why), true) => {
                 format!("{other} cannot keep a copy, since {}", obstacle_text(why))
             }
-            (None, true) => format!("{other} is being brought up to date"),
+            (None, true) => format!("{other} is resyncing"),
         }
     };
     let others = lagging.iter().map(describe).collect::<Vec<_>>().join("; ");
@@ -231,9 +233,9 @@ pub fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
             _ if !boards.any(|it| view.state.may_volunteer(id, it.0)) => {
                 "; no other board may have one".into()
             }
-            0 => "; a board with room on its disk takes that over (`hearth volume list`)".into(),
+            0 => "; a board with free space on its disk takes that over (`hearth volume list`)".into(),
             seconds => format!(
-                "; {seconds} s after that began, a board with room on its disk takes its copy over"
+                "; {seconds} s after that began, a board with free space on its disk takes its copy over"
             ),
         }
     });
@@ -251,7 +253,7 @@ pub fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
 fn obstacle_text(why: ReplicaObstacle) -> &'static str {
     match why {
         ReplicaObstacle::NoDisk => "it has no disk with volumes (`hearth volume init`)",
-        ReplicaObstacle::NoRoom => "its disk has no room",
+        ReplicaObstacle::NoRoom => "its disk has no free space",
         ReplicaObstacle::DiskFailed => "its disk has failed",
         ReplicaObstacle::NameTaken => "it has another volume of that name",
     }
@@ -268,7 +270,7 @@ pub fn wait_in_sync(
     timeout: Option<Duration>,
 ) -> Result<Waited> {
     let name = client.board_name(board);
-    let pending = format!("{name} is being brought up to date");
+    let pending = format!("{name} is resyncing");
     let bar = client.meter(&pending);
     let deadline = client.deadline(timeout.unwrap_or(Duration::MAX));
     // The board that answers may not have applied the entry that adds the replica yet.
@@ -286,7 +288,7 @@ pub fn wait_in_sync(
         let why = match (known, guest, view.state.obstacle(id, board)) {
             (Some(_), ..) if view.state.in_sync(id).has(board) => return Ok(Waited::Complete),
             (_, None, _) => "the guest was stopped",
-            (None, ..) if is_known => "its copy was given up (`hearth events`)",
+            (None, ..) if is_known => "its copy was dropped (`hearth events`)",
             (_, _, Some(why)) => obstacle_text(why),
             _ if !is_member(&view, board) => "it is out of the cluster",
             (_, Some(guest), None) => {
@@ -306,7 +308,7 @@ pub fn wait_in_sync(
 }
 
 /// Lists the guests that have a resync in flight, worded as in the status.
-pub fn resyncing(view: &ClusterView) -> Vec<String> {
+pub(crate) fn resyncing(view: &ClusterView) -> Vec<String> {
     let waits = |id| {
         let mut lagging = view.state.lagging(id).iter();
         lagging
@@ -321,7 +323,7 @@ pub fn resyncing(view: &ClusterView) -> Vec<String> {
 }
 
 /// Explains which volume or in-sync board an unplaced guest waits for, and what to do if that is gone for good.
-pub fn why_waiting(view: &ClusterView, id: GuestId) -> Option<String> {
+pub(crate) fn why_waiting(view: &ClusterView, id: GuestId) -> Option<String> {
     let guest = view.state.guest(id)?;
     if (guest.wanted, guest.phase) != (Wanted::Running, Phase::Unowned) {
         return None;
@@ -340,10 +342,12 @@ pub fn why_waiting(view: &ClusterView, id: GuestId) -> Option<String> {
         let board = view.board_name(guest.owner);
         return Some(match &names[..] {
             [name] => format!(
-                "it waits for its volume: {board} has no {name}. `hearth volume create {name} --size 8G`, say, makes an empty one where it is to be. If the guest had one before, put its disk back instead"
+                "it waits for its volume: {board} has no {name}. `hearth volume create {name} --size 8G`, say, makes \
+                 an empty one where it is to be. If the guest had one before, put its disk back instead"
             ),
             _ => format!(
-                "it waits for its volumes: {board} lacks one of {} (`hearth volume list`). `hearth volume create NAME --size 8G`, say, makes it where it is to be",
+                "it waits for its volumes: {board} lacks one of {} (`hearth volume list`). `hearth volume create \
+                 NAME --size 8G`, say, makes it where it is to be",
                 listed(&names, "and")
             ),
         });
@@ -389,13 +393,13 @@ pub fn why_waiting(view: &ClusterView, id: GuestId) -> Option<String> {
     let force = older.map(|board| {
         let name = &guest.spec.name;
         format!(
-            "; if {gone} is gone for good, `hearth volume force {name} --board {board}` has it go on from what is there"
+            "; if {gone} is gone for good, `hearth volume force {name} --board {board}` starts it from the copy there"
         )
     });
     Some(waits + &force.unwrap_or_default())
 }
 
 /// Whether a guest has replicated volumes, and `board` is not known to be in sync.
-pub fn lacks_data(view: &ClusterView, id: GuestId, board: BoardId) -> bool {
+pub(crate) fn lacks_data(view: &ClusterView, id: GuestId, board: BoardId) -> bool {
     view.state.replicas(id).is_some() && sync_state(view, id, board) != SyncState::Current
 }

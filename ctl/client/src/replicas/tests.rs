@@ -31,7 +31,7 @@ fn who_has_all_data_is_told_and_who_is_missing() {
     scene.in_sync(&[ALPHA, BETA]);
     let (why, trouble) = explanations(&mut scene);
     assert!(
-        why.contains("its volumes are in step on alpha and beta"),
+        why.contains("its volumes are in sync on alpha and beta"),
         "{why}"
     );
     let gamma = "does not have all of the guest's data, which alpha and beta have";
@@ -39,7 +39,7 @@ fn who_has_all_data_is_told_and_who_is_missing() {
     assert_eq!(trouble, "");
 
     scene.in_sync(&[ALPHA]);
-    let catches_up = "only alpha has all of its data: beta is being brought up to date";
+    let catches_up = "only alpha has all of its data: beta is resyncing";
     let (why, trouble) = explanations(&mut scene);
     assert!(why.contains(catches_up), "{why}");
     assert_eq!(trouble, catches_up);
@@ -61,7 +61,8 @@ fn who_has_all_data_is_told_and_who_is_missing() {
     assert_eq!(explanations(&mut scene).1, joining);
     scene.0.reports[ALPHA.at()] = None;
     let (why, trouble) = explanations(&mut scene);
-    let waits = "it waits for alpha: no board that is in has all of its data; if alpha is gone for good, `hearth volume force web --board beta`";
+    let waits = "it waits for alpha: no board that is in has all of its data; if alpha is gone for good, `hearth \
+     volume force web --board beta`";
     assert!(why.contains(waits), "{why}");
     assert!(trouble.starts_with(waits), "{trouble}");
     let json = serde_json::to_value(ReplicaSetStatus::of(&scene.0, WEB)).unwrap();
@@ -80,12 +81,12 @@ fn of_three_copies_each_that_lacks_something_is_told() {
     scene.in_sync(&[ALPHA, BETA]);
     let boards = [ALPHA, BETA, GAMMA].into_iter().collect();
     scene.submit(Operation::Relocate { guest: WEB, boards });
-    let two = "only alpha and beta have all of its data: gamma is being brought up to date";
+    let two = "only alpha and beta have all of its data: gamma is resyncing";
     let (why, trouble) = explanations(&mut scene);
     assert_eq!(trouble, two);
     assert!(why.contains("it is started elsewhere"), "{why}");
     scene.fence(BETA);
-    let one = "only alpha has all of its data: beta, which is to have it, too, is out of the cluster; gamma is being";
+    let one = "only alpha has all of its data: beta, which is to have it, too, is out of the cluster; gamma is resyncing";
     let trouble = explanations(&mut scene).1;
     assert!(trouble.starts_with(one), "{trouble}");
 }
@@ -130,6 +131,7 @@ fn a_copy_that_its_board_does_not_take_for_the_newest_is_named() {
     );
     scene.fence(BETA);
     let text = why_waiting(&scene.0, WEB).expect("it waits");
-    let needs = "it waits for beta: the copy of its volumes on alpha is not known to be the newest; if beta is gone for good, `hearth volume force web --board alpha`";
+    let needs = "it waits for beta: the copy of its volumes on alpha is not known to be the newest; if beta is gone \
+     for good, `hearth volume force web --board alpha`";
     assert!(text.starts_with(needs), "{text}");
 }

@@ -9,7 +9,7 @@ use crate::ClusterView;
 use crate::words::listed;
 
 /// What the leader waits for before it places a guest without an owner, by the rule that it uses itself.
-pub fn before_placement(view: &ClusterView, id: GuestId) -> Option<String> {
+pub(crate) fn before_placement(view: &ClusterView, id: GuestId) -> Option<String> {
     let state = &view.state;
     let boards = state.board_set().iter();
     let holders = boards.filter(|it| keeps_volumes(state, id, *it) && state.has_data_on(id, *it));
@@ -56,7 +56,7 @@ fn for_board(view: &ClusterView, id: GuestId, away: BoardId, here: BoardId) -> S
         return waits;
     }
     format!(
-        "{waits}; if {} is gone for good, `hearth volume force {} --board {}` has it go on from what is there",
+        "{waits}; if {} is gone for good, `hearth volume force {} --board {}` starts it from the copy there",
         view.board_name(away),
         view.guest_name(id),
         view.board_name(here)
@@ -75,7 +75,8 @@ fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
         ),
     };
     format!(
-        "it waits for its {which} is not on {} yet. Unless that is being made (`hearth volume list`), `hearth apply` makes it from its image, or `hearth volume create {name} --size 8G`, say, an empty one",
+        "it waits for its {which} is not on {} yet. Unless that is being made (`hearth volume list`), `hearth apply` \
+         makes it from its image, or `hearth volume create {name} --size 8G`, say, an empty one",
         names(view, lacking)
     )
 }

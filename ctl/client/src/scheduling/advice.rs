@@ -50,14 +50,16 @@ pub struct SuggestedMigration {
 }
 
 /// The conditions under which the balancer is suspended.
-const HELD_BACK: &str = "a board or voter is away, drained, disarmed or without a lease, two boards do not hear each other, a volume is not in step, or a guest is on its way (`hearth status`)";
+const HELD_BACK: &str = "a board or voter is away, drained, disarmed or without a lease, two boards do not hear each \
+ other, a volume is not in sync, or a guest is starting, stopping or migrating (`hearth \
+ status`)";
 
 /// The assumed length of an overload, for judging whether a migration would ever pay off.
 const LONG_OVERLOAD: Span = Span::millis(3_600_000);
 
 impl BalanceStatus {
     /// Predicts what the balancer would do if these loads lasted.
-    pub fn of(view: &ClusterView, loads: &[(BoardId, BoardLoad)]) -> Self {
+    pub(crate) fn of(view: &ClusterView, loads: &[(BoardId, BoardLoad)]) -> Self {
         let calm = is_settled(view);
         Self {
             on: view.state.terms.balances,
@@ -112,7 +114,7 @@ fn advise(
 }
 
 /// Explains why a guest that waits for CPU time is not migrated; `None` if it does not wait, or is configured to stay.
-pub fn why_not_moved(
+pub(crate) fn why_not_moved(
     view: &ClusterView,
     loads: &[(BoardId, BoardLoad)],
     id: GuestId,
@@ -134,32 +136,33 @@ pub fn why_not_moved(
     let rest = cooldown(view, id);
     let unless = match rest {
         Cooldown::Undated => {
-            ". Its last move has no date: it is left alone for half an hour after that"
+            ". Its last migration has no date: it is left alone for half an hour after that"
         }
         Cooldown::Active | Cooldown::Over => "",
     };
     let why = if view.state.is_protected(id) {
-        "it is to be protected, and is not during a move: `hearth migrate` moves it".into()
+        "it is to be protected, and is not during a migration: `hearth migrate` moves it".into()
     } else if !view.state.terms.balances {
         "guests stay where they are: `hearth balance --on`".into()
     } else if !is_settled(view) {
-        format!("nobody is moved now: {HELD_BACK}")
+        format!("no guest is migrated now: {HELD_BACK}")
     } else if rest == Cooldown::Active {
-        "it was moved or was to be less than half an hour ago, and is left alone for so long".into()
+        "its last migration began less than half an hour ago, and is left alone for so long".into()
     } else if let Some(SuggestedMigration { guest, to, .. }) = would_move(SHORTAGE_DURATION) {
-        format!("if that lasts for a minute, {guest} moves to {to}{unless}")
+        format!("if that lasts for a minute, {guest} migrates to {to}{unless}")
     } else if let Some(SuggestedMigration { guest, to, .. }) = would_move(LONG_OVERLOAD) {
         format!(
-            "if that lasts for longer, {guest} moves to {to}: its memory takes time to copy{unless}"
+            "if that lasts for longer, {guest} migrates to {to}: its memory takes time to copy{unless}"
         )
     } else {
-        "no move would help: no board that can take a guest from there has cores to spare".into()
+        "no migration would help: no board that can take a guest from there has cores to spare"
+            .into()
     };
     Some(format!("{}; {why}", strain_text(view, id, &strain)?))
 }
 
 /// Explains which guests keep an automatic cap from growing on its board.
-pub fn why_capped(
+pub(crate) fn why_capped(
     view: &ClusterView,
     loads: &[(BoardId, BoardLoad)],
     id: GuestId,
@@ -224,7 +227,7 @@ fn cooldown(view: &ClusterView, id: GuestId) -> Cooldown {
 }
 
 /// Describes an overload as it has affected a guest.
-pub fn strain_text(view: &ClusterView, id: GuestId, strain: &Overload) -> Option<String> {
+pub(crate) fn strain_text(view: &ClusterView, id: GuestId, strain: &Overload) -> Option<String> {
     let guest = view.state.guest(id)?;
     Some(words::strain(
         strain,
@@ -285,15 +288,21 @@ mod tests {
             "guests stay where they are: `hearth balance --on`"
         );
         scene.submit(Operation::Balance { on: true });
-        assert_eq!(why(&scene), "if that lasts for a minute, job moves to beta");
+        assert_eq!(
+            why(&scene),
+            "if that lasts for a minute, job migrates to beta"
+        );
         scene.0.state.outfits[JOB.at()].stay = true;
-        assert_eq!(why(&scene), "if that lasts for a minute, web moves to beta");
+        assert_eq!(
+            why(&scene),
+            "if that lasts for a minute, web migrates to beta"
+        );
         for board in [BETA, GAMMA] {
             scene.board(board).capacity.memory_mib = 100;
         }
-        assert!(why(&scene).starts_with("no move would help"));
+        assert!(why(&scene).starts_with("no migration would help"));
         scene.board(GAMMA).drained = true;
-        assert!(why(&scene).starts_with("nobody is moved now"));
+        assert!(why(&scene).starts_with("no guest is migrated now"));
         assert_eq!(
             why_not_moved(&scene.0, &loads[1..], WEB),
             None,
@@ -309,7 +318,7 @@ mod tests {
         for (at, end) in [
             (0, "it is left alone for half an hour after that"),
             (now, "and is left alone for so long"),
-            (now - half_hour, "job moves to beta"),
+            (now - half_hour, "job migrates to beta"),
         ] {
             let (mut scene, loads) = scene();
             scene.submit(Operation::Balance { on: true });

@@ -79,9 +79,9 @@ impl Plan for RebalancePlan {
                 .status
                 .held_back
                 .as_deref()
-                .unwrap_or("no move would help");
+                .unwrap_or("no migration would help");
             return Ok(Rebalanced::Nothing(Done::new(format!(
-                "nobody is moved: {why}"
+                "no guest is migrated: {why}"
             ))));
         };
         let view = client.view()?;

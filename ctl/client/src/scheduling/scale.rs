@@ -176,10 +176,10 @@ impl Plan for ScalePlan {
             let has_arrived = client.view()?.owner(guest) == Some(to);
             if request.wait.waits() && !has_arrived {
                 return Err(Code::Cancelled
-                    .error("it has not moved yet, so nothing else is changed: try again"));
+                    .error("it has not migrated yet, so nothing else is changed: try again"));
             }
             let moves = if has_arrived {
-                "has moved"
+                "has migrated"
             } else {
                 "is migrating"
             };

@@ -20,7 +20,12 @@ pub enum Placement {
 
 /// Describes who would fall short if guest `id` ran on `board` with that claim: the guest itself, if its cap were not
 /// guaranteed, or another capped guest, if its guarantee shrank. `None` if the board has enough.
-pub fn shortfall(view: &ClusterView, board: BoardId, id: GuestId, claim: Claim) -> Option<String> {
+pub(crate) fn shortfall(
+    view: &ClusterView,
+    board: BoardId,
+    id: GuestId,
+    claim: Claim,
+) -> Option<String> {
     let cores = view.state.board(board)?.capacity.cores;
     let there = view.state.bound_to(board);
     let there: Vec<_> = there
@@ -60,7 +65,7 @@ pub fn check_use(guest: &Guest, percent: u16) -> Result<(), String> {
 ///
 /// # Errors
 /// Each board's reason why it cannot.
-pub fn place(
+pub(crate) fn place(
     view: &ClusterView,
     id: GuestId,
     cap: Option<u16>,
@@ -185,7 +190,9 @@ mod tests {
         let why = place(&scene.0, WEB, Some(80), None).unwrap_err();
         assert_eq!(
             why,
-            "no board can give web as much: on alpha web would have 50 of its 80 % when all guests are busy; on beta web would have 50 of its 80 % when all guests are busy; gamma is drained (`hearth undrain` takes that back). Less may fit, or less for another guest"
+            "no board can give web as much: on alpha web would have 50 of its 80 % when all guests are busy; on beta \
+             web would have 50 of its 80 % when all guests are busy; gamma is drained (`hearth undrain` takes that \
+             back). Less may fit, or less for another guest"
         );
         assert_eq!(place(&scene.0, WEB, Some(0), None), Ok(Placement::Here));
     }

@@ -19,10 +19,9 @@ use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result, Waited};
 
 pub use operations::ServiceRequest;
 pub use ports::{Check, CheckKind, Port, PortProtocol};
-pub use recheck::Recheck;
-pub use status::{
-    BackendState, BackendStatus, ServiceReports, ServiceState, ServiceStatus, recovering,
-};
+pub(crate) use recheck::Recheck;
+pub use status::{BackendState, BackendStatus, ServiceState, ServiceStatus};
+pub(crate) use status::{ServiceReports, recovering};
 
 /// The answer of `service list`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

@@ -67,7 +67,7 @@ impl ServiceRequest {
 ///
 /// # Errors
 /// What is wrong with the request, and what to do about it.
-pub fn plan_create(
+pub(crate) fn plan_create(
     outline: &Outline,
     view: &ClusterView,
     learned: &LearnedAddressTable,
@@ -122,7 +122,7 @@ pub fn plan_create(
 ///
 /// # Errors
 /// There is no such service.
-pub fn plan_delete(view: &ClusterView, name: &str) -> Result<Batch> {
+pub(crate) fn plan_delete(view: &ClusterView, name: &str) -> Result<Batch> {
     let (service, state) = view.service_named(name)?;
     let summary = format!(
         "deleted service {name}{}",
@@ -211,7 +211,8 @@ fn check_capacity(view: &ClusterView) -> Result<(), String> {
     }
     match lacks_service_memory(&view.state) {
         Some(board) => Err(format!(
-            "services need {SERVICE_MEMORY_MIB} MiB on every board, and {} has less left: move or stop a guest there",
+            "services need {SERVICE_MEMORY_MIB} MiB on every board, and {} has less left: migrate or stop a guest \
+             there",
             view.board_name(board)
         )),
         None => Ok(()),

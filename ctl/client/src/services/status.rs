@@ -121,7 +121,7 @@ pub struct ServiceReports {
 
 impl ServiceReports {
     /// Asks each service's announcer and the boards of its back ends.
-    pub fn ask(client: &mut Client, view: &ClusterView) -> Result<Self> {
+    pub(crate) fn ask(client: &mut Client, view: &ClusterView) -> Result<Self> {
         let state = &view.state;
         let mut services = Vec::new();
         for (service, entry) in state.services() {
@@ -177,7 +177,7 @@ impl ServiceReports {
 
 impl ServiceStatus {
     /// All services.
-    pub fn all(view: &ClusterView, reports: &ServiceReports) -> Vec<Self> {
+    pub(crate) fn all(view: &ClusterView, reports: &ServiceReports) -> Vec<Self> {
         let services = view.state.services();
         services
             .map(|(id, service)| Self::of(view, reports, id, service))
@@ -185,7 +185,7 @@ impl ServiceStatus {
     }
 
     /// The service of that name.
-    pub fn named(view: &ClusterView, reports: &ServiceReports, name: &str) -> Option<Self> {
+    pub(crate) fn named(view: &ClusterView, reports: &ServiceReports, name: &str) -> Option<Self> {
         let id = view.state.service_named(name)?;
         Some(Self::of(view, reports, id, view.state.service(id)?))
     }
@@ -327,7 +327,7 @@ impl BackendStatus {
 
 /// The back ends that were healthy `before` a board's upgrade, should still serve, and do not. Draining the next board
 /// meanwhile could take a service's last back end.
-pub fn recovering(before: &[ServiceStatus], view: &ClusterView) -> Vec<String> {
+pub(crate) fn recovering(before: &[ServiceStatus], view: &ClusterView) -> Vec<String> {
     let mut waits = Vec::new();
     for then in before {
         let was_healthy = |name: &str| {

@@ -5,10 +5,11 @@ use cluster_proto::placement::{free_mib, missing_spare};
 use cluster_proto::state::types::{Board, Guest, Phase};
 
 use super::links::Links;
-use super::troubles::{Trouble, diagnose_guest, notes, troubles};
+use super::troubles::{notes, troubles};
 use super::types::{BoardStatus, ClusterStatus, GuestStatus, Quorum};
 use crate::groups::{GroupStatus, Sources};
 use crate::guests::addresses::LearnedAddressTable;
+use crate::guests::trouble::{Trouble, diagnose_guest};
 use crate::ids::{BoardState, DesiredState, ManagerId, ReasonId};
 use crate::migrate::progress::MigrationProgress;
 use crate::migrate::stage;
@@ -84,7 +85,7 @@ fn newest_term(view: &ClusterView) -> u64 {
 }
 
 /// Counts the voters, and those that are present.
-pub fn quorum(view: &ClusterView) -> Quorum {
+pub(crate) fn quorum(view: &ClusterView) -> Quorum {
     let membership = &view.state.seats;
     let voters = membership.iter().count();
     let heard = |board: BoardId| match view.leader.and_then(|leader| view.report(leader)) {

@@ -9,7 +9,7 @@ use crate::ClusterView;
 use crate::words::listed;
 
 /// Explains why there is no leader, and which voters must return.
-pub fn no_leader(view: &ClusterView, quorum: &Quorum) -> String {
+pub(crate) fn no_leader(view: &ClusterView, quorum: &Quorum) -> String {
     if let Some(blocked) = blocked_return(view) {
         return format!("there is no leader: {blocked}");
     }
@@ -27,12 +27,13 @@ pub fn no_leader(view: &ClusterView, quorum: &Quorum) -> String {
     let missing = missing.collect::<Vec<_>>().join(", ");
     if missing.is_empty() {
         return format!(
-            "there is no leader: all {voters} voters are there, and go on by themselves in a moment"
+            "there is no leader: all {voters} voters are there, and recover by themselves in a moment"
         );
     }
     if present < needed {
         return format!(
-            "there is no leader: {present} of {voters} voters answer, and {needed} are needed; nothing is agreed and nothing fails over until enough are back of {missing}"
+            "there is no leader: {present} of {voters} voters answer, and {needed} are needed; nothing is agreed and \
+             nothing fails over until enough are back of {missing}"
         );
     }
     let remember = membership.members().filter(|&(_, board, memory)| {
@@ -41,18 +42,21 @@ pub fn no_leader(view: &ClusterView, quorum: &Quorum) -> String {
     });
     if remember.count() < *needed {
         return format!(
-            "there is no leader: too few of the voters that answer remember what was agreed; they go on by themselves when {missing} is there, too (gone for good? `hearth reform --help`)"
+            "there is no leader: too few of the voters that answer still have the cluster state; they recover by \
+             themselves when {missing} is there, too (gone for good? `hearth reform --help`)"
         );
     }
     format!(
-        "there is no leader: {present} of {voters} voters answer, which is enough if they hear each other; after a restart they wait {} s for {missing}, which may have a newer cluster state, and for longer if they know that it has (gone for good? `hearth reform --help`)",
+        "there is no leader: {present} of {voters} voters answer, which is enough if they hear each other; after a \
+         restart they wait {} s for {missing}, which may have a newer cluster state, and for longer if they know that \
+         it has (gone for good? `hearth reform --help`)",
         RECOVERY_TIMEOUT.0 / 1_000_000
     )
 }
 
 /// Explains why the board with the newest cluster state does not re-form the cluster by itself, if it reports a reason.
-pub fn blocked_return(view: &ClusterView) -> Option<String> {
-    let (keeper, unheard, newer) = view.state.board_set().iter().find_map(|board| {
+pub(crate) fn blocked_return(view: &ClusterView) -> Option<String> {
+    let (newest, unheard, newer) = view.state.board_set().iter().find_map(|board| {
         view.report(board)?
             .notes
             .iter()
@@ -63,15 +67,18 @@ pub fn blocked_return(view: &ClusterView) -> Option<String> {
     })?;
     let name = |board: BoardId| view.board_name(board);
     let names = |boards: BoardSet| listed(&boards.iter().map(name).collect::<Vec<_>>(), "and");
-    let keeper = name(keeper);
-    let reform = format!("`hearth reform {keeper}` goes on with what {keeper} remembers");
+    let newest = name(newest);
+    let reform = format!("`hearth reform {newest}` continues from the state on {newest}");
     Some(match newer.is_empty() {
         true => format!(
-            "too few voters remember the cluster state, and {keeper} waits to hear {0}, where a newer one may be. Switch on or reconnect {0}; if no other part of the cluster runs, {reform}",
+            "too few voters still have the cluster state, and {newest} waits to hear {0}, where a newer one may be. \
+             Switch on or reconnect {0}; if no other part of the cluster runs, {reform}",
             names(unheard)
         ),
         false => format!(
-            "the cluster state on {keeper} is older than the package of {}, so the cluster may have gone on without {keeper}. Reconnect any boards that are cut off; if no other part of the cluster runs, {reform}, and `hearth apply` brings that up to date",
+            "the cluster state on {newest} is older than the package of {}, so the cluster may have continued \
+             without {newest}. Reconnect any boards that are cut off; if no other part of the cluster runs, {reform}, \
+             and `hearth apply` brings that up to date",
             names(newer)
         ),
     })
@@ -85,7 +92,7 @@ mod tests {
     use crate::why;
 
     /// What `status` says first when alpha has this note. `why` has to say the same.
-    fn said(unheard: &[BoardId], newer: &[BoardId]) -> String {
+    fn reported(unheard: &[BoardId], newer: &[BoardId]) -> String {
         let mut scene = Scene::new();
         scene.pack([1; 3]);
         scene.0.leader = None;
@@ -100,9 +107,9 @@ mod tests {
 
     #[test]
     fn a_blocked_return_names_the_boards_and_the_command() {
-        let waits = said(&[GAMMA], &[]);
+        let waits = reported(&[GAMMA], &[]);
         assert!(waits.contains("alpha waits to hear gamma"), "{waits}");
-        let refused = said(&[], &[BETA, GAMMA]);
+        let refused = reported(&[], &[BETA, GAMMA]);
         let older = "on alpha is older than the package of beta and gamma";
         assert!(refused.contains(older), "{refused}");
         assert!(

@@ -24,7 +24,7 @@ pub struct Links {
 
 impl Links {
     /// Derives the connectivity from the boards' reports.
-    pub fn of(view: &ClusterView) -> Self {
+    pub(crate) fn of(view: &ClusterView) -> Self {
         let boards: Vec<_> = view.state.boards().map(|(id, _)| id).collect();
         let name = |board: &BoardId| view.board_name(*board);
         let mut links = Self::default();
@@ -116,8 +116,10 @@ impl PathTable {
         let name = |board| view.board_name(board);
         if Self::all(self.0.iter().map(|it| it.2), paths) {
             return vec![match paths {
-                Paths::Link => "boards hear one another by the cluster's own link alone: their network carries nothing between them, and guests are out of reach".into(),
-                _ => "boards hear one another by the network alone: the cluster's own link carries nothing; look at its switch and cables".into(),
+                Paths::Link => "boards hear one another by the cluster's own link alone: their network carries \
+                 nothing between them, and guests are out of reach".into(),
+                _ => "boards hear one another by the network alone: the cluster's own link carries nothing; look at \
+                 its switch and cables".into(),
             }];
         }
         let mut boards: Vec<_> = self.0.iter().map(|it| it.1).collect();
@@ -138,10 +140,12 @@ impl PathTable {
         });
         let whole = boards.iter().map(|board| match (paths, name(*board)) {
             (Paths::Link, name) => format!(
-                "{name} is heard by the cluster's own link alone: it is cut off from the network, and nobody outside reaches its guests (`hearth drain {name}` moves them)"
+                "{name} is heard by the cluster's own link alone: it is cut off from the network, and nobody outside \
+                 reaches its guests (`hearth drain {name}` moves them)"
             ),
             (_, name) => format!(
-                "{name} is heard by the network alone: look at its second network card and its cable, which are for the cluster's own link"
+                "{name} is heard by the network alone: look at its second NIC and its cable, which are for the \
+                 cluster's own link"
             ),
         });
         whole.chain(pairs).collect()
@@ -155,13 +159,14 @@ impl PathTable {
 }
 
 /// Warns that a board's guests are unreachable, if its peers hear it on the dedicated cluster link only.
-pub fn out_of_reach(view: &ClusterView, board: BoardId) -> Option<String> {
+pub(crate) fn out_of_reach(view: &ClusterView, board: BoardId) -> Option<String> {
     let boards: Vec<_> = view.state.boards().map(|(id, _)| id).collect();
     let is_heard_only_by = PathTable::of(view, &boards).is_heard_only_by(board, Paths::Link);
     let name = view.board_name(board);
     is_heard_only_by.then(|| {
         format!(
-            "its board, {name}, is cut off from the network: nobody outside reaches it there (`hearth migrate` moves it by the cluster's own link)"
+            "its board, {name}, is cut off from the network: nobody outside reaches it there (`hearth migrate` moves \
+             it by the cluster's own link)"
         )
     })
 }

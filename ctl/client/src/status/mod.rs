@@ -1,6 +1,6 @@
 //! The status of the whole cluster.
 //!
-//! `types` has the answer, `build` derives it from a [`ClusterView`], and [`troubles`] judges it. [`query`] adds what
+//! `types` has the answer, `build` derives it from a [`ClusterView`], and `troubles` judges it. [`query`] adds what
 //! only the boards themselves know, and [`top()`] their recent load.
 
 mod build;
@@ -8,7 +8,7 @@ mod leaderless;
 mod links;
 mod reports;
 mod top;
-pub mod troubles;
+pub(crate) mod troubles;
 mod types;
 
 use crate::boards::load;
@@ -44,7 +44,7 @@ pub fn query_with_key_rotation(client: &mut Client) -> Result<ClusterStatus> {
         status.notes.push(match silent.is_empty() {
             true => "all have the new key: `hearth key done` removes the former one".into(),
             false => format!(
-                "{}: no answer under the new key; pack and start them anew, one after another",
+                "{}: no answer under the new key; repack and restart them, one after another",
                 silent.join(", ")
             ),
         });

@@ -84,7 +84,8 @@ impl ClusterStatus {
             }
             if damage.repaired > 0 {
                 self.notes.push(format!(
-                    "{name} has repaired damage on its disk since it booted ({} in all; `hearth events` lists it): replace the disk if that goes on",
+                    "{name} has repaired damage on its disk since it booted ({} in all; `hearth events` lists it): \
+                     replace the disk if that goes on",
                     damage.repaired
                 ));
             }

@@ -1,35 +1,15 @@
 //! Finds what is wrong with a cluster, its boards and its guests, and says what to do about it.
 
-use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::placement::{Choice, Verdict, choose, verdict};
-use cluster_proto::state::types::{Guest, Origin, Phase, Wanted};
+use cluster_proto::ids::BoardId;
 
 use super::leaderless::no_leader;
 use super::types::{BoardStatus, ClusterStatus, Quorum};
 use crate::connection::{ClusterTime, QUERIES_SINCE};
 use crate::groups::GroupStatus;
-use crate::guests::lost_images;
+use crate::guests::trouble::Trouble;
 use crate::ids::{BoardState, TroubleId};
-use crate::protection::obstacles;
 use crate::services::ServiceStatus;
-use crate::{ClusterView, replicas, words};
-
-/// Something that is wrong.
-#[derive(Debug)]
-pub(crate) struct Trouble {
-    pub id: TroubleId,
-    pub text: String,
-}
-
-impl TroubleId {
-    /// A trouble of this kind.
-    pub(crate) fn with(self, text: impl Into<String>) -> Trouble {
-        Trouble {
-            id: self,
-            text: text.into(),
-        }
-    }
-}
+use crate::{ClusterView, words};
 
 /// A smaller difference between two clocks is not worth a note.
 const MAX_CLOCK_SKEW_MS: u64 = 5_000;
@@ -59,7 +39,8 @@ pub(super) fn troubles(status: &ClusterStatus, view: &ClusterView) -> Vec<Troubl
             .map(|voter_slot| view.board_name(voter_slot.1))
             .unwrap_or_default();
         troubles.push(TroubleId::QuorumAtRisk.with(format!(
-            "only {voter} votes: when it is lost, all guests stand still; a witness or a third board changes that (`hearth witness --help`)"
+            "only {voter} votes: when it is lost, all guests are paused; a witness or a third board changes that \
+             (`hearth witness --help`)"
         )));
     } else if !survives_one_more_loss && voters > 1 {
         troubles.push(TroubleId::QuorumAtRisk.with(format!(
@@ -114,7 +95,7 @@ pub fn notes(status: &ClusterStatus) -> Vec<String> {
 }
 
 /// A note if the time with which the cluster dates its events is missing or wrong.
-pub fn clock_note(status: &ClusterStatus, view: &ClusterView) -> Option<String> {
+pub(crate) fn clock_note(status: &ClusterStatus, view: &ClusterView) -> Option<String> {
     let older = view.reports.iter().position(|report| {
         let status = report.as_ref().map(|report| &report.status);
         status.is_some_and(|status| status.speaks < QUERIES_SINCE)
@@ -128,7 +109,8 @@ pub fn clock_note(status: &ClusterStatus, view: &ClusterView) -> Option<String> 
     }
     let ClusterTime { source, ahead_ms } = status.clock?;
     let Some(source) = source else {
-        return Some("the boards know no time of day: `ntp` in cluster.toml, a witness, or a tool on a machine whose clock is set tells them".into());
+        return Some("the boards know no time of day: `ntp` in cluster.toml, a witness, or a tool on a machine whose \
+         clock is set tells them".into());
     };
     if ahead_ms.unsigned_abs() > MAX_CLOCK_SKEW_MS {
         let (by, way) = (
@@ -144,7 +126,8 @@ pub fn clock_note(status: &ClusterStatus, view: &ClusterView) -> Option<String> 
     let ahead = newest.saturating_sub(view.unix_ms);
     (ahead > MAX_CLOCK_SKEW_MS).then(|| {
         format!(
-            "a clock that was {} ahead has dated events: time never goes back there, so new ones have that date until it has come",
+            "a clock that was {} ahead has dated events: time never goes back there, so new ones have that date \
+             until it has come",
             rough_duration(ahead)
         )
     })
@@ -176,14 +159,15 @@ fn board_troubles(board: &BoardStatus, status: &ClusterStatus) -> Vec<Trouble> {
         )));
     } else if board.rebooted {
         troubles.push(
-            TroubleId::BoardJoining.with(format!("{name} has rebooted and is not let in yet")),
+            TroubleId::BoardJoining.with(format!("{name} has rebooted and has not rejoined yet")),
         );
     } else if status.founded && board.state == BoardState::Out && status.leader.is_some() {
-        troubles.push(TroubleId::BoardJoining.with(format!("{name} is there and not let in yet")));
+        troubles
+            .push(TroubleId::BoardJoining.with(format!("{name} is there and has not joined yet")));
     }
     if board.leaseless_ms > 0 && !board.witness && status.founded {
         troubles.push(TroubleId::NoLease.with(format!(
-            "{name} has had no lease for {} ms: its guests stand still",
+            "{name} has had no lease for {} ms: its guests are paused",
             board.leaseless_ms
         )));
     }
@@ -197,7 +181,7 @@ fn board_troubles(board: &BoardStatus, status: &ClusterStatus) -> Vec<Trouble> {
 
 /// Names the boards that were packed from a different configuration than others. A common but outdated one is fine,
 /// since many changes need no repacking.
-pub fn package_mismatches(view: &ClusterView) -> Vec<String> {
+pub(crate) fn package_mismatches(view: &ClusterView) -> Vec<String> {
     let Some(reference) = view.report(view.source) else {
         return Vec::new();
     };
@@ -216,106 +200,18 @@ pub fn package_mismatches(view: &ClusterView) -> Vec<String> {
     }
     if newest.is_some() {
         return vec![format!(
-            "{}: still packed from an older description than others. `hearth upgrade` packs them anew, one after another: who votes, and `patience`, follow when all have the same",
+            "{}: still packed from an older configuration than others. `hearth upgrade` repacks them, one after \
+             another: who votes, and `failover_timeout`, follow when all have the same",
             differ.join(", ")
         )];
     }
     let source = view.board_name(view.source);
     let describe = |name| {
         format!(
-            "{name} was packed from another description than {source}: pack and start both from the same"
+            "{name} was packed from another configuration than {source}: pack and start both from the same"
         )
     };
     differ.into_iter().map(describe).collect()
-}
-
-/// What is wrong with a guest.
-pub fn guest_trouble(view: &ClusterView, id: GuestId, guest: &Guest) -> Option<String> {
-    diagnose_guest(view, id, guest).map(|it| it.text)
-}
-
-/// Like [`guest_trouble`], with the kind of trouble.
-pub(super) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> Option<Trouble> {
-    let owner = || view.board_name(guest.owner);
-    let failed = match guest.failures {
-        0 => String::new(),
-        1 => " after it failed once".into(),
-        times => format!(" after it failed {times} times"),
-    };
-    Some(match (guest.wanted, guest.phase) {
-        (Wanted::Running, Phase::Running)
-            if view.leader.is_some() && !view.is_heard(guest.owner) =>
-        {
-            TroubleId::BoardSilent.with(format!("nobody hears its board, {}", owner()))
-        }
-        (Wanted::Running, Phase::Running) => match replicas::degraded(view, id) {
-            Some(text) => TroubleId::ReplicasDegraded.with(text),
-            None => TroubleId::Unprotected.with(obstacles::trouble(view, id)?),
-        },
-        (Wanted::Stopped, Phase::Unowned) => return None,
-        (Wanted::Running, _) if let Some(lost) = lost_images::trouble(&view.state, id) => {
-            TroubleId::ImageLost.with(lost)
-        }
-        (_, Phase::Starting) if matches!(guest.origin, Origin::Restored { .. }) => {
-            TroubleId::Restoring.with(format!("comes from a file to {}", owner()))
-        }
-        (_, Phase::Starting) if view.has_failed_over(id) => {
-            TroubleId::FailingOver.with(format!("goes on from its backup on {}", owner()))
-        }
-        (_, Phase::Starting) => {
-            TroubleId::Starting.with(format!("starting on {}{failed}", owner()))
-        }
-        // Groups stop members in normal operation.
-        (_, Phase::Leaving) if view.is_retiring(id) => return None,
-        (_, Phase::Leaving) => TroubleId::Stopping.with(format!(
-            "leaving {}: {}",
-            owner(),
-            words::reason(guest.reason)
-        )),
-        (Wanted::Stopped, Phase::Running) => {
-            TroubleId::Stopping.with(format!("still running on {}", owner()))
-        }
-        (Wanted::Running, Phase::Unowned) => match choose(&view.state, id) {
-            _ if view.leader.is_none() => {
-                TroubleId::NoLeader.with("not running, and no leader is there to place it")
-            }
-            _ if let Some(text) = replicas::why_waiting(view, id) => {
-                TroubleId::AwaitingVolumes.with(text)
-            }
-            Choice::Board(board) => TroubleId::AwaitingPlacement.with(format!(
-                "about to start on {}{failed}",
-                view.board_name(board)
-            )),
-            Choice::Displace(board, other) => TroubleId::AwaitingPlacement.with(format!(
-                "waits for {} to leave {}",
-                view.guest_name(other),
-                view.board_name(board)
-            )),
-            Choice::Nowhere => TroubleId::Unplaceable.with(format!(
-                "no board can run it: {} (`hearth why` says it of all)",
-                nearest_fit(view, id)
-            )),
-        },
-    })
-}
-
-/// Describes the verdict of the board that comes closest to being able to run a guest.
-pub fn nearest_fit(view: &ClusterView, id: GuestId) -> String {
-    let rank = |verdict: &Verdict| match verdict {
-        Verdict::Memory { .. } | Verdict::Full => 0,
-        Verdict::Apart(_) => 1,
-        Verdict::Drained => 2,
-        Verdict::Class(_) => 3,
-        Verdict::Out => 4,
-        _ => 5,
-    };
-    let boards = view.state.boards().filter(|(_, board)| !board.witness);
-    let verdicts = boards.map(|(board, _)| (board, verdict(&view.state, id, board)));
-    let best = verdicts.min_by_key(|(_, verdict)| rank(verdict));
-    best.map_or_else(
-        || "there is no board".into(),
-        |(board, verdict)| view.verdict_text(board, &verdict),
-    )
 }
 
 #[cfg(test)]
@@ -344,7 +240,7 @@ mod tests {
         // The packages come from a configuration that this client does not have.
         for unknown in [None, Some(3)] {
             let text = mismatches([1, 2, 1], unknown);
-            assert!(text.starts_with("beta was packed from another description than alpha"));
+            assert!(text.starts_with("beta was packed from another configuration than alpha"));
         }
     }
 }

@@ -278,10 +278,10 @@ impl GuestStatus {
     /// Summarises its troubles, migrations and special settings in one line.
     pub fn note(&self) -> String {
         let moves = self.moves_to.iter();
-        let moves =
-            moves.map(|to| progress::with_progress(format!("moves to {to}"), &self.move_progress));
+        let moves = moves
+            .map(|to| progress::with_progress(format!("migrating to {to}"), &self.move_progress));
         let stays = self.stays_because.iter();
-        let stays = stays.map(|why| format!("its last move was given up: {why}"));
+        let stays = stays.map(|why| format!("its last migration was aborted: {why}"));
         let silent = self.silent_s.iter();
         let silent = silent.map(|seconds| {
             let why = format!("`hearth why {}`", self.name);
@@ -290,7 +290,7 @@ impl GuestStatus {
         let full = self.full_disks.iter();
         let full = full.map(|disk| format!("{}: `hearth why {}`", disk.trouble(), self.name));
         let next = self.changes_at_next_start;
-        let next = next.then(|| "was described anew, for when it starts next".to_string());
+        let next = next.then(|| "was reconfigured, for when it starts next".to_string());
         let all: Vec<_> = self
             .trouble
             .iter()

@@ -210,7 +210,7 @@ pub fn explain(view: &ClusterView, id: GuestId) -> Option<GuestExplanation> {
             match strain.and_then(|strain| advice::strain_text(view, id, strain)) {
                 Some(strain) => format!("{name} is {phase} on {on}: {reason}; {strain}"),
                 None if view.has_failed_over(id) => format!(
-                    "{name} is {phase} on {on}, from its backup, since its board was lost: {reason}"
+                    "{name} is {phase} on {on}, from its standby, since its board was lost: {reason}"
                 ),
                 None => format!("{name} is {phase} on {on}: {reason}"),
             }
@@ -239,7 +239,7 @@ pub fn explain(view: &ClusterView, id: GuestId) -> Option<GuestExplanation> {
             placement::verdict_live(&view.state, id, at),
         ) {
             let other = words::difference(&other);
-            text += &format!(", but only afresh, not while it runs: {other}");
+            text += &format!(", but only by a restart, not by live migration: {other}");
         }
         Some(BoardVerdict {
             board: board(at),
@@ -248,10 +248,10 @@ pub fn explain(view: &ClusterView, id: GuestId) -> Option<GuestExplanation> {
             why_id: (*verdict).into(),
         })
     });
-    let came = why.owner.and_then(|owner| arrived_at(view, id, owner));
+    let arrived = why.owner.and_then(|owner| arrived_at(view, id, owner));
     let mut explanation = GuestExplanation {
-        since: came.map(rfc3339),
-        since_unix_ms: came,
+        since: arrived.map(rfc3339),
+        since_unix_ms: arrived,
         guest: name,
         manager: ManagerId::from(view.state.manager(id)),
         group: view.state.group_of(id).map(|it| view.group_name(it)),
@@ -295,12 +295,12 @@ pub fn explain(view: &ClusterView, id: GuestId) -> Option<GuestExplanation> {
 /// When a guest came to its board, milliseconds since 1970, as far as the cluster state remembers.
 fn arrived_at(view: &ClusterView, id: GuestId, owner: BoardId) -> Option<u64> {
     let events = view.state.events.iter();
-    let came = events.filter(|event| {
-        let came = matches!(
+    let arrived = events.filter(|event| {
+        let arrived = matches!(
             event.what,
             EventKind::Owned | EventKind::Handed | EventKind::Continued
         );
-        came && (event.guest, event.board) == (Some(id), Some(owner))
+        arrived && (event.guest, event.board) == (Some(id), Some(owner))
     });
-    happened_at(view, came.last()?.index)
+    happened_at(view, arrived.last()?.index)
 }

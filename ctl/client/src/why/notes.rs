@@ -31,7 +31,7 @@ pub(super) fn notes(
     notes.extend(replicas::why_waiting(view, id));
     if explanation.failures > 0 {
         notes.push(format!(
-            "it failed {} times of late; it is tried again after a pause that grows with each failure, up to 20 s",
+            "it failed {} times recently; it is tried again after a pause that grows with each failure, up to 20 s",
             explanation.failures
         ));
     }
@@ -55,12 +55,13 @@ pub(super) fn notes(
         let name = view.board_name(owner);
         let votes = view.state.seats.storage_id(owner).is_some();
         notes.push(if votes && !quorum(view).survives_one_more_loss {
-            format!("if {name} is lost, too few voters are left to have it go on elsewhere: `hearth status`")
+            format!("if {name} is lost, too few voters are left for a failover: `hearth status`")
         } else if let Some(outlook) = explanation.protection.outlook() {
             format!("if {name} is lost, {outlook}")
         } else if elsewhere && !view.state.is_copied(id, owner) {
             format!(
-                "if {name} is lost, it cannot be started elsewhere yet: an image of it is there only, and another board is to fetch a copy"
+                "if {name} is lost, it cannot be started elsewhere yet: an image of it is there only, and another \
+                 board is to fetch a copy"
             )
         } else if elsewhere && has_one_copy(view, id) {
             format!("if {name} is lost, it waits for that board: no other one has all of its data yet")
@@ -85,7 +86,8 @@ pub(super) fn notes(
     notes.extend(auto_cap_note(view, id).filter(|_| owner.is_some()));
     if view.state.is_to_stay(id) {
         notes.push(format!(
-            "it stays on its board when that is short of cores (`stay` in its description): `hearth migrate {name}` moves it"
+            "it stays on its board when that is short of cores (`stay` in its configuration): `hearth migrate \
+             {name}` moves it"
         ));
     }
     let guest = view.state.guest(id);
@@ -112,15 +114,15 @@ pub(super) fn migration_notes(view: &ClusterView, guest: &Guest) -> Vec<String> 
     let name = &guest.spec.name;
     if let Some(order) = &guest.moving {
         notes.push(format!(
-            "it moves to {} while it runs: {} (`hearth migrate {name} --cancel` calls that off)",
+            "it is migrating to {}: {} (`hearth migrate {name} --cancel` cancels that)",
             view.board_name(order.to),
             words::migration_reason(order.reason)
         ));
     }
     if let Some(why) = stage::abort_reason(guest) {
         let which = match guest.stays {
-            1 => "its last move was given up".to_string(),
-            times => format!("its last {times} moves were given up, the newest one"),
+            1 => "its last migration was aborted".to_string(),
+            times => format!("its last {times} migrations were aborted, the newest one"),
         };
         notes.push(format!("{which}: {}", words::abort_reason(why)));
     }
@@ -150,7 +152,7 @@ fn shared_cores_note(view: &ClusterView, id: GuestId, owner: BoardId) -> Option<
     let help = match better.map(|board| view.board_name(board)) {
         Some(to) => format!("{to} has enough: `hearth migrate {name} --to {to}`"),
         None => format!(
-            "no board that can take it has enough; room on a larger one would help, or fewer `vcpus` for {name}"
+            "no board that can take it has enough; free memory on a larger one would help, or fewer `vcpus` for {name}"
         ),
     };
     let on = view.board_name(owner);

@@ -42,7 +42,7 @@ impl Namesakes {
 }
 
 /// The error for a name that nothing has.
-pub fn unknown(view: &ClusterView, name: &str) -> Error {
+pub(crate) fn unknown(view: &ClusterView, name: &str) -> Error {
     let mut failure = view.no_guest(name);
 
     for (kind, names) in [
@@ -57,7 +57,11 @@ pub fn unknown(view: &ClusterView, name: &str) -> Error {
 }
 
 /// Notes on a guest's group, services and soft anti-affinity.
-pub fn guest_notes(view: &ClusterView, reports: &ServiceReports, id: GuestId) -> Vec<String> {
+pub(crate) fn guest_notes(
+    view: &ClusterView,
+    reports: &ServiceReports,
+    id: GuestId,
+) -> Vec<String> {
     let (state, name) = (&view.state, view.guest_name(id));
     let mut notes = Vec::new();
     if let Some(group) = state.group_of(id).and_then(|it| state.group(it)) {

@@ -70,6 +70,16 @@ fn a_plan_changes_nothing_until_it_is_executed_on_any_thread() {
 }
 
 #[test]
+fn a_plan_that_is_cancelled_in_time_changes_nothing() {
+    let fake = Fake::example();
+    let client = &mut fake.connect();
+    let plan = plan_power(client, &power("web", PowerAction::Stop)).unwrap();
+    client.cancel_token().cancel();
+    assert_eq!(plan.execute(client).unwrap_err().code, Code::Cancelled);
+    assert!(client.view().unwrap().is_owned(WEB));
+}
+
+#[test]
 fn a_stale_plan_spares_the_guest_that_has_taken_its_slot() {
     let fake = Fake::example();
     let client = &mut fake.connect();

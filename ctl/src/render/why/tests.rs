@@ -16,13 +16,13 @@ fn a_move_is_explained_and_so_is_why_there_was_none() {
     scene.migrate(GAMMA);
     let text = explained(&scene);
     assert!(
-        text.contains("it moves to gamma while it runs: an operator ordered it"),
+        text.contains("it is migrating to gamma: an operator ordered it"),
         "{text}"
     );
     scene.abort_migration(Reason::NotConverged);
     let text = explained(&scene);
     assert!(
-        text.contains("its last move was given up: it wrote to its memory faster"),
+        text.contains("its last migration was aborted: it wrote to its memory faster"),
         "{text}"
     );
     // An operator's request resets the count of aborted migrations.
@@ -30,7 +30,7 @@ fn a_move_is_explained_and_so_is_why_there_was_none() {
     scene.abort_migration(Reason::CannotMove);
     let text = explained(&scene);
     assert!(
-        text.contains("its last move was given up: its board cannot"),
+        text.contains("its last migration was aborted: its board cannot"),
         "{text}"
     );
 }
@@ -73,9 +73,12 @@ fn a_cap_that_cannot_be_kept_is_told() {
     scene.place(busy, ALPHA);
     let text = explained(&scene);
     assert!(
-            text.contains("on alpha web would have 50 of its 80 % when all guests are busy: `hearth scale web --cpu-cap 80`"),
-            "{text}"
-        );
+        text.contains(
+            "on alpha web would have 50 of its 80 % when all guests are busy: `hearth scale web \
+             --cpu-cap 80`"
+        ),
+        "{text}"
+    );
 }
 
 #[test]
@@ -84,7 +87,8 @@ fn a_guest_that_is_to_stay_says_so_and_who_moves_it() {
     assert!(!explained(&scene).contains("stays on its board"));
     scene.0.state.outfits[WEB.at()].stay = true;
     let text = explained(&scene);
-    let note = "it stays on its board when that is short of cores (`stay` in its description): `hearth migrate web` moves it";
+    let note = "it stays on its board when that is short of cores (`stay` in its configuration): `hearth migrate \
+     web` moves it";
     assert!(text.contains(note), "{text}");
 }
 
@@ -97,9 +101,12 @@ fn a_guest_that_shares_cores_is_told_what_would_help() {
     scene.board(BETA).capacity.cores = 2;
     let text = explained(&scene);
     assert!(
-            text.contains("it shares cores, and is slower for it: alpha has 1 core for its 4 vCPUs; gamma has enough: `hearth migrate web --to gamma`"),
-            "{text}"
-        );
+        text.contains(
+            "it shares cores, and is slower for it: alpha has 1 core for its 4 vCPUs; gamma has \
+             enough: `hearth migrate web --to gamma`"
+        ),
+        "{text}"
+    );
     assert!(
         text.contains(
             "beta   fits, with 600 MiB to spare, but slower: has 2 cores for its 4 vCPUs"
@@ -117,7 +124,7 @@ fn a_board_of_another_class_takes_a_guest_that_runs_only_afresh() {
     scene.board(GAMMA).capacity.class.features = 2;
     let text = explained(&scene);
     assert!(
-            text.contains("gamma  fits, with 1600 MiB to spare, but only afresh, not while it runs: its processor has other features"),
+            text.contains("gamma  fits, with 1600 MiB to spare, but only by a restart, not by live migration: its processor has other features"),
             "{text}"
         );
 }

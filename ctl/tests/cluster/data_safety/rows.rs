@@ -44,7 +44,7 @@ pub const ROWS: &[Row] = &[
     Row {
         title: "the configuration is lost",
         covers: "file cluster.toml",
-        steps: &[Lose("cluster.toml"), Refused("apply --yes --restart", 3, "cannot read the cluster's description")],
+        steps: &[Lose("cluster.toml"), Refused("apply --yes --restart", 3, "cannot read the cluster's configuration")],
         changes: &[],
     },
     Row {

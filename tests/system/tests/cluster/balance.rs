@@ -60,7 +60,7 @@ fn a_guest_leaves_a_busy_board_and_its_cap_follows_its_need() {
     let mut advice = String::new();
     let helps = cluster.until(TOLD, || {
         advice = cluster.good(&["balance", "--dry-run"]);
-        advice.contains("it would help now to move busy to gamma")
+        advice.contains("it would help now to migrate busy to gamma")
     });
     assert!(
         helps && advice.contains("`hearth balance --on`"),

@@ -83,7 +83,7 @@ fn a_guest_has_what_it_is_given() {
     let there = cluster.owner("heavy");
     assert_ne!(there, board, "{said}");
     let moved = format!(
-        "on {there}: on {board} heavy would have 50 of its 80 % when all guests are busy, so it has moved"
+        "on {there}: on {board} heavy would have 50 of its 80 % when all guests are busy, so it has migrated"
     );
     assert!(said.contains(&moved), "{said}");
     let refused = cluster.run(&["scale", "light", "--cpu-cap", "101"]);

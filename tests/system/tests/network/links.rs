@@ -19,7 +19,7 @@ const GOES_ON: &str = "hearth-guest: goes on from ";
 /// What a board says that may not let its guests go on.
 const LEASELESS: &str = "this board has no lease";
 /// What happens to a board that is taken for lost, and to the copy of a guest's volumes that is.
-const LOST: [&str; 2] = ["was put out", "goes on without the copy"];
+const LOST: [&str; 2] = ["was fenced", "continues without the copy"];
 
 /// The guest goes on writing to its volume, which is on two boards.
 #[track_caller]

@@ -44,12 +44,12 @@ fn stations_behind_a_card_are_reached_where_its_description_allows_them() {
     is_told(
         &cluster,
         "wide",
-        "its network card 02:00:5e:10:20:31: 1 frame dropped that came from an address that is another card's or a board's, the last from 02:01:5e:10:20:31; no key allows that",
+        "its NIC 02:00:5e:10:20:31: 1 frame dropped that came from an address that is another NIC's or a board's, the last from 02:01:5e:10:20:31; no key allows that",
     );
     is_told(
         &cluster,
         "narrow",
-        "its network card 02:01:5e:10:20:31: 2 frames dropped that came from an address that the card may not send from, the last from 02:03:5e:10:20:31 (`macs = \"any\"",
+        "its NIC 02:01:5e:10:20:31: 2 frames dropped that came from an address that the NIC may not send from, the last from 02:03:5e:10:20:31 (`macs = \"any\"",
     );
     let mut at = cluster.owner("wide");
     for _ in 0..2 {
@@ -117,7 +117,7 @@ fn guests_of_a_vlan_reach_one_another_and_nobody_else_reaches_them() {
     is_told(
         &cluster,
         "outside",
-        "dropped that had the tag of a VLAN that is not for the card to send (`trunk = true` under its [[guest.nic]] allows that)",
+        "dropped that had the tag of a VLAN that is not for the NIC to send (`trunk = true` under its [[guest.nic]] allows that)",
     );
 }
 

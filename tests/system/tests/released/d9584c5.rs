@@ -99,7 +99,7 @@ fn answers(cluster: &Cluster, name: &str, line: &str) {
 /// Waits for the resync of the volume of `count`, and compares its copies.
 fn has_equal_copies(cluster: &Cluster) {
     let why = || cluster.good(&["why", "count"]);
-    let is_in_sync = cluster.until(WITHIN, || why().contains("in step on alpha and beta"));
+    let is_in_sync = cluster.until(WITHIN, || why().contains("in sync on alpha and beta"));
     assert!(is_in_sync, "{}", why());
     cluster.good(&["volume", "check", "data"]);
 }

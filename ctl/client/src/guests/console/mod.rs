@@ -52,7 +52,7 @@ pub fn read(client: &mut Client, guest: &str) -> Result<ConsoleOutput> {
             Reply::Nothing if console.silence.elapsed() < READ_TIMEOUT => {}
             Reply::Elsewhere | Reply::Nothing => {
                 return Err(Code::Busy.error(format!(
-                    "{board} does not tell what the guest says: it may just be leaving; try again"
+                    "{board} does not send the console's output: the guest may just be leaving; try again"
                 )));
             }
         }
@@ -105,7 +105,7 @@ impl Console {
         let guest = view.guest_named(name)?;
         let board = view.owner(guest).ok_or_else(|| {
             Code::Conflict.error(format!(
-                "{name} does not run, so it says nothing: `hearth why {name}`"
+                "{name} does not run, so it has no console: `hearth why {name}`"
             ))
         })?;
         Ok(Self {
@@ -185,14 +185,14 @@ impl Console {
         self.settle_input(client);
         let has_resumed = matches!(guest.origin, Origin::Arrived { .. } | Origin::Kept {});
         // A snapshot's output ends before the position that was read here.
-        let went_back = view.has_failed_over(id)
+        let is_rolled_back = view.has_failed_over(id)
             && view.state.protection_state(id).wanted == Protection::Snapshot;
-        if went_back {
+        if is_rolled_back {
             notices.push(format!(
-                "{name} goes on from its snapshot; this is what it had said by then"
+                "{name} resumes from its snapshot; this is its output up to then"
             ));
         }
-        if went_back || !(has_resumed && epoch.0 == self.epoch.0 + 1) {
+        if is_rolled_back || !(has_resumed && epoch.0 == self.epoch.0 + 1) {
             self.position = 0;
             let dropped = self.input.discard();
             if dropped > 0 {

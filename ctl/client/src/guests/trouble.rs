@@ -1,0 +1,116 @@
+//! Finds what is wrong with a single guest.
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::placement::{Choice, Verdict, choose, verdict};
+use cluster_proto::state::types::{Guest, Origin, Phase, Wanted};
+
+use super::lost_images;
+use crate::ids::TroubleId;
+use crate::protection::obstacles;
+use crate::{ClusterView, replicas, words};
+
+/// Something that is wrong.
+#[derive(Debug)]
+pub(crate) struct Trouble {
+    pub id: TroubleId,
+    pub text: String,
+}
+
+impl TroubleId {
+    /// A trouble of this kind.
+    pub(crate) fn with(self, text: impl Into<String>) -> Trouble {
+        Trouble {
+            id: self,
+            text: text.into(),
+        }
+    }
+}
+
+/// What is wrong with a guest.
+pub(crate) fn guest_trouble(view: &ClusterView, id: GuestId, guest: &Guest) -> Option<String> {
+    diagnose_guest(view, id, guest).map(|it| it.text)
+}
+
+/// Like [`guest_trouble`], with the kind of trouble.
+pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> Option<Trouble> {
+    let owner = || view.board_name(guest.owner);
+    let failed = match guest.failures {
+        0 => String::new(),
+        1 => " after it failed once".into(),
+        times => format!(" after it failed {times} times"),
+    };
+    Some(match (guest.wanted, guest.phase) {
+        (Wanted::Running, Phase::Running)
+            if view.leader.is_some() && !view.is_heard(guest.owner) =>
+        {
+            TroubleId::BoardSilent.with(format!("nobody hears its board, {}", owner()))
+        }
+        (Wanted::Running, Phase::Running) => match replicas::degraded(view, id) {
+            Some(text) => TroubleId::ReplicasDegraded.with(text),
+            None => TroubleId::Unprotected.with(obstacles::trouble(view, id)?),
+        },
+        (Wanted::Stopped, Phase::Unowned) => return None,
+        (Wanted::Running, _) if let Some(lost) = lost_images::trouble(&view.state, id) => {
+            TroubleId::ImageLost.with(lost)
+        }
+        (_, Phase::Starting) if matches!(guest.origin, Origin::Restored { .. }) => {
+            TroubleId::Restoring.with(format!("comes from a file to {}", owner()))
+        }
+        (_, Phase::Starting) if view.has_failed_over(id) => {
+            TroubleId::FailingOver.with(format!("resumes from its standby on {}", owner()))
+        }
+        (_, Phase::Starting) => {
+            TroubleId::Starting.with(format!("starting on {}{failed}", owner()))
+        }
+        // Groups stop members in normal operation.
+        (_, Phase::Leaving) if view.is_retiring(id) => return None,
+        (_, Phase::Leaving) => TroubleId::Stopping.with(format!(
+            "leaving {}: {}",
+            owner(),
+            words::reason(guest.reason)
+        )),
+        (Wanted::Stopped, Phase::Running) => {
+            TroubleId::Stopping.with(format!("still running on {}", owner()))
+        }
+        (Wanted::Running, Phase::Unowned) => match choose(&view.state, id) {
+            _ if view.leader.is_none() => {
+                TroubleId::NoLeader.with("not running, and no leader is there to place it")
+            }
+            _ if let Some(text) = replicas::why_waiting(view, id) => {
+                TroubleId::AwaitingVolumes.with(text)
+            }
+            Choice::Board(board) => TroubleId::AwaitingPlacement.with(format!(
+                "about to start on {}{failed}",
+                view.board_name(board)
+            )),
+            Choice::Displace(board, other) => TroubleId::AwaitingPlacement.with(format!(
+                "waits for {} to leave {}",
+                view.guest_name(other),
+                view.board_name(board)
+            )),
+            Choice::Nowhere => TroubleId::Unplaceable.with(format!(
+                "no board can run it: {} (`hearth why` has each board's reason)",
+                nearest_fit(view, id)
+            )),
+        },
+    })
+}
+
+/// Describes the verdict of the board that comes closest to being able to run a guest.
+pub(crate) fn nearest_fit(view: &ClusterView, id: GuestId) -> String {
+    let rank = |verdict: &Verdict| match verdict {
+        Verdict::Memory { .. } | Verdict::Full => 0,
+        Verdict::Apart(_) => 1,
+        Verdict::Drained => 2,
+        Verdict::Class(_) => 3,
+        Verdict::Out => 4,
+        _ => 5,
+    };
+    let boards = view.state.boards().filter(|(_, board)| !board.witness);
+    let verdicts = boards.map(|(board, _)| (board, verdict(&view.state, id, board)));
+    let best = verdicts.min_by_key(|(_, verdict)| rank(verdict));
+    best.map_or_else(
+        || "there is no board".into(),
+        |(board, verdict)| view.verdict_text(board, &verdict),
+    )
+}
