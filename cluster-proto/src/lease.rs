@@ -41,7 +41,7 @@ impl Grant {
         self.until
     }
 
-    /// The ownership epoch for which it was issued.
+    /// The guest's epoch for which it was issued. The epoch rises whenever the guest is given an owner.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch
@@ -113,7 +113,7 @@ pub enum PromiseBasis {
 /// A promise to this board, received in a voter's heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Promise {
-    /// The voter's board and storage id.
+    /// The voter's board and storage id. That id changes if the voter loses its saved vote and log.
     pub voter: (BoardId, StorageId),
     /// When this board sent the heartbeat that the promise answers, on its own clock.
     pub stamp: Micros,
@@ -215,6 +215,7 @@ impl Lease {
         lease: Span,
     ) -> bool {
         let stamp = promise.stamp;
+        // Tenure zero means that this board has not joined, or was fenced.
         if self.tenure.0 == 0 || stamp <= self.since || stamp > now {
             return false;
         }

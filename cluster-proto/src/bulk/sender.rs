@@ -1,4 +1,7 @@
 //! The sending end of a stream: it cuts a [`Source`] into chunks and sends them as the window and the credit allow.
+//!
+//! The *window* tracks the unacknowledged chunks. The *credit* is flow control: the receiver names the first chunk for
+//! which its *sink*, the consumer of the bytes, has no room.
 
 use super::credit::Credit;
 use super::frame::Body;
@@ -7,7 +10,7 @@ use crate::ids::{Micros, Span};
 
 /// How often a sender that waits only for a credit, or for the receiver's final status, asks for it.
 const ACK_REQUEST_INTERVAL: Span = Span::millis(20);
-/// How soon a full transmit queue is tried again.
+/// How soon a full transmit queue is tried again, in microseconds.
 const TRANSPORT_RETRY: Span = Span(250);
 /// The number of chunks after which a stream has to be replaced, well before the numbers wrap: about 6 TB.
 const MAX_CHUNKS: u32 = u32::MAX - (1 << 16);
@@ -62,6 +65,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Sender<R> {
     pub fn on_frame(&mut self, now: Micros, body: &Body<'_>) {
         match body {
             Body::Seen(ack) => self.window.on_ack(now, ack),
+            // Any reply other than an ack.
             Body::Word(bytes) => {
                 if let Some(credit) = Credit::from_bytes(bytes) {
                     self.on_credit(now, credit);
@@ -145,6 +149,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Sender<R> {
     /// When to ask for an ack, if the sender waits for something that no retransmission would bring.
     fn ack_request_at(&self) -> Option<Micros> {
         let is_waiting = self.is_blocked() || self.is_finished && self.is_all_acked();
+        // `Going` means that the receiver has not given its final status yet.
         (is_waiting && self.is_accepted() && self.status() == ReceiverStatus::Going)
             .then(|| self.sent_at.after(ACK_REQUEST_INTERVAL))
     }

@@ -4,6 +4,9 @@
 //! renewing the board's [lease](crate::lease). When its own promise to the board has expired, it proposes a fence,
 //! which takes the board's guests away. Once that is applied, it proposes a new owner for each guest that has none.
 //!
+//! Four values expose stale messages. An *era* is one history of the cluster, an *incarnation* one boot of a board, a
+//! *tenure* the period from a board's join to its fence, and an *epoch* one ownership of a guest.
+//!
 //! Every decision is only a proposal for the log, and is checked again when it is applied.
 
 use core::cmp::Reverse;
@@ -35,6 +38,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.leader_poll_at = self.now.after(self.heartbeat);
         self.advance_commit(out);
         if self.commit >= self.term_start {
+            // The cluster state was current at that time. Guests that were frozen before it may resume.
             self.confirmed = self.confirmed.max(self.last_quorum_contact());
             let away = self.fence_lost_boards(out);
             self.poll_membership(out);
@@ -117,6 +121,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if peer.incarnation.0 != 0 && peer.incarnation != incarnation {
             return Some(Reason::Rebooted);
         }
+        // `terms` holds the cluster's settings, and has nothing to do with Raft's terms.
         if peer.status.is_some() && peer.version() < self.cluster_state.terms.version {
             // Its release is too old for this cluster state, so it gets no more log entries.
             return Some(Reason::Silent);
@@ -222,6 +227,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if self.cluster_state.epoch(report.guest) != report.epoch || guest.phase == Phase::Unowned {
             return;
         }
+        // `Unbacked` asks to drop the guest's standby.
         if matches!(report.seen, Observation::Unbacked { .. }) && self.needs_standby(report.guest) {
             return;
         }
@@ -247,6 +253,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         {
             return;
         }
+        // The migration that the destination has received in full, or `None` to keep the guest on the source.
         let complete = request.complete;
         #[cfg(feature = "mutations")]
         let complete = match &guest.moving {
@@ -294,6 +301,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let placement = self.next_placement(hints);
         let urgent = placement.or_else(|| self.next_evacuation(away, hints));
         if let Some(command) = urgent.or_else(|| self.next_standby(hints.away)) {
+            // `Send` starts a live migration, and `Back` assigns a standby.
             match &command {
                 Command::Place { guest, .. } => self.backoff[guest.at()].tried(),
                 Command::Send { guest, .. } => self.migration_backoff[guest.at()].tried(),
@@ -342,6 +350,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                         .owned_by(board)
                         .any(|it| is_leaving(it.2))
                     {
+                        // `Retire` stops the guest, which then waits to be placed again.
                         return Some(Command::Retire {
                             guest: victim,
                             epoch,
@@ -382,8 +391,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// True if the backoff after a guest's aborted migrations has passed.
     fn may_migrate(&mut self, id: GuestId) -> bool {
-        let stays = self.cluster_state.guest(id).map_or(0, |guest| guest.stays);
-        let until = self.migration_backoff[id.at()].until(stays, self.now);
+        let aborts = self.cluster_state.guest(id).map_or(0, |guest| guest.stays);
+        let until = self.migration_backoff[id.at()].until(aborts, self.now);
         self.is_due(until)
     }
 
@@ -428,6 +437,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if !guest.is_settled() || !drained || self.needs_standby(id) {
             return None;
         }
+        // `stay` is why the guest's last migration was aborted.
         let (owner, movable) = (guest.owner, guest.stay != Reason::CannotMove);
         let (epoch, reason) = (self.cluster_state.epoch(id), Reason::Drained);
         match choose_live_except(&self.cluster_state, id, hints).filter(|_| movable) {

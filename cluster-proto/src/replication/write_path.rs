@@ -1,6 +1,12 @@
 //! The three stages of a queued write on the owner: [`Owner::send_to_peer`] replicates it, [`Owner::submit_to_disk`]
 //! writes it locally once the in-sync followers have it, and [`Owner::complete_requests`] reports it to the guest.
 //!
+//! The *owner* is the replica on the guest's board, and the *followers* are the others, whatever their roles in Raft. A
+//! *comparison* sends a follower the digests of some blocks, to find those that differ. A *barrier* is a periodic flush
+//! of all replicas, which limits what a resync has to compare.
+//!
+//! In a queue [`Entry`], `run` is the sectors, `at` the offset of the data in the ring buffer, and `part` the request.
+//!
 //! Tests for a [`Mutation`] select deliberate faults for the simulator. They are always false on a board.
 
 use core::task::Poll;
@@ -36,17 +42,20 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         // therefore knows where the old owner's disk can differ from its own.
         let fault = self.queue.fault;
         let is_early = fault.is(Mutation::OwnDiskFirst) || fault.is(Mutation::WriteAnsweredEarly);
-        let waits = self.membership.required;
+        let required = self.membership.required;
         let operation = |entry: &Entry<Request>| match entry.part.kind {
-            RequestKind::Write { .. } if is_early || is_replicated(&entry.part, waits, fault) => {
+            RequestKind::Write { .. }
+                if is_early || is_replicated(&entry.part, required, fault) =>
+            {
                 Some(Operation::Write)
             }
+            // A comparison or a read. Later writes to its sectors wait until it has ended.
             _ if entry.part.holds_sectors() => Some(Operation::Read),
             _ => None,
         };
         let holds = !fault.is(Mutation::ComparisonHoldsNothing);
-        let keeps = |entry: &Entry<Request>| holds && entry.part.holds_sectors();
-        self.queue.submit(board, operation, keeps);
+        let still_blocks = |entry: &Entry<Request>| holds && entry.part.holds_sectors();
+        self.queue.submit(board, operation, still_blocks);
     }
 
     /// Sends one batch to peer `at`: retransmissions, then control records, then blocks that a comparison found to
@@ -78,6 +87,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             if core::mem::take(&mut stream.is_metadata_due) {
                 stream.begin_metadata(stream.metadata);
             } else if let Some(is_whole) = stream.settle_due.take() {
+                // Tells the follower that a comparison has ended, of the whole volumes or only of their changes.
                 (stream.link).begin(&Record::Settle { is_whole }, &[], 0, RecordOrigin::Other);
             } else if let Some(record) = self.fetch.as_mut().and_then(|it| it.next_request(to, now))
             {
@@ -100,23 +110,23 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 
     /// Completes the writes and flushes that this disk has finished and all required followers have acknowledged.
     pub(super) fn complete_requests(&mut self) {
-        let (waits, fault) = (self.membership.required, self.queue.fault);
+        let (required, fault) = (self.membership.required, self.queue.fault);
         for entry in self.queue.iter_mut() {
             if entry.part.is_completed || !entry.is_settled() {
                 continue;
             }
-            let is_there = is_replicated(&entry.part, waits, fault);
+            let is_acked = is_replicated(&entry.part, required, fault);
             let token = match entry.part.kind {
                 RequestKind::Write { token, .. } if fault.is(Mutation::WriteAnsweredEarly) => {
                     Some(token)
                 }
-                _ if !is_there && !self.is_closed => continue,
+                _ if !is_acked && !self.is_closed => continue,
                 RequestKind::Write { token, .. } => Some(token),
                 RequestKind::Flush { token, .. } => {
                     self.confirmed = self.confirmed.max(entry.number);
                     let barrier = self.barrier.as_mut().filter(|it| it.flush == entry.number);
                     match barrier {
-                        Some(barrier) if is_there && entry.disk == DiskState::Done => {
+                        Some(barrier) if is_acked && entry.disk == DiskState::Done => {
                             barrier.ended_by = Some(entry.part.acked_by);
                         }
                         // The disk has failed, which closes all streams.
@@ -140,17 +150,19 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 }
 
 /// Whether all required followers have acknowledged the request.
-fn is_replicated(item: &Request, waits: BoardSet, fault: Fault) -> bool {
-    item.acked_by.covers(waits) || fault.is(Mutation::AnyCopySuffices) && !item.acked_by.is_empty()
+fn is_replicated(item: &Request, required: BoardSet, fault: Fault) -> bool {
+    item.acked_by.covers(required)
+        || fault.is(Mutation::AnyCopySuffices) && !item.acked_by.is_empty()
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
+    /// Starts a [`Record::Mark`], which carries a replica's metadata.
     fn begin_metadata(&mut self, metadata: ReplicaMetadata) {
         self.metadata_sent += 1;
         (self.link).begin(&Record::Mark, &metadata.to_bytes(), 0, RecordOrigin::Other);
     }
 
-    /// Whether the follower's release understands [`Record::Lost`].
+    /// Whether the follower's release understands [`Record::Lost`]. Those that do send an extended status.
     fn supports_lost_records(&self, queue: &RequestQueue<Request>) -> bool {
         self.extension.is_some() && !queue.fault.is(Mutation::LostBlockUntold)
     }
@@ -199,6 +211,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
                 let record = Record::Flush {
                     number,
                     position,
+                    // Whether this flush starts a barrier.
                     turns: barrier.is_some(),
                 };
                 self.flush_sent = number;
@@ -215,26 +228,22 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
             | RequestKind::Read { .. } => {}
             RequestKind::Compare { own, .. } if !own.is_done => return false,
             RequestKind::Compare {
-                own,
-                lost_reported: told,
-                ..
-            } if own.lost != told && self.supports_lost_records(queue) => {
-                let index = (own.lost & !told).trailing_zeros() as usize;
+                own, lost_reported, ..
+            } if own.lost != lost_reported && self.supports_lost_records(queue) => {
+                let index = (own.lost & !lost_reported).trailing_zeros() as usize;
                 if !self.begin_lost(run.block(index), board) {
                     return false;
                 }
                 let part = queue.get_mut(number).map(|it| &mut it.part.kind);
-                if let Some(RequestKind::Compare {
-                    lost_reported: told,
-                    ..
-                }) = part
-                {
-                    *told |= 1 << index;
+                if let Some(RequestKind::Compare { lost_reported, .. }) = part {
+                    *lost_reported |= 1 << index;
                 }
                 return true;
             }
             RequestKind::Compare { own, .. } => {
                 // After a resync all copies agree on the blocks that had no checksum.
+                // `own` has a bit for each block here that passes its checksum (`right`) or that no replica has
+                // (`lost`). `accept` computes new checksums for the rest.
                 let unverified = run.all_blocks() & !own.right & !own.lost;
                 let is_resync = self.progress != Progress::InSync;
                 if is_resync && !accept(board, run, at, unverified) {

@@ -1,5 +1,7 @@
 //! Applies checkpoints to the standby copy of a guest.
 //!
+//! Each checkpoint is one [record](crate::record): a series of *sections*, each with its kind and length in a header.
+//!
 //! Incoming bytes are staged, and change the copy only when their checkpoint is complete. So if the primary fails half
 //! way, the previous checkpoint is intact. The first checkpoint has no predecessor to protect, and is applied as it
 //! arrives.
@@ -113,6 +115,7 @@ impl<B: Buffer> Standby<B> {
         };
         let is_last = self.receiver.take_if_complete(slot, &first[..length])?;
         self.staged.consume(length);
+        // `None` means that the section was truncated.
         if is_last.ok_or(ReceiveError::Cut)? {
             self.state = Some(Box::new(self.receiver.finish(slot)?));
             self.receiver = Receiver::new(slot.guest());

@@ -1,4 +1,6 @@
 //! What the agent needs from the board, besides guests, network and streams.
+//!
+//! The [agent](cluster_proto::agent::Agent) makes the board's decisions as a member of its cluster, and does no I/O.
 
 use cluster_proto::service::health::BoardHealth;
 
@@ -27,7 +29,7 @@ pub trait BoardInfo {
     fn instructions(&self) -> Option<u32>;
 }
 
-/// The board, as the agent sees it from the housekeeping core.
+/// The board, as the agent sees it from the housekeeping core (core 0).
 pub trait MemberHost: NetHost + TaskHost {
     /// The driver of the board's disk.
     type Driver: DiskDriver;

@@ -3,7 +3,10 @@
 //! Data moves by DMA. The memory of a request is either a guest's, which is not reused while the guest has requests in
 //! flight, or a [`DmaBuffer`], which its owner must leave alone until the completion.
 //!
-//! Guests and replicas can fill the driver's queue only up to a reserve, so the journal always finds a free slot.
+//! Guests and replicas cannot take the last slots of the driver's queue. Those are reserved for the board's own users
+//! ([`BoardIo`]), such as the journal that holds Raft's vote and log.
+//!
+//! An *absolute* sector counts from the start of the disk, any other from the start of the volume partition.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 
@@ -22,7 +25,7 @@ use crate::limits::MAX_BOARD_GUESTS;
 use crate::time::{self, AT_ONCE, Ticks};
 use crate::{alert, cores};
 
-/// Enough for every request that guests can have in flight.
+/// A guest's flush is deferred if the queue is full. This is enough for every request that guests can have in flight.
 pub const MAX_DEFERRED_FLUSHES: usize = MAX_BOARD_GUESTS * MAX_DISKS * IN_FLIGHT;
 
 /// A request that the disk has finished.
@@ -254,7 +257,7 @@ impl<D: DiskDriver> BoardDisk<D> {
     }
 
     /// Collects completions, and passes each run with the same requester to `deliver`, which may submit new requests.
-    /// Call it on the housekeeping core, with no lock held.
+    /// Call it on the housekeeping core (core 0), with no lock held.
     ///
     /// # Errors
     /// The disk is broken. The requests that are still in flight will never complete.
@@ -262,6 +265,7 @@ impl<D: DiskDriver> BoardDisk<D> {
         self.is_woken.store(false, Ordering::Release);
         let mut completions: heapless::Vec<Completion, MOST_REQUESTS> = heapless::Vec::new();
         let mut driver = self.driver.lock();
+        // The disk's interrupt is off until `listen`, which says whether more has completed meanwhile.
         driver.suppress();
         let polled = driver.completions(MOST_REQUESTS, |tag, result| {
             let pushed = completions.push(Completion { tag, result });

@@ -29,8 +29,8 @@ const CHECK_INTERVAL: Span = Span::millis(20);
 /// The standby's timeout is at least this many leases. If this board is the one that is cut off, it is then fenced
 /// before it asks to drop a healthy standby.
 const TIMEOUT_LEASES: u64 = 4;
-/// A guest's page cache is at most the board's memory divided by this. All caches together then take half of the
-/// reserve that the cluster does not allocate to guests.
+/// The cache of a guest's checkpointed pages is at most the board's memory divided by this. All caches together then
+/// take half of the reserve that the cluster does not allocate to guests.
 const CACHE_DIVISOR: usize = 16 * BOARD_STANDBYS;
 /// After a pause of this length the guest's watchdog is restarted, since the guest could not feed it.
 const LONG_PAUSE_US: u64 = 100_000;
@@ -119,6 +119,7 @@ impl Protector {
         kind: Protection,
         lease: Span,
     ) -> Option<Box<Self>> {
+        // Checkpoint streams need a larger heap. Only the first call grows it.
         memory::double_heap()?;
         // The page cache makes do with whatever memory is left, so it is allocated last.
         let (outbound, inbound) = (HeldFrames::new()?, HeldFrames::new()?);
@@ -153,7 +154,7 @@ impl Protector {
         self.paused_at.is_some()
     }
 
-    /// Runs one step of the checkpoint cycle, and forwards a batch of the frames that have been released.
+    /// Runs one step of the checkpoint cycle, and forwards a batch of the network frames that have been released.
     pub fn poll(&mut self, host: &impl ProtectionHost) -> Poll {
         let (started, slot) = (time::now(), self.route().slot);
         let guest = &StreamedGuest::pinned(host, slot);
@@ -197,6 +198,7 @@ impl Protector {
                 self.on_captured(host, guest, pages);
                 return Ok(AT_ONCE);
             }
+            // The spool is full, so some of it must be sent before encoding continues.
             Step::Full => false,
             Step::Idle => true,
         };
@@ -339,6 +341,7 @@ impl Protector {
         if self.paused_at.is_none() {
             self.paused_at = Some(time::now());
             Traffic::of(host, guest.index()).pause_input();
+            // The first call holds the vCPUs, the second the devices and their disk completions.
             host.guests().pause(guest.index());
             guest.slot.guest.pause();
         }

@@ -1,5 +1,8 @@
 //! Queues a guest's requests for its replicated volumes, and feeds them to the protocol's [`Owner`].
 //!
+//! The owner is the primary replica, on the board where the guest runs. A *group* is this board's replica of all of one
+//! guest's volumes.
+//!
 //! A write is split into *parts* of at most [`SEGMENT`] bytes. Each part is copied out of the guest's memory, so that
 //! all replicas get the same bytes even if the guest changes its buffer. The write completes when all its parts have. A
 //! read goes straight to the local disk, and [`reading`] verifies the result.
@@ -210,6 +213,7 @@ impl Requests {
                 }
                 Kind::Write if request.sectors_submitted >= request.range.sectors => {}
                 Kind::Write => {
+                    // The gate holds back the guest's output until the standby has acknowledged the checkpoint.
                     let gate = GUESTS.gate(request.device.address.guest);
                     let Some(cleared) = gate.clear_before(request.checkpoint) else {
                         continue;
@@ -284,7 +288,7 @@ impl Requests {
         self.complete_part(slot, succeeded, completions);
     }
 
-    /// Makes the reads that wait for the departing owner ask the next one.
+    /// Called when this board's [`Owner`] is dropped. The reads that wait for it will ask the next one.
     pub fn lose_owner(&mut self) {
         self.slots
             .iter_mut()
@@ -334,6 +338,7 @@ impl Requests {
             let request = self.slots[usize::from(slot)].as_mut();
             match request {
                 Some(request) if request.is_in_flight(has_owner) => {
+                    // Counting every sector as submitted keeps further parts from starting.
                     (request.sectors_submitted, request.has_failed) = (u32::MAX, true);
                     at += 1;
                 }

@@ -48,7 +48,7 @@ pub struct Local {
     /// Scratch space for the request that is being submitted.
     segments: Box<DmaSegments>,
     /// Whether the driver has accepted VIRTIO_BLK_F_FLUSH. If not, it expects write-through, so each write is flushed
-    /// before it completes (section 5.2.5.1).
+    /// before it completes (virtio specification, section 5.2.5.1).
     driver_flushes: bool,
     /// Requests that were in flight in the checkpoint from which the guest resumed. They are submitted again first.
     pub resubmit: PendingHeads,
@@ -60,7 +60,7 @@ const ALL_FREE: u32 = (1 << IN_FLIGHT) - 1;
 enum Dispatched {
     /// A completion will follow.
     InFlight,
-    /// The request has finished. The flag is the `filled` of [`Request::complete`].
+    /// The request has finished. The flag is true if all of the chain's writable data was written.
     Done(Status, bool),
 }
 
@@ -133,7 +133,7 @@ impl Local {
         self.free != 0 && disk.room() > 0
     }
 
-    /// Takes the next request from the queue, and submits or completes it. Returns false if no slot is free.
+    /// Takes the next request, if there is one, and submits or completes it. Returns false if no slot is free.
     pub fn start_next(
         &mut self,
         queue: &mut Queue,
