@@ -8,6 +8,7 @@
 //! and [`manual`] writes man pages and shell completions. [`witness`] votes in a cluster, [`lab`] runs boards under
 //! QEMU, and [`drill`] judges how they fail.
 
+mod always_waits;
 mod commands;
 mod flash;
 mod image;

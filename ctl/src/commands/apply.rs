@@ -7,7 +7,7 @@ use hearth_client::{Client, Planned, Result};
 use hearth_common::report::EXIT_CODES;
 
 use super::confirm::{Prompt, confirmed};
-use super::execute::execute;
+use super::execute::run_plan;
 use super::output::Output;
 use super::target::Target;
 
@@ -81,13 +81,13 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         if arguments.dry_run || !changes.is_empty() && !confirmed(changes, PROMPT, arguments.yes)? {
             return Ok(plan.report);
         }
-        execute(client, plan)
+        run_plan(client, plan)
     })
 }
 
 pub fn replace_board(name: &str, target: &Target) -> Result<Output> {
     with_lock(target, |client| {
-        execute(
+        run_plan(
             client,
             Planned::lossless(ReplaceBoardRequest { board: name.into() }),
         )

@@ -9,7 +9,7 @@ use hearth_common::report::EXIT_CODES;
 use hearth_common::source::Source;
 use hearth_pack as pack;
 
-use super::execute::execute;
+use super::execute::run_plan;
 use super::output::Output;
 use super::target::Target;
 use super::waiting::WaitOptions;
@@ -127,7 +127,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
             stopped: arguments.stopped,
             wait,
         };
-        let created = execute(client, Planned::lossless(request))?;
+        let created = run_plan(client, Planned::lossless(request))?;
         Ok(Output::of(&created).failed_if(created.complete == Some(false)))
     })
 }

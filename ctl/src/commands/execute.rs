@@ -8,7 +8,7 @@ use super::output::Output;
 use crate::render::Render;
 
 /// Executes a plan, with Ctrl-C cancelling it.
-pub fn execute<P: Plan>(client: &mut Client, plan: P) -> Result<P::Output> {
+pub fn run_plan<P: Plan>(client: &mut Client, plan: P) -> Result<P::Output> {
     super::waiting::execute(client, plan, Wait::Unlimited)
 }
 
@@ -23,7 +23,7 @@ pub fn accepts_losses(plan: &impl Plan, question: &'static str, yes: bool) -> Re
 }
 
 /// Executes a plan if the user [accepts its losses](accepts_losses), and passes its answer to `output`.
-pub fn ask_and_execute<P: Plan>(
+pub fn confirm_and_run<P: Plan>(
     client: &mut Client,
     plan: P,
     question: &'static str,
@@ -31,7 +31,7 @@ pub fn ask_and_execute<P: Plan>(
     output: impl FnOnce(&P::Output) -> Output,
 ) -> Result<Output> {
     match accepts_losses(&plan, question, yes)? {
-        true => Ok(output(&execute(client, plan)?)),
+        true => Ok(output(&run_plan(client, plan)?)),
         false => Ok(declined()),
     }
 }
@@ -46,25 +46,5 @@ pub fn unless_cancelled<T: Render + Serialize>(answer: Cancellable<T>) -> Output
     match answer {
         Cancellable::Complete(answer) => Output::of(&answer),
         Cancellable::Cancelled(done) => Output::done(&done),
-    }
-}
-
-// The waiting options of a command whose work this process does itself, so that it cannot return early.
-#[derive(clap::Args)]
-pub struct AlwaysWaits {
-    /// Wait until it is done. This is the default and the only choice, because this program does the work itself.
-    #[arg(long)]
-    wait: bool,
-    #[arg(long, hide = true, value_parser = refuse_no_wait)]
-    no_wait: bool,
-}
-
-fn refuse_no_wait(is_set: &str) -> Result<bool, &'static str> {
-    match is_set {
-        "false" => Ok(false),
-        _ => Err(
-            "this program does the work itself, so it cannot return early; run it in the \
-             background instead",
-        ),
     }
 }

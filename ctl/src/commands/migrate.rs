@@ -5,7 +5,7 @@ use hearth_client::migrate::{MigrateRequest, plan_migrate};
 use hearth_client::{Code, Result, Wait};
 use hearth_common::report::EXIT_CODES;
 
-use super::execute::{accepts_losses, execute};
+use super::execute::{accepts_losses, run_plan};
 use super::output::Output;
 use super::target::Target;
 use super::waiting::WaitOptions;
@@ -24,7 +24,8 @@ every other board. No other guest is displaced for it;
 
 A guest with replicated volumes migrates between the boards that have them, or with --to to another board, which \
 gets a copy first. Local volumes move with their guest: they are copied while it runs, and removed from the former \
-board afterwards. Such a migration is always waited for.
+board afterwards. Such a migration is always waited for, and Ctrl-C \
+or a timeout removes the second copy again.
 
 With --wait, the exit code is 1 if the guest did not move. Ctrl-C ends only the waiting: the migration continues \
 until it is done, aborted, or cancelled with --cancel.";
@@ -85,7 +86,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         if !accepts_losses(&plan, "Overwrite it?", arguments.yes)? {
             return Err(Code::Cancelled.error("nothing was changed"));
         }
-        let report = execute(client, plan)?;
+        let report = run_plan(client, plan)?;
         Ok(Output::of(&report).failed_if(report.has_failed()))
     })
 }

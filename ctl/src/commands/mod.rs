@@ -10,7 +10,7 @@ mod confirm;
 mod console;
 mod create;
 pub mod events;
-pub mod execute;
+mod execute;
 pub mod group;
 pub mod guest;
 pub mod key;

@@ -6,9 +6,10 @@ use hearth_client::restore::{RestoreRequest, plan_restore};
 use hearth_client::{LossKind, Result};
 use hearth_common::report::EXIT_CODES;
 
-use super::execute::{AlwaysWaits, accepts_losses, declined, execute, unless_cancelled};
+use super::execute::{accepts_losses, declined, run_plan, unless_cancelled};
 use super::output::Output;
 use super::target::Target;
+use crate::always_waits::AlwaysWaits;
 
 const ABOUT: &str = "\
 The guest resumes from what `hearth guest save` wrote: memory, vCPUs, devices, its disks' overlays, and its console \
@@ -68,6 +69,6 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         if asks && !accepts_losses(&plan, "Restore it?", arguments.yes)? {
             return Ok(declined());
         }
-        execute(client, plan).map(unless_cancelled)
+        run_plan(client, plan).map(unless_cancelled)
     })
 }

@@ -6,9 +6,10 @@ use hearth_client::Result;
 use hearth_client::save::{SaveRequest, plan_save};
 use hearth_common::report::EXIT_CODES;
 
-use super::execute::{AlwaysWaits, execute, unless_cancelled};
+use super::execute::{run_plan, unless_cancelled};
 use super::output::Output;
 use super::target::Target;
+use crate::always_waits::AlwaysWaits;
 
 const ABOUT: &str = "\
 The guest is copied while it runs, pauses for a moment, and keeps running. The file holds it as it was during that \
@@ -54,6 +55,6 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
     };
     arguments.target.change(|client| {
         let plan = plan_save(client, &request)?;
-        execute(client, plan).map(unless_cancelled)
+        run_plan(client, plan).map(unless_cancelled)
     })
 }

@@ -11,10 +11,10 @@ use hearth_lab as lab;
 use hearth_pack as pack;
 
 use super::confirm::{Prompt, confirmed};
-use super::execute::AlwaysWaits;
 use super::output::Output;
 use super::target::Target;
 use super::waiting::cancel_on_interrupt;
+use crate::always_waits::AlwaysWaits;
 use crate::flash::{self, Firmware};
 use crate::image::BoardImage;
 

@@ -23,7 +23,7 @@ use hearth_common::report::{EXIT_CODES, Failure};
 use hearth_common::source::Source;
 use hearth_pack::{self as pack, Packed, Size};
 
-use crate::commands::execute::AlwaysWaits;
+use crate::always_waits::AlwaysWaits;
 use crate::image::BoardImage;
 use answer::{Flashed, SdCard};
 use contents::Contents;

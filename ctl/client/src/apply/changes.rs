@@ -148,10 +148,8 @@ fn removed_guests(now: &FullClusterState, kept: &KeptGuests, new: Option<&str>) 
 fn new_boards(now: &FullClusterState, goal: &FullClusterState) -> Vec<Change> {
     let mut all = Vec::new();
     for (board, wanted) in goal.boards() {
-        let (name, role) = (
-            &wanted.name,
-            if wanted.witness { "witness" } else { "board" },
-        );
+        let name = &wanted.name;
+        let role = if wanted.witness { "witness" } else { "board" };
         let text = match now.board(board) {
             None => format!("{role} {name} is new"),
             Some(known) if known.name != *name => format!("{role} {} is called {name}", known.name),

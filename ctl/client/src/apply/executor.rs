@@ -100,6 +100,9 @@ impl Executor<'_> {
             Step::DeleteGroup { group } => self.delete_group(name, group),
             Step::SetService => self.set_service(name),
             Step::DeleteService { service } => {
+                if self.client.view()?.state.service_named(name) != Some(service) {
+                    return Err(slot_changed("service", name));
+                }
                 submit(self.client, Operation::DeleteService { service }).map(drop)
             }
             Step::Pack => Ok(()),
@@ -247,6 +250,10 @@ impl Executor<'_> {
 
     fn delete(&mut self, guest: GuestId, name: &str) -> Result<()> {
         self.wait_drained(guest)?;
+        if self.client.view()?.guest_name(guest) != name {
+            return Err(slot_changed("guest", name));
+        }
+        self.check_cancelled()?;
         self.stop(guest, name)?;
         submit(self.client, Operation::DeleteGuest { guest }).map(|_| ())
     }
@@ -263,6 +270,13 @@ impl Executor<'_> {
             .map_err(|error| error.map_message(|why| format!("{name} is not removed: {why}")))?;
         Ok(())
     }
+}
+
+/// Steps refer to slots. While earlier steps ran, somebody may have freed one and put another object there.
+fn slot_changed(kind: &str, name: &str) -> Error {
+    Code::StalePlan.error(format!(
+        "{kind} {name} was removed or renamed meanwhile; {RESUMABLE}"
+    ))
 }
 
 /// The error for a wait that has ended while these things were `left`.

@@ -253,7 +253,10 @@ fn postpone_restarts(view: &ClusterView, volumes: &mut Provision, changes: &mut 
     });
     volumes.notes.extend(growing.map(|it| it.advice()));
     for Change { name, .. } in changes.extract_if(.., |it| matches!(it.step, Step::Roll { .. })) {
-        volumes.notes.push(format!("group {name} has outdated members: `hearth apply --restart` replaces them, one at a time"));
+        volumes.notes.push(format!(
+            "group {name} has outdated members: `hearth apply --restart` \
+             replaces them, one at a time"
+        ));
     }
 }
 

@@ -155,10 +155,8 @@ impl Save<'_> {
             );
         }
         file.finish()?;
-        let (seconds, downtime_ms) = (
-            started.elapsed().as_secs_f64(),
-            f64::from(summary.still_us) / 1000.0,
-        );
+        let seconds = started.elapsed().as_secs_f64();
+        let downtime_ms = f64::from(summary.still_us) / 1000.0;
         Ok(Cancellable::Complete(SaveReport {
             done: format!(
                 "{guest} is saved to {}: {sizes} in {seconds:.1} s; it was paused for \

@@ -138,7 +138,10 @@ impl Checker {
         let has_volume =
             |id| !state.is_successor(id) && state.replicated(id).any(|it| it.name == name.as_str());
         let Some((guest, _, entry)) = state.guests().find(|it| has_volume(it.0)) else {
-            return Err(Code::NotFound.error(format!("no guest has a volume {name} on several boards: there is nothing to compare it with")));
+            return Err(Code::NotFound.error(format!(
+                "no guest has a volume {name} on several boards: there is \
+                 nothing to compare it with"
+            )));
         };
         let (guest_name, owner) = (view.guest_name(guest), entry.owner);
         if entry.phase != Phase::Running {

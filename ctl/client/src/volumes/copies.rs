@@ -124,10 +124,8 @@ fn prepare(
     view: &ClusterView,
     request: &CopiesRequest,
 ) -> Result<(GuestId, Transition)> {
-    let (name, wanted) = (
-        volume_name(&request.name)?,
-        check_copy_count(request.copies)?,
-    );
+    let name = volume_name(&request.name)?;
+    let wanted = check_copy_count(request.copies)?;
     let to = optional_board(client, request.to.as_deref())?;
     let from = optional_board(client, request.from.as_deref())?;
     let Some(guest) = attachments(view, &name).next().map(|it| it.guest) else {
@@ -269,7 +267,11 @@ impl SecondCopy {
                 .filter_map(obstacle)
                 .map(|it| format!("; {it}"))
                 .collect();
-            return Err(Code::Refused.error(format!("a local volume of {guest_name} is on {}, and no other board can have a copy{reasons}", view.board_name(from))));
+            return Err(Code::Refused.error(format!(
+                "a local volume of {guest_name} is on {}, and no other board \
+                 can have a copy{reasons}",
+                view.board_name(from)
+            )));
         };
         Ok(Self {
             guest,

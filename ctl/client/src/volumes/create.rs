@@ -71,10 +71,8 @@ pub fn plan_create(
         boards,
         ..
     } = prepare(client, request)?;
-    let (size, boards) = (
-        Size(u64::from(mib) << 20),
-        listed(&name_list(&view, &boards), "and"),
-    );
+    let size = Size(u64::from(mib) << 20);
+    let boards = listed(&name_list(&view, &boards), "and");
     Ok(Planned::new(
         request,
         format!("volume {name} ({size}) is created on {boards}"),

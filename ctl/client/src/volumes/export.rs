@@ -112,10 +112,8 @@ impl Export {
         let name = volume_name(&request.name)?;
         let losses = replaced_file(&request.file, request.overwrite)?;
         let view = client.view()?;
-        let (named, disks) = (
-            board_ids(client, &request.boards)?,
-            disks(client, &view, &[])?,
-        );
+        let named = board_ids(client, &request.boards)?;
+        let disks = disks(client, &view, &[])?;
         let mut warning = None;
         let copies = source::choose(&view, &name, &disks, &named, |it| warning = Some(it))?;
         let writer = copies

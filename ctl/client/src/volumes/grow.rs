@@ -53,16 +53,12 @@ pub struct Grown {
 /// # Errors
 /// Its guest runs, it is already larger, or a board has no space.
 pub fn plan_grow(client: &mut Client, request: &GrowRequest) -> Result<Planned<GrowRequest>> {
-    let (name, mib, view) = (
-        volume_name(&request.name)?,
-        mib(request.bytes)?,
-        client.view()?,
-    );
+    let name = volume_name(&request.name)?;
+    let mib = mib(request.bytes)?;
+    let view = client.view()?;
     let boards = growable_on(client, &view, &name, mib, &request.boards)?;
-    let (size, boards) = (
-        Size(u64::from(mib) << 20),
-        listed(&name_list(&view, &boards), "and"),
-    );
+    let size = Size(u64::from(mib) << 20);
+    let boards = listed(&name_list(&view, &boards), "and");
     Ok(Planned::new(
         request,
         format!("volume {name} grows to {size} on {boards}"),
@@ -79,11 +75,9 @@ impl Plan for Planned<GrowRequest> {
 
     fn execute(self, client: &mut Client) -> Result<Grown> {
         let request = self.request;
-        let (name, mib, view) = (
-            volume_name(&request.name)?,
-            mib(request.bytes)?,
-            client.view()?,
-        );
+        let name = volume_name(&request.name)?;
+        let mib = mib(request.bytes)?;
+        let view = client.view()?;
         let boards = growable_on(client, &view, &name, mib, &request.boards)?;
         authorize(client, &self.destroys, &[])?;
         let is_finished =

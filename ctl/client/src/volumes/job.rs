@@ -150,7 +150,10 @@ impl<'a> Job<'a> {
             let Some(slowest) = workers.iter().map(|it| it.done).min() else {
                 return Ok(true);
             };
-            if slowest.is_some() && !needs_client && is_over(wait, &started) {
+            // A caller may rely on a snapshot's instant having passed, which is certain once data is being copied.
+            let has_begun =
+                slowest.is_some_and(|done| done > 0 || !matches!(self.task, Task::Snapshot(_)));
+            if has_begun && !needs_client && is_over(wait, &started) {
                 return Ok(false);
             }
             let done = slowest.unwrap_or(0);
@@ -161,7 +164,10 @@ impl<'a> Job<'a> {
                     return Err(Code::Cancelled.error("cancelled: no volume was created"));
                 }
                 let names = listed(&name_list(view, &ids(&workers)), "and");
-                return Err(Code::Cancelled.error(format!("stopped waiting: {names} will finish alone, and `hearth volume list` shows the result")));
+                return Err(Code::Cancelled.error(format!(
+                    "stopped waiting: {names} will finish alone, and `hearth \
+                     volume list` shows the result"
+                )));
             }
         }
     }

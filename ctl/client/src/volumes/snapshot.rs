@@ -87,10 +87,8 @@ impl Snapshot {
     fn check(client: &mut Client, request: &SnapshotRequest) -> Result<Self> {
         let (source, name) = (volume_name(&request.name)?, volume_name(&request.snapshot)?);
         let view = client.view()?;
-        let (named, disks) = (
-            board_ids(client, &request.boards)?,
-            disks(client, &view, &[])?,
-        );
+        let named = board_ids(client, &request.boards)?;
+        let disks = disks(client, &view, &[])?;
         let mut copies = source::choose(&view, &source, &disks, &named, |it| client.note(it))?;
         // A configuration refers to a snapshot by its name alone, so no other board may have that name.
         if let Some((_, Disk { board, .. })) = disks.iter().find(|it| it.1.volume(&name).is_some())
@@ -108,7 +106,10 @@ impl Snapshot {
             copies.retain(|it| it.board == owner);
             if copies.is_empty() {
                 let (guest, owner) = (view.guest_name(guest), view.board_name(owner));
-                return Err(Code::Conflict.error(format!("{guest} runs on {owner}, so the snapshot must be taken there: leave --board out")));
+                return Err(Code::Conflict.error(format!(
+                    "{guest} runs on {owner}, so the snapshot must be taken there: \
+                     leave --board out"
+                )));
             }
         }
         Ok(Self {

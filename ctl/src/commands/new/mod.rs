@@ -45,7 +45,8 @@ pub struct Arguments {
     /// The name of the cluster and of its folder.
     name: String,
     /// How many boards it has.
-    #[arg(long, value_name = "N", default_value_t = DEFAULT_BOARDS, value_parser = clap::value_parser!(u8).range(1..=BOARDS.len() as i64))]
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_BOARDS)]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=BOARDS.len() as i64))]
     boards: u8,
     /// A board's address with the length of its network's prefix, such as 192.168.1.241/24; once for each board.
     #[arg(long = "address", value_name = "ADDRESS/PREFIX", value_parser = Ipv4Cidr::parse)]
@@ -71,7 +72,10 @@ impl Render for Created {
         let folder = self.folder.display();
         write!(
             f,
-            "{folder}/{} describes the cluster.\n\n  cd {folder}\n  hearth up                                  rehearses it on this machine, under QEMU\n  hearth flash cluster.toml --all -o cards   makes an SD card for each Raspberry Pi 4\n\nWhen the boards run, their page is at http://{}/",
+            "{folder}/{} describes the cluster.\n\n  cd {folder}\n  \
+             hearth up                                  rehearses it on this machine, under QEMU\n  \
+             hearth flash cluster.toml --all -o cards   makes an SD card for each Raspberry Pi 4\n\n\
+             When the boards run, their page is at http://{}/",
             quick::CONFIGURATION,
             self.guest
         )

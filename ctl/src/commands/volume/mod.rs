@@ -16,10 +16,11 @@ use hearth_common::report::{EXIT_CODES, Failure};
 use hearth_pack::Size;
 use hearth_pack::disk::VolumeRegion;
 
-use super::execute::{AlwaysWaits, ask_and_execute, execute};
+use super::execute::{confirm_and_run, run_plan};
 use super::output::{Output, adapt};
 use super::target::Target;
 use super::waiting::WaitOptions;
+use crate::always_waits::AlwaysWaits;
 use crate::volume as offline;
 
 const ABOUT: &str = "\
@@ -186,7 +187,7 @@ impl Create {
             wait,
         };
         self.on.target.change(|client| {
-            let created = execute(client, Planned::lossless(request))?;
+            let created = run_plan(client, Planned::lossless(request))?;
             Ok(Output::of(&created).failed_if(created.pending && wait.waits()))
         })
     }
@@ -220,7 +221,7 @@ impl Remove {
         };
         self.on.target.change(|client| {
             let plan = plan_remove(client, &request)?;
-            ask_and_execute(client, plan, "Remove it?", self.yes, Output::of)
+            confirm_and_run(client, plan, "Remove it?", self.yes, Output::of)
         })
     }
 }
@@ -258,7 +259,7 @@ impl Import {
         };
         self.on.target.change(|client| {
             let plan = plan_import(client, &request)?;
-            ask_and_execute(client, plan, "Replace its contents?", self.yes, Output::of)
+            confirm_and_run(client, plan, "Replace its contents?", self.yes, Output::of)
         })
     }
 }
@@ -301,7 +302,7 @@ impl Export {
         };
         self.on.target.change(|client| {
             let plan = plan_export(client, &request)?;
-            let exported = execute(client, plan)?;
+            let exported = run_plan(client, plan)?;
             Ok(Output::of(&exported).failed_if(exported.damage.is_some()))
         })
     }
@@ -332,7 +333,7 @@ impl Snapshot {
             wait,
         };
         self.on.target.change(|client| {
-            let created = execute(client, Planned::lossless(request))?;
+            let created = run_plan(client, Planned::lossless(request))?;
             Ok(Output::of(&created).failed_if(created.pending && wait.waits()))
         })
     }
@@ -364,7 +365,7 @@ impl Check {
         };
         self.target.change(|client| {
             let plan = plan_check(client, &request)?;
-            let report = execute(client, plan)?;
+            let report = run_plan(client, plan)?;
             Ok(Output::of(&report)
                 .failed_if(report.found_damage() || report.pending && wait.waits()))
         })
@@ -398,7 +399,7 @@ impl Grow {
             wait,
         };
         self.on.target.change(|client| {
-            let grown = execute(client, Planned::lossless(request))?;
+            let grown = run_plan(client, Planned::lossless(request))?;
             Ok(Output::of(&grown).failed_if(grown.pending && wait.waits()))
         })
     }

@@ -8,7 +8,7 @@ use hearth_client::volumes::{
 use hearth_client::{Result, Wait};
 use hearth_common::report::EXIT_CODES;
 
-use crate::commands::execute::ask_and_execute;
+use crate::commands::execute::confirm_and_run;
 use crate::commands::output::Output;
 use crate::commands::target::Target;
 use crate::commands::waiting::WaitOptions;
@@ -17,6 +17,8 @@ const COPIES_ABOUT: &str = "\
 With more copies than now, other boards get one while the guest runs. From then on the guest can migrate there, and \
 fails over there when its board is lost. With fewer, the copy on the guest's board stays, and others are removed. \
 All volumes of a guest have the same number of copies.
+
+The command waits until a new copy is in sync. Ctrl-C removes an unfinished second copy again.
 
 Set the same number in its configuration afterwards (copies = 2), or `hearth apply` will change it back.";
 
@@ -70,7 +72,7 @@ impl Copies {
         };
         self.target.change(|client| {
             let plan = plan_copies(client, &request)?;
-            ask_and_execute(client, plan, "Remove it?", self.yes, Output::done)
+            confirm_and_run(client, plan, "Remove it?", self.yes, Output::done)
         })
     }
 }
@@ -106,7 +108,7 @@ impl Move {
         };
         self.target.change(|client| {
             let plan = plan_move(client, &request)?;
-            ask_and_execute(client, plan, "Overwrite it?", self.yes, Output::done)
+            confirm_and_run(client, plan, "Overwrite it?", self.yes, Output::done)
         })
     }
 }
@@ -135,7 +137,7 @@ impl Force {
         };
         self.target.change(|client| {
             let plan = plan_force(client, &request)?;
-            ask_and_execute(
+            confirm_and_run(
                 client,
                 plan,
                 "Continue from that copy?",

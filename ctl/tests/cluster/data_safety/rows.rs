@@ -443,12 +443,14 @@ pub const ROWS: &[Row] = &[
     },
     Row {
         title: "a disk's other keys change",
-        covers: "guest.disk.name, guest.disk.read_only, guest.disk.min_copies, guest.disk.patience, \
+        covers: "guest.disk.name, guest.disk.read_only, guest.disk.min_copies, guest.disk.replica_timeout, \
                  guest.disk.replace_after",
         steps: &[
             Edit("copies = 2", "copies = 2\nmin_copies = 2\npatience = 20\nreplace_after = 60"),
             Edit("# end", "name = 'root'\nread_only = true"),
             Asks("apply --restart", 0, "(serial files-seed -> files-root)"),
+            Edit("patience = 20", "replica_timeout = '20s'"),
+            SAME,
         ],
         changes: &[],
     },

@@ -2,7 +2,7 @@
 //!
 //! A volume is a name on one board's disk. The same name on another board may be a replica, another guest's volume or
 //! an old snapshot, so every decision is made for one guest and its boards. [`types`] has the input and the result of
-//! the [`survey`], which changes nothing. [`attach`] is its part for volumes that a guest does not have yet, and
+//! the [`mod@survey`], which changes nothing. [`attach`] is its part for volumes that a guest does not have yet, and
 //! [`missing`] creates volumes.
 
 mod attach;

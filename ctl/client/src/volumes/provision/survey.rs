@@ -129,10 +129,8 @@ impl Survey<'_> {
         home: BoardId,
     ) -> Result<BoardSet> {
         let (name, guest, there) = (&volume.name, &volume.guest, BoardSet::of(home));
-        let (from, to) = (
-            self.view.board_name(present.board),
-            self.view.board_name(home),
-        );
+        let from = self.view.board_name(present.board);
+        let to = self.view.board_name(home);
         self.refuse_shared(volume, there)?;
         if self.size_on(home, name).is_none() {
             return Err(refusal(

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::time::Duration;
 
-use cluster_proto::state::types::Wanted;
+use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::apply::{plan_apply, plan_replace_board};
 use hearth_client::create::plan_create;
 use hearth_client::upgrade::{Loader, OutdatedBoard, UpgradeHost, UpgradeReason, plan_upgrade};
@@ -124,6 +124,26 @@ fn a_board_that_has_come_back_is_not_replaced() {
     rig.fake.cluster.sleep(Duration::from_secs(10));
     let error = plan.execute(client).unwrap_err();
     assert!(error.message.starts_with("beta answers"), "{error}");
+}
+
+#[test]
+fn apply_spares_a_guest_that_takes_the_slot_of_one_it_was_to_delete() {
+    let rig = Rig::start();
+    let client = &mut rig.connect();
+    rig.want(FILES, Wanted::Stopped);
+    rig.edit("'files'", "'nas'");
+    let plan = stored(plan_apply(client, request!()));
+    let cluster = rig.fake.cluster.clone();
+    rig.at("guest files is stopped and removed", move |_| {
+        let mut cluster = cluster.lock();
+        let kernel = cluster.state().guest(FILES).unwrap().spec.kernel;
+        cluster.submit(Operation::DeleteGuest { guest: FILES });
+        cluster.submit(Operation::CreateGuest {
+            spec: test_kit::guest_spec("other", kernel),
+        });
+    });
+    assert_fails(plan.execute(client), Code::StalePlan);
+    assert_eq!(client.view().unwrap().guest_name(FILES), "other");
 }
 
 /// Restarts gamma, and records the loader's calls.

@@ -73,7 +73,13 @@ pub fn assert_fails(result: Result<impl Debug>, code: Code) {
 
 pub struct Rig {
     pub fake: Fake,
-    cancel_at: Arc<Mutex<Option<&'static str>>>,
+    trigger: Arc<Mutex<Option<Trigger>>>,
+}
+
+/// Runs at the next progress event whose `Debug` form contains `text`.
+struct Trigger {
+    text: &'static str,
+    action: Box<dyn FnOnce(&CancelToken) + Send>,
 }
 
 impl Rig {
@@ -102,7 +108,7 @@ impl Rig {
                 cluster: SharedCluster::new(cluster),
                 folder,
             },
-            cancel_at: Arc::default(),
+            trigger: Arc::default(),
         };
         rig.put(ALPHA, "data", "rows", 1);
         rig.put(BETA, "data", "rows", 1);
@@ -125,16 +131,15 @@ impl Rig {
 
     fn environment(&self) -> Environment {
         let cancel = CancelToken::default();
-        let (token, cancel_at) = (cancel.clone(), self.cancel_at.clone());
+        let (token, trigger) = (cancel.clone(), self.trigger.clone());
         let progress = move |event: Progress| {
             let event = format!("{event:?}");
-            if cancel_at
+            let due = trigger
                 .lock()
                 .unwrap()
-                .take_if(|text| event.contains(*text))
-                .is_some()
-            {
-                token.cancel();
+                .take_if(|it| event.contains(it.text));
+            if let Some(due) = due {
+                (due.action)(&token);
             }
         };
         Environment {
@@ -144,9 +149,14 @@ impl Rig {
         }
     }
 
-    /// Cancels the client at the next progress event whose `Debug` form contains `text`.
+    /// Sets the [`Trigger`].
+    pub fn at(&self, text: &'static str, action: impl FnOnce(&CancelToken) + Send + 'static) {
+        let action = Box::new(action);
+        *self.trigger.lock().unwrap() = Some(Trigger { text, action });
+    }
+
     pub fn cancel_at(&self, text: &'static str) {
-        *self.cancel_at.lock().unwrap() = Some(text);
+        self.at(text, CancelToken::cancel);
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
