@@ -233,7 +233,7 @@ fn a_save_that_is_called_off_leaves_the_guest_running_and_no_file() {
     let output = order.wait_with_output().expect("an order that ends");
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(said.contains("called off: mover runs on"), "{said}");
+    assert!(said.contains("cancelled: mover keeps running"), "{said}");
     let names = fs::read_dir(cluster.folder()).expect("a folder");
     let names: Vec<_> = names.map(|it| it.expect("an entry").file_name()).collect();
     let is_of_it = |name: &std::ffi::OsString| name.to_string_lossy().contains("saved");
