@@ -60,8 +60,8 @@ pub(super) fn boot_agent(
     if !setup.is_random {
         alert!(
             Random,
-            "cluster: this board has no vote: without a source of random numbers it cannot be told from its former \
-             lives; give it a random seed in its device tree (/chosen, rng-seed)"
+            "cluster: this board has no vote: without a source of random numbers its boots cannot be told \
+             apart; give it a random seed in its device tree (/chosen, rng-seed)"
         );
     }
     if setup.journal && !replay_journal(agent, host, &mut setup) {
@@ -98,12 +98,17 @@ fn replay_journal(agent: &mut BoardAgent, host: &impl MemberHost, setup: &mut Se
         host.net().mac(),
     );
     let mut outcome = Ok(Recovered::Nothing);
-    let opened = host.journal().open(host.board_disk(), owner, |found| match found {
-        Found::Nothing => {}
-        Found::Foreign => info!("cluster: the journal on this board's disk is another board's or package's: a new one begins"),
-        Found::Damaged => outcome = Err(JournalError::Damaged),
-        Found::Records(records) => outcome = agent.node_mut().replay_journal(records),
-    });
+    let opened = host
+        .journal()
+        .open(host.board_disk(), owner, |found| match found {
+            Found::Nothing => {}
+            Found::Foreign => info!(
+                "cluster: the journal on the disk belongs to another board or package; \
+                 starting a new one"
+            ),
+            Found::Damaged => outcome = Err(JournalError::Damaged),
+            Found::Records(records) => outcome = agent.node_mut().replay_journal(records),
+        });
     match outcome {
         Ok(Recovered::Nothing) => {}
         Ok(Recovered::Remembered) => info!("cluster: this board remembers what it promised"),
@@ -115,7 +120,7 @@ fn replay_journal(agent: &mut BoardAgent, host: &impl MemberHost, setup: &mut Se
     if let Err(error) = opened {
         alert!(
             Journal,
-            "cluster: this board keeps no memory on its disk: {error}"
+            "cluster: this board keeps no journal on its disk: {error}"
         );
         setup.journal = false;
     }

@@ -74,7 +74,8 @@ impl LoggedStatus {
         if let Some(twin) = self.twin.filter(|_| self.twin != before.twin) {
             let [own, twin] = [own, twin].map(EthernetAddress);
             warn!(
-                "cluster: two boards have the package of board {}: this one, {own}, and {twin}; pack one of them anew, for a board of its own",
+                "cluster: two boards have the package of board {}: this one, {own}, and {twin}; \
+                 give one of them a package of its own",
                 node.board().0
             );
         }
@@ -82,12 +83,14 @@ impl LoggedStatus {
             if node.counters().contradictions > 0 {
                 alert!(
                     LostHistory,
-                    "cluster: an old disk made the cluster go on in two histories, and this board has given up its own; check guests and volumes for lost changes, then restart this board"
+                    "cluster: an old disk split the cluster into two histories, and this board has discarded its own; \
+                     check guests and volumes for lost changes, then restart this board"
                 );
             } else {
                 alert!(
                     OldJournal,
-                    "cluster: this board's journal lacked what it had acknowledged, so it joins as a newcomer; unless its disk was put back from a copy, the disk loses writes: replace it"
+                    "cluster: this board's journal lacked what it had acknowledged, so it joins as a newcomer; \
+                     unless its disk was put back from a copy, the disk loses writes: replace it"
                 );
             }
         }

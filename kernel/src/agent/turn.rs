@@ -108,7 +108,9 @@ impl<H: MemberHost> Turn<'_, H> {
             });
         }
         if !volumes.may_be_current(cluster, guest) {
-            warn!("guest {guest} is not started here: another board's copy of its volumes counts");
+            warn!(
+                "guest {guest} is not started here: another board has the current replica of its volumes"
+            );
             return Err(Reason::OldVolumes);
         }
         Ok(())

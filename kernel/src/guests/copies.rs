@@ -37,9 +37,9 @@ impl fmt::Display for CopyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NotRunning => "it does not run",
-            Self::Frozen => "it is frozen: let it go on first",
-            Self::Copied => "it is being moved already",
-            Self::Pinned => "it has a disk on this board's own, and stays with that",
+            Self::Frozen => "it is frozen: resume it first",
+            Self::Copied => "it is already being migrated, saved or protected",
+            Self::Pinned => "a local volume pins it to this board",
         })
     }
 }

@@ -51,7 +51,7 @@ impl fmt::Display for DeviceError {
             Self::Overlay(error) => write!(f, "its disk: {error:?}"),
             Self::Volume(name, error) => write!(f, "its volume {name}: {}", error.message),
             Self::Nic(AttachError::Full) => write!(f, "the board's switch has no port left"),
-            Self::Nic(AttachError::Address) => write!(f, "its network card's address is taken"),
+            Self::Nic(AttachError::Address) => write!(f, "its NIC's address is in use"),
         }
     }
 }
