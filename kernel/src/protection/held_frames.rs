@@ -108,3 +108,57 @@ impl HeldFrames {
         AT_ONCE
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::advance_us;
+
+    fn push(queue: &mut HeldFrames, checkpoint: u64) -> bool {
+        queue.push(
+            PortId::nic(0).unwrap(),
+            checkpoint,
+            &Frame::read_finished(&[2; 1500]).unwrap(),
+        )
+    }
+
+    #[test]
+    fn a_full_queue_refuses_frames_and_releases_the_others_in_order() {
+        let mut queue = HeldFrames::new().unwrap();
+        let count = (0..10_000)
+            .take_while(|&checkpoint| push(&mut queue, checkpoint))
+            .count() as u64;
+        assert!((600..700).contains(&count));
+        let mut sent = Vec::new();
+        for released in [100, count] {
+            let mut send = |held: HeldFrame<'_>| {
+                (held.checkpoint < released).then(|| {
+                    sent.push(held.checkpoint);
+                    Forwarded::Done
+                })
+            };
+            while queue.forward(&mut send) == AT_ONCE {}
+            assert_eq!(sent, Vec::from_iter(0..released));
+        }
+        assert!(queue.is_empty() && push(&mut queue, count));
+    }
+
+    #[test]
+    fn a_stuck_receiver_delays_a_burst_only_once() {
+        let mut queue = HeldFrames::new().unwrap();
+        let stuck = |held: HeldFrame<'_>| {
+            Some(if held.may_wait {
+                Forwarded::Wait
+            } else {
+                Forwarded::Done
+            })
+        };
+        for burst in 0..2 {
+            assert!((0..10).all(|_| push(&mut queue, burst)));
+            assert_eq!(queue.forward(stuck), time::after_us(RETRY_US));
+            advance_us(BUFFER_TIMEOUT_US);
+            assert_eq!(queue.forward(stuck), Ticks::NEVER);
+            assert!(queue.is_empty());
+        }
+    }
+}

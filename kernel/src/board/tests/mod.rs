@@ -6,6 +6,10 @@
 mod cluster;
 mod failover;
 mod hardware;
+mod migration;
 mod packages;
+mod protection;
+mod saves;
 mod standalone;
+mod streams;
 mod volumes;
