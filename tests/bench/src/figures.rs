@@ -179,6 +179,9 @@ pub const PROTECT: [Figure; 9] = [
 /// Those of [`PROTECT`] that one board counts.
 pub const CHECKPOINTS: &[Figure] = PROTECT.split_at(7).0;
 
+/// Those of [`IO`] that count instructions.
+pub const FRAMES: &[Figure] = IO.split_at(8).0;
+
 /// Those of [`IO`] that are ratios.
 pub const RATIOS: &[Figure] = IO.split_at(8).1;
 

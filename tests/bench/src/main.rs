@@ -28,13 +28,13 @@ use std::panic;
 use std::process::ExitCode;
 
 use figures::{
-    ANNOUNCER, BALANCERS, BOOT, CHECKPOINTS, CONNECTIONS, DRBD, Figure, IO, MIGRATE, MOVES,
+    ANNOUNCER, BALANCERS, BOOT, CHECKPOINTS, CONNECTIONS, DRBD, FRAMES, Figure, IO, MIGRATE, MOVES,
     PROTECT, RATIOS, REPLICAS, SERVICES, TRAPS, VOLUMES,
 };
 use io_linux::Clock;
 use measure::{Measured, Value};
 
-const USAGE: &str = "usage: scripts/bench boot|traps|io|migrate|moves|protect|checkpoints|volumes|replicas|drbd|services|connections|announcer|balancers|wall [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
+const USAGE: &str = "usage: scripts/bench boot|traps|io|frames|migrate|moves|protect|checkpoints|volumes|replicas|drbd|services|connections|announcer|balancers|wall [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
 
 /// What can be counted.
 struct Subject {
@@ -43,7 +43,7 @@ struct Subject {
     measure: fn() -> Measured,
 }
 
-const SUBJECTS: [Subject; 15] = [
+const SUBJECTS: [Subject; 16] = [
     Subject {
         command: "boot",
         figures: &BOOT,
@@ -58,6 +58,11 @@ const SUBJECTS: [Subject; 15] = [
         command: "io",
         figures: &IO,
         measure: || [io::all(), io_linux::all(Clock::Board)].concat().into(),
+    },
+    Subject {
+        command: "frames",
+        figures: FRAMES,
+        measure: || io::all().into(),
     },
     Subject {
         command: "migrate",
