@@ -9,8 +9,8 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::manifest::{Board, NicAddress};
 use cluster_proto::state::types::AddressRange;
 
+use super::full_state::FullClusterState;
 use super::parse::Ipv4Range;
-use super::state::FullClusterState;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {

@@ -15,7 +15,6 @@ use toml::de::DeTable;
 use super::content::Use;
 use super::images::{Images, disk_length};
 use super::keys::{Keys, Located};
-use super::planned::NewVolume;
 use super::replica_rules::DeclaredRules;
 use super::role::Role;
 use super::values::{limit, read_memory};
@@ -39,6 +38,19 @@ const MAX_SIZE_MIB: u32 = (1 << 21) - 1;
 /// How much of a serial that is too long stays readable before a part of its digest.
 const SERIAL_KEPT_BYTES: usize = Serial::MAX_BYTES - 1 - 2 * SERIAL_DIGEST_BYTES;
 const SERIAL_DIGEST_BYTES: usize = 4;
+
+/// A volume of a guest, and what it is made of where there is none yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewVolume {
+    /// The volume.
+    pub name: Name,
+    /// The image's file, raw or qcow2; none: somebody makes the volume.
+    pub image: Option<PathBuf>,
+    /// How large it is to be, if it is made.
+    pub bytes: u64,
+    /// Its `size` in bytes, if the configuration gives one. Unlike an image's size, it applies to an existing volume.
+    pub size: Option<u64>,
+}
 
 /// A disk that can be packed, and the file that its image came from.
 #[derive(Debug)]

@@ -16,13 +16,12 @@ use toml::de::DeTable;
 use super::address_map::AddressMap;
 use super::boards::ReadBoard;
 use super::content::Use;
-use super::disks::{Owner, PlannedDisk, Volumes, disk_tables, read_disks};
+use super::disks::{NewVolume, Owner, PlannedDisk, Volumes, disk_tables, read_disks};
 use super::images::Images;
 use super::keys::{Keys, Located};
 use super::lock::Lock;
-use super::network::{Macs, Seed, nic_tables, read_nics};
+use super::network::{Macs, NicContext, Seed, nic_tables, read_nics};
 use super::nic_address::DhcpOptions;
-use super::planned::NewVolume;
 use super::protect;
 use super::role::{Role, template_name};
 use super::values::{note_twice, read_memory, read_name};
@@ -197,7 +196,12 @@ pub fn read_machine(
             own_name.as_ref(),
             former.as_ref(),
         ),
-        shared,
+        NicContext {
+            macs: &mut shared.macs,
+            addresses: &mut shared.addresses,
+            dhcp: &shared.dhcp,
+            images: &mut shared.images,
+        },
         problems,
     );
     let nobody = Name::new("guest").ok();

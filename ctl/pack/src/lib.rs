@@ -24,6 +24,7 @@ mod devices;
 pub mod disk;
 mod disk_image;
 mod disks;
+mod full_state;
 mod group;
 mod guest;
 #[cfg(feature = "cli")]
@@ -56,6 +57,8 @@ pub use address_map::{AddressMap, Claim};
 pub use balancing::{Balancing, check_text};
 pub use devices::{Devices, written};
 pub use disk_image::DiskImage;
+pub use disks::NewVolume;
+pub use full_state::FullClusterState;
 pub use group::{DEFAULT_BUSY_PERCENT, PlannedGroup, is_member_name};
 pub use hearth_common::size::Size;
 pub use images::{FoundImage, crc32c, digest};
@@ -64,10 +67,9 @@ pub use nic_address::{DhcpOptions, address_text, options_text};
 pub use operations::{Arguments, key_path, load, manifest, pack};
 pub use packed::Packed;
 pub use plan::{Outline, load_guest, outline};
-pub use planned::{GuestFiles, NewVolume, Plan};
+pub use planned::{GuestFiles, Plan};
 pub use progress::Observer;
 pub use service::has_port;
-pub use state::FullClusterState;
 #[cfg(feature = "cli")]
 pub use terminal::{one_guest, print_notes, run, whole};
 

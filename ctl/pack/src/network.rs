@@ -9,12 +9,12 @@ use hearth_common::source::Problem;
 use sha2::{Digest as _, Sha256};
 use toml::de::DeTable;
 
-use super::address_map::Claim;
-use super::guest::Shared;
+use super::address_map::{AddressMap, Claim};
+use super::images::Images;
 use super::keys::{Keys, Located};
 use super::lock::Lock;
 use super::nic::{Listed, read_rules};
-use super::nic_address::read_settings;
+use super::nic_address::{DhcpOptions, read_settings};
 use super::role::Role;
 use super::values::limit;
 
@@ -186,13 +186,23 @@ impl Seed {
     }
 }
 
+/// What the NICs of all guests are checked against.
+pub struct NicContext<'a> {
+    pub macs: &'a mut Macs,
+    pub addresses: &'a mut AddressMap,
+    /// The cluster's defaults.
+    pub dhcp: &'a DhcpOptions,
+    /// Collects notes for the operator.
+    pub images: &'a mut Images,
+}
+
 /// The NICs of a guest, if all are sound. Those without a seed are only read.
 pub fn read_nics(
     tables: &[Located<&DeTable<'_>>],
     guest: &str,
     role: Role,
     seed: &Seed,
-    shared: &mut Shared<'_>,
+    shared: NicContext<'_>,
     problems: &mut Vec<Problem>,
 ) -> Option<Vec<Nic>> {
     let mut nics = Vec::new();
@@ -216,7 +226,7 @@ pub fn read_nics(
         let is_made = !keys.has("mac");
         let mac = mac.filter(|mac| shared.macs.take(&mut keys, mac, is_made));
         let rules = read_rules(&mut keys, &mut shared.macs.listed);
-        let address = read_settings(&mut keys, role, index, &shared.dhcp);
+        let address = read_settings(&mut keys, role, index, shared.dhcp);
         if let (Role::Guest, Some(address), Some(rules)) = (role, &address, &rules) {
             let claim = Claim::guest(guest, &address.value, rules.vlan);
             keys.checked(address.span.clone(), shared.addresses.add(claim));

@@ -1,12 +1,12 @@
 //! What a package will hold, once its configuration was read.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 
-use cluster_proto::manifest::{Backing, Board, Guest, Image, ImageNumber, Name, Summary};
+use cluster_proto::manifest::{Backing, Board, Guest, Image, ImageNumber, Summary};
 use cluster_proto::package::Settings;
 use cluster_proto::state::types::ServiceSpec;
 
+use super::disks::NewVolume;
 use super::group::PlannedGroup;
 use super::guest::PlannedGuest;
 use super::images::{FoundImage, Images};
@@ -95,17 +95,4 @@ impl GuestFiles {
             .filter_map(|number| self.images.get(usize::from(number)))
             .collect()
     }
-}
-
-/// A volume of a guest, and what it is made of where there is none yet.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NewVolume {
-    /// The volume.
-    pub name: Name,
-    /// The image's file, raw or qcow2; none: somebody makes the volume.
-    pub image: Option<PathBuf>,
-    /// How large it is to be, if it is made.
-    pub bytes: u64,
-    /// Its `size` in bytes, if the configuration gives one. Unlike an image's size, it applies to an existing volume.
-    pub size: Option<u64>,
 }

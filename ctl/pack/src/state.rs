@@ -5,24 +5,21 @@ use std::path::Path;
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::initial_state::{InitialStateError, initial_state};
-use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES};
+use cluster_proto::limits::{GUESTS, VOLUMES};
 use cluster_proto::manifest::{
     Board, BoardNumber, Group, Guest, Image, MAX_MANIFEST_BYTES, ManifestView, Workload,
     encode_workload,
 };
 use cluster_proto::package::{MAX_SETTINGS_BYTES, Settings};
-use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::ClusterSettings;
 use cluster_proto::timing::Timing;
 use hearth_common::report::Failure;
 use hearth_common::source::Problem;
 
+use super::full_state::FullClusterState;
 use super::images::digest;
 use super::lock::Lock;
 use super::planned::Plan;
-
-/// The cluster state of a cluster of default capacity.
-pub type FullClusterState = ClusterState<BOARDS, GUESTS, VOLUMES>;
 
 impl Plan {
     /// The manifest of the package, the key's checksum in it.

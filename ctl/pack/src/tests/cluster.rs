@@ -6,7 +6,7 @@ use cluster_proto::manifest::{Backing, ReplicaRules};
 use cluster_proto::package::Package;
 
 use super::*;
-use crate::state::FullClusterState;
+use crate::FullClusterState;
 
 /// Two boards, a witness, and a guest with these lines.
 fn two_boards(guest: &str) -> String {
