@@ -8,7 +8,7 @@ use crate::device::virtio::chain::{Reader, Segment, Writer};
 use crate::device::virtio::net::Receive;
 use crate::device::watchdog::Watchdog;
 use crate::frame::{Fragment, Source};
-use crate::gate::Gate;
+use crate::gate::{Cleared, Gate};
 use crate::switch::{PortId, Uplink, Wire};
 
 #[cfg(target_os = "none")]
@@ -254,6 +254,10 @@ impl<'a> Source<'a> {
 }
 
 impl Gate {
+    #[deprecated = "use `clearance_for`"]
+    pub fn clear_before(&self, checkpoint: u64) -> Option<Cleared> {
+        self.clearance_for(checkpoint)
+    }
     #[deprecated = "use `note_acknowledged`"]
     pub fn note_safe(&self, checkpoint: u64) {
         self.note_acknowledged(checkpoint);

@@ -166,7 +166,7 @@ impl Gate {
     }
 
     /// Clears the output from before `checkpoint`, if that is acknowledged.
-    pub fn clear_before(&self, checkpoint: u64) -> Option<Cleared> {
+    pub fn clearance_for(&self, checkpoint: u64) -> Option<Cleared> {
         (self.acknowledged.load(Ordering::Acquire) >= checkpoint).then_some(Cleared(()))
     }
 
@@ -270,14 +270,14 @@ mod tests {
         let first = gate.checkpoint();
         let sent = gate.awaited();
         gate.note_acknowledged(first);
-        assert!(gate.clear().is_none() && gate.clear_before(sent).is_none());
+        assert!(gate.clear().is_none() && gate.clearance_for(sent).is_none());
         gate.note_acknowledged(gate.checkpoint());
-        assert!(gate.clear().is_none() && gate.clear_before(sent).is_some());
+        assert!(gate.clear().is_none() && gate.clearance_for(sent).is_some());
         gate.stop_holding();
         assert!(gate.clear().is_some());
         // With a new standby, released output stays released and new output is held.
         gate.note_acknowledged(gate.checkpoint());
-        assert!(gate.clear_before(sent).is_some() && gate.clear_before(gate.awaited()).is_none());
+        assert!(gate.clearance_for(sent).is_some() && gate.clearance_for(gate.awaited()).is_none());
     }
 
     #[test]

@@ -21,7 +21,7 @@ pub struct FramePool {
     allocator: Mutex<FrameAllocator<ORDERS>>,
     free: AtomicUsize,
     total: AtomicUsize,
-    /// Completed by the first successful `memory::double_heap`.
+    /// Completed by the first successful `memory::grow_heap_once`.
     pub(crate) heap_doubled: Once,
 }
 

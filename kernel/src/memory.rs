@@ -52,7 +52,7 @@ pub fn free_blocks(blocks: &[Pa]) {
 
 /// Adds another [`HEAP_BYTES`] to the heap, unless that has been done, so that only boards with checkpoints pay for
 /// their streams. Returns `None` if memory is short.
-pub fn double_heap() -> Option<()> {
+pub fn grow_heap_once() -> Option<()> {
     let double = || {
         for block in allocate_blocks(HEAP_BYTES as u64).ok_or(())? {
             // SAFETY: the block was just allocated and is never freed.

@@ -96,8 +96,10 @@ pub(super) struct Stream<R> {
     pub began: Micros,
     /// When the follower last made progress or was idle. The replica timeout runs from here.
     pub progress_at: Micros,
-    /// The bytes that the resync has compared, and the bytes that it has sent.
-    pub resync_bytes: (u64, u64),
+    /// The bytes that the resync has compared.
+    pub resync_compared: u64,
+    /// The bytes that it has sent.
+    pub resync_sent: u64,
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
@@ -126,7 +128,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
             barriers: 0,
             began: now,
             progress_at: now,
-            resync_bytes: (0, 0),
+            resync_compared: 0,
+            resync_sent: 0,
         }
     }
 

@@ -332,7 +332,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let is_pushed = self.push_for(with, run, part);
         let stream = self.peers[at].stream.as_mut();
         if let Some(stream) = stream.filter(|it| is_pushed && it.progress != Progress::InSync) {
-            stream.resync_bytes.0 += run.bytes() as u64;
+            stream.resync_compared += run.bytes() as u64;
         }
         is_pushed
     }
@@ -353,15 +353,15 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         all.min_by_key(|it| it.0)
     }
 
-    /// Once, when a replica has been brought up to date.
+    /// The statistics of a completed resync. Each is returned once.
     pub fn take_resync_stats(&mut self) -> Option<ResyncStats> {
         let mut streams = self.peers.iter_mut().filter_map(|it| it.stream.as_mut());
-        let stream = streams.find(|it| it.progress == Progress::InSync && it.resync_bytes.0 > 0)?;
-        let (compared, sent) = core::mem::take(&mut stream.resync_bytes);
+        let stream =
+            streams.find(|it| it.progress == Progress::InSync && it.resync_compared > 0)?;
         Some(ResyncStats {
             board: stream.board,
-            compared,
-            sent,
+            compared: core::mem::take(&mut stream.resync_compared),
+            sent: core::mem::take(&mut stream.resync_sent),
         })
     }
 }

@@ -97,7 +97,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                     // Marking the range dirty makes the next barrier flush it on the follower.
                     board.changes().note(run);
                 }
-                stream.resync_bytes.1 += (HEAD + record.payload()) as u64;
+                stream.resync_sent += (HEAD + record.payload()) as u64;
                 stream.link.begin(&record, &[], at, origin);
             } else {
                 let barrier = self.barrier.filter(|it| it.with.has(to));
@@ -259,7 +259,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
                 each_block(own.lost).for_each(|index| digests[index] = [0; DIGEST]);
                 let record = Record::Compare { number, run };
                 self.compare_sent = number;
-                self.resync_bytes.1 += (HEAD + record.payload()) as u64;
+                self.resync_sent += (HEAD + record.payload()) as u64;
                 (self.link).begin(&record, digests[..count].as_flattened(), 0, origin);
             }
         }

@@ -37,7 +37,7 @@ pub struct Standby<B> {
     /// How much of the current section has arrived.
     partial_bytes: usize,
     /// The number of checkpoints that are completely staged, but not yet applied.
-    complete_records: u32,
+    complete_checkpoints: u32,
     /// When the current checkpoint's reading of the guest's clock arrived.
     staged_clock_at: Ticks,
     /// The same for the last complete checkpoint. After a failover the guest's clock continues from then.
@@ -53,7 +53,7 @@ impl<B: Buffer> Standby<B> {
         Some(Self {
             staged: Spool::new()?,
             partial_bytes: 0,
-            complete_records: 0,
+            complete_checkpoints: 0,
             staged_clock_at: Ticks(0),
             complete_clock_at: Ticks(0),
             receiver: Receiver::new(guest),
@@ -86,7 +86,7 @@ impl<B: Buffer> Standby<B> {
                 Some(Kind::Time) => self.staged_clock_at = Ticks(timer::now()),
                 Some(Kind::End) => {
                     self.complete_clock_at = self.staged_clock_at;
-                    self.complete_records += 1;
+                    self.complete_checkpoints += 1;
                 }
                 _ => {}
             }
@@ -101,7 +101,7 @@ impl<B: Buffer> Standby<B> {
 
     /// Whether there is something to [apply](Self::apply).
     pub fn is_behind(&self) -> bool {
-        self.complete_records > 0 || !self.has_copy() && self.staged.waiting() > 0
+        self.complete_checkpoints > 0 || !self.has_copy() && self.staged.waiting() > 0
     }
 
     /// Applies one staged section, if the copy [is behind](Self::is_behind).
@@ -119,7 +119,7 @@ impl<B: Buffer> Standby<B> {
         if is_last.ok_or(ReceiveError::Cut)? {
             self.state = Some(Box::new(self.receiver.finish(slot)?));
             self.receiver = Receiver::new(slot.guest());
-            self.complete_records -= 1;
+            self.complete_checkpoints -= 1;
         }
         Ok(())
     }
@@ -127,7 +127,7 @@ impl<B: Buffer> Standby<B> {
     /// Returns the state to resume the guest with, or `None` if no checkpoint is complete or the copy [is
     /// behind](Self::is_behind).
     pub fn finish(self) -> Option<Box<GuestState>> {
-        let mut state = self.state.filter(|_| self.complete_records == 0)?;
+        let mut state = self.state.filter(|_| self.complete_checkpoints == 0)?;
         state.since = self.complete_clock_at.0;
         Some(state)
     }

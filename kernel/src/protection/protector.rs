@@ -120,7 +120,7 @@ impl Protector {
         lease: Span,
     ) -> Option<Box<Self>> {
         // Checkpoint streams need a larger heap. Only the first call grows it.
-        memory::double_heap()?;
+        memory::grow_heap_once()?;
         // The page cache makes do with whatever memory is left, so it is allocated last.
         let (outbound, inbound) = (HeldFrames::new()?, HeldFrames::new()?);
         let primary = Primary::new(

@@ -26,7 +26,7 @@ impl StandbyTask {
     /// Prepares to receive into the route's slot, which the caller has just created. Returns `None` if the board is out
     /// of memory.
     pub fn new(host: &impl ProtectionHost, route: Route) -> Option<Box<Self>> {
-        memory::double_heap()?;
+        memory::grow_heap_once()?;
         let copy = Standby::new(&StreamedGuest::pinned(host, route.slot).slot.guest)?;
         Some(Box::new(Self {
             copy: Some(copy),

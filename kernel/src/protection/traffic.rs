@@ -179,7 +179,7 @@ impl<H: ProtectionHost> Traffic<'_, H> {
     /// its console. Frames leave with the following calls of [`forward`](Self::forward).
     pub(super) fn release(&self, guest: &Guest, checkpoint: u64, console_position: u64) {
         self.gate().note_acknowledged(checkpoint);
-        if let Some(cleared) = self.gate().clear_before(checkpoint) {
+        if let Some(cleared) = self.gate().clearance_for(checkpoint) {
             self.host
                 .release_console(self.slot, console_position, &cleared);
         }
@@ -197,7 +197,7 @@ impl<H: ProtectionHost> Traffic<'_, H> {
         if let Some(queue) = state.outbound.lock().as_mut() {
             let mut has_sent = false;
             due = queue.forward(|held| {
-                let cleared = gate.clear_before(held.checkpoint)?;
+                let cleared = gate.clearance_for(held.checkpoint)?;
                 if held.may_wait
                     && batch
                         .port_of(held.frame)
@@ -247,7 +247,7 @@ impl<H: ProtectionHost> Traffic<'_, H> {
         self.forward(guest);
         let mut outbound = self.state().outbound.lock();
         let is_drained = close(&mut outbound);
-        if is_drained && let Some(cleared) = gate.clear_before(gate.awaited()) {
+        if is_drained && let Some(cleared) = gate.clearance_for(gate.awaited()) {
             // Done under the lock, so that new output cannot overtake held output.
             self.host.release_console(self.slot, CONSOLE_END, &cleared);
             gate.stop_holding();

@@ -215,7 +215,7 @@ impl Requests {
                 Kind::Write => {
                     // The gate holds back the guest's output until the standby has acknowledged the checkpoint.
                     let gate = GUESTS.gate(request.device.address.guest);
-                    let Some(cleared) = gate.clear_before(request.checkpoint) else {
+                    let Some(cleared) = gate.clearance_for(request.checkpoint) else {
                         continue;
                     };
                     is_blocked |= overlaps_read;

@@ -41,9 +41,9 @@ pub struct Cursor {
 }
 
 impl Request {
-    /// Has the disk read to the guest's memory; whether it takes that now. It answers by the request's place.
+    /// Submits a read into the guest's memory, tagged with `slot`. Returns false if the disk cannot take it now.
     pub(super) fn read(&self, group: usize, slot: u8) -> bool {
-        // They are here by the time that the sectors are.
+        // Prefetch the checksums, so that they are cached when the data arrives.
         let _ = checksums::find(self.disk_sector);
         let tag = Requester::Replica(group, ReplicaIo::GuestRead).tag(slot.into());
         disk::disk().is_some_and(|disk| {
