@@ -21,7 +21,7 @@
 //!
 //! **Locks.** The agent's lock comes before all others. Only the housekeeping core takes it, so it never waits.
 
-mod addresses;
+pub(crate) mod addresses;
 mod arrivals;
 mod callbacks;
 mod copy;

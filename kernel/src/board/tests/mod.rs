@@ -10,6 +10,7 @@ mod migration;
 mod packages;
 mod protection;
 mod saves;
+mod services;
 mod standalone;
 mod streams;
 mod volumes;
