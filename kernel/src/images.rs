@@ -27,7 +27,7 @@ pub struct StoredImage {
 
 impl StoredImage {
     /// The contents. They must not be used after the last clone of this image is dropped.
-    pub fn bytes(&self) -> &ImageBytes<'static> {
+    pub(crate) fn bytes(&self) -> &ImageBytes<'static> {
         &self.bytes
     }
 

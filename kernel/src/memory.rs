@@ -35,8 +35,8 @@ pub fn allocate(pages: usize) -> Option<Pa> {
     hearth_frames().allocate(pages)
 }
 
-/// Frees what [`allocate`] returned.
-pub fn free(start: Pa, pages: usize) {
+/// Frees what [`allocate`] returned. Nothing may use the frames afterwards.
+pub(crate) fn free(start: Pa, pages: usize) {
     hearth_frames().free(start, pages);
 }
 
@@ -46,7 +46,7 @@ pub fn allocate_blocks(bytes: u64) -> Option<Vec<Pa>> {
 }
 
 /// Frees what [`allocate_blocks`] returned, or a part of it.
-pub fn free_blocks(blocks: &[Pa]) {
+pub(crate) fn free_blocks(blocks: &[Pa]) {
     hearth_frames().free_blocks(blocks);
 }
 

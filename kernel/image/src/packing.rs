@@ -134,7 +134,9 @@ impl kernel::board::CompressionProbe for Box<Packing> {
 impl Packing {
     /// Measures one section. Returns `None` when the measurement has finished.
     fn poll(mut self: Box<Self>, host: &impl StreamHost) -> Option<Box<Self>> {
-        if let Some(slot) = host.guests().being_copied(self.slot) {
+        // SAFETY: the reference does not outlive this function.
+        let slot = unsafe { host.guests().find_unchecked(self.slot) };
+        if let Some(slot) = slot.filter(|_| host.guests().is_being_copied(self.slot)) {
             let memory = &slot.guest.memory;
             let pages = self.next_page
                 ..(self.next_page + PAGES_PER_STEP).min((memory.size() / PAGE_SIZE) as u32);

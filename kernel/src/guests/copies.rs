@@ -2,7 +2,7 @@
 //!
 //! A stream pins the slot that it reads ([`Guests::begin_copy`]) or fills ([`Guests::create_for_arrival`]). A pinned
 //! guest can still be destroyed, but its memory is not freed until the stream has noticed
-//! ([`Guests::being_copied`]) and unpinned it.
+//! ([`Guests::is_being_copied`]) and unpinned it.
 //!
 //! When the cluster has handed the guest over, the source calls [`Guests::depart`] and the destination
 //! [`Guests::arrive`]. A failover to a standby is an `arrive` without a `depart`.
@@ -71,12 +71,17 @@ impl Guests {
     }
 
     /// Returns a pinned guest, or `None` if it has stopped or was destroyed, in which case its stream must end.
-    pub fn being_copied(&self, id: usize) -> Option<&'static GuestSlot> {
+    pub(crate) fn being_copied(&self, id: usize) -> Option<&'static GuestSlot> {
         let lifecycle = self.lifecycles[id].lock();
         let is_live =
             matches!(lifecycle.stage, Stage::Running | Stage::Arriving) && !lifecycle.is_doomed;
         self.find(id)
             .filter(|slot| lifecycle.is_being_copied && is_live && !slot.guest.is_stopping())
+    }
+
+    /// Whether a guest is pinned, and has neither stopped nor been destroyed.
+    pub fn is_being_copied(&self, id: usize) -> bool {
+        self.being_copied(id).is_some()
     }
 
     /// Unpins a guest. If it was destroyed in the meantime, its teardown proceeds.

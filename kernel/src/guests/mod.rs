@@ -40,5 +40,5 @@ pub use host::{AttachedVolume, DeviceAddress, GuestHost, ReservedPort, VolumeUna
 pub use lifecycle::GuestEvent;
 pub use loader::LoadError;
 pub use slot::GuestSlot;
-pub use stage2::TableFrames;
+pub(crate) use stage2::TableFrames;
 pub use table::{CpuTime, GuestHardware, Guests};

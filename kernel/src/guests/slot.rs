@@ -42,13 +42,13 @@ pub struct GuestSlot {
 impl GuestSlot {
     /// The guest's stage 2 translation.
     #[inline]
-    pub fn stage2(&self) -> &Mutex<Logged<TableFrames>> {
+    pub(crate) fn stage2(&self) -> &Mutex<Logged<TableFrames>> {
         &self.stage2
     }
 
     /// What dirty-page tracking works on: the translation, the bitmap and the TLB.
     #[inline]
-    pub fn log(&self) -> (&Mutex<Logged<TableFrames>>, &DirtyLog, GuestTlb) {
+    pub(crate) fn log(&self) -> (&Mutex<Logged<TableFrames>>, &DirtyLog, GuestTlb) {
         (
             &self.stage2,
             self.guest.memory.dirty(),

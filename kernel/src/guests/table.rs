@@ -110,12 +110,21 @@ impl Guests {
     /// Looks up a guest. Despite its lifetime, the reference must not be kept past the core's next quiescent point,
     /// unless the core runs or loads that guest.
     #[inline]
-    pub fn find(&self, id: usize) -> Option<&'static GuestSlot> {
+    pub(crate) fn find(&self, id: usize) -> Option<&'static GuestSlot> {
         self.entries.get(id)?.slot.find()
     }
 
+    /// Looks up a guest from outside this crate.
+    ///
+    /// # Safety
+    /// The reference must be dropped before the calling core returns to its loop, where it reports a quiescent point.
+    #[inline]
+    pub unsafe fn find_unchecked(&self, id: usize) -> Option<&GuestSlot> {
+        self.find(id)
+    }
+
     /// All guests, with the same restriction as in [`find`](Self::find).
-    pub fn all(&self) -> impl Iterator<Item = &'static GuestSlot> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &'static GuestSlot> {
         self.entries.iter().filter_map(|entry| entry.slot.find())
     }
 

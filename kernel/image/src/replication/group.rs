@@ -478,7 +478,10 @@ impl ReplicaGroup {
 
     /// Returns true if the guest is stopping or is not on this board.
     fn is_guest_gone(&self) -> bool {
-        let slot = self.guest_slot.and_then(|slot| GUESTS.find(slot));
+        let slot = self.guest_slot.and_then(|slot| {
+            // SAFETY: the reference does not outlive this function.
+            unsafe { GUESTS.find_unchecked(slot) }
+        });
         slot.is_none_or(|slot| slot.guest.is_stopping())
     }
 

@@ -364,7 +364,10 @@ pub fn prepare(
         |slot: &usize| disk::disk().is_some_and(|it| it.holders().has(Holder::Guest(*slot)));
     let guest = guest_slot
         .filter(holds_volumes)
-        .and_then(|slot| GUESTS.find(slot))
+        .and_then(|slot| {
+            // SAFETY: the reference does not outlive this function.
+            unsafe { GUESTS.find_unchecked(slot) }
+        })
         .map(|it| &it.guest);
     let group = ReplicaGroup::new(index, id, volumes(state, id), guest.map(|it| it.id))?;
     let extents = group.extents();
@@ -528,7 +531,10 @@ pub fn serve(host: &impl NetHost) {
         }
         batch.finish();
         let found = guest
-            .and_then(|slot| GUESTS.find(slot))
+            .and_then(|slot| {
+                // SAFETY: the reference does not outlive this function.
+                unsafe { GUESTS.find_unchecked(slot) }
+            })
             .filter(|_| !completions.is_empty());
         if let Some(found) = found {
             for done in &completions {

@@ -64,7 +64,12 @@ impl ReplicaGroup {
 /// Advances a group's conversion. Call it with no lock held.
 pub fn poll(host: &impl Host, entry: &Mutex<Option<Box<ReplicaGroup>>>) {
     let guest = entry.lock().as_ref().and_then(|group| group.guest_slot);
-    let guest = guest.and_then(|slot| GUESTS.find(slot)).map(|it| &it.guest);
+    let guest = guest
+        .and_then(|slot| {
+            // SAFETY: the reference does not outlive this function.
+            unsafe { GUESTS.find_unchecked(slot) }
+        })
+        .map(|it| &it.guest);
     let in_flight = guest.map_or(0, |it| it.in_flight());
     let mut locked = entry.lock();
     let Some(group) = locked.as_mut() else { return };
