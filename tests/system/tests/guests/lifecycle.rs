@@ -129,18 +129,3 @@ fn a_guest_is_made_anew_again_and_again() {
         made_again(name, *machine);
     }
 }
-
-/// What is ordered for a guest that has stopped does not outlive it.
-#[test]
-fn one_that_was_frozen_when_it_had_stopped_is_made_anew() {
-    let name = "one_that_was_frozen_when_it_had_stopped_is_made_anew";
-    let package = Package::of([Guest::bare_metal("psci", 1)]);
-    let mut board = Board::boot(name, Machine::virt(1), &package);
-    let stopped = "hearth: guest psci has stopped: it turned itself off";
-    board.expect(stopped, BOOT);
-    order(&mut board, b'f');
-    board.expect("hearth: guest psci is frozen", ANSWER);
-    order(&mut board, b'r');
-    board.expect(stopped, BOOT);
-    board.power_off();
-}

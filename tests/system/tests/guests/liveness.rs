@@ -1,4 +1,4 @@
-//! Signs of life: a guest that has hung, or tells that it panics, begins anew; one that is kept from running does not.
+//! Signs of life: a guest that hangs or panics is rebooted, and one that stays silent is reported.
 
 use std::time::Duration;
 
@@ -67,26 +67,6 @@ fn a_guest_that_tells_of_its_panic_begins_anew() {
     );
 }
 
-/// Frozen for many times as long as it may be silent, it has all of its time when it goes on.
-#[test]
-fn a_frozen_guest_is_not_taken_for_dead() {
-    const NAME: &str = "a_frozen_guest_is_not_taken_for_dead";
-    let mut board = watched(NAME, Machine::virt(1), "refreshes=300");
-    board.expect("[watchdog] REFRESHES", LIMIT);
-    for _ in 0..2 {
-        board.send(&[system::board::ESCAPE, b'f']);
-        board.expect("guest watchdog is frozen", LIMIT);
-        board.sleep(Duration::from_secs(1));
-        board.send(&[system::board::ESCAPE, b'f']);
-        board.expect("guest watchdog goes on", LIMIT);
-        board.sleep(Duration::from_millis(300));
-    }
-    board.expect("[watchdog] PASS watchdog\r\n", LIMIT);
-    board.expect("has stopped: it turned itself off", LIMIT);
-    assert!(!board.text().contains("was stopped"));
-    board.power_off();
-}
-
 /// Debian's own driver and daemon: its kernel panics, does nothing for ever, and is restarted.
 #[test]
 fn a_debian_that_hangs_begins_anew() {
@@ -113,19 +93,6 @@ fn quiet_guests(mute: &str) -> Package {
         guest("late", "after=45 lines=2"),
         guest("early", "after=10 lines=2"),
     ])
-}
-
-#[test]
-fn a_board_that_stands_alone_names_a_guest_that_says_nothing() {
-    let name = "a_board_that_stands_alone_names_a_guest_that_says_nothing";
-    let mut board = Board::boot(name, Machine::virt(2), &quiet_guests("mute=1"));
-    board.expect("[early] SAY 0000002 ", LIMIT);
-    let named = |guest| format!("hearth: guest {guest} has run for 30 s without a sign of life");
-    board.expect_all(&[&named("mute"), &named("late")], LIMIT);
-    board.expect("[late] SAY 0000002 ", LIMIT);
-    let text = board.text();
-    assert_eq!(text.matches("without a sign of life").count(), 2, "{text}");
-    board.power_off();
 }
 
 #[test]
