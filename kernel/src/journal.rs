@@ -28,7 +28,7 @@ use crate::{random, warn};
 
 const _: () = assert!(JOURNAL_SECTORS == AREA_SECTORS as u64);
 
-/// The journal is given up after this many failed requests in a row.
+/// The journal is given up after this many failed attempts to make the same sectors durable.
 const MAX_FAILURES: u32 = 3;
 /// The journal is given up if a request takes longer than this.
 const TIMEOUT_US: u64 = 30_000_000;
@@ -230,13 +230,14 @@ impl<D: DiskDriver> OpenJournal<D> {
             (Step::Writing(write) | Step::Flushing(write), Err(_)) => Step::WriteDue(write),
             _ => return,
         };
-        self.failures = if result.is_ok() { 0 } else { self.failures + 1 };
+        self.failures += u32::from(result.is_err());
         if self.failures == MAX_FAILURES {
             self.give_up(&"the disk failed");
         }
     }
 
     fn finish_write(&mut self) -> Step {
+        self.failures = 0;
         self.durable += self.writer.done();
         Step::Idle
     }

@@ -9,7 +9,9 @@
 //! **Lock order.** The agent, the upgrade, the disk.
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
+
+use core::sync::atomic::Ordering;
 
 use cluster_proto::node::FrameKey;
 use cluster_proto::service::sd_card::{CardState, CardStep, Trouble};
@@ -24,7 +26,7 @@ use platform::tree::Loader;
 
 use crate::disk::{BoardDisk, BoardIo, DiskDriver, DmaBuffer, IoResult};
 use crate::images::StoredImage;
-use crate::time::{self, Ticks};
+use crate::time::{self, AtomicTicks, Ticks};
 use crate::{info, warn};
 
 /// The bytes of one request. Decrypting more at once would keep the core from its other work for too long.
@@ -77,6 +79,8 @@ impl SealedImage {
 /// The board's upgrade state. It does nothing unless [`initialise`](Self::initialise) finds an A/B card.
 pub struct Upgrade<D: 'static, B> {
     card: Mutex<Option<BootCard<D>>>,
+    /// A copy of the trial's deadline that can be read without the lock.
+    due: AtomicTicks,
     boot: B,
 }
 
@@ -115,13 +119,28 @@ impl<D: DiskDriver, B: BootControl> Upgrade<D, B> {
     pub const fn new(boot: B) -> Self {
         Self {
             card: Mutex::new(None),
+            due: AtomicTicks::new(Ticks::NEVER),
             boot,
         }
     }
 
     /// Looks for the two boot partitions, and finds out whether this boot is a trial. It blocks, so call it at boot.
     pub fn initialise(&self, disk: &'static BoardDisk<D>, loader: Loader) {
-        *self.card.lock() = BootCard::open(disk, loader);
+        *self.card.lock() =
+            BootCard::open(disk, loader).inspect(|card| self.publish_deadline(card));
+    }
+
+    fn publish_deadline(&self, card: &BootCard<D>) {
+        self.due.store(
+            card.trial_ends_at.unwrap_or(Ticks::NEVER),
+            Ordering::Relaxed,
+        );
+    }
+
+    /// When a trial times out. [`poll`](Self::poll) must be called then, even if the agent has never started.
+    #[inline]
+    pub fn next_due(&self) -> Ticks {
+        self.due.load(Ordering::Relaxed)
     }
 
     /// Starts the step that the tool asks for, unless one is running, and returns the progress. `find` looks up the
@@ -158,6 +177,7 @@ impl<D: DiskDriver, B: BootControl> Upgrade<D, B> {
     pub fn complete(&self, result: IoResult) {
         if let Some(card) = &mut *self.card.lock() {
             card.complete(result, &self.boot);
+            self.publish_deadline(card);
             card.submit();
         }
     }

@@ -25,6 +25,7 @@ impl<P: Platform> Core<P> {
             .min(self.platform.volumes().next_due())
             .min(board.guests.next_due())
             .min(self.platform.next_due())
+            .min(board.upgrade.next_due())
             .min(board.member.next_due())
             .min(board.console.next_due())
     }
@@ -56,6 +57,9 @@ impl<P: Platform> Core<P> {
         }
         if self.platform.next_due() <= now {
             self.platform.poll();
+        }
+        if board.upgrade.next_due() <= now {
+            board.upgrade.poll();
         }
         if board.member.has_joined() {
             if board.member.is_due(self) {

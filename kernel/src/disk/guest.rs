@@ -120,6 +120,8 @@ impl<R: VolumeRouter> device::BoardDisk for GuestDisk<R> {
             Ok(Flush::Needless) => Ok(Flushed::Needless),
             Err(SubmitError::Full) => {
                 let deferred = disk.deferred_flushes.lock().push_back(tag);
+                // Another core may have emptied the queue meanwhile, and then no completion would start this flush.
+                disk.start_deferred_flushes();
                 deferred.map(|()| Flushed::Underway).map_err(|_| Refused)
             }
             Err(_) => Err(Refused),

@@ -117,7 +117,10 @@ impl<D: DiskDriver> BoardDisk<D> {
 
     /// Queues a transfer of a [segment](DmaBuffer::segment) of a replica's buffer. It starts with
     /// [`start_submitted`](Self::start_submitted).
-    pub fn submit_segment(
+    ///
+    /// # Safety
+    /// Until the completion the segment must stay allocated, and no reference to it may conflict with the transfer.
+    pub unsafe fn submit_segment(
         &self,
         tag: Tag,
         operation: Operation,
@@ -136,7 +139,10 @@ impl<D: DiskDriver> BoardDisk<D> {
     }
 
     /// Queues a read from a replica straight into the memory of a guest's request.
-    pub fn read_for_guest(
+    ///
+    /// # Safety
+    /// The memory must belong to a guest's request that stays in flight until this one completes.
+    pub unsafe fn read_for_guest(
         &self,
         tag: Tag,
         first: Sector,
@@ -162,7 +168,15 @@ impl<D: DiskDriver> BoardDisk<D> {
 
     /// Starts a guest's write that a snapshot had [held back](super::VolumeRouter::hold_write). Its device has counted
     /// it as in flight all along.
-    pub fn write_held(&self, tag: Tag, first: Sector, data: &[Segment]) -> Result<(), SubmitError> {
+    ///
+    /// # Safety
+    /// The memory must belong to a guest's request that stays in flight until this one completes.
+    pub unsafe fn write_held(
+        &self,
+        tag: Tag,
+        first: Sector,
+        data: &[Segment],
+    ) -> Result<(), SubmitError> {
         let mut driver = self.lock_if_slot_free()?;
         let submitted = submit(
             &mut *driver,
@@ -299,7 +313,7 @@ impl<D: DiskDriver> BoardDisk<D> {
         polled.map(drop)
     }
 
-    fn start_deferred_flushes(&self) {
+    pub(super) fn start_deferred_flushes(&self) {
         let mut deferred = self.deferred_flushes.lock();
         while let Some(tag) = deferred.front()
             && self.start_flush(*tag) != Err(SubmitError::Full)

@@ -145,6 +145,15 @@ fn a_flush_that_finds_the_queue_full_starts_later() {
 }
 
 #[test]
+fn a_deferred_flush_starts_even_if_the_queue_has_just_drained() {
+    let medium = FakeDisk::formatted();
+    let disk = medium.boot();
+    medium.state().is_full_once = true;
+    assert_eq!(local(disk).flush(device::Tag(1)), Ok(Flushed::Underway));
+    assert_eq!(completed(disk), [(LOCAL, vec![1])]);
+}
+
+#[test]
 fn a_removed_disk_raises_an_alert() {
     let medium = FakeDisk::formatted();
     let disk = medium.boot();

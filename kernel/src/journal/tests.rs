@@ -108,3 +108,13 @@ fn a_hung_disk_loses_the_journal() {
     assert_eq!(board.complete_requests(1), Err(JournalLost));
     assert!(log().contains("the disk does not answer"));
 }
+
+#[test]
+fn flushes_that_always_fail_lose_the_journal() {
+    let board = Board::voting();
+    for attempt in 1..=MAX_FAILURES {
+        assert_eq!(board.complete_requests(1), Ok(0), "the write succeeds");
+        board.medium.state().failures = 1;
+        assert_eq!(board.complete_requests(1).is_err(), attempt == MAX_FAILURES);
+    }
+}

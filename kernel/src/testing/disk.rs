@@ -37,6 +37,8 @@ pub struct DiskState {
     pub drops_writes: bool,
     /// Nothing completes.
     pub is_hung: bool,
+    /// The next request finds the queue full, as if another core emptied it just afterwards.
+    pub is_full_once: bool,
     pub is_gone: bool,
 }
 
@@ -108,7 +110,7 @@ impl FakeDisk {
     }
 
     fn queue(&self, tag: Tag, request: Request) -> Result<(), SubmitError> {
-        if self.room() == 0 {
+        if self.room() == 0 || std::mem::take(&mut self.state().is_full_once) {
             return Err(SubmitError::Full);
         }
         self.state().queued.push_back((tag, request));

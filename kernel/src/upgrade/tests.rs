@@ -58,6 +58,22 @@ fn sealed(sectors: u64) -> Option<SealedImage> {
     ))
 }
 
+/// An SD card with two boot partitions.
+pub fn boot_card(choice: BootChoice) -> FakeDisk {
+    let (card, mut mbr, mut fat) = (FakeDisk::default(), [0; 512], [0; 512]);
+    for (entry, first) in mbr[446..].chunks_mut(16).zip(PARTITIONS) {
+        entry[4] = BOOT_TYPE;
+        entry[8..].copy_from_slice(&(first | PARTITION_SECTORS << 32).to_le_bytes());
+    }
+    mbr[510..].copy_from_slice(&[0x55, 0xaa]);
+    // One sector per cluster.
+    fat[13] = 1;
+    card.write(0, &mbr);
+    card.write(PARTITIONS[0], &fat);
+    card.write(CHOICE_SECTOR, &choice.sector());
+    card
+}
+
 struct Board {
     card: FakeDisk,
     disk: &'static BoardDisk<FakeDisk>,
@@ -66,17 +82,7 @@ struct Board {
 
 impl Board {
     fn boot(choice: BootChoice, running: usize) -> Self {
-        let (card, mut mbr, mut fat) = (FakeDisk::default(), [0; 512], [0; 512]);
-        for (entry, first) in mbr[446..].chunks_mut(16).zip(PARTITIONS) {
-            entry[4] = BOOT_TYPE;
-            entry[8..].copy_from_slice(&(first | PARTITION_SECTORS << 32).to_le_bytes());
-        }
-        mbr[510..].copy_from_slice(&[0x55, 0xaa]);
-        // One sector per cluster.
-        fat[13] = 1;
-        card.write(0, &mbr);
-        card.write(PARTITIONS[0], &fat);
-        card.write(CHOICE_SECTOR, &choice.sector());
+        let card = boot_card(choice);
         let (disk, upgrade) = (card.boot(), Upgrade::new(Firmware::default()));
         upgrade.initialise(
             disk,
@@ -166,6 +172,7 @@ fn a_trial_protects_the_old_image_and_times_out() {
 fn a_kept_image_becomes_the_usual_one() {
     let board = Board::boot(BootChoice::Trial(0), 1);
     assert!(!board.run(CardStep::Keep).on_trial);
+    assert_eq!(board.upgrade.next_due(), Ticks::NEVER);
     advance_us(TRIAL_US);
     board.upgrade.poll();
     assert_eq!(

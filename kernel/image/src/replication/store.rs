@@ -278,7 +278,8 @@ impl Store {
             }
             let Some(sector) = write.next else { break };
             let segment = self.sectors.segment(offset, SECTOR_BYTES as usize);
-            match disk.submit_segment(tag, driver::Operation::Write, sector, segment) {
+            // SAFETY: the buffer is neither rewritten nor freed before this metadata update has ended.
+            match unsafe { disk.submit_segment(tag, driver::Operation::Write, sector, segment) } {
                 Ok(()) => {}
                 Err(SubmitError::Full) => return,
                 Err(_) => (write.written, write.has_failed) = (write.written + 1, true),
@@ -346,7 +347,8 @@ impl Board for Store {
             Operation::Write if !snapshot::allows(first, segment.bytes.into()) => return false,
             Operation::Write => driver::Operation::Write,
         };
-        match disk.submit_segment(disk_tag, direction, first, segment) {
+        // SAFETY: the protocol reserves this range of the ring until the completion, and only an idle group is freed.
+        match unsafe { disk.submit_segment(disk_tag, direction, first, segment) } {
             Ok(()) => {
                 match operation {
                     Operation::Write => {

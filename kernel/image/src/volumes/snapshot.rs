@@ -169,7 +169,9 @@ fn release(place: &mut Option<ActiveSnapshot>, disk: &BoardDisk) {
     };
     held.retain(|write| {
         let waits = !may_write(snapshots, write.first, bytes(&write.data));
-        waits || disk.write_held(write.tag, write.first, &write.data) == Err(SubmitError::Full)
+        // SAFETY: the guest's device counts a held write as in flight until the disk completes it.
+        let submit = || unsafe { disk.write_held(write.tag, write.first, &write.data) };
+        waits || submit() == Err(SubmitError::Full)
     });
     if snapshots.is_empty() && held.is_empty() {
         *place = None;

@@ -265,6 +265,6 @@ impl BootControl for NoLoader {
         false
     }
     fn restart(&self) {
-        unreachable!("test boards have no boot partitions")
+        crate::info!("the upgrade restarts the board");
     }
 }

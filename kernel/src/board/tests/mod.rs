@@ -13,4 +13,5 @@ mod saves;
 mod services;
 mod standalone;
 mod streams;
+mod upgrade;
 mod volumes;

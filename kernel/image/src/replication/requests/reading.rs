@@ -47,8 +47,8 @@ impl Request {
         let _ = checksums::find(self.disk_sector);
         let tag = Requester::Replica(group, ReplicaIo::GuestRead).tag(slot.into());
         disk::disk().is_some_and(|disk| {
-            disk.read_for_guest(tag, self.disk_sector, &self.segments)
-                .is_ok()
+            // SAFETY: these are the buffers of the guest's read, which ends only after the disk's completion.
+            unsafe { disk.read_for_guest(tag, self.disk_sector, &self.segments) }.is_ok()
         })
     }
 
