@@ -15,7 +15,7 @@ hearth events
 
 owner=$(hearth drill owner web)
 [ "$owner" = alpha ] && other=beta || other=alpha
-[ "$(hearth drill owner rival)" = "$owner" ] || hearth migrate rival --to "$owner" --follow --patience 60
+[ "$(hearth drill owner rival)" = "$owner" ] || hearth migrate rival --to "$owner" --wait --timeout 60
 hearth lab wait "$other" --for "guest web comes from board" --timeout 3m
 hearth lab kill "$other"
 hearth drill until web --members 2 --running --owner "$owner" --led

@@ -41,8 +41,8 @@ when() {
 owner=$(hearth drill owner web)
 [ "$owner" = alpha ] && other=beta || other=alpha
 # The rival is to stay where it is, unless an operator moves it. So it is web that goes. The overload begins when they meet.
-[ "$(hearth drill owner rival)" != "$owner" ] || hearth migrate rival --to gamma --follow --patience 60
-hearth migrate rival --to "$owner" --follow --patience 60
+[ "$(hearth drill owner rival)" != "$owner" ] || hearth migrate rival --to gamma --wait --timeout 60
+hearth migrate rival --to "$owner" --wait --timeout 60
 hearth scale web --auto 50..100
 greater="web may use up to [0-9]* % of a core on $other"
 for _ in {1..240}; do

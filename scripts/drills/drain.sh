@@ -10,7 +10,7 @@ hearth drill watch web --service 10.7.0.11:7007
 hearth drill until web --members 3 --running --led
 
 owner=$(hearth drill owner web)
-hearth drain "$owner" --wait --patience 30
+hearth drain "$owner" --wait --timeout 30
 hearth drill until web --members 3 --running --not-owner "$owner" --led
 hearth undrain "$owner"
 hearth lab sleep 2s

@@ -12,7 +12,7 @@ hearth drill until web --members 3 --running --led
 owner=$(hearth drill owner web)
 for board in alpha beta gamma alpha beta gamma; do
     # It begins on one of them.
-    [ "$board" = "$owner" ] || hearth migrate web --to "$board" --follow --patience 60
+    [ "$board" = "$owner" ] || hearth migrate web --to "$board" --wait --timeout 60
     owner=$board
 done
 hearth drill until web --members 3 --running --owner "$owner" --led

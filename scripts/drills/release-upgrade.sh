@@ -28,8 +28,8 @@ for board in alpha beta gamma; do
     hearth undrain "$board"
     # There and back: a guest goes on on boards of both releases.
     owner=$(hearth drill owner web)
-    hearth migrate web --to "$board" --follow --patience 60
-    hearth migrate web --to "$owner" --follow --patience 60
+    hearth migrate web --to "$board" --wait --timeout 60
+    hearth migrate web --to "$owner" --wait --timeout 60
 done
 # The cluster is as it was founded.
 hearth balance | grep "$balances"

@@ -11,7 +11,7 @@ hearth drill until web --members 3 --running --led
 hearth drill until busy --running
 
 owner=$(hearth drill owner web)
-[ "$(hearth drill owner busy)" = "$owner" ] || hearth migrate busy --to "$owner" --follow --patience 60
+[ "$(hearth drill owner busy)" = "$owner" ] || hearth migrate busy --to "$owner" --wait --timeout 60
 # Each is sure of half of the only core; with this weight web is of three quarters.
 hearth scale web --weight 300
 hearth scale web --cpu-cap 80

@@ -18,7 +18,7 @@ start_clients() { hearth drill watch www --service 10.7.0.50:80 --connections "$
 next_board() { case $1 in alpha) echo beta ;; beta) echo gamma ;; gamma) echo alpha ;; esac; }
 
 # move GUEST BOARD: migrates the guest, unless it is there.
-move() { [ "$(hearth drill owner "$1")" = "$2" ] || hearth migrate "$1" --to "$2" --follow --patience 60; }
+move() { [ "$(hearth drill owner "$1")" = "$2" ] || hearth migrate "$1" --to "$2" --wait --timeout 60; }
 
 # leave_only BOARD [GUEST]: afterwards the board runs no back end but this one.
 leave_only() {

@@ -7,7 +7,7 @@ hearth lab up "$HEARTH_CLUSTER" --smp 1 --memory 512
 hearth drill watch web --service 10.7.0.11:7007
 hearth drill until web --members 3 --running --led
 
-settings='patience = 2000'
+settings='failover_timeout = "2000ms"'
 describe alpha beta gamma >"$HEARTH_CLUSTER"
 hearth apply --yes
 renew 3 alpha beta gamma

@@ -11,7 +11,7 @@ hearth drill until web --members 3 --running --led
 for mtu in 1400 1280; do
     hearth lab faults --mtu "$mtu"
     owner=$(hearth drill owner web)
-    hearth migrate web --follow --patience 60
+    hearth migrate web --wait --timeout 60
     hearth drill until web --running --not-owner "$owner" --led
     hearth guest save web --to "$HEARTH_DRILL/$mtu.guest"
 done
