@@ -20,7 +20,7 @@ pub struct EventRecord {
     pub index: u64,
     /// The identifier of its kind, such as `fenced`.
     pub what: String,
-    /// Its reason in words.
+    /// Its reason, as one of a fixed set of phrases.
     pub reason: String,
     /// The identifier of `reason`.
     pub reason_id: Option<ReasonId>,
@@ -58,7 +58,7 @@ pub(crate) fn happened_at(view: &ClusterView, index: Index) -> Option<u64> {
 }
 
 impl EventRecord {
-    fn of(view: &ClusterView, event: &Event) -> Self {
+    pub(super) fn of(view: &ClusterView, event: &Event) -> Self {
         let at = happened_at(view, event.index);
         let named = || event.guest.is_none() && event.service.is_none() && !event.name.is_empty();
         let board = event.board.map(|board| match named() {
@@ -75,7 +75,11 @@ impl EventRecord {
         Self {
             index: event.index.0,
             what: format!("{:?}", event.what).to_lowercase(),
-            reason: reason(event).into(),
+            reason: match event.what {
+                EventKind::Unbacked => standby_loss_value(event.reason),
+                _ => reason(event),
+            }
+            .into(),
             reason_id: Some(event.reason.into()),
             text,
             service,
@@ -102,6 +106,22 @@ fn reason(event: &Event) -> &'static str {
         EventKind::Stayed => words::abort_reason(event.reason),
         EventKind::Unbacked => words::standby_loss(event.reason),
         _ => words::reason(event.reason),
+    }
+}
+
+/// The `reason` of a lost standby. Scripts compare these values, so they keep the released word "backup".
+fn standby_loss_value(why: Reason) -> &'static str {
+    match why {
+        Reason::DestinationLost => "the backup's board left the cluster or no longer answered",
+        Reason::DestinationRefused => "the backup's board had no memory for the copy",
+        Reason::Busy => "the guest was being saved, or the stream to its backup was renewed",
+        Reason::Drained => "the backup's board is being drained",
+        Reason::Displaced => {
+            "another guest needed the room on the backup's board, or is kept apart from it"
+        }
+        Reason::OldVolumes => "the copy of its volumes on the backup's board fell out of step",
+        Reason::Operator => "the guest is no longer allowed on the backup's board",
+        other => words::standby_loss(other),
     }
 }
 

@@ -221,3 +221,17 @@ fn only_an_ordered_reform_is_put_down_to_an_operator() {
     );
     assert!(reported(Reason::Reformed).ends_with("again around alpha"));
 }
+
+#[test]
+fn a_lost_standby_has_its_released_reason() {
+    let view = Scene::new().0;
+    let mut event = view.state.events.iter().last().unwrap().clone();
+    (event.what, event.reason) = (EventKind::Unbacked, Reason::Drained);
+    let record = EventRecord::of(&view, &event);
+    assert_eq!(record.reason, "the backup's board is being drained");
+    assert!(
+        record
+            .text
+            .ends_with("the standby's board is being drained")
+    );
+}
