@@ -1,4 +1,4 @@
-//! Ctrl-C as an event, for commands that have something to say or to put in order before they end.
+//! Ctrl-C as an event, for commands that must report or clean up before they exit.
 
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 
 use crate::report::Failure;
 
-/// Waits for Ctrl-C or a polite end (SIGTERM). Both no longer end this program by themselves.
+/// Waits for Ctrl-C or SIGTERM, which then no longer terminate the process.
 pub struct Interrupt {
     signals: SignalFd,
 }
@@ -17,27 +17,27 @@ pub struct Interrupt {
 /// What ended a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Woken {
-    /// The signal.
+    /// A signal has arrived.
     Signal,
-    /// There is something to read, or will never be.
+    /// The other descriptor is readable or closed.
     Other,
-    /// The time is over.
+    /// The timeout has passed.
     Time,
 }
 
 impl Interrupt {
-    /// From now on.
+    /// Blocks SIGINT and SIGTERM in this thread and in those that it starts later.
     ///
     /// # Errors
-    /// What the system says.
+    /// The signals cannot be blocked, or no descriptor is available.
     pub fn catch() -> Result<Self, Failure> {
         Self::of(&[Signal::SIGINT, Signal::SIGTERM]).map_err(Failure::Trouble)
     }
 
-    /// From now on, and whatever else asks this program to end: for commands that must put the terminal back.
+    /// Also catches SIGHUP and SIGQUIT, for commands that must restore the terminal.
     ///
     /// # Errors
-    /// What the system says.
+    /// The signals cannot be blocked, or no descriptor is available.
     pub fn catch_all() -> Result<Self, String> {
         Self::of(&[
             Signal::SIGINT,
@@ -61,12 +61,12 @@ impl Interrupt {
         while let Ok(Some(_)) = self.signals.read_signal() {}
     }
 
-    /// Waits for at most `span` of this machine's time; whether the signal came.
+    /// Waits for at most `span` of this machine's time, and returns whether a signal has arrived.
     pub fn wait(&self, span: Duration) -> bool {
         self.wait_beside(span, None) == Woken::Signal
     }
 
-    /// The same, or until there is something to read from `other`.
+    /// Like [`wait`](Self::wait), but also ends when `other` becomes readable.
     pub fn wait_beside(&self, span: Duration, other: Option<BorrowedFd<'_>>) -> Woken {
         let until = Instant::now() + span;
         loop {

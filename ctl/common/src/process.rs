@@ -15,7 +15,7 @@ pub use crate::deprecated::in_process::*;
 /// Runs a subcommand that calls [`read_request`]. Returns its start report, which is empty if it has ended early.
 ///
 /// # Errors
-/// What the system says.
+/// The log file cannot be created, or the child cannot be started.
 pub fn spawn(command: &[&str], request: &impl Serialize, log: &Path) -> io::Result<String> {
     let mut child = Command::new(std::env::current_exe()?)
         .args(command)
@@ -37,10 +37,10 @@ pub fn spawn(command: &[&str], request: &impl Serialize, log: &Path) -> io::Resu
 /// Detaches from the terminal, and reads the request.
 ///
 /// # Errors
-/// What comes is none.
+/// Standard input does not hold a valid request.
 pub fn read_request<T: DeserializeOwned>() -> Result<T, String> {
-    // Whoever closes the terminal, or interrupts a script, does not mean this process. It fails only for a leader,
-    // which this is not.
+    // A new session survives a closed terminal or an interrupted script. The call fails only for a process group
+    // leader, which this process is not.
     let _ = nix::unistd::setsid();
     let mut line = String::new();
     io::stdin()

@@ -1,4 +1,4 @@
-//! How far something long is, on a terminal.
+//! Progress lines and bars on a terminal.
 
 use std::cell::Cell;
 use std::fmt;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::size::Size;
 
-/// Between two times that a line is written. What takes no longer shows nothing.
+/// The interval between redraws. A shorter operation shows no progress.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A line on standard error that is redrawn in place and erased when dropped. It appears only on a terminal.
@@ -29,8 +29,7 @@ impl Default for Line {
 }
 
 impl Line {
-    /// Writes what `text` gives, unless the last was a moment ago. Nobody may be reading, so what cannot be written is
-    /// not.
+    /// Redraws the line, unless that was done a moment ago. Write errors are ignored, since the reader may be gone.
     pub fn show<T: fmt::Display>(&self, text: impl FnOnce() -> T) {
         if self.is_terminal && self.written.get().elapsed() >= REDRAW_INTERVAL {
             self.written.set(Instant::now());
@@ -48,7 +47,7 @@ impl Drop for Line {
     }
 }
 
-/// How far something is whose end is known.
+/// A progress bar for a transfer of known size.
 #[derive(Debug)]
 pub struct Bar {
     what: String,
@@ -57,7 +56,7 @@ pub struct Bar {
 }
 
 impl Bar {
-    /// For something called `what`.
+    /// Creates a bar with the label `what`.
     pub fn new(what: impl Into<String>) -> Self {
         Self {
             what: what.into(),
@@ -66,12 +65,12 @@ impl Bar {
         }
     }
 
-    /// So many bytes of `total` are done.
+    /// Shows the progress as a part of `total` bytes.
     pub fn show_part(&self, done: u64, total: u64) {
         self.show(done * 100 / total.max(1), done);
     }
 
-    /// So many percent are done, which are so many bytes.
+    /// Shows a percentage, and the bytes transferred so far.
     pub fn show(&self, percent: u64, bytes: u64) {
         self.line.show(|| {
             let percent = percent.min(100);
@@ -83,7 +82,7 @@ impl Bar {
     }
 }
 
-/// How fast it goes, and how long it will take at that, once that can be told.
+/// Formats the rate and the remaining time, once they can be estimated.
 fn pace(seconds: u64, percent: u64, bytes: u64) -> String {
     if seconds < 2 || percent == 0 {
         return String::new();

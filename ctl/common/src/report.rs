@@ -1,4 +1,4 @@
-//! How a command ends: its answer, or what was wrong, for people or as JSON, and the exit code.
+//! A command's answer or failure, as text or JSON, and its exit code.
 
 use std::fmt;
 #[cfg(feature = "cli")]
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::source::{self, Problem, Source};
 
-/// For every command's help.
+/// The section on exit codes in every command's help.
 pub const EXIT_CODES: &str = "\
 Exit codes:
   0  done
@@ -24,7 +24,7 @@ Exit codes:
 const MISTAKES: u8 = 1;
 const TROUBLE: u8 = 3;
 
-/// What a command says when it has done its work.
+/// A command's result, in both output formats.
 #[derive(Debug)]
 pub struct Answer {
     text: String,
@@ -56,12 +56,12 @@ impl Answer {
         with_ok(self.json, true)
     }
 
-    /// The same, or for people.
+    /// The answer as JSON or as text.
     pub fn line(self, as_json: bool) -> String {
         if as_json { self.json() } else { self.text }
     }
 
-    /// With the name of the lab in which it is so.
+    /// Adds the name of the lab that the answer is about.
     pub fn in_lab(mut self, lab: &str) -> Self {
         self.text = format!("{}\n(in lab {lab})", self.text.trim_end());
         if let Ok(Value::Object(fields)) = &mut self.json {
@@ -71,23 +71,23 @@ impl Answer {
     }
 }
 
-/// Why a command has not done its work.
+/// Why a command has failed.
 #[derive(Debug)]
 pub enum Failure {
     /// Mistakes in the operator's file, at least one.
     Mistakes(Source, Vec<Problem>),
     /// A file cannot be read or written, or is damaged.
     Trouble(String),
-    /// The command has done its work, and found what may not be.
+    /// The command ran to its end, but what it checked or waited for does not hold.
     Found(Answer),
 }
 
 // This is here so that `source` need not know `Failure`.
 impl Source {
-    /// The file at `path`.
+    /// Reads the file at `path`.
     ///
     /// # Errors
-    /// It cannot be read, or is no text.
+    /// It cannot be read, or is not text.
     pub fn read(path: &Path) -> Result<Self, Failure> {
         let text = source::read(path).map_err(|error| Failure::file("read", path, error))?;
         let path = path.to_path_buf();
@@ -104,13 +104,13 @@ impl Failure {
         })
     }
 
-    /// Trouble with a file: what was tried, and what the system said.
+    /// A failed file operation. `doing` is a verb such as "read".
     pub fn file(doing: &str, path: &Path, error: impl fmt::Display) -> Self {
         Self::Trouble(format!("cannot {doing} {}: {error}", path.display()))
     }
 }
 
-/// Prints how a command ended, and gives the exit code.
+/// Prints a command's outcome, and returns its exit code.
 #[cfg(feature = "cli")]
 pub fn print(outcome: Result<Answer, Failure>, as_json: bool) -> ExitCode {
     let code = outcome
@@ -123,7 +123,7 @@ pub fn print(outcome: Result<Answer, Failure>, as_json: bool) -> ExitCode {
         Err(failure) if as_json => (with_ok(Ok(to_json(&failure)), false), true),
         Err(failure) => (to_text(&failure), false),
     };
-    // A reader that went away, such as `head`, is no trouble of ours.
+    // A reader that went away, such as `head`, does not change the exit code.
     let _ = if to_stdout {
         writeln!(stdout(), "{}", text.trim_end())
     } else {

@@ -1,17 +1,17 @@
-//! Numbers of bytes, as people write and read them.
+//! Parses and formats sizes.
 
 use std::fmt;
 
 use crate::units::Unit;
 
-/// A number of bytes, for people.
+/// A number of bytes that is displayed with a binary unit.
 pub struct Size(pub u64);
 
 impl Size {
     /// A size of at least one byte: a bare number of bytes, or a number with a [unit](crate::units).
     ///
     /// # Errors
-    /// What to write instead.
+    /// The text is not a size. The message shows the accepted form.
     pub fn parse(text: &str) -> Result<u64, String> {
         match Unit::BYTES.parse_option(text)? {
             0 => Err("give a size like 512M or 8G".into()),

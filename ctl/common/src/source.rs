@@ -1,4 +1,4 @@
-//! A file that the operator wrote, and what is wrong in it: where, what, and what to do.
+//! Configuration files, and diagnostics that point into them.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -12,20 +12,19 @@ use serde::Serialize;
 /// A text file.
 #[derive(Clone, Debug)]
 pub struct Source {
-    /// As the operator named it.
+    /// The path, as the operator gave it.
     pub path: PathBuf,
-    /// What stands in it.
+    /// The contents.
     pub text: String,
 }
 
-/// What some editors put in front of a text.
+/// The byte-order mark, with which some editors begin a file.
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
-/// The text of a file, which may begin with a byte-order mark, and be in UTF-16 then: some editors of Windows save it
-/// so.
+/// Reads a text file in UTF-8 or, after a byte-order mark, in the UTF-16 that some Windows editors write.
 ///
 /// # Errors
-/// What the system says, or that it is no text.
+/// The file cannot be read, or is not text.
 pub fn read(path: &Path) -> io::Result<String> {
     decode(fs::read(path)?).ok_or_else(|| {
         let trouble = "it is neither UTF-8 nor UTF-16 text; save it as UTF-8";
@@ -41,8 +40,7 @@ pub fn resolve(folder: &Path, path: impl AsRef<Path>) -> PathBuf {
     in_home.map_or_else(|| folder.join(path), |(rest, home)| home.join(rest))
 }
 
-/// When the newest of some files was written, seconds since 1970 (UTC); zero if nobody knows. One from the future does
-/// not count.
+/// The latest modification time of these files in seconds since 1970, or zero if unknown. Future times are ignored.
 pub fn newest<'a>(paths: impl Iterator<Item = &'a Path>) -> u32 {
     let now = SystemTime::now();
     let times = paths.filter_map(|path| fs::metadata(path).and_then(|it| it.modified()).ok());
@@ -72,7 +70,7 @@ fn decode(bytes: Vec<u8>) -> Option<String> {
 /// A mistake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// The bytes of the source that are to blame; none for a mistake on the command line.
+    /// The byte range in the source; none for a mistake on the command line.
     pub span: Option<Range<usize>>,
     /// What is wrong.
     pub message: String,
@@ -137,7 +135,7 @@ impl Source {
         (line, before[line_start..].chars().count() + 1)
     }
 
-    /// `problem` with its place.
+    /// Finds the line and column of `problem`.
     pub fn locate<'a>(&'a self, problem: &'a Problem) -> Located<'a> {
         let start = problem.span.as_ref().map(|span| span.start);
         let position = start.map(|start| self.position(start));
@@ -151,7 +149,7 @@ impl Source {
         }
     }
 
-    /// `problem` for people: message, place, the line itself, and what to do.
+    /// Formats `problem` with its position, the quoted line and the advice.
     #[cfg(feature = "cli")]
     pub fn render(&self, problem: &Problem, renderer: &Renderer) -> String {
         let title = Level::ERROR.primary_title(problem.message.as_str());

@@ -1,8 +1,8 @@
-//! Where the tool keeps what it writes unasked.
+//! The tool's state directory, for files whose location the user has not chosen.
 
 use std::path::PathBuf;
 
-/// The folder for `what` in the user's own; none if there is no such user.
+/// The subdirectory `what` of the state directory, or `None` if the user has no home directory.
 pub fn folder(what: &str) -> Option<PathBuf> {
     let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
     let home = || std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".local/state"));

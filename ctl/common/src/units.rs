@@ -54,7 +54,7 @@ pub struct Unit {
     pub name: &'static str,
 }
 
-/// Why a text is no amount of a [`Unit`].
+/// Why a text is not an amount of a [`Unit`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvalidAmount {
     /// What is wrong.
@@ -90,7 +90,7 @@ impl Unit {
     /// How many of this unit `text` is. Every number in it needs a unit; several terms are added up.
     ///
     /// # Errors
-    /// The text is no size or time, is beyond `u64`, or is not a whole number of this unit.
+    /// The text is not a size or a duration, is beyond `u64`, or is not a whole number of this unit.
     pub fn parse(self, text: &str) -> Result<u64, InvalidAmount> {
         let Dimension { noun, help, .. } = self.dimension;
         let invalid = |what: &str| InvalidAmount {
@@ -117,7 +117,7 @@ impl Unit {
     /// Like [`parse`](Self::parse), but a bare number counts in this unit: for options, which have no types.
     ///
     /// # Errors
-    /// The same, as one line.
+    /// Those of `parse`, formatted as one line.
     pub fn parse_option<T: TryFrom<u64>>(self, text: &str) -> Result<T, String> {
         let amount = text.parse().or_else(|_| self.parse(text));
         let amount = amount.map_err(|invalid| invalid.to_string())?;

@@ -1,4 +1,4 @@
-//! Files that are there whole or not at all.
+//! Atomic file creation.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,15 +7,25 @@ use crate::report::Failure;
 
 pub use crate::deprecated::in_whole::*;
 
-/// Has `write` make a file beside `path`, which then takes that name, in place of one that may be there. A file that
-/// comes only half into being goes away again.
+/// Lets `write` create a temporary file, and renames that to `path`. After an error the temporary file is removed.
 ///
 /// # Errors
-/// Those of `write`, or that the file cannot take the name.
+/// Those of `write`, or the file cannot be renamed.
 pub fn write_whole<T>(
     path: &Path,
     write: impl FnOnce(&Path) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
+    write_atomically(path, write)
+}
+
+/// Like [`write_whole`], for a caller with an error type of its own.
+///
+/// # Errors
+/// Those of `write`, or the file cannot be renamed.
+pub fn write_atomically<T, E: From<Failure>>(
+    path: &Path,
+    write: impl FnOnce(&Path) -> Result<T, E>,
+) -> Result<T, E> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(format!(".{}.part", std::process::id()));
     let temporary = PathBuf::from(temporary);
@@ -30,10 +40,10 @@ pub fn write_whole<T>(
     written
 }
 
-/// That nobody loses a file who meant another name.
+/// Guards against overwriting a file by mistake.
 ///
 /// # Errors
-/// There is one, and it is not to be replaced.
+/// The file exists, and `force` is not set.
 pub fn refuse_existing(path: &Path, force: bool) -> Result<(), Failure> {
     match path.exists() && !force {
         true => Err(Failure::Trouble(format!(

@@ -1,12 +1,12 @@
-//! How a tool reaches boards: datagrams, over this machine's network or a lab's.
+//! Datagram transport to boards, over this machine's network or a lab's.
 
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
 use std::time::Duration;
 
-/// The UDP port on which boards and witnesses hear each other and tools.
+/// The UDP port on which boards and witnesses listen for each other and for tools.
 pub const PORT: u16 = 7266;
-/// The port of a board's end of a bulk stream, by which guests come and go.
+/// The port of a board's end of a bulk stream, which carries saved and restored guests.
 pub const BULK_PORT: u16 = PORT + 1;
 /// What [`PORT`] is for boards on the cluster's own link.
 pub const LINK_PORT: u16 = PORT + 2;
@@ -17,52 +17,52 @@ const MAX_DATAGRAM: usize = 2_048;
 /// A socket's timeout cannot be zero.
 const MIN_TIMEOUT: Duration = Duration::from_micros(100);
 
-/// What carries datagrams to boards and theirs back. Any of them may be lost, doubled, or come late.
+/// Carries datagrams to and from boards. They may be lost, duplicated or delayed.
 pub trait Wire {
     /// Sends a datagram.
     ///
     /// # Errors
-    /// If the wire itself is broken.
+    /// The transport has failed. A lost datagram is not an error.
     fn send(&mut self, to: SocketAddrV4, bytes: &[u8]) -> io::Result<()>;
 
     /// Waits up to `timeout` for a datagram, and returns it with its sender.
     ///
     /// # Errors
-    /// If the wire itself is broken.
+    /// The transport has failed. A lost datagram is not an error.
     fn receive(&mut self, timeout: Duration) -> io::Result<Option<(SocketAddrV4, Vec<u8>)>>;
 }
 
-/// This machine's network.
+/// A UDP socket on this machine's network.
 #[derive(Debug)]
 pub struct UdpWire {
     socket: UdpSocket,
 }
 
 impl UdpWire {
-    /// For a tool: any port of this machine.
+    /// Binds to an ephemeral port.
     ///
     /// # Errors
-    /// What the system says.
+    /// The socket call has failed.
     pub fn open() -> io::Result<Self> {
         Self::bound(SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0))
     }
 
-    /// At that address and port.
+    /// Binds to the given address and port.
     ///
     /// # Errors
-    /// What the system says.
+    /// The socket call has failed.
     pub fn bound(at: SocketAddrV4) -> io::Result<Self> {
         let socket = UdpSocket::bind(at)?;
         Ok(Self { socket })
     }
 
-    /// Hears, and is heard by, all members of a multicast group on the network of the interface with that address.
+    /// Joins a multicast group on the interface with that address.
     ///
     /// # Errors
-    /// What the system says.
+    /// The socket call has failed.
     pub fn join(&self, group: Ipv4Addr, interface: Ipv4Addr) -> io::Result<()> {
         self.socket.join_multicast_v4(&group, &interface)?;
-        // A node takes its own frames for nobody's.
+        // A node ignores its own frames.
         self.socket.set_multicast_loop_v4(false)
     }
 }
