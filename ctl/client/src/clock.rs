@@ -14,6 +14,11 @@ pub trait Clock: Send + Sync {
     /// The time since 1970 (UTC).
     fn unix_time(&self) -> Duration;
 
+    /// Formats milliseconds since 1970 for a sentence that the user reads. The default is [`rfc3339`].
+    fn format(&self, unix_ms: u64) -> String {
+        rfc3339(unix_ms)
+    }
+
     /// Blocks for about that long.
     fn sleep(&self, duration: Duration) {
         std::thread::sleep(duration);

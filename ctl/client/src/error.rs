@@ -20,7 +20,7 @@ identifiers! {
         Configuration = "configuration",
         /// The request is malformed or out of range.
         InvalidRequest = "invalid_request",
-        /// No guest, board, volume, service or group has that name.
+        /// No guest, board, volume, service, group, disk or lab has that name.
         NotFound = "not_found",
         /// The name, address or port is taken.
         AlreadyExists = "already_exists",
@@ -137,6 +137,12 @@ impl Error {
             problems: problems.iter().map(locate).collect(),
             mistakes: Some(Box::new((source, problems))),
         }
+    }
+
+    /// Replaces the code, for a caller that knows the cause better.
+    #[must_use]
+    pub fn with_code(self, code: Code) -> Self {
+        Self { code, ..self }
     }
 
     /// Rewrites the message, and keeps the code.

@@ -100,6 +100,8 @@ pub struct Loss {
     pub volumes: Vec<VolumeSize>,
     /// The log index of the guest's latest start, if a further start would add to the loss.
     pub last_start: Option<u64>,
+    /// Tells an unused volume from one that has taken its name since.
+    pub fingerprint: Option<VolumeFingerprint>,
     /// The same as a sentence.
     pub text: String,
 }
@@ -137,6 +139,15 @@ pub struct VolumeSize {
     pub bytes: Option<u64>,
 }
 
+/// What a board reports about a volume beside its name. Volumes have no unique identifier, so two of the same size
+/// that were never replicated have the same fingerprint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct VolumeFingerprint {
+    pub(crate) bytes: u64,
+    pub(crate) read_only: bool,
+    pub(crate) replica: u32,
+}
+
 impl Loss {
     pub(crate) fn new(kind: LossKind, subject: &str, text: String) -> Self {
         Self {
@@ -145,19 +156,24 @@ impl Loss {
             board: None,
             volumes: Vec::new(),
             last_start: None,
+            fingerprint: None,
             text,
         }
     }
 
     /// The loss of an unused volume's contents.
-    pub(crate) fn volume(name: &Label, board: &str, bytes: u64) -> Self {
+    pub(crate) fn volume(name: &Label, board: &str, fingerprint: VolumeFingerprint) -> Self {
+        let bytes = fingerprint.bytes;
         let text = format!(
             "whatever is on volume {name} of {board} is lost ({})",
             Size(bytes)
         );
-        Self::new(LossKind::Volume, name.as_str(), text)
-            .on(board)
-            .of(&[VolumeSize::new(name, Some(bytes))])
+        Self {
+            fingerprint: Some(fingerprint),
+            ..Self::new(LossKind::Volume, name.as_str(), text)
+        }
+        .on(board)
+        .of(&[VolumeSize::new(name, Some(bytes))])
     }
 
     /// The loss of a running guest's memory.
@@ -190,6 +206,7 @@ impl Loss {
             agreed.is_some_and(|it| it.bytes.is_none() || volume.bytes <= it.bytes)
         };
         (self.kind, &self.subject, &self.board) == (other.kind, &other.subject, &other.board)
+            && other.fingerprint == self.fingerprint
             && other.last_start <= self.last_start
             && other.volumes.iter().all(has)
     }
@@ -244,7 +261,12 @@ mod tests {
 
     #[test]
     fn a_loss_covers_only_the_same_or_less() {
-        let loss = |name, board, bytes| Loss::volume(&Label::new(name).unwrap(), board, bytes);
+        let loss = |name, board, bytes| {
+            let size = VolumeSize::new(&Label::new(name).unwrap(), Some(bytes));
+            Loss::new(LossKind::Volume, name, String::new())
+                .on(board)
+                .of(&[size])
+        };
         let agreed = loss("old", "alpha", 8);
         assert!(agreed.covers(&agreed) && agreed.covers(&loss("old", "alpha", 4)));
         for more in [

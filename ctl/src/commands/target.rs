@@ -16,6 +16,7 @@ use lab_clock::{Instant, instant};
 
 use super::{Output, cancel_token};
 use crate::render;
+use crate::render::time::LocalTime;
 
 /// The options of every command that talks to a cluster.
 #[derive(clap::Args, Clone, Debug)]
@@ -156,6 +157,10 @@ impl Transport for LabNetwork {
 struct ProcessClock(Instant);
 
 impl Clock for ProcessClock {
+    fn format(&self, unix_ms: u64) -> String {
+        LocalTime::now().show(unix_ms)
+    }
+
     fn monotonic(&self) -> Duration {
         self.0.elapsed()
     }

@@ -5,7 +5,9 @@ use hearth_pack::Lock;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::checks::check_removed_boards;
 use super::prepare::Prepared;
+use super::step::{Change, Step};
 use super::types::{Applied, ApplyRequest};
 use crate::planned::{Planned, authorize};
 use crate::{Client, Code, Plan, Preview, Result, WithCode as _, lock};
@@ -18,19 +20,25 @@ pub struct ReplaceBoardRequest {
     pub board: String,
 }
 
-/// Plans to replace a board. Its volumes are checked on execution, once the new hardware has its number.
+/// Plans to replace a board.
 ///
 /// # Errors
-/// The board is unknown, or still answers.
+/// The board is unknown, still answers, or holds a guest's volume.
 pub fn plan_replace_board(
     client: &mut Client,
     request: &ReplaceBoardRequest,
 ) -> Result<Planned<ReplaceBoardRequest>> {
-    check_off(client, &request.board)?;
+    let board = check_off(client, &request.board)?;
     let step = format!(
         "{} gets a new number, and its old hardware is removed from the cluster",
         request.board
     );
+    let removal = Change {
+        step: Step::Dismiss { board },
+        name: request.board.clone(),
+        text: step.clone(),
+    };
+    check_removed_boards(&client.view()?, &[removal])?;
     Ok(Planned::new(request, step, Vec::new()))
 }
 

@@ -234,6 +234,10 @@ impl Outdated {
             return Ok(());
         }
         let troubles = outdated::troubles(client.outline.cluster.as_str(), &self.view);
+        if self.is_claimed && !troubles.is_empty() {
+            // The other upgrade explains a missing board, so nobody should set out to repair it.
+            return Err(already_claimed());
+        }
         if !troubles.is_empty() {
             return Err(refusal(
                 Code::Conflict,

@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::connection::QUERIES_SINCE;
-use crate::planned::VolumeSize;
+use crate::planned::{VolumeFingerprint, VolumeSize};
 use crate::replicas::{boards_of, names_of};
 use crate::{Client, ClusterView, Code, Error, Result};
 
@@ -119,8 +119,8 @@ impl Disk {
             .expect("a disk has few volumes")
     }
 
-    /// Checks that the volume exists and is unused, and returns its size in bytes.
-    pub(crate) fn check_removable(&self, name: &Label) -> Result<u64> {
+    /// Checks that the volume exists and is unused, and returns its fingerprint.
+    pub(crate) fn check_removable(&self, name: &Label) -> Result<VolumeFingerprint> {
         let board = &self.board;
         match self.volume(name) {
             None => Err(Code::NotFound.error(format!("{board} has no volume {name}"))),
@@ -128,7 +128,17 @@ impl Disk {
                 "the volume {name} of {board} belongs to a guest: run `hearth apply` without \
                  that guest or disk first"
             ))),
-            Some(it) => Ok(it.bytes),
+            Some(it) => Ok(it.fingerprint()),
+        }
+    }
+}
+
+impl VolumeInfo {
+    pub(crate) fn fingerprint(&self) -> VolumeFingerprint {
+        VolumeFingerprint {
+            bytes: self.bytes,
+            read_only: self.read_only,
+            replica: self.replica,
         }
     }
 }

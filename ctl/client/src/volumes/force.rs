@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::disks::{CopyState, copy_state, volume_sizes};
-use crate::clock::rfc3339;
+use crate::clock::Clock;
 use crate::events::happened_at;
 use crate::planned::{Loss, LossKind, Planned, VolumeSize, authorize};
 use crate::submit::submit;
@@ -82,6 +82,7 @@ fn prepare(client: &mut Client, request: &ForceRequest) -> Result<Forced> {
         board,
         &copies,
         &volume_sizes(client, &view, guest)?,
+        &*client.clock,
     );
     Ok(Forced {
         view,
@@ -162,6 +163,7 @@ fn losses(
     board: BoardId,
     copies: &Copies,
     volumes: &[VolumeSize],
+    clock: &dyn Clock,
 ) -> Vec<Loss> {
     let (name, on) = (view.guest_name(id), view.board_name(board));
     let events = |kind| {
@@ -187,7 +189,7 @@ fn losses(
             .filter(|it| it.board == Some(board))
             .last();
         let left = left.and_then(|event| happened_at(view, event.index));
-        let left = left.map_or_else(String::new, |at| format!(", at {},", rfc3339(at)));
+        let left = left.map_or_else(String::new, |at| format!(", at {},", clock.format(at)));
         let text = format!("whatever {name} wrote since {on} was last in sync{left} is lost");
         losses.push(Loss {
             last_start: events(EventKind::Ran).last().map(|it| it.index.0),
@@ -228,6 +230,7 @@ fn summary(view: &ClusterView, id: GuestId, board: BoardId) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clock::SystemClock;
     use crate::testing::{ALPHA, BETA, GAMMA, Scene, WEB};
 
     #[test]
@@ -254,7 +257,14 @@ mod tests {
             name: "data".into(),
             bytes: Some(16 << 20),
         };
-        let losses = losses(&scene.0, WEB, BETA, &unknown, &[data]);
+        let losses = losses(
+            &scene.0,
+            WEB,
+            BETA,
+            &unknown,
+            &[data],
+            &SystemClock::default(),
+        );
         assert_eq!(
             losses.iter().map(Loss::to_string).collect::<Vec<_>>(),
             [

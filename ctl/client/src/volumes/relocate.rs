@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::cleanup::remove_dropped;
 use super::create::create_volume;
-use super::disks::{Disk, disk_of, disks, optional_board, volume_sizes};
+use super::disks::{Disk, VolumeInfo, disk_of, disks, optional_board, volume_sizes};
 use super::job::Task;
-use crate::planned::{Loss, LossKind, Planned, VolumeSize, authorize};
+use crate::planned::{Loss, LossKind, Planned, VolumeFingerprint, VolumeSize, authorize};
 use crate::replicas::{self, board_names};
 use crate::submit::{submit, would_accept};
 use crate::words::listed;
@@ -122,8 +122,8 @@ pub struct NewReplica {
 struct ReplicaVolume {
     name: Label,
     bytes: u64,
-    /// True if the destination has an unused volume of this name, which the resync overwrites.
-    exists: bool,
+    /// The unused volume of that name on the new board, which is overwritten.
+    existing: Option<VolumeFingerprint>,
 }
 
 impl NewReplica {
@@ -167,7 +167,7 @@ impl NewReplica {
             volumes.push(ReplicaVolume {
                 name,
                 bytes,
-                exists: existing.is_some(),
+                existing: existing.map(VolumeInfo::fingerprint),
             });
         }
         Ok(Self {
@@ -216,7 +216,9 @@ impl NewReplica {
         to: Option<BoardId>,
     ) -> Result<Self> {
         let replica = Self::check(client, view, guest, None, to)?;
-        if let Some(ReplicaVolume { name, .. }) = replica.volumes.iter().find(|it| it.exists) {
+        if let Some(ReplicaVolume { name, .. }) =
+            replica.volumes.iter().find(|it| it.existing.is_some())
+        {
             let board = view.board_name(replica.to);
             return Err(Code::AlreadyExists.error(format!(
                 "{board} has an unused volume {name}: run `hearth volume remove {name} \
@@ -239,9 +241,10 @@ impl NewReplica {
     }
 
     pub fn losses(&self, view: &ClusterView) -> Vec<Loss> {
-        let existing = self.volumes.iter().filter(|it| it.exists);
-        existing
-            .map(|it| Loss::volume(&it.name, &view.board_name(self.to), it.bytes))
+        let board = view.board_name(self.to);
+        self.volumes
+            .iter()
+            .filter_map(|it| Some(Loss::volume(&it.name, &board, it.existing?)))
             .collect()
     }
 
@@ -265,7 +268,7 @@ impl NewReplica {
             guest, boards, to, ..
         } = *self;
         let advice = "The copies are where they were: repeat this command";
-        for volume in self.volumes.iter().filter(|it| !it.exists) {
+        for volume in self.volumes.iter().filter(|it| it.existing.is_none()) {
             create_volume(client, &volume.name, volume.bytes, Task::Create, &[to])
                 .map_err(|error| error.map_message(|why| format!("{why}. {advice}")))?;
         }

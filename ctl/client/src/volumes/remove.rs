@@ -10,11 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use super::create::{VolumeChanged, create_volume};
 use super::disks::{
-    VolumeCopy, board_ids, disk_of, expected_boards, marked_disks, name_list, no_disk, no_volume,
-    volume_name,
+    board_ids, disk_of, expected_boards, marked_disks, name_list, no_disk, no_volume, volume_name,
 };
 use super::job::{Job, Task};
-use crate::planned::{Loss, Planned, authorize};
+use crate::planned::{Loss, Planned, VolumeFingerprint, authorize};
 use crate::{Client, ClusterView, Code, Plan, Preview, Result};
 
 /// Asks to remove a volume that no guest has.
@@ -100,7 +99,7 @@ impl Plan for Planned<ImportRequest> {
         let all = self.request.prepare(client)?;
         authorize(client, &self.destroys, &all.losses())?;
         let (name, image) = (&all.name, &self.request.image);
-        for (index, &VolumeCopy { board, bytes }) in all.copies.iter().enumerate() {
+        for (index, &UnusedCopy { board, fingerprint }) in all.copies.iter().enumerate() {
             let board_name = all.view.board_name(board);
             if index > 0 && client.is_cancelled() {
                 return Err(Code::Cancelled.error(format!(
@@ -115,10 +114,10 @@ impl Plan for Planned<ImportRequest> {
                  --board {board_name}` creates it",
                 image.display()
             );
-            create_volume(client, name, bytes, task, &[board])
+            create_volume(client, name, fingerprint.bytes, task, &[board])
                 .map_err(|error| error.map_message(|why| format!("{why}. {advice}")))?;
         }
-        Ok(all.answer(all.copies.iter().map(|it| it.bytes).min()))
+        Ok(all.answer(all.copies.iter().map(|it| it.fingerprint.bytes).min()))
     }
 }
 
@@ -129,15 +128,15 @@ impl ImportRequest {
         let mut copies = Vec::new();
         for (board, disk) in marked_disks(client, &view, &named)? {
             if disk.volume(&name).is_some() {
-                copies.push(VolumeCopy {
+                copies.push(UnusedCopy {
                     board,
-                    bytes: disk.check_removable(&name)?,
+                    fingerprint: disk.check_removable(&name)?,
                 });
             }
         }
         let smallest = copies
             .iter()
-            .map(|it| it.bytes)
+            .map(|it| it.fingerprint.bytes)
             .min()
             .ok_or_else(|| no_volume(&name))?;
         let length = DiskImage::open(&self.image)?.length();
@@ -154,11 +153,16 @@ impl ImportRequest {
     }
 }
 
+struct UnusedCopy {
+    board: BoardId,
+    fingerprint: VolumeFingerprint,
+}
+
 /// Copies of a volume that no guest has according to `view`.
 struct Removal {
     view: ClusterView,
     name: Label,
-    copies: Vec<VolumeCopy>,
+    copies: Vec<UnusedCopy>,
 }
 
 impl Removal {
@@ -179,9 +183,9 @@ impl Removal {
         let mut copies = Vec::new();
         for board in boards {
             let disk = disk_of(&disks, board).ok_or_else(|| no_disk(&view, board))?;
-            copies.push(VolumeCopy {
+            copies.push(UnusedCopy {
                 board,
-                bytes: disk.check_removable(&name)?,
+                fingerprint: disk.check_removable(&name)?,
             });
         }
         Ok(Self { view, name, copies })
@@ -192,8 +196,9 @@ impl Removal {
     }
 
     fn losses(&self) -> Vec<Loss> {
-        let loss =
-            |it: &VolumeCopy| Loss::volume(&self.name, &self.view.board_name(it.board), it.bytes);
+        let loss = |it: &UnusedCopy| {
+            Loss::volume(&self.name, &self.view.board_name(it.board), it.fingerprint)
+        };
         self.copies.iter().map(loss).collect()
     }
 

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::fs::{self, File};
 use std::path::Path;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use cluster_proto::state::types::{Operation, Wanted};
@@ -118,12 +119,30 @@ fn a_volume_that_begins_like_a_qcow2_file_is_copied_as_it_is() {
 fn a_board_that_has_come_back_is_not_replaced() {
     let rig = Rig::start();
     let client = &mut rig.connect();
-    rig.fake.cluster.lock().turn_off(BETA);
-    let plan = stored(plan_replace_board(client, request!("board": "beta")));
-    rig.fake.cluster.lock().boot(BETA);
+    rig.want(FILES, Wanted::Stopped);
+    rig.fake
+        .cluster
+        .lock()
+        .submit(Operation::DeleteGuest { guest: FILES });
+    rig.fake.cluster.lock().turn_off(GAMMA);
+    rig.fake.cluster.sleep(Duration::from_secs(10));
+    let plan = stored(plan_replace_board(client, request!("board": "gamma")));
+    rig.fake.cluster.lock().boot(GAMMA);
     rig.fake.cluster.sleep(Duration::from_secs(10));
     let error = plan.execute(client).unwrap_err();
-    assert!(error.message.starts_with("beta answers"), "{error}");
+    assert!(error.message.starts_with("gamma answers"), "{error}");
+}
+
+#[test]
+fn there_is_no_plan_to_replace_a_board_that_holds_a_volume() {
+    let rig = Rig::start();
+    let client = &mut rig.connect();
+    rig.fake.cluster.lock().turn_off(BETA);
+    let error = plan_replace_board(client, request!("board": "beta")).unwrap_err();
+    assert!(
+        error.message.starts_with("beta still has the volume data"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -252,4 +271,27 @@ fn an_upgrade_is_committed_or_rolled_back_and_the_board_undrained() {
             .boards()
             .all(|it| !it.1.drained)
     );
+}
+
+#[test]
+fn a_second_upgrade_is_told_of_the_first_and_not_of_its_missing_board() {
+    let rig = Arc::new(Rig::start());
+    let (mut first, mut second) = (rig.connect(), rig.connect());
+    rig.want(FILES, Wanted::Stopped);
+    let hanging = Host::new(&rig, 1);
+    let plan = stored(plan_upgrade(
+        &mut first,
+        request!("board": "gamma"),
+        &hanging,
+    ));
+    let (shared, (sender, receiver)) = (rig.clone(), mpsc::channel());
+    rig.at("gamma is not in the cluster yet", move |cancel| {
+        shared.fake.cluster.sleep(Duration::from_secs(5));
+        let plan = plan_upgrade(&mut second, request!(), &Host::new(&shared, 1));
+        sender.send(plan).unwrap();
+        cancel.cancel();
+    });
+    plan.execute(&mut first, &hanging).unwrap();
+    let error = receiver.try_recv().unwrap().unwrap_err();
+    assert!(error.message.starts_with("somebody else"), "{error}");
 }

@@ -215,3 +215,20 @@ fn a_timeout_leaves_the_new_copy_resyncing() {
     assert_eq!(stored(plan.execute(client)).complete, Some(false));
     assert_eq!(rig.volumes().len(), VOLUMES.len() + 1);
 }
+
+#[test]
+fn a_volume_that_has_taken_the_name_of_the_planned_one_is_spared() {
+    let rig = Rig::start();
+    let client = &mut rig.connect();
+    for (mib, is_replica) in [(1, false), (2, true)] {
+        rig.put(ALPHA, "old", "june", 2);
+        let plan = stored(plan_remove(client, request!("name": "old")));
+        rig.put(ALPHA, "old", "july", mib);
+        let mut cluster = rig.fake.cluster.lock();
+        let disk = cluster.boards[ALPHA].disk.as_mut().unwrap();
+        disk.volumes.get_mut("old").unwrap().is_replica = is_replica;
+        drop(cluster);
+        assert_fails(plan.execute(client), Code::StalePlan);
+        assert!(rig.has("alpha/old: july"));
+    }
+}
