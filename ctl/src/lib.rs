@@ -28,7 +28,7 @@ use hearth_lab::{self as lab, drill};
 use hearth_pack as pack;
 use tracing::Level;
 
-use commands::output::{adapt, finish};
+use commands::output::{Output, adapt, finish, lab_error};
 
 /// Run virtual machines that survive the loss of a board.
 #[derive(Parser)]
@@ -101,10 +101,10 @@ pub fn main() -> ExitCode {
             return ExitCode::SUCCESS;
         }
         Command::Disarm(command) => commands::maintain::set_armed(command, false),
-        Command::Down(command) => commands::up::down(command),
+        Command::Down(command) => commands::up::down(command).map_err(lab_error),
         Command::Drain(command) => commands::maintain::drain(command),
         Command::Events(command) => commands::events::run(command, json),
-        Command::Flash(command) => adapt(flash::run(command), Code::File),
+        Command::Flash(command) => flash::run(command).map(Output::displayed),
         Command::Group(command) => commands::group::run(command),
         Command::Guest(command) => commands::guest::run(command, json),
         Command::Metrics(command) => commands::metrics::run(command),
@@ -117,12 +117,14 @@ pub fn main() -> ExitCode {
         Command::Status(command) => commands::status::run(command, json),
         Command::Top(command) => commands::top::run(command, json),
         Command::Undrain(command) => commands::maintain::undrain(command),
-        Command::Up(command) => commands::up::up(command),
+        Command::Up(command) => commands::up::up(command).map_err(lab_error),
         Command::Upgrade(command) => commands::upgrade::run(command),
         Command::Why(command) => commands::why::run(command),
-        Command::Witness(command) => adapt(witness::run(command, json), Code::Failed),
-        Command::Drill(command) => adapt(drill::run(command, json), Code::Failed),
-        Command::Lab(command) => adapt(lab::run(command), Code::Failed),
+        Command::Witness(command) => witness::run(command, json).map(Output::from),
+        Command::Drill(command) => {
+            adapt(drill::run(command, json), Code::Failed).map_err(lab_error)
+        }
+        Command::Lab(command) => adapt(lab::run(command), Code::Failed).map_err(lab_error),
         Command::Manual(command) => adapt(command.write(Arguments::command()), Code::File),
         Command::Pack(command) => adapt(pack::run(command), Code::File),
         Command::Show(command) => adapt(show::run(command), Code::File),

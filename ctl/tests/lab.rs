@@ -264,6 +264,10 @@ fn two_labs_run_side_by_side() {
     labs.up("b", &["--seed", "7"]);
     let words = labs.up_words("a");
     assert!(labs.bad("a", &words).contains("is up already"));
+    assert_eq!(labs.lab("a", &words)["code"], "already_exists");
+    assert_eq!(labs.lab("a", &["log", "nobody"])["code"], "not_found");
+    let wait = ["wait", "board-1", "--for", "never", "--timeout", "50ms"];
+    assert_eq!(labs.lab("a", &wait)["code"], "timeout");
     labs.good("a", &["faults", "board-1", "--cut"]);
     let cut = |lab| labs.good(lab, &["links"])["links"][0]["from"]["faults"]["cut"].clone();
     assert_eq!((cut("a"), cut("b")), (true.into(), false.into()));

@@ -1,5 +1,7 @@
 //! `hearth volume` as an operator's script sees it.
 
+#[path = "volume/codes.rs"]
+mod codes;
 #[path = "volume/damage.rs"]
 mod damage;
 

@@ -3,7 +3,7 @@
 use std::io::{Write as _, stdout};
 use std::process::ExitCode;
 
-use hearth_client::{Code, Done, Result};
+use hearth_client::{Code, Done, Error, Result};
 use hearth_common::report::{self, Answer, Failure};
 use serde::Serialize;
 
@@ -30,6 +30,11 @@ impl Output {
     /// A successful answer.
     pub fn of(answer: &(impl Render + Serialize)) -> Self {
         Answer::new(render::text(answer), answer).into()
+    }
+
+    /// A successful answer that formats itself.
+    pub fn displayed(answer: impl Into<Answer>) -> Self {
+        Self::from(answer.into())
     }
 
     /// The answer of a change, which has failed if its wait has ended early.
@@ -71,10 +76,27 @@ impl Output {
 /// Adapts the outcome of a command that does not use the client library. Its errors get `code`.
 pub fn adapt(outcome: Result<impl Into<Answer>, Failure>, code: Code) -> Result<Output> {
     match outcome {
-        Ok(answer) => Ok(Output::from(answer.into())),
+        Ok(answer) => Ok(Output::displayed(answer)),
         Err(Failure::Found(answer)) => Ok(Output::from(answer).failed_if(true)),
         Err(Failure::Trouble(message)) => Err(code.error(message)),
         Err(mistakes) => Err(mistakes.into()),
+    }
+}
+
+/// Gives a lab's error its code. A lab's control protocol carries only the sentence, so that has to be recognised.
+pub fn lab_error(error: Error) -> Error {
+    const CODES: [(&str, Code); 7] = [
+        (" does not answer: `hearth lab links`", Code::Timeout),
+        ("` in time: ", Code::Timeout),
+        ("do not begin to run within", Code::Timeout),
+        ("no lab is up", Code::NotFound),
+        ("there is no lab ", Code::NotFound),
+        (" has no board ", Code::NotFound),
+        (" is up already", Code::AlreadyExists),
+    ];
+    match CODES.iter().find(|it| error.message.contains(it.0)) {
+        Some(&(_, code)) if error.problems.is_empty() => error.with_code(code),
+        _ => error,
     }
 }
 

@@ -126,7 +126,7 @@ impl UpgradeHost for Host<'_> {
     }
 
     fn check_package(&self, bytes: u64) -> Result<()> {
-        flash::check_package(bytes).map_err(|it| Code::NoSpace.error(Error::from(it).message))
+        flash::check_package(bytes)
     }
 
     fn check_firmware(&self) -> Result<Option<String>> {

@@ -8,6 +8,7 @@ use std::sync::Once;
 
 use hearth_common::report::Failure;
 use hearth_common::state;
+use nix::sys::signal::{SigSet, SigmaskHow};
 
 /// The files, as they are called in the folder and on the card.
 pub const FILES: [&str; 4] = [
@@ -72,12 +73,15 @@ impl Firmware {
             _ => fs::create_dir_all(&own).map_err(|error| Failure::file("make", &own, error))?,
         }
         RENEWAL.call_once(|| {
-            // It has told on standard error what it did, and what went wrong.
+            // `upgrade` has blocked Ctrl-C by now, which the download would inherit. No board has been touched yet.
+            let blocked = SigSet::empty().thread_swap_mask(SigmaskHow::SIG_SETMASK);
+            // The script reports its own errors.
             let _ = Command::new("bash")
                 .args(["-c", &FETCH.concat(), "hearth"])
                 .arg(&own)
                 .stdout(io::stderr())
                 .status();
+            let _ = blocked.and_then(|mask| mask.thread_set_mask());
         });
         Self::in_folder(&own)
     }

@@ -19,7 +19,8 @@ use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
-use hearth_common::report::{EXIT_CODES, Failure};
+use hearth_client::{Code, Error};
+use hearth_common::report::EXIT_CODES;
 use hearth_common::source::Source;
 use hearth_pack::{self as pack, Packed, Size};
 
@@ -89,7 +90,7 @@ Examples:
 ///
 /// # Errors
 /// Mistakes in the configuration, no place for the card, or one that may not be overwritten.
-pub fn run(arguments: &Arguments) -> Result<Flashed, Failure> {
+pub fn run(arguments: &Arguments) -> Result<Flashed, Error> {
     let cards = if arguments.all {
         all_boards(arguments)?
     } else {
@@ -107,7 +108,7 @@ pub fn run(arguments: &Arguments) -> Result<Flashed, Failure> {
         };
         Ok((board, target))
     });
-    let targets: Vec<_> = targets.collect::<Result<_, Failure>>()?;
+    let targets: Vec<_> = targets.collect::<Result<_, Error>>()?;
     let image = BoardImage::find(arguments.image.as_deref())?.with_memory();
     let firmware = Firmware::find(arguments.firmware.as_deref())?;
     let cards = targets
@@ -117,19 +118,20 @@ pub fn run(arguments: &Arguments) -> Result<Flashed, Failure> {
 }
 
 /// The image to make, or the disk.
-fn output(arguments: &Arguments) -> Result<PathBuf, Failure> {
+fn output(arguments: &Arguments) -> Result<PathBuf, Error> {
     let given = arguments.output.as_ref().or(arguments.to.as_ref());
     given
         .cloned()
-        .ok_or_else(|| Failure::Trouble("give -o or --to".into()))
+        .ok_or_else(|| Code::InvalidRequest.error("give -o or --to"))
 }
 
 /// The boards of the configuration, each with its image's path.
-fn all_boards(arguments: &Arguments) -> Result<Vec<(Option<String>, PathBuf)>, Failure> {
+fn all_boards(arguments: &Arguments) -> Result<Vec<(Option<String>, PathBuf)>, Error> {
     let folder = output(arguments)?;
     let source = Source::read(&arguments.cluster)?;
-    let outline = pack::outline(&source).map_err(|problems| Failure::Mistakes(source, problems))?;
-    fs::create_dir_all(&folder).map_err(|error| Failure::file("make", &folder, error))?;
+    let outline =
+        pack::outline(&source).map_err(|problems| Error::configuration(source, problems))?;
+    fs::create_dir_all(&folder).map_err(|error| Error::file("make", &folder, error))?;
     let boards = outline.used().filter(|board| !board.witness);
     Ok(boards
         .map(|board| {
@@ -170,11 +172,11 @@ pub fn boot_partition(
 ///
 /// # Errors
 /// It is too large, and what to do.
-pub fn check_package(bytes: u64) -> Result<(), Failure> {
+pub fn check_package(bytes: u64) -> Result<(), Error> {
     if bytes <= PACKAGE_MAX {
         return Ok(());
     }
-    Err(Failure::Trouble(format!(
+    Err(Code::NoSpace.error(format!(
         "the boot package has {}, and a Raspberry Pi loads {} at most: put large disks on volumes (`hearth volume`, docs/how-to/volumes.md)",
         Size(bytes),
         Size(PACKAGE_MAX)
@@ -188,7 +190,7 @@ fn make(
     target: Target,
     image: &[u8],
     firmware: &Firmware,
-) -> Result<SdCard, Failure> {
+) -> Result<SdCard, Error> {
     let scratch = target.scratch()?;
     let package = scratch.path().join("boot.cpio");
     let packed = pack::run(&pack::Arguments {
@@ -200,11 +202,11 @@ fn make(
     leave_to_owner(&arguments.cluster, &packed);
     let board = &packed.board;
     if packed.witness {
-        return Err(Failure::Trouble(format!(
+        return Err(Code::InvalidRequest.error(format!(
             "{board} is a witness, and no board: `hearth witness` runs it on any machine"
         )));
     }
-    let trouble = |error| Failure::file("make an SD card image of", &package, error);
+    let trouble = |error| Error::file("make an SD card image of", &package, error);
     check_package(package.metadata().map_err(trouble)?.len())?;
     let contents = Contents {
         board,

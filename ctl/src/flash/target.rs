@@ -7,9 +7,9 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _}
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hearth_client::{Code, Error};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::progress::Bar;
-use hearth_common::report::Failure;
 use hearth_pack::Size;
 use nix::libc::O_EXCL;
 use nix::sys::stat::{major, minor};
@@ -45,8 +45,8 @@ fn folder_of(path: &Path) -> PathBuf {
     Path::new(".").join(path.parent().unwrap_or(Path::new("")))
 }
 
-fn path_error(path: &Path, why: impl std::fmt::Display) -> Failure {
-    Failure::Trouble(format!("{}: {why}", path.display()))
+fn path_error(path: &Path, why: impl std::fmt::Display) -> Error {
+    Code::File.error(format!("{}: {why}", path.display()))
 }
 
 impl Target {
@@ -54,9 +54,10 @@ impl Target {
     ///
     /// # Errors
     /// Something is there.
-    pub fn image(path: &Path, bytes: u64, replace: bool) -> Result<Self, Failure> {
+    pub fn image(path: &Path, bytes: u64, replace: bool) -> Result<Self, Error> {
         if !folder_of(path).is_dir() {
-            return Err(path_error(path, "there is no such folder: make it first"));
+            return Err(path_error(path, "there is no such folder: make it first")
+                .with_code(Code::NotFound));
         }
         match fs::metadata(path) {
             Ok(it) if it.is_dir() => Err(path_error(
@@ -70,7 +71,8 @@ impl Target {
             Ok(_) if !replace => Err(path_error(
                 path,
                 "it exists; --force replaces it, and volumes in it are lost",
-            )),
+            )
+            .with_code(Code::AlreadyExists)),
             _ => Ok(Self::Image {
                 path: path.to_path_buf(),
                 bytes,
@@ -82,8 +84,8 @@ impl Target {
     ///
     /// # Errors
     /// It is none, or may not be written to.
-    pub fn disk(path: &Path, takes_fixed: bool, yes: bool) -> Result<Self, Failure> {
-        let found = fs::metadata(path).map_err(|error| Failure::file("find", path, error))?;
+    pub fn disk(path: &Path, takes_fixed: bool, yes: bool) -> Result<Self, Error> {
+        let found = fs::metadata(path).map_err(|error| Error::file("find", path, error))?;
         if !found.file_type().is_block_device() {
             return Err(path_error(
                 path,
@@ -116,8 +118,9 @@ impl Target {
             ErrorKind::ResourceBusy => path_error(
                 path,
                 "the system uses it: stop what does, if it is the right disk",
-            ),
-            _ => Failure::file("open", path, error),
+            )
+            .with_code(Code::Conflict),
+            _ => Error::file("open", path, error),
         })?;
         let path = path.to_path_buf();
         Ok(Self::Disk {
@@ -137,9 +140,9 @@ impl Target {
     }
 
     /// What to say where `least` bytes are needed.
-    pub fn too_small(&self, least: u64) -> Failure {
+    pub fn too_small(&self, least: u64) -> Error {
         match self {
-            Self::Image { .. } => Failure::Trouble(format!(
+            Self::Image { .. } => Code::NoSpace.error(format!(
                 "an SD card for this board has at least {0}: give --size {1}M or more",
                 Size(least),
                 least >> 20
@@ -150,7 +153,8 @@ impl Target {
                     "this SD card ({disk}) is too small: take one with at least {}",
                     Size(least)
                 ),
-            ),
+            )
+            .with_code(Code::NoSpace),
         }
     }
 
@@ -158,7 +162,7 @@ impl Target {
     ///
     /// # Errors
     /// What the system says.
-    pub fn scratch(&self) -> Result<TempDir, Failure> {
+    pub fn scratch(&self) -> Result<TempDir, Error> {
         let folder = match self {
             // The image itself begins in it.
             Self::Image { path, .. } => folder_of(path),
@@ -167,7 +171,7 @@ impl Target {
         let made = tempfile::Builder::new()
             .prefix(".hearth-flash-")
             .tempdir_in(&folder);
-        made.map_err(|error| Failure::file("write to", &folder, error))
+        made.map_err(|error| Error::file("write to", &folder, error))
     }
 
     /// Has `write` fill an image, and puts that where it belongs; where that is.
@@ -179,18 +183,18 @@ impl Target {
         scratch: &TempDir,
         board: &str,
         write: impl FnOnce(&File) -> io::Result<Vec<Range<u64>>>,
-    ) -> Result<PathBuf, Failure> {
+    ) -> Result<PathBuf, Error> {
         let made = scratch.path().join("card.img");
         let mut options = OpenOptions::new();
         // It has the cluster's key.
         let options = options.read(true).write(true).create_new(true).mode(0o600);
-        let failed = |error| Failure::file("write", &made, error);
+        let failed = |error| Error::file("write", &made, error);
         let image = options.open(&made).map_err(failed)?;
         let ranges = write(&image).map_err(failed)?;
         match self {
             Self::Image { path, .. } => {
                 let named = image.sync_all().and_then(|()| fs::rename(&made, &path));
-                named.map_err(|error| Failure::file("write", &path, error))?;
+                named.map_err(|error| Error::file("write", &path, error))?;
                 Ok(path)
             }
             Self::Disk {
@@ -204,8 +208,13 @@ impl Target {
                     true => _ = writeln!(stderr(), "{}", losses(&path, &disk)),
                     false => ask(&path, &disk, board)?,
                 }
-                write_sd_card(&image, &ranges, &file)
-                    .map_err(|why| path_error(&path, describe(&why)))?;
+                write_sd_card(&image, &ranges, &file).map_err(|why| {
+                    path_error(&path, describe(&why)).with_code(match why {
+                        WriteError::Cancelled => Code::Cancelled,
+                        WriteError::System(..) => Code::File,
+                        WriteError::Mismatch(_) => Code::Damaged,
+                    })
+                })?;
                 Ok(path)
             }
         }
@@ -213,20 +222,21 @@ impl Target {
 }
 
 /// Shows what will be lost, and waits for a yes.
-fn ask(path: &Path, disk: &Disk, board: &str) -> Result<(), Failure> {
+fn ask(path: &Path, disk: &Disk, board: &str) -> Result<(), Error> {
     if !stdin().is_terminal() {
         return Err(path_error(
             path,
             format!("nobody is there to be asked whether {disk} may be overwritten: --yes says so"),
-        ));
+        )
+        .with_code(Code::ConfirmationRequired));
     }
     if is_yes(&question(path, disk, board), &mut stdin().lock()) {
         Ok(())
     } else {
-        Err(path_error(
-            path,
-            "it was left as it is, since you did not say yes",
-        ))
+        Err(
+            path_error(path, "it was left as it is, since you did not say yes")
+                .with_code(Code::Cancelled),
+        )
     }
 }
 

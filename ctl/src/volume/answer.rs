@@ -116,6 +116,13 @@ impl VolumeReport {
     }
 }
 
+impl Done {
+    /// True for an export that has found damaged blocks.
+    pub fn found_damage(&self) -> bool {
+        matches!(self, Self::Exported(it) if !it.damaged_blocks.is_empty())
+    }
+}
+
 impl fmt::Display for Done {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -8,9 +8,10 @@ use std::path::Path;
 use el2_hyp::volume::checksums::BLOCK_BYTES;
 use el2_hyp::volume::table::Volume;
 use el2_hyp::volume::{Extent, SECTOR_BYTES};
+use hearth_client::{Code, Error};
 use hearth_common::progress::Bar;
 use hearth_common::report::Failure;
-use hearth_common::whole::write_whole;
+use hearth_common::whole::write_atomically;
 use hearth_pack::DiskImage;
 use hearth_pack::disk::Disk;
 
@@ -77,8 +78,8 @@ pub fn export(
     volume: &Volume,
     checks: (Option<DiskSums<'_>>, OnDamage),
     path: &Path,
-) -> Result<Vec<u64>, Failure> {
-    write_whole(path, |beside| write_export(disk, volume, checks, beside))
+) -> Result<Vec<u64>, Error> {
+    write_atomically(path, |beside| write_export(disk, volume, checks, beside))
 }
 
 fn write_export(
@@ -86,7 +87,7 @@ fn write_export(
     volume: &Volume,
     (mut sums, on_damage): (Option<DiskSums<'_>>, OnDamage),
     path: &Path,
-) -> Result<Vec<u64>, Failure> {
+) -> Result<Vec<u64>, Error> {
     let extent = volume.extent();
     let mut damaged = BTreeSet::new();
     let trouble = |error| Failure::file("write", path, error);
@@ -115,7 +116,7 @@ fn write_export(
             damaged.extend(sums.mismatches(extent, at, bytes)?);
         }
         if let Some(first) = damaged.first().filter(|_| on_damage == OnDamage::Refuse) {
-            return Err(Failure::Trouble(format!(
+            return Err(Code::Damaged.error(format!(
                 "the block at byte {first} of volume {} is damaged, and no file was written; --salvage copies the volume as it is",
                 volume.name()
             )));

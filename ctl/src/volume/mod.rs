@@ -14,10 +14,10 @@ use cluster_proto::replication::ReplicaMetadata;
 use el2_hyp::volume::metadata::{self, MetadataTable, REGION_BYTES};
 use el2_hyp::volume::table::{
     Condition, CreateError, JOURNAL_SECTORS, JOURNAL_START, MAX_VOLUMES, MIN_DISK_SECTORS, Table,
-    UNIT_SECTORS, Volume,
+    TableError, UNIT_SECTORS, Volume,
 };
 use el2_hyp::volume::{Extent, Label, SECTOR_BYTES};
-use hearth_common::report::Failure;
+use hearth_client::{Code, Error, Result};
 use hearth_common::whole::refuse_existing;
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
 use hearth_pack::{DiskImage, Size, print_notes};
@@ -27,12 +27,7 @@ use answer::{VolumeList, VolumeReport};
 use bytes::OnDamage;
 use checksums::{DiskSums, EMPTY_CACHE};
 
-pub fn init(
-    path: &Path,
-    size: Option<u64>,
-    region: VolumeRegion,
-    force: bool,
-) -> Result<Done, Failure> {
+pub fn init(path: &Path, size: Option<u64>, region: VolumeRegion, force: bool) -> Result<Done> {
     let shown = path.display();
     let disk = match (path.exists(), size) {
         (true, None) => Disk::open(path, Access::Write, region)?,
@@ -40,12 +35,12 @@ pub fn init(
         (true, Some(_)) => {
             let what =
                 format!("{shown} exists; leave --size out to use it as it is, or remove it first");
-            return Err(Failure::Trouble(what));
+            return Err(Code::AlreadyExists.error(what));
         }
         (false, None) => {
             let what =
                 format!("{shown} does not exist; give --size, for example --size 8G, to make it");
-            return Err(Failure::Trouble(what));
+            return Err(Code::NotFound.error(what));
         }
     };
     if !force {
@@ -54,7 +49,7 @@ pub fn init(
     let Some(mut table) = Table::new(disk.sectors()) else {
         let least = Size(MIN_DISK_SECTORS * SECTOR_BYTES);
         let what = format!("{shown} is too small for a volume; a disk has at least {least}");
-        return Err(Failure::Trouble(what));
+        return Err(Code::NoSpace.error(what));
     };
     clear_journal(&disk)?;
     disk.commit(&mut table)?;
@@ -63,7 +58,7 @@ pub fn init(
 
 /// Erases the board's persistent state and replica metadata. Areas of zeros are not written, so that a new image stays
 /// sparse.
-fn clear_journal(disk: &Disk) -> Result<(), Failure> {
+fn clear_journal(disk: &Disk) -> Result<()> {
     // The replica metadata follows each journal area.
     let mut area = vec![0; JOURNAL_SECTORS as usize * SECTOR_BYTES as usize + REGION_BYTES];
     for start in JOURNAL_START {
@@ -94,7 +89,7 @@ fn read_replica_metadata(disk: &Disk) -> MetadataTable {
 
 /// Erases the replica metadata of a volume whose contents change without the cluster's knowledge, and of the other
 /// volumes of its replica, which are useless without it.
-fn clear_replica_metadata(disk: &Disk, table: &Table, name: &Label) -> Result<(), Failure> {
+fn clear_replica_metadata(disk: &Disk, table: &Table, name: &Label) -> Result<()> {
     let marks = read_replica_metadata(disk);
     let replica = |name: &Label| ReplicaMetadata::read(marks.find(name)?).map(|mark| mark.name);
     let own = replica(name).filter(|replica| *replica != 0);
@@ -104,20 +99,20 @@ fn clear_replica_metadata(disk: &Disk, table: &Table, name: &Label) -> Result<()
     for sector in sectors.flatten() {
         disk.write(sector.0 * SECTOR_BYTES, &[0; SECTOR_BYTES as usize])?;
     }
-    disk.sync()
+    Ok(disk.sync()?)
 }
 
 /// Refuses a disk whose start holds anything.
-fn check_empty(disk: &Disk) -> Result<(), Failure> {
+fn check_empty(disk: &Disk) -> Result<()> {
     let shown = disk.path().display();
     if Table::is_present(&disk.copies()?) {
-        return Err(Failure::Trouble(format!(
+        return Err(Code::AlreadyExists.error(format!(
             "{shown} has a table of volumes already; `hearth volume list {shown}` shows them, and --force forgets them all"
         )));
     }
     disk.check_raw()?;
     if !bytes::starts_with_zeros(disk)? {
-        return Err(Failure::Trouble(format!(
+        return Err(Code::Conflict.error(format!(
             "{shown} is not empty: it may have a file system or partitions; --force overwrites its start, and all of it is lost then"
         )));
     }
@@ -130,9 +125,9 @@ pub fn create(
     size: Option<u64>,
     from: Option<&Path>,
     read_only: bool,
-) -> Result<Done, Failure> {
-    let disk = Disk::open(path, Access::Write, VolumeRegion::Found)?;
-    let mut table = disk.table()?;
+) -> Result<Done> {
+    let disk = open_disk(path, Access::Write)?;
+    let mut table = disk.table().map_err(|it| table_error(&disk, it.into()))?;
     let mut image = from.map(open_image).transpose()?;
     let length = image.as_ref().map_or(0, DiskImage::length);
     let size = size.unwrap_or(length);
@@ -141,7 +136,7 @@ pub fn create(
         let what = format!(
             "the image has {length}, more than {size}; give a larger --size, or leave it out"
         );
-        return Err(Failure::Trouble(what));
+        return Err(Code::NoSpace.error(what));
     }
     let sectors = size.div_ceil(SECTOR_BYTES);
     let made = table.create(name.clone(), sectors, read_only);
@@ -155,9 +150,14 @@ pub fn create(
     Ok(Done::Created(VolumeReport::new(path, &volume)))
 }
 
-fn cannot_create(path: &Path, name: &Label, error: CreateError) -> Failure {
+fn cannot_create(path: &Path, name: &Label, error: CreateError) -> Error {
     let disk = path.display();
-    Failure::Trouble(match error {
+    let code = match error {
+        CreateError::NameTaken => Code::AlreadyExists,
+        CreateError::Empty => Code::InvalidRequest,
+        CreateError::TableFull | CreateError::NoRoom(_) => Code::NoSpace,
+    };
+    code.error(match error {
         CreateError::NameTaken => format!(
             "{disk} has a volume {name} already; choose another name, or remove it with `hearth volume remove {disk} {name}`"
         ),
@@ -175,9 +175,11 @@ fn cannot_create(path: &Path, name: &Label, error: CreateError) -> Failure {
     })
 }
 
-pub fn list(path: &Path) -> Result<Done, Failure> {
-    let disk = Disk::open(path, Access::Read, VolumeRegion::Found)?;
-    let (table, condition) = disk.inspect_table()?;
+pub fn list(path: &Path) -> Result<Done> {
+    let disk = open_disk(path, Access::Read)?;
+    let (table, condition) = disk
+        .inspect_table()
+        .map_err(|it| table_error(&disk, it.into()))?;
     if condition == Condition::MaybeOutdated {
         print_notes([format!(
             "this table may lack the last change, so no board uses it; `hearth volume repair-table {}` accepts it",
@@ -188,9 +190,11 @@ pub fn list(path: &Path) -> Result<Done, Failure> {
     Ok(Done::List(VolumeList::new(&disk, &table, whole)))
 }
 
-pub fn repair_table(path: &Path) -> Result<Done, Failure> {
-    let disk = Disk::open(path, Access::Write, VolumeRegion::Found)?;
-    let (mut table, condition) = disk.inspect_table()?;
+pub fn repair_table(path: &Path) -> Result<Done> {
+    let disk = open_disk(path, Access::Write)?;
+    let (mut table, condition) = disk
+        .inspect_table()
+        .map_err(|it| table_error(&disk, it.into()))?;
     if condition == Condition::MaybeOutdated {
         // A volume may be back at its former place, and must not pass for an in-sync replica there.
         for volume in table.volumes() {
@@ -203,25 +207,25 @@ pub fn repair_table(path: &Path) -> Result<Done, Failure> {
     Ok(Done::List(VolumeList::new(&disk, &table, 2)))
 }
 
-pub fn remove(path: &Path, name: &Label) -> Result<Done, Failure> {
-    let disk = Disk::open(path, Access::Write, VolumeRegion::Found)?;
-    let mut table = disk.table()?;
+pub fn remove(path: &Path, name: &Label) -> Result<Done> {
+    let disk = open_disk(path, Access::Write)?;
+    let mut table = disk.table().map_err(|it| table_error(&disk, it.into()))?;
     let volume = find(path, &table, name)?.clone();
     table.remove(name);
     disk.commit(&mut table)?;
     Ok(Done::Removed(VolumeReport::new(path, &volume)))
 }
 
-pub fn import(path: &Path, name: &Label, image: &Path) -> Result<Done, Failure> {
-    let disk = Disk::open(path, Access::Write, VolumeRegion::Found)?;
-    let table = disk.table()?;
+pub fn import(path: &Path, name: &Label, image: &Path) -> Result<Done> {
+    let disk = open_disk(path, Access::Write)?;
+    let table = disk.table().map_err(|it| table_error(&disk, it.into()))?;
     let volume = find(path, &table, name)?;
     let mut image = open_image(image)?;
     let room = length(volume.extent());
     if image.length() > room {
         let (image, room) = (Size(image.length()), Size(room));
         let what = format!("the image has {image}, and volume {name} {room}; make a larger volume");
-        return Err(Failure::Trouble(what));
+        return Err(Code::NoSpace.error(what));
     }
     clear_replica_metadata(&disk, &table, name)?;
     checksums::erase(&disk, &table, volume)?;
@@ -229,17 +233,11 @@ pub fn import(path: &Path, name: &Label, image: &Path) -> Result<Done, Failure> 
     Ok(Done::Imported(VolumeReport::new(path, volume)))
 }
 
-pub fn export(
-    path: &Path,
-    name: &Label,
-    image: &Path,
-    force: bool,
-    salvage: bool,
-) -> Result<Done, Failure> {
-    let disk = Disk::open(path, Access::Read, VolumeRegion::Found)?;
-    let table = disk.table()?;
+pub fn export(path: &Path, name: &Label, image: &Path, force: bool, salvage: bool) -> Result<Done> {
+    let disk = open_disk(path, Access::Read)?;
+    let table = disk.table().map_err(|it| table_error(&disk, it.into()))?;
     let volume = find(path, &table, name)?;
-    refuse_existing(image, force)?;
+    refuse_existing(image, force).map_err(|it| Error::from(it).with_code(Code::AlreadyExists))?;
     let mut cache = EMPTY_CACHE;
     let mut sums = DiskSums::new(&disk, &table, &mut cache);
     let is_stamped = sums
@@ -257,22 +255,43 @@ pub fn export(
         (false, false) => OnDamage::Refuse,
     };
     let damaged = bytes::export(&disk, volume, (sums, on_damage), image)?;
-    let is_sound = damaged.is_empty();
-    let done = Done::Exported(VolumeReport::new(path, volume).with_damage(damaged));
-    match salvage && !is_sound {
-        true => Err(Failure::Found(done.into())),
-        false => Ok(done),
+    Ok(Done::Exported(
+        VolumeReport::new(path, volume).with_damage(damaged),
+    ))
+}
+
+fn open_disk(path: &Path, access: Access) -> Result<Disk> {
+    Disk::open(path, access, VolumeRegion::Found).map_err(|it| open_error(path, it.into()))
+}
+
+/// Tells a missing file from one that cannot be used.
+fn open_error(path: &Path, error: Error) -> Error {
+    match path.try_exists() {
+        Ok(false) => error.with_code(Code::NotFound),
+        _ => error,
     }
 }
 
+/// Gives a failure to read the volume table the code for the table's condition.
+fn table_error(disk: &Disk, error: Error) -> Error {
+    let Ok(copies) = disk.copies() else {
+        return error;
+    };
+    error.with_code(match Table::inspect(&copies, disk.sectors()) {
+        Err(TableError::None) => Code::File,
+        Err(TableError::Version(_)) => Code::Unsupported,
+        _ => Code::Damaged,
+    })
+}
+
 /// Opens an image, and prints any remark about it.
-fn open_image(path: &Path) -> Result<DiskImage, Failure> {
-    let image = DiskImage::open(path)?;
+fn open_image(path: &Path) -> Result<DiskImage> {
+    let image = DiskImage::open(path).map_err(|it| open_error(path, it.into()))?;
     print_notes(image.note());
     Ok(image)
 }
 
-fn find<'a>(path: &Path, table: &'a Table, name: &Label) -> Result<&'a Volume, Failure> {
+fn find<'a>(path: &Path, table: &'a Table, name: &Label) -> Result<&'a Volume> {
     table.find(name).ok_or_else(|| {
         let disk = path.display();
         let names: Vec<_> = table
@@ -280,7 +299,7 @@ fn find<'a>(path: &Path, table: &'a Table, name: &Label) -> Result<&'a Volume, F
             .iter()
             .map(|it| it.name().as_str())
             .collect();
-        Failure::Trouble(match names.is_empty() {
+        Code::NotFound.error(match names.is_empty() {
             true => format!("{disk} has no volume {name}; it has none at all"),
             false => format!("{disk} has no volume {name}; it has: {}", names.join(", ")),
         })

@@ -22,9 +22,9 @@ use cluster_proto::node::{FrameKey, Recovered, Setup};
 use cluster_proto::package::{Package, Settings};
 use cluster_proto::service::time::Source;
 use cluster_proto::wire::auth::ClusterKey;
-use hearth_client::Done;
+use hearth_client::{Code, Done, Error, WithCode as _};
 use hearth_common::interrupt::Interrupt;
-use hearth_common::report::{Answer, EXIT_CODES, Failure};
+use hearth_common::report::{Answer, EXIT_CODES};
 use hearth_common::state;
 use hearth_common::wire::{GROUP, PORT, UdpWire, Wire};
 use hearth_lab as lab;
@@ -95,7 +95,7 @@ struct Identity {
 ///
 /// # Errors
 /// What is wrong with its files, or with the way to the boards.
-pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
+pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Error> {
     let identity = match &arguments.package {
         Some(package) => from_package(package)?,
         None => from_configuration(arguments)?,
@@ -106,10 +106,10 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
     };
     let _lock = lock(&folder)?;
     let interrupt = Interrupt::catch()?;
-    let trouble = |error: io::Error| Failure::file("use the memory in", &folder, error);
+    let trouble = |error: io::Error| Error::file("use the memory in", &folder, error);
     let mut teller = Reporter::new(&identity, json);
     // First of all, since a witness of a lab lives by the lab's time, and its node's time never goes back.
-    let (wire, everyone) = wire(arguments, &identity.name).map_err(Failure::Trouble)?;
+    let (wire, everyone) = wire(arguments, &identity.name).code(Code::Transport)?;
     let mut agent = begin(&identity, &folder, &mut teller).map_err(trouble)?;
     // Who names boards one by one says that they are nowhere else.
     if arguments.peers.is_empty() {
@@ -139,7 +139,7 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
         turn(&mut agent, &mut host);
         if let Some(error) = host.broken.take() {
             // What it did not write down it has not said.
-            return Err(Failure::Trouble(format!(
+            return Err(Code::File.error(format!(
                 "witness {} ends: {error}; its memory in {} is as it was before",
                 identity.name,
                 folder.display()
@@ -230,19 +230,20 @@ fn boot(identity: &Identity) -> io::Result<Box<Voter>> {
 }
 
 /// From the package that was packed for a witness.
-fn from_package(path: &Path) -> Result<Identity, Failure> {
-    let archive = fs::read(path).map_err(|error| Failure::file("read", path, error))?;
-    let package = Package::parse(&archive).map_err(|error| Failure::file("use", path, error))?;
+fn from_package(path: &Path) -> Result<Identity, Error> {
+    let archive = fs::read(path).map_err(|error| Error::file("read", path, error))?;
+    let package = Package::parse(&archive)
+        .map_err(|error| Error::file("use", path, error).with_code(Code::Damaged))?;
     let board = package.board();
     if !board.witness {
-        return Err(Failure::Trouble(format!(
+        return Err(Code::InvalidRequest.error(format!(
             "{} is for board {}, not for a witness: `hearth pack --board WITNESS` makes that one",
             path.display(),
             board.name
         )));
     }
     let key = package.key().ok_or_else(|| {
-        Failure::Trouble(format!(
+        Code::Damaged.error(format!(
             "{} has no sound key: pack it again",
             path.display()
         ))
@@ -264,7 +265,7 @@ fn from_package(path: &Path) -> Result<Identity, Failure> {
 }
 
 /// From the cluster's configuration, as `hearth pack` reads it.
-fn from_configuration(arguments: &Arguments) -> Result<Identity, Failure> {
+fn from_configuration(arguments: &Arguments) -> Result<Identity, Error> {
     let known = arguments.reach.config()?;
     let outline = &known.outline;
     let witnesses = outline.used().filter(|board| board.witness);
@@ -273,22 +274,21 @@ fn from_configuration(arguments: &Arguments) -> Result<Identity, Failure> {
         (Some(name), names) if names.contains(&name.as_str()) => name.clone(),
         (None, [only]) => (*only).to_string(),
         (_, []) => {
-            return Err(Failure::Trouble(format!(
+            return Err(Code::NotFound.error(format!(
                 "{} has no witness: add [[witness]] with a name, and pack the boards again",
                 arguments.reach.cluster.display()
             )));
         }
         (given, names) => {
             let given = given.as_deref().unwrap_or("it is not said which");
-            return Err(Failure::Trouble(format!(
-                "{given}: the witnesses are {}",
-                names.join(", ")
-            )));
+            return Err(
+                Code::NotFound.error(format!("{given}: the witnesses are {}", names.join(", ")))
+            );
         }
     };
     let board = outline
         .find(&name)
-        .ok_or_else(|| Failure::Trouble(outline.no_board(&name)))?;
+        .ok_or_else(|| Code::NotFound.error(outline.no_board(&name)))?;
     Ok(Identity {
         key: known.key,
         cluster: outline.cluster.to_string(),
@@ -335,20 +335,20 @@ fn wire(arguments: &Arguments, name: &str) -> Result<(Box<dyn Wire>, Vec<SocketA
     Ok((Box::new(wire), vec![group]))
 }
 
-fn default_folder(identity: &Identity) -> Result<PathBuf, Failure> {
+fn default_folder(identity: &Identity) -> Result<PathBuf, Error> {
     let witnesses = state::folder("witness").ok_or_else(|| {
-        Failure::Trouble("there is no HOME for the witness' memory: give --folder".into())
+        Code::InvalidRequest.error("there is no HOME for the witness' memory: give --folder")
     })?;
     Ok(witnesses.join(&identity.cluster).join(&identity.name))
 }
 
 /// Makes the folder, and holds it for this process alone.
-fn lock(folder: &Path) -> Result<File, Failure> {
-    fs::create_dir_all(folder).map_err(|error| Failure::file("make", folder, error))?;
+fn lock(folder: &Path) -> Result<File, Error> {
+    fs::create_dir_all(folder).map_err(|error| Error::file("make", folder, error))?;
     let path = folder.join(LOCK);
-    let file = File::create(&path).map_err(|error| Failure::file("write", &path, error))?;
+    let file = File::create(&path).map_err(|error| Error::file("write", &path, error))?;
     file.try_lock().map_err(|_| {
-        Failure::Trouble(format!(
+        Code::Conflict.error(format!(
             "another witness uses the memory in {}: one voter must not be there twice",
             folder.display()
         ))

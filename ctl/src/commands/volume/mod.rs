@@ -12,12 +12,12 @@ use hearth_client::volumes::{
     SnapshotRequest, plan_check, plan_export, plan_import, plan_remove, volume_name,
 };
 use hearth_client::{Code, Planned, Result, Wait};
-use hearth_common::report::{EXIT_CODES, Failure};
+use hearth_common::report::EXIT_CODES;
 use hearth_pack::Size;
 use hearth_pack::disk::VolumeRegion;
 
 use super::execute::{confirm_and_run, run_plan};
-use super::output::{Output, adapt};
+use super::output::Output;
 use super::target::Target;
 use super::waiting::WaitOptions;
 use crate::always_waits::AlwaysWaits;
@@ -291,7 +291,9 @@ impl Export {
     fn run(&self) -> Result<Output> {
         let (disk, name, file) = named_file(&self.first, &self.second, self.image.as_deref());
         if let Some(disk) = self.on.offline(disk) {
-            return offline_output(offline::export(disk, &name, file, self.force, self.salvage));
+            let done = offline::export(disk, &name, file, self.force, self.salvage)?;
+            let has_failed = self.salvage && done.found_damage();
+            return Ok(Output::displayed(done).failed_if(has_failed));
         }
         let request = ExportRequest {
             name: name.to_string(),
@@ -424,8 +426,8 @@ impl OnBoards {
     }
 }
 
-fn offline_output(result: Result<offline::Done, Failure>) -> Result<Output> {
-    adapt(result, Code::File)
+fn offline_output(result: Result<offline::Done>) -> Result<Output> {
+    result.map(Output::displayed)
 }
 
 fn needs_cluster(option: &str) -> ! {
