@@ -1,5 +1,7 @@
-//! The commands `completions` and `manual`: what a package of this tool has for shells and for `man`, made from its own
-//! help.
+//! The commands `completions` and `manual`: shell completions and manual pages, generated from the tool's help.
+
+#[cfg(test)]
+mod reference;
 
 use std::fmt;
 use std::fs;
@@ -8,10 +10,10 @@ use std::path::PathBuf;
 use hearth_common::report::Failure;
 use serde::Serialize;
 
-/// Print what completes this tool's commands and options in a shell.
+/// Print a shell's completion script for this tool.
 #[derive(clap::Args)]
 pub struct Completions {
-    /// The shell: put what is printed where it looks for completions.
+    /// The shell. Save the output in its completions folder.
     shell: clap_complete::Shell,
 }
 
@@ -25,7 +27,7 @@ impl Completions {
 /// Write this tool's manual pages, one for each command.
 #[derive(clap::Args)]
 pub struct Pages {
-    /// The folder for them, made if need be: ~/.local/share/man/man1 is where `man hearth` looks.
+    /// The output folder, created if missing. `man hearth` looks in ~/.local/share/man/man1.
     folder: PathBuf,
 }
 

@@ -1,5 +1,5 @@
 //! Faults of cores that EL2 works around only where a core has them. What costs nearly nothing is done on every core,
-//! and stands where it is done; `docs/internals/architecture.md` has a table of both.
+//! and stands where it is done; `docs/internals/hypervisor.md` has a table of both.
 //!
 //! [`spectre`] has those by which one program learns of another's memory, and against which a board's firmware may have
 //! a call. [`rules`] are no faults: what the manuals ask of EL2 on some cores.

@@ -1,4 +1,4 @@
-//! A checksum for each block of 4 KiB of a disk, and those of them that are in memory (`docs/how-to/volumes.md`,
+//! A checksum for each block of 4 KiB of a disk, and those of them that are in memory (`docs/internals/formats.md`,
 //! "Checksums").
 //!
 //! They lie in the last thousandth of the disk, as long as no volume does. No write waits for its checksum, so after a

@@ -14,8 +14,8 @@
 //! from.
 //!
 //! Nothing here does input or output. Whoever has the disk (the board's kernel, or `hearth volume` with a file) reads
-//! the table's two copies and hands them to [`table::Table::read`]; both use this same code. docs/how-to/volumes.md has
-//! the format.
+//! the table's two copies and hands them to [`table::Table::read`]; both use this same code. docs/internals/formats.md
+//! has the format.
 //!
 //! On a board:
 //! ```
