@@ -15,11 +15,11 @@ use serde::Serialize;
 /// What stands before a place in the image.
 const MARK: &str = "image+0x";
 
-/// Put function names, files and lines to the backtrace of a board's console.
+/// Resolve a board's backtrace to functions, files and lines.
 #[derive(clap::Args)]
 #[command(after_long_help = concat!(
-    "Every place in the console's text that looks like image+0x1a2b4 is looked up in the ELF file of the very image that the
-board runs. Text without such places passes through.\n\n",
+    "Every address in the console's text of the form image+0x1a2b4 is looked up in the ELF file of the very image that the
+board runs. Text without such addresses passes through.\n\n",
     "Example:\n  hearth symbolize target/aarch64-unknown-none-softfloat/image/hearth-kernel console.log"
 ), after_help = EXIT_CODES)]
 pub struct Arguments {

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Client, Result, Waited};
+use crate::{Client, Code, Result, Waited};
 
 /// A change that has passed its checks. Making a plan changes nothing, and neither does dropping it.
 pub trait Plan {
@@ -49,6 +49,9 @@ pub struct Done {
     /// Whether the change has taken full effect. Absent if the request did not wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub complete: Option<bool>,
+    /// `timeout` or `cancelled`, if that is what ended the wait.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub code: Option<Code>,
     /// What was still pending when the wait ended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits_for: Vec<String>,
@@ -60,12 +63,14 @@ impl Done {
         Self {
             done: done.into(),
             complete: None,
+            code: None,
             waits_for: Vec::new(),
         }
     }
 
     /// The answer after a wait, with the sentence for a `complete` or an `incomplete` change.
     pub(crate) fn after(waited: Waited, complete: String, incomplete: String) -> Self {
+        let code = waited.code();
         match waited {
             Waited::Complete => Self {
                 complete: Some(true),
@@ -74,6 +79,7 @@ impl Done {
             Waited::Cancelled(waits_for) | Waited::TimedOut(waits_for) => Self {
                 done: incomplete,
                 complete: Some(false),
+                code,
                 waits_for,
             },
         }

@@ -250,6 +250,7 @@ impl<T> Cancellable<T> {
     pub(crate) fn cancelled(state: impl fmt::Display) -> Self {
         Self::Cancelled(Done {
             complete: Some(false),
+            code: Some(Code::Cancelled),
             ..Done::new(format!("cancelled: {state}"))
         })
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Client, ClusterView, Progress, Result};
+use crate::{Client, ClusterView, Code, Progress, Result};
 
 /// The pause between two polls.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -47,6 +47,17 @@ pub enum Waited {
     Cancelled(Vec<String>),
     /// The time ran out while this was pending.
     TimedOut(Vec<String>),
+}
+
+impl Waited {
+    /// Why the wait ended early, if it did.
+    pub fn code(&self) -> Option<Code> {
+        match self {
+            Self::Complete => None,
+            Self::Cancelled(_) => Some(Code::Cancelled),
+            Self::TimedOut(_) => Some(Code::Timeout),
+        }
+    }
 }
 
 /// Polls the cluster until `pending` returns an empty list. A cluster that does not answer counts as pending, since

@@ -17,9 +17,9 @@ use crate::source::{self, Problem, Source};
 pub const EXIT_CODES: &str = "\
 Exit codes:
   0  done
-  1  a mistake in your files: every one is printed with its place and what to do; or what was checked or waited for is not so
+  1  a mistake in your files, each printed with its line and a remedy; or a check or a wait has failed
   2  a mistake on the command line
-  3  trouble: a file cannot be read or written, or is damaged; the cluster does not answer, or refuses";
+  3  a file cannot be read or written, or is damaged; the cluster does not answer, or refuses";
 
 const MISTAKES: u8 = 1;
 const TROUBLE: u8 = 3;

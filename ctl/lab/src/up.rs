@@ -34,6 +34,7 @@ const LAB: &str = "lab";
 #[command(after_long_help = FORMAT)]
 pub struct Arguments {
     /// A cluster's configuration (cluster.toml, packed for each board) or a lab's (see below).
+    #[arg(value_name = "FILE")]
     pub description: Option<PathBuf>,
     /// How many boards, if no configuration lists them; they are called board-1 and so on.
     #[arg(long, value_name = "N")]
@@ -41,7 +42,7 @@ pub struct Arguments {
     /// Stay in this terminal until Ctrl-C.
     #[arg(long)]
     foreground: bool,
-    /// What the dice of all faults begin with.
+    /// The random seed for injected faults.
     #[arg(env = "HEARTH_SEED", long)]
     seed: Option<u64>,
     /// How fast the lab's time may go: 1, or a part of it such as 1/4. It goes slower while boards wait for a core;
@@ -51,7 +52,7 @@ pub struct Arguments {
     /// End the lab when this process ends.
     #[arg(env = "HEARTH_LAB_OWNER", long, value_name = "PROCESS")]
     owner: Option<u32>,
-    /// No link carries frames to groups, but for ARP's broadcasts; `hearth lab heal` makes them.
+    /// Drop multicast and broadcast frames, except ARP, until `hearth lab heal`.
     #[arg(long)]
     no_multicast: bool,
     /// The longest IP packet that links carry, 576 to 65535 bytes.
@@ -63,17 +64,17 @@ pub struct Arguments {
     /// The board's image; otherwise `hearth.img` beside this program, or the one inside of it.
     #[arg(long, value_name = "FILE")]
     image: Option<PathBuf>,
-    /// A boot package that is made already; `{board}` in it is the board's name.
+    /// An existing boot package; `{board}` in it is the board's name.
     #[arg(long, value_name = "FILE")]
     package: Option<String>,
     /// The board's disk, a file; `{board}` in it is the board's name.
     #[arg(long, value_name = "FILE")]
     disk: Option<String>,
-    /// Disks that are not there are made of this size, ready for volumes; without --disk they are `{board}.img` beside
+    /// Create missing disks with this size, ready for volumes; without --disk they are `{board}.img` beside
     /// the configuration.
     #[arg(long, value_name = "SIZE", value_parser = Size::parse)]
     disk_size: Option<u64>,
-    /// What becomes of a disk's writes: writeback, writethrough, none, directsync or unsafe.
+    /// QEMU's disk cache mode: writeback, writethrough, none, directsync or unsafe.
     #[arg(long)]
     cache: Option<String>,
     /// The version of the GIC, 2 or 3.
@@ -104,10 +105,10 @@ pub struct Arguments {
 pub struct Restart {
     /// Its name.
     board: String,
-    /// Its image from now on; the one that it had unless told.
+    /// Its image from now on; by default it keeps the present one.
     #[arg(long, value_name = "FILE")]
     image: Option<PathBuf>,
-    /// Its boot package from now on; the one that it had unless told.
+    /// Its boot package from now on; by default it keeps the present one.
     #[arg(long, value_name = "FILE")]
     package: Option<PathBuf>,
 }

@@ -293,7 +293,10 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
             return Some(Located { value, span });
         }
         let (low, high) = range.into_inner();
-        let help = format!("give a number from {low} to {high}{suffix}");
+        let help = match suffix {
+            "" => format!("give a number from {low} to {high}"),
+            _ => format!("give a value from {low} to {high}{suffix}, in quotes and with its unit"),
+        };
         self.problem(span, format!("`{key}` is out of range"), help);
         None
     }

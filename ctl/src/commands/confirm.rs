@@ -34,8 +34,10 @@ pub fn confirmed(plan: &[impl Display], prompt: Prompt, yes: bool) -> Result<boo
     }
     let mut out = stderr();
     if !stdin().is_terminal() {
-        return Err(Code::ConfirmationRequired
-            .error(format!("nobody is there to ask: {}", prompt.unattended)));
+        return Err(Code::ConfirmationRequired.error(format!(
+            "cannot ask without a terminal: {}",
+            prompt.unattended
+        )));
     }
     let _ = write!(out, "{} [y/N] ", prompt.question);
     let mut answer = String::new();

@@ -60,7 +60,7 @@ pub struct Arguments {
     /// A NIC whose DHCP requests the board answers with this address, and with the cluster's gateway and dns.
     #[arg(long, value_name = "ADDRESS/PREFIX", conflicts_with = "file")]
     address: Option<String>,
-    /// What is left of its memory when its board is lost (`hearth protect --help`).
+    /// How its memory is protected against the loss of its board (`hearth protect --help`).
     #[arg(long, value_name = "KIND", conflicts_with = "file", num_args = 0..=1, default_missing_value = "memory")]
     #[arg(value_parser = pack::protect::KINDS.map(pack::protect::name))]
     protect: Option<String>,

@@ -120,10 +120,11 @@ pub fn up(arguments: &Up) -> Result<Output> {
             });
             Ok(output(done, guests.collect()))
         }
-        Waited::Cancelled(left) | Waited::TimedOut(left) => {
+        ref waited @ (Waited::Cancelled(ref left) | Waited::TimedOut(ref left)) => {
             let done = Done {
                 complete: Some(false),
-                waits_for: left,
+                code: waited.code(),
+                waits_for: left.clone(),
                 ..Done::new(format!("lab {name} is up, and the cluster is not yet:"))
             };
             Ok(output(done, Vec::new()))

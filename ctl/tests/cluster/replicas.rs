@@ -79,7 +79,7 @@ fn a_guest_waits_for_a_board_with_all_its_data_or_goes_on_by_force() {
     let text = boards.says(3, &force);
     for told in [
         &format!("whatever web wrote since {home} was last in sync"),
-        "nobody is there to ask: --yes carries it out",
+        "cannot ask without a terminal: --yes carries it out",
     ] {
         assert!(text.contains(told), "{text}");
     }

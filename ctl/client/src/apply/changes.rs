@@ -189,11 +189,20 @@ fn rules_change(
     rules: ReplicaRules,
 ) -> Option<Change> {
     let has = now.replicas(guest)?.rules;
+    let seconds = |value: u32| format!("{value}s");
     let differences = [
         difference("copies", has.copies, rules.copies),
         difference("min_copies", has.min_copies, rules.min_copies),
-        difference("replica_timeout", has.patience_s, rules.patience_s),
-        difference("replace_after", has.replace_after_s, rules.replace_after_s),
+        difference(
+            "replica_timeout",
+            seconds(has.patience_s.into()),
+            seconds(rules.patience_s.into()),
+        ),
+        difference(
+            "replace_after",
+            seconds(has.replace_after_s),
+            seconds(rules.replace_after_s),
+        ),
     ];
     let differences: Vec<_> = differences.into_iter().flatten().collect();
     (!differences.is_empty()).then(|| Change {

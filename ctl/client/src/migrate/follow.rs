@@ -13,7 +13,7 @@ use crate::clock::Stopwatch;
 use crate::ids::ReasonId;
 use crate::submit::{refusal_code, share_cores};
 use crate::wait::wait_until;
-use crate::{Client, ClusterView, Result, Waited, words};
+use crate::{Client, ClusterView, Code, Result, Waited, words};
 
 /// How often the progress within one pre-copy round is reported.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,9 +54,9 @@ pub struct MigrationReport {
     pub downtime: Option<Downtime>,
     /// Whether the guest has arrived; null if that is still open and was not waited for.
     pub complete: Option<bool>,
-    /// True if the wait ran out before the migration ended.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub timed_out: bool,
+    /// `timeout` or `cancelled`, if that is what ended the wait.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub code: Option<Code>,
 }
 
 /// How a migration has ended.
@@ -76,7 +76,7 @@ pub enum MigrationOutcome {
 impl MigrationReport {
     /// True if the guest will not arrive, or has not within the timeout.
     pub fn has_failed(&self) -> bool {
-        self.timed_out
+        self.code == Some(Code::Timeout)
             || matches!(
                 self.outcome,
                 MigrationOutcome::Stays | MigrationOutcome::Lost
@@ -112,7 +112,7 @@ pub fn follow(
     })?;
     if waited != Waited::Complete {
         return Ok(MigrationReport {
-            timed_out: matches!(waited, Waited::TimedOut(_)),
+            code: waited.code(),
             ..tracker.unfinished()
         });
     }
@@ -315,7 +315,7 @@ fn report(
             Stage::Aborted(reason) | Stage::Ended { reason, .. } => Some(reason.into()),
             _ => None,
         },
-        timed_out: false,
+        code: None,
         seconds,
         progress: MigrationProgress::of(view, watched.guest).filter(|_| stage == Stage::Copying),
         downtime: None,

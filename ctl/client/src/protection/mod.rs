@@ -145,10 +145,13 @@ impl Plan for ProtectPlan {
                 return Ok(answer);
             }
             meter.status(format!("{name}: {}", answer.protection.progress()));
-            if obstacles::is_permanent(&view, guest)
-                || deadline.has_passed()
-                || client.pause(POLL_INTERVAL)
-            {
+            let is_hopeless = obstacles::is_permanent(&view, guest);
+            answer.done.code = match deadline.has_passed() {
+                _ if is_hopeless => None,
+                true => Some(Code::Timeout),
+                false => client.pause(POLL_INTERVAL).then_some(Code::Cancelled),
+            };
+            if is_hopeless || answer.done.code.is_some() {
                 answer.notes.push(format!(
                     "the setting stays: `hearth protect {name} --off` takes it back"
                 ));

@@ -17,7 +17,7 @@ use crate::partial_file::{Access, PartialFile, replaced_file};
 use crate::planned::{Cancellable, Planned, authorize};
 use crate::replicas::names_of;
 use crate::volumes::repair::{diagnose, with_repair};
-use crate::words::{self, listed};
+use crate::words::listed;
 use crate::{Client, ClusterView, Code, Plan, Preview, Result, WithCode as _};
 use stream::Received;
 use volumes::SaveSnapshot;
@@ -179,11 +179,8 @@ fn new_stream(view: &ClusterView, name: &str) -> Result<(BoardId, StreamId)> {
     let id = view.guest_named(name)?;
     let guest = view.state.guest(id);
     let Some(guest) = guest.filter(|guest| guest.phase == Phase::Running) else {
-        let phase = guest.map_or(Phase::Unowned, |guest| guest.phase);
         return Err(Code::Conflict.error(format!(
-            "{name} is {}, and only a guest that runs is saved: `hearth why {name}` says \
-             what it waits for",
-            words::phase(phase)
+            "{name} is not running, and only a guest that runs is saved: see `hearth why {name}`"
         )));
     };
     let random = secret::random_number().code(Code::Failed)?;

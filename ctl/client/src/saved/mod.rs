@@ -193,11 +193,11 @@ pub fn inspect(path: &Path) -> Result<Contents> {
     while !is_complete && sections.next(&mut section).map_err(wrong)? {
         match checker.take(&section).map_err(wrong)? {
             Some(is_last) => is_complete = is_last,
-            None => return Err(wrong("it is cut off".into())),
+            None => return Err(wrong("it is truncated".into())),
         }
     }
     if !is_complete {
-        return Err(wrong("it is cut off: it has no end".into()));
+        return Err(wrong("it is truncated: it has no end".into()));
     }
     let contents = checker.finish().map_err(wrong)?;
     let volumes = volumes::read(sections.0.get_ref().get_ref(), contents.bytes).map_err(wrong)?;

@@ -74,7 +74,7 @@ fn what_is_cut_off_is_refused_wherever_that_is() {
     let golden = golden();
     for length in (0..golden.len()).step_by(7).chain([golden.len() - 1]) {
         let message = refusal(&golden[..length]).expect("refused");
-        assert!(message.contains("it is cut off"), "{length}: {message}");
+        assert!(message.contains("it is truncated"), "{length}: {message}");
     }
 }
 

@@ -97,7 +97,7 @@ pub fn read(file: &File, record: u64) -> Result<Vec<StoredVolume>, String> {
         end = end.saturating_add(bytes);
     }
     if end > length {
-        return Err("it is cut off within its volumes".into());
+        return Err("it is truncated within its volumes".into());
     }
     if end < length || all.len() > MAX_DISKS || sum(file, record).map_err(unread)? != stored_sum {
         return Err("its volumes are damaged".into());
@@ -108,7 +108,7 @@ pub fn read(file: &File, record: u64) -> Result<Vec<StoredVolume>, String> {
 /// Describes an I/O error on a saved guest's file.
 pub fn read_error(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::UnexpectedEof => "it is cut off".into(),
+        io::ErrorKind::UnexpectedEof => "it is truncated".into(),
         _ => format!("it cannot be read: {error}"),
     }
 }

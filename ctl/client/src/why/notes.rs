@@ -31,8 +31,8 @@ pub(super) fn notes(
     notes.extend(replicas::why_waiting(view, id));
     if explanation.failures > 0 {
         notes.push(format!(
-            "it failed {} times recently; it is tried again after a pause that grows with each failure, up to 20 s",
-            explanation.failures
+            "it failed {} recently; it is tried again after a pause that grows with each failure, up to 20 s",
+match explanation.failures { 1 => "once".into(), count => format!("{count} times") }
         ));
     }
     let waits_for_volumes = view.leader.is_some() && replicas::before_placement(view, id).is_some();
@@ -43,7 +43,10 @@ pub(super) fn notes(
             }
             (Some(to), None) => format!("it is about to go to {to}"),
             (Some(to), Some(other)) => format!("it waits for {other} to leave {to}"),
-            (None, _) => "no board can run it: each one's reason is below".into(),
+            (None, _) => format!(
+                "no board can run it: `hearth why {}` lists each one's reason",
+                explanation.guest
+            ),
         });
     }
     if owner.is_some() && view.leader.is_none() {

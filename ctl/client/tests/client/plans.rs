@@ -97,9 +97,10 @@ fn a_wait_times_out_by_the_given_clock_and_can_be_cancelled() {
     let client = &mut fake.connect();
     let home = drain_others(client);
     let stopwatch = client.stopwatch();
+    let done = drain(client, &home, Wait::Seconds(20));
     assert_eq!(
-        drain(client, &home, Wait::Seconds(20)).complete,
-        Some(false)
+        (done.complete, done.code),
+        (Some(false), Some(Code::Timeout))
     );
     assert!((20..23).contains(&stopwatch.elapsed().as_secs()));
 

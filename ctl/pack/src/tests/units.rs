@@ -54,6 +54,8 @@ fn with_standard_keys(values: [&str; 7]) -> String {
 
 #[test]
 fn a_timeout_needs_its_unit_and_has_one_name_at_a_time() {
+    let located =
+        |text: &str| Vec::from_iter(mistakes(text).into_iter().filter(|it| it.0.is_some()));
     let bare = |line, key| {
         (
             Some(line),
@@ -61,12 +63,12 @@ fn a_timeout_needs_its_unit_and_has_one_name_at_a_time() {
         )
     };
     assert_eq!(
-        mistakes(&with_standard_keys(BARE)),
+        located(&with_standard_keys(BARE)),
         [bare(2, "failover_timeout"), bare(7, "replica_timeout")]
     );
     let both = format!("cluster.failover_timeout = '1s'\n{}", configuration(BARE));
     assert_eq!(
-        mistakes(&both),
+        located(&both),
         [(
             Some(3),
             "`patience` and `failover_timeout` are the same setting".into()

@@ -114,7 +114,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
     };
     if !arguments.yes && !stdin().is_terminal() && arguments.needs_addresses() {
         return Err(Code::ConfirmationRequired.error(
-            "nobody is there to ask: give each board's --address and the \
+            "cannot ask without a terminal: give each board's --address and the \
              --guest-address, or --yes to take free ones",
         ));
     }

@@ -283,7 +283,7 @@ impl Rig {
     }
 
     fn asks(&self, line: &str, code: i32, says: &str) {
-        let asked = self.harmless(line, || self.run(line, 3, "nobody is there to ask"));
+        let asked = self.harmless(line, || self.run(line, 3, "cannot ask without a terminal"));
         let plan = indented(&asked.stderr);
         assert!(
             plan.concat().contains(says),

@@ -20,7 +20,7 @@ pub const NO_ROW: [&str; 3] = [
     "down, drill, lab, up, volume check",
 ];
 
-/// `apply` finds nothing to do. It would fail otherwise, since nobody is there to ask.
+/// `apply` finds nothing to do. It would fail otherwise, since it has no terminal.
 const SAME: Step = Run("apply --restart", "the cluster matches its configuration");
 
 const FILES: &str = "[[guest]]\nname = 'files'\nmemory = 32\nkernel = 'kernel'\nboard = 'gamma'\n[[guest.nic]]\n\
