@@ -1,0 +1,101 @@
+//! A set-associative cache of tree nodes. Stored nodes never change, so nothing here is ever dirty or invalidated.
+
+use alloc::vec;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use crate::io::DEPTH;
+use crate::layout::{BLOCK_BYTES, Copies, Layout, Page};
+use crate::node::{LEVELS, Pointer};
+use crate::pins::Pin;
+
+/// One set can hold the two paths that a deletion compares, whatever else is being loaded.
+const WAYS: usize = 2 * LEVELS + DEPTH;
+const MAX_SETS: usize = 64;
+/// A small pool has a set for this many chunks, which is enough for all its leaves.
+const CHUNKS_PER_SET: usize = 512;
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum State {
+    #[default]
+    Empty,
+    /// Attempts alternate between the copies.
+    Reading {
+        copies: Copies,
+        attempt: usize,
+        pin: Pin,
+    },
+    /// The node is here, and is being written over its bad copy.
+    Repairing {
+        pin: Pin,
+    },
+    Ready,
+    /// Neither copy is good.
+    Damaged,
+}
+
+#[derive(Clone, Copy, Default)]
+pub struct Slot {
+    pub pointer: Pointer,
+    pub level: usize,
+    pub state: State,
+    last_use: u64,
+}
+
+pub struct Cache {
+    pub slots: Vec<Slot>,
+    pub nodes: Vec<Page>,
+    clock: u64,
+}
+
+impl Cache {
+    pub fn new(layout: &Layout) -> Self {
+        let slots = WAYS * layout.data.len().div_ceil(CHUNKS_PER_SET).min(MAX_SETS);
+        Self {
+            slots: vec![Slot::default(); slots],
+            nodes: vec![[0; BLOCK_BYTES]; slots],
+            clock: 0,
+        }
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        size_of_val(&*self.slots) + size_of_val(&*self.nodes)
+    }
+
+    fn set_of(&self, pointer: &Pointer) -> Range<usize> {
+        let first = pointer.node as usize * WAYS % self.slots.len();
+        first..first + WAYS
+    }
+
+    /// The slot that has a node. The whole pointer is the key, since node numbers are reused.
+    pub fn find(&mut self, pointer: &Pointer, level: usize) -> Option<usize> {
+        let at = self
+            .set_of(pointer)
+            .find(|at| self.slots[*at].pointer == *pointer && self.slots[*at].level == level)?;
+        self.clock += 1;
+        self.slots[at].last_use = self.clock;
+        Some(at)
+    }
+
+    /// Gives a node the least recently used slot of its set that has no request in flight.
+    pub fn insert(&mut self, pointer: Pointer, level: usize, state: State) -> usize {
+        let is_idle = |at: &usize| {
+            !matches!(
+                self.slots[*at].state,
+                State::Reading { .. } | State::Repairing { .. }
+            )
+        };
+        let idle = self.set_of(&pointer).filter(is_idle);
+        let at = idle
+            .min_by_key(|at| self.slots[*at].last_use)
+            .expect("a set has more ways than there are loads");
+        self.clock += 1;
+        self.slots[at] = Slot {
+            pointer,
+            level,
+            state,
+            last_use: self.clock,
+        };
+        at
+    }
+}

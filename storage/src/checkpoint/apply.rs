@@ -1,0 +1,248 @@
+//! Applies a range of the log to the trees.
+//!
+//! Changes of the catalog divide the log into segments. In each, discards are applied as they come. Writes are applied
+//! afterwards in the order of their addresses, except for those that a later write or discard has superseded.
+
+use alloc::collections::BinaryHeap;
+use core::cmp::Reverse;
+use core::ops::Range;
+
+use super::editor::{Context, Editor};
+use super::mover::{Mover, mask};
+use crate::catalog::Change;
+use crate::error::Result;
+use crate::layout::{CHUNK_BLOCKS, CHUNK_BYTES, LOG_BLOCKS, MAX_DATASETS, PerBlock};
+use crate::log::Log;
+use crate::node::Entry;
+use crate::record::{Operation, Record};
+
+/// A sort key is a dataset's slot, a chunk's index in 32 bits, and in these bits the record's offset in the range.
+const OFFSET_BITS: u32 = 20;
+const _: () = assert!(
+    *LOG_BLOCKS.end() <= 1 << OFFSET_BITS && (MAX_DATASETS as u64) < 1 << (32 - OFFSET_BITS)
+);
+
+/// A segment's writes to one chunk.
+#[derive(Default)]
+struct ChunkWrites {
+    slot: u16,
+    index: u32,
+    /// The LSN of each block's last write.
+    newest: PerBlock<Option<u64>>,
+    /// Where the last whole chunk was written.
+    direct: Option<u32>,
+    position: u64,
+}
+
+#[derive(Clone, Copy)]
+enum Phase {
+    Scan,
+    /// The record at the cursor has yet to be applied from this block on.
+    Discard(u32),
+    Gather,
+    Merge,
+    /// The entry is stored once its data has been moved.
+    Move(Entry),
+    Done,
+}
+
+pub struct Applier {
+    range: Range<u64>,
+    cursor: u64,
+    phase: Phase,
+    /// A heap sorts in small steps.
+    writes: BinaryHeap<Reverse<u64>>,
+    chunk: ChunkWrites,
+    editor: Editor,
+    pub mover: Mover,
+}
+
+impl Applier {
+    pub fn new(log_blocks: u32) -> Self {
+        Self {
+            range: 0..0,
+            cursor: 0,
+            phase: Phase::Done,
+            writes: BinaryHeap::with_capacity(log_blocks as usize),
+            chunk: ChunkWrites::default(),
+            editor: Editor::new(),
+            mover: Mover::new(),
+        }
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.writes.capacity() * size_of::<u64>() + self.editor.memory_bytes() + CHUNK_BYTES
+    }
+
+    pub fn start(&mut self, range: Range<u64>) {
+        self.start_segment(range.start);
+        self.range = range;
+    }
+
+    fn start_segment(&mut self, lsn: u64) {
+        (self.cursor, self.editor.born, self.phase) = (lsn, lsn, Phase::Scan);
+    }
+
+    pub fn is_done(&self) -> bool {
+        matches!(self.phase, Phase::Done)
+    }
+
+    /// The records that have yet to be applied.
+    pub fn remaining(&self) -> u64 {
+        self.range.end - self.cursor + self.writes.len() as u64
+    }
+
+    pub fn step(&mut self, cx: &mut Context<'_>, log: &Log) -> Result<()> {
+        match self.phase {
+            Phase::Scan => self.scan(cx, log),
+            Phase::Discard(block) => self.discard(cx, log.record(self.cursor), block)?,
+            Phase::Gather => match self.writes.pop() {
+                Some(Reverse(key)) => self.gather(cx, log, key)?,
+                None => self.end_segment(cx, log)?,
+            },
+            Phase::Merge => self.phase = Phase::Move(self.merge(cx, log)?),
+            Phase::Move(mut entry) => {
+                entry.lost |= self.mover.poll(cx.io, cx.store)?;
+                entry.present &= !entry.lost;
+                self.editor.set(cx, self.chunk.index, entry)?;
+                (self.chunk, self.phase) = (ChunkWrites::default(), Phase::Gather);
+            }
+            Phase::Done => {}
+        }
+        Ok(())
+    }
+
+    fn scan(&mut self, cx: &mut Context<'_>, log: &Log) {
+        let record = log.record(self.cursor);
+        if self.cursor == self.range.end || record.operation == Operation::Change {
+            self.phase = Phase::Gather;
+            return;
+        }
+        let dataset = &mut cx.catalog[record.slot];
+        dataset.position = dataset.position.max(record.position);
+        if record.is_write() {
+            let chunk = u64::from(record.slot) << 32 | u64::from(record.block / CHUNK_BLOCKS);
+            self.writes.push(Reverse(
+                chunk << OFFSET_BITS | (self.cursor - self.range.start),
+            ));
+            self.cursor += 1;
+        } else {
+            self.phase = Phase::Discard(record.block);
+        }
+    }
+
+    /// Discards from `block` to the end of its chunk, or skips a hole.
+    fn discard(&mut self, cx: &mut Context<'_>, record: &Record, block: u32) -> Result<()> {
+        let (index, end) = (block / CHUNK_BLOCKS, record.blocks().end);
+        if block >= end {
+            (self.cursor, self.phase) = (self.cursor + 1, Phase::Scan);
+            return Ok(());
+        }
+        let after_hole = self.editor.open_to_hole(cx, record.slot, index)?;
+        if after_hole.is_none() {
+            let mut entry = self.editor.open(cx, record.slot, index)?;
+            let blocks = mask(block % CHUNK_BLOCKS..(end - index * CHUNK_BLOCKS).min(CHUNK_BLOCKS));
+            if (entry.present | entry.lost) & blocks != 0 {
+                entry.present &= !blocks;
+                entry.lost &= !blocks;
+                entry.position = entry.position.max(record.position);
+                self.editor.set(cx, index, entry)?;
+            }
+        }
+        self.phase = Phase::Discard(after_hole.unwrap_or(index + 1) * CHUNK_BLOCKS);
+        Ok(())
+    }
+
+    /// Adds a write to its chunk's. They come in the log's order.
+    fn gather(&mut self, cx: &mut Context<'_>, log: &Log, key: u64) -> Result<()> {
+        let lsn = self.range.start + key % (1 << OFFSET_BITS);
+        let (record, chunk) = (log.record(lsn), &mut self.chunk);
+        (chunk.slot, chunk.index) = (record.slot, record.block / CHUNK_BLOCKS);
+        chunk.newest[(record.block % CHUNK_BLOCKS) as usize] = Some(lsn);
+        chunk.position = chunk.position.max(record.position);
+        if record.operation == Operation::Direct && record.has(Record::FIRST) {
+            let written = record.address / CHUNK_BLOCKS;
+            cx.store.space.own(written);
+            if let Some(superseded) = chunk.direct.replace(written) {
+                cx.store.space.free(superseded)?;
+            }
+        }
+        if self
+            .writes
+            .peek()
+            .is_none_or(|next| next.0 >> OFFSET_BITS != key >> OFFSET_BITS)
+        {
+            self.phase = Phase::Merge;
+        }
+        Ok(())
+    }
+
+    /// Computes the gathered chunk's new entry, and starts to move its blocks into place.
+    fn merge(&mut self, cx: &mut Context<'_>, log: &Log) -> Result<Entry> {
+        let ChunkWrites {
+            slot,
+            index,
+            mut newest,
+            direct,
+            position,
+        } = self.chunk;
+        let mut entry = self.editor.open(cx, slot, index)?;
+        entry.position = entry.position.max(position);
+        if let Some(chunk) = direct {
+            (entry.chunk, entry.born) = (chunk, self.editor.born);
+        }
+        log.overlay_discards(slot, index * CHUNK_BLOCKS, self.cursor, &mut newest);
+        let mut sources: PerBlock<u32> =
+            core::array::from_fn(|at| entry.chunk * CHUNK_BLOCKS + at as u32);
+        let mut to_move = 0;
+        for (at, lsn) in newest.into_iter().enumerate() {
+            // A block that this segment did not write is as it should be. A discard of it may be an old one.
+            let Some(lsn) = self.chunk.newest[at].and(lsn) else {
+                continue;
+            };
+            let (record, bit) = (log.record(lsn), 1 << at);
+            entry.present &= !bit;
+            entry.lost &= !bit;
+            entry.position = entry.position.max(record.position);
+            if record.has(Record::LOST) {
+                entry.lost |= bit;
+            } else if record.is_write() {
+                entry.present |= bit;
+                entry.checksums[at] = record.checksum;
+                if core::mem::replace(&mut sources[at], record.address) != record.address {
+                    to_move |= bit;
+                }
+            }
+        }
+        if to_move != 0 && (entry.chunk == 0 || !self.editor.is_exclusive(cx, index, entry.born)) {
+            (entry.chunk, entry.born) = (cx.store.space.allocate()?, self.editor.born);
+            cx.store.space.own(entry.chunk);
+            to_move = entry.present;
+        }
+        self.mover.start(sources, to_move, entry.chunk);
+        Ok(entry)
+    }
+
+    fn end_segment(&mut self, cx: &mut Context<'_>, log: &Log) -> Result<()> {
+        self.editor.close(cx)?;
+        match log
+            .change(self.cursor)
+            .filter(|_| self.cursor < self.range.end)
+        {
+            None => self.phase = Phase::Done,
+            Some(change) => {
+                let slot = log.record(self.cursor).slot;
+                cx.catalog.apply(slot, change, self.cursor);
+                if let Change::Create {
+                    origin: Some(origin),
+                    ..
+                } = change
+                {
+                    cx.catalog.link(slot, *origin);
+                }
+                self.start_segment(self.cursor + 1);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,165 @@
+//! Changes a tree by copy on write, with one path open at a time. A node is stored when the path leaves it.
+
+use alloc::vec;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use crate::catalog::Catalog;
+use crate::error::Result;
+use crate::io::Queue;
+use crate::layout::{BLOCK_BYTES, Page};
+use crate::node::{self, Entry, LEVELS, Pointer};
+use crate::store::Store;
+
+/// What the steps of a checkpoint work on.
+pub struct Context<'a> {
+    pub io: &'a mut dyn Queue,
+    pub store: &'a mut Store,
+    pub catalog: &'a mut Catalog,
+}
+
+#[derive(Clone)]
+struct OpenNode {
+    bytes: Page,
+    original: Pointer,
+    span: Range<u32>,
+    is_dirty: bool,
+}
+
+pub struct Editor {
+    path: Vec<OpenNode>,
+    /// The lowest open level, or [`LEVELS`] if none is.
+    level: usize,
+    slot: u16,
+    /// The birth of new nodes and chunks.
+    pub born: u64,
+}
+
+impl Editor {
+    pub fn new() -> Self {
+        let closed = OpenNode {
+            bytes: [0; BLOCK_BYTES],
+            original: Pointer::default(),
+            span: 0..0,
+            is_dirty: false,
+        };
+        Self {
+            path: vec![closed; LEVELS],
+            level: LEVELS,
+            slot: 0,
+            born: 0,
+        }
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        size_of_val(&*self.path)
+    }
+
+    /// Opens the path to chunk `index`, and returns its entry. After `Busy` the same call continues.
+    pub fn open(&mut self, cx: &mut Context<'_>, slot: u16, index: u32) -> Result<Entry> {
+        while self.open_to_hole(cx, slot, index)?.is_some() {
+            self.open_child(cx, index)?;
+        }
+        Ok(Entry::get(&self.path[0].bytes, index))
+    }
+
+    /// As [`Self::open`], but stops at a subtree that is a hole, and returns the first chunk after it.
+    pub fn open_to_hole(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: u16,
+        index: u32,
+    ) -> Result<Option<u32>> {
+        while self.level < LEVELS
+            && (self.slot != slot || !self.path[self.level].span.contains(&index))
+        {
+            self.close_lowest(cx)?;
+        }
+        self.slot = slot;
+        while self.level > 0 {
+            if self.child(cx, index).is_hole() {
+                return Ok(Some(node::span(self.level - 1, index).end));
+            }
+            self.open_child(cx, index)?;
+        }
+        Ok(None)
+    }
+
+    fn child(&self, cx: &Context<'_>, index: u32) -> Pointer {
+        match self.path.get(self.level) {
+            Some(parent) => Pointer::get(&parent.bytes, self.level, index),
+            None => cx.catalog[self.slot].tree.root,
+        }
+    }
+
+    fn open_child(&mut self, cx: &mut Context<'_>, index: u32) -> Result<()> {
+        let (pointer, level) = (self.child(cx, index), self.level - 1);
+        if pointer.born == self.born {
+            // It may have left the cache before its write has completed.
+            cx.store.barrier()?;
+        }
+        let open = &mut self.path[level];
+        match cx.store.load(cx.io, &pointer, level)? {
+            Some(at) => open.bytes.copy_from_slice(&cx.store.cache.nodes[at]),
+            None => node::expand(&mut open.bytes, level, &pointer),
+        }
+        (open.original, open.span, open.is_dirty) = (pointer, node::span(level, index), false);
+        self.level = level;
+        Ok(())
+    }
+
+    /// True if what was born at `born` belongs to the open dataset alone.
+    pub fn is_exclusive(&self, cx: &Context<'_>, index: u32, born: u64) -> bool {
+        born > cx.catalog.shared_until(self.slot, index)
+    }
+
+    /// Replaces an entry of the open leaf, and frees a chunk that nobody needs any more.
+    pub fn set(&mut self, cx: &mut Context<'_>, index: u32, mut entry: Entry) -> Result<()> {
+        let old = Entry::get(&self.path[0].bytes, index);
+        if entry.present == 0 {
+            let chunk = core::mem::take(&mut entry.chunk);
+            if chunk != old.chunk {
+                cx.store.space.free(chunk)?;
+            }
+        }
+        if old.chunk != 0 && old.chunk != entry.chunk && self.is_exclusive(cx, index, old.born) {
+            cx.store.space.free(old.chunk)?;
+        }
+        let chunks = &mut cx.catalog[self.slot].tree.chunks;
+        *chunks =
+            chunks.saturating_add_signed(i32::from(entry.chunk != 0) - i32::from(old.chunk != 0));
+        entry.set(&mut self.path[0].bytes, index);
+        self.path[0].is_dirty = true;
+        Ok(())
+    }
+
+    fn close_lowest(&mut self, cx: &mut Context<'_>) -> Result<()> {
+        let open = &self.path[self.level];
+        let (index, above) = (open.span.start, self.level + 1);
+        if open.is_dirty {
+            let pointer = cx
+                .store
+                .write_node(cx.io, &open.bytes, self.level, self.born)?;
+            if open.original.is_stored() && self.is_exclusive(cx, index, open.original.born) {
+                cx.store.space.free_node(open.original.node)?;
+            }
+            match self.path.get_mut(above) {
+                Some(parent) => {
+                    pointer.set(&mut parent.bytes, above, index);
+                    parent.is_dirty = true;
+                }
+                None => cx.catalog[self.slot].tree.root = pointer,
+            }
+        }
+        self.level = above;
+        Ok(())
+    }
+
+    /// Stores the open path. Busy until everything that was written can be read back.
+    pub fn close(&mut self, cx: &mut Context<'_>) -> Result<()> {
+        while self.level < LEVELS {
+            self.close_lowest(cx)?;
+        }
+        cx.store.barrier()
+    }
+}

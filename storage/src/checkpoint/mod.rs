@@ -1,0 +1,213 @@
+//! A checkpoint: applies the sealed log, continues deletions, and commits the result with a new superblock.
+//!
+//! Every step is short. One that returns `Busy` is simply repeated.
+
+mod apply;
+mod editor;
+mod mover;
+pub mod reap;
+
+use alloc::vec;
+use alloc::vec::Vec;
+
+use crate::catalog::Catalog;
+use crate::codec::Writer;
+use crate::error::{Error, Result, ensure};
+use crate::io::Queue;
+use crate::journal::Journal;
+use crate::layout::{BLOCK_BYTES, Layout, PAGE_SLOTS};
+use crate::log::{Log, Mark};
+use crate::store::Store;
+use crate::superblock::{PageRef, Superblock};
+use apply::Applier;
+use editor::Context;
+use reap::Victim;
+
+/// A checkpoint visits at most this many leaves of deleted datasets, and no more than the log has records, so that
+/// writers do not wait for a large deletion.
+const MAX_REAP_STEPS: u32 = 4096;
+
+#[derive(Clone, Copy)]
+enum Phase {
+    Idle,
+    /// Waits until the log is sealed up to this LSN.
+    Seal(u64),
+    /// Waits for reads of blocks that may be overwritten in place.
+    Drain,
+    Apply,
+    Reap {
+        victim: Option<Victim>,
+        steps: u32,
+    },
+    /// Writes the changed table pages from this one on.
+    Tables(usize),
+    Superblock,
+    Flush,
+    Commit,
+    /// Waits for reads of the old trees, and releases the space in the table pages from this one on.
+    Release(usize),
+}
+
+/// What a step means for the rest of the pool.
+#[derive(PartialEq, Eq)]
+pub enum Outcome {
+    Continued,
+    /// The log has been trimmed, so readers must switch to the trees of [`Checkpoint::catalog`] at once.
+    Committed,
+}
+
+pub struct Checkpoint {
+    phase: Phase,
+    superblock: Superblock,
+    pub catalog: Catalog,
+    applier: Applier,
+    buffer: Vec<u8>,
+    /// The log's resources before this mark can be used again.
+    pub released: Mark,
+}
+
+impl Checkpoint {
+    pub fn new(superblock: Superblock, catalog: Catalog) -> Self {
+        Self {
+            phase: Phase::Idle,
+            applier: Applier::new(superblock.layout.geometry.log_blocks),
+            buffer: vec![0; superblock.bytes()],
+            released: superblock.start,
+            superblock,
+            catalog,
+        }
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.catalog.memory_bytes()
+            + self.applier.memory_bytes()
+            + self.buffer.len()
+            + size_of_val(&*self.superblock.pages)
+    }
+
+    pub fn is_idle(&self) -> bool {
+        matches!(self.phase, Phase::Idle)
+    }
+
+    /// Starts a checkpoint that covers the log up to `lsn` at least.
+    pub fn start(&mut self, lsn: u64) {
+        self.phase = Phase::Seal(lsn);
+    }
+
+    /// How many records the log may hold now. Its free part is handed out as the checkpoint advances, so that writers
+    /// are slowed evenly instead of running into a full log and waiting there.
+    pub fn log_allowance(&self) -> u64 {
+        let capacity = u64::from(self.superblock.layout.geometry.log_blocks);
+        let total = self.superblock.start.lsn - self.released.lsn;
+        let paced = (capacity - total) * 3 / 4;
+        capacity - paced * self.applier.remaining() / total.max(1)
+    }
+
+    pub fn complete_read(&mut self, data: Option<&[u8]>) {
+        self.applier.mover.complete(data);
+    }
+
+    pub fn step(
+        &mut self,
+        io: &mut dyn Queue,
+        store: &mut Store,
+        log: &mut Log,
+        journal: &Journal,
+    ) -> Result<Outcome> {
+        let cx = &mut Context {
+            io,
+            store,
+            catalog: &mut self.catalog,
+        };
+        self.phase = match self.phase {
+            Phase::Idle => return Err(Error::Busy),
+            Phase::Seal(lsn) => {
+                ensure(journal.sealed.lsn >= lsn, Error::Busy)?;
+                self.superblock.start = journal.sealed;
+                self.applier.start(log.start.lsn..journal.sealed.lsn);
+                store.pins.start_drain();
+                Phase::Drain
+            }
+            Phase::Drain => ensure(store.pins.is_drained(), Error::Busy).map(|()| Phase::Apply)?,
+            Phase::Apply if self.applier.is_done() => Phase::Reap {
+                victim: None,
+                steps: MAX_REAP_STEPS.min(store.layout.geometry.log_blocks),
+            },
+            Phase::Apply => self.applier.step(cx, log).map(|()| Phase::Apply)?,
+            Phase::Reap { steps: 0, .. } => Phase::Tables(0),
+            Phase::Reap {
+                victim: None,
+                steps,
+            } => match cx
+                .catalog
+                .next_to_reap()
+                .and_then(|it| Victim::new(cx.catalog, it))
+            {
+                None => Phase::Tables(0),
+                victim => Phase::Reap { victim, steps },
+            },
+            Phase::Reap {
+                victim: Some(victim),
+                steps,
+            } => Phase::Reap {
+                victim: (!victim.reap(cx)?).then_some(victim),
+                steps: steps - 1,
+            },
+            Phase::Tables(from) => {
+                let mut dirty = store
+                    .space
+                    .dirty
+                    .iter()
+                    .chain(&self.catalog.dirty)
+                    .skip(from);
+                match dirty.position(|it| *it).map(|at| from + at) {
+                    Some(page) => self
+                        .write_page(io, store, page)
+                        .map(|()| Phase::Tables(page + 1))?,
+                    None => store.flush(io).map(|()| Phase::Superblock)?,
+                }
+            }
+            Phase::Superblock => {
+                store.barrier()?;
+                self.superblock.generation += 1;
+                let bytes = self.superblock.encode(&mut self.buffer, store.checksum);
+                store.write_both(io, Layout::superblock(self.superblock.generation), bytes);
+                Phase::Flush
+            }
+            Phase::Flush => store.flush(io).map(|()| Phase::Commit)?,
+            Phase::Commit => {
+                store.barrier()?;
+                self.catalog.dirty.fill(false);
+                log.trim(self.superblock.start);
+                store.pins.start_drain();
+                self.phase = Phase::Release(0);
+                return Ok(Outcome::Committed);
+            }
+            Phase::Release(from) => {
+                ensure(store.pins.is_drained(), Error::Busy)?;
+                self.released = log.start;
+                let page = (from..store.space.dirty.len()).find(|it| store.space.dirty[*it]);
+                page.inspect(|it| store.space.release_page(*it))
+                    .map_or(Phase::Idle, Phase::Release)
+            }
+        };
+        Ok(Outcome::Continued)
+    }
+
+    fn write_page(&mut self, io: &mut dyn Queue, store: &mut Store, page: usize) -> Result<()> {
+        store.can_write()?;
+        let bytes = &mut self.buffer[..BLOCK_BYTES];
+        bytes.fill(0);
+        match page.checked_sub(store.layout.space_pages()) {
+            None => store.space.encode_page(page, &mut Writer(bytes)),
+            Some(page) => self.catalog.encode_page(page, &mut Writer(bytes)),
+        }
+        let slot = self.superblock.pages[page].map_or(0, |it| (it.slot + 1) % PAGE_SLOTS);
+        self.superblock.pages[page] = Some(PageRef {
+            slot,
+            checksum: (store.checksum)(bytes),
+        });
+        store.write_both(io, store.layout.page(page, slot), bytes);
+        Ok(())
+    }
+}

@@ -1,0 +1,83 @@
+//! Little-endian fields in fixed buffers, and buffers that start with their own checksum.
+
+use crate::io::Checksum;
+
+const CHECKSUM_BYTES: usize = 4;
+
+/// Reads consecutive fields. Past the end it yields zeros, so damaged input cannot cause a panic.
+pub struct Reader<'a>(pub &'a [u8]);
+
+impl<'a> Reader<'a> {
+    /// Reads what follows the checksum of a [stamped](stamp) buffer.
+    pub fn body(buffer: &'a [u8]) -> Self {
+        Self(&buffer[CHECKSUM_BYTES..])
+    }
+
+    pub fn array<const N: usize>(&mut self) -> [u8; N] {
+        let zeros = [0; N];
+        let (field, rest) = self.0.split_at_checked(N).unwrap_or_default();
+        self.0 = rest;
+        field.try_into().unwrap_or(zeros)
+    }
+
+    pub fn u8(&mut self) -> u8 {
+        u8::from_le_bytes(self.array())
+    }
+
+    pub fn u16(&mut self) -> u16 {
+        u16::from_le_bytes(self.array())
+    }
+
+    pub fn u32(&mut self) -> u32 {
+        u32::from_le_bytes(self.array())
+    }
+
+    pub fn u64(&mut self) -> u64 {
+        u64::from_le_bytes(self.array())
+    }
+}
+
+/// Writes consecutive fields. The caller ensures that they fit.
+pub struct Writer<'a>(pub &'a mut [u8]);
+
+impl<'a> Writer<'a> {
+    /// Writes what follows the checksum of a buffer that will be [stamped](stamp).
+    pub fn body(buffer: &'a mut [u8]) -> Self {
+        Self(&mut buffer[CHECKSUM_BYTES..])
+    }
+
+    pub fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
+        let (field, rest) = core::mem::take(&mut self.0).split_at_mut(bytes.len());
+        field.copy_from_slice(bytes);
+        self.0 = rest;
+        self
+    }
+
+    pub fn u8(&mut self, value: u8) -> &mut Self {
+        self.bytes(&[value])
+    }
+
+    pub fn u16(&mut self, value: u16) -> &mut Self {
+        self.bytes(&value.to_le_bytes())
+    }
+
+    pub fn u32(&mut self, value: u32) -> &mut Self {
+        self.bytes(&value.to_le_bytes())
+    }
+
+    pub fn u64(&mut self, value: u64) -> &mut Self {
+        self.bytes(&value.to_le_bytes())
+    }
+}
+
+/// Stores the checksum of the rest of `buffer` at its start, and returns it.
+pub fn stamp(buffer: &mut [u8], checksum: Checksum) -> u32 {
+    let sum = checksum(&buffer[CHECKSUM_BYTES..]);
+    Writer(buffer).u32(sum);
+    sum
+}
+
+/// The checksum at the start of `buffer`, if it is right.
+pub fn verify(buffer: &[u8], checksum: Checksum) -> Option<u32> {
+    Some(Reader(buffer).u32()).filter(|sum| *sum == checksum(&buffer[CHECKSUM_BYTES..]))
+}

@@ -1,0 +1,62 @@
+//! What the pool needs from its host. Offsets are bytes from the pool's start; they and lengths are multiples of 512.
+
+use crate::error::Error;
+
+/// Computes a CRC-32C. The host supplies it, since a board has instructions for that.
+pub type Checksum = fn(&[u8]) -> u32;
+
+/// The most requests that the journal, the checkpoint's writer and the node cache each have in flight.
+pub(crate) const DEPTH: usize = 8;
+/// The most requests that a pool has in its [`Queue`]. Each transfers at most one chunk.
+pub const MAX_REQUESTS: usize = 3 * DEPTH + 1;
+
+/// The disk failed a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskError;
+
+impl From<DiskError> for Error {
+    fn from(_: DiskError) -> Self {
+        Self::DiskFailed
+    }
+}
+
+/// A disk with blocking requests, for formatting, opening and checking.
+pub trait Device {
+    /// The space that is available to the pool, in bytes.
+    fn bytes(&self) -> u64;
+    /// False if a write is durable as soon as it has completed.
+    fn has_write_cache(&self) -> bool;
+    /// Fills `buffer` from `offset`.
+    fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError>;
+    /// Writes `data` at `offset`.
+    fn write(&mut self, offset: u64, data: &[u8]) -> Result<(), DiskError>;
+    /// Makes all earlier writes durable.
+    fn flush(&mut self) -> Result<(), DiskError>;
+}
+
+/// A disk with asynchronous requests. Each is answered once, in any order, by
+/// [`Pool::complete`](crate::Pool::complete).
+pub trait Queue {
+    /// Starts to read `bytes` bytes.
+    fn read(&mut self, tag: Tag, offset: u64, bytes: usize);
+    /// Starts to write a copy of `data`.
+    fn write(&mut self, tag: Tag, offset: u64, data: &[u8]);
+    /// Starts to make durable all writes that have completed, including the caller's own.
+    fn flush(&mut self, tag: Tag);
+}
+
+/// Tells the pool what a completed request was for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tag(pub(crate) Purpose);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// A write or flush of a sync.
+    Journal,
+    /// A write or flush of a checkpoint.
+    Checkpoint,
+    /// A read of data that a checkpoint moves.
+    Move,
+    /// A read or repair of the node in this cache slot.
+    Node(u16),
+}

@@ -1,0 +1,47 @@
+//! A pool of thin, checksummed volumes with snapshots and clones. `docs/internals/pool.md` has the design and format.
+//!
+//! The crate knows no guest, cluster, clock or driver. A [`Pool`] is formatted and opened on a blocking [`Device`].
+//! From then on it never waits or allocates: it submits requests to a [`Queue`], and takes their completions. A call
+//! that cannot proceed returns [`Error::Busy`] without effect, and is repeated after [`Pool::poll`] or a completion.
+//!
+//! In reading order:
+//! - `layout`, `io`: the disk, and how it is reached.
+//! - `record`, `log`, `journal`: recent operations, in RAM and on disk.
+//! - `node`, `cache`, `space`, `store`: the trees, and the space that they occupy.
+//! - `catalog`, `superblock`: the datasets, and the root of everything.
+//! - `checkpoint`: applies the log to the trees.
+//! - `pool`: the public operations, recovery and the consistency check.
+#![no_std]
+#![forbid(unsafe_code)]
+
+extern crate alloc;
+
+mod cache;
+mod catalog;
+mod checkpoint;
+mod codec;
+mod error;
+mod io;
+mod journal;
+mod layout;
+mod log;
+mod node;
+mod pins;
+mod pool;
+mod record;
+mod space;
+mod store;
+mod superblock;
+
+pub use catalog::{DatasetId, Kind, METADATA_BYTES, NAME_BYTES, Name, Properties};
+pub use error::{Error, Result};
+pub use io::{Checksum, Device, DiskError, MAX_REQUESTS, Queue, Tag};
+pub use layout::{
+    BLOCK_BYTES, CHUNK_BLOCKS, CHUNK_BYTES, ERASE_BYTES, Geometry, MAX_POOL_BYTES,
+    MAX_VOLUME_BLOCKS,
+};
+pub use pool::{
+    Audit, Changed, DatasetInfo, Extent, Health, MAX_GROUP, Pool, Read, Reclaimable, Rollback,
+    Snapshot, Usage, Write,
+};
+pub use record::Lsn;

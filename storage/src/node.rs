@@ -1,0 +1,192 @@
+//! The nodes of a dataset's tree. Level 0 is a leaf with entries; higher levels hold pointers.
+
+use core::ops::Range;
+
+use crate::codec::{Reader, Writer};
+use crate::layout::{BLOCK_BYTES, CHUNK_BLOCKS, MAX_VOLUME_BLOCKS, Page, PerBlock};
+
+pub const LEVELS: usize = 4;
+const POINTER_BYTES: usize = 24;
+const ENTRY_BYTES: usize = 88;
+const FANOUT: u32 = (BLOCK_BYTES / POINTER_BYTES) as u32;
+const ENTRIES: u32 = (BLOCK_BYTES / ENTRY_BYTES) as u32;
+/// The chunks that a node of each level covers.
+const SPANS: [u32; LEVELS] = [
+    ENTRIES,
+    ENTRIES * FANOUT,
+    ENTRIES * FANOUT.pow(2),
+    ENTRIES * FANOUT.pow(3),
+];
+/// The chunks that a whole tree covers.
+pub const TREE_CHUNKS: u32 = SPANS[LEVELS - 1];
+const _: () = assert!(TREE_CHUNKS >= MAX_VOLUME_BLOCKS / CHUNK_BLOCKS);
+
+const HOLE: u32 = 0;
+const LOST: u32 = u32::MAX;
+
+/// The chunks that the node at `level` on the path to chunk `index` covers.
+pub fn span(level: usize, index: u32) -> Range<u32> {
+    let start = index - index % SPANS[level];
+    start..start + SPANS[level]
+}
+
+/// A subtree: a stored node, a hole of zeros, or a range whose mapping has been lost.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Pointer {
+    /// The node's number, from 1.
+    pub node: u32,
+    pub checksum: u32,
+    /// An LSN after that of every snapshot that lacks this node, and not after that of any that has it.
+    pub born: u64,
+    /// The highest position of a write or discard in the subtree.
+    pub position: u64,
+}
+
+impl Pointer {
+    pub fn is_hole(&self) -> bool {
+        self.node == HOLE
+    }
+
+    pub fn is_stored(&self) -> bool {
+        self.node != HOLE && self.node != LOST
+    }
+
+    /// What replaces a subtree without a readable node, and each of its parts.
+    pub fn placeholder(&self) -> Self {
+        Self {
+            node: if self.is_hole() { HOLE } else { LOST },
+            position: self.position,
+            ..Self::default()
+        }
+    }
+
+    pub fn decode(from: &mut Reader<'_>) -> Self {
+        Self {
+            node: from.u32(),
+            checksum: from.u32(),
+            born: from.u64(),
+            position: from.u64(),
+        }
+    }
+
+    pub fn encode(&self, to: &mut Writer<'_>) {
+        to.u32(self.node)
+            .u32(self.checksum)
+            .u64(self.born)
+            .u64(self.position);
+    }
+
+    fn offset(level: usize, index: u32) -> usize {
+        (index / SPANS[level - 1] % FANOUT) as usize * POINTER_BYTES
+    }
+
+    /// The pointer in `node`, which is at `level`, that leads towards chunk `index`.
+    pub fn get(node: &Page, level: usize, index: u32) -> Self {
+        Self::decode(&mut Reader(&node[Self::offset(level, index)..]))
+    }
+
+    pub fn set(&self, node: &mut Page, level: usize, index: u32) {
+        self.encode(&mut Writer(&mut node[Self::offset(level, index)..]));
+    }
+}
+
+/// The mapping of one chunk of a dataset. Blocks that are neither present nor lost read as zeros.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Entry {
+    /// The chunk on the disk, or 0 if no block is present.
+    pub chunk: u32,
+    /// A bit for each block that is stored there.
+    pub present: u16,
+    /// A bit for each block that reads as an error.
+    pub lost: u16,
+    /// As in [`Pointer`], for the allocation of `chunk`.
+    pub born: u64,
+    pub position: u64,
+    pub checksums: PerBlock<u32>,
+}
+
+impl Entry {
+    /// The entry of every chunk in a subtree without a readable node.
+    pub fn placeholder(subtree: &Pointer) -> Self {
+        Self {
+            lost: if subtree.is_hole() { 0 } else { u16::MAX },
+            position: subtree.position,
+            ..Self::default()
+        }
+    }
+
+    pub fn is_hole(&self) -> bool {
+        self.present | self.lost == 0
+    }
+
+    pub fn get(leaf: &Page, index: u32) -> Self {
+        let mut from = Reader(&leaf[(index % ENTRIES) as usize * ENTRY_BYTES..][..ENTRY_BYTES]);
+        Self {
+            chunk: from.u32(),
+            present: from.u16(),
+            lost: from.u16(),
+            born: from.u64(),
+            position: from.u64(),
+            checksums: core::array::from_fn(|_| from.u32()),
+        }
+    }
+
+    pub fn set(&self, leaf: &mut Page, index: u32) {
+        let mut to = Writer(&mut leaf[(index % ENTRIES) as usize * ENTRY_BYTES..][..ENTRY_BYTES]);
+        to.u32(self.chunk)
+            .u16(self.present)
+            .u16(self.lost)
+            .u64(self.born)
+            .u64(self.position);
+        for checksum in self.checksums {
+            to.u32(checksum);
+        }
+    }
+}
+
+pub fn entries(leaf: &Page) -> impl Iterator<Item = Entry> {
+    (0..ENTRIES).map(|index| Entry::get(leaf, index))
+}
+
+pub fn pointers(node: &Page) -> impl Iterator<Item = Pointer> {
+    node.chunks_exact(POINTER_BYTES)
+        .map(|it| Pointer::decode(&mut Reader(it)))
+}
+
+/// Fills `node` so that it means the same as `subtree`, which has no readable node.
+pub fn expand(node: &mut Page, level: usize, subtree: &Pointer) {
+    node.fill(0);
+    if level == 0 {
+        (0..ENTRIES).for_each(|index| Entry::placeholder(subtree).set(node, index));
+    } else {
+        for bytes in node.chunks_exact_mut(POINTER_BYTES) {
+            subtree.placeholder().encode(&mut Writer(bytes));
+        }
+    }
+}
+
+pub fn is_hole(node: &Page, level: usize) -> bool {
+    match level {
+        0 => entries(node).all(|it| it.is_hole()),
+        _ => pointers(node).all(|it| it.is_hole()),
+    }
+}
+
+pub fn highest_position(node: &Page, level: usize) -> u64 {
+    match level {
+        0 => entries(node).map(|it| it.position).fold(0, u64::max),
+        _ => pointers(node).map(|it| it.position).fold(0, u64::max),
+    }
+}
+
+/// True if the node maps only chunks in `data`. Node numbers are checked when they are followed.
+pub fn is_valid(node: &Page, level: usize, data: &Range<u32>) -> bool {
+    level > 0
+        || entries(node).all(|it| {
+            if it.present == 0 {
+                it.chunk == 0
+            } else {
+                data.contains(&it.chunk)
+            }
+        })
+}

@@ -1,0 +1,245 @@
+//! Creates, changes and deletes volumes and snapshots.
+//!
+//! Each operation is atomic, and ordered after every write that has begun. It costs a few records in the log, and is
+//! durable once [`Pool::end`] has been synced.
+
+use super::Pool;
+use crate::catalog::{Change, Dataset, DatasetId, Kind, Name, Properties};
+use crate::error::{Error, Result, ensure};
+use crate::layout::CHUNK_BYTES;
+use crate::record::Operation;
+
+/// The most volumes of one snapshot or rollback.
+pub const MAX_GROUP: usize = 8;
+
+/// A volume or snapshot.
+#[derive(Clone, Copy, Debug)]
+pub struct DatasetInfo<'a> {
+    /// Its handle.
+    pub id: DatasetId,
+    /// Its name, kind and size.
+    pub properties: &'a Properties,
+    /// The highest position of a write or discard. After a power cut, a write at that position may be there in part.
+    pub position: u64,
+    /// The data that it mapped at the last checkpoint, shared or not.
+    pub mapped_bytes: u64,
+}
+
+/// A snapshot that is to be taken.
+#[derive(Clone, Debug)]
+pub struct Snapshot {
+    /// Of which volume.
+    pub volume: DatasetId,
+    /// The snapshot's name.
+    pub name: Name,
+}
+
+/// A volume that is to get a snapshot's contents and size.
+#[derive(Clone, Debug)]
+pub struct Rollback {
+    /// The volume, and the name under which its present state is kept.
+    pub keep: Snapshot,
+    /// The snapshot to return to.
+    pub target: DatasetId,
+}
+
+fn snapshot_of(volume: &Dataset, snapshot: &Snapshot) -> Change {
+    let properties = Properties {
+        name: snapshot.name.clone(),
+        kind: Kind::Snapshot,
+        ..volume.properties.clone()
+    };
+    Change::Create {
+        origin: Some(snapshot.volume.slot),
+        properties,
+    }
+}
+
+impl Pool {
+    /// All volumes and snapshots.
+    pub fn datasets(&self) -> impl Iterator<Item = DatasetInfo<'_>> {
+        let existing = self.catalog.iter().filter(|it| !it.1.is_deleted);
+        existing.map(|(slot, it)| DatasetInfo {
+            id: DatasetId {
+                slot,
+                created: it.created,
+            },
+            properties: &it.properties,
+            position: it.position,
+            mapped_bytes: u64::from(it.tree.chunks) * CHUNK_BYTES as u64,
+        })
+    }
+
+    /// The dataset called `name`.
+    #[must_use]
+    pub fn find(&self, name: &str) -> Option<DatasetInfo<'_>> {
+        self.datasets().find(|it| it.properties.name == name)
+    }
+
+    /// Creates a volume: empty, or as a clone of the snapshot `origin` and at least as large.
+    ///
+    /// # Errors
+    /// `Busy`, `NameTaken`, `Invalid`, `NotFound`, `TooManyDatasets`, the pool's failure, or `Full` for a reservation.
+    pub fn create(
+        &mut self,
+        properties: Properties,
+        origin: Option<DatasetId>,
+    ) -> Result<DatasetId> {
+        ensure(!properties.is_snapshot(), Error::Invalid)?;
+        ensure(self.find(&properties.name).is_none(), Error::NameTaken)?;
+        let source = origin.map(|it| self.catalog.resolve(it)).transpose()?;
+        let reservation = properties.reservation(source.map_or(0, |it| it.tree.chunks));
+        let change = Change::Create {
+            origin: origin.map(|it| it.slot),
+            properties,
+        };
+        let id = DatasetId {
+            slot: self.free_slot(0)?,
+            created: self.log.end.lsn,
+        };
+        self.change_one(id.slot, change, reservation).map(|()| id)
+    }
+
+    /// Renames or grows a dataset, or changes its reservation or metadata.
+    ///
+    /// # Errors
+    /// As [`Self::create`].
+    pub fn update(&mut self, id: DatasetId, properties: Properties) -> Result<()> {
+        let old = self.catalog.resolve(id)?;
+        ensure(
+            self.find(&properties.name).is_none_or(|it| it.id == id),
+            Error::NameTaken,
+        )?;
+        let [before, after] =
+            [&old.properties, &properties].map(|it| it.reservation(old.tree.chunks));
+        self.change_one(
+            id.slot,
+            Change::Update(properties),
+            after.saturating_sub(before),
+        )
+    }
+
+    /// Deletes a dataset, but not its snapshots or clones. Its space returns in the background.
+    ///
+    /// # Errors
+    /// `Busy`, `NotFound`, or the pool's failure.
+    pub fn delete(&mut self, id: DatasetId) -> Result<()> {
+        self.catalog.resolve(id)?;
+        self.change_one(id.slot, Change::Delete, 0)?;
+        self.apply(self.end());
+        Ok(())
+    }
+
+    /// Takes snapshots of 1 to [`MAX_GROUP`] volumes at one instant. No write waits for that.
+    ///
+    /// # Errors
+    /// As [`Self::create`], but never `Full`.
+    pub fn snapshot(&mut self, snapshots: &[Snapshot]) -> Result<()> {
+        self.check_snapshots(snapshots.iter())?;
+        self.free_slot(snapshots.len() - 1)?;
+        self.admit(Operation::Change, snapshots.len())?;
+        for snapshot in snapshots {
+            self.push_creation(snapshot_of(&self.catalog[snapshot.volume.slot], snapshot));
+        }
+        self.end_changes();
+        Ok(())
+    }
+
+    /// Rolls 1 to [`MAX_GROUP`] volumes back at one instant. Each keeps its name and kind, and gets a new handle.
+    ///
+    /// # Errors
+    /// As [`Self::create`], but never `Full`: a rollback is how people recover, so it may overcommit reservations.
+    pub fn rollback(&mut self, rollbacks: &[Rollback]) -> Result<()> {
+        self.check_snapshots(rollbacks.iter().map(|it| &it.keep))?;
+        for rollback in rollbacks {
+            ensure(
+                self.catalog
+                    .resolve(rollback.target)?
+                    .properties
+                    .is_snapshot(),
+                Error::Invalid,
+            )?;
+        }
+        self.free_slot(2 * rollbacks.len() - 1)?;
+        self.admit(Operation::Change, 3 * rollbacks.len())?;
+        for Rollback { keep, target } in rollbacks {
+            let volume = &self.catalog[keep.volume.slot];
+            let Properties { name, kind, .. } = volume.properties.clone();
+            let properties = Properties {
+                name,
+                kind,
+                ..self.catalog[target.slot].properties.clone()
+            };
+            self.push_creation(snapshot_of(volume, keep));
+            self.push_change(keep.volume.slot, Change::Delete);
+            self.push_creation(Change::Create {
+                origin: Some(target.slot),
+                properties,
+            });
+        }
+        self.end_changes();
+        Ok(())
+    }
+
+    fn check_snapshots<'a>(
+        &self,
+        all: impl ExactSizeIterator<Item = &'a Snapshot> + Clone,
+    ) -> Result<()> {
+        ensure((1..=MAX_GROUP).contains(&all.len()), Error::Invalid)?;
+        for (at, Snapshot { volume, name }) in all.clone().enumerate() {
+            let earlier = || all.clone().take(at);
+            let is_volume = !self.catalog.resolve(*volume)?.properties.is_snapshot();
+            ensure(
+                is_volume && !name.is_empty() && earlier().all(|it| it.volume != *volume),
+                Error::Invalid,
+            )?;
+            ensure(
+                self.find(name).is_none() && earlier().all(|it| it.name != *name),
+                Error::NameTaken,
+            )?;
+        }
+        Ok(())
+    }
+
+    /// The free slot that follows `skipped` others.
+    fn free_slot(&mut self, skipped: usize) -> Result<u16> {
+        self.failure.map_or(Ok(()), Err)?;
+        let free = (0..)
+            .zip(&self.catalog.slots)
+            .filter(|it| it.1.is_none())
+            .nth(skipped);
+        match free {
+            Some((slot, _)) => Ok(slot),
+            None if self.can_reap || self.log.changes().any(|it| matches!(it, Change::Delete)) => {
+                Err(self.refuse(Error::Busy))
+            }
+            None => Err(Error::TooManyDatasets),
+        }
+    }
+
+    fn change_one(&mut self, slot: u16, change: Change, reservation: u64) -> Result<()> {
+        self.catalog.check(slot, &change)?;
+        self.admit(Operation::Change, 1)?;
+        if !self.can_grow(reservation) {
+            return Err(self.refuse(Error::Full));
+        }
+        self.push_change(slot, change);
+        self.end_changes();
+        Ok(())
+    }
+
+    fn push_creation(&mut self, change: Change) {
+        let slot = self.free_slot(0).expect("the slots were counted");
+        self.push_change(slot, change);
+    }
+
+    pub(super) fn push_change(&mut self, slot: u16, change: Change) {
+        self.catalog.apply(slot, &change, self.log.end.lsn);
+        self.log.push_change(slot, change);
+    }
+
+    fn end_changes(&mut self) {
+        self.log.end_operation();
+        self.count_reservations();
+    }
+}

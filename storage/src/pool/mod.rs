@@ -1,0 +1,195 @@
+//! The open pool: its state, its background work, and the stages of its log.
+
+mod admission;
+mod audit;
+mod datasets;
+mod open;
+mod read;
+mod replay;
+mod walks;
+mod write;
+
+pub use admission::Usage;
+pub use audit::Audit;
+pub use datasets::{DatasetInfo, MAX_GROUP, Rollback, Snapshot};
+pub use read::{Extent, Read};
+pub use walks::{Changed, Reclaimable};
+pub use write::Write;
+
+use crate::catalog::Catalog;
+use crate::checkpoint::{Checkpoint, Outcome};
+use crate::error::Error;
+use crate::io::{DiskError, Purpose, Queue, Tag};
+use crate::journal::Journal;
+use crate::log::Log;
+use crate::record::Lsn;
+use crate::store::Store;
+
+/// The steps of one [`Pool::poll`]. A step handles about one record, node or table page.
+const POLL_STEPS: usize = 16;
+
+/// What has gone wrong since a pool was opened.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Health {
+    /// Why the pool has become read-only.
+    pub failure: Option<Error>,
+    /// The copies of metadata that were restored from the other copy. A power cut alone can cause some.
+    pub repaired: u64,
+    /// How often a node was found damaged in both copies.
+    pub damaged_nodes: u64,
+    /// True if opening dropped a sync as torn.
+    pub dropped_sync: bool,
+}
+
+/// The volumes and snapshots on one disk.
+pub struct Pool {
+    store: Store,
+    log: Log,
+    journal: Journal,
+    checkpoint: Checkpoint,
+    /// The datasets as of the log's end, with the trees as of its start.
+    catalog: Catalog,
+    /// The log is to be applied up to this LSN.
+    wanted_applied: u64,
+    /// True if a deletion that has been applied can free more space.
+    can_reap: bool,
+    /// The chunks that the committed trees own.
+    used_chunks: u32,
+    reserved_chunks: u64,
+    failure: Option<Error>,
+    dropped_sync: bool,
+}
+
+impl Pool {
+    /// Does a bounded amount of background work. Call it after any other call, and again while it returns true.
+    pub fn poll(&mut self, io: &mut dyn Queue) -> bool {
+        (0..POLL_STEPS).take_while(|_| self.step(io)).count() > 0
+    }
+
+    fn step(&mut self, io: &mut dyn Queue) -> bool {
+        if self.failure.is_some() {
+            return false;
+        }
+        let visible = self.log.visible.lsn;
+        if self.checkpoint.is_idle()
+            && (self.can_reap || visible > self.log.start.lsn && self.needs_checkpoint())
+        {
+            self.seal(Lsn(visible));
+            self.checkpoint.start(visible);
+        }
+        if self.journal.step(io, &self.store.layout, &self.log) {
+            return true;
+        }
+        match self
+            .checkpoint
+            .step(io, &mut self.store, &mut self.log, &self.journal)
+        {
+            Ok(Outcome::Continued) => {}
+            Ok(Outcome::Committed) => self.adopt_trees(),
+            Err(Error::Busy) => return false,
+            Err(error) => self.failure = Some(error),
+        }
+        true
+    }
+
+    /// Switches to the checkpoint's trees, and forgets the datasets that it has removed.
+    fn adopt_trees(&mut self) {
+        for (live, applied) in self
+            .catalog
+            .slots
+            .iter_mut()
+            .zip(&self.checkpoint.catalog.slots)
+        {
+            match (
+                live.as_mut().filter(|it| it.created < self.log.start.lsn),
+                applied,
+            ) {
+                (Some(live), Some(applied)) => (live.tree, live.origin) = (applied.tree, None),
+                (Some(_), None) => *live = None,
+                (None, _) => {}
+            }
+        }
+        self.can_reap = self.checkpoint.catalog.next_to_reap().is_some();
+        self.used_chunks = self.store.space.owned_chunks;
+        self.count_reservations();
+    }
+
+    /// Takes the completion of a request of the pool's own. A successful read comes with all its bytes.
+    pub fn complete(&mut self, io: &mut dyn Queue, tag: Tag, result: Result<&[u8], DiskError>) {
+        match tag.0 {
+            Purpose::Node(slot) => return self.store.complete(io, slot, result.ok()),
+            Purpose::Move => return self.checkpoint.complete_read(result.ok()),
+            Purpose::Journal => self.journal.requests -= 1,
+            Purpose::Checkpoint => self.store.writes -= 1,
+        }
+        self.failure = self.failure.or(result.err().map(Error::from));
+    }
+
+    /// The LSN of the newest operation.
+    #[must_use]
+    pub fn end(&self) -> Lsn {
+        Lsn(self.log.end.lsn)
+    }
+
+    /// Reads see the operations up to here, so these can be acknowledged.
+    #[must_use]
+    pub fn visible(&self) -> Lsn {
+        Lsn(self.log.visible.lsn)
+    }
+
+    /// The operations up to here survive a power cut.
+    #[must_use]
+    pub fn durable(&self) -> Lsn {
+        Lsn(self.journal.durable.lsn)
+    }
+
+    /// Damage to the data up to here is never mistaken for a torn write.
+    #[must_use]
+    pub fn sealed(&self) -> Lsn {
+        Lsn(self.journal.sealed.lsn)
+    }
+
+    /// The trees, and so the figures of used space, include the operations up to here.
+    #[must_use]
+    pub fn applied(&self) -> Lsn {
+        Lsn(self.log.start.lsn)
+    }
+
+    /// Lets [`Self::durable`] advance to `lsn`. That takes one flush if `lsn` is visible.
+    pub fn sync(&mut self, lsn: Lsn) {
+        self.journal.wanted_durable = self.journal.wanted_durable.max(lsn.0);
+    }
+
+    /// Lets [`Self::sealed`] advance to `lsn`.
+    pub fn seal(&mut self, lsn: Lsn) {
+        self.journal.wanted_sealed = self.journal.wanted_sealed.max(lsn.0);
+    }
+
+    /// Lets [`Self::applied`] advance to `lsn`.
+    pub fn apply(&mut self, lsn: Lsn) {
+        self.wanted_applied = self.wanted_applied.max(lsn.0);
+    }
+
+    /// What has gone wrong. After a failure no operation becomes durable any more.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        Health {
+            failure: self.failure,
+            repaired: self.store.repaired,
+            damaged_nodes: self.store.damaged_nodes,
+            dropped_sync: self.dropped_sync,
+        }
+    }
+
+    /// The RAM that the pool occupies, which depends on its geometry alone.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        size_of::<Self>()
+            + self.store.space.memory_bytes()
+            + self.store.cache.memory_bytes()
+            + self.log.memory_bytes()
+            + self.journal.memory_bytes()
+            + self.checkpoint.memory_bytes()
+            + self.catalog.memory_bytes()
+    }
+}

@@ -1,0 +1,135 @@
+//! Finds a dataset's blocks: in the log, or else in its tree.
+
+use core::ops::Range;
+
+use super::Pool;
+use crate::catalog::DatasetId;
+use crate::error::{Error, Result, ensure};
+use crate::io::Queue;
+use crate::layout::{CHUNK_BLOCKS, PerBlock, offset_of};
+use crate::node::{Entry, Pointer};
+use crate::pins::Pin;
+use crate::record::Record;
+
+/// The start of a range that is to be read.
+#[derive(Debug)]
+#[must_use]
+pub enum Extent {
+    /// So many blocks are zeros.
+    Zeros(u32),
+    /// So many blocks are lost.
+    Lost(u32),
+    /// Some blocks are on the disk.
+    Data(Read),
+}
+
+/// Where the caller is to read data. Checkpoints leave it alone until this is passed to [`Pool::finish_read`].
+#[derive(Debug)]
+#[must_use]
+pub struct Read {
+    address: u32,
+    checksums: PerBlock<u32>,
+    count: usize,
+    pin: Pin,
+}
+
+impl Read {
+    /// The byte offset in the pool.
+    #[must_use]
+    pub fn offset(&self) -> u64 {
+        offset_of(self.address)
+    }
+
+    /// One for each block. A block that does not match is damaged, and may hold another volume's data.
+    #[must_use]
+    pub fn checksums(&self) -> &[u32] {
+        &self.checksums[..self.count]
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Location {
+    Zeros,
+    Lost,
+    Disk(u32),
+}
+
+impl Pool {
+    /// Locates the first of `blocks`, and those after it in the same chunk that can be read with it.
+    ///
+    /// # Errors
+    /// `Busy`, `NotFound`, or `Invalid` for a range outside the dataset.
+    pub fn begin_read(
+        &mut self,
+        io: &mut dyn Queue,
+        id: DatasetId,
+        blocks: Range<u32>,
+    ) -> Result<Extent> {
+        let dataset = self.catalog.resolve(id)?;
+        ensure(
+            !blocks.is_empty() && blocks.end <= dataset.properties.blocks,
+            Error::Invalid,
+        )?;
+        ensure(dataset.created < self.log.visible.lsn, Error::Busy)?;
+        let skipped = (blocks.start % CHUNK_BLOCKS) as usize;
+        let wanted = blocks.len().min(CHUNK_BLOCKS as usize - skipped);
+        let logged = &mut PerBlock::default()[..wanted];
+        let root = self.search_log(id.slot, blocks.start, logged);
+        let entry = match logged.contains(&None) {
+            true => self.store.entry(io, root, blocks.start / CHUNK_BLOCKS)?,
+            false => Entry::default(),
+        };
+        let mut checksums = PerBlock::default();
+        let mut locate = |at: usize| {
+            let (record, block) = (logged[at].map(|lsn| self.log.record(lsn)), skipped + at);
+            checksums[at] = record.map_or(entry.checksums[block], |it| it.checksum);
+            match record {
+                Some(record) if record.has(Record::LOST) => Location::Lost,
+                Some(record) if record.is_write() => Location::Disk(record.address),
+                None if entry.lost & 1 << block != 0 => Location::Lost,
+                None if entry.present & 1 << block != 0 => {
+                    Location::Disk(entry.chunk * CHUNK_BLOCKS + block as u32)
+                }
+                _ => Location::Zeros,
+            }
+        };
+        let first = locate(0);
+        let continues = |at: &usize| match first {
+            Location::Disk(address) => locate(*at) == Location::Disk(address + *at as u32),
+            _ => locate(*at) == first,
+        };
+        let count = 1 + (1..wanted).take_while(continues).count();
+        Ok(match first {
+            Location::Zeros => Extent::Zeros(count as u32),
+            Location::Lost => Extent::Lost(count as u32),
+            Location::Disk(address) => Extent::Data(Read {
+                address,
+                checksums,
+                count,
+                pin: self.store.pins.pin(),
+            }),
+        })
+    }
+
+    /// Reports that the disk has completed a read, successfully or not.
+    pub fn finish_read(&mut self, read: Read) {
+        self.store.pins.unpin(read.pin);
+    }
+
+    /// Finds the newest record of each block from `first` on, and returns the tree that has the other blocks. A dataset
+    /// whose creation is still in the log has no tree yet: it continues its origin as that was then.
+    fn search_log(&self, mut slot: u16, first: u32, newest: &mut [Option<u64>]) -> Pointer {
+        let mut limit = self.log.visible.lsn;
+        loop {
+            for (block, newest) in (first..).zip(&mut *newest) {
+                *newest = newest.or_else(|| self.log.last_write(slot, block, limit));
+            }
+            self.log.overlay_discards(slot, first, limit, newest);
+            let dataset = &self.catalog[slot];
+            match dataset.origin {
+                Some(origin) => (slot, limit) = (origin, dataset.created),
+                None => return dataset.tree.root,
+            }
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Rebuilds the log from the journal. A sync counts as a whole or not at all.
+
+use alloc::vec;
+use alloc::vec::Vec;
+
+use super::Pool;
+use crate::catalog::Change;
+use crate::codec::Reader;
+use crate::error::{Error, Result, ensure};
+use crate::io::Device;
+use crate::journal::{HEADER_BYTES, Header, MAX_UNSYNCED, RUN_SECTORS, SECTOR_RECORDS};
+use crate::layout::{BLOCK_BYTES, CHUNK_BLOCKS, SECTOR_BYTES, offset_of};
+use crate::log::{MAX_CHANGES, MAX_DISCARDS, Mark};
+use crate::record::{Operation, Record};
+
+/// How far the journal is searched past its last complete sync: further than a sync can be long.
+const LOOKAHEAD_SECTORS: u64 = 1024;
+const _: () = assert!(LOOKAHEAD_SECTORS > MAX_UNSYNCED / SECTOR_RECORDS + MAX_CHANGES as u64 + 1);
+
+/// Reads up to 64 sectors, one by one if they fail together. Returns a bit for each unreadable one, which is zeroed.
+pub fn read_salvaging(device: &mut dyn Device, offset: u64, buffer: &mut [u8]) -> u64 {
+    let mut unreadable = 0;
+    if device.read(offset, buffer).is_err() {
+        for (at, sector) in buffer.chunks_mut(SECTOR_BYTES).enumerate() {
+            if device
+                .read(offset + (at * SECTOR_BYTES) as u64, sector)
+                .is_err()
+            {
+                sector.fill(0);
+                unreadable |= 1 << at;
+            }
+        }
+    }
+    unreadable
+}
+
+/// The writes that opening puts off until it has succeeded.
+#[derive(Default)]
+pub struct Repairs {
+    restores: Vec<(u64, Vec<u8>)>,
+    /// Sectors past the journal's end that could be taken for a part of its next sync.
+    erasures: Vec<u64>,
+}
+
+impl Repairs {
+    pub fn restore(&mut self, offset: u64, good: &[u8]) {
+        self.restores.push((offset, good.into()));
+    }
+
+    /// Returns the number of restored copies.
+    pub fn carry_out(self, device: &mut dyn Device) -> Result<u64> {
+        // After a restart without a power cut, what has been read may be in the disk's cache only.
+        device.flush()?;
+        for (offset, bytes) in &self.restores {
+            device.write(*offset, bytes)?;
+        }
+        for offset in self.erasures {
+            device.write(offset, &[0; SECTOR_BYTES])?;
+        }
+        device.flush()?;
+        Ok(self.restores.len() as u64)
+    }
+}
+
+/// What has been read of one sync.
+#[derive(Default)]
+struct Sync {
+    first: u64,
+    /// The sector that continues it, and the checksum which that one must name.
+    next: u64,
+    previous: u32,
+    is_complete: bool,
+    is_sealed: bool,
+    records: Vec<Record>,
+    changes: Vec<Change>,
+    /// Its restores apply if it counts, and its erasures if it does not.
+    repairs: Repairs,
+}
+
+impl Sync {
+    fn at(first: u64) -> Self {
+        Self {
+            first,
+            next: first,
+            ..Self::default()
+        }
+    }
+
+    fn extend(&mut self, header: &Header, sector: &[u8]) -> Result<()> {
+        let mut from = Reader(&sector[HEADER_BYTES..]);
+        for _ in 0..header.records {
+            let (record, change) = Record::decode(&mut from).ok_or(Error::Damaged)?;
+            self.records.push(record);
+            self.changes.extend(change);
+        }
+        (self.next, self.previous) = (self.next + 1, header.checksum);
+        (self.is_complete, self.is_sealed) = (header.ends_sync(), header.is_sealed());
+        ensure(
+            self.records.len() as u64 <= MAX_UNSYNCED && self.changes.len() <= MAX_CHANGES,
+            Error::Damaged,
+        )
+    }
+}
+
+impl Pool {
+    pub(super) fn replay(
+        &mut self,
+        device: &mut dyn Device,
+        id: u64,
+        repairs: &mut Repairs,
+    ) -> Result<()> {
+        let layout = self.store.layout.clone();
+        let start = self.log.start.sector;
+        let mut runs = [(); 2].map(|()| vec![0; RUN_SECTORS as usize * SECTOR_BYTES]);
+        let mut unreadable = [0; 2];
+        // The last complete sync, while nothing has been seen of the one after it.
+        let mut unproven: Option<Sync> = None;
+        let mut current = Sync::at(start);
+        for sequence in start..start + u64::from(layout.geometry.journal_sectors) {
+            if sequence >= current.first + LOOKAHEAD_SECTORS {
+                break;
+            }
+            let at = sequence % RUN_SECTORS;
+            if sequence == start || at == 0 {
+                let copies = layout.journal_sector(sequence - at);
+                unreadable =
+                    [0, 1].map(|copy| read_salvaging(device, copies[copy], &mut runs[copy]));
+            }
+            let copies = layout.journal_sector(sequence);
+            let sectors = runs
+                .each_ref()
+                .map(|run| &run[at as usize * SECTOR_BYTES..][..SECTOR_BYTES]);
+            for copy in [0, 1] {
+                let header = Header::decode(sectors[copy], id, sequence, self.store.checksum);
+                if header.is_some() || unreadable[copy] & 1 << at != 0 {
+                    current.repairs.erasures.push(copies[copy]);
+                }
+                let Some(header) = header.filter(|it| it.sync >= current.first) else {
+                    continue;
+                };
+                // A later sync proves that this one was complete once.
+                ensure(header.sync == current.first, Error::Damaged)?;
+                self.dropped_sync = true;
+                if let Some(proven) = unproven.take() {
+                    self.restore_sync(proven, repairs)?;
+                }
+                if (sequence, header.previous) == (current.next, current.previous) {
+                    current.extend(&header, sectors[copy])?;
+                    if sectors[0] != sectors[1] {
+                        current.repairs.restore(copies[1 - copy], sectors[copy]);
+                    }
+                }
+            }
+            if current.is_complete {
+                self.dropped_sync = false;
+                unproven = Some(core::mem::replace(&mut current, Sync::at(sequence + 1)));
+            }
+        }
+        repairs.erasures = current.repairs.erasures;
+        match unproven {
+            Some(last) if last.is_sealed || self.has_data(device, &last.records) => {
+                self.restore_sync(last, repairs)?
+            }
+            Some(torn) => {
+                self.dropped_sync = true;
+                repairs.erasures.extend(torn.repairs.erasures);
+            }
+            None => {}
+        }
+        // What has been recovered may be read, so it must not be dropped by the next recovery.
+        self.seal(self.end());
+        Ok(())
+    }
+
+    fn has_data(&self, device: &mut dyn Device, records: &[Record]) -> bool {
+        let mut block = vec![0; BLOCK_BYTES];
+        records
+            .iter()
+            .filter(|it| it.is_write() && !it.has(Record::LOST))
+            .all(|record| {
+                record.address / CHUNK_BLOCKS < self.store.layout.data.end
+                    && read_salvaging(device, offset_of(record.address), &mut block) == 0
+                    && (self.store.checksum)(&block) == record.checksum
+            })
+    }
+
+    fn restore_sync(&mut self, sync: Sync, repairs: &mut Repairs) -> Result<()> {
+        let mut changes = sync.changes.into_iter();
+        for record in sync.records {
+            let change = (record.operation == Operation::Change)
+                .then(|| changes.next())
+                .flatten();
+            self.restore_record(record, change)
+                .map_err(|_| Error::Damaged)?;
+        }
+        self.log.end_operation();
+        self.journal.synced(
+            Mark {
+                sector: sync.next,
+                ..self.log.end
+            },
+            sync.is_sealed,
+        );
+        repairs.restores.extend(sync.repairs.restores);
+        Ok(())
+    }
+
+    /// Appends a record after checking all that the rest of the pool takes for granted.
+    fn restore_record(&mut self, record: Record, change: Option<Change>) -> Result<()> {
+        let (log, layout) = (&self.log, &self.store.layout);
+        ensure(
+            log.end.lsn - log.start.lsn < layout.geometry.log_blocks.into(),
+            Error::Damaged,
+        )?;
+        if let Some(change) = change {
+            ensure(log.changes().len() < MAX_CHANGES, Error::Damaged)?;
+            self.catalog.check(record.slot, &change)?;
+            self.push_change(record.slot, change);
+            return Ok(());
+        }
+        self.check_writable(record.slot, record.blocks())?;
+        let chunk = record.address / CHUNK_BLOCKS;
+        let is_valid = match record.operation {
+            Operation::Staged => record.address == layout.staging_from(log.end.staged).start,
+            Operation::Direct if record.has(Record::FIRST) => self.store.space.take(chunk).is_ok(),
+            Operation::Direct => layout.data.contains(&chunk),
+            _ => log.discards() < MAX_DISCARDS,
+        };
+        ensure(is_valid, Error::Damaged).map(|()| self.push(record))
+    }
+}

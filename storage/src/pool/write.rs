@@ -1,0 +1,158 @@
+//! Writes and discards.
+
+use core::ops::Range;
+
+use super::Pool;
+use super::admission::GROWTH_CHUNKS;
+use crate::catalog::{Change, DatasetId, Kind};
+use crate::error::{Error, Result, ensure};
+use crate::io::{DiskError, Queue};
+use crate::layout::{CHUNK_BLOCKS, offset_of};
+use crate::record::{Lsn, Operation, Record};
+
+/// Where the caller is to write data. All later operations wait until it is passed to [`Pool::finish_write`].
+#[derive(Debug)]
+#[must_use]
+pub struct Write {
+    address: u32,
+    records: Range<u64>,
+}
+
+impl Write {
+    /// The byte offset in the pool. Consecutive small writes get adjacent offsets, so they can share a disk command.
+    #[must_use]
+    pub fn offset(&self) -> u64 {
+        offset_of(self.address)
+    }
+
+    /// How many of the offered blocks were accepted: at least one, and none past the end of a chunk.
+    #[must_use]
+    pub fn blocks(&self) -> u32 {
+        (self.records.end - self.records.start) as u32
+    }
+}
+
+impl Pool {
+    /// Starts to write blocks with these `checksums`, from `block` on. The data must not change until it is written.
+    /// `position` is the write's place in the caller's stream; see [`Self::next_change`].
+    ///
+    /// # Errors
+    /// `Busy`, `Full`, `NotFound`, the pool's failure, or `Invalid` for a snapshot or a range outside the volume.
+    pub fn begin_write(
+        &mut self,
+        io: &mut dyn Queue,
+        volume: DatasetId,
+        block: u32,
+        checksums: &[u32],
+        position: u64,
+    ) -> Result<Write> {
+        self.catalog.resolve(volume)?;
+        let offered = u32::try_from(checksums.len()).unwrap_or(u32::MAX);
+        self.check_writable(volume.slot, block..block.saturating_add(offered))?;
+        let staging = self.store.layout.staging_from(self.log.end.staged);
+        let (operation, count) = match offered.min(CHUNK_BLOCKS - block % CHUNK_BLOCKS) {
+            CHUNK_BLOCKS => (Operation::Direct, CHUNK_BLOCKS as usize),
+            count => (Operation::Staged, staging.len().min(count as usize)),
+        };
+        self.admit(operation, count)?;
+        let mut flags = Record::FIRST | self.admit_growth(io, volume.slot, block / CHUNK_BLOCKS)?;
+        let address = match operation {
+            Operation::Direct => self.store.space.allocate()? * CHUNK_BLOCKS,
+            _ => staging.start,
+        };
+        let first = self.log.end.lsn;
+        for (at, &checksum) in (0..).zip(&checksums[..count]) {
+            self.push(Record {
+                operation,
+                flags: core::mem::take(&mut flags),
+                slot: volume.slot,
+                block: block + at,
+                address: address + at,
+                checksum,
+                position,
+            });
+        }
+        self.log.end_write();
+        Ok(Write {
+            address,
+            records: first..self.log.end.lsn,
+        })
+    }
+
+    /// Reports that the disk has completed a write. If it failed, its blocks read as lost. The write takes effect when
+    /// [`Self::visible`] reaches the returned LSN.
+    pub fn finish_write(
+        &mut self,
+        write: Write,
+        result: core::result::Result<(), DiskError>,
+    ) -> Lsn {
+        let end = write.records.end;
+        if result.is_err() {
+            self.log.mark_lost(write.records);
+        }
+        self.log.written(end);
+        Lsn(end)
+    }
+
+    /// Lets `blocks` read as zeros once the returned LSN is visible. The next checkpoint frees their space.
+    ///
+    /// # Errors
+    /// As [`Self::begin_write`], but it needs no unreserved space.
+    pub fn discard(&mut self, volume: DatasetId, blocks: Range<u32>, position: u64) -> Result<Lsn> {
+        self.catalog.resolve(volume)?;
+        self.check_writable(volume.slot, blocks.clone())?;
+        self.admit(Operation::Discard, 1)?;
+        self.push(Record {
+            operation: Operation::Discard,
+            flags: Record::FIRST,
+            slot: volume.slot,
+            block: blocks.start,
+            address: blocks.end - blocks.start,
+            checksum: 0,
+            position,
+        });
+        self.log.end_operation();
+        Ok(self.end())
+    }
+
+    pub(super) fn check_writable(&self, slot: u16, blocks: Range<u32>) -> Result<()> {
+        let volume = &self.catalog.existing(slot)?.properties;
+        ensure(
+            !volume.is_snapshot() && !blocks.is_empty() && blocks.end <= volume.blocks,
+            Error::Invalid,
+        )
+    }
+
+    pub(super) fn push(&mut self, record: Record) {
+        let volume = &mut self.catalog[record.slot];
+        volume.position = volume.position.max(record.position);
+        self.log.push(record);
+    }
+
+    /// Returns [`Record::GROWS`] if a write to chunk `index` is charged as growth. While there is space every write
+    /// is, so that none has to wait for its tree.
+    fn admit_growth(&mut self, io: &mut dyn Queue, slot: u16, index: u32) -> Result<u8> {
+        if self.can_grow(GROWTH_CHUNKS) {
+            return Ok(Record::GROWS);
+        }
+        let volume = &self.catalog[slot];
+        let is_snapshot =
+            |it: &Change| matches!(it, Change::Create { origin, .. } if *origin == Some(slot));
+        // The committed tree does not show the sharing that a snapshot or clone in the log brings.
+        if volume.origin.is_none() && !self.log.changes().any(is_snapshot) {
+            let is_reserved = volume.properties.kind == Kind::Reserved;
+            if is_reserved && volume.tree.parent.is_none() {
+                return Ok(0);
+            }
+            let entry = self.store.entry(io, volume.tree.root, index)?;
+            let has_space = match entry.chunk {
+                0 => is_reserved,
+                _ => entry.born > self.catalog.shared_until(slot, index),
+            };
+            if has_space {
+                return Ok(0);
+            }
+        }
+        Err(self.refuse(Error::Full))
+    }
+}

@@ -1,0 +1,316 @@
+//! Runs a pool as a board would. Requests reach the disk in random order, between the pool's steps.
+
+use std::ops::Range;
+
+use fastrand::Rng;
+use storage::*;
+
+use crate::disk::{BLOCK, Disk};
+
+/// A block is one value, repeated. `None` is a block that cannot be read.
+pub type Value = Option<u32>;
+
+pub const SMALL: Geometry = Geometry {
+    bytes: 48 << 20,
+    log_blocks: 128,
+    journal_sectors: 128,
+    datasets: 36,
+};
+
+/// Much quicker than a CRC without its instructions.
+pub fn checksum(bytes: &[u8]) -> u32 {
+    let (words, rest) = bytes.as_chunks();
+    let mut sum = 1u64;
+    let mut mix = |word: u64| {
+        sum = (sum ^ word)
+            .wrapping_mul(0x9e37_79b9_7f4a_7c15)
+            .rotate_left(32)
+    };
+    words.iter().for_each(|it| mix(u64::from_le_bytes(*it)));
+    rest.iter().chain(&[0]).for_each(|it| mix((*it).into()));
+    sum as u32
+}
+
+pub fn block_of(value: u32) -> Vec<u8> {
+    value.to_le_bytes().repeat(BLOCK_BYTES / 4)
+}
+
+pub fn properties(name: &str, kind: Kind, blocks: u32) -> Properties {
+    Properties {
+        name: name.try_into().unwrap(),
+        kind,
+        blocks,
+        metadata: [0; METADATA_BYTES],
+    }
+}
+
+enum Request {
+    Read(Tag, u64, usize),
+    Write(Tag, u64, Vec<u8>),
+    Flush(Tag, u64),
+    GuestWrite(Write, Vec<u8>),
+}
+
+pub struct Io {
+    pub disk: Disk,
+    requests: Vec<Request>,
+}
+
+impl Io {
+    fn submit(&mut self, request: Request, bytes: usize) {
+        let own = self
+            .requests
+            .iter()
+            .filter(|it| !matches!(it, Request::GuestWrite(..)));
+        assert!(own.count() < MAX_REQUESTS && bytes <= CHUNK_BYTES);
+        self.requests.push(request);
+    }
+}
+
+impl Queue for Io {
+    fn read(&mut self, tag: Tag, offset: u64, bytes: usize) {
+        self.submit(Request::Read(tag, offset, bytes), bytes);
+    }
+
+    fn write(&mut self, tag: Tag, offset: u64, data: &[u8]) {
+        self.submit(Request::Write(tag, offset, data.into()), data.len());
+    }
+
+    fn flush(&mut self, tag: Tag) {
+        self.submit(Request::Flush(tag, self.disk.counts.written), 0);
+    }
+}
+
+pub struct Host {
+    pub pool: Pool,
+    pub io: Io,
+    pub rng: Rng,
+    /// Reads that reach the disk only when nothing else can happen, with what they must return.
+    pub slow_reads: Vec<(Read, Vec<Value>)>,
+    /// If set, collects what a power cut leaves after each write and flush, with the LSN that must survive it.
+    pub cuts: Option<Vec<(Disk, Lsn)>>,
+}
+
+impl Host {
+    pub fn new(geometry: Geometry, seed: u64, has_cache: bool) -> Self {
+        let mut disk = Disk::new(geometry.bytes, has_cache);
+        Pool::format(&mut disk, geometry, seed, checksum).unwrap();
+        Self::open(disk, seed, checksum).unwrap()
+    }
+
+    pub fn open(mut disk: Disk, seed: u64, checksum: Checksum) -> Result<Self> {
+        Ok(Self {
+            pool: Pool::open(&mut disk, checksum)?,
+            io: Io {
+                disk,
+                requests: Vec::new(),
+            },
+            rng: Rng::with_seed(seed),
+            slow_reads: Vec::new(),
+            cuts: None,
+        })
+    }
+
+    pub fn power_cut(&mut self) -> Disk {
+        let in_flight = self.io.requests.iter().filter_map(|request| match request {
+            Request::Write(_, offset, data) => Some((*offset, &data[..])),
+            Request::GuestWrite(write, data) => Some((write.offset(), &data[..])),
+            _ => None,
+        });
+        self.io.disk.after_power_cut(in_flight, &mut self.rng)
+    }
+
+    pub fn restart(&mut self) {
+        *self = Self::open(self.power_cut(), self.rng.u64(..), checksum).unwrap();
+    }
+
+    /// Lets one thing happen, and returns false if nothing can.
+    pub fn step(&mut self) -> bool {
+        if (self.io.requests.is_empty() || self.rng.bool()) && self.pool.poll(&mut self.io) {
+            return true;
+        }
+        if self.io.requests.is_empty() {
+            let slow = self.slow_reads.pop();
+            return slow
+                .map(|(read, expected)| assert_eq!(self.finish_read(read), expected))
+                .is_some();
+        }
+        let (pool, io) = (&mut self.pool, &mut self.io);
+        match io.requests.swap_remove(self.rng.usize(..io.requests.len())) {
+            Request::Read(tag, offset, bytes) => {
+                let mut data = vec![0; bytes];
+                let result = io.disk.read(offset, &mut data);
+                pool.complete(io, tag, result.map(|()| &data[..]));
+                return true;
+            }
+            Request::Write(tag, offset, data) => {
+                let result = io.disk.write(offset, &data);
+                pool.complete(io, tag, result.map(|()| &[][..]));
+            }
+            Request::Flush(tag, written) => {
+                let result = io.disk.flush_until(written);
+                pool.complete(io, tag, result.map(|()| &[][..]));
+            }
+            Request::GuestWrite(write, data) => {
+                let result = io.disk.write(write.offset(), &data);
+                pool.finish_write(write, result);
+            }
+        }
+        if let Some(mut cuts) = self.cuts.take() {
+            cuts.push((self.power_cut(), self.pool.durable()));
+            self.cuts = Some(cuts);
+        }
+        true
+    }
+
+    pub fn retry<T>(&mut self, mut call: impl FnMut(&mut Pool, &mut Io) -> Result<T>) -> Result<T> {
+        loop {
+            match call(&mut self.pool, &mut self.io) {
+                Err(Error::Busy) => assert!(self.step(), "the pool is busy for ever"),
+                result => return result,
+            }
+        }
+    }
+
+    pub fn run_until(&mut self, stage: fn(&Pool) -> Lsn) {
+        while stage(&self.pool) < self.pool.end() {
+            assert!(self.step(), "the log is stuck: {:?}", self.pool.health());
+        }
+    }
+
+    pub fn sync(&mut self) {
+        self.run_until(Pool::visible);
+        self.pool.sync(self.pool.end());
+        self.run_until(Pool::durable);
+    }
+
+    pub fn seal(&mut self) {
+        self.pool.seal(self.pool.end());
+        while self.step() {}
+    }
+
+    /// Applies the whole log, and finishes all deletions.
+    pub fn settle(&mut self) {
+        self.pool.apply(self.pool.end());
+        while self.step() {}
+    }
+
+    pub fn audit(&mut self) -> Audit {
+        self.pool.audit(&mut self.io.disk).unwrap()
+    }
+
+    pub fn id(&self, name: &str) -> DatasetId {
+        self.pool.find(name).unwrap().id
+    }
+
+    pub fn create(&mut self, name: &str, kind: Kind, blocks: u32) -> Result<DatasetId> {
+        self.retry(|pool, _| pool.create(properties(name, kind, blocks), None))
+    }
+
+    pub fn snapshot(&mut self, volume: DatasetId, name: &str) -> Result<DatasetId> {
+        self.retry(|pool, _| {
+            pool.snapshot(&[Snapshot {
+                volume,
+                name: name.try_into().unwrap(),
+            }])
+        })?;
+        Ok(self.id(name))
+    }
+
+    /// Submits the first of `values`, and returns how many. The first value is also the write's position.
+    pub fn start_write(&mut self, volume: DatasetId, block: u32, values: &[u32]) -> Result<u32> {
+        let blocks: Vec<_> = values.iter().map(|it| block_of(*it)).collect();
+        let checksums: Vec<_> = blocks.iter().map(|it| checksum(it)).collect();
+        let write = self
+            .retry(|pool, io| pool.begin_write(io, volume, block, &checksums, values[0].into()))?;
+        let count = write.blocks();
+        self.io.requests.push(Request::GuestWrite(
+            write,
+            blocks[..count as usize].concat(),
+        ));
+        Ok(count)
+    }
+
+    pub fn fill(&mut self, volume: DatasetId, mut blocks: Range<u32>, value: u32) -> Result<()> {
+        while !blocks.is_empty() {
+            blocks.start +=
+                self.start_write(volume, blocks.start, &[value; 16][..blocks.len().min(16)])?;
+            self.run_until(Pool::visible);
+        }
+        Ok(())
+    }
+
+    /// Writes zeros as data. Only the count reaches the disk, which is right as long as it has no other data.
+    pub fn count_write(&mut self, volume: DatasetId, block: u32, checksums: &[u32]) {
+        let write = self
+            .retry(|pool, io| pool.begin_write(io, volume, block, checksums, 1))
+            .unwrap();
+        assert_eq!(write.blocks() as usize, checksums.len());
+        self.io.disk.counts.written += u64::from(write.blocks()) * BLOCK;
+        self.pool.finish_write(write, Ok(()));
+        self.step();
+    }
+
+    pub fn finish_read(&mut self, read: Read) -> Vec<Value> {
+        let mut data = [0; BLOCK_BYTES];
+        let value = |(offset, sum): (u64, &u32)| {
+            self.io.disk.read(offset, &mut data).ok()?;
+            (checksum(&data) == *sum).then(|| u32::from_le_bytes(*data.first_chunk().unwrap()))
+        };
+        let values = (read.offset()..)
+            .step_by(BLOCK_BYTES)
+            .zip(read.checksums())
+            .map(value)
+            .collect();
+        self.pool.finish_read(read);
+        values
+    }
+
+    pub fn read(&mut self, id: DatasetId, blocks: Range<u32>) -> Vec<Value> {
+        let mut values = Vec::new();
+        while values.len() < blocks.len() {
+            let rest = blocks.start + values.len() as u32..blocks.end;
+            values.extend(
+                match self
+                    .retry(|pool, io| pool.begin_read(io, id, rest.clone()))
+                    .unwrap()
+                {
+                    Extent::Zeros(count) => vec![Some(0); count as usize],
+                    Extent::Lost(count) => vec![None; count as usize],
+                    Extent::Data(read) => self.finish_read(read),
+                },
+            );
+        }
+        values
+    }
+
+    /// What has changed in a dataset from a position on.
+    pub fn changes(&mut self, name: &str, since: u64) -> Vec<Changed> {
+        let (id, size) = (
+            self.id(name),
+            self.pool.find(name).unwrap().properties.blocks,
+        );
+        let (mut block, mut changes) = (0, Vec::new());
+        while block < size {
+            let change = self
+                .retry(|pool, io| pool.next_change(io, id, block, since))
+                .unwrap();
+            let (Changed::No(blocks) | Changed::ToZeros(blocks) | Changed::ToData(blocks)) =
+                &change;
+            block = blocks.end;
+            changes.extend(Some(change).filter(|it| !matches!(it, Changed::No(_))));
+        }
+        changes
+    }
+
+    pub fn reclaimable(&mut self, id: DatasetId) -> Result<u64> {
+        let mut count = Reclaimable::default();
+        loop {
+            if let Some(bytes) =
+                self.retry(|pool, io| pool.count_reclaimable(io, id, &mut count))?
+            {
+                return Ok(bytes);
+            }
+        }
+    }
+}

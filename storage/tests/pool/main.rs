@@ -1,0 +1,17 @@
+//! The pool on a simulated disk, against a map as its model.
+
+mod costs;
+mod damage;
+mod disk;
+mod histories;
+mod host;
+mod hostile;
+mod model;
+mod operations;
+
+/// The seeds of a test: `usual` many, or twenty times that in a long run.
+fn seeds(usual: u64) -> impl Iterator<Item = u64> {
+    let first = std::env::var("HEARTH_SEED").map_or(1, |it| it.parse().expect("a number"));
+    let factor = std::env::var("HEARTH_LONG").map_or(1, |_| 20);
+    (first..first + usual * factor).inspect(|seed| println!("seed {seed}"))
+}
