@@ -1,4 +1,4 @@
-//! A set-associative cache of tree nodes. Stored nodes never change, so nothing here is ever dirty or invalidated.
+//! A set-associative cache of tree nodes. Stored nodes never change, so nothing here is ever dirty.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -75,6 +75,17 @@ impl Cache {
         self.clock += 1;
         self.slots[at].last_use = self.clock;
         Some(at)
+    }
+
+    /// Lets the nodes that could not be read be tried again.
+    pub fn forget_damaged(&mut self) {
+        for slot in self
+            .slots
+            .iter_mut()
+            .filter(|it| it.state == State::Damaged)
+        {
+            *slot = Slot::default();
+        }
     }
 
     /// Gives a node the least recently used slot of its set that has no request in flight.

@@ -9,7 +9,7 @@ use core::ops::{Index, IndexMut};
 
 use crate::codec::{Reader, Writer};
 use crate::error::{Error, Result, ensure};
-use crate::layout::{CHUNK_BLOCKS, Layout, MAX_VOLUME_BLOCKS, PAGE_DATASETS, Page};
+use crate::layout::{CHUNK_BLOCKS, Layout, MAX_DATASETS, MAX_VOLUME_BLOCKS, PAGE_DATASETS, Page};
 use crate::node::{Pointer, TREE_CHUNKS};
 
 /// The longest name: enough for two DNS labels and a separator.
@@ -68,11 +68,16 @@ impl Properties {
 
     /// The chunks that are set aside for such a dataset while it has `mapped` chunks.
     pub(crate) fn reservation(&self, mapped: u32) -> u64 {
-        let unwritten = self.blocks.div_ceil(CHUNK_BLOCKS).saturating_sub(mapped);
         match self.kind {
-            Kind::Reserved => (unwritten + unwritten.div_ceil(CHUNKS_PER_NODE_CHUNK)).into(),
+            Kind::Reserved => self.chunks_to_fill(mapped),
             Kind::Thin | Kind::Snapshot => 0,
         }
+    }
+
+    /// The chunks that such a volume needs for its unwritten part.
+    pub(crate) fn chunks_to_fill(&self, mapped: u32) -> u64 {
+        let unwritten = self.blocks.div_ceil(CHUNK_BLOCKS).saturating_sub(mapped);
+        (unwritten + unwritten.div_ceil(CHUNKS_PER_NODE_CHUNK)).into()
     }
 
     pub(crate) fn encode(&self, to: &mut Writer<'_>) {
@@ -129,6 +134,8 @@ pub struct Dataset {
     /// What it was created from. Reads need this until the creation has been applied, so it is not stored.
     pub origin: Option<u16>,
     pub is_deleted: bool,
+    /// The LSN of the change that gave up its reservation, or 0. It matters only while that is in the log.
+    pub unreserved: u64,
     /// The highest position of a write or discard.
     pub position: u64,
     pub tree: Tree,
@@ -220,10 +227,15 @@ impl Catalog {
     /// The deleted dataset whose space is freed next. One that has been started on is finished first, because its tree
     /// cannot be compared with any more.
     pub fn next_to_reap(&self) -> Option<u16> {
+        let mut children = [0u8; MAX_DATASETS as usize];
+        for parent in self.iter().filter_map(|it| it.1.tree.parent) {
+            let count = &mut children[usize::from(parent)];
+            *count = count.saturating_add(1);
+        }
         let deleted = || self.iter().filter(|it| it.1.is_deleted);
         let started = deleted().find(|it| it.1.tree.reaped > 0);
         started
-            .or_else(|| deleted().find(|it| self.children(it.0).nth(1).is_none()))
+            .or_else(|| deleted().find(|it| children[usize::from(it.0)] <= 1))
             .map(|it| it.0)
     }
 
@@ -266,6 +278,7 @@ impl Catalog {
                     created: lsn,
                     origin: *origin,
                     is_deleted: false,
+                    unreserved: 0,
                     position: source.map_or(0, |it| it.position),
                     tree: Tree {
                         chunks: source.map_or(0, |it| it.tree.chunks),
@@ -324,6 +337,7 @@ impl Catalog {
                     created: from.u64(),
                     origin: None,
                     is_deleted: state > 1,
+                    unreserved: 0,
                     position: from.u64(),
                     tree: Tree {
                         root: Pointer::decode(from),

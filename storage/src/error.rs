@@ -7,7 +7,7 @@ use core::fmt;
 pub enum Error {
     /// The pool needs disk I/O or background work first. Poll it, and try again.
     Busy,
-    /// There is no space, and none is about to be freed.
+    /// There is no space, and none is known to be on its way.
     Full,
     /// The catalog has no free slot.
     TooManyDatasets,

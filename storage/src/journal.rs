@@ -15,7 +15,7 @@ use crate::record::{DATA_RECORD_BYTES, MAX_CHANGE_BYTES};
 pub const MAX_UNSYNCED: u64 = 8192;
 /// Requests do not cross a multiple of this many sectors, nor therefore the ring's end or an erase block's.
 pub const RUN_SECTORS: u64 = 64;
-pub const HEADER_BYTES: usize = 34;
+pub const HEADER_BYTES: usize = 42;
 /// The data records in a full sector.
 pub const SECTOR_RECORDS: u64 = ((SECTOR_BYTES - HEADER_BYTES) / DATA_RECORD_BYTES) as u64;
 
@@ -37,7 +37,8 @@ impl Header {
     /// `None` unless `sector` is intact, and is that pool's sector with that sequence number.
     pub fn decode(sector: &[u8], pool: u64, sequence: u64, checksum: Checksum) -> Option<Self> {
         let mut from = Reader::body(sector);
-        if (from.u64(), from.u64()) != (pool, sequence) {
+        let (owner, _applied, number) = (from.u64(), from.u64(), from.u64());
+        if (owner, number) != (pool, sequence) {
             return None;
         }
         Some(Self {
@@ -47,6 +48,12 @@ impl Header {
             flags: from.u8(),
             records: from.u8(),
         })
+    }
+
+    /// True if `sector`, from whichever lap of the ring, was written after a checkpoint had passed `lsn`.
+    pub fn proves_checkpoint(sector: &[u8], pool: u64, lsn: u64, checksum: Checksum) -> bool {
+        let mut from = Reader::body(sector);
+        from.u64() == pool && from.u64() > lsn && verify(sector, checksum).is_some()
     }
 
     pub fn ends_sync(&self) -> bool {
@@ -182,6 +189,7 @@ impl Journal {
         let mut header = Writer::body(sector);
         header
             .u64(self.pool)
+            .u64(log.start.lsn)
             .u64(self.target.sector)
             .u64(self.durable.sector);
         header

@@ -125,6 +125,8 @@ impl Checkpoint {
                 ensure(journal.sealed.lsn >= lsn, Error::Busy)?;
                 self.superblock.start = journal.sealed;
                 self.applier.start(log.start.lsn..journal.sealed.lsn);
+                // A checkpoint gives up a damaged subtree for good, so it must not rely on an old read error.
+                store.cache.forget_damaged();
                 store.pins.start_drain();
                 Phase::Drain
             }

@@ -47,37 +47,84 @@ impl Pool {
         }
     }
 
-    fn capacity_chunks(&self) -> u64 {
-        let chunks = self.store.layout.data.len() as u32;
-        (chunks - FLOOR_CHUNKS - (chunks / CHUNKS_PER_SLACK).max(MIN_SLACK_CHUNKS)).into()
+    fn slack_chunks(&self) -> u64 {
+        (self.store.layout.data.len() as u32 / CHUNKS_PER_SLACK)
+            .max(MIN_SLACK_CHUNKS)
+            .into()
     }
 
+    fn capacity_chunks(&self) -> u64 {
+        self.store.layout.data.len() as u64 - u64::from(FLOOR_CHUNKS) - self.slack_chunks()
+    }
+
+    pub(super) fn promised_chunks(&self) -> u64 {
+        u64::from(self.used_chunks) + self.reserved_chunks
+    }
+
+    /// A reservation that has been given up counts until that is applied, because earlier writes may rely on it.
     pub(super) fn count_reservations(&mut self) {
-        let existing = self.catalog.iter().filter(|it| !it.1.is_deleted);
-        self.reserved_chunks = existing
-            .map(|(_, it)| it.properties.reservation(it.tree.chunks))
-            .sum();
+        let reservations = self.catalog.iter().map(|(_, it)| {
+            if it.unreserved >= self.log.start.lsn {
+                it.properties.chunks_to_fill(it.tree.chunks)
+            } else if it.is_deleted {
+                0
+            } else {
+                it.properties.reservation(it.tree.chunks)
+            }
+        });
+        self.reserved_chunks = reservations.sum();
+    }
+
+    /// The chunks that are promised, or charged to writes in the log.
+    fn charged_chunks(&self) -> u64 {
+        self.promised_chunks() + GROWTH_CHUNKS * (self.log.end.growth - self.log.start.growth)
     }
 
     /// True if `chunks` more can be promised.
     pub(super) fn can_grow(&self, chunks: u64) -> bool {
-        let pending = GROWTH_CHUNKS * (self.log.end.growth - self.log.start.growth);
-        chunks == 0
-            || u64::from(self.used_chunks) + self.reserved_chunks + pending + chunks
-                <= self.capacity_chunks()
+        chunks == 0 || self.charged_chunks() + chunks <= self.capacity_chunks()
     }
 
-    /// Returns `shortage`, unless a checkpoint may relieve it: then it asks for one, and returns `Busy`.
-    pub(super) fn refuse(&mut self, shortage: Error) -> Error {
-        let log = &self.log;
-        if self.can_reap
-            || log.end.growth > log.start.growth
-            || log.discards() + log.changes().len() > 0
-        {
-            self.apply(self.end());
-            return Error::Busy;
+    /// Checks that `chunks` more can be promised.
+    pub(super) fn admit_promise(&mut self, chunks: u64) -> Result<()> {
+        if self.can_grow(chunks) {
+            return Ok(());
         }
-        shortage
+        Err(self.refuse(self.promised_chunks() + chunks <= self.capacity_chunks()))
+    }
+
+    /// Checks that all reservations can be kept. A rollback, or a discard of what a snapshot holds, raises them
+    /// without freeing anything. Half the slack is allowed for, since partly used slabs are charged to nobody.
+    pub(super) fn check_reservations(&mut self) -> Result<()> {
+        let limit = self.capacity_chunks() + self.slack_chunks() / 2;
+        if self.charged_chunks() <= limit {
+            return Ok(());
+        }
+        Err(self.refuse(self.promised_chunks() <= limit))
+    }
+
+    /// Asks for a checkpoint, and returns `Busy`.
+    pub(super) fn await_checkpoint(&mut self) -> Error {
+        self.apply(self.end());
+        Error::Busy
+    }
+
+    /// The answer to a shortage of space: `Busy` if a checkpoint is likely to end it, or else `Full`. Other callers'
+    /// writes and discards must not be able to put off the decision for ever.
+    fn refuse(&mut self, fits_without_log: bool) -> Error {
+        if fits_without_log {
+            self.exact_until = self.log.end.lsn + u64::from(self.store.layout.geometry.log_blocks);
+        }
+        if fits_without_log || self.can_reap || self.last_release >= self.log.start.lsn {
+            return self.await_checkpoint();
+        }
+        if self.log.discards() > 0 {
+            self.apply(self.end());
+            if !self.discards_were_futile {
+                return Error::Busy;
+            }
+        }
+        Error::Full
     }
 
     /// The debt, in half chunks, that the free chunks and slabs can cover.

@@ -38,9 +38,12 @@ impl Pool {
     /// Reads both copies of every node.
     ///
     /// # Errors
-    /// `Busy` during a checkpoint. A pool that has just been opened is never busy.
+    /// `Busy` during a checkpoint, or the failure that has stopped one. A pool that has just been opened is never busy.
     pub fn audit(&self, device: &mut dyn Device) -> Result<Audit> {
-        ensure(self.checkpoint.is_idle(), Error::Busy)?;
+        ensure(
+            self.checkpoint.is_idle(),
+            self.failure.unwrap_or(Error::Busy),
+        )?;
         let (store, space) = (&self.store, &self.store.space);
         let chunks = vec![0; store.layout.data.end as usize];
         let mut auditor = Auditor {

@@ -125,9 +125,7 @@ impl Pool {
     /// `Busy`, `NotFound`, or the pool's failure.
     pub fn delete(&mut self, id: DatasetId) -> Result<()> {
         self.catalog.resolve(id)?;
-        self.change_one(id.slot, Change::Delete, 0)?;
-        self.apply(self.end());
-        Ok(())
+        self.change_one(id.slot, Change::Delete, 0)
     }
 
     /// Takes snapshots of 1 to [`MAX_GROUP`] volumes at one instant. No write waits for that.
@@ -211,7 +209,7 @@ impl Pool {
         match free {
             Some((slot, _)) => Ok(slot),
             None if self.can_reap || self.log.changes().any(|it| matches!(it, Change::Delete)) => {
-                Err(self.refuse(Error::Busy))
+                Err(self.await_checkpoint())
             }
             None => Err(Error::TooManyDatasets),
         }
@@ -220,9 +218,7 @@ impl Pool {
     fn change_one(&mut self, slot: u16, change: Change, reservation: u64) -> Result<()> {
         self.catalog.check(slot, &change)?;
         self.admit(Operation::Change, 1)?;
-        if !self.can_grow(reservation) {
-            return Err(self.refuse(Error::Full));
-        }
+        self.admit_promise(reservation)?;
         self.push_change(slot, change);
         self.end_changes();
         Ok(())
@@ -234,8 +230,19 @@ impl Pool {
     }
 
     pub(super) fn push_change(&mut self, slot: u16, change: Change) {
-        self.catalog.apply(slot, &change, self.log.end.lsn);
+        let lsn = self.log.end.lsn;
+        let is_reserved = |it: &Dataset| !it.is_deleted && it.properties.kind == Kind::Reserved;
+        let was_reserved = self.catalog.get(slot).is_some_and(is_reserved);
+        self.catalog.apply(slot, &change, lsn);
         self.log.push_change(slot, change);
+        let dataset = &mut self.catalog[slot];
+        if was_reserved && !is_reserved(dataset) {
+            dataset.unreserved = lsn;
+        }
+        if dataset.is_deleted || dataset.unreserved == lsn {
+            self.last_release = lsn;
+            self.apply(self.end());
+        }
     }
 
     fn end_changes(&mut self) {

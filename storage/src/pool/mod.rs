@@ -56,6 +56,12 @@ pub struct Pool {
     /// The chunks that the committed trees own.
     used_chunks: u32,
     reserved_chunks: u64,
+    /// The LSN of the newest change that deletes a dataset or gives up a reservation.
+    last_release: u64,
+    /// Until the log reaches this LSN, only writes that need space are charged for it, since a caller waits for some.
+    exact_until: u64,
+    /// True if the last checkpoint applied discards, and yet left no more space to promise.
+    discards_were_futile: bool,
     failure: Option<Error>,
     dropped_sync: bool,
 }
@@ -80,12 +86,18 @@ impl Pool {
         if self.journal.step(io, &self.store.layout, &self.log) {
             return true;
         }
+        let discards = self.log.discards();
         match self
             .checkpoint
             .step(io, &mut self.store, &mut self.log, &self.journal)
         {
             Ok(Outcome::Continued) => {}
-            Ok(Outcome::Committed) => self.adopt_trees(),
+            Ok(Outcome::Committed) => {
+                let promised = self.promised_chunks();
+                self.adopt_trees();
+                self.discards_were_futile =
+                    self.log.discards() < discards && self.promised_chunks() >= promised;
+            }
             Err(Error::Busy) => return false,
             Err(error) => self.failure = Some(error),
         }

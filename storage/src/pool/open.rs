@@ -26,7 +26,10 @@ impl Pool {
         checksum: Checksum,
     ) -> Result<()> {
         ensure(geometry.bytes <= device.bytes(), Error::Invalid)?;
-        let superblock = Superblock::new(id, Layout::new(geometry)?);
+        let mut superblock = Superblock::new(id, Layout::new(geometry)?);
+        // An earlier pool must not win if the disk loses one of the writes that erase it.
+        superblock.generation =
+            newest_superblock(device, checksum).map_or(0, |it| it.generation + 1);
         let mut buffer = vec![0; superblock.bytes()];
         for offset in (0..SUPERBLOCK_SLOTS).flat_map(Layout::superblock) {
             device.write(offset, &buffer[..BLOCK_BYTES])?;
@@ -95,6 +98,9 @@ impl Pool {
             can_reap: false,
             used_chunks: 0,
             reserved_chunks: 0,
+            last_release: 0,
+            exact_until: 0,
+            discards_were_futile: false,
             failure: None,
             dropped_sync: false,
         };

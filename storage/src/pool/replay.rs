@@ -130,7 +130,20 @@ impl Pool {
             let sectors = runs
                 .each_ref()
                 .map(|run| &run[at as usize * SECTOR_BYTES..][..SECTOR_BYTES]);
+            // A journal that cannot be read must not be taken for one that ends here, and be erased.
+            ensure(
+                sequence != current.next || unreadable[0] & unreadable[1] & 1 << at == 0,
+                Error::Damaged,
+            )?;
             for copy in [0, 1] {
+                // If the newest superblock is lost, the space that an older one refers to may have been reused.
+                let is_outdated = Header::proves_checkpoint(
+                    sectors[copy],
+                    id,
+                    self.log.start.lsn,
+                    self.store.checksum,
+                );
+                ensure(!is_outdated, Error::Damaged)?;
                 let header = Header::decode(sectors[copy], id, sequence, self.store.checksum);
                 if header.is_some() || unreadable[copy] & 1 << at != 0 {
                     current.repairs.erasures.push(copies[copy]);
@@ -172,6 +185,8 @@ impl Pool {
         Ok(())
     }
 
+    /// False if a block has other contents than its record names. An unreadable block is no sign of a torn sync: it
+    /// stays an error, since dropping the sync could replace durable data with older data.
     fn has_data(&self, device: &mut dyn Device, records: &[Record]) -> bool {
         let mut block = vec![0; BLOCK_BYTES];
         records
@@ -179,8 +194,8 @@ impl Pool {
             .filter(|it| it.is_write() && !it.has(Record::LOST))
             .all(|record| {
                 record.address / CHUNK_BLOCKS < self.store.layout.data.end
-                    && read_salvaging(device, offset_of(record.address), &mut block) == 0
-                    && (self.store.checksum)(&block) == record.checksum
+                    && (read_salvaging(device, offset_of(record.address), &mut block) != 0
+                        || (self.store.checksum)(&block) == record.checksum)
             })
     }
 

@@ -7,7 +7,7 @@ use super::admission::GROWTH_CHUNKS;
 use crate::catalog::{Change, DatasetId, Kind};
 use crate::error::{Error, Result, ensure};
 use crate::io::{DiskError, Queue};
-use crate::layout::{CHUNK_BLOCKS, offset_of};
+use crate::layout::{CHUNK_BLOCKS, PerBlock, offset_of};
 use crate::record::{Lsn, Operation, Record};
 
 /// Where the caller is to write data. All later operations wait until it is passed to [`Pool::finish_write`].
@@ -132,27 +132,42 @@ impl Pool {
     /// Returns [`Record::GROWS`] if a write to chunk `index` is charged as growth. While there is space every write
     /// is, so that none has to wait for its tree.
     fn admit_growth(&mut self, io: &mut dyn Queue, slot: u16, index: u32) -> Result<u8> {
-        if self.can_grow(GROWTH_CHUNKS) {
+        let has_room = self.can_grow(GROWTH_CHUNKS);
+        if has_room && self.log.end.lsn >= self.exact_until {
             return Ok(Record::GROWS);
         }
         let volume = &self.catalog[slot];
+        let is_reserved = volume.properties.kind == Kind::Reserved;
         let is_snapshot =
             |it: &Change| matches!(it, Change::Create { origin, .. } if *origin == Some(slot));
-        // The committed tree does not show the sharing that a snapshot or clone in the log brings.
-        if volume.origin.is_none() && !self.log.changes().any(is_snapshot) {
-            let is_reserved = volume.properties.kind == Kind::Reserved;
-            if is_reserved && volume.tree.parent.is_none() {
-                return Ok(0);
-            }
-            let entry = self.store.entry(io, volume.tree.root, index)?;
-            let has_space = match entry.chunk {
-                0 => is_reserved,
-                _ => entry.born > self.catalog.shared_until(slot, index),
+        // The committed tree shows neither the sharing that a snapshot or clone in the log brings, nor that a discard
+        // there is about to give a thin volume's chunk away.
+        if volume.origin.is_some()
+            || self.log.changes().any(is_snapshot)
+            || !is_reserved && self.has_discard(slot, index)
+        {
+            return if has_room {
+                Ok(Record::GROWS)
+            } else {
+                Err(self.await_checkpoint())
             };
-            if has_space {
-                return Ok(0);
-            }
         }
-        Err(self.refuse(Error::Full))
+        if is_reserved && volume.tree.parent.is_none() {
+            return Ok(0);
+        }
+        let entry = self.store.entry(io, volume.tree.root, index)?;
+        match entry.chunk {
+            0 if is_reserved => self.check_reservations().map(|()| 0),
+            1.. if entry.born > self.catalog.shared_until(slot, index) => Ok(0),
+            _ => self.admit_promise(GROWTH_CHUNKS).map(|()| Record::GROWS),
+        }
+    }
+
+    /// True if a discard in the log touches chunk `index`.
+    fn has_discard(&self, slot: u16, index: u32) -> bool {
+        let mut discards = PerBlock::default();
+        self.log
+            .overlay_discards(slot, index * CHUNK_BLOCKS, self.log.end.lsn, &mut discards);
+        discards.iter().any(Option::is_some)
     }
 }

@@ -204,3 +204,120 @@ fn only_a_readable_disk_without_a_superblock_has_no_pool() {
     Pool::format(&mut disk, SMALL, 2, checksum).unwrap();
     assert_eq!(open(disk), Ok(0));
 }
+
+/// A pool whose volume has 7 in its tree, and over that a durable 8 in the unsealed log.
+fn overwritten() -> (Host, DatasetId) {
+    let mut host = Host::new(SMALL, 1, true);
+    let volume = host.create("data", Kind::Thin, 16).unwrap();
+    host.fill(volume, 0..2, 7).unwrap();
+    host.settle();
+    host.fill(volume, 0..1, 8).unwrap();
+    host.sync();
+    (host, volume)
+}
+
+fn assert_refused(mut disk: Disk) {
+    assert_eq!(
+        (Pool::open(&mut disk, checksum).err(), disk.counts.written),
+        (Some(Error::Damaged), 0)
+    );
+}
+
+#[test]
+fn an_outdated_superblock_is_refused() {
+    // The longer history laps the journal, so that the old superblock finds none of its log.
+    for syncs in [1, 300] {
+        let (mut host, volume) = overwritten();
+        let old = host.io.disk.current.clone();
+        host.settle();
+        for _ in 0..syncs {
+            host.fill(volume, 0..1, 9).unwrap();
+            host.sync();
+        }
+        let mut disk = host.power_cut();
+        for offset in containing(&disk, b"HEARTHPL") {
+            disk.corrupt(
+                offset,
+                old.0.get(&offset).map_or(&[0; BLOCK_BYTES], |it| &**it),
+            );
+        }
+        assert_refused(disk);
+    }
+}
+
+#[test]
+fn an_unreadable_journal_is_not_erased() {
+    let mut disk = overwritten().0.power_cut();
+    for offset in containing(&disk, &checksum(&block_of(8)).to_le_bytes()) {
+        disk.unreadable
+            .extend((offset..offset + BLOCK).step_by(SECTOR));
+    }
+    assert_refused(disk);
+}
+
+#[test]
+fn an_unreadable_block_of_the_last_sync_does_not_bring_back_older_data() {
+    let (mut host, volume) = overwritten();
+    host.io.disk.unreadable = BTreeSet::from_iter(containing(&host.io.disk, &block_of(8)));
+    host.restart();
+    assert_eq!(host.read(volume, 0..2), [None, Some(7)]);
+}
+
+#[test]
+fn a_read_error_that_has_passed_does_not_cost_the_tree() {
+    let (mut host, volume) = overwritten();
+    host.restart();
+    host.io.disk.unreadable = host.io.disk.current.0.keys().copied().collect();
+    assert_eq!(host.read(volume, 1..2), [None]);
+    host.io.disk.unreadable.clear();
+    host.settle();
+    assert_eq!(host.read(volume, 0..2), [Some(8), Some(7)]);
+}
+
+#[test]
+fn a_write_that_formatting_loses_does_not_bring_back_the_old_pool() {
+    let old = overwritten().0.power_cut();
+    for offset in containing(&old, b"HEARTHPL") {
+        let mut disk = old.clone();
+        Pool::format(&mut disk, SMALL, 2, checksum).unwrap();
+        disk.corrupt(offset, &*old.current.0[&offset]);
+        assert_eq!(
+            Pool::open(&mut disk, checksum).unwrap().datasets().count(),
+            0
+        );
+    }
+}
+
+#[test]
+fn an_audit_does_not_wait_for_a_failed_checkpoint() {
+    let (mut host, _) = overwritten();
+    host.io.disk.writes_left = Some(0);
+    host.settle();
+    assert_eq!(host.pool.audit(&mut host.io.disk), Err(Error::DiskFailed));
+}
+
+#[test]
+fn what_a_recovery_has_kept_is_not_dropped_by_the_next() {
+    let (mut host, volume) = overwritten();
+    host.restart();
+    while host.step() {}
+    host.io
+        .disk
+        .corrupt(containing(&host.io.disk, &block_of(8))[0], b"rot");
+    host.restart();
+    assert_eq!(host.read(volume, 0..1), [None]);
+}
+
+#[test]
+fn what_a_recovery_has_dropped_does_not_return() {
+    let (mut host, volume) = overwritten();
+    host.io
+        .disk
+        .corrupt(containing(&host.io.disk, &block_of(8))[0], b"torn");
+    host.restart();
+    // The same bytes reach the same place in the staging ring, but for another block.
+    host.fill(volume, 5..6, 8).unwrap();
+    host.io.disk.flush().unwrap();
+    host.restart();
+    assert_eq!(host.read(volume, 0..1), [Some(7)]);
+}

@@ -46,8 +46,9 @@ fn long_histories_survive_restarts_and_leak_nothing() {
         let mut host = Host::new(geometry, seed, seed % 4 != 0);
         let mut model = Model::new(&host);
         for _ in 0..40 {
+            host.has_straggler = host.rng.u32(..3) == 0;
             (0..host.rng.u32(..120)).for_each(|_| model.act(&mut host));
-            let durable = host.pool.durable();
+            let (durable, applied) = (host.pool.durable(), host.pool.applied());
             // A restart need not be a power cut, and the next one may come during its recovery.
             let mut disk = if host.rng.u32(..4) == 0 {
                 host.io.disk.clone()
@@ -59,7 +60,7 @@ fn long_histories_survive_restarts_and_leak_nothing() {
                 disk = Host::open(disk, seed, checksum).unwrap().power_cut();
             }
             host = Host::open(disk, host.rng.u64(..), checksum).unwrap();
-            assert!(host.pool.end() >= durable);
+            assert!(host.pool.end() >= durable && host.pool.applied() >= applied);
             assert_eq!(host.audit(), Audit::default());
             model.rewind(&host);
             model.verify(&mut host);

@@ -51,7 +51,29 @@ enum Request {
     GuestWrite(Write, Vec<u8>),
 }
 
+impl Request {
+    fn bytes(&self) -> Range<u64> {
+        let (offset, length) = match self {
+            Self::Read(_, offset, length) => (*offset, *length),
+            Self::Write(_, offset, data) => (*offset, data.len()),
+            Self::GuestWrite(write, data) => (write.offset(), data.len()),
+            Self::Flush(..) => (0, 0),
+        };
+        offset..offset + length as u64
+    }
+
+    /// True if the outcome depends on which of the two reaches the disk first.
+    fn races_with(&self, other: &Self) -> bool {
+        let (a, b) = (self.bytes(), other.bytes());
+        a.start < b.end
+            && b.start < a.end
+            && !matches!((self, other), (Self::Read(..), Self::Read(..)))
+    }
+}
+
 pub struct Io {
+    /// How often the pool has submitted a request that races with one in flight.
+    pub overlaps: usize,
     pub disk: Disk,
     requests: Vec<Request>,
 }
@@ -63,6 +85,11 @@ impl Io {
             .iter()
             .filter(|it| !matches!(it, Request::GuestWrite(..)));
         assert!(own.count() < MAX_REQUESTS && bytes <= CHUNK_BYTES);
+        self.overlaps += self
+            .requests
+            .iter()
+            .filter(|it| it.races_with(&request))
+            .count();
         self.requests.push(request);
     }
 }
@@ -84,7 +111,10 @@ impl Queue for Io {
 pub struct Host {
     pub pool: Pool,
     pub io: Io,
+    checksum: Checksum,
     pub rng: Rng,
+    /// If set, the oldest request reaches the disk only when no other is left.
+    pub has_straggler: bool,
     /// Reads that reach the disk only when nothing else can happen, with what they must return.
     pub slow_reads: Vec<(Read, Vec<Value>)>,
     /// If set, collects what a power cut leaves after each write and flush, with the LSN that must survive it.
@@ -102,12 +132,15 @@ impl Host {
         Ok(Self {
             pool: Pool::open(&mut disk, checksum)?,
             io: Io {
+                overlaps: 0,
                 disk,
                 requests: Vec::new(),
             },
             rng: Rng::with_seed(seed),
             slow_reads: Vec::new(),
             cuts: None,
+            checksum,
+            has_straggler: false,
         })
     }
 
@@ -121,12 +154,13 @@ impl Host {
     }
 
     pub fn restart(&mut self) {
-        *self = Self::open(self.power_cut(), self.rng.u64(..), checksum).unwrap();
+        *self = Self::open(self.power_cut(), self.rng.u64(..), self.checksum).unwrap();
     }
 
     /// Lets one thing happen, and returns false if nothing can.
     pub fn step(&mut self) -> bool {
-        if (self.io.requests.is_empty() || self.rng.bool()) && self.pool.poll(&mut self.io) {
+        let held = usize::from(self.has_straggler);
+        if (self.io.requests.len() <= held || self.rng.bool()) && self.pool.poll(&mut self.io) {
             return true;
         }
         if self.io.requests.is_empty() {
@@ -136,7 +170,11 @@ impl Host {
                 .is_some();
         }
         let (pool, io) = (&mut self.pool, &mut self.io);
-        match io.requests.swap_remove(self.rng.usize(..io.requests.len())) {
+        let count = io.requests.len();
+        match io
+            .requests
+            .swap_remove(self.rng.usize(held.min(count - 1)..count))
+        {
             Request::Read(tag, offset, bytes) => {
                 let mut data = vec![0; bytes];
                 let result = io.disk.read(offset, &mut data);
@@ -220,7 +258,7 @@ impl Host {
     /// Submits the first of `values`, and returns how many. The first value is also the write's position.
     pub fn start_write(&mut self, volume: DatasetId, block: u32, values: &[u32]) -> Result<u32> {
         let blocks: Vec<_> = values.iter().map(|it| block_of(*it)).collect();
-        let checksums: Vec<_> = blocks.iter().map(|it| checksum(it)).collect();
+        let checksums: Vec<_> = blocks.iter().map(|it| (self.checksum)(it)).collect();
         let write = self
             .retry(|pool, io| pool.begin_write(io, volume, block, &checksums, values[0].into()))?;
         let count = write.blocks();
@@ -251,11 +289,20 @@ impl Host {
         self.step();
     }
 
+    /// Begins to read a block that is on the disk.
+    pub fn hold_read(&mut self, id: DatasetId, block: u32) -> Read {
+        match self.retry(|pool, io| pool.begin_read(io, id, block..block + 1)) {
+            Ok(Extent::Data(read)) => read,
+            other => panic!("{other:?}"),
+        }
+    }
+
     pub fn finish_read(&mut self, read: Read) -> Vec<Value> {
         let mut data = [0; BLOCK_BYTES];
         let value = |(offset, sum): (u64, &u32)| {
             self.io.disk.read(offset, &mut data).ok()?;
-            (checksum(&data) == *sum).then(|| u32::from_le_bytes(*data.first_chunk().unwrap()))
+            ((self.checksum)(&data) == *sum)
+                .then(|| u32::from_le_bytes(*data.first_chunk().unwrap()))
         };
         let values = (read.offset()..)
             .step_by(BLOCK_BYTES)

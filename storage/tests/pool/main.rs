@@ -3,11 +3,15 @@
 mod costs;
 mod damage;
 mod disk;
+mod forgery;
+mod golden;
 mod histories;
 mod host;
 mod hostile;
 mod model;
 mod operations;
+mod races;
+mod space;
 
 /// The seeds of a test: `usual` many, or twenty times that in a long run.
 fn seeds(usual: u64) -> impl Iterator<Item = u64> {

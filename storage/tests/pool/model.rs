@@ -65,6 +65,7 @@ impl Model {
     }
 
     pub fn act(&mut self, host: &mut Host) {
+        assert_eq!(host.io.overlaps, 0);
         self.counter += CHUNK_BLOCKS;
         let (before, mut state) = (host.pool.end(), self.states[&host.pool.end()].clone());
         let picked = state
