@@ -168,7 +168,7 @@ fn a_lost_copy_is_made_anew_by_itself() {
         cluster.good(&["lab", "kill", other]);
         cluster.gets_disk(other, 2 * VOLUME);
         cluster.good(&["lab", "restart", other]);
-        cluster.wait_for_line(other, "disk: volume data is created");
+        cluster.wait_for_line(other, "disk: volume data is made");
     });
     writer.settles();
     writer.outlives(|cluster| {
