@@ -86,6 +86,8 @@ fn a_disk_that_stops_writing_loses_nothing_durable() {
         }
         assert_eq!(host.create("late", Kind::Thin, 1), Err(Error::DiskFailed));
         model.verify(&mut host);
+        // Requests in flight fail, too. The power cut would let some succeed, and record a failed write as lost.
+        while host.step() {}
         let durable = host.pool.durable();
         host.restart();
         assert!(host.pool.end() >= durable);
