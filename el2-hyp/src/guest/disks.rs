@@ -73,6 +73,15 @@ impl Guest {
         }
     }
 
+    /// Grows the local disk in virtio slot `slot` to `sectors`, and tells the guest. Repeating it has no effect.
+    pub fn grow_disk<H: Host>(&self, host: &H, slot: usize, sectors: u64) {
+        if let Some(Device::Block(signals, block)) = self.devices.get(slot) {
+            let mut block = block.lock();
+            block.grow(sectors, signals);
+            self.update_line(host, slot, signals);
+        }
+    }
+
     /// Fails all requests in flight, because the board's disk is broken.
     pub fn lose_disk<H: Host>(&self, host: &H) {
         for (slot, device) in self.devices.iter().enumerate() {

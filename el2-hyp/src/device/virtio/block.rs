@@ -179,6 +179,38 @@ impl<'a> Block<'a> {
         Self::new(Backend::Local(Local::new(extent, limits)), shape)
     }
 
+    /// Makes a new local disk offer discard and write-zeroes, which go to [`BoardDisk::discard`]. Boards of release
+    /// `d9584c5` and earlier refuse the record of a guest with such a device.
+    pub fn offer_discards(&mut self) {
+        if let Backend::Local(local) = &mut self.backend {
+            local.offers_discards = true;
+            self.reset_registers();
+        }
+    }
+
+    /// Grows a local disk to `sectors`, and tells the driver by a configuration interrupt. It never shrinks.
+    pub fn grow(&mut self, sectors: u64, signals: &Signals) {
+        if let Backend::Local(local) = &mut self.backend
+            && sectors > self.shape.sectors()
+            && local.grow(sectors).is_some()
+        {
+            self.shape = self
+                .shape
+                .reshaped(sectors, self.shape.has(feature::DISCARD));
+            self.transport.configuration_changed(signals);
+        }
+    }
+
+    /// A guest that came from another board keeps the capacity and features that it knew, until it reboots.
+    fn reset_registers(&mut self) {
+        if let Backend::Local(local) = &self.backend {
+            self.shape = self
+                .shape
+                .reshaped(local.extent().sectors(), local.offers_discards);
+        }
+        self.transport = transport(&self.shape);
+    }
+
     fn new(backend: Backend<'a>, shape: Shape) -> Self {
         Self {
             transport: transport(&shape),
@@ -302,7 +334,7 @@ impl<'a> Block<'a> {
     pub fn restart(&mut self, signals: &Signals) {
         assert_eq!(self.in_flight(), 0, "the board's disk still has requests");
         self.stop();
-        self.transport = transport(&self.shape);
+        self.reset_registers();
         signals.clear();
         self.draining = None;
         self.fault = None;

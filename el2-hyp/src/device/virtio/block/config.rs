@@ -1,7 +1,7 @@
 //! What a driver reads of a block device: its features (section 5.2.3) and its configuration (section 5.2.4).
 
 use super::super::chain::MAX_SEGMENTS;
-use super::disk::{Limits, MAX_DMA_SEGMENTS};
+use super::disk::{Limits, MAX_DISCARD_SECTORS, MAX_DMA_SEGMENTS};
 use crate::volume::SECTOR_BYTES;
 use crate::volume::table::BLOCK_SECTORS;
 
@@ -23,6 +23,9 @@ pub mod feature {
     pub const WRITE_ZEROES: u64 = 1 << 14;
 }
 
+/// The features of a disk that can deallocate sectors.
+const CLEARS: u64 = feature::DISCARD | feature::WRITE_ZEROES;
+
 /// Bytes of the configuration.
 const CONFIG_BYTES: usize = 60;
 /// Offsets in it.
@@ -41,7 +44,7 @@ mod offset {
     pub const WRITE_ZEROES_MAY_UNMAP: usize = 56;
 }
 
-/// Most sectors that one request discards or clears: 8 MiB, which bounds the work of one step.
+/// The most sectors that one request clears on an ephemeral disk: 8 MiB, which bounds the work of one step.
 pub const MAX_CLEAR_SECTORS: u32 = 1 << 14;
 /// Most buffers of data of a request: the header and the status have one each.
 const MAX_DATA_SEGMENTS: usize = MAX_SEGMENTS - 2;
@@ -73,9 +76,10 @@ impl Serial {
     }
 }
 
-/// What a device is to its driver. It never changes.
+/// A device's capacity, features and limits, as its driver sees them.
 pub struct Shape {
     sectors: u64,
+    max_clear_sectors: u32,
     features: u64,
     serial: Serial,
     config: [u8; CONFIG_BYTES],
@@ -84,9 +88,13 @@ pub struct Shape {
 impl Shape {
     /// A disk in memory.
     pub fn ephemeral(sectors: u64, read_only: bool, serial: Serial) -> Self {
-        let clears = feature::DISCARD | feature::WRITE_ZEROES;
-        let features = if read_only { 0 } else { clears };
-        Self::new(sectors, read_only, features, MAX_DATA_SEGMENTS, serial)
+        Self::new(
+            sectors,
+            read_only,
+            MAX_CLEAR_SECTORS,
+            MAX_DATA_SEGMENTS,
+            serial,
+        )
     }
 
     /// A disk on the board's.
@@ -102,7 +110,31 @@ impl Shape {
         Self::new(sectors, read_only, 0, segments, serial)
     }
 
-    fn new(sectors: u64, read_only: bool, features: u64, segments: usize, serial: Serial) -> Self {
+    /// The same volume with another capacity, and with or without discard and write-zeroes.
+    pub(super) fn reshaped(&self, sectors: u64, has_discards: bool) -> Self {
+        let max_clear_sectors = if has_discards { MAX_DISCARD_SECTORS } else { 0 };
+        let read_only = self.has(feature::READ_ONLY);
+        Self::new(
+            sectors,
+            read_only,
+            max_clear_sectors,
+            self.segments().into(),
+            self.serial,
+        )
+    }
+
+    fn new(
+        sectors: u64,
+        read_only: bool,
+        max_clear_sectors: u32,
+        segments: usize,
+        serial: Serial,
+    ) -> Self {
+        let features = if read_only || max_clear_sectors == 0 {
+            0
+        } else {
+            CLEARS
+        };
         // Section 5.2.5.2: a device should offer to flush, also if there is nothing to be flushed.
         let always = feature::SEG_MAX | feature::BLOCK_SIZE | feature::TOPOLOGY | feature::FLUSH;
         let read_only = if read_only { feature::READ_ONLY } else { 0 };
@@ -118,7 +150,7 @@ impl Shape {
         put(offset::MIN_IO_SIZE, &(BLOCK_SECTORS as u16).to_le_bytes());
         put(offset::NUM_QUEUES, &1_u16.to_le_bytes());
         if features & feature::DISCARD != 0 {
-            let most = MAX_CLEAR_SECTORS.to_le_bytes();
+            let most = max_clear_sectors.to_le_bytes();
             put(offset::MAX_DISCARD_SECTORS, &most);
             put(offset::MAX_DISCARD_SEGMENTS, &1_u32.to_le_bytes());
             let block = BLOCK_SECTORS as u32;
@@ -129,6 +161,7 @@ impl Shape {
         }
         Self {
             sectors,
+            max_clear_sectors,
             features,
             serial,
             config,
@@ -150,6 +183,11 @@ impl Shape {
     #[inline]
     pub fn sectors(&self) -> u64 {
         self.sectors
+    }
+
+    /// The most sectors of one discard or write-zeroes request.
+    pub(super) fn max_clear_sectors(&self) -> u32 {
+        self.max_clear_sectors
     }
 
     /// How many buffers of data a request has at most.

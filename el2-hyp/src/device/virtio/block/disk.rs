@@ -8,6 +8,9 @@ pub use crate::deprecated::in_device_virtio_block_disk::*;
 /// The most memory segments that one request can have.
 pub const MAX_DMA_SEGMENTS: usize = 126;
 
+/// The most sectors that one request discards: 64 MiB.
+pub const MAX_DISCARD_SECTORS: u32 = 1 << 17;
+
 /// Identifies a request among those that one device has in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Tag(pub u32);
@@ -79,6 +82,16 @@ pub trait BoardDisk {
     /// # Errors
     /// [`Refused`]: no completion will follow.
     fn flush(&mut self, tag: Tag) -> Result<Flushed, Refused>;
+
+    /// Submits a discard of 1 to [`MAX_DISCARD_SECTORS`] sectors. All of them must read as zeros afterwards, because
+    /// write-zeroes requests are served in the same way.
+    ///
+    /// # Errors
+    /// [`Refused`]: no completion will follow. The guest is told that the request is unsupported, and writes any zeros
+    /// itself. That happens after it has moved from a disk with discards to one without.
+    fn discard(&mut self, _tag: Tag, _first: Sector, _sectors: u32) -> Result<(), Refused> {
+        Err(Refused)
+    }
 }
 
 /// Refuses everything. It stands in for a broken disk, and for the one that an ephemeral device does not need.

@@ -42,6 +42,8 @@ struct Slot {
 pub struct Local {
     extent: Extent,
     limits: Limits,
+    /// Whether a guest that boots on this board is offered discard and write-zeroes.
+    pub offers_discards: bool,
     slots: Box<[Slot]>,
     /// A bit for each free slot.
     free: u32,
@@ -84,6 +86,7 @@ impl Local {
                 pieces: limits.pieces.min(MAX_DMA_SEGMENTS),
                 ..limits
             },
+            offers_discards: false,
             slots: slots.into_boxed_slice(),
             free: ALL_FREE,
             segments: Box::new(DmaSegments::new()),
@@ -94,6 +97,12 @@ impl Local {
 
     pub fn extent(&self) -> Extent {
         self.extent
+    }
+
+    /// Extends the extent to at least `sectors`; `None` if it would end beyond the last possible sector.
+    pub fn grow(&mut self, sectors: u64) -> Option<()> {
+        self.extent = Extent::new(self.extent.first(), sectors.max(self.extent.sectors()))?;
+        Some(())
     }
 
     pub fn in_flight(&self) -> usize {
@@ -189,9 +198,8 @@ impl Local {
                 Ok(filled) => Dispatched::Done(Status::Ok, filled),
                 Err(_) => Dispatched::FAILED,
             },
-            // This backend does not offer these features.
-            Command::Discard(_) | Command::WriteZeroes(_) => {
-                Dispatched::Done(Status::Unsupported, false)
+            Command::Discard(range) | Command::WriteZeroes(range) => {
+                self.discard(index, range, disk)
             }
             Command::Invalid(status) => Dispatched::Done(status, false),
         }
@@ -227,6 +235,20 @@ impl Local {
         match disk.submit(Tag(index), operation, part.first(), &self.segments) {
             Ok(()) => Dispatched::InFlight,
             Err(_) => Dispatched::FAILED,
+        }
+    }
+
+    fn discard(&self, index: u32, range: Range, disk: &mut impl BoardDisk) -> Dispatched {
+        if range.sectors == 0 {
+            return Dispatched::OK;
+        }
+        let Some(part) = self.extent.part(range.first, range.sectors) else {
+            return Dispatched::FAILED;
+        };
+        // The request's sector count has 32 bits.
+        match disk.discard(Tag(index), part.first(), range.sectors as u32) {
+            Ok(()) => Dispatched::InFlight,
+            Err(_) => Dispatched::Done(Status::Unsupported, false),
         }
     }
 
@@ -268,7 +290,7 @@ impl Local {
         }
         let needs_flush =
             status == Status::Ok && !slot.orphan && !self.driver_flushes && !slot.flushing;
-        if needs_flush && matches!(request.command, Command::Write(_)) {
+        if needs_flush && matches!(request.command, Command::Write(_) | Command::WriteZeroes(_)) {
             slot.flushing = true;
             match self.flush(index, disk) {
                 Dispatched::InFlight => return Ok(()),

@@ -4,7 +4,7 @@
 //! A request that was begun and is not answered begins anew: its chain is popped again. What it has moved already is
 //! moved once more, between the same buffers and the same blocks, which are the device's until it answers.
 
-use super::config::Shape;
+use super::config::{Shape, feature};
 use super::local::PendingHeads;
 use super::{Backend, Block, Serial, transport};
 use crate::device::virtio::queue::Queue;
@@ -14,6 +14,8 @@ use crate::volume::SECTOR_BYTES;
 
 /// What stands in place of the length of an image, for a volume.
 const VOLUME: u64 = u64::MAX;
+/// The same for a volume whose device offers discard and write-zeroes.
+const VOLUME_WITH_DISCARDS: u64 = VOLUME - 1;
 
 /// Where the blocks are of a disk that has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,10 +53,13 @@ impl Parts {
         let read_only = from.bool("whether a disk can be written")?;
         let serial = Serial::from_bytes(from.array()?);
         let (shape, backing) = match from.u64()? {
-            VOLUME => {
+            kind @ (VOLUME | VOLUME_WITH_DISCARDS) => {
                 let segments = from.u8()?.into();
                 let shape = Shape::with_segments(sectors, segments, read_only, serial);
-                (shape, Backing::Volume)
+                (
+                    shape.reshaped(sectors, kind == VOLUME_WITH_DISCARDS),
+                    Backing::Volume,
+                )
             }
             image => {
                 require(image <= sectors * SECTOR_BYTES, "the size of an image")?;
@@ -102,12 +107,17 @@ impl Block<'_> {
         let rests = self.in_flight() == 0 || self.deferred.is_some();
         assert!(rests, "the board's disk still has requests");
         to.u64(self.shape.sectors());
-        to.bool(self.shape.has(super::feature::READ_ONLY));
+        to.bool(self.shape.has(feature::READ_ONLY));
         to.bytes(self.shape.serial().bytes());
         match self.backing() {
             Backing::Overlay(image) => to.u64(image),
             Backing::Volume => {
-                to.u64(VOLUME);
+                let has_discards = self.shape.has(feature::DISCARD);
+                to.u64(if has_discards {
+                    VOLUME_WITH_DISCARDS
+                } else {
+                    VOLUME
+                });
                 to.u8(self.shape.segments());
             }
         }
@@ -133,7 +143,7 @@ impl Block<'_> {
         let same = can_do
             && self.backing() == parts.backing
             && own.serial() == its.serial()
-            && own.features() == its.features();
+            && own.has(feature::READ_ONLY) == its.has(feature::READ_ONLY);
         if same { Ok(()) } else { Err(OtherDisk) }
     }
 
@@ -147,7 +157,7 @@ impl Block<'_> {
         self.transport = parts.transport;
         self.queue = parts.queue;
         self.shape = parts.shape;
-        let driver_flushes = self.transport.features() & super::feature::FLUSH != 0;
+        let driver_flushes = self.transport.features() & feature::FLUSH != 0;
         if let Backend::Local(local) = &mut self.backend {
             local.start(driver_flushes);
             local.resubmit = parts.pending_heads;

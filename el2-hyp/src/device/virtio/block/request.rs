@@ -6,7 +6,7 @@
 
 use super::super::chain::{Chain, Segment};
 use super::super::queue::{Queue, QueueError};
-use super::config::{MAX_CLEAR_SECTORS, Serial, Shape, feature};
+use super::config::{Serial, Shape, feature};
 use crate::addr::Ipa;
 use crate::memory::{GuestMemory, OutOfRange};
 use crate::volume::SECTOR_BYTES;
@@ -176,7 +176,7 @@ fn range(chain: &Chain, memory: &GuestMemory, shape: &Shape) -> Result<(Range, u
     }
     let named = read(chain, memory, HEADER_BYTES).ok_or(Status::Failed)?;
     let (first, sectors, flags) = (named as u64, (named >> 64) as u32, (named >> 96) as u32);
-    if sectors > MAX_CLEAR_SECTORS {
+    if sectors > shape.max_clear_sectors() {
         return Err(Status::Failed);
     }
     Ok((Range::new(first, sectors.into(), shape)?, flags))

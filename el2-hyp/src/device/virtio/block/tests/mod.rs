@@ -3,3 +3,4 @@ mod model;
 mod requests;
 mod resets;
 mod scene;
+mod thin;

@@ -43,7 +43,7 @@ pub const DATA: u64 = 0x10_0000;
 /// A request that the disk has.
 pub struct Pending {
     pub tag: Tag,
-    /// `None` for a flush.
+    /// `None` for a flush or a discard.
     pub operation: Option<Operation>,
     pub first: Sector,
     pub pieces: Vec<DmaSegment>,
@@ -117,6 +117,12 @@ impl BoardDisk for Disk {
             first,
             pieces: pieces.to_vec(),
         });
+        Ok(())
+    }
+
+    fn discard(&mut self, tag: Tag, first: Sector, sectors: u32) -> Result<(), Refused> {
+        self.flush(tag)?;
+        self.bytes[first.0 as usize * 512..][..sectors as usize * 512].fill(0);
         Ok(())
     }
 
