@@ -11,6 +11,7 @@
 //! - `catalog`, `superblock`: the datasets, and the root of everything.
 //! - `checkpoint`: applies the log to the trees.
 //! - `pool`: the public operations, recovery and the consistency check.
+//! - [`requests`]: the queue through which clients read and write sectors.
 #![no_std]
 #![forbid(unsafe_code)]
 
@@ -29,6 +30,7 @@ mod node;
 mod pins;
 mod pool;
 mod record;
+pub mod requests;
 mod space;
 mod store;
 mod superblock;

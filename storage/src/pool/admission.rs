@@ -163,7 +163,7 @@ impl Pool {
     }
 
     /// Checks that the log can take an operation of so many records.
-    pub(super) fn admit(&mut self, operation: Operation, records: usize) -> Result<()> {
+    pub(crate) fn admit(&mut self, operation: Operation, records: usize) -> Result<()> {
         self.failure.map_or(Ok(()), Err)?;
         let log = &self.log;
         let end = log.end.lsn + records as u64;

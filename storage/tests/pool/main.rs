@@ -11,6 +11,7 @@ mod hostile;
 mod model;
 mod operations;
 mod races;
+mod requests;
 mod space;
 
 /// The seeds of a test: `usual` many, or twenty times that in a long run.

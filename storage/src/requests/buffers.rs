@@ -1,0 +1,126 @@
+//! The memory that all transfers use: fixed buffers for the pool's own, and then pages for the clients'.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use crate::io::{DEPTH, Purpose, Tag};
+use crate::journal::RUN_SECTORS;
+use crate::layout::{BLOCK_BYTES, CHUNK_BYTES, SECTOR_BYTES};
+
+/// The size of a queue's [`Buffers`].
+pub const BUFFER_BYTES: usize = 2 << 20;
+
+/// [`BUFFER_BYTES`] of memory. The queue never asks for a range that a command in flight uses.
+pub trait Buffers: Send {
+    /// A part of the memory.
+    fn bytes(&mut self, range: Range<usize>) -> &mut [u8];
+}
+
+impl Buffers for Vec<u8> {
+    fn bytes(&mut self, range: Range<usize>) -> &mut [u8] {
+        &mut self[range]
+    }
+}
+
+/// Equal buffers for one kind of the pool's own requests, which cannot be refused.
+pub struct OwnBuffers {
+    /// The transfers that have these buffers.
+    pub transfers: Range<usize>,
+    offset: usize,
+    bytes: usize,
+}
+
+const NODES: OwnBuffers = OwnBuffers {
+    transfers: 0..DEPTH,
+    offset: 0,
+    bytes: BLOCK_BYTES,
+};
+const JOURNAL: OwnBuffers = NODES.followed_by(DEPTH, RUN_SECTORS as usize * SECTOR_BYTES);
+const CHUNKS: OwnBuffers = JOURNAL.followed_by(crate::io::MAX_REQUESTS - 2 * DEPTH, CHUNK_BYTES);
+/// The pages that clients share.
+pub const CLIENT_PAGES: usize = (BUFFER_BYTES - CHUNKS.end()) / BLOCK_BYTES;
+
+impl OwnBuffers {
+    pub fn of(tag: Tag) -> Self {
+        match tag.0 {
+            Purpose::Node(_) => NODES,
+            Purpose::Journal => JOURNAL,
+            _ => CHUNKS,
+        }
+    }
+
+    const fn end(&self) -> usize {
+        self.offset + (self.transfers.end - self.transfers.start) * self.bytes
+    }
+
+    const fn followed_by(&self, count: usize, bytes: usize) -> Self {
+        Self {
+            transfers: self.transfers.end..self.transfers.end + count,
+            offset: self.end(),
+            bytes,
+        }
+    }
+
+    pub fn range(&self, transfer: usize, bytes: usize) -> Range<usize> {
+        assert!(bytes <= self.bytes);
+        let start = self.offset + (transfer - self.transfers.start) * self.bytes;
+        start..start + bytes
+    }
+}
+
+/// The bytes of `count` client pages.
+#[inline]
+pub fn page_bytes(first: usize, count: usize) -> Range<usize> {
+    let start = CHUNKS.end() + first * BLOCK_BYTES;
+    start..start + count * BLOCK_BYTES
+}
+
+/// Allocates runs of client pages by next fit, so that consecutive writes are adjacent and can share a command.
+pub struct Pages {
+    is_used: [bool; CLIENT_PAGES],
+    used: usize,
+    next: usize,
+}
+
+impl Pages {
+    pub fn new() -> Self {
+        Self {
+            is_used: [false; _],
+            used: 0,
+            next: 0,
+        }
+    }
+
+    #[inline]
+    pub fn allocate(&mut self, count: usize) -> Option<Range<usize>> {
+        let run = self
+            .find(self.next, count)
+            .or_else(|| self.find(0, count))?;
+        self.is_used[run.clone()].fill(true);
+        self.used += count;
+        self.next = run.end;
+        Some(run)
+    }
+
+    #[inline]
+    fn find(&self, mut start: usize, count: usize) -> Option<Range<usize>> {
+        while let Some(used) = self
+            .is_used
+            .get(start..start + count)?
+            .iter()
+            .rposition(|it| *it)
+        {
+            start += used + 1;
+        }
+        Some(start..start + count)
+    }
+
+    #[inline]
+    pub fn free(&mut self, run: Range<usize>) {
+        self.used -= run.len();
+        self.is_used[run].fill(false);
+        if self.used == 0 {
+            self.next = 0;
+        }
+    }
+}

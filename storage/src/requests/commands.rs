@@ -1,0 +1,210 @@
+//! The transfers that wait for the disk or are in flight. Adjacent writes of clients share one command.
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::buffers::{Buffers, OwnBuffers};
+use super::request::Slot;
+use crate::io::{MAX_REQUESTS, Queue, Tag};
+use crate::pool::{Read, Write};
+
+/// The pool's own transfers come first, and the clients share the others.
+pub const MAX_TRANSFERS: usize = MAX_REQUESTS + 192;
+/// Reads leave this many transfers to writes.
+const WRITE_TRANSFERS: usize = 64;
+/// A longer command would keep others waiting for more than 10 ms on an SD card.
+const MAX_COMMAND_BYTES: usize = 256 << 10;
+
+/// What a disk is asked to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CommandKind {
+    /// Fill the buffer.
+    Read,
+    /// Store the buffer.
+    Write,
+    /// Make all completed writes durable.
+    Flush,
+}
+
+/// A request to the disk. Commands may complete in any order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Command {
+    /// Its name for [`Requests::complete`](super::Requests::complete).
+    pub tag: u16,
+    /// What to do.
+    pub kind: CommandKind,
+    /// The byte offset in the pool.
+    pub offset: u64,
+    /// A range of the queue's [`Buffers`]; empty for a flush.
+    pub buffer: Range<usize>,
+}
+
+pub enum Transfer {
+    /// The pool's own, with the buffer if it is a read.
+    Own {
+        tag: Tag,
+        data: Range<usize>,
+    },
+    Read {
+        slot: Slot,
+        index: usize,
+        read: Read,
+    },
+    Write {
+        slot: Slot,
+        write: Write,
+    },
+}
+
+#[derive(Default)]
+pub struct Entry {
+    pub transfer: Option<Transfer>,
+    /// The next transfer of the same command.
+    pub next: Option<u16>,
+}
+
+pub struct Commands {
+    pub entries: Vec<Entry>,
+    pub free: Vec<u16>,
+    pub queued: VecDeque<Command>,
+    /// The clients' newest transfer.
+    newest: u16,
+}
+
+impl Commands {
+    pub fn memory_bytes(&self) -> usize {
+        MAX_TRANSFERS * (size_of::<Entry>() + size_of::<Command>())
+    }
+
+    pub fn can_read(&self) -> bool {
+        self.free.len() > WRITE_TRANSFERS
+    }
+
+    pub fn can_write(&self) -> bool {
+        !self.free.is_empty()
+    }
+
+    /// Queues a client's transfer.
+    #[inline(always)]
+    pub fn push(&mut self, offset: u64, buffer: Range<usize>, transfer: Transfer) {
+        let tag = self.free.pop().expect("the caller has checked for room");
+        let kind = if matches!(transfer, Transfer::Write { .. }) {
+            CommandKind::Write
+        } else {
+            CommandKind::Read
+        };
+        self.entries[usize::from(tag)].transfer = Some(transfer);
+        let previous = core::mem::replace(&mut self.newest, tag);
+        if let Some(last) = self.queued.back_mut()
+            && (last.kind, kind) == (CommandKind::Write, CommandKind::Write)
+            && usize::from(last.tag) >= MAX_REQUESTS
+            && last.buffer.end == buffer.start
+            && last.offset + last.buffer.len() as u64 == offset
+            && buffer.end - last.buffer.start <= MAX_COMMAND_BYTES
+        {
+            last.buffer.end = buffer.end;
+            self.entries[usize::from(previous)].next = Some(tag);
+        } else {
+            self.queued.push_back(Command {
+                tag,
+                kind,
+                offset,
+                buffer,
+            });
+        }
+    }
+
+    /// Queues a transfer of the pool's own, and returns its buffer.
+    #[inline(never)]
+    pub fn push_own(
+        &mut self,
+        tag: Tag,
+        kind: CommandKind,
+        offset: u64,
+        bytes: usize,
+    ) -> Range<usize> {
+        let buffers = OwnBuffers::of(tag);
+        let free = buffers
+            .transfers
+            .clone()
+            .find(|it| self.entries[*it].transfer.is_none());
+        let at = free.expect("the pool keeps its limits");
+        let buffer = buffers.range(at, bytes);
+        let data = if kind == CommandKind::Read {
+            buffer.clone()
+        } else {
+            0..0
+        };
+        self.entries[at].transfer = Some(Transfer::Own { tag, data });
+        self.queued.push_back(Command {
+            tag: at as u16,
+            kind,
+            offset,
+            buffer: buffer.clone(),
+        });
+        buffer
+    }
+}
+
+/// The disk as the pool sees it.
+pub struct Io {
+    pub commands: Commands,
+    pub buffers: Box<dyn Buffers>,
+}
+
+impl Io {
+    pub fn new(buffers: Box<dyn Buffers>) -> Self {
+        let commands = Commands {
+            entries: (0..MAX_TRANSFERS).map(|_| Entry::default()).collect(),
+            free: (MAX_REQUESTS as u16..MAX_TRANSFERS as u16).collect(),
+            queued: VecDeque::with_capacity(MAX_TRANSFERS),
+            newest: 0,
+        };
+        Self { commands, buffers }
+    }
+}
+
+impl Queue for Io {
+    fn read(&mut self, tag: Tag, offset: u64, bytes: usize) {
+        self.commands
+            .push_own(tag, CommandKind::Read, offset, bytes);
+    }
+
+    fn write(&mut self, tag: Tag, offset: u64, data: &[u8]) {
+        let buffer = self
+            .commands
+            .push_own(tag, CommandKind::Write, offset, data.len());
+        self.buffers.bytes(buffer).copy_from_slice(data);
+    }
+
+    fn flush(&mut self, tag: Tag) {
+        self.commands.push_own(tag, CommandKind::Flush, 0, 0);
+    }
+}
+
+/// Stands in for [`Io`] while the pool looks at the buffer of a completed read. Only a repair writes then.
+pub struct IoWithoutBuffers<'a> {
+    pub commands: &'a mut Commands,
+    /// What has to be copied into the buffers afterwards.
+    pub writes: Vec<(Range<usize>, Vec<u8>)>,
+}
+
+impl Queue for IoWithoutBuffers<'_> {
+    fn read(&mut self, tag: Tag, offset: u64, bytes: usize) {
+        self.commands
+            .push_own(tag, CommandKind::Read, offset, bytes);
+    }
+
+    fn write(&mut self, tag: Tag, offset: u64, data: &[u8]) {
+        let buffer = self
+            .commands
+            .push_own(tag, CommandKind::Write, offset, data.len());
+        self.writes.push((buffer, data.into()));
+    }
+
+    fn flush(&mut self, tag: Tag) {
+        self.commands.push_own(tag, CommandKind::Flush, 0, 0);
+    }
+}

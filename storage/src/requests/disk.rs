@@ -1,0 +1,109 @@
+//! The calls of whoever drives the disk.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::Requests;
+use super::commands::{Command, CommandKind, IoWithoutBuffers, MAX_TRANSFERS, Transfer};
+use crate::error::Error;
+use crate::io::{Device, DiskError, Tag};
+
+impl Requests {
+    /// Returns true if [`Self::next_command`] has something.
+    #[must_use]
+    pub fn has_command(&self) -> bool {
+        !self.io.commands.queued.is_empty() && !self.is_disk_lost
+    }
+
+    /// Takes the oldest command. Writes that wait here are merged, so take one only when the disk has room for it.
+    #[inline]
+    pub fn next_command(&mut self) -> Option<Command> {
+        self.io.commands.queued.pop_front_if(|_| !self.is_disk_lost)
+    }
+
+    /// The memory of a command, for a disk without DMA.
+    pub fn buffer(&mut self, range: Range<usize>) -> &mut [u8] {
+        self.io.buffers.bytes(range)
+    }
+
+    /// Takes the completion of a command.
+    pub fn complete(&mut self, tag: u16, result: Result<(), DiskError>) {
+        self.needs_poll = true;
+        let mut next = Some(tag);
+        while let Some(at) = next {
+            let entry = &mut self.io.commands.entries[usize::from(at)];
+            next = entry.next.take();
+            match entry.transfer.take() {
+                None => return,
+                Some(Transfer::Own { tag, data }) => {
+                    return self.complete_own(tag, result.map(|()| data));
+                }
+                Some(Transfer::Read { slot, index, read }) => {
+                    self.complete_read(slot, index, read, result)
+                }
+                Some(Transfer::Write { slot, write }) => {
+                    self.pool.finish_write(write, result);
+                    if result.is_err() {
+                        self.fail(slot, Error::DiskFailed);
+                    }
+                }
+            }
+            self.io.commands.free.push(at);
+        }
+    }
+
+    #[inline(never)]
+    fn complete_own(&mut self, tag: Tag, result: Result<Range<usize>, DiskError>) {
+        let mut io = IoWithoutBuffers {
+            commands: &mut self.io.commands,
+            writes: Vec::new(),
+        };
+        self.pool.complete(
+            &mut io,
+            tag,
+            result.map(|data| &*self.io.buffers.bytes(data)),
+        );
+        for (buffer, data) in io.writes {
+            self.io.buffers.bytes(buffer).copy_from_slice(&data);
+        }
+        // A walk may have been waiting for this.
+        self.clients.wake();
+    }
+
+    /// Fails the commands in flight and all later ones, because the disk is gone. No block is reported as bad for that.
+    #[cold]
+    pub fn lose_disk(&mut self) {
+        self.is_disk_lost = true;
+        self.io.commands.queued.clear();
+        (0..MAX_TRANSFERS as u16).for_each(|tag| self.complete(tag, Err(DiskError)));
+    }
+
+    /// Returns true if there were any.
+    pub(super) fn fail_commands_if_lost(&mut self) -> bool {
+        let has_any = self.is_disk_lost && !self.io.commands.queued.is_empty();
+        if has_any {
+            self.lose_disk();
+        }
+        has_any
+    }
+
+    /// Carries out a command on a blocking device, and completes it.
+    pub fn execute(&mut self, command: Command, device: &mut dyn Device) {
+        let buffer = self.buffer(command.buffer);
+        let result = match command.kind {
+            CommandKind::Read => device.read(command.offset, buffer),
+            CommandKind::Write => device.write(command.offset, buffer),
+            CommandKind::Flush => device.flush(),
+        };
+        self.complete(command.tag, result);
+    }
+
+    /// Finishes all requests and background work on a blocking device.
+    pub fn run(&mut self, device: &mut dyn Device) {
+        while self.poll() || self.has_command() {
+            while let Some(command) = self.next_command() {
+                self.execute(command, device);
+            }
+        }
+    }
+}

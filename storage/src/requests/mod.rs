@@ -1,0 +1,178 @@
+//! A fair, ordered queue of requests over a [`Pool`]: the way in which boards, the tool and the simulator do I/O.
+//!
+//! Clients read and write sectors. The queue sums and verifies blocks, merges partial ones, and retries what the pool
+//! cannot take yet. All data passes through its own buffers, so a client that changes its memory cannot make a block
+//! differ from its checksum, and never sees bytes that failed theirs.
+//!
+//! One client's writes, discards, changes and flushes enter the log in the order submitted. A read sees all completed
+//! writes, and is not ordered with those in flight. Only one client at a time may write to a block.
+//!
+//! In reading order:
+//! - `submit`: the clients' calls. `request`: the state of one request.
+//! - `clients`, `buffers`: who gets slots and memory.
+//! - `ordered`, `reading`: how requests reach the pool.
+//! - `commands`, `disk`: how their transfers, and the pool's own, reach the disk.
+
+mod buffers;
+mod clients;
+mod commands;
+mod disk;
+mod ordered;
+mod reading;
+mod request;
+mod submit;
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::vec;
+use alloc::vec::Vec;
+
+use buffers::Pages;
+pub use buffers::{BUFFER_BYTES, Buffers};
+use clients::Clients;
+pub use clients::{Client, MAX_CLIENTS, OnFailure};
+use commands::Io;
+pub use commands::{Command, CommandKind};
+pub use request::{BLOCK_SECTORS, Change, MAX_TRANSFER_BYTES, Sectors};
+use request::{MAX_OUTSTANDING, Request, Slot};
+pub use submit::{Busy, Completion};
+
+use crate::io::{Checksum, Queue};
+use crate::pool::Pool;
+
+/// Copies its second argument to its first, which is as long, and returns the bytes' [`Checksum`].
+pub type CopyAndSum = fn(&mut [u8], &[u8]) -> u32;
+
+/// A pool with its clients' requests.
+pub struct Requests {
+    pool: Pool,
+    io: Io,
+    checksum: Checksum,
+    copy_and_sum: Option<CopyAndSum>,
+    clients: Clients,
+    pages: Pages,
+    requests: Vec<Request>,
+    free: Vec<Slot>,
+    /// Reads with blocks that have not been located, oldest first.
+    reads: Vec<Slot>,
+    /// The other requests that are not wholly in the log, oldest first.
+    waiting: Vec<Slot>,
+    /// Requests that wait to become visible, by LSN.
+    logged: VecDeque<Slot>,
+    /// Flushes that wait to become durable, by LSN.
+    syncing: VecDeque<Slot>,
+    needs_poll: bool,
+    is_disk_lost: bool,
+}
+
+impl Requests {
+    /// Creates a queue with its buffers on the heap. `checksum` is the one that the pool was opened with.
+    #[must_use]
+    pub fn new(pool: Pool, checksum: Checksum) -> Self {
+        Self::with_buffers(pool, checksum, None, Box::new(vec![0; BUFFER_BYTES]))
+    }
+
+    /// Creates a queue on memory that a disk can reach, optionally with a faster way to take in data.
+    #[must_use]
+    #[cold]
+    pub fn with_buffers(
+        pool: Pool,
+        checksum: Checksum,
+        copy_and_sum: Option<CopyAndSum>,
+        buffers: Box<dyn Buffers>,
+    ) -> Self {
+        Self {
+            pool,
+            io: Io::new(buffers),
+            checksum,
+            copy_and_sum,
+            clients: Clients::new(),
+            pages: Pages::new(),
+            requests: (0..MAX_OUTSTANDING).map(|_| Request::unused()).collect(),
+            free: (0..MAX_OUTSTANDING).collect(),
+            reads: Vec::with_capacity(MAX_OUTSTANDING),
+            waiting: Vec::with_capacity(MAX_OUTSTANDING),
+            logged: VecDeque::with_capacity(MAX_OUTSTANDING),
+            syncing: VecDeque::with_capacity(MAX_OUTSTANDING),
+            needs_poll: true,
+            is_disk_lost: false,
+        }
+    }
+
+    /// The pool, for questions that need no I/O.
+    #[must_use]
+    pub fn pool(&self) -> &Pool {
+        &self.pool
+    }
+
+    /// Calls the pool directly, outside any client's order: for walks, or to ask for a checkpoint.
+    pub fn with_pool<T>(&mut self, call: impl FnOnce(&mut Pool, &mut dyn Queue) -> T) -> T {
+        self.needs_poll = true;
+        call(&mut self.pool, &mut self.io)
+    }
+
+    /// Does a bounded amount of work. Call it after any other call, and again while it returns true. True also means
+    /// that a client may have completions, or may succeed with what was [`Busy`].
+    pub fn poll(&mut self) -> bool {
+        self.start_requests();
+        self.finish_logged();
+        let has_worked = self.pool.poll(&mut self.io) | self.fail_commands_if_lost();
+        self.finish_flushes();
+        self.needs_poll = has_worked;
+        self.clients.take_wakeup() | has_worked
+    }
+
+    /// The part of [`Self::poll`] that turns new requests into disk commands. It does no background work.
+    #[inline]
+    pub fn start_requests(&mut self) {
+        if !self.reads.is_empty() {
+            self.locate_reads();
+        }
+        if !self.waiting.is_empty() {
+            self.log_waiting();
+        }
+    }
+
+    /// Returns true if anything has happened that [`Self::poll`] has yet to see.
+    #[must_use]
+    pub fn needs_poll(&self) -> bool {
+        self.needs_poll || self.clients.has_wakeup()
+    }
+
+    /// Returns true if something can complete without a further answer from the disk.
+    #[must_use]
+    pub fn can_complete(&self) -> bool {
+        let is_visible = |slot: &Slot| self.requests[*slot].lsn <= self.pool.visible();
+        self.clients.has_wakeup()
+            || self.logged.front().is_some_and(is_visible)
+            || !self.waiting.is_empty()
+    }
+
+    /// The RAM that the queue and the pool occupy.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        self.pool.memory_bytes()
+            + BUFFER_BYTES
+            + size_of_val(&*self.requests)
+            + self.io.commands.memory_bytes()
+    }
+
+    /// Hands a request that has no transfer in flight to its client.
+    #[inline]
+    fn finish(&mut self, slot: Slot) {
+        if !self
+            .clients
+            .push_completion(self.requests[slot].client, slot)
+        {
+            self.release(slot);
+        }
+    }
+
+    #[inline]
+    fn release(&mut self, slot: Slot) {
+        let request = &self.requests[slot];
+        self.pages.free(request.pages.clone());
+        self.clients.refund(request.client, request.cost());
+        self.free.push(slot);
+    }
+}

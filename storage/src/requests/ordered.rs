@@ -1,0 +1,230 @@
+//! Puts writes, discards, changes and flushes into the log, and completes them.
+//!
+//! They enter in order of arrival. One that waits for space or for a read holds up only its own client. One that waits
+//! for room in the log holds up all later data, which would otherwise take that room bit by bit.
+
+use super::Requests;
+use super::buffers::page_bytes;
+use super::commands::Transfer;
+use super::request::{Action, Slot};
+use crate::error::{Error, Result, ensure};
+use crate::io::DiskError;
+use crate::layout::{BLOCK_BYTES, CHUNK_BLOCKS};
+use crate::pool::MAX_GROUP;
+use crate::record::Operation;
+
+/// The records of the largest change, which is a rollback.
+const MAX_CHANGE_RECORDS: usize = 3 * MAX_GROUP;
+
+impl Requests {
+    pub(super) fn log_waiting(&mut self) {
+        let (mut blocked_clients, mut is_log_full, mut kept) = (0u128, false, 0);
+        for at in 0..self.waiting.len() {
+            let slot = self.waiting[at];
+            let (client, action) = (self.requests[slot].client, self.requests[slot].action);
+            // A deletion may be what the others are waiting for.
+            let is_blocked = kept > 0
+                && (blocked_clients >> client & 1 != 0
+                    || is_log_full && !matches!(action, Action::Change | Action::Flush));
+            if !is_blocked {
+                if self.try_to_log(slot) {
+                    continue;
+                }
+                let records = if action == Action::Change {
+                    MAX_CHANGE_RECORDS
+                } else {
+                    CHUNK_BLOCKS as usize
+                };
+                is_log_full |= self.pool.admit(Operation::Staged, records) == Err(Error::Busy);
+            }
+            blocked_clients |= 1 << client;
+            self.waiting[kept] = slot;
+            kept += 1;
+        }
+        self.waiting.truncate(kept);
+    }
+
+    /// Returns false if the request has to wait.
+    #[inline]
+    fn try_to_log(&mut self, slot: Slot) -> bool {
+        let client = self.requests[slot].client;
+        if self.requests[slot].result.is_ok() {
+            match self.clients.states[client]
+                .failure
+                .map_or_else(|| self.log(slot), Err)
+            {
+                Ok(()) => {}
+                Err(Error::Busy) => return false,
+                Err(error) => self.fail(slot, error),
+            }
+        }
+        let request = &mut self.requests[slot];
+        if request.reads_in_flight > 0 {
+            return false;
+        }
+        // A failed request waits here too, since the disk may be writing a part of it.
+        (request.lsn, request.change) = (self.pool.end(), None);
+        self.logged.push_back(slot);
+        true
+    }
+
+    #[cold]
+    pub(super) fn fail(&mut self, slot: Slot, error: Error) {
+        let request = &mut self.requests[slot];
+        request.fail(error);
+        if request.action != Action::Read {
+            self.clients.note_failure(request.client, error);
+        }
+    }
+
+    #[inline]
+    fn log(&mut self, slot: Slot) -> Result<()> {
+        if self.requests[slot].unmerged != 0 {
+            self.merge_edges(slot)?;
+        }
+        let request = &mut self.requests[slot];
+        let end = request.span.blocks.end;
+        match request.action {
+            Action::Write => self.log_data(slot, end),
+            Action::Discard => self.log_discard(slot),
+            Action::MarkLost => self.log_loss(slot),
+            Action::Change => request.change.as_mut().ok_or(Error::Invalid)?(&mut self.pool),
+            Action::Flush | Action::Read => Ok(()),
+        }
+    }
+
+    /// Starts to write a request's pages, up to block `end`.
+    fn log_data(&mut self, slot: Slot, end: u32) -> Result<()> {
+        let request = &mut self.requests[slot];
+        while request.next < end {
+            ensure(self.io.commands.can_write(), Error::Busy)?;
+            let index = request.index_of(request.next);
+            let checksums = &request.checksums[index..][..(end - request.next) as usize];
+            let write = self.pool.begin_write(
+                &mut self.io,
+                request.span.dataset,
+                request.next,
+                checksums,
+                request.position,
+            )?;
+            request.next += write.blocks();
+            let buffer = page_bytes(request.pages.start + index, write.blocks() as usize);
+            self.io
+                .commands
+                .push(write.offset(), buffer, Transfer::Write { slot, write });
+        }
+        Ok(())
+    }
+
+    /// Discards the blocks that end up all zeros, and writes the partial ones that do not.
+    #[inline(never)]
+    fn log_discard(&mut self, slot: Slot) -> Result<()> {
+        let request = &self.requests[slot];
+        let (blocks, written) = (
+            request.span.blocks.clone(),
+            request.edges() & !request.holes,
+        );
+        self.log_data(slot, blocks.start + (written & 1))?;
+        let (request, end) = (&mut self.requests[slot], blocks.end - (written >> 1));
+        if request.next < end {
+            self.pool
+                .discard(request.span.dataset, request.next..end, request.position)?;
+            request.next = end;
+        }
+        self.log_data(slot, blocks.end)
+    }
+
+    #[cold]
+    fn log_loss(&mut self, slot: Slot) -> Result<()> {
+        let request = &mut self.requests[slot];
+        while request.next < request.span.blocks.end {
+            let write = self.pool.begin_write(
+                &mut self.io,
+                request.span.dataset,
+                request.next,
+                &[0],
+                request.position,
+            )?;
+            self.pool.finish_write(write, Err(DiskError));
+            request.next += 1;
+        }
+        Ok(())
+    }
+
+    /// Completes a request's partial blocks with their old contents.
+    #[inline(never)]
+    fn merge_edges(&mut self, slot: Slot) -> Result<()> {
+        if self.requests[slot].unread != 0 {
+            ensure(!self.overlaps_invisible(slot), Error::Busy)?;
+            self.start_reads(slot)?;
+        }
+        let request = &mut self.requests[slot];
+        ensure(request.reads_in_flight == 0, Error::Busy)?;
+        ensure(request.bad == 0, Error::Damaged)?;
+        let pages = self
+            .io
+            .buffers
+            .bytes(page_bytes(request.pages.start, request.pages.len()));
+        while request.unmerged != 0 {
+            let index = request.unmerged.trailing_zeros() as usize;
+            request.unmerged &= !(1 << index);
+            let (new, old) =
+                pages.split_at_mut((request.read_page(index) - request.pages.start) * BLOCK_BYTES);
+            let (new, covered) = (
+                &mut new[index * BLOCK_BYTES..][..BLOCK_BYTES],
+                request.covered(index),
+            );
+            for kept in [0..covered.start, covered.end..BLOCK_BYTES] {
+                new[kept.clone()].copy_from_slice(&old[kept]);
+            }
+            request.checksums[index] = (self.checksum)(new);
+        }
+        Ok(())
+    }
+
+    /// Returns true if a read of a request's blocks could miss an earlier operation on them.
+    fn overlaps_invisible(&self, slot: Slot) -> bool {
+        let span = &self.requests[slot].span;
+        self.logged.iter().map(|it| &self.requests[*it]).any(|it| {
+            it.lsn > self.pool.visible()
+                && it.span.dataset == span.dataset
+                && it.span.blocks.start < span.blocks.end
+                && span.blocks.start < it.span.blocks.end
+        })
+    }
+
+    /// Completes what has become visible. A flush asks for its sync only now, or it would cost two.
+    pub(super) fn finish_logged(&mut self) {
+        let visible = self.pool.visible();
+        while let Some(slot) = self
+            .logged
+            .pop_front_if(|it| self.requests[*it].lsn <= visible)
+        {
+            let request = &mut self.requests[slot];
+            if request.action == Action::Flush {
+                if self.clients.states[request.client].failure == Some(Error::DiskFailed) {
+                    request.fail(Error::DiskFailed);
+                }
+                if request.result.is_ok() {
+                    self.pool.sync(request.lsn);
+                    self.syncing.push_back(slot);
+                    continue;
+                }
+            }
+            self.finish(slot);
+        }
+    }
+
+    pub(super) fn finish_flushes(&mut self) {
+        while let Some(&slot) = self.syncing.front() {
+            if self.requests[slot].lsn > self.pool.durable() {
+                let Some(error) = self.pool.health().failure else {
+                    return;
+                };
+                self.fail(slot, error);
+            }
+            self.syncing.pop_front();
+            self.finish(slot);
+        }
+    }
+}
