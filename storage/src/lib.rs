@@ -11,6 +11,7 @@
 //! - `catalog`, `superblock`: the datasets, and the root of everything.
 //! - `checkpoint`: applies the log to the trees.
 //! - `pool`: the public operations, recovery and the consistency check.
+//! - [`dataset_info`]: how boards and tools name datasets, and what their metadata holds.
 //! - [`requests`]: the queue through which clients read and write sectors.
 #![no_std]
 #![forbid(unsafe_code)]
@@ -21,6 +22,7 @@ mod cache;
 mod catalog;
 mod checkpoint;
 mod codec;
+pub mod dataset_info;
 mod error;
 mod io;
 mod journal;
