@@ -18,8 +18,10 @@ use crate::service::balancing::{AnnouncerReport, BackendReport, LearnedAddresses
 use crate::service::checkpoints::BoardCheckpoints;
 use crate::service::contents::CHUNK_PIECE;
 use crate::service::damage::{DamageLog, DamagePage};
+use crate::service::datasets::{DatasetPage, DiskFormat, DiskReport};
 use crate::service::fetch::Store;
 use crate::service::health::BoardHealth;
+use crate::service::jobs::{JobError, JobRequest, JobStatus};
 use crate::service::load::{Counts, Totals};
 use crate::service::log::LogRange;
 use crate::service::nics::GuestNicCounters;
@@ -192,6 +194,26 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     /// One page of the volumes on the board's disk, from the given index; `None` without such a disk.
     fn volumes(&self, _from: u8) -> Option<DiskVolumes> {
         None
+    }
+
+    /// The format, space and health of the board's disk.
+    fn disk_report(&self, _: &ClusterState<B, G, D>) -> DiskReport {
+        DiskReport::new(DiskFormat::None)
+    }
+
+    /// One page of the volumes, snapshots and templates in the board's pool.
+    fn datasets(&self, _from: u16) -> DatasetPage {
+        DatasetPage::default()
+    }
+
+    /// Starts a job of the tool at this address. A repeated call returns its status.
+    fn run_job(&mut self, _: &JobRequest, _tool: Destination) -> JobStatus {
+        JobError::NoDisk.into()
+    }
+
+    /// Cancels an import or export, and returns its status.
+    fn cancel_job(&mut self, _id: u64) -> JobStatus {
+        JobError::Abandoned.into()
     }
 
     /// One page of the damage that the board has found on its disk, from finding number `from`.

@@ -56,6 +56,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 | ServiceMessage::AskLog { .. }
                 | ServiceMessage::AskAlert { .. }),
             ) => self.on_console_request(from, &request, host),
+            Ok(
+                request @ (ServiceMessage::AskDisk {}
+                | ServiceMessage::AskDatasets { .. }
+                | ServiceMessage::Job { .. }
+                | ServiceMessage::CancelJob { .. }),
+            ) => self.on_disk_request(from, &request, host),
             Ok(ServiceMessage::Follow { guest }) => {
                 let progress = host.progress(guest);
                 self.send_message(from, &ServiceMessage::Goes { guest, progress }, host);
@@ -229,6 +235,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 | ServiceMessage::CardIs { .. }
                 | ServiceMessage::Volumes { .. }
                 | ServiceMessage::VolumeIs { .. }
+                | ServiceMessage::Disk { .. }
+                | ServiceMessage::Datasets { .. }
+                | ServiceMessage::JobIs { .. }
                 | ServiceMessage::Renewals { .. }
                 | ServiceMessage::Compared { .. }
                 | ServiceMessage::Unstarted { .. }

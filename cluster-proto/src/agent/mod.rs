@@ -15,6 +15,7 @@
 mod balancing;
 pub mod clock;
 mod console;
+mod disk;
 mod effects;
 mod host;
 pub mod images;

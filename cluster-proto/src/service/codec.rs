@@ -332,6 +332,33 @@ impl<'a> ServiceMessage<'a> {
                 guest.put(to)?;
                 to.put(addresses)
             }
+            Self::AskDisk {} => 80u8.put(to),
+            Self::Disk { report } => {
+                81u8.put(to)?;
+                to.put(report)
+            }
+            Self::AskDatasets { from } => {
+                82u8.put(to)?;
+                from.put(to)
+            }
+            Self::Datasets { from, page } => {
+                83u8.put(to)?;
+                from.put(to)?;
+                to.put(page)
+            }
+            Self::Job { request } => {
+                84u8.put(to)?;
+                to.put(request)
+            }
+            Self::JobIs { id, status } => {
+                85u8.put(to)?;
+                id.put(to)?;
+                status.put(to)
+            }
+            Self::CancelJob { id } => {
+                86u8.put(to)?;
+                id.put(to)
+            }
         }
     }
 
@@ -564,6 +591,27 @@ impl<'a> ServiceMessage<'a> {
             },
             74 => Self::AskStream {
                 request: Wire::get(from)?,
+            },
+            80 => Self::AskDisk {},
+            81 => Self::Disk {
+                report: from.rest(),
+            },
+            82 => Self::AskDatasets {
+                from: Wire::get(from)?,
+            },
+            83 => Self::Datasets {
+                from: Wire::get(from)?,
+                page: from.rest(),
+            },
+            84 => Self::Job {
+                request: from.rest(),
+            },
+            85 => Self::JobIs {
+                id: Wire::get(from)?,
+                status: Wire::get(from)?,
+            },
+            86 => Self::CancelJob {
+                id: Wire::get(from)?,
             },
             _ => return Err(Malformed::Range),
         };

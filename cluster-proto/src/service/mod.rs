@@ -10,7 +10,7 @@
 //! - Saves: only the request and a refusal are service messages. The guest travels in a [bulk stream](crate::bulk).
 //! - Guests: migration [`progress`], [`checkpoints`], counters of [`nics`], [`silent`] guests, full [`overlays`], and
 //!   the [`balancing`] of services.
-//! - Disks: [`volumes`], their [`contents`], and [`damage`].
+//! - Disks: [`volumes`], their [`contents`], a pool's [`datasets`] and [`jobs`], and [`damage`].
 //! - Boards: [`load`], [`health`], [`alerts`], the [`time`] of day, and upgrades of the [`sd_card`] under a [`seal`].
 
 pub mod alerts;
@@ -19,10 +19,12 @@ pub mod checkpoints;
 mod codec;
 pub mod contents;
 pub mod damage;
+pub mod datasets;
 pub mod fetch;
 pub mod health;
 pub mod image_stream;
 pub mod input;
+pub mod jobs;
 pub mod load;
 pub mod log;
 pub mod nics;
@@ -522,6 +524,42 @@ pub enum ServiceMessage<'a> {
     AskStream {
         /// The image, and the stream's parameters.
         request: image_stream::StreamRequest,
+    },
+    /// From a tool: what is the state of the board's disk?
+    AskDisk {},
+    /// Answers [`AskDisk`](Self::AskDisk).
+    Disk {
+        /// A [`DiskReport`](datasets::DiskReport), encoded.
+        report: &'a [u8],
+    },
+    /// From a tool: which volumes, snapshots and templates does the board's pool have?
+    AskDatasets {
+        /// Where the page starts: 0, or what the previous page has named.
+        from: u16,
+    },
+    /// Answers [`AskDatasets`](Self::AskDatasets).
+    Datasets {
+        /// As in the request.
+        from: u16,
+        /// A [`DatasetPage`](datasets::DatasetPage), encoded.
+        page: &'a [u8],
+    },
+    /// From a tool: starts a job on the board's disk. Repeated, it asks for the status.
+    Job {
+        /// A [`JobRequest`](jobs::JobRequest), encoded.
+        request: &'a [u8],
+    },
+    /// Answers [`Job`](Self::Job) and [`CancelJob`](Self::CancelJob).
+    JobIs {
+        /// The job.
+        id: u64,
+        /// How far it is.
+        status: jobs::JobStatus,
+    },
+    /// From a tool: ends an import or export, and deletes what it has written.
+    CancelJob {
+        /// The job.
+        id: u64,
     },
 }
 

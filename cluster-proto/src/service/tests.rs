@@ -104,6 +104,19 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
         },
         ServiceMessage::AskFull {},
         ServiceMessage::Full { disks: &[0, 0] },
+        ServiceMessage::AskDisk {},
+        ServiceMessage::Disk { report: &[1] },
+        ServiceMessage::AskDatasets { from: 300 },
+        ServiceMessage::Datasets {
+            from: 300,
+            page: &[1]
+        },
+        ServiceMessage::Job { request: &[2] },
+        ServiceMessage::JobIs {
+            id: 7,
+            status: super::jobs::JobError::InUse.into()
+        },
+        ServiceMessage::CancelJob { id: 7 },
         ServiceMessage::AskVolumes { from: 12 },
         ServiceMessage::Volumes { volumes: &[1] },
         ServiceMessage::Volume { order: &[2] },
@@ -413,6 +426,9 @@ fn what_is_cut_off_or_too_long_is_refused() {
                 | ServiceMessage::Damage { .. }
                 | ServiceMessage::Volumes { .. }
                 | ServiceMessage::Volume { .. }
+                | ServiceMessage::Disk { .. }
+                | ServiceMessage::Datasets { .. }
+                | ServiceMessage::Job { .. }
                 | ServiceMessage::Renewals { .. }
                 | ServiceMessage::Unstarted { .. }
                 | ServiceMessage::Contents { .. }

@@ -1,0 +1,167 @@
+//! What a board reports about its disk: the space, and a pool's volumes, snapshots and templates.
+
+use heapless::Vec;
+
+use crate::ids::GuestId;
+use crate::state::records::Name;
+use crate::wire::codec::{choice, record};
+
+/// The first protocol version whose boards answer these queries and take [jobs](super::jobs). Earlier boards stay
+/// silent, so a tool looks at the version first.
+pub const POOLS_SINCE: u8 = 7;
+/// The most entries of a [`DatasetPage`].
+pub const PAGE_ENTRIES: usize = 6;
+/// The most guests that a report names as waiting for space.
+pub const MAX_WAITING: usize = 32;
+/// The longest encoding of a report, a page or a job, in bytes.
+pub const MAX_BYTES: usize = 1_200;
+
+choice! {
+    /// How a disk keeps its volumes.
+    DiskFormat {
+        /// There is no disk, or it has no volumes that the board can use.
+        None = 0,
+        /// Each volume is a run of sectors.
+        Extents = 1,
+        /// A pool.
+        Pool = 2,
+    }
+}
+
+choice! {
+    /// Why a disk with extents cannot become a pool now.
+    ConvertObstacle {
+        /// The disk is smaller than [`DiskReport::convert_needs_bytes`].
+        TooSmall = 0,
+        /// Less than that is free.
+        NoSpace = 1,
+        /// The disk is read-only or has failed.
+        Unwritable = 2,
+        /// The board lacks the memory for a pool.
+        NoMemory = 3,
+    }
+}
+
+record! {
+    /// The running scrub of a pool, or else the last one.
+    #[derive(Copy, Default)]
+    ScrubReport {
+        /// True while it runs.
+        is_running: bool,
+        /// True if an operator has asked for it.
+        is_requested: bool,
+        /// What it has verified.
+        checked_bytes: u64,
+        /// What it has to verify in all.
+        total_bytes: u64,
+        /// The blocks of 4 KiB that have failed.
+        bad_blocks: u64,
+        /// When the last whole scrub ended, in seconds since 1970.
+        finished_at: Option<u64>,
+    }
+}
+
+record! {
+    /// The state of a board's disk.
+    DiskReport {
+        /// Its format.
+        format: DiskFormat,
+        /// What volumes can occupy.
+        bytes: u64,
+        /// What they and their snapshots do occupy.
+        used_bytes: u64,
+        /// What is set aside for the unwritten parts of volumes that are not thin.
+        reserved_bytes: u64,
+        /// What is neither used nor reserved.
+        free_bytes: u64,
+        /// Why it cannot be converted, if it has extents.
+        convert_obstacle: Option<ConvertObstacle>,
+        /// The space that a conversion needs.
+        convert_needs_bytes: u64,
+        /// What a conversion has taken over and has no checksums yet.
+        unverified_bytes: u64,
+        /// The scrub.
+        scrub: ScrubReport,
+        /// The guests that are paused at a write until there is space.
+        waiting: Vec<GuestId, MAX_WAITING>,
+    }
+}
+
+impl DiskReport {
+    /// A report with all figures at zero.
+    #[must_use]
+    pub fn new(format: DiskFormat) -> Self {
+        Self {
+            format,
+            bytes: 0,
+            used_bytes: 0,
+            reserved_bytes: 0,
+            free_bytes: 0,
+            convert_obstacle: None,
+            convert_needs_bytes: 0,
+            unverified_bytes: 0,
+            scrub: ScrubReport::default(),
+            waiting: Vec::new(),
+        }
+    }
+}
+
+choice! {
+    /// What a [`DatasetEntry`] describes.
+    DatasetKind {
+        /// A volume.
+        Volume = 0,
+        /// A snapshot of a volume.
+        Snapshot = 1,
+        /// A template.
+        Template = 2,
+    }
+}
+
+record! {
+    /// A volume, snapshot or template.
+    DatasetEntry {
+        /// Which of those it is.
+        kind: DatasetKind,
+        /// The name of the volume or template.
+        name: Name,
+        /// A snapshot's own name; otherwise empty.
+        snapshot: Name,
+        /// The ID of a snapshot or template. For a volume, that of what it started as, or 0.
+        id: u64,
+        /// When a snapshot or template was made, in seconds since 1970.
+        time: u64,
+        /// Its size.
+        bytes: u64,
+        /// The data that it maps, shared or not.
+        used_bytes: u64,
+        /// For a volume, what only its snapshots hold; for the others, what deleting them would free. It is as of the
+        /// last [`Measure`](super::jobs::JobTask::Measure).
+        snapshot_bytes: Option<u64>,
+        /// No space is reserved for it.
+        is_thin: bool,
+        /// Guests may only read it.
+        is_read_only: bool,
+        /// A guest, a replica group or a job holds it.
+        is_taken: bool,
+        /// False while it is being made. If it is not taken either, its import was interrupted.
+        is_ready: bool,
+        /// The name of the replica that a volume belongs to; 0 if it is new, or its resync has not finished.
+        replica: u32,
+        /// Two copies of a volume with the same version hold the same bytes. It is 0 if unknown.
+        version: u64,
+    }
+}
+
+record! {
+    /// A part of the list of a pool's datasets. A disk without a pool has an empty list.
+    #[derive(Default)]
+    DatasetPage {
+        /// Changes when a dataset comes or goes. Pages of different editions must not be combined.
+        edition: u32,
+        /// Where the next page starts, if there is one.
+        next: Option<u16>,
+        /// The entries, in no particular order.
+        entries: Vec<DatasetEntry, PAGE_ENTRIES>,
+    }
+}

@@ -1,0 +1,248 @@
+//! A tool's jobs for a board's disk, since [`POOLS_SINCE`](super::datasets::POOLS_SINCE). Those that every release
+//! knows are in [`volumes`](super::volumes).
+//!
+//! A job has a random ID. A board carries it out once, and answers each repetition of the request with its status.
+
+use heapless::Vec;
+
+use crate::manifest::MAX_DISKS;
+use crate::state::records::Name;
+use crate::state::types::Digest;
+use crate::wire::codec::{choice, record, tagged};
+
+/// The volumes of one guest.
+pub type VolumeNames = Vec<Name, MAX_DISKS>;
+
+record! {
+    /// A snapshot that is to be taken.
+    NewSnapshot {
+        /// Its name.
+        name: Name,
+        /// A random number other than 0, the same for all volumes and copies.
+        id: u64,
+        /// The time, in seconds since 1970.
+        time: u64,
+    }
+}
+
+tagged! {
+    /// What a job reads or clones.
+    Origin {
+        /// A volume as it is when the job starts.
+        0 => Volume {
+            /// Its name.
+            name: Name,
+        },
+        /// A snapshot.
+        1 => Snapshot {
+            /// Its volume.
+            volume: Name,
+            /// Its ID.
+            id: u64,
+        },
+        /// A template.
+        2 => Template {
+            /// Its name.
+            name: Name,
+        },
+    }
+}
+
+tagged! {
+    /// What an import makes.
+    #[derive(Copy)]
+    ImportTarget {
+        /// A volume.
+        0 => Volume {
+            /// No space is reserved for it.
+            is_thin: bool,
+        },
+        /// A template. Its ID follows from its contents.
+        1 => Template {
+            /// The time, in seconds since 1970.
+            time: u64,
+        },
+    }
+}
+
+tagged! {
+    /// What a job does. One that changes the replicated volumes of a running guest goes to the guest's board alone,
+    /// and reaches the other copies in the replicated stream.
+    JobTask {
+        /// Creates a volume, empty or as a clone.
+        0 => Create {
+            /// Its name.
+            name: Name,
+            /// Its size in MiB. A clone is at least as large as its origin.
+            mib: u32,
+            /// No space is reserved for it.
+            is_thin: bool,
+            /// What it is a clone of.
+            origin: Option<Origin>,
+        },
+        /// Takes a snapshot of several volumes at one moment. It succeeds if they have it already.
+        1 => Snapshot {
+            /// The volumes.
+            volumes: VolumeNames,
+            /// The snapshot.
+            snapshot: NewSnapshot,
+        },
+        /// Deletes a snapshot from those of the volumes that have it.
+        2 => DeleteSnapshot {
+            /// The volumes.
+            volumes: VolumeNames,
+            /// The snapshot's ID.
+            id: u64,
+        },
+        /// Deletes a template, or its interrupted import. Its clones keep their contents.
+        3 => DeleteTemplate {
+            /// Its name.
+            name: Name,
+        },
+        /// Takes a snapshot of a stopped guest's volumes, and rolls back those that have the snapshot `id`. They keep
+        /// their sizes and snapshots, and count as new replicas.
+        4 => Rollback {
+            /// The volumes.
+            volumes: VolumeNames,
+            /// The snapshot to return to.
+            id: u64,
+            /// The snapshot that keeps the present state.
+            keep: NewSnapshot,
+        },
+        /// Grows a volume, also under a running guest.
+        5 => Grow {
+            /// Its name.
+            name: Name,
+            /// Its new size in MiB. A larger volume stays as it is.
+            mib: u32,
+        },
+        /// Starts a scrub. The [disk's report](super::datasets::DiskReport) shows its progress.
+        6 => Scrub {
+            /// A volume with its snapshots, or `None` for the whole pool.
+            volume: Option<Name>,
+        },
+        /// Brings the figures of used space up to date, and counts what snapshots hold.
+        7 => Measure {},
+        /// Turns a disk with extents into a pool.
+        8 => Convert {},
+        /// Creates a volume or template from a stream. It takes over what an interrupted import of that name has left.
+        9 => Import {
+            /// Its name.
+            name: Name,
+            /// Its size in MiB.
+            mib: u32,
+            /// What it becomes.
+            target: ImportTarget,
+            /// The [tag](crate::node::FrameKey::cluster) of the cluster key that the stream uses.
+            cluster: u32,
+        },
+        /// Sends contents to the tool as a stream.
+        10 => Export {
+            /// What is read.
+            origin: Origin,
+            /// The ID of another snapshot of the same volume. Only what differs from it is sent.
+            base: Option<u64>,
+            /// What is sent.
+            mode: ExportMode,
+            /// As for an import.
+            cluster: u32,
+        },
+    }
+}
+
+choice! {
+    /// What an export sends.
+    ExportMode {
+        /// The data. A damaged block ends the job.
+        Verified = 0,
+        /// The data, damaged or not.
+        Salvage = 1,
+        /// Only where the data is.
+        Ranges = 2,
+    }
+}
+
+record! {
+    /// A request to start a job, or for its status.
+    JobRequest {
+        /// A random number.
+        id: u64,
+        /// What to do.
+        task: JobTask,
+    }
+}
+
+choice! {
+    /// Why a job was refused or has failed.
+    JobError {
+        /// The board has no disk with volumes, or one that can only be read.
+        NoDisk = 0,
+        /// This disk, or that of another in-sync copy, has extents.
+        NeedsPool = 1,
+        /// Too many jobs are running, or memory is short. A later job may succeed.
+        Busy = 2,
+        /// The name is in use.
+        Exists = 3,
+        /// There is no such volume, snapshot or template.
+        NotFound = 4,
+        /// The disk is too full.
+        NoSpace = 5,
+        /// A guest, a replica group or another job holds the volume.
+        InUse = 6,
+        /// The disk has failed.
+        DiskFailed = 7,
+        /// What was read is [damaged](super::damage).
+        Damaged = 8,
+        /// The tool has cancelled the job, or was silent for too long.
+        Abandoned = 9,
+        /// A volume has as many snapshots as it can have.
+        TooManySnapshots = 10,
+        /// The pool has as many volumes and snapshots as it can have.
+        TooManyDatasets = 11,
+        /// A name, a size or the stream is not valid.
+        Invalid = 12,
+        /// The guest has stopped or moved meanwhile. The change may have been made or not.
+        Interrupted = 13,
+    }
+}
+
+record! {
+    /// A point from which an import can continue.
+    #[derive(Copy, Default)]
+    ResumePoint {
+        /// The board has everything before this byte.
+        offset: u64,
+        /// The tool's digest of those bytes.
+        digest: Digest,
+    }
+}
+
+tagged! {
+    /// How far a job is.
+    #[derive(Copy)]
+    JobStatus {
+        /// The board is working on it.
+        0 => Running {
+            /// How much is done, in thousandths.
+            done: u16,
+        },
+        /// An import takes its stream.
+        1 => Receiving {
+            /// What an earlier import has left.
+            resume: ResumePoint,
+        },
+        /// It has succeeded, and its changes are durable.
+        2 => Done {},
+        /// It has failed.
+        3 => Failed {
+            /// Why.
+            error: JobError,
+        },
+    }
+}
+
+impl From<JobError> for JobStatus {
+    fn from(error: JobError) -> Self {
+        Self::Failed { error }
+    }
+}
