@@ -14,7 +14,7 @@
 //! | the machine | [`limits`], [`time`], [`frame_pool`], [`system`], [`memory`], [`cores`], [`random`], [`log`] |
 //! | simple parts | [`console`], [`run_queue`], [`images`], [`wall_clock`], [`led`], [`health`], [`damage`] |
 //! | the guests' lifecycle | [`guests`] |
-//! | I/O | [`net`], [`disk`], [`journal`], [`upgrade`], [`volumes`] |
+//! | I/O | [`net`], [`disk`], [`journal`], [`upgrade`], [`replication`], [`volumes`] |
 //! | copying running guests | [`stream`], [`migration`], [`protection`], [`tasks`] |
 //! | who decides | [`agent`] in a cluster; otherwise [`standalone`] and [`rehearsal`] |
 //! | the core loop and all wiring | [`board`] |
@@ -45,6 +45,7 @@ pub mod net;
 pub mod protection;
 pub mod random;
 pub mod rehearsal;
+pub mod replication;
 pub mod run_queue;
 pub mod standalone;
 pub mod stream;

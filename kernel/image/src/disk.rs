@@ -2,7 +2,7 @@
 
 use el2_hyp::volume::Label;
 use kernel::damage::DamageReports;
-pub use kernel::disk::{BoardIo, DmaBuffer, Holder, IoResult, ReplicaIo, Requester, VolumeError};
+pub use kernel::disk::{BoardIo, DmaBuffer, Holder};
 use kernel::disk::{DiskContents, DiskHooks};
 use kernel::journal::DiskJournal;
 use kernel::upgrade::{BootControl, Upgrade};

@@ -141,6 +141,7 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
 #[inline(never)]
 fn start_disk(found: &mut devices::Devices) {
     disk::initialise(found.disk.take(), volumes::sums::erase_later);
+    replication::initialise();
 }
 
 /// Opens the NICs and the disk. Not inlined, so that its stack frame is gone before guests are created.

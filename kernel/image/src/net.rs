@@ -1,7 +1,7 @@
 //! The board's [`kernel::net::Network`] on its physical NICs.
 
+pub use kernel::net::Addresses;
 use kernel::net::FrameQueues;
-pub use kernel::net::{Addresses, datagram};
 use platform::nic::any::AnyNic;
 use spin::Once;
 

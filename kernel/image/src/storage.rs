@@ -1,4 +1,4 @@
-//! Connects [`replication`] and [`volumes`] to the library.
+//! Connects [`REPLICATION`] and [`volumes`] to the library.
 
 use cluster_proto::agent::Provision;
 use cluster_proto::bulk::frame::StreamSecret;
@@ -13,13 +13,14 @@ use kernel::disk::{Completion, IoResult, ReplicaIo, VolumeError, VolumeRouter};
 use kernel::guests::DeviceAddress;
 use kernel::limits::{BoardAgent, BoardClusterState};
 use kernel::net::NetHost;
+use kernel::replication::ReplicatedDevice;
 use kernel::time::Ticks;
 use kernel::volumes::{Replication, VolumeManager};
 use platform::disk::any::AnyDisk;
 use platform::disk::{Segment, Tag};
 
 use crate::disk::{BoardDisk, disk};
-use crate::replication::{self, ReplicatedDevice, checksums};
+use crate::replication::REPLICATION;
 use crate::volumes::{self, snapshot};
 
 /// The board's volumes, local and replicated.
@@ -27,7 +28,7 @@ pub struct Volumes;
 
 impl VolumeRouter for Volumes {
     type Driver = AnyDisk;
-    type Replicated = ReplicatedDevice;
+    type Replicated = ReplicatedDevice<AnyDisk>;
 
     #[inline]
     fn disk(&self) -> Option<&BoardDisk> {
@@ -35,8 +36,8 @@ impl VolumeRouter for Volumes {
     }
 
     #[inline]
-    fn replicated(&self, guest: usize, device: usize) -> Option<ReplicatedDevice> {
-        replication::device(guest, device)
+    fn replicated(&self, guest: usize, device: usize) -> Option<ReplicatedDevice<AnyDisk>> {
+        REPLICATION.device(guest, device)
     }
 
     #[inline]
@@ -47,19 +48,19 @@ impl VolumeRouter for Volumes {
 
 impl Replication for Volumes {
     fn prepare(&self, cluster: &BoardClusterState, guest: GuestId) -> Result<(), VolumeError> {
-        replication::prepare(cluster, guest, None)
+        REPLICATION.prepare(cluster, guest)
     }
 
     fn may_be_current(&self, cluster: &BoardClusterState, guest: GuestId) -> bool {
-        replication::may_be_current(cluster, guest)
+        REPLICATION.may_be_current(cluster, guest)
     }
 
     fn attach(&self, device: DeviceAddress, name: &str) -> Result<Extent, VolumeError> {
-        replication::attach(device, name)
+        REPLICATION.attach(device, name)
     }
 
     fn detach(&self, slot: usize) {
-        replication::detach(slot);
+        REPLICATION.detach(slot);
     }
 
     fn reconcile(
@@ -68,63 +69,51 @@ impl Replication for Volumes {
         secret: &StreamSecret,
         slot_of: &dyn Fn(GuestId) -> Option<usize>,
     ) {
-        let node = agent.node();
-        let local = replication::LocalBoard {
-            board: node.board(),
-            incarnation: node.incarnation(),
-            era: node.era(),
-            secret,
-            slot_of,
-        };
-        replication::reconcile(node.cluster_state(), &local, &|board| agent.find(board));
+        REPLICATION.reconcile(agent, secret, slot_of);
     }
 
-    fn proposals(&self, mut propose: impl FnMut(GuestId, Epoch, SetChange)) {
-        for (guest, epoch, change) in replication::proposals() {
-            propose(guest, epoch, change);
-        }
+    fn proposals(&self, propose: impl FnMut(GuestId, Epoch, SetChange)) {
+        REPLICATION.proposals(propose);
     }
 
     fn take_failed_guest(&self) -> Option<usize> {
-        replication::next_failed_guest()
+        REPLICATION.take_failed_guest()
     }
 
     fn receive(&self, datagram: &[u8]) {
-        replication::receive(datagram);
+        REPLICATION.receive(datagram);
     }
 
     fn complete(&self, group: usize, io: ReplicaIo, completion: &Completion) {
-        replication::completed(group, io, completion.id(), completion.result);
+        REPLICATION.complete(group, io, core::slice::from_ref(completion));
     }
 
     fn lose_disk(&self) {
-        replication::lose_disk();
+        REPLICATION.lose_disk();
     }
 
     fn request_poll(&self) {
-        replication::request_poll();
+        REPLICATION.request_poll();
     }
 
     fn next_due(&self) -> Ticks {
-        replication::next_due()
+        REPLICATION.next_due()
     }
 
     fn poll(&self, host: &impl NetHost) {
-        if replication::is_due() {
-            replication::serve(host);
-        }
+        REPLICATION.poll(host);
     }
 
     fn resyncs(&self) -> Resyncs {
-        replication::resyncs()
+        REPLICATION.resyncs()
     }
 
     fn compare(&self, guest: GuestId, id: u64, repairs: bool) -> Option<Comparison> {
-        replication::compare(guest, id, repairs)
+        REPLICATION.compare(guest, id, repairs)
     }
 
     fn log_status(&self) {
-        replication::print_status();
+        REPLICATION.log_status();
     }
 }
 
@@ -165,6 +154,7 @@ impl VolumeManager for Volumes {
 
     fn poll_job(&self) {
         volumes::poll();
+        REPLICATION.resume();
     }
 
     fn complete_job_io(&self, result: IoResult) {
@@ -172,7 +162,7 @@ impl VolumeManager for Volumes {
     }
 
     fn complete_checksum_io(&self, result: IoResult) {
-        checksums::completed(result.is_ok());
+        REPLICATION.complete_checksum_io(result);
     }
 
     fn is_snapshot_prepared(&self, save: MigrationId) -> bool {

@@ -1,0 +1,203 @@
+//! Gives a group the role that the cluster state assigns, but only after the disk has finished the old role's requests.
+//!
+//! The position in the stream of writes survives the switch, so a new owner can tell which followers need a resync.
+
+use alloc::boxed::Box;
+
+use cluster_proto::ids::{BoardSet, Epoch, Micros};
+use cluster_proto::replication::Position;
+use cluster_proto::replication::follower::Follower;
+use cluster_proto::replication::owner::{Owner, Setup};
+use cluster_proto::state::types::{Replica, Replicas};
+
+use super::{
+    ClusterView, GroupEvent, GroupHost, ReplicaGroup, Requests, Role, Store, random_replica_id,
+};
+
+impl<S: Store> ReplicaGroup<S> {
+    /// Updates the view. In a new era, epochs may start over and the replicas' positions are unknown.
+    pub fn set_view(&mut self, view: ClusterView) {
+        self.has_era_changed |= self
+            .view
+            .as_ref()
+            .is_some_and(|it| it.local.era != view.local.era);
+        self.view = Some(view);
+    }
+
+    /// Prepares for the requests of a guest that is on this board now. Returns false if there is no memory.
+    #[cold]
+    pub fn attach(&mut self) -> bool {
+        if !self.is_attached && self.store.acquire_ring() {
+            self.requests = Requests::new(self.store.sizes().len());
+            self.is_attached = true;
+        }
+        self.is_attached
+    }
+
+    /// Undoes [`attach`](Self::attach). The guest must have no request in flight.
+    #[cold]
+    pub fn detach(&mut self) {
+        self.requests = Requests::default();
+        self.is_attached = false;
+    }
+
+    /// Winds the group down, because the cluster state no longer has this replica.
+    pub fn retire(&mut self) {
+        self.is_retired = true;
+    }
+
+    /// Retires the group unless a guest uses it, and returns true if it is retired. A group whose disk has failed
+    /// stays, because its replacement would not know of the failure.
+    pub fn release(&mut self) -> bool {
+        self.is_retired |= !self.is_attached && !self.has_disk_failed();
+        self.is_retired
+    }
+
+    /// Returns true if the group is winding down.
+    pub fn is_retired(&self) -> bool {
+        self.is_retired
+    }
+
+    /// Returns true if the group has wound down, and can be dropped.
+    pub fn has_ended(&self) -> bool {
+        self.is_retired && matches!(self.role, Role::None) && !self.is_attached && self.is_idle()
+    }
+
+    /// Has the owner record a newer generation with this as the only replica, so that no other copy can pass for
+    /// current. Returns false if the guest is not using this group in that epoch.
+    #[cold]
+    pub fn declare_sole_copy(&mut self, epoch: Epoch) -> bool {
+        let view = self
+            .view
+            .as_mut()
+            .filter(|it| it.epoch == epoch && it.is_owned_here());
+        let Some(view) = view.filter(|_| self.is_attached) else {
+            return false;
+        };
+        let metadata = self.store.metadata();
+        let own = Replica {
+            board: view.local.board,
+            incarnation: view.local.incarnation,
+            name: metadata.name,
+        };
+        let newest = view.replicas.generation.max(metadata.generation);
+        view.replicas = Replicas {
+            boards: BoardSet::of(own.board),
+            generation: newest.saturating_add(1),
+            in_sync: [own].into_iter().collect(),
+            ..Replicas::NONE
+        };
+        view.others.clear();
+        true
+    }
+
+    /// Returns true once [`declare_sole_copy`](Self::declare_sole_copy) is on the disk.
+    pub fn is_sole_copy(&self) -> bool {
+        let owner = self.owner().zip(self.view.as_ref());
+        owner.is_some_and(|(owner, view)| owner.is_alone(view.replicas.generation))
+    }
+
+    /// The view, if the group may have a role in it.
+    fn current_view(&self) -> Option<&ClusterView> {
+        self.view
+            .as_ref()
+            .filter(|_| !self.is_retired && !self.has_era_changed)
+    }
+
+    /// The epoch in which the group has to be the owner.
+    fn owned_epoch(&self) -> Option<Epoch> {
+        let view = self
+            .current_view()
+            .filter(|it| it.is_owned_here() && self.is_attached);
+        view.map(|it| it.epoch)
+    }
+
+    pub(super) fn must_stop_following(&self) -> bool {
+        self.current_view().is_none() || self.owned_epoch().is_some()
+    }
+
+    #[inline]
+    pub(super) fn update_role(&mut self, now: Micros, host: &mut impl GroupHost) {
+        let must_change = match self.role {
+            Role::Owner(_) => self.owned_epoch() != Some(self.epoch),
+            Role::Follower(_) => self.must_stop_following(),
+            Role::None => true,
+        };
+        if must_change && self.end_role() {
+            self.begin_role(now, host);
+        }
+    }
+
+    /// Returns false while the role still has requests.
+    #[cold]
+    fn end_role(&mut self) -> bool {
+        match &mut self.role {
+            Role::Owner(owner) => {
+                owner.close();
+                if !owner.is_drained() {
+                    return false;
+                }
+                self.position = match self.has_disk_failed {
+                    true => Position::UNKNOWN,
+                    false => owner.position(),
+                };
+                self.requests.lose_owner();
+            }
+            Role::Follower(follower) => {
+                follower.end();
+                if !follower.is_drained() {
+                    return false;
+                }
+                self.position = follower.position();
+                // A resync has rewritten whatever an earlier failure lost.
+                self.has_disk_failed &= !follower.was_resynced();
+                self.has_disk_failed |= follower.has_failed();
+            }
+            Role::None => {}
+        }
+        self.role = Role::None;
+        true
+    }
+
+    /// Not inlined, because the roles are large and pass through its stack frame.
+    #[cold]
+    #[inline(never)]
+    fn begin_role(&mut self, now: Micros, host: &mut impl GroupHost) {
+        if core::mem::take(&mut self.has_era_changed) {
+            (self.epoch, self.position, self.stream) = (Epoch(0), Position::UNKNOWN, None);
+            // The next poll takes a role in the new era.
+            return;
+        }
+        let Some(view) = self.current_view() else {
+            return;
+        };
+        let (board, incarnation) = (view.local.board, view.local.incarnation);
+        let (sizes, metadata) = (self.store.sizes(), self.store.metadata());
+        match self.owned_epoch() {
+            // The attached guest may be an earlier instance that is still stopping. The new epoch is for the next one.
+            Some(epoch) if epoch > self.epoch && !host.is_guest_gone() => {
+                (self.epoch, self.has_reported_failure) = (epoch, false);
+                let setup = Setup {
+                    board,
+                    incarnation,
+                    epoch,
+                    mark: metadata,
+                    position: self.position,
+                    name: random_replica_id(host),
+                    has_failed: self.has_disk_failed,
+                };
+                let mut owner = Box::new(Owner::new(setup, &sizes, now));
+                owner.mutate(self.fault);
+                self.role = Role::Owner(owner);
+                host.report(GroupEvent::BecameOwner);
+            }
+            Some(_) => {}
+            None => {
+                let mut follower =
+                    Box::new(Follower::new(incarnation, &sizes, metadata, self.position));
+                follower.mutate(self.fault);
+                self.role = Role::Follower(follower);
+            }
+        }
+    }
+}

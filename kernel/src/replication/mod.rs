@@ -1,0 +1,48 @@
+//! Synchronous replication of guests' volumes to other boards (`docs/concepts/replication.md`).
+//!
+//! The protocol is in [`cluster_proto::replication`]. This module connects it to the guests' devices, the disk and the
+//! network. All replicated volumes of one guest form a [`ReplicaGroup`] on each board that has a copy. The board that
+//! runs the guest is the *owner* (the primary), and the others are *followers*.
+//!
+//! These modules do no I/O and read no clock, so the simulator runs them too:
+//! - `group`: one replica, which switches between the protocol's two roles as its `view` of the cluster changes.
+//! - `requests`: the guest's queue in front of the owner.
+//! - `host` and `store`: the traits through which a group reaches its board and its disk.
+//!
+//! These bind them to a board:
+//! - `replicator`: all groups of the board, and which of them have work.
+//! - `extent_store`: a store on contiguous extents, with the cache of their `checksums`.
+//! - `rings`: the buffers that busy groups borrow.
+//!
+//! A guest's write takes these steps:
+//! 1. The core that serves the virtio device queues it through [`ReplicatedDevice`], and wakes the housekeeping core,
+//!    which does everything else.
+//! 2. [`Replicator::poll`] copies the data from the guest into the owner's ring, and streams it to the followers.
+//! 3. Each follower gets the frames in [`Replicator::receive`], acknowledges them, and writes them to its [`Store`].
+//! 4. When every in-sync follower has the data, the owner writes it to its own store.
+//! 5. The poll after that write's completion completes the guest's request.
+//!
+//! **Lock order.** A guest's device, then a group, then the disk or the network. Completions are therefore delivered to
+//! devices with no group locked.
+
+mod bits;
+mod checksums;
+mod extent_store;
+mod group;
+mod host;
+mod parts;
+mod replicator;
+mod requests;
+mod rings;
+mod store;
+mod view;
+mod volumes;
+
+pub use checksums::ChecksumCache;
+pub use group::ReplicaGroup;
+pub use host::{GroupEvent, GroupHost, RequestId};
+pub use parts::{ReplicaParts, ReplicationHooks};
+pub use replicator::{Mismatch, ReplicatedDevice, Replicator};
+pub use requests::{GuestRequest, RequestKind};
+pub use store::{Store, StoreCompletion, StoreRequest, VolumeSizes};
+pub use view::{ClusterView, LocalBoard};

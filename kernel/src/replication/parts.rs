@@ -1,0 +1,29 @@
+//! The other parts of the board that replicas use.
+
+use el2_hyp::volume::Sector;
+
+use crate::disk::BoardDisk;
+use crate::guests::Guests;
+
+/// The most replica groups on one board.
+pub const MAX_GROUPS: usize = 48;
+const _: () = assert!(MAX_GROUPS >= cluster_proto::limits::BOARD_REPLICAS);
+
+/// What a [`Replicator`](super::Replicator) is connected to.
+pub struct ReplicaParts<D: 'static> {
+    /// The disk that holds the replicas.
+    pub disk: &'static BoardDisk<D>,
+    /// The guests whose requests they serve.
+    pub guests: &'static Guests,
+    /// The parts in higher layers.
+    pub hooks: &'static dyn ReplicationHooks,
+}
+
+/// Calls from replication to the parts above it. A group's lock may be held.
+pub trait ReplicationHooks: Sync {
+    /// Returns false if a snapshot still needs the old contents of these sectors of an extent. The snapshot
+    /// [requests a poll](super::Replicator::request_poll) when it has copied them.
+    fn allows_write(&self, first: Sector, bytes: u64) -> bool;
+    /// Reports that a write of the protected guest in this slot waits for the next checkpoint.
+    fn note_held_write(&self, guest: usize);
+}

@@ -1,0 +1,397 @@
+//! All replica groups of a board.
+//!
+//! Each input wakes the one group that it is for, and a poll visits only the groups that are woken or whose deadline
+//! has come. An idle follower has no deadline.
+
+mod conversion;
+mod device;
+mod group_host;
+mod reconcile;
+mod report;
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::sync::atomic::{AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering};
+
+use cluster_proto::bulk::frame::peek;
+use cluster_proto::ids::{Epoch, GuestId, Micros};
+use cluster_proto::limits::GUESTS;
+use cluster_proto::replication::comparison::Comparison;
+use cluster_proto::state::types::SetChange;
+use el2_hyp::host::Network as _;
+use el2_hyp::lock::Mutex;
+use el2_hyp::machine::VIRTIO_SLOTS;
+use el2_hyp::volume::Sector;
+use spin::Once;
+
+use super::bits::each_bit;
+use super::checksums::ChecksumCache;
+use super::extent_store::ExtentStore;
+use super::group::ReplicaGroup;
+use super::parts::{MAX_GROUPS, ReplicaParts};
+use super::rings::Rings;
+use super::volumes::Volume;
+use crate::cores::{self, HOUSEKEEPING_CORE};
+use crate::disk::{Completion, DiskDriver, IoResult, ReplicaIo};
+use crate::limits::MAX_BOARD_GUESTS;
+use crate::net::NetHost;
+use crate::net::datagram::FrameBuffer;
+use crate::time::{self, AT_ONCE, AtomicTicks, Ticks, now_micros, ticks_at};
+use conversion::Conversion;
+pub use device::ReplicatedDevice;
+use group_host::{BoardHost, Completions, Endpoints};
+use reconcile::Reconciler;
+
+/// The bit of [`Replicator::woken`] that asks for a poll without naming a group.
+const NO_GROUP: u64 = 1 << MAX_GROUPS;
+
+/// A group, with what binds it to this board.
+struct Replica<D: 'static> {
+    group: ReplicaGroup<ExtentStore<D>>,
+    /// The volumes as the guest's devices address them.
+    volumes: Vec<Volume>,
+    /// The guest's slot, if the guest is on this board.
+    guest_slot: Option<usize>,
+    endpoints: Endpoints,
+    /// Set while the running guest's volumes change between local and replicated.
+    conversion: Option<Conversion>,
+    must_stop_guest: bool,
+}
+
+/// What only [`Replicator::poll`] uses.
+struct Poller {
+    /// The groups that have a deadline.
+    scheduled: u64,
+    deadlines: [Micros; MAX_GROUPS],
+    /// No deadline is before this. It may be too early, since only a scan of the deadlines moves it forward.
+    earliest: Micros,
+    frame: FrameBuffer,
+}
+
+/// Keeps the board's volumes in sync with their replicas on other boards.
+///
+/// Only [`device`](Self::device), [`request_poll`](Self::request_poll) and [`next_due`](Self::next_due) are for any
+/// core. The rest is for the housekeeping core, with no lock of the disk held. Sets of groups have a bit for each.
+pub struct Replicator<D: 'static> {
+    parts: Once<ReplicaParts<D>>,
+    replicas: [Mutex<Option<Box<Replica<D>>>>; MAX_GROUPS],
+    /// For each guest of the cluster, its group's index plus one.
+    group_of_guest: [AtomicU8; GUESTS],
+    /// For each virtio slot of each guest: the volume's index in the low byte, the group's plus one in the high byte.
+    routes: [[AtomicU16; VIRTIO_SLOTS as usize]; MAX_BOARD_GUESTS],
+    existing: AtomicU64,
+    /// The groups whose guest is on this board.
+    attached: AtomicU64,
+    /// The groups that had unfinished work after their last poll.
+    busy: AtomicU64,
+    woken: AtomicU64,
+    due: AtomicTicks,
+    last_stream_number: AtomicU32,
+    poller: Mutex<Poller>,
+    reconciler: Reconciler,
+    rings: Rings,
+    checksums: ChecksumCache,
+}
+
+/// What it means that a block of an extent fails its checksum.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Mismatch {
+    /// The block is damaged.
+    Damage,
+    /// The checksum may be stale, and a comparison with a copy that is in sync would tell.
+    Undecided,
+    /// The checksum may be stale, and no other copy can be asked. A guest would get the bytes.
+    Tolerated,
+}
+
+impl<D: DiskDriver> Default for Replicator<D> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl<D: DiskDriver> Replicator<D> {
+    /// Creates the replicator of a board without a disk.
+    pub const fn new() -> Self {
+        Self {
+            parts: Once::new(),
+            replicas: [const { Mutex::new(None) }; _],
+            group_of_guest: [const { AtomicU8::new(0) }; _],
+            routes: [const { [const { AtomicU16::new(0) }; _] }; _],
+            existing: AtomicU64::new(0),
+            attached: AtomicU64::new(0),
+            busy: AtomicU64::new(0),
+            woken: AtomicU64::new(0),
+            due: AtomicTicks::new(Ticks(0)),
+            last_stream_number: AtomicU32::new(0),
+            poller: Mutex::new(Poller {
+                scheduled: 0,
+                deadlines: [Micros(0); _],
+                earliest: Micros(0),
+                frame: FrameBuffer::EMPTY,
+            }),
+            reconciler: Reconciler::new(),
+            rings: Rings::new(),
+            checksums: ChecksumCache::new(),
+        }
+    }
+
+    /// Gives it the disk. Only the first call counts.
+    pub fn connect(&self, parts: ReplicaParts<D>) {
+        self.parts.call_once(|| parts);
+    }
+
+    /// The checksums of the disk's extents. They are read and written by [`poll`](Self::poll).
+    pub fn checksums(&self) -> &ChecksumCache {
+        &self.checksums
+    }
+
+    fn index_of(&self, guest: GuestId) -> Option<usize> {
+        let number = self.group_of_guest.get(usize::from(guest.0))?;
+        usize::from(number.load(Ordering::Relaxed)).checked_sub(1)
+    }
+
+    /// Runs `body` with a group locked; `None` if there is no such group.
+    #[inline]
+    fn with<T>(&self, index: usize, body: impl FnOnce(&mut Replica<D>) -> T) -> Option<T> {
+        self.replicas[index].lock().as_deref_mut().map(body)
+    }
+
+    fn existing(&self) -> impl Iterator<Item = usize> {
+        each_bit(self.existing.load(Ordering::Relaxed))
+    }
+
+    fn attached(&self) -> impl Iterator<Item = usize> {
+        each_bit(self.attached.load(Ordering::Relaxed))
+    }
+
+    #[inline]
+    fn wake(&self, groups: u64) {
+        if self.woken.fetch_or(groups, Ordering::SeqCst) == 0 {
+            cores::reschedule(HOUSEKEEPING_CORE);
+        }
+    }
+
+    /// Makes [`poll`](Self::poll) due at once, because something that a group may be waiting for has happened.
+    pub fn request_poll(&self) {
+        self.wake(NO_GROUP);
+    }
+
+    /// Wakes the groups that may be waiting for space in the disk's queue.
+    #[inline]
+    pub fn resume(&self) {
+        let busy = self.busy.load(Ordering::Relaxed);
+        if busy != 0 {
+            self.wake(busy);
+        }
+    }
+
+    /// When [`poll`](Self::poll) has work.
+    #[inline]
+    pub fn next_due(&self) -> Ticks {
+        match self.woken.load(Ordering::SeqCst) {
+            0 => self.due.load(Ordering::Relaxed),
+            _ => AT_ONCE,
+        }
+    }
+
+    /// Passes a datagram of a replication stream to its group, which authenticates it.
+    pub fn receive(&self, datagram: &[u8]) {
+        if let Some((stream, chunk)) = peek(datagram)
+            && let Some(index) = self.index_of(stream.guest)
+        {
+            self.with(index, |replica| match chunk {
+                Some(chunk) => replica.group.receive_chunk(stream, chunk, datagram),
+                None => replica.group.receive_reply(now_micros(), stream, datagram),
+            });
+            self.wake(1 << index);
+        }
+    }
+
+    /// Passes the disk's completions to the group that submitted the requests.
+    pub fn complete(&self, group: usize, io: ReplicaIo, completions: &[Completion]) {
+        self.with(group, |replica| {
+            replica.group.store_mut().complete(io, completions)
+        });
+        self.wake(1 << group);
+    }
+
+    /// Takes the result of a read or write of block checksums.
+    pub fn complete_checksum_io(&self, result: IoResult) {
+        self.checksums.complete(result.is_ok());
+        self.request_poll();
+    }
+
+    /// Tells all groups that the disk is broken. The guests' devices must have failed their requests already.
+    #[cold]
+    pub fn lose_disk(&self) {
+        self.checksums.lose_disk();
+        for index in self.existing() {
+            self.with(index, |replica| replica.group.lose_disk());
+            self.wake(1 << index);
+        }
+    }
+
+    /// Calls `propose` for each change of an in-sync set that the cluster has to commit.
+    pub fn proposals(&self, mut propose: impl FnMut(GuestId, Epoch, SetChange)) {
+        for index in self.attached() {
+            let proposal = self.with(index, |Replica { group, .. }| {
+                Some((group.guest(), group.epoch(), group.proposal()?.clone()))
+            });
+            if let Some((guest, epoch, change)) = proposal.flatten() {
+                propose(guest, epoch, change);
+            }
+        }
+    }
+
+    /// Takes the slot of a guest that must be stopped, because its replica here is stale or has failed.
+    pub fn take_failed_guest(&self) -> Option<usize> {
+        let take = |it: &mut Replica<D>| {
+            it.guest_slot
+                .filter(|_| core::mem::take(&mut it.must_stop_guest))
+        };
+        self.attached().find_map(|index| self.with(index, take)?)
+    }
+
+    /// Starts or continues comparison `id` of a local guest's replicas, which with `repairs` also repairs them. Returns
+    /// its progress, or `None` if the replicas are not in sync.
+    #[cold]
+    pub fn compare(&self, guest: GuestId, id: u64, repairs: bool) -> Option<Comparison> {
+        let index = self.index_of(guest)?;
+        self.wake(1 << index);
+        self.with(index, |replica| {
+            replica.group.owner_mut()?.compare(id, repairs)
+        })?
+    }
+
+    /// Judges a checksum mismatch in the block of an extent that contains `sector`.
+    #[cold]
+    pub fn mismatch_at(&self, sector: Sector) -> Mismatch {
+        let judge = |Replica { group, .. }: &mut Replica<D>| {
+            Some(
+                match (group.store().is_checksum_settled(sector)?, group.owner()) {
+                    (true, _) => Mismatch::Damage,
+                    (false, Some(owner)) if !owner.in_sync().is_empty() => Mismatch::Undecided,
+                    (false, _) => Mismatch::Tolerated,
+                },
+            )
+        };
+        let found = self.existing().find_map(|index| self.with(index, judge)?);
+        found.unwrap_or(Mismatch::Damage)
+    }
+
+    /// Does the work that is due, if any, and completes the guests' finished requests. Call it with no lock held.
+    #[inline]
+    pub fn poll(&self, host: &impl NetHost) {
+        if self.next_due() <= time::now() {
+            self.poll_groups(host);
+        }
+    }
+
+    #[inline(never)]
+    fn poll_groups(&self, host: &impl NetHost) {
+        let mut woken = self.woken.swap(0, Ordering::SeqCst);
+        let Some(parts) = self.parts.get() else {
+            return self.due.store(Ticks::NEVER, Ordering::Relaxed);
+        };
+        if woken & NO_GROUP != 0 {
+            woken = woken & !NO_GROUP | self.busy.load(Ordering::Relaxed);
+        }
+        let (poller, now) = (&mut *self.poller.lock(), now_micros());
+        for index in each_bit(woken | poller.take_expired(now)) {
+            let deadline = self.poll_group(index, now, host, &mut poller.frame);
+            poller.schedule(index, deadline);
+        }
+        if self.checksums.poll(now, parts.disk) {
+            self.request_poll();
+        }
+        self.due.store(ticks_at(poller.earliest), Ordering::Relaxed);
+        parts.disk.start_submitted();
+    }
+
+    /// Returns the group's next deadline.
+    fn poll_group(
+        &self,
+        index: usize,
+        now: Micros,
+        host: &impl NetHost,
+        frame: &mut FrameBuffer,
+    ) -> Micros {
+        let mut locked = self.replicas[index].lock();
+        let (Some(replica), Some(parts)) = (locked.as_deref_mut(), self.parts.get()) else {
+            return Micros(u64::MAX);
+        };
+        let guest = replica
+            .guest_slot
+            .and_then(|slot| parts.guests.find(slot))
+            .map(|it| &it.guest);
+        let (batch, mut completions) = (host.net().batch(host), Completions::new());
+        let conversion = replica.conversion;
+        let mut deadline = Micros(u64::MAX);
+        if conversion != Some(Conversion::ToReplicated) {
+            let mut group_host = BoardHost {
+                id: replica.group.guest(),
+                guest,
+                parts,
+                endpoints: &replica.endpoints,
+                batch: &batch,
+                frame,
+                last_stream_number: &self.last_stream_number,
+                completions: &mut completions,
+                must_stop_guest: &mut replica.must_stop_guest,
+            };
+            deadline = replica.group.poll(now, &mut group_host);
+        }
+        let others = self.busy.load(Ordering::Relaxed) & !(1 << index);
+        self.busy.store(
+            others | u64::from(!replica.group.is_idle()) << index,
+            Ordering::Relaxed,
+        );
+        drop(locked);
+        batch.finish();
+        if let Some(guest) = guest.filter(|_| !completions.is_empty()) {
+            for run in completions.chunk_by(|one, other| one.request.device == other.request.device)
+            {
+                guest.complete(
+                    host,
+                    run[0].request.device,
+                    run.iter().map(|it| (it.request.tag, it.succeeded)),
+                );
+            }
+            guest.resume_disks(host);
+        }
+        if conversion.is_some() {
+            self.poll_conversion(index, guest, host);
+            deadline = deadline.min(now.after(conversion::POLL_INTERVAL));
+        }
+        deadline
+    }
+}
+
+impl Poller {
+    fn schedule(&mut self, index: usize, deadline: Micros) {
+        let others = self.scheduled & !(1 << index);
+        self.deadlines[index] = deadline;
+        self.scheduled = others | u64::from(deadline != Micros(u64::MAX)) << index;
+        self.earliest = if others == 0 {
+            deadline
+        } else {
+            self.earliest.min(deadline)
+        };
+    }
+
+    /// Returns the groups whose deadline has come. They have to be [scheduled](Self::schedule) again.
+    fn take_expired(&mut self, now: Micros) -> u64 {
+        let mut expired = 0;
+        if self.earliest <= now {
+            self.earliest = Micros(u64::MAX);
+            for index in each_bit(self.scheduled) {
+                match self.deadlines[index] {
+                    deadline if deadline <= now => expired |= 1 << index,
+                    deadline => self.earliest = self.earliest.min(deadline),
+                }
+            }
+        }
+        expired
+    }
+}

@@ -1,0 +1,364 @@
+//! Creates, updates and retires replica groups as the cluster state changes.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+use cluster_proto::agent::peers::{Destination, Endpoint};
+use cluster_proto::bulk::frame::StreamSecret;
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::replication::PEERS;
+use cluster_proto::replication::changes::Regions;
+use cluster_proto::replication::fault::Fault;
+use cluster_proto::state::types::{self, VolumeKind};
+use el2_hyp::volume::Label;
+
+use super::device::VolumeAddress;
+use super::{Conversion, Endpoints, ExtentStore, MAX_GROUPS, Replica, Replicator, each_bit};
+use crate::disk::{DiskDriver, Holder, VolumeError};
+use crate::guests::DeviceAddress;
+use crate::limits::{BoardAgent, BoardClusterState};
+use crate::net::datagram::BULK_PORT;
+use crate::replication::group::{FOLLOWER_HEAP_BYTES, OWNER_HEAP_BYTES, ReplicaGroup};
+use crate::replication::store::{Store as _, VolumeSizes};
+use crate::replication::view::{ClusterView, LocalBoard};
+use crate::replication::volumes::{GroupDisk, Volume};
+use crate::{memory, warn};
+
+/// The heap grows for groups in steps of this size.
+const HEAP_STEP_BYTES: usize = 1 << 20;
+/// The heap for a group's own struct, its volumes' names and its store's queues.
+const GROUP_HEAP_BYTES: usize = 16 << 10;
+
+pub struct Reconciler {
+    /// One more than the log index of the cluster state that was last reconciled; zero to reconcile again.
+    reconciled: AtomicU64,
+    /// The same for the state for which missing volumes were last reported, so that the warning comes once.
+    warned: AtomicU64,
+    /// The heap that each group's dirty bitmaps take.
+    bitmap_bytes: [AtomicUsize; MAX_GROUPS],
+    /// How much the heap has been grown for groups. It cannot shrink.
+    heap_bytes: AtomicUsize,
+}
+
+impl Reconciler {
+    pub const fn new() -> Self {
+        Self {
+            reconciled: AtomicU64::new(0),
+            warned: AtomicU64::new(0),
+            bitmap_bytes: [const { AtomicUsize::new(0) }; _],
+            heap_bytes: AtomicUsize::new(0),
+        }
+    }
+}
+
+impl<D> Replica<D> {
+    /// Returns true if the group consists of exactly these volumes, in this order.
+    fn has_names<'a>(&self, names: impl Iterator<Item = &'a str>) -> bool {
+        names.eq(self.volumes.iter().map(|it| it.name.as_str()))
+    }
+}
+
+impl<D: DiskDriver> Replicator<D> {
+    /// Gives each replica the role that the cluster state assigns. `slot_of` finds the guests that this board owns.
+    #[inline]
+    pub fn reconcile(
+        &'static self,
+        agent: &BoardAgent,
+        secret: &StreamSecret,
+        slot_of: &dyn Fn(GuestId) -> Option<usize>,
+    ) {
+        let version = agent.node().cluster_state().index.0 + 1;
+        if self.reconciler.reconciled.swap(version, Ordering::Relaxed) != version
+            && !(self.create_groups(agent, slot_of) & self.update_groups(agent, secret))
+        {
+            self.reconciler.reconciled.store(0, Ordering::Relaxed);
+        }
+    }
+
+    /// Makes the next [`reconcile`](Self::reconcile) run in full, for example because a missing volume was created.
+    pub fn request_reconcile(&self) {
+        self.reconciler.reconciled.store(0, Ordering::Relaxed);
+        self.reconciler.warned.store(0, Ordering::Relaxed);
+    }
+
+    /// Returns false if it has to run again even though the cluster state stays the same.
+    #[cold]
+    fn create_groups(
+        &'static self,
+        agent: &BoardAgent,
+        slot_of: &dyn Fn(GuestId) -> Option<usize>,
+    ) -> bool {
+        let (state, board) = (agent.node().cluster_state(), agent.node().board());
+        let (version, mut is_finished) = (state.index.0 + 1, true);
+        for (id, ..) in state.guests() {
+            let replicas = state.replicas(id);
+            let Some(replicas) =
+                replicas.filter(|it| it.boards.has(board) && !state.is_successor(id))
+            else {
+                continue;
+            };
+            match self.create_group(state, id, slot_of(id)) {
+                // A volume job or the previous group still holds the volumes.
+                Err(VolumeError::Taken) => is_finished = false,
+                // The volumes have yet to be made.
+                Err(error) if error.is_absent() && replicas.generation == 0 => {}
+                Err(error)
+                    if self.reconciler.warned.swap(version, Ordering::Relaxed) != version =>
+                {
+                    warn!("guest {id}: this board has no replica of its volumes: {error}");
+                }
+                _ => {}
+            }
+        }
+        is_finished
+    }
+
+    /// Returns false if it has to run again even though the cluster state stays the same.
+    #[cold]
+    fn update_groups(&self, agent: &BoardAgent, secret: &StreamSecret) -> bool {
+        let node = agent.node();
+        let local = LocalBoard {
+            board: node.board(),
+            incarnation: node.incarnation(),
+            era: node.era(),
+            secret: secret.clone(),
+        };
+        let mut is_finished = true;
+        for index in self.existing() {
+            let has_ended = self.with(index, |replica| {
+                is_finished &= update_group(replica, agent, &local);
+                replica.group.has_ended()
+            });
+            if has_ended == Some(true) {
+                self.free_group(index);
+            }
+            self.wake(1 << index);
+        }
+        is_finished
+    }
+
+    /// Opens the replicas of a guest that is about to boot here.
+    ///
+    /// # Errors
+    /// The volumes cannot be used. The error is also `Taken` while the guest's previous group is still draining.
+    pub fn prepare(
+        &'static self,
+        state: &BoardClusterState,
+        guest: GuestId,
+    ) -> Result<(), VolumeError> {
+        self.create_group(state, guest, None)
+    }
+
+    /// Creates the group for a guest's volumes, unless it exists. If the guest is running in `guest_slot` with these
+    /// volumes as local ones, its requests switch over to the group.
+    #[cold]
+    #[inline(never)]
+    fn create_group(
+        &'static self,
+        state: &BoardClusterState,
+        id: GuestId,
+        guest_slot: Option<usize>,
+    ) -> Result<(), VolumeError> {
+        let is_usable = |it: &mut Replica<D>| {
+            it.has_names(replicated_volumes(state, id)) && !it.group.is_retired()
+        };
+        if let Some(is_usable) = self
+            .index_of(id)
+            .and_then(|index| self.with(index, is_usable))
+        {
+            return is_usable.then_some(()).ok_or(VolumeError::Taken);
+        }
+        let parts = self.parts.get().ok_or(VolumeError::NoTable)?;
+        let index = self.existing.load(Ordering::Relaxed).trailing_ones() as usize;
+        if index >= MAX_GROUPS {
+            return Err(VolumeError::TooManyReplicas);
+        }
+        let guest_slot = guest_slot.filter(|slot| parts.disk.holders().has(Holder::Guest(*slot)));
+        let guest = guest_slot
+            .and_then(|slot| parts.guests.find(slot))
+            .map(|it| &it.guest);
+        let holder = guest.map(|it| Holder::Guest(it.id));
+        let mut volumes = Vec::new();
+        for name in replicated_volumes(state, id) {
+            let name = Label::new(name).ok_or(VolumeError::Unknown)?;
+            match parts.disk.find(&name)? {
+                _ if parts.disk.holders().of(&name) != holder => return Err(VolumeError::Taken),
+                (_, true) => return Err(VolumeError::ReadOnly),
+                (extent, false) => volumes.push(Volume { name, extent }),
+            }
+        }
+
+        let sizes: VolumeSizes = volumes.iter().map(|it| it.extent.sectors()).collect();
+        let bitmap_bytes = (Regions::of(&sizes).words() * size_of::<u64>()).next_power_of_two();
+        self.reconciler.bitmap_bytes[index].store((1 + PEERS) * bitmap_bytes, Ordering::Relaxed);
+        self.reserve_memory(1 << index, 0)?;
+        let disk = GroupDisk::new(parts, &self.rings, index, volumes.clone());
+        let store = ExtentStore::new(disk, &self.checksums, guest.is_some())?;
+        let mut replica = Box::new(Replica {
+            group: ReplicaGroup::new(id, store, Fault::NONE),
+            volumes: volumes.clone(),
+            guest_slot: None,
+            endpoints: Endpoints::new(),
+            conversion: guest.map(|_| Conversion::ToReplicated),
+            must_stop_guest: false,
+        });
+        if let Some(guest) = guest {
+            self.attach_guest(index, &mut replica, guest.id)?;
+        }
+
+        match holder {
+            Some(holder) => parts.disk.holders().transfer(holder, Holder::Group(index)),
+            None => volumes.iter().for_each(|it| {
+                parts
+                    .disk
+                    .holders()
+                    .add(it.name.clone(), Holder::Group(index))
+            }),
+        }
+        *self.replicas[index].lock() = Some(replica);
+        self.existing.fetch_or(1 << index, Ordering::Relaxed);
+        self.group_of_guest[usize::from(id.0)].store(index as u8 + 1, Ordering::Relaxed);
+        // The new group has no view of the cluster yet.
+        self.reconciler.reconciled.store(0, Ordering::Relaxed);
+        for (volume, Volume { extent, .. }) in (0..).zip(volumes) {
+            if let Some(guest) = guest
+                && let Some(device) = guest.slot_of(extent)
+            {
+                self.route(
+                    DeviceAddress {
+                        guest: guest.id,
+                        device,
+                    },
+                    VolumeAddress {
+                        group: index,
+                        volume,
+                    },
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Sets heap and rings aside for the present groups, and for those that are about to be `created` or `attached`.
+    #[cold]
+    pub(super) fn reserve_memory(&self, created: u64, attached: u64) -> Result<(), VolumeError> {
+        let groups = self.existing.load(Ordering::Relaxed) | created;
+        let attached = (self.attached.load(Ordering::Relaxed) | attached).count_ones() as usize;
+        let Reconciler {
+            bitmap_bytes,
+            heap_bytes,
+            ..
+        } = &self.reconciler;
+        let heap_of = |index: usize| {
+            GROUP_HEAP_BYTES + FOLLOWER_HEAP_BYTES + bitmap_bytes[index].load(Ordering::Relaxed)
+        };
+        let needed = each_bit(groups).map(heap_of).sum::<usize>() + attached * OWNER_HEAP_BYTES;
+        while heap_bytes.load(Ordering::Relaxed) < needed {
+            memory::grow_heap(HEAP_STEP_BYTES).ok_or(VolumeError::Memory)?;
+            heap_bytes.fetch_add(HEAP_STEP_BYTES, Ordering::Relaxed);
+        }
+        self.rings
+            .reserve(groups.count_ones() as usize, attached)
+            .ok_or(VolumeError::Memory)
+    }
+
+    /// Drops an idle group, and releases the volumes that it still holds.
+    #[cold]
+    pub(super) fn free_group(&self, index: usize) {
+        let (Some(mut replica), Some(parts)) =
+            (self.replicas[index].lock().take(), self.parts.get())
+        else {
+            return;
+        };
+        self.group_of_guest[usize::from(replica.group.guest().0)].store(0, Ordering::Relaxed);
+        for set in [&self.existing, &self.attached, &self.busy] {
+            set.fetch_and(!(1 << index), Ordering::Relaxed);
+        }
+        replica.group.store_mut().release_ring();
+        parts.disk.holders().release(Holder::Group(index));
+        // Fewer groups need no more memory.
+        let _ = self.reserve_memory(0, 0);
+    }
+
+    /// Retires a group so that a volume job can change its volumes. Returns false if the group must stay.
+    /// [`reconcile`](Self::reconcile) creates a new one after the job.
+    #[cold]
+    pub fn release(&self, group: usize) -> bool {
+        self.request_reconcile();
+        self.wake(1 << group);
+        self.with(group, |replica| replica.group.release())
+            .unwrap_or(true)
+    }
+
+    /// Returns false if the [prepared](Self::prepare) replica is known to be stale, so that booting here is pointless.
+    #[cold]
+    pub fn may_be_current(&self, state: &BoardClusterState, id: GuestId) -> bool {
+        let metadata = self
+            .index_of(id)
+            .and_then(|index| self.with(index, |it| it.group.store().metadata()));
+        let known = state.replicas(id).zip(state.guest(id)).zip(metadata);
+        known.is_none_or(|((replicas, guest), metadata)| metadata.may_count(replicas, guest.owner))
+    }
+}
+
+/// Gives a group its view, or winds it down. Returns false if that has to be repeated.
+fn update_group<D: DiskDriver>(
+    replica: &mut Replica<D>,
+    agent: &BoardAgent,
+    local: &LocalBoard,
+) -> bool {
+    let (state, id) = (agent.node().cluster_state(), replica.group.guest());
+    let is_same = replica.has_names(replicated_volumes(state, id));
+    let is_local = !is_same && replica.has_names(local_volumes(state, id, local.board));
+    let mut has_all_endpoints = true;
+    match (
+        ClusterView::new(state, local, id).filter(|_| is_same),
+        replica.conversion,
+    ) {
+        // A conversion runs to its end whatever the state is now, and then reconciles again.
+        (_, Some(Conversion::RecordingSoleCopy | Conversion::ToLocal)) => {}
+        (None, Some(Conversion::ToReplicated)) if is_local => {}
+        (Some(view), _) => {
+            replica.endpoints.clear();
+            for other in &view.others {
+                match agent.find(other.board) {
+                    Some(Destination::One(endpoint)) => {
+                        _ = replica.endpoints.insert(
+                            other.board,
+                            Endpoint {
+                                port: BULK_PORT,
+                                ..endpoint
+                            },
+                        )
+                    }
+                    _ => has_all_endpoints &= !other.is_in,
+                }
+            }
+            replica.group.set_view(view);
+        }
+        (None, _) if is_local && replica.group.declare_sole_copy(state.epoch(id)) => {
+            replica.endpoints.clear();
+            replica.conversion = Some(Conversion::RecordingSoleCopy);
+        }
+        (None, _) => replica.group.retire(),
+    }
+    has_all_endpoints && !replica.group.is_retired()
+}
+
+/// The names of a guest's replicated volumes.
+fn replicated_volumes(state: &BoardClusterState, id: GuestId) -> impl Iterator<Item = &str> {
+    state.replicated(id).map(|volume| volume.name.as_str())
+}
+
+/// The names of a guest's local volumes on a board.
+fn local_volumes(
+    state: &BoardClusterState,
+    id: GuestId,
+    board: BoardId,
+) -> impl Iterator<Item = &str> {
+    let is_local =
+        move |it: &&types::Volume| (it.guest, it.kind, it.board) == (id, VolumeKind::Local, board);
+    let local = state.volumes.iter().flatten().filter(is_local);
+    local.map(|volume| volume.name.as_str())
+}
