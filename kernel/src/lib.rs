@@ -14,7 +14,7 @@
 //! | the machine | [`limits`], [`time`], [`frame_pool`], [`system`], [`memory`], [`cores`], [`random`], [`log`] |
 //! | simple parts | [`console`], [`run_queue`], [`images`], [`wall_clock`], [`led`], [`health`], [`damage`] |
 //! | the guests' lifecycle | [`guests`] |
-//! | I/O | [`net`], [`disk`], [`journal`], [`upgrade`], [`replication`], [`volumes`] |
+//! | I/O | [`net`], [`disk`], [`pool`], [`journal`], [`upgrade`], [`replication`], [`volumes`] |
 //! | copying running guests | [`stream`], [`migration`], [`protection`], [`tasks`] |
 //! | who decides | [`agent`] in a cluster; otherwise [`standalone`] and [`rehearsal`] |
 //! | the core loop and all wiring | [`board`] |
@@ -42,6 +42,7 @@ pub mod log;
 pub mod memory;
 pub mod migration;
 pub mod net;
+pub mod pool;
 pub mod protection;
 pub mod random;
 pub mod rehearsal;

@@ -5,6 +5,7 @@ use kernel::damage::DamageReports;
 pub use kernel::disk::{BoardIo, DmaBuffer, Holder};
 use kernel::disk::{DiskContents, DiskHooks};
 use kernel::journal::DiskJournal;
+use kernel::pool::BoardPool;
 use kernel::upgrade::{BootControl, Upgrade};
 use platform::disk::any::AnyDisk;
 use spin::Once;
@@ -15,6 +16,7 @@ use crate::{health, power};
 pub type BoardDisk = kernel::disk::BoardDisk<AnyDisk>;
 
 pub static DISK: Once<BoardDisk> = Once::new();
+pub static POOL: BoardPool = BoardPool::new();
 pub static DAMAGE: DamageReports = DamageReports::new();
 pub static JOURNAL: DiskJournal<AnyDisk> = DiskJournal::new();
 pub static UPGRADE: Upgrade<AnyDisk, Firmware> = Upgrade::new(Firmware);
@@ -48,6 +50,9 @@ impl BootControl for Firmware {
     }
 
     fn restart(&self) {
-        power::restart();
+        match POOL.is_present() {
+            true => POOL.request_restart(),
+            false => power::restart(),
+        }
     }
 }

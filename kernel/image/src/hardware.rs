@@ -43,6 +43,7 @@ pub static BOARD: Board<PhysicalCore> = Board {
     guests: &board::GUESTS,
     network: &net::NETWORK,
     disk: &disk::DISK,
+    pool: &disk::POOL,
     journal: &disk::JOURNAL,
     upgrade: &disk::UPGRADE,
     damage: &disk::DAMAGE,

@@ -23,6 +23,7 @@ impl<P: Platform> Core<P> {
             .map_or(Ticks::NEVER, Network::next_due)
             .min(board.disk.get().map_or(Ticks::NEVER, BoardDisk::next_due))
             .min(self.platform.volumes().next_due())
+            .min(board.pool.next_due())
             .min(board.guests.next_due())
             .min(self.platform.next_due())
             .min(board.upgrade.next_due())
@@ -50,7 +51,10 @@ impl<P: Platform> Core<P> {
         if net.is_due() {
             net.poll(self);
         }
-        self.platform.volumes().poll(self);
+        board.pool.batch(|| self.platform.volumes().poll(self));
+        if board.pool.is_due() {
+            self.poll_pool();
+        }
         let now = time::now();
         if board.guests.next_due() <= now {
             board.guests.poll(self);
@@ -80,6 +84,9 @@ impl<P: Platform> Core<P> {
             // These two come first: each needs only one entry of the queue, and the guests would take all.
             board.journal.poll();
             volumes.poll_job();
+            if board.pool.is_present() {
+                self.poll_pool();
+            }
             board
                 .guests
                 .all()
@@ -87,11 +94,37 @@ impl<P: Platform> Core<P> {
         } else {
             volumes.complete_job_io(Err(Failure::Medium));
             board.journal.lose_disk();
+            board.pool.lose_disk();
             board
                 .guests
                 .all()
                 .for_each(|slot| slot.guest.lose_disk(self));
             volumes.lose_disk();
+        }
+    }
+
+    /// Polls the pool, and resumes its clients.
+    #[inline(never)]
+    fn poll_pool(&self) {
+        let (board, volumes) = (self.board(), self.platform.volumes());
+        if board
+            .disk
+            .get()
+            .is_some_and(|disk| board.pool.poll(self, disk))
+        {
+            volumes.request_poll();
+            volumes.poll_job();
+        }
+        if board.pool.wants_restart() {
+            self.sync_pool();
+            self.platform.reboot();
+        }
+    }
+
+    /// The last thing to do before a power-off or restart.
+    pub(super) fn sync_pool(&self) {
+        if let Some(disk) = self.board().disk.get() {
+            self.board().pool.sync_before_shutdown(disk);
         }
     }
 
@@ -111,6 +144,7 @@ impl<P: Platform> Core<P> {
             Requester::Replica(group, io) => completions
                 .iter()
                 .for_each(|done| volumes.complete(group, io, done)),
+            Requester::Pool => board.pool.complete(completions),
             Requester::Board(BoardIo::Journal) => board.journal.complete(result),
             Requester::Board(BoardIo::Upgrade) => board.upgrade.complete(result),
             Requester::Board(BoardIo::VolumeJob) => volumes.complete_job_io(result),

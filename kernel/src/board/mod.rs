@@ -12,6 +12,7 @@
 mod core;
 mod core_loop;
 mod core_state;
+mod device_disk;
 mod housekeeping;
 mod operator;
 mod parts;

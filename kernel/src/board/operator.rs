@@ -59,10 +59,12 @@ impl<P: Platform> Core<P> {
             Command::Status => self.platform.log_status(|| self.log_parts()),
             Command::PowerOff => {
                 self.stop_guests();
+                self.sync_pool();
                 self.platform.power_off();
             }
             Command::Reboot => {
                 self.stop_guests();
+                self.sync_pool();
                 self.platform.reboot();
             }
         }

@@ -18,6 +18,7 @@ use crate::led::StatusLed;
 use crate::limits::MAX_CORES;
 use crate::migration::Migrations;
 use crate::net::{Network, NicDriver};
+use crate::pool::BoardPool;
 use crate::protection::Protections;
 use crate::standalone::Standalone;
 use crate::stream::Streams;
@@ -44,6 +45,7 @@ pub struct Board<P: Platform> {
     pub network: &'static Once<Network<P::Nic>>,
     /// Set during the boot if the board has a disk.
     pub disk: &'static Once<BoardDisk<P::Disk>>,
+    pub pool: &'static BoardPool,
     pub journal: &'static DiskJournal<P::Disk>,
     pub upgrade: &'static Upgrade<P::Disk, P::Boot>,
     pub damage: &'static DamageReports,

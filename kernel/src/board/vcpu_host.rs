@@ -9,9 +9,12 @@ use el2_hyp::stage2::Fault;
 use el2_hyp::stage2::dirty::FaultOutcome;
 
 use super::core::Core;
+use super::device_disk::DeviceDisk;
 use super::parts::Platform;
 use crate::disk::GuestDisk;
+use crate::guests::DeviceAddress;
 use crate::net::Batch;
+use crate::pool::LocalDevice;
 use crate::protection::Traffic;
 use crate::run_queue::entity;
 use crate::time::{self, Ticks};
@@ -19,7 +22,7 @@ use crate::time::{self, Ticks};
 impl<P: Platform> Host for Core<P> {
     type Console<'a> = GuestConsole<'a, P>;
     type Network<'a> = Batch<'a, Self>;
-    type Disk<'a> = GuestDisk<P::Volumes>;
+    type Disk<'a> = DeviceDisk<P::Disk, P::Volumes>;
 
     #[inline(always)]
     fn core(&self) -> u8 {
@@ -111,7 +114,22 @@ impl<P: Platform> Host for Core<P> {
 
     #[inline]
     fn disk(&self, guest: usize, slot: usize) -> Self::Disk<'_> {
-        GuestDisk::new(self.platform.volumes(), guest, slot)
+        let other = GuestDisk::new(self.platform.volumes(), guest, slot);
+        let board = self.board();
+        if board.pool.is_present()
+            && !other.is_replicated()
+            && let Some(disk) = board.disk.get()
+        {
+            return DeviceDisk::Pool(LocalDevice::new(
+                board.pool,
+                disk,
+                DeviceAddress {
+                    guest,
+                    device: slot,
+                },
+            ));
+        }
+        DeviceDisk::Other(other)
     }
 }
 

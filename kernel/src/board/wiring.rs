@@ -102,7 +102,12 @@ impl<P: Platform> GuestHost for Core<P> {
             .board_disk()
             .ok_or(VolumeError::NoTable)
             .map_err(unavailable)?;
-        let (extent, is_read_only) = disk.claim(name, device.guest).map_err(unavailable)?;
+        let pool = self.board().pool;
+        let claimed = match pool.is_present() {
+            true => pool.claim(disk, device, name),
+            false => disk.claim(name, device.guest),
+        };
+        let (extent, is_read_only) = claimed.map_err(unavailable)?;
         Ok(AttachedVolume {
             extent,
             limits: disk.limits(),
@@ -135,6 +140,7 @@ impl<P: Platform> GuestHost for Core<P> {
     fn release_volumes(&self, guest: usize) {
         if let Some(disk) = self.board_disk() {
             self.volumes().detach(guest);
+            self.board().pool.detach(guest);
             disk.holders().release(Holder::Guest(guest));
         }
     }

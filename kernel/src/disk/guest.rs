@@ -53,6 +53,12 @@ impl<R: VolumeRouter> GuestDisk<R> {
         }
     }
 
+    /// Returns true if a replica group serves the device.
+    #[inline]
+    pub fn is_replicated(&self) -> bool {
+        self.replicated.is_some()
+    }
+
     /// Extends the device's tag so that the completion finds its way back.
     fn disk_tag(&self, tag: device::Tag) -> Tag {
         Requester::Guest {
@@ -106,6 +112,13 @@ impl<R: VolumeRouter> device::BoardDisk for GuestDisk<R> {
             &data,
         )
         .map_err(|_| Refused)
+    }
+
+    fn discard(&mut self, tag: device::Tag, first: Sector, sectors: u32) -> Result<(), Refused> {
+        self.replicated
+            .as_mut()
+            .ok_or(Refused)?
+            .discard(tag, first, sectors)
     }
 
     fn flush(&mut self, tag: device::Tag) -> Result<Flushed, Refused> {

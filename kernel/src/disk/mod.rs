@@ -6,7 +6,7 @@
 //! In reading order:
 //! - `guest`: where a guest's request enters, and goes either to the queue or to its replica group.
 //! - `queue` and `tags`: submitting requests and collecting their completions.
-//! - `holders`: who may use which volume.
+//! - `holders`: who may use which volume. `reports`: what is done about a bad block.
 //! - `buffer`: memory for the board's own requests.
 //! - `boot`: blocking I/O before any guest runs, which loads and repairs the volume table.
 //!
@@ -22,6 +22,7 @@ mod buffer;
 mod guest;
 mod holders;
 mod queue;
+mod reports;
 mod tags;
 #[cfg(test)]
 mod tests;
@@ -45,8 +46,9 @@ pub use boot::{BootError, DiskContents};
 pub use buffer::DmaBuffer;
 pub use guest::{GuestDisk, VolumeRouter};
 pub use holders::{Holder, Holders};
-pub use queue::{Completion, DiskStats};
+pub use queue::{Completion, DiskBatch, DiskStats};
 use queue::{Counters, MAX_DEFERRED_FLUSHES};
+pub use reports::BlockReports;
 pub use tags::{BoardIo, ReplicaIo, Requester};
 
 /// How the disk completed a request.
@@ -190,12 +192,21 @@ impl<D: DiskDriver> BoardDisk<D> {
     /// The volume is absent, or has a holder already.
     pub fn claim(&self, name: &str, guest: usize) -> Result<(Extent, bool), VolumeError> {
         let name = Label::new(name).ok_or(VolumeError::Unknown)?;
-        let (found, mut holders) = (self.find(&name)?, self.holders());
+        let found = self.find(&name)?;
+        self.hold(name, guest).map(|()| found)
+    }
+
+    /// Makes the guest in slot `guest` the holder of a volume, in the table or in the pool.
+    ///
+    /// # Errors
+    /// The volume has a holder already.
+    pub fn hold(&self, name: Label, guest: usize) -> Result<(), VolumeError> {
+        let mut holders = self.holders();
         if holders.of(&name).is_some() {
             return Err(VolumeError::Taken);
         }
         holders.add(name, Holder::Guest(guest));
-        Ok(found)
+        Ok(())
     }
 
     /// Locks the volumes' holders.
@@ -267,6 +278,11 @@ impl<D: DiskDriver> BoardDisk<D> {
     #[inline]
     pub fn absolute(&self, sector: Sector) -> Sector {
         Sector(self.start.0 + sector.0)
+    }
+
+    /// To be called while waiting for the disk in a loop.
+    pub(crate) fn feed_watchdog(&self) {
+        (self.hooks.while_blocked)();
     }
 
     pub(crate) fn damage(&self) -> &'static DamageReports {

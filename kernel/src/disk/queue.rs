@@ -19,6 +19,7 @@ use platform::disk::any::MOST_REQUESTS;
 use platform::disk::{Fault, Flush, Operation, Segment, SubmitError, Tag};
 
 use super::buffer::DmaBuffer;
+use super::reports::BlockReports;
 use super::tags::{BoardIo, Requester, same_requester};
 use super::{BoardDisk, DiskDriver, IoResult};
 use crate::limits::MAX_BOARD_GUESTS;
@@ -189,6 +190,14 @@ impl<D: DiskDriver> BoardDisk<D> {
         submitted
     }
 
+    /// Locks the driver for several requests.
+    pub fn batch(&self) -> DiskBatch<'_, D> {
+        DiskBatch {
+            disk: self,
+            driver: self.driver.lock(),
+        }
+    }
+
     /// Starts the queued requests.
     #[inline]
     pub fn start_submitted(&self) {
@@ -201,6 +210,45 @@ impl<D: DiskDriver> BoardDisk<D> {
         // A stalled request raises no interrupt, and the driver retries it only when it is polled.
         self.timeout_at
             .store(driver.timeout_at(), Ordering::Relaxed);
+    }
+}
+
+/// The locked driver, for several requests that leave the reserved slots alone. Dropping it starts them.
+pub struct DiskBatch<'a, D: DiskDriver> {
+    disk: &'a BoardDisk<D>,
+    driver: MutexGuard<'a, D>,
+}
+
+impl<D: DiskDriver> DiskBatch<'_, D> {
+    /// Returns true if one more request may be submitted.
+    pub fn has_room(&self) -> bool {
+        shared_slots(&*self.driver) > 0
+    }
+
+    /// Queues a transfer at an absolute sector.
+    ///
+    /// # Safety
+    /// As for [`BoardDisk::submit_segment`].
+    pub unsafe fn transfer(
+        &mut self,
+        tag: Tag,
+        operation: Operation,
+        first: Sector,
+        segment: Segment,
+    ) -> Result<(), SubmitError> {
+        self.disk.count(operation, &[segment]);
+        submit(&mut *self.driver, tag, operation, first, &[segment])
+    }
+
+    /// Queues a flush.
+    pub fn flush(&mut self, tag: Tag) -> Result<Flush, SubmitError> {
+        self.driver.flush(tag)
+    }
+}
+
+impl<D: DiskDriver> Drop for DiskBatch<'_, D> {
+    fn drop(&mut self) {
+        self.disk.kick(&mut self.driver);
     }
 }
 
@@ -330,6 +378,15 @@ impl<D> BoardDisk<D> {
         let direction = &self.counters.directions[usize::from(operation == Operation::Write)];
         direction.requests.fetch_add(1, Ordering::Relaxed);
         direction.bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Where to report the state of volumes' blocks.
+    #[inline]
+    pub fn block_reports(&self) -> BlockReports<'_> {
+        BlockReports {
+            damage: self.hooks.damage,
+            errors: &self.counters.errors,
+        }
     }
 
     /// Counts a block that failed its checksum. Returns the number of errors so far.

@@ -1,15 +1,16 @@
 //! Encodes who submitted a request in its tag, so that completions can be routed without a table.
 //!
-//! | bits | guest | replica group | the board |
-//! |---|---|---|---|
-//! | 63..40 | its slot | `FIRST_GROUP` + its index | all ones |
-//! | 39..32 | the device's virtio slot | [`ReplicaIo`] | [`BoardIo`] |
-//! | 31..0 | the device's own tag | the group's own tag | zero |
+//! | bits | guest | replica group | the pool | the board |
+//! |---|---|---|---|---|
+//! | 63..40 | its slot | `FIRST_GROUP` + its index | `POOL` | all ones |
+//! | 39..32 | the device's virtio slot | [`ReplicaIo`] | zero | [`BoardIo`] |
+//! | 31..0 | the device's own tag | the group's own tag | the command's tag | zero |
 
 use platform::disk::Tag;
 
 const FIRST_GROUP: usize = 1 << 16;
 const BOARD: usize = (1 << 24) - 1;
+const POOL: usize = BOARD - 1;
 
 /// Who submitted a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +24,8 @@ pub enum Requester {
     },
     /// The replica group with that index.
     Replica(usize, ReplicaIo),
+    /// The storage pool, for any of its clients.
+    Pool,
     /// The board itself.
     Board(BoardIo),
 }
@@ -75,6 +78,7 @@ impl Requester {
         let (owner, kind) = match self {
             Self::Guest { guest, device } => (guest, device),
             Self::Replica(group, io) => (FIRST_GROUP + group, io as usize),
+            Self::Pool => (POOL, 0),
             Self::Board(io) => (BOARD, io as usize),
         };
         Tag((owner as u64) << 40 | (kind as u64) << 32 | u64::from(id))
@@ -88,6 +92,7 @@ impl Requester {
                 guest,
                 device: kind,
             },
+            POOL => Self::Pool,
             BOARD => Self::Board(BoardIo::ALL[kind]),
             owner => Self::Replica(owner - FIRST_GROUP, ReplicaIo::ALL[kind]),
         }

@@ -61,6 +61,7 @@ pub struct Requests {
     logged: VecDeque<Slot>,
     /// Flushes that wait to become durable, by LSN.
     syncing: VecDeque<Slot>,
+    changes: u64,
     needs_poll: bool,
     is_disk_lost: bool,
 }
@@ -94,6 +95,7 @@ impl Requests {
             waiting: Vec::with_capacity(MAX_OUTSTANDING),
             logged: VecDeque::with_capacity(MAX_OUTSTANDING),
             syncing: VecDeque::with_capacity(MAX_OUTSTANDING),
+            changes: 0,
             needs_poll: true,
             is_disk_lost: false,
         }
@@ -146,6 +148,12 @@ impl Requests {
         self.clients.has_wakeup()
             || self.logged.front().is_some_and(is_visible)
             || !self.waiting.is_empty()
+    }
+
+    /// How many [changes](Self::change) have been carried out. While it stays the same, so does the catalog.
+    #[must_use]
+    pub fn changes(&self) -> u64 {
+        self.changes
     }
 
     /// The RAM that the queue and the pool occupy.

@@ -88,7 +88,8 @@ impl Requests {
             Action::Write => self.log_data(slot, end),
             Action::Discard => self.log_discard(slot),
             Action::MarkLost => self.log_loss(slot),
-            Action::Change => request.change.as_mut().ok_or(Error::Invalid)?(&mut self.pool),
+            Action::Change => request.change.as_mut().ok_or(Error::Invalid)?(&mut self.pool)
+                .map(|()| self.changes += 1),
             Action::Flush | Action::Read => Ok(()),
         }
     }

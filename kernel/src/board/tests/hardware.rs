@@ -60,6 +60,7 @@ impl TestBoard {
                     .map(FakeDisk::open)
                     .map_or_else(Once::new, Once::initialized),
             ),
+            pool: part(),
             journal: part(),
             upgrade: leak(Upgrade::new(NoLoader)),
             damage: part(),

@@ -1,0 +1,71 @@
+//! Passes the queue's commands to the disk, and its completions back.
+
+use el2_hyp::volume::{SECTOR_BYTES, Sector};
+use platform::disk::{Flush, Operation, Segment};
+use storage::DiskError;
+use storage::requests::CommandKind;
+
+use super::{BoardPool, OpenPool};
+use crate::disk::{BoardDisk, Completion, DiskDriver, Requester};
+
+impl OpenPool {
+    /// Submits as many commands as the disk takes. Returns true if one has ended at once.
+    #[inline(never)]
+    pub(super) fn submit_commands(&mut self, disk: &BoardDisk<impl DiskDriver>) -> bool {
+        if !self.queue.has_command() {
+            return false;
+        }
+        let (mut batch, mut has_ended) = (disk.batch(), false);
+        while batch.has_room()
+            && let Some(command) = self.queue.next_command()
+        {
+            let tag = Requester::Pool.tag(command.tag.into());
+            let is_in_flight = if command.kind == CommandKind::Flush {
+                batch.flush(tag).map(|flush| flush == Flush::Underway)
+            } else {
+                let operation = if command.kind == CommandKind::Read {
+                    Operation::Read
+                } else {
+                    Operation::Write
+                };
+                let first = Sector(self.start.0 + command.offset / SECTOR_BYTES);
+                let segment = Segment {
+                    address: self.buffers + command.buffer.start as u64,
+                    bytes: command.buffer.len() as u32,
+                };
+                // SAFETY: the buffers are never freed, and the queue leaves a command's range alone until it completes.
+                unsafe { batch.transfer(tag, operation, first, segment) }.map(|()| true)
+            };
+            if is_in_flight != Ok(true) {
+                self.queue
+                    .complete(command.tag, is_in_flight.map(drop).map_err(|_| DiskError));
+                has_ended = true;
+            }
+        }
+        has_ended
+    }
+}
+
+impl BoardPool {
+    /// Takes the completions of [`Requester::Pool`]. Call [`poll`](Self::poll) afterwards.
+    pub fn complete(&self, completions: &[Completion]) {
+        if let Some(mut open) = self.open() {
+            for done in completions {
+                open.queue
+                    .complete(done.id() as u16, done.result.map_err(|_| DiskError));
+            }
+        }
+    }
+
+    /// Fails all requests, because the disk is broken. Those of local guests are forgotten instead, since their devices
+    /// fail them next.
+    #[cold]
+    pub fn lose_disk(&self) {
+        if let Some(mut guard) = self.lock() {
+            while let Some(volume) = guard.open.volumes.pop() {
+                guard.close_client(volume.client);
+            }
+            guard.lose_disk();
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! What the housekeeping core does for the pool. Guests are called with the pool unlocked.
+
+use core::sync::atomic::Ordering;
+
+use storage::requests::BLOCK_SECTORS;
+
+use super::local::Finished;
+use super::{BoardPool, OpenPool};
+use crate::disk::{BoardDisk, DiskDriver, Requester};
+use crate::guests::{DeviceAddress, GuestHost};
+use crate::time::{self, AT_ONCE, Ticks};
+use crate::{alert, cores, warn};
+
+/// How often one poll goes round before the core's other duties get their turn.
+const POLL_ROUNDS: usize = 4;
+/// A log that has not grown for this long is synced and sealed, so that later damage is not taken for a torn write.
+const SEAL_AFTER_US: u64 = 2_000_000;
+/// How often a write to a full pool is tried again.
+const RETRY_US: u64 = 100_000;
+/// How long a shutdown waits for the disk.
+const SHUTDOWN_TIMEOUT_US: u64 = 10_000_000;
+
+impl BoardPool {
+    /// Does a bounded amount of work. Call it on the housekeeping core with no lock held, when it is due and after each
+    /// poll of the disk. Returns true if the other clients may have completions, or room for more.
+    pub fn poll(&self, host: &impl GuestHost, disk: &BoardDisk<impl DiskDriver>) -> bool {
+        let Some(lock) = self.open.get() else {
+            return false;
+        };
+        let (now, mut has_progressed) = (time::now(), false);
+        let mut open = lock.lock();
+        if open.guests_due <= now {
+            drop(open);
+            self.attend_to_guests(host);
+            open = lock.lock();
+        }
+        for _ in 0..POLL_ROUNDS {
+            has_progressed |= open.queue.poll();
+            open.submit_commands(disk);
+            // Only this core removes volumes, so the indices stay valid while the lock is released.
+            for at in 0..open.volumes.len() {
+                let OpenPool {
+                    volumes,
+                    queue,
+                    guests_due,
+                    ..
+                } = &mut *open;
+                let (volume, mut finished) = (&mut volumes[at], Finished::new());
+                volume.poll(queue, &disk.block_reports(), &mut finished);
+                if volume.waits_for_space() {
+                    *guests_due = time::after_us(RETRY_US).min(*guests_due);
+                }
+                if !finished.is_empty() {
+                    let address = volume.address;
+                    drop(open);
+                    complete(host, address, &finished);
+                    open = lock.lock();
+                }
+            }
+            if !open.queue.needs_poll() {
+                break;
+            }
+        }
+        open.watch(now, disk);
+        self.due.store(open.next_due(), Ordering::SeqCst);
+        has_progressed
+    }
+
+    /// Retries or fails parked writes, tells guests of new sizes, and drops detached volumes.
+    #[cold]
+    #[inline(never)]
+    fn attend_to_guests(&self, host: &impl GuestHost) {
+        let Some(lock) = self.open.get() else { return };
+        let mut open = lock.lock();
+        open.guests_due = Ticks::NEVER;
+        for at in (0..open.volumes.len()).rev() {
+            let volume = &open.volumes[at];
+            if volume.is_detached && volume.is_idle() {
+                let client = open.volumes.swap_remove(at).client;
+                open.queue.close_client(client);
+                continue;
+            }
+            let (address, sectors, mut announced) =
+                (volume.address, volume.sectors, volume.announced_sectors);
+            drop(open);
+            let is_running = host.guests().is_running(address.guest);
+            // A frozen guest may be in the middle of being recorded.
+            if let Some(slot) = host.guests().find(address.guest)
+                && announced != sectors
+                && is_running
+                && !slot.guest.is_frozen()
+            {
+                slot.guest.grow_disk(host, address.device, sectors);
+                announced = sectors;
+            }
+            let mut finished = Finished::new();
+            lock.lock().volumes[at].unpark(is_running, &mut finished);
+            if !finished.is_empty() {
+                complete(host, address, &finished);
+            }
+            open = lock.lock();
+            open.volumes[at].announced_sectors = announced;
+            if announced != sectors || open.volumes[at].is_detached {
+                open.guests_due = time::after_us(RETRY_US);
+            }
+        }
+    }
+
+    /// Waits until all completed writes are durable and sealed. The completions of the disk's other users are dropped,
+    /// so the board must power off or restart next. Call it on the housekeeping core, outside a poll of the disk.
+    #[cold]
+    #[inline(never)]
+    pub fn sync_before_shutdown(&self, disk: &BoardDisk<impl DiskDriver>) {
+        let Some(lock) = self.open.get() else { return };
+        let (end, deadline) = (
+            lock.lock().queue.pool().end(),
+            time::after_us(SHUTDOWN_TIMEOUT_US),
+        );
+        let mut deliver = |requester, completions: &[_]| {
+            if requester == Requester::Pool {
+                self.complete(completions);
+            }
+        };
+        while time::now() < deadline && disk.poll(&mut deliver).is_ok() {
+            let mut open = lock.lock();
+            open.queue.with_pool(|pool, _| pool.seal(end));
+            open.queue.poll();
+            if open.queue.pool().sealed() >= end || open.queue.pool().health().failure.is_some() {
+                return;
+            }
+            open.submit_commands(disk);
+            drop(open);
+            disk.feed_watchdog();
+            cores::relax();
+        }
+        warn!("disk: it does not answer, so writes that were not flushed may be lost");
+    }
+}
+
+#[inline(never)]
+fn complete(host: &impl GuestHost, address: DeviceAddress, finished: &Finished) {
+    if let Some(slot) = host.guests().find(address.guest) {
+        slot.guest
+            .complete(host, address.device, finished.iter().copied());
+    }
+}
+
+impl OpenPool {
+    fn next_due(&self) -> Ticks {
+        match self.queue.needs_poll() {
+            true => AT_ONCE,
+            false => self.guests_due.min(self.seal_due),
+        }
+    }
+
+    /// Reacts to what has changed in the pool, or has stopped changing.
+    fn watch(&mut self, now: Ticks, disk: &BoardDisk<impl DiskDriver>) {
+        let end = self.queue.pool().end();
+        if end != self.seen_end {
+            (self.seen_end, self.seal_due) = (end, now.after(time::ticks(SEAL_AFTER_US)));
+        } else if self.seal_due <= now {
+            self.seal_due = Ticks::NEVER;
+            self.queue.with_pool(|pool, _| pool.seal(end));
+        }
+        if self.queue.changes() != self.seen_changes {
+            self.update_sizes();
+        }
+        if self.queue.pool().health() != self.seen_health {
+            self.report_health(disk);
+        }
+    }
+
+    #[cold]
+    fn update_sizes(&mut self) {
+        self.seen_changes = self.queue.changes();
+        for volume in &mut self.volumes {
+            if let Some(dataset) = self
+                .queue
+                .pool()
+                .datasets()
+                .find(|it| it.id == volume.dataset)
+            {
+                volume.sectors = u64::from(dataset.properties.blocks) * BLOCK_SECTORS;
+                self.guests_due = AT_ONCE;
+            }
+        }
+    }
+
+    #[cold]
+    fn report_health(&mut self, disk: &BoardDisk<impl DiskDriver>) {
+        let health = self.queue.pool().health();
+        let seen = core::mem::replace(&mut self.seen_health, health);
+        if let (None, Some(error)) = (seen.failure, health.failure) {
+            disk.note_failure();
+            alert!(
+                Disk,
+                "the pool is read-only until the board restarts: {error}"
+            );
+        }
+        if seen.damaged_nodes == 0 && health.damaged_nodes > 0 {
+            alert!(
+                DiskErrors,
+                "disk: some of the pool's metadata is damaged in both copies (hearth volume check)"
+            );
+        }
+        if health.repaired > seen.repaired {
+            warn!("disk: one copy of some of the pool's metadata was damaged, and is repaired");
+        }
+    }
+}

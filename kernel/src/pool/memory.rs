@@ -1,0 +1,144 @@
+//! Copies and sums blocks, and reaches the memory of guests' requests.
+
+use core::ops::Range;
+use core::slice;
+
+use el2_hyp::device::virtio::block::IN_FLIGHT;
+use el2_hyp::device::virtio::block::disk::{DmaSegment, MAX_DMA_SEGMENTS};
+use el2_hyp::record::checksum as crc;
+use storage::requests::Buffers;
+
+use crate::disk::DmaBuffer;
+use crate::memory;
+
+/// The [`storage::Checksum`] of boards.
+pub fn checksum(bytes: &[u8]) -> u32 {
+    !crc::update(u32::MAX, bytes)
+}
+
+pub fn copy_and_sum(to: &mut [u8], from: &[u8]) -> u32 {
+    assert!(to.len() == from.len());
+    // SAFETY: both are as long, and a mutable slice overlaps no other.
+    !unsafe { crc::copy(to.as_mut_ptr(), from, u32::MAX) }
+}
+
+impl Buffers for DmaBuffer {
+    fn bytes(&mut self, range: Range<usize>) -> &mut [u8] {
+        self.part(range.start, range.len())
+    }
+}
+
+type SegmentLists = [[DmaSegment; MAX_DMA_SEGMENTS]; IN_FLIGHT];
+const LIST_PAGES: usize = size_of::<SegmentLists>()
+    .div_ceil(el2_hyp::addr::PAGE_SIZE as usize)
+    .next_power_of_two();
+
+/// The memory of one device's requests, by tag. The lists are too large for the heap.
+pub struct GuestBuffers {
+    lists: el2_hyp::addr::Pa,
+    lengths: [usize; IN_FLIGHT],
+}
+
+impl GuestBuffers {
+    pub fn new() -> Option<Self> {
+        Some(Self {
+            lists: memory::allocate(LIST_PAGES)?,
+            lengths: [0; _],
+        })
+    }
+
+    #[inline]
+    fn list(&mut self, tag: usize) -> &mut [DmaSegment] {
+        // SAFETY: this value owns the frames, which are large enough, and any bytes are a segment.
+        let lists = unsafe { &mut *(self.lists.0 as *mut SegmentLists) };
+        &mut lists[tag][..self.lengths[tag]]
+    }
+
+    /// Returns the number of bytes.
+    ///
+    /// # Safety
+    /// The segments must stay a guest's memory until [`forget`](Self::forget) is called or this value is dropped.
+    #[inline]
+    pub unsafe fn remember(&mut self, tag: usize, segments: &[DmaSegment]) -> u64 {
+        self.lengths[tag] = segments.len();
+        let mut bytes = 0;
+        for (to, segment) in self.list(tag).iter_mut().zip(segments) {
+            *to = *segment;
+            bytes += u64::from(segment.bytes);
+        }
+        bytes
+    }
+
+    #[inline]
+    pub fn forget(&mut self, tag: usize) {
+        self.lengths[tag] = 0;
+    }
+
+    /// A request's memory from byte `offset` on.
+    #[inline]
+    pub fn cursor(&mut self, tag: usize, offset: usize) -> Cursor<'_> {
+        Cursor {
+            segments: self.list(tag),
+            offset,
+        }
+    }
+}
+
+impl Drop for GuestBuffers {
+    fn drop(&mut self) {
+        memory::free(self.lists, LIST_PAGES);
+    }
+}
+
+/// A position in a request's memory. Going past its end panics.
+pub struct Cursor<'a> {
+    segments: &'a [DmaSegment],
+    offset: usize,
+}
+
+impl Cursor<'_> {
+    /// The next contiguous bytes, at most `most`.
+    #[inline]
+    fn advance(&mut self, most: usize) -> *mut [u8] {
+        while self.offset >= self.segments[0].bytes as usize {
+            self.offset -= self.segments[0].bytes as usize;
+            self.segments = &self.segments[1..];
+        }
+        let start = self.segments[0].address.0 as usize + self.offset;
+        let length = most.min(self.segments[0].bytes as usize - self.offset);
+        self.offset += length;
+        core::ptr::slice_from_raw_parts_mut(start as *mut u8, length)
+    }
+
+    /// Fills `to`, and returns the checksum of what it holds then, even if the guest is changing its memory.
+    #[inline]
+    pub fn read_and_sum(&mut self, mut to: &mut [u8]) -> u32 {
+        let mut sum = u32::MAX;
+        while !to.is_empty() {
+            let from = self.advance(to.len());
+            // SAFETY: `from` is a guest's memory and no longer than `to`, which is the board's. Each byte is loaded
+            // once.
+            sum = unsafe {
+                crc::copy(
+                    to.as_mut_ptr(),
+                    slice::from_raw_parts(from.cast(), from.len()),
+                    sum,
+                )
+            };
+            to = &mut to[from.len()..];
+        }
+        !sum
+    }
+
+    pub fn write(&mut self, mut from: &[u8]) {
+        while !from.is_empty() {
+            let to = self.advance(from.len());
+            // SAFETY: `to` is a guest's memory and no longer than `from`, which is the board's.
+            unsafe {
+                to.cast::<u8>()
+                    .copy_from_nonoverlapping(from.as_ptr(), to.len())
+            };
+            from = &from[to.len()..];
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! The storage pool on the board's disk. Local guests, replicas, volume jobs and the scrub share its request queue.
+//!
+//! In reading order:
+//! - `device`: where a guest's request for a local volume enters. `local`: how it is carried out.
+//! - `commands`: the way to the disk and back.
+//! - `housekeeping`: completions for guests, timers, and the last sync.
+//! - `memory`: copying and summing.
+//!
+//! **Cores.** Any core submits. The housekeeping core takes the completions and does the background work.
+//!
+//! **Lock order.** A guest's device, a client's own locks, the pool, the disk's driver.
+
+mod commands;
+mod device;
+mod housekeeping;
+mod local;
+mod memory;
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::ops::{Deref, DerefMut};
+use core::sync::atomic::{AtomicBool, Ordering};
+
+use el2_hyp::lock::{Mutex, MutexGuard};
+use el2_hyp::volume::Sector;
+use spin::Once;
+use storage::requests::{BUFFER_BYTES, Requests};
+use storage::{Health, Lsn, Pool};
+
+use crate::cores::{self, HOUSEKEEPING_CORE};
+use crate::disk::{DmaBuffer, VolumeError};
+use crate::time::{self, AT_ONCE, AtomicTicks, Ticks};
+pub use device::LocalDevice;
+use local::LocalVolume;
+pub use memory::checksum;
+
+/// The board's pool, shared by all cores. It stays empty if the disk has extents, or there is no disk.
+pub struct BoardPool {
+    open: Once<Box<Mutex<OpenPool>>>,
+    due: AtomicTicks,
+    /// The housekeeping core is about to check `due`, and need not be woken.
+    is_batching: AtomicBool,
+    wants_restart: AtomicBool,
+}
+
+struct OpenPool {
+    queue: Requests,
+    /// The absolute sector of the pool's first byte.
+    start: Sector,
+    /// The physical address of the queue's buffers.
+    buffers: u64,
+    volumes: Vec<LocalVolume>,
+    /// When to retry parked writes and to announce new sizes.
+    guests_due: Ticks,
+    /// When to seal the log, unless it grows beyond `seen_end` first.
+    seal_due: Ticks,
+    seen_end: Lsn,
+    seen_changes: u64,
+    seen_health: Health,
+}
+
+impl Default for BoardPool {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl BoardPool {
+    /// A board without a pool.
+    pub const fn new() -> Self {
+        Self {
+            open: Once::new(),
+            due: AtomicTicks::new(Ticks::NEVER),
+            is_batching: AtomicBool::new(false),
+            wants_restart: AtomicBool::new(false),
+        }
+    }
+
+    /// Takes over a pool that was opened with [`checksum`] and starts at the absolute sector `start`. Call it once,
+    /// while no guest uses an extent.
+    ///
+    /// # Errors
+    /// There is no memory for the buffers.
+    #[cold]
+    #[inline(never)]
+    pub fn install(&self, pool: Pool, start: Sector) -> Result<(), VolumeError> {
+        let buffers = DmaBuffer::new(BUFFER_BYTES as u32).ok_or(VolumeError::Memory)?;
+        let open = Box::new(Mutex::new(OpenPool {
+            start,
+            buffers: buffers.segment(0, BUFFER_BYTES).address,
+            volumes: Vec::new(),
+            guests_due: Ticks::NEVER,
+            seal_due: AT_ONCE,
+            seen_end: pool.end(),
+            seen_changes: 0,
+            seen_health: pool.health(),
+            queue: Requests::with_buffers(
+                pool,
+                checksum,
+                Some(memory::copy_and_sum),
+                Box::new(buffers),
+            ),
+        }));
+        self.open.call_once(|| open);
+        self.due.store(AT_ONCE, Ordering::SeqCst);
+        Ok(())
+    }
+
+    /// Returns true if the disk has a pool.
+    #[inline]
+    pub fn is_present(&self) -> bool {
+        self.open.is_completed()
+    }
+
+    /// Locks the request queue. No other method may be called until the guard is dropped.
+    #[inline]
+    pub fn lock(&self) -> Option<PoolGuard<'_>> {
+        Some(PoolGuard {
+            open: self.open()?,
+            pool: self,
+        })
+    }
+
+    /// The RAM that the pool and its buffers occupy.
+    pub fn memory_bytes(&self) -> usize {
+        self.open().map_or(0, |open| open.queue.memory_bytes())
+    }
+
+    /// When [`poll`](Self::poll) must be called next.
+    #[inline]
+    pub fn next_due(&self) -> Ticks {
+        self.due.load(Ordering::SeqCst)
+    }
+
+    /// Returns true if [`poll`](Self::poll) has work now.
+    #[inline]
+    pub fn is_due(&self) -> bool {
+        let due = self.next_due();
+        due != Ticks::NEVER && due <= time::now()
+    }
+
+    /// Runs clients on the housekeeping core without waking it again. It must check [`is_due`](Self::is_due) next.
+    #[inline(always)]
+    pub fn batch(&self, clients: impl FnOnce()) {
+        self.is_batching.store(true, Ordering::SeqCst);
+        clients();
+        self.is_batching.store(false, Ordering::SeqCst);
+    }
+
+    /// Asks the housekeeping core to [sync](Self::sync_before_shutdown) and then to restart the board.
+    pub fn request_restart(&self) {
+        self.wants_restart.store(true, Ordering::SeqCst);
+        self.wake();
+    }
+
+    /// Returns true after [`request_restart`](Self::request_restart).
+    pub fn wants_restart(&self) -> bool {
+        self.wants_restart.load(Ordering::SeqCst)
+    }
+
+    #[inline]
+    fn open(&self) -> Option<MutexGuard<'_, OpenPool>> {
+        self.open.get().map(|open| open.lock())
+    }
+
+    #[inline(never)]
+    fn wake(&self) {
+        if self.due.swap(AT_ONCE, Ordering::SeqCst) != AT_ONCE
+            && !self.is_batching.load(Ordering::SeqCst)
+        {
+            cores::reschedule(HOUSEKEEPING_CORE);
+        }
+    }
+}
+
+/// Exclusive access to the request queue. Dropping it has the housekeeping core start what was submitted.
+pub struct PoolGuard<'a> {
+    open: MutexGuard<'a, OpenPool>,
+    pool: &'a BoardPool,
+}
+
+impl Deref for PoolGuard<'_> {
+    type Target = Requests;
+
+    fn deref(&self) -> &Requests {
+        &self.open.queue
+    }
+}
+
+impl DerefMut for PoolGuard<'_> {
+    fn deref_mut(&mut self) -> &mut Requests {
+        &mut self.open.queue
+    }
+}
+
+impl Drop for PoolGuard<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        if self.open.queue.needs_poll() {
+            self.pool.wake();
+        }
+    }
+}
