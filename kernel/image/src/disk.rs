@@ -1,12 +1,13 @@
-//! The board's [`kernel::disk::BoardDisk`] on its physical disk, with the journal and the upgrade that live there.
+//! The board's [`kernel::disk::BoardDisk`] on its physical disk, with the volumes, journal and upgrade that live there.
 
 use el2_hyp::volume::Label;
 use kernel::damage::DamageReports;
-pub use kernel::disk::{BoardIo, DmaBuffer, Holder};
 use kernel::disk::{DiskContents, DiskHooks};
 use kernel::journal::DiskJournal;
 use kernel::pool::BoardPool;
+use kernel::replication::Replicator;
 use kernel::upgrade::{BootControl, Upgrade};
+use kernel::volumes::Volumes;
 use platform::disk::any::AnyDisk;
 use spin::Once;
 
@@ -19,6 +20,8 @@ pub static DISK: Once<BoardDisk> = Once::new();
 pub static POOL: BoardPool = BoardPool::new();
 pub static DAMAGE: DamageReports = DamageReports::new();
 pub static JOURNAL: DiskJournal<AnyDisk> = DiskJournal::new();
+pub static REPLICATION: Replicator<AnyDisk> = Replicator::new();
+pub static VOLUMES: Volumes<AnyDisk> = Volumes::new();
 pub static UPGRADE: Upgrade<AnyDisk, Firmware> = Upgrade::new(Firmware);
 
 /// The disk, if the board has one.

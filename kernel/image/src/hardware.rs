@@ -17,7 +17,6 @@ use platform::nic::any::AnyNic;
 use crate::boot::image;
 use crate::interrupts::{self, Interrupts};
 use crate::percore::{self, InstructionCount};
-use crate::storage::Volumes;
 use crate::{
     board, console, disk, fault, health, led, memory, net, power, random, smp, wall_clock,
 };
@@ -44,6 +43,8 @@ pub static BOARD: Board<PhysicalCore> = Board {
     network: &net::NETWORK,
     disk: &disk::DISK,
     pool: &disk::POOL,
+    replication: &disk::REPLICATION,
+    volumes: &disk::VOLUMES,
     journal: &disk::JOURNAL,
     upgrade: &disk::UPGRADE,
     damage: &disk::DAMAGE,
@@ -156,7 +157,6 @@ impl Platform for PhysicalCore {
     type Uart = console::BoardUart;
     type Nic = AnyNic;
     type Disk = AnyDisk;
-    type Volumes = Volumes;
     type Boot = disk::Firmware;
     #[cfg(feature = "packing")]
     type Probe = alloc::boxed::Box<crate::packing::Packing>;
@@ -166,11 +166,6 @@ impl Platform for PhysicalCore {
     #[inline(always)]
     fn board(&self) -> &'static Board<Self> {
         &BOARD
-    }
-
-    #[inline(always)]
-    fn volumes(&self) -> Volumes {
-        Volumes
     }
 
     #[inline(always)]

@@ -5,8 +5,7 @@
 //! - [`smp`], [`spectre`], [`interrupts`], [`percore`]: bringing up the cores and the GIC.
 //! - [`devices`]: opening the drivers. [`console`], [`net`], [`disk`]: the library's parts on top of them.
 //! - [`power`], [`health`], [`led`], [`random`], [`wall_clock`]: the small devices.
-//! - [`board`]: the remaining statics. [`system`], [`hardware`], [`storage`]: the library's traits.
-//! - [`replication`], [`volumes`]: volumes and their replicas on other boards.
+//! - [`board`]: the remaining statics. [`system`], [`hardware`]: the library's traits.
 //! - [`fault`]: the crash report. [`libcalls`]: `memcpy` and its relatives.
 #![no_std]
 #![no_main]
@@ -31,12 +30,9 @@ mod packing;
 mod percore;
 mod power;
 mod random;
-mod replication;
 mod smp;
 mod spectre;
-mod storage;
 mod system;
-mod volumes;
 mod wall_clock;
 
 use alloc::boxed::Box;
@@ -140,8 +136,10 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
 /// temporaries of opening the devices.
 #[inline(never)]
 fn start_disk(found: &mut devices::Devices) {
-    disk::initialise(found.disk.take(), volumes::sums::erase_later);
-    replication::initialise();
+    disk::initialise(found.disk.take(), |volume| {
+        hardware::BOARD.note_direct_access(volume)
+    });
+    hardware::BOARD.connect_disk();
 }
 
 /// Opens the NICs and the disk. Not inlined, so that its stack frame is gone before guests are created.

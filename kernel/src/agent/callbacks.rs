@@ -41,7 +41,6 @@ use crate::net::FrameBatch as _;
 use crate::net::datagram::{BULK_PORT, FrameBuffer};
 use crate::time;
 use crate::upgrade::SealedImage;
-use crate::volumes::{Replication as _, VolumeManager as _};
 
 impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
     // Ownership and leases.
@@ -236,11 +235,11 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
     }
 
     fn compare_volumes(&mut self, guest: GuestId, id: u64, repairs: bool) -> Option<Comparison> {
-        self.host.volumes().compare(guest, id, repairs)
+        self.host.replication().compare(guest, id, repairs)
     }
 
     fn renewals(&self) -> Resyncs {
-        self.host.volumes().resyncs()
+        self.host.replication().resyncs()
     }
 
     fn damage(&self, from: u32) -> DamagePage {

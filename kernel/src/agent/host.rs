@@ -10,10 +10,11 @@ use crate::disk::{BoardDisk, DiskDriver};
 use crate::journal::DiskJournal;
 use crate::led::StatusLed;
 use crate::net::NetHost;
+use crate::replication::Replicator;
 use crate::tasks::TaskHost;
 use crate::time::Ticks;
 use crate::upgrade::{BootControl, Upgrade};
-use crate::volumes::VolumeManager;
+use crate::volumes::Volumes;
 
 /// Facts about the hardware and the running image.
 pub trait BoardInfo {
@@ -53,5 +54,7 @@ pub trait MemberHost: NetHost + TaskHost {
     /// The damage that was found on the disk.
     fn damage(&self) -> &DamageReports;
     /// The volumes on the disk.
-    fn volumes(&self) -> impl VolumeManager;
+    fn volumes(&self) -> &'static Volumes<Self::Driver>;
+    /// Keeps volumes in sync with their replicas on other boards.
+    fn replication(&self) -> &'static Replicator<Self::Driver>;
 }

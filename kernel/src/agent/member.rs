@@ -27,7 +27,6 @@ use super::{arrivals, departures, join, standbys};
 use crate::limits::{BoardAgent, MAX_BOARD_GUESTS};
 use crate::net::datagram::FRAME_BYTES;
 use crate::time::{self, AT_ONCE, AtomicTicks, Ticks, now_micros};
-use crate::volumes::{Replication as _, VolumeManager as _};
 use crate::wall_clock::TimeSample;
 
 /// The most datagrams that one turn takes from each network, so that a flood cannot starve the core's vCPUs.
@@ -223,6 +222,7 @@ impl Locked {
         host.journal().poll();
         host.upgrade().poll();
         host.volumes().poll_job();
+        host.replication().resume();
         self.logged.update(agent, host);
         self.balancer
             .deadline()
@@ -264,14 +264,14 @@ fn reconcile_streams(agent: &BoardAgent, state: &mut AgentState, host: &impl Mem
 
 /// Passes the committed in-sync sets to replication, and its proposals to the cluster.
 fn reconcile_volumes(agent: &mut BoardAgent, turn: &mut Turn<'_, impl MemberHost>) {
-    let volumes = turn.host.volumes();
+    let replication = turn.host.replication();
     if let Some(secret) = &turn.state.secret {
-        volumes.reconcile(agent, secret, &|guest| turn.state.slot_of_any_epoch(guest));
+        replication.reconcile(agent, secret, &|guest| turn.state.slot_of_any_epoch(guest));
     }
-    volumes.proposals(|guest, epoch, change| {
+    replication.proposals(|guest, epoch, change| {
         agent.request_in_sync_set(now_micros(), (guest, epoch), change, turn)
     });
-    while let Some(slot) = volumes.take_failed_guest() {
+    while let Some(slot) = replication.take_failed_guest() {
         turn.fail_guest(slot, Reason::OldVolumes);
     }
 }

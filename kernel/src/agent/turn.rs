@@ -19,7 +19,6 @@ use super::{arrivals, saves};
 use crate::guests::{GuestEvent, GuestSlot};
 use crate::limits::BoardClusterState;
 use crate::net::Batch;
-use crate::volumes::Replication as _;
 use crate::{info, warn};
 
 /// The board, borrowed for one turn of the agent. The agent calls it through the traits that `callbacks` implements.
@@ -96,9 +95,9 @@ impl<H: MemberHost> Turn<'_, H> {
 
     /// A guest must never boot from an outdated replica, since it would lose writes that it has acknowledged.
     fn check_volumes(&self, guest: GuestId, cluster: &BoardClusterState) -> Result<(), Reason> {
-        let volumes = self.host.volumes();
+        let replication = self.host.replication();
         if cluster.replicas(guest).is_some()
-            && let Err(error) = volumes.prepare(cluster, guest)
+            && let Err(error) = replication.prepare(cluster, guest)
         {
             warn!("guest {guest} cannot be started: its volumes: {error}");
             return Err(if error.is_absent() {
@@ -107,7 +106,7 @@ impl<H: MemberHost> Turn<'_, H> {
                 Reason::OldVolumes
             });
         }
-        if !volumes.may_be_current(cluster, guest) {
+        if !replication.may_be_current(cluster, guest) {
             warn!(
                 "guest {guest} is not started here: another board has the current replica of its volumes"
             );

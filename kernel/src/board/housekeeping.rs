@@ -11,7 +11,6 @@ use super::parts::Platform;
 use crate::disk::{BoardDisk, BoardIo, Completion, Requester};
 use crate::net::Network;
 use crate::time::{self, Ticks};
-use crate::volumes::{Replication as _, VolumeManager as _};
 
 impl<P: Platform> Core<P> {
     /// The earliest deadline of any part.
@@ -22,7 +21,7 @@ impl<P: Platform> Core<P> {
             .get()
             .map_or(Ticks::NEVER, Network::next_due)
             .min(board.disk.get().map_or(Ticks::NEVER, BoardDisk::next_due))
-            .min(self.platform.volumes().next_due())
+            .min(board.replication.next_due())
             .min(board.pool.next_due())
             .min(board.guests.next_due())
             .min(self.platform.next_due())
@@ -51,7 +50,7 @@ impl<P: Platform> Core<P> {
         if net.is_due() {
             net.poll(self);
         }
-        board.pool.batch(|| self.platform.volumes().poll(self));
+        board.pool.batch(|| board.replication.poll(self));
         if board.pool.is_due() {
             self.poll_pool();
         }
@@ -76,14 +75,15 @@ impl<P: Platform> Core<P> {
 
     /// Delivers the disk's completions, and resumes those who wait for space in its queue.
     fn poll_disk(&self, disk: &BoardDisk<P::Disk>) {
-        let (board, volumes) = (self.board(), self.platform.volumes());
+        let board = self.board();
         if disk
             .poll(|requester, completions| self.deliver(requester, completions))
             .is_ok()
         {
             // These two come first: each needs only one entry of the queue, and the guests would take all.
             board.journal.poll();
-            volumes.poll_job();
+            board.volumes.poll_job();
+            board.replication.resume();
             if board.pool.is_present() {
                 self.poll_pool();
             }
@@ -92,28 +92,29 @@ impl<P: Platform> Core<P> {
                 .all()
                 .for_each(|slot| slot.guest.resume_disks(self));
         } else {
-            volumes.complete_job_io(Err(Failure::Medium));
+            board.volumes.complete_job_io(Err(Failure::Medium));
             board.journal.lose_disk();
             board.pool.lose_disk();
             board
                 .guests
                 .all()
                 .for_each(|slot| slot.guest.lose_disk(self));
-            volumes.lose_disk();
+            board.replication.lose_disk();
         }
     }
 
     /// Polls the pool, and resumes its clients.
     #[inline(never)]
     fn poll_pool(&self) {
-        let (board, volumes) = (self.board(), self.platform.volumes());
+        let board = self.board();
         if board
             .disk
             .get()
             .is_some_and(|disk| board.pool.poll(self, disk))
         {
-            volumes.request_poll();
-            volumes.poll_job();
+            board.replication.request_poll();
+            board.volumes.poll_job();
+            board.replication.resume();
         }
         if board.pool.wants_restart() {
             self.sync_pool();
@@ -129,7 +130,7 @@ impl<P: Platform> Core<P> {
     }
 
     fn deliver(&self, requester: Requester, completions: &[Completion]) {
-        let (board, volumes) = (self.board(), self.platform.volumes());
+        let board = self.board();
         // Each of the board's own users has one request in flight at most.
         let result = completions[0].result;
         match requester {
@@ -141,14 +142,12 @@ impl<P: Platform> Core<P> {
                     slot.guest.complete(self, device, results);
                 }
             }
-            Requester::Replica(group, io) => completions
-                .iter()
-                .for_each(|done| volumes.complete(group, io, done)),
+            Requester::Replica(group, io) => board.replication.complete(group, io, completions),
             Requester::Pool => board.pool.complete(completions),
             Requester::Board(BoardIo::Journal) => board.journal.complete(result),
             Requester::Board(BoardIo::Upgrade) => board.upgrade.complete(result),
-            Requester::Board(BoardIo::VolumeJob) => volumes.complete_job_io(result),
-            Requester::Board(BoardIo::Checksums) => volumes.complete_checksum_io(result),
+            Requester::Board(BoardIo::VolumeJob) => board.volumes.complete_job_io(result),
+            Requester::Board(BoardIo::Checksums) => board.replication.complete_checksum_io(result),
         }
     }
 }

@@ -11,7 +11,6 @@ use crate::agent::MemberHost as _;
 use crate::console::Command;
 use crate::guests::{CopyError, GuestSlot};
 use crate::migration::DirtyRateProbe;
-use crate::volumes::Replication as _;
 use crate::{info, rehearsal, standalone, time, warn};
 
 impl<P: Platform> Core<P> {
@@ -123,7 +122,7 @@ impl<P: Platform> Core<P> {
             );
         }
         board.member.log_status();
-        self.platform.volumes().log_status();
+        self.board().replication.log_status();
         board.protections.stats.log_status(board.guests);
         board.net().print_status(board.guests);
     }

@@ -1,9 +1,12 @@
 //! The parts of a board, and the hardware that they need.
 
+use alloc::boxed::Box;
+
 use cluster_proto::manifest::ConsoleMode;
 use cluster_proto::package::Package;
 use el2_hyp::guest::Guest;
 use el2_hyp::host::HostInterrupt;
+use el2_hyp::volume::{Label, Sector};
 use spin::Once;
 
 use super::core_state::CoreState;
@@ -20,12 +23,13 @@ use crate::migration::Migrations;
 use crate::net::{Network, NicDriver};
 use crate::pool::BoardPool;
 use crate::protection::Protections;
+use crate::replication::{ReplicaParts, ReplicationHooks, Replicator};
 use crate::standalone::Standalone;
 use crate::stream::Streams;
 use crate::tasks::StreamTasks;
 use crate::time::Ticks;
 use crate::upgrade::{BootControl, Upgrade};
-use crate::volumes::VolumeManager;
+use crate::volumes::{CopyBeforeWrite, Volumes};
 use crate::wall_clock::WallClock;
 use crate::{alert, info, warn};
 
@@ -46,6 +50,8 @@ pub struct Board<P: Platform> {
     /// Set during the boot if the board has a disk.
     pub disk: &'static Once<BoardDisk<P::Disk>>,
     pub pool: &'static BoardPool,
+    pub replication: &'static Replicator<P::Disk>,
+    pub volumes: &'static Volumes<P::Disk>,
     pub journal: &'static DiskJournal<P::Disk>,
     pub upgrade: &'static Upgrade<P::Disk, P::Boot>,
     pub damage: &'static DamageReports,
@@ -82,11 +88,52 @@ impl<P: Platform> Board<P> {
         Some(package)
     }
 
+    /// Gives the disk to replication and to the volume jobs, once it has been opened.
+    pub fn connect_disk(&self) {
+        let Some(disk) = self.disk.get() else { return };
+        let hooks = Box::leak(Box::new(WriteHooks {
+            snapshot: self.volumes.copy_before_write(),
+            protections: self.protections,
+            streams: self.streams,
+        }));
+        self.replication.connect(ReplicaParts {
+            disk,
+            guests: self.guests,
+            hooks,
+        });
+        self.volumes.connect(disk, self.replication);
+    }
+
+    /// See [`DiskHooks::on_direct_access`](crate::disk::DiskHooks::on_direct_access).
+    pub fn note_direct_access(&self, volume: &Label) {
+        // A standalone board keeps no checksums for its extents.
+        if self.member.has_joined() {
+            self.volumes.erase_checksums(volume);
+        }
+    }
+
     #[inline(always)]
     pub(super) fn net(&self) -> &'static Network<P::Nic> {
         self.network
             .get()
             .expect("the network is built during the boot")
+    }
+}
+
+/// The parts that can delay a write to a replica.
+struct WriteHooks {
+    snapshot: &'static CopyBeforeWrite,
+    protections: &'static Protections,
+    streams: &'static Streams,
+}
+
+impl ReplicationHooks for WriteHooks {
+    fn allows_write(&self, first: Sector, bytes: u64) -> bool {
+        self.snapshot.allows(first, bytes)
+    }
+
+    fn note_held_write(&self, guest: usize) {
+        self.protections.note_held_write(self.streams, guest);
     }
 }
 
@@ -98,8 +145,6 @@ pub trait Platform: BoardInfo + Sized + 'static {
     type Nic: NicDriver;
     /// The disk's driver.
     type Disk: DiskDriver;
-    /// The volumes on that disk.
-    type Volumes: VolumeManager;
     /// The boot loader, for upgrades.
     type Boot: BootControl;
     /// A measurement that only the benchmark's image has.
@@ -107,8 +152,6 @@ pub trait Platform: BoardInfo + Sized + 'static {
 
     /// The board's parts.
     fn board(&self) -> &'static Board<Self>;
-    /// The board's volumes.
-    fn volumes(&self) -> Self::Volumes;
     /// This core's number.
     fn core(&self) -> u8;
     /// This core's entry of [`Board::cores`].

@@ -22,7 +22,7 @@ use crate::time::{self, Ticks};
 impl<P: Platform> Host for Core<P> {
     type Console<'a> = GuestConsole<'a, P>;
     type Network<'a> = Batch<'a, Self>;
-    type Disk<'a> = DeviceDisk<P::Disk, P::Volumes>;
+    type Disk<'a> = DeviceDisk<P::Disk, &'a Self>;
 
     #[inline(always)]
     fn core(&self) -> u8 {
@@ -114,7 +114,7 @@ impl<P: Platform> Host for Core<P> {
 
     #[inline]
     fn disk(&self, guest: usize, slot: usize) -> Self::Disk<'_> {
-        let other = GuestDisk::new(self.platform.volumes(), guest, slot);
+        let other = GuestDisk::new(self, guest, slot);
         let board = self.board();
         if board.pool.is_present()
             && !other.is_replicated()

@@ -13,13 +13,15 @@ use el2_hyp::frame::{Frame, Mac};
 use el2_hyp::gate::Cleared;
 use el2_hyp::host::Host;
 use el2_hyp::switch::{AttachError, Delivery, Forwarded, PortId, Stations};
+use el2_hyp::volume::Sector;
+use platform::disk::{Segment, Tag};
 
 use super::core::Core;
 use super::parts::{Board, Platform};
 use crate::agent::{BoardInfo, MemberHost};
 use crate::console::{Console, RemoteLog, Uart};
 use crate::damage::DamageReports;
-use crate::disk::{BoardDisk, Holder, VolumeError};
+use crate::disk::{BoardDisk, Holder, VolumeError, VolumeRouter};
 use crate::guests::{
     AttachedVolume, DeviceAddress, GuestHost, Guests, ReservedPort, VolumeUnavailable,
 };
@@ -29,11 +31,12 @@ use crate::migration::{MigrationHost, Migrations};
 use crate::net::{Batch, FrameBatch, NetHost, Network, addresses};
 use crate::protection::{ProtectionHost, Protections, Traffic};
 use crate::rehearsal::RehearsalHost;
+use crate::replication::{ReplicatedDevice, Replicator};
 use crate::stream::{Attachments, StreamHost, Streams};
 use crate::tasks::{StreamTasks, TaskHost};
 use crate::time::Ticks;
 use crate::upgrade::{BootControl, Upgrade};
-use crate::volumes::{Replication as _, VolumeManager};
+use crate::volumes::Volumes;
 use crate::wall_clock::WallClock;
 
 impl<P: Platform> GuestHost for Core<P> {
@@ -124,7 +127,10 @@ impl<P: Platform> GuestHost for Core<P> {
             .board_disk()
             .ok_or(VolumeError::NoTable)
             .map_err(unavailable)?;
-        let extent = self.volumes().attach(device, name).map_err(unavailable)?;
+        let extent = self
+            .replication()
+            .attach(device, name)
+            .map_err(unavailable)?;
         Ok(AttachedVolume {
             extent,
             limits: disk.limits(),
@@ -139,7 +145,7 @@ impl<P: Platform> GuestHost for Core<P> {
 
     fn release_volumes(&self, guest: usize) {
         if let Some(disk) = self.board_disk() {
-            self.volumes().detach(guest);
+            self.replication().detach(guest);
             self.board().pool.detach(guest);
             disk.holders().release(Holder::Guest(guest));
         }
@@ -150,6 +156,29 @@ fn unavailable(error: VolumeError) -> VolumeUnavailable {
     VolumeUnavailable {
         is_missing: error.is_absent(),
         message: error.to_string(),
+    }
+}
+
+impl<P: Platform> VolumeRouter for &Core<P> {
+    type Driver = P::Disk;
+    type Replicated = ReplicatedDevice<P::Disk>;
+
+    #[inline]
+    fn disk(&self) -> Option<&BoardDisk<P::Disk>> {
+        self.board().disk.get()
+    }
+
+    #[inline]
+    fn replicated(&self, guest: usize, device: usize) -> Option<Self::Replicated> {
+        self.board().replication.device(guest, device)
+    }
+
+    #[inline]
+    fn hold_write(&self, tag: Tag, first: Sector, data: &[Segment]) -> bool {
+        self.board()
+            .volumes
+            .copy_before_write()
+            .hold(tag, first, data)
     }
 }
 
@@ -198,7 +227,7 @@ impl<P: Platform> NetHost for Core<P> {
             Some((stream, _)) if stream.is_image() => {
                 self.board().member.receive_image_frame(datagram)
             }
-            Some((stream, _)) if stream.id.is_of_volumes() => self.volumes().receive(datagram),
+            Some((stream, _)) if stream.id.is_of_volumes() => self.replication().receive(datagram),
             _ => self.board().streams.receive(from, datagram),
         }
     }
@@ -250,7 +279,7 @@ impl<P: Platform> ProtectionHost for Core<P> {
         self.board().console.release_all(slot);
     }
     fn release_volume_writes(&self) {
-        self.volumes().request_poll();
+        self.replication().request_poll();
     }
 }
 
@@ -332,7 +361,11 @@ impl<P: Platform> MemberHost for Core<P> {
         self.board().damage
     }
 
-    fn volumes(&self) -> impl VolumeManager {
-        self.platform.volumes()
+    fn volumes(&self) -> &'static Volumes<P::Disk> {
+        self.board().volumes
+    }
+
+    fn replication(&self) -> &'static Replicator<P::Disk> {
+        self.board().replication
     }
 }

@@ -8,7 +8,6 @@ use el2_hyp::guest::Guest;
 use el2_hyp::host::{Host as _, HostInterrupt};
 use spin::Once;
 
-use super::volumes::NoVolumes;
 use crate::agent::{BoardInfo, is_for_member};
 use crate::board::work::Work;
 use crate::board::{Board, Core, CoreState, NoProbe, Platform};
@@ -61,6 +60,8 @@ impl TestBoard {
                     .map_or_else(Once::new, Once::initialized),
             ),
             pool: part(),
+            replication: part(),
+            volumes: part(),
             journal: part(),
             upgrade: leak(Upgrade::new(NoLoader)),
             damage: part(),
@@ -93,6 +94,7 @@ impl TestBoard {
         parts
             .network
             .call_once(|| Network::new(Some(nic.parts()), None, addresses, part()));
+        parts.connect_disk();
         parts.guests.initialise(TestHost::HARDWARE);
         match &package {
             Some(package) if addresses.member => {
@@ -197,15 +199,11 @@ impl Platform for ModelCore {
     type Uart = FakeUart;
     type Nic = FakeNic;
     type Disk = FakeDisk;
-    type Volumes = NoVolumes;
     type Boot = NoLoader;
     type Probe = NoProbe;
 
     fn board(&self) -> &'static Board<Self> {
         self.parts
-    }
-    fn volumes(&self) -> NoVolumes {
-        NoVolumes
     }
     fn core(&self) -> u8 {
         0

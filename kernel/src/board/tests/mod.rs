@@ -1,6 +1,6 @@
 //! Whole boards on the host: the code that ships, from the core loop down to the switch and the cluster agent.
 //!
-//! Only the hardware is fake (`hardware`, `volumes`). `cluster` connects boards and runs them under virtual time. A
+//! Only the hardware is fake (`hardware`). `cluster` connects boards and runs them under virtual time. A
 //! failed test prints the logs of all its boards.
 
 mod cluster;
@@ -14,4 +14,3 @@ mod services;
 mod standalone;
 mod streams;
 mod upgrade;
-mod volumes;

@@ -8,17 +8,17 @@ use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{ReplicaObstacle, Volume, VolumeKind};
 use el2_hyp::volume::Label;
 use el2_hyp::volume::table::UNIT_SECTORS;
-use kernel::limits::BoardClusterState;
-use kernel::random;
 
-use super::RUNNER;
-use crate::disk::{BoardDisk, Holder, disk};
+use crate::disk::{BoardDisk, DiskDriver, Holder};
+use crate::limits::BoardClusterState;
+use crate::random;
 
 /// What the disk has of a guest's volumes. One that is being made or filled is not in the table yet.
-pub fn readiness(state: &BoardClusterState, guest: GuestId) -> Readiness {
-    let Some(disk) = disk() else {
-        return Readiness::Missing;
-    };
+pub fn readiness(
+    disk: &BoardDisk<impl DiskDriver>,
+    state: &BoardClusterState,
+    guest: GuestId,
+) -> Readiness {
     let mut is_unused = true;
     let volumes = state.volumes.iter().flatten();
     for volume in volumes.filter(|it| it.guest == guest && it.kind != VolumeKind::Ephemeral) {
@@ -38,18 +38,20 @@ pub fn readiness(state: &BoardClusterState, guest: GuestId) -> Readiness {
     }
 }
 
-/// Has the next volume made or grown that the disk lacks of a guest's, or only looks whether all would fit.
+/// Checks that all of a guest's volumes would fit, and returns the job that makes or grows the next one.
 ///
 /// # Errors
 /// Why the disk cannot have them.
-pub fn provide(
+pub fn next_job(
+    disk: &BoardDisk<impl DiskDriver>,
     state: &BoardClusterState,
-    (board, guest): (BoardId, GuestId),
+    board: BoardId,
+    guest: GuestId,
     provision: Provision,
-) -> Result<(), ReplicaObstacle> {
-    let disk = disk().filter(|it| !it.is_read_only());
-    let (disk, mut table) = disk
-        .and_then(|it| Some((it, it.table()?)))
+) -> Result<Option<VolumeRequest>, ReplicaObstacle> {
+    let mut table = disk
+        .table()
+        .filter(|_| !disk.is_read_only())
         .ok_or(ReplicaObstacle::NoDisk)?;
     if disk.has_failed() {
         return Err(ReplicaObstacle::DiskFailed);
@@ -79,22 +81,18 @@ pub fn provide(
         }
         first = first.or(Some((task, &volume.name, mib)));
     }
-    let is_idle = RUNNER.lock().job.is_none();
-    if let Some((task, name, mib)) = first.filter(|_| is_idle && provision == Provision::Make) {
-        super::change(&VolumeRequest {
-            id: u64::from_le_bytes(random::draw()),
-            task,
-            name: name.clone(),
-            mib,
-            others: heapless::Vec::new(),
-        });
-    }
-    Ok(())
+    Ok(first.map(|(task, name, mib)| VolumeRequest {
+        id: u64::from_le_bytes(random::draw()),
+        task,
+        name: name.clone(),
+        mib,
+        others: heapless::Vec::new(),
+    }))
 }
 
 /// Whether a volume that is there, and no other guest's, may be overwritten. Making a volume or importing into it
 /// clears its mark.
-fn may_use(disk: &BoardDisk, name: &Label, provision: Provision) -> bool {
+fn may_use(disk: &BoardDisk<impl DiskDriver>, name: &Label, provision: Provision) -> bool {
     let holder = disk.holders().of(name);
     let mark = disk
         .metadata()

@@ -6,8 +6,8 @@ use el2_hyp::volume::table::{CreateError, Table, UNIT_SECTORS};
 use el2_hyp::volume::{Extent, Label};
 use heapless::Vec;
 
-use crate::disk::{BoardDisk, Holder};
-use crate::replication;
+use super::context::Context;
+use crate::disk::{BoardDisk, DiskDriver, Holder};
 
 /// What comes of an order.
 pub struct Plan {
@@ -30,7 +30,10 @@ impl Plan {
     ///
     /// # Errors
     /// Why it cannot be carried out.
-    pub fn new(order: &VolumeRequest, disk: &BoardDisk) -> Result<Self, VolumeError> {
+    pub fn new(
+        order: &VolumeRequest,
+        disk: &BoardDisk<impl DiskDriver>,
+    ) -> Result<Self, VolumeError> {
         // The disk may have a table in which sectors are taken that this one calls free.
         if !order.task.is_read() && disk.holders().has(Holder::Quarantine) {
             return Err(VolumeError::Disk);
@@ -93,14 +96,19 @@ impl Plan {
     ///
     /// # Errors
     /// Somebody has one. One that is only read may be a guest's that is stopped.
-    pub fn hold(&self, task: VolumeTask, disk: &BoardDisk) -> Result<(), VolumeError> {
+    pub fn hold(
+        &self,
+        task: VolumeTask,
+        board: &Context<impl DiskDriver>,
+    ) -> Result<(), VolumeError> {
+        let disk = board.disk;
         for name in [&self.name].into_iter().chain(&self.other) {
             let holder = disk.holders().of(name);
             match (holder, task) {
                 (None, _) => {}
                 (Some(_), _) if task.is_read() => continue,
                 (Some(Holder::Group(set)), VolumeTask::Grow | VolumeTask::Exchange)
-                    if replication::release(set) => {}
+                    if board.replication.release(set) => {}
                 (Some(_), _) => return Err(VolumeError::Taken),
             }
             disk.holders().add(name.clone(), Holder::Job);

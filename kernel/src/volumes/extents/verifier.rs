@@ -10,11 +10,13 @@ use cluster_proto::replication::queue::SectorRange;
 use el2_hyp::volume::Extent;
 use el2_hyp::volume::table::{BLOCK_SECTORS, Volume};
 use el2_hyp::volume::verify::{self, ChunkSums};
-use kernel::time::now_micros as now;
 
+use super::context::Context;
 use super::sums::BoardSums;
-use crate::disk::{BoardDisk, DAMAGE, Holder};
-use crate::replication::{self, Mismatch};
+use crate::damage::DamageReports;
+use crate::disk::{BoardDisk, DiskDriver, Holder};
+use crate::replication::Mismatch;
+use crate::time::now_micros as now;
 
 /// A write that was in flight when the job began has its checksum before the disk has its bytes. After this time it
 /// is taken to be complete.
@@ -46,10 +48,10 @@ struct Source {
 
 impl Source {
     /// What it means that a block of this chunk fails its checksum.
-    fn mismatch(&self, disk: &BoardDisk, chunk: Extent) -> Mismatch {
-        let holder = disk.holders().of(self.volume.name());
+    fn mismatch(&self, board: &Context<impl DiskDriver>, chunk: Extent) -> Mismatch {
+        let holder = board.disk.holders().of(self.volume.name());
         if let Some(Holder::Group(_)) = holder {
-            return match replication::mismatch_at(chunk.first()) {
+            return match board.replication.mismatch_at(chunk.first()) {
                 // The tool can read the other copy, even though no guest runs.
                 Mismatch::Tolerated if self.has_peer => Mismatch::Undecided,
                 mismatch => mismatch,
@@ -73,6 +75,7 @@ impl Source {
 /// The verifier of one job.
 pub struct Verifier {
     sources: Vec<Source>,
+    damage: &'static DamageReports,
     /// The checksums of the chunk that was read last; none if its volume's checksums do not count.
     pub sums: ChunkSums,
     writes_done_at: Micros,
@@ -82,7 +85,7 @@ pub struct Verifier {
 
 impl Verifier {
     /// For a job that reads the volumes with these extents. It must not have taken them from their holders yet.
-    pub fn new(disk: &BoardDisk, extents: &[Extent]) -> Self {
+    pub fn new(disk: &BoardDisk<impl DiskDriver>, extents: &[Extent]) -> Self {
         let table = disk.table();
         let volumes = table.iter().flat_map(|it| it.volumes());
         let sources = volumes
@@ -111,6 +114,7 @@ impl Verifier {
             });
         Self {
             sources: sources.collect(),
+            damage: disk.damage(),
             sums: ChunkSums::NONE,
             writes_done_at: now().after(WRITE_TIMEOUT),
             is_read_late: false,
@@ -129,16 +133,24 @@ impl Verifier {
     }
 
     /// Judges the `bytes` that were read from `chunk`.
-    pub fn poll(&mut self, disk: &BoardDisk, chunk: Extent, bytes: &[u8]) -> Poll<Verdict> {
+    pub fn poll(
+        &mut self,
+        board: &Context<impl DiskDriver>,
+        chunk: Extent,
+        bytes: &[u8],
+    ) -> Poll<Verdict> {
         let mut sources = self.sources.iter_mut();
         let Some(source) = sources.find(|it| it.volume.extent().overlaps(&chunk)) else {
             return Poll::Ready(Verdict::Sound);
         };
         if source.is_stamped.is_none() {
-            source.is_stamped = Some(ready!(verify::is_stamped(&mut BoardSums, &source.volume)));
+            source.is_stamped = Some(ready!(verify::is_stamped(
+                &mut BoardSums(board),
+                &source.volume
+            )));
         }
         if matches!(
-            disk.holders().of(source.volume.name()),
+            board.disk.holders().of(source.volume.name()),
             Some(Holder::Guest(_))
         ) {
             (source.is_replica, source.is_stamped) = (false, Some(false));
@@ -148,7 +160,7 @@ impl Verifier {
             self.clear_earlier_reports(chunk);
             return Poll::Ready(Verdict::Sound);
         }
-        ready!(self.sums.load(&mut BoardSums, chunk));
+        ready!(self.sums.load(&mut BoardSums(board), chunk));
         match self.sums.mismatches(bytes) {
             0 => {
                 self.clear_earlier_reports(chunk);
@@ -156,7 +168,7 @@ impl Verifier {
             }
             _ if now() < self.writes_done_at => Poll::Pending,
             _ if !self.is_read_late => Poll::Ready(Verdict::ReadAgain),
-            blocks => Poll::Ready(match source.mismatch(disk, chunk) {
+            blocks => Poll::Ready(match source.mismatch(board, chunk) {
                 Mismatch::Damage => {
                     self.report(chunk, blocks);
                     Verdict::Damaged
@@ -176,14 +188,15 @@ impl Verifier {
             return;
         };
         for bit in (0..chunk.sectors() / BLOCK_SECTORS).filter(|bit| blocks >> bit & 1 != 0) {
-            DAMAGE.block_damaged(name, first + bit);
+            self.damage.block_damaged(name, first + bit);
         }
     }
 
     /// Blocks that can be read and fail no checksum are not damaged, even if the disk once failed to read them.
     fn clear_earlier_reports(&self, chunk: Extent) {
         if let Some((name, first)) = self.locate(chunk) {
-            DAMAGE.blocks_written(name, first, chunk.sectors() / BLOCK_SECTORS);
+            self.damage
+                .blocks_written(name, first, chunk.sectors() / BLOCK_SECTORS);
         }
     }
 

@@ -22,12 +22,11 @@ use el2_hyp::volume::verify::{self, CHUNK_BLOCKS, ChunkSums};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use platform::disk::{Flush, Operation, SubmitError};
 
+use super::context::Context;
 use super::plan::Plan;
-use super::snapshot;
 use super::sums::BoardSums;
 use super::verifier::Verifier;
-use crate::disk::{BoardDisk, BoardIo, DmaBuffer, Holder, disk};
-use crate::replication::checksums;
+use crate::disk::{BoardDisk, BoardIo, DiskDriver, DmaBuffer, Holder};
 
 /// How long a tool may be silent for which an order waits, seconds.
 const TIMEOUT_S: u64 = 30;
@@ -94,7 +93,8 @@ impl Transfer {
 }
 
 /// An order that is carried out.
-pub struct Job {
+pub struct Job<D: DiskDriver> {
+    board: &'static Context<D>,
     /// Which.
     pub order: VolumeRequest,
     /// What comes of it.
@@ -140,13 +140,13 @@ pub enum Outcome {
     Damaged,
 }
 
-impl Job {
+impl<D: DiskDriver> Job<D> {
     /// Begins to carry an order out.
     ///
     /// # Errors
     /// Why that cannot be.
-    pub fn new(order: &VolumeRequest) -> Result<Self, VolumeError> {
-        let disk = disk().ok_or(VolumeError::NoDisk)?;
+    pub fn new(board: &'static Context<D>, order: &VolumeRequest) -> Result<Self, VolumeError> {
+        let disk = board.disk;
         let plan = Plan::new(order, disk)?;
         let is_passed = order.task == VolumeTask::Fill || order.task.is_read();
         let transfer = match is_passed {
@@ -158,12 +158,13 @@ impl Job {
             return Err(VolumeError::Busy);
         };
         buffer.bytes(CHUNK).fill(0);
-        BoardSums::begin(disk);
+        BoardSums(board).begin();
         let verifier = match order.task.is_read() {
             true => Verifier::new(disk, plan.extent.as_slice()),
             false => Verifier::new(disk, &plan.sources),
         };
         let job = Self {
+            board,
             order: order.clone(),
             step: match order.task {
                 _ if !plan.sources.is_empty() => Step::Copy,
@@ -184,13 +185,13 @@ impl Job {
         };
         let (sources, is_saved) = (&job.plan.sources, order.task == VolumeTask::CopyWhenSaved);
         let keep = || {
-            snapshot::prepare(
+            board.snapshot.prepare(
                 sources,
                 CHUNK_SECTORS,
                 is_saved.then_some(MigrationId(order.id)),
             )
         };
-        let begun = job.plan.hold(order.task, disk).and_then(|()| {
+        let begun = job.plan.hold(order.task, board).and_then(|()| {
             let is_kept = sources.is_empty() || keep().is_some();
             is_kept.then_some(()).ok_or(VolumeError::Busy)
         });
@@ -204,8 +205,8 @@ impl Job {
     }
 
     /// Gives back its volumes, and its memory, with which the disk is done.
-    pub fn end(self, disk: &BoardDisk) {
-        snapshot::end();
+    pub fn end(self, disk: &BoardDisk<D>) {
+        self.board.snapshot.end();
         disk.holders().release(Holder::Job);
         self.buffer.free();
         if let Some(transfer) = self.tool_transfer {
@@ -220,7 +221,7 @@ impl Job {
 
     /// Whether it waits for a guest to be saved.
     fn awaits_save(&self) -> bool {
-        snapshot::awaits(MigrationId(self.order.id))
+        self.board.snapshot.awaits(MigrationId(self.order.id))
     }
 
     /// How far it is.
@@ -262,7 +263,7 @@ impl Job {
     }
 
     /// Takes a piece of a chunk, or the word that none follows.
-    pub fn receive_fragment(&mut self, (chunk, piece): (u32, u8), bytes: &[u8]) {
+    pub fn receive_fragment(&mut self, chunk: u32, piece: u8, bytes: &[u8]) {
         self.touch();
         if bytes.is_empty() && chunk == u32::MAX {
             // It was called off: as if the tool had long been silent.
@@ -309,8 +310,13 @@ impl Job {
     }
 
     /// Gives the disk the next request.
-    pub fn submit(&mut self, disk: &BoardDisk) -> Submitted {
-        let has_room = !self.changes_table() || checksums::yield_area_to(&self.plan.table);
+    pub fn submit(&mut self, disk: &BoardDisk<D>) -> Submitted {
+        let has_room = !self.changes_table()
+            || self
+                .board
+                .replication
+                .checksums()
+                .yield_area_to(&self.plan.table);
         if !has_room || disk.holders().is_waiting(Holder::Job) || self.awaits_save() {
             return Submitted::Later;
         }
@@ -333,7 +339,7 @@ impl Job {
             Step::Store(chunk) => return self.store(disk, chunk, self.verifier.sums),
             Step::Stamp => return self.stamp(),
             Step::SaveSums(save) | Step::SaveStamp(save) => {
-                return match checksums::poll_save(save) {
+                return match self.board.replication.checksums().poll_save(save) {
                     Poll::Pending => Submitted::Later,
                     Poll::Ready(_) => Submitted::Skipped,
                 };
@@ -366,8 +372,8 @@ impl Job {
     }
 
     /// Has the buffer written to a chunk, which gets these checksums.
-    fn store(&mut self, disk: &BoardDisk, chunk: Extent, sums: ChunkSums) -> Submitted {
-        match sums.store(&mut BoardSums, chunk) {
+    fn store(&mut self, disk: &BoardDisk<D>, chunk: Extent, sums: ChunkSums) -> Submitted {
+        match sums.store(&mut BoardSums(self.board), chunk) {
             Poll::Pending => Submitted::Later,
             Poll::Ready(()) => Submitted::of(self.transfer(disk, Operation::Write, chunk)),
         }
@@ -386,13 +392,15 @@ impl Job {
         let table = &self.plan.table;
         let is_due = self.is_snapshot() || self.verifier.has_stamped_source();
         match table.find(&self.plan.name).filter(|_| is_due) {
-            Some(it) if verify::stamp(&mut BoardSums, table, it).is_pending() => Submitted::Later,
+            Some(it) if verify::stamp(&mut BoardSums(self.board), table, it).is_pending() => {
+                Submitted::Later
+            }
             _ => Submitted::Skipped,
         }
     }
 
     /// Has the chunk written that has come.
-    fn fill(&mut self, disk: &BoardDisk) -> Submitted {
+    fn fill(&mut self, disk: &BoardDisk<D>) -> Submitted {
         let (Some(extent), Some(transfer)) = (self.plan.extent, &mut self.tool_transfer) else {
             return Submitted::Skipped;
         };
@@ -416,7 +424,7 @@ impl Job {
 
     fn transfer(
         &mut self,
-        disk: &BoardDisk,
+        disk: &BoardDisk<D>,
         operation: Operation,
         part: Extent,
     ) -> Result<(), SubmitError> {
@@ -430,7 +438,7 @@ impl Job {
         )
     }
 
-    fn write(&mut self, disk: &BoardDisk, at: Sector, bytes: usize) -> Result<(), SubmitError> {
+    fn write(&mut self, disk: &BoardDisk<D>, at: Sector, bytes: usize) -> Result<(), SubmitError> {
         let at = disk.absolute(at);
         disk.transfer(
             BoardIo::VolumeJob,
@@ -454,11 +462,15 @@ impl Job {
                 match (self.plan.extent, &self.tool_transfer) {
                     (Some(extent), _) if next < extent.sectors() => Step::Clear(next),
                     (_, Some(_)) => Step::Fill,
-                    (_, None) => Step::SaveSums(checksums::request_save()),
+                    (_, None) => Step::SaveSums(self.board.replication.checksums().request_save()),
                 }
             }
-            Step::SaveSums(save) if checksums::poll_save(save) == Poll::Ready(true) => Step::Stamp,
-            Step::Stamp => Step::SaveStamp(checksums::request_save()),
+            Step::SaveSums(save)
+                if self.board.replication.checksums().poll_save(save) == Poll::Ready(true) =>
+            {
+                Step::Stamp
+            }
+            Step::Stamp => Step::SaveStamp(self.board.replication.checksums().request_save()),
             Step::SaveSums(_) | Step::SaveStamp(_) => match self.order.task {
                 // It is the replica that it was.
                 VolumeTask::Grow => Step::FlushContents,
@@ -466,7 +478,7 @@ impl Job {
             },
             Step::Fill => match &self.tool_transfer {
                 Some(it) if !it.has_ended || it.gathered.is_whole() => Step::Fill,
-                _ => Step::SaveSums(checksums::request_save()),
+                _ => Step::SaveSums(self.board.replication.checksums().request_save()),
             },
             Step::Copy => self.copied(),
             Step::Store(_) => Step::Copy,

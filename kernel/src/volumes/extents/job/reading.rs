@@ -8,34 +8,32 @@ use el2_hyp::volume::{Extent, SECTOR_BYTES};
 use platform::disk::Operation;
 
 use super::{CHUNK_SECTORS, Job, Outcome, Step, Submitted};
-use crate::disk::{BoardDisk, disk};
-use crate::replication;
-use crate::volumes::snapshot;
-use crate::volumes::verifier::Verdict;
+use crate::disk::{BoardDisk, DiskDriver};
+use crate::volumes::extents::verifier::Verdict;
 
-impl Job {
+impl<D: DiskDriver> Job<D> {
     /// Has the next piece read of what is copied.
-    pub(super) fn copy(&mut self, disk: &BoardDisk) -> Submitted {
-        self.part = snapshot::next();
+    pub(super) fn copy(&mut self, disk: &BoardDisk<D>) -> Submitted {
+        self.part = self.board.snapshot.next_part();
         self.read_part(disk)
     }
 
     /// The piece is here, if there was one: where it belongs.
     pub(super) fn copied(&mut self) -> Step {
         let place = self.part.and_then(|part| self.plan.destination_of(part));
-        let (Some(place), Some(part), Some(disk)) = (place, self.part, disk()) else {
-            snapshot::end();
+        let (Some(place), Some(part)) = (place, self.part) else {
+            self.board.snapshot.end();
             self.buffer.bytes(CHUNK).fill(0);
             return Step::Clear(self.plan.kept);
         };
-        self.copied = snapshot::mark_copied(part, disk);
+        self.copied = self.board.snapshot.mark_copied(part, self.board.disk);
         // Whoever waited for that can write.
-        replication::request_poll();
+        self.board.replication.request_poll();
         Step::Store(place)
     }
 
     /// Has the chunk read that may be what the tool looks for.
-    pub(super) fn read_candidate(&mut self, disk: &BoardDisk, chunk: Option<u32>) -> Submitted {
+    pub(super) fn read_candidate(&mut self, disk: &BoardDisk<D>, chunk: Option<u32>) -> Submitted {
         let Some(chunk) = chunk else {
             let has_ended = self.tool_transfer.as_ref().is_none_or(|it| it.has_ended);
             return match has_ended {
@@ -75,7 +73,7 @@ impl Job {
     }
 
     /// Has the part read that is next, if there is one.
-    fn read_part(&mut self, disk: &BoardDisk) -> Submitted {
+    fn read_part(&mut self, disk: &BoardDisk<D>) -> Submitted {
         let Some(part) = self.part else {
             return Submitted::Skipped;
         };
@@ -85,10 +83,10 @@ impl Job {
     }
 
     /// Verifies the part that was read. A volume that moves takes its damage along, with the checksums that show it.
-    pub(super) fn verify(&mut self, disk: &BoardDisk, part: Extent) -> Submitted {
+    pub(super) fn verify(&mut self, disk: &BoardDisk<D>, part: Extent) -> Submitted {
         let is_snapshot = self.is_snapshot();
         let bytes = self.buffer.bytes((part.sectors() * SECTOR_BYTES) as usize);
-        match self.verifier.poll(disk, part, bytes) {
+        match self.verifier.poll(self.board, part, bytes) {
             Poll::Pending => Submitted::Later,
             Poll::Ready(Verdict::ReadAgain) => self.read_part(disk),
             Poll::Ready(Verdict::Damaged) if is_snapshot || self.order.task == VolumeTask::Read => {
