@@ -4,6 +4,7 @@
 //! `Unknown`, which stands for the identifiers of later releases, and for keys that earlier ones did not have.
 
 use cluster_proto::placement::Verdict;
+use cluster_proto::service::datasets::DiskFormat;
 use cluster_proto::state::types::{Manager, Phase, Protection, Reason, Wanted};
 
 /// Defines an enum of identifiers. With `from Other`, it mirrors that enum variant by variant, so that a new variant
@@ -194,5 +195,29 @@ identifiers! {
         AwaitingVolumes = "awaiting_volumes",
         AwaitingPlacement = "awaiting_placement",
         Unplaceable = "unplaceable",
+    }
+}
+
+identifiers! {
+    /// How a disk keeps its volumes.
+    FormatId from DiskFormat {
+        /// The board has no disk with volumes.
+        None = "none",
+        Extents = "extents",
+        Pool = "pool",
+    }
+}
+
+/// Serialises a 64-bit ID as 16 hexadecimal digits, since many JSON readers round such numbers.
+pub(crate) mod hex {
+    use serde::de::Error as _;
+    use serde::{Deserialize as _, Deserializer, Serializer};
+
+    pub fn serialize<S: Serializer>(id: &u64, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(&format_args!("{id:016x}"))
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+        u64::from_str_radix(&String::deserialize(from)?, 16).map_err(D::Error::custom)
     }
 }

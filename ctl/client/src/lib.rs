@@ -96,6 +96,8 @@ pub use connection::{Client, ClusterView};
 pub use environment::{CancelToken, Environment};
 pub use error::{Code, ConfigProblem, Error, Result, WithCode};
 pub use plan::{Done, Plan, Preview};
-pub use planned::{Cancellable, Loss, LossKind, Planned, VolumeFingerprint, VolumeSize};
+pub use planned::{
+    Cancellable, Loss, LossKind, Planned, SnapshotName, VolumeFingerprint, VolumeSize,
+};
 pub use progress::{Meter, Progress, ProgressSink};
 pub use wait::{Wait, Waited};

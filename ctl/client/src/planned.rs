@@ -98,6 +98,9 @@ pub struct Loss {
     pub board: Option<String>,
     /// The volumes that are affected.
     pub volumes: Vec<VolumeSize>,
+    /// The snapshots that are lost too.
+    #[serde(default)]
+    pub snapshots: Vec<SnapshotName>,
     /// The log index of the guest's latest start, if a further start would add to the loss.
     pub last_start: Option<u64>,
     /// Tells an unused volume from one that has taken its name since.
@@ -130,6 +133,17 @@ pub enum LossKind {
     File,
 }
 
+/// Identifies a snapshot or a template. Its name alone may pass to another.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct SnapshotName {
+    /// Its name.
+    pub name: String,
+    /// Its ID.
+    #[serde(with = "crate::ids::hex")]
+    #[schemars(with = "String")]
+    pub id: u64,
+}
+
 /// A volume and its size.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct VolumeSize {
@@ -155,6 +169,7 @@ impl Loss {
             subject: subject.into(),
             board: None,
             volumes: Vec::new(),
+            snapshots: Vec::new(),
             last_start: None,
             fingerprint: None,
             text,
@@ -199,6 +214,25 @@ impl Loss {
         }
     }
 
+    /// Adds the snapshots that go with a volume or a copy, and names them in the text.
+    pub(crate) fn with_snapshots(
+        mut self,
+        snapshots: impl IntoIterator<Item: Into<SnapshotName>>,
+    ) -> Self {
+        for snapshot in snapshots.into_iter().map(Into::into) {
+            if !self.snapshots.contains(&snapshot) {
+                self.snapshots.push(snapshot);
+            }
+        }
+        let names: Vec<_> = self.snapshots.iter().map(|it| it.name.clone()).collect();
+        match &names[..] {
+            [] => {}
+            [one] => self.text += &format!("; its snapshot {one} goes with it"),
+            all => self.text += &format!("; its snapshots {} go with it", listed(all, "and")),
+        }
+        self
+    }
+
     /// True if agreeing to this loss includes `other`. Sizes are compared where both are known.
     fn covers(&self, other: &Self) -> bool {
         let has = |volume: &VolumeSize| {
@@ -209,6 +243,7 @@ impl Loss {
             && other.fingerprint == self.fingerprint
             && other.last_start <= self.last_start
             && other.volumes.iter().all(has)
+            && other.snapshots.iter().all(|it| self.snapshots.contains(it))
     }
 }
 

@@ -11,7 +11,6 @@ use super::cleanup::{clean_up, remove_dropped};
 use super::create::check_copy_count;
 use super::disks::{
     Disk, attachments, disk_of, disks, hosts, mib, no_disk, optional_board, volume_name,
-    volume_sizes,
 };
 use super::job::{Job, Task};
 use super::relocate::{DroppedReplica, NewReplica, replica_loss};
@@ -164,12 +163,11 @@ fn check_keep_one(client: &mut Client, view: &ClusterView, guest: GuestId) -> Re
         )));
     }
     would_accept(view, &Operation::Localize { guest })?;
-    let volumes = volume_sizes(client, view, guest)?;
     let others = replicas::require(view, guest)?.boards.without(owner);
-    Ok(others
+    others
         .iter()
-        .map(|board| replica_loss(view, guest, board, &volumes))
-        .collect())
+        .map(|board| replica_loss(client, view, guest, board))
+        .collect()
 }
 
 /// The owner of a guest that runs and has no pending change.

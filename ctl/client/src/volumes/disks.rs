@@ -2,50 +2,22 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::service::ServiceMessage;
+use cluster_proto::service::datasets::{DiskFormat, POOLS_SINCE};
 use cluster_proto::service::volumes::{DiskVolume, DiskVolumes};
 use cluster_proto::state::types::{Phase, Volume, VolumeKind, Wanted};
 use cluster_proto::wire::codec::whole;
 use el2_hyp::volume::Label;
-use el2_hyp::volume::table::MAX_VOLUMES;
 use hearth_pack::{FullClusterState, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::catalog::{disk_report, read_pool};
+pub use super::inventory::{Disk, SnapshotInfo, VolumeInfo};
 use crate::connection::QUERIES_SINCE;
-use crate::planned::{VolumeFingerprint, VolumeSize};
+use crate::ids::FormatId;
+use crate::planned::VolumeSize;
 use crate::replicas::{boards_of, names_of};
 use crate::{Client, ClusterView, Code, Error, Result};
-
-/// A board's disk and its volumes.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Disk {
-    /// The board's name.
-    pub board: String,
-    /// The disk's size.
-    pub bytes: u64,
-    /// The size of the largest volume that would fit.
-    pub free_bytes: u64,
-    /// Its volumes.
-    pub volumes: Vec<VolumeInfo>,
-}
-
-/// A volume on one disk.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct VolumeInfo {
-    /// Its name.
-    pub name: String,
-    /// Its size.
-    pub bytes: u64,
-    /// True if guests may only read it.
-    pub read_only: bool,
-    /// True if it belongs to a guest, or is kept in sync with another board's.
-    pub used: bool,
-    /// False while it is being created.
-    pub ready: bool,
-    /// The name of the replica that it is part of; 0 if it is new or its resync is incomplete.
-    #[serde(skip)]
-    pub(crate) replica: u32,
-}
 
 /// The disks of all boards.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -54,106 +26,6 @@ pub struct VolumeList {
     pub boards: Vec<Disk>,
     /// The boards that do not answer, or have no disk with volumes.
     pub without: Vec<String>,
-}
-
-impl Disk {
-    pub(crate) fn volume(&self, name: &Label) -> Option<&VolumeInfo> {
-        self.volumes.iter().find(|it| it.name == name.as_str())
-    }
-
-    /// Also marks the volumes of stopped and pending guests as used. A board reports only those that are open.
-    pub(crate) fn mark_used(&mut self, view: &ClusterView, board: BoardId) {
-        for volume in &mut self.volumes {
-            volume.used |= expected_boards(&view.state, &volume.name).contains(&board);
-        }
-    }
-
-    /// Checks that the name is free and that a volume of `mib` MiB fits.
-    pub(crate) fn check_creatable(&self, name: &Label, mib: u32) -> Result<()> {
-        let (board, bytes) = (&self.board, u64::from(mib) << 20);
-        Err(match self.volume(name) {
-            Some(it) if !it.ready => Code::Busy.error(format!(
-                "{board} is creating the volume {name}: wait for that"
-            )),
-            Some(it) if it.used => Code::AlreadyExists.error(format!(
-                "{board} has a volume {name} already, which is a guest's"
-            )),
-            Some(it) => Code::AlreadyExists.error(format!(
-                "{board} has a volume {name} of {} already: choose another name, or remove \
-                 it first (`hearth volume remove {name} --board {board}`)",
-                Size(it.bytes)
-            )),
-            None if self.volumes.len() >= MAX_VOLUMES => Code::NoSpace.error(format!(
-                "{board} has {MAX_VOLUMES} volumes, and no more fit; remove one first"
-            )),
-            None if bytes > self.free_bytes => Code::NoSpace.error(format!(
-                "{board} has no space for {}: the largest volume that fits has {}",
-                Size(bytes),
-                Size(self.free_bytes)
-            )),
-            None => return Ok(()),
-        })
-    }
-
-    /// Checks that `bytes` are free. `purpose` completes the error's sentence.
-    pub(crate) fn check_space(&self, bytes: u64, purpose: &str) -> Result<()> {
-        if bytes <= self.free_bytes {
-            return Ok(());
-        }
-        Err(Code::NoSpace.error(format!(
-            "{} needs {} of free space {purpose}, and has {}: see `hearth volume list`",
-            self.board,
-            Size(bytes),
-            Size(self.free_bytes)
-        )))
-    }
-
-    /// The first of `NAME-SUFFIX-1`, `NAME-SUFFIX-2` and so on that the disk does not have.
-    pub(crate) fn unused_name(&self, name: &Label, suffix: &str) -> Label {
-        /// Longer names are cut, to leave space for the suffix.
-        const STEM_BYTES: usize = 48;
-        let stem = name.as_str().get(..STEM_BYTES).unwrap_or(name.as_str());
-        let mut names = (1..).filter_map(|number| Label::new(&format!("{stem}-{suffix}-{number}")));
-        names
-            .find(|it| self.volume(it).is_none())
-            .expect("a disk has few volumes")
-    }
-
-    /// Checks that the volume exists and is unused, and returns its fingerprint.
-    pub(crate) fn check_removable(&self, name: &Label) -> Result<VolumeFingerprint> {
-        let board = &self.board;
-        match self.volume(name) {
-            None => Err(Code::NotFound.error(format!("{board} has no volume {name}"))),
-            Some(it) if it.used => Err(Code::Conflict.error(format!(
-                "the volume {name} of {board} belongs to a guest: run `hearth apply` without \
-                 that guest or disk first"
-            ))),
-            Some(it) => Ok(it.fingerprint()),
-        }
-    }
-}
-
-impl VolumeInfo {
-    pub(crate) fn fingerprint(&self) -> VolumeFingerprint {
-        VolumeFingerprint {
-            bytes: self.bytes,
-            read_only: self.read_only,
-            replica: self.replica,
-        }
-    }
-}
-
-impl From<&DiskVolume> for VolumeInfo {
-    fn from(volume: &DiskVolume) -> Self {
-        Self {
-            name: volume.name.to_string(),
-            bytes: u64::from(volume.mib) << 20,
-            read_only: volume.read_only,
-            used: volume.taken,
-            ready: volume.ready,
-            replica: volume.replica,
-        }
-    }
 }
 
 /// One board's copy of a volume.
@@ -173,7 +45,7 @@ pub fn list(client: &mut Client) -> Result<VolumeList> {
     for board in hosts(&view) {
         match disk(client, &view, board)? {
             Some(mut disk) => {
-                disk.mark_used(&view, board);
+                mark_used(&mut disk, &view, board);
                 boards.push(disk);
             }
             None => without.push(view.board_name(board)),
@@ -211,8 +83,15 @@ pub fn marked_disks(
 ) -> Result<Vec<(BoardId, Disk)>> {
     let mut all = disks(client, view, named)?;
     all.iter_mut()
-        .for_each(|(board, disk)| disk.mark_used(view, *board));
+        .for_each(|(board, disk)| mark_used(disk, view, *board));
     Ok(all)
+}
+
+/// Also marks the volumes of stopped and pending guests as used. A board reports only those that are open.
+fn mark_used(disk: &mut Disk, view: &ClusterView, board: BoardId) {
+    for volume in &mut disk.volumes {
+        volume.used |= expected_boards(&view.state, &volume.name).contains(&board);
+    }
 }
 
 /// Looks a board up in the result of [`disks`].
@@ -225,6 +104,17 @@ pub fn disk(client: &mut Client, view: &ClusterView, board: BoardId) -> Result<O
     if !view.supports(board, QUERIES_SINCE) {
         return Ok(None);
     }
+    match disk_report(client, view, board)? {
+        Some(report) if report.format == DiskFormat::Pool => {
+            read_pool(client, view, board, &report)
+        }
+        // A pool also answers the query for extents, but without its snapshots.
+        None if view.supports(board, POOLS_SINCE) => Ok(None),
+        _ => read_extents(client, view, board),
+    }
+}
+
+fn read_extents(client: &mut Client, view: &ClusterView, board: BoardId) -> Result<Option<Disk>> {
     let mut volumes: Vec<DiskVolume> = Vec::new();
     loop {
         // A disk has at most 63 volumes.
@@ -249,6 +139,8 @@ pub fn disk(client: &mut Client, view: &ClusterView, board: BoardId) -> Result<O
                 bytes: u64::from(page.mib) << 20,
                 free_bytes: u64::from(page.free_mib) << 20,
                 volumes: volumes.iter().map(VolumeInfo::from).collect(),
+                format: FormatId::Extents,
+                ..Disk::default()
             }));
         }
     }
@@ -301,6 +193,17 @@ pub fn volume_sizes(
         VolumeSize::new(name, sizes.max())
     };
     Ok(names_of(&view.state, guest).iter().map(sized).collect())
+}
+
+/// The snapshots of a guest's volumes on `board`; `None` if the board does not answer.
+pub fn snapshots_on(
+    client: &mut Client,
+    view: &ClusterView,
+    guest: GuestId,
+    board: BoardId,
+) -> Result<Option<Vec<SnapshotInfo>>> {
+    let names = names_of(&view.state, guest);
+    Ok(disk(client, view, board)?.map(|disk| disk.snapshots(&names).cloned().collect()))
 }
 
 /// The boards on which the cluster state expects a volume of this name.
@@ -386,13 +289,14 @@ mod tests {
             read_only: false,
             used,
             ready: true,
-            replica: 0,
+            ..VolumeInfo::default()
         };
         let disk = Disk {
             board: "alpha".into(),
             bytes: 1 << 30,
             free_bytes: 512 << 20,
             volumes: vec![volume("data", true), volume("old", false)],
+            ..Disk::default()
         };
         let create = |name, mib| disk.check_creatable(&volume_name(name)?, mib);
         let remove = |name| disk.check_removable(&volume_name(name)?).map(drop);

@@ -7,6 +7,7 @@
 //! with `source`, and handle damaged blocks with `repair`. `check`, `copies`, `relocate` and `force` work on all
 //! replicas of a guest. `provision` works out which volumes a configuration needs.
 
+pub(crate) mod catalog;
 mod check;
 pub(crate) mod cleanup;
 pub(crate) mod copies;
@@ -16,6 +17,7 @@ mod export;
 pub(crate) mod fill;
 mod force;
 pub(crate) mod grow;
+mod inventory;
 pub(crate) mod job;
 pub(crate) mod provision;
 pub(crate) mod read;
@@ -29,10 +31,11 @@ pub(crate) mod trouble;
 pub use check::{CheckReport, CheckRequest, plan_check};
 pub use copies::{CopiesRequest, plan_copies};
 pub use create::{CreateVolumeRequest, VolumeChanged, plan_create};
-pub use disks::{Disk, VolumeInfo, VolumeList, list, volume_name};
+pub use disks::{VolumeList, list, volume_name};
 pub use export::{ExportRequest, Exported, plan_export};
 pub use force::{ForceRequest, plan_force};
 pub use grow::{GrowRequest, Grown, plan_grow};
+pub use inventory::{Disk, SnapshotInfo, TemplateInfo, VolumeInfo};
 
 pub use relocate::{MoveRequest, plan_move};
 pub use remove::{ImportRequest, RemoveRequest, plan_import, plan_remove};

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::cleanup::remove_dropped;
 use super::create::create_volume;
-use super::disks::{Disk, VolumeInfo, disk_of, disks, optional_board, volume_sizes};
+use super::disks::{Disk, VolumeInfo, disk_of, disks, optional_board, snapshots_on, volume_sizes};
 use super::job::Task;
-use crate::planned::{Loss, LossKind, Planned, VolumeFingerprint, VolumeSize, authorize};
+use crate::planned::{Loss, LossKind, Planned, VolumeSize, authorize};
 use crate::replicas::{self, board_names};
 use crate::submit::{submit, would_accept};
 use crate::words::listed;
@@ -123,7 +123,7 @@ struct ReplicaVolume {
     name: Label,
     bytes: u64,
     /// The unused volume of that name on the new board, which is overwritten.
-    existing: Option<VolumeFingerprint>,
+    existing: Option<VolumeInfo>,
 }
 
 impl NewReplica {
@@ -167,7 +167,7 @@ impl NewReplica {
             volumes.push(ReplicaVolume {
                 name,
                 bytes,
-                existing: existing.map(VolumeInfo::fingerprint),
+                existing: existing.cloned(),
             });
         }
         Ok(Self {
@@ -244,7 +244,7 @@ impl NewReplica {
         let board = view.board_name(self.to);
         self.volumes
             .iter()
-            .filter_map(|it| Some(Loss::volume(&it.name, &board, it.existing?)))
+            .filter_map(|it| Some(it.existing.as_ref()?.loss(&it.name, &board)))
             .collect()
     }
 
@@ -305,7 +305,7 @@ impl DroppedReplica {
         let from = choose_from(view, guest, from)?;
         let boards = replicas::require(view, guest)?.boards.without(from);
         would_accept(view, &Operation::Relocate { guest, boards })?;
-        let loss = replica_loss(view, guest, from, &volume_sizes(client, view, guest)?);
+        let loss = replica_loss(client, view, guest, from)?;
         Ok(Self {
             guest,
             from,
@@ -329,20 +329,24 @@ impl DroppedReplica {
 
 /// The loss of a guest's replica on `board`.
 pub fn replica_loss(
+    client: &mut Client,
     view: &ClusterView,
     guest: GuestId,
     board: BoardId,
-    volumes: &[VolumeSize],
-) -> Loss {
+) -> Result<Loss> {
+    let volumes = volume_sizes(client, view, guest)?;
+    let snapshots = snapshots_on(client, view, guest, board)?;
     let (guest, board) = (view.guest_name(guest), view.board_name(board));
     let text = format!(
-        "the copy on {board} of the volumes of {guest} is removed: {}. `hearth \
-         volume check` shows whether what stays is sound",
-        VolumeSize::list(volumes)
+        "the copy on {board} of the volumes of {guest} is removed: {}",
+        VolumeSize::list(&volumes)
     );
-    Loss::new(LossKind::Replica, &guest, text)
+    let mut loss = Loss::new(LossKind::Replica, &guest, text)
         .on(&board)
-        .of(volumes)
+        .of(&volumes)
+        .with_snapshots(snapshots.iter().flatten());
+    loss.text += ". `hearth volume check` shows whether what stays is sound";
+    Ok(loss)
 }
 
 /// Chooses the replica to drop unless `from` names it, and checks that it can be spared.

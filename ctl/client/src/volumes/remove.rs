@@ -10,10 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use super::create::{VolumeChanged, create_volume};
 use super::disks::{
-    board_ids, disk_of, expected_boards, marked_disks, name_list, no_disk, no_volume, volume_name,
+    VolumeInfo, board_ids, disk_of, expected_boards, marked_disks, name_list, no_disk, no_volume,
+    volume_name,
 };
 use super::job::{Job, Task};
-use crate::planned::{Loss, Planned, VolumeFingerprint, authorize};
+use crate::planned::{Loss, Planned, authorize};
 use crate::{Client, ClusterView, Code, Plan, Preview, Result};
 
 /// Asks to remove a volume that no guest has.
@@ -99,7 +100,7 @@ impl Plan for Planned<ImportRequest> {
         let all = self.request.prepare(client)?;
         authorize(client, &self.destroys, &all.losses())?;
         let (name, image) = (&all.name, &self.request.image);
-        for (index, &UnusedCopy { board, fingerprint }) in all.copies.iter().enumerate() {
+        for (index, &UnusedCopy { board, ref volume }) in all.copies.iter().enumerate() {
             let board_name = all.view.board_name(board);
             if index > 0 && client.is_cancelled() {
                 return Err(Code::Cancelled.error(format!(
@@ -114,10 +115,10 @@ impl Plan for Planned<ImportRequest> {
                  --board {board_name}` creates it",
                 image.display()
             );
-            create_volume(client, name, fingerprint.bytes, task, &[board])
+            create_volume(client, name, volume.bytes, task, &[board])
                 .map_err(|error| error.map_message(|why| format!("{why}. {advice}")))?;
         }
-        Ok(all.answer(all.copies.iter().map(|it| it.fingerprint.bytes).min()))
+        Ok(all.answer(all.copies.iter().map(|it| it.volume.bytes).min()))
     }
 }
 
@@ -130,13 +131,13 @@ impl ImportRequest {
             if disk.volume(&name).is_some() {
                 copies.push(UnusedCopy {
                     board,
-                    fingerprint: disk.check_removable(&name)?,
+                    volume: disk.check_removable(&name)?.clone(),
                 });
             }
         }
         let smallest = copies
             .iter()
-            .map(|it| it.fingerprint.bytes)
+            .map(|it| it.volume.bytes)
             .min()
             .ok_or_else(|| no_volume(&name))?;
         let length = DiskImage::open(&self.image)?.length();
@@ -155,7 +156,7 @@ impl ImportRequest {
 
 struct UnusedCopy {
     board: BoardId,
-    fingerprint: VolumeFingerprint,
+    volume: VolumeInfo,
 }
 
 /// Copies of a volume that no guest has according to `view`.
@@ -170,7 +171,9 @@ impl Removal {
     fn check(client: &mut Client, name: Label, named: &[BoardId]) -> Result<Self> {
         let view = client.view()?;
         let disks = marked_disks(client, &view, named)?;
-        let holders = disks.iter().filter(|it| it.1.volume(&name).is_some());
+        let holders = disks
+            .iter()
+            .filter(|it| it.1.volume_or_remains(&name).is_some());
         let boards = match named {
             [] => holders.map(|it| it.0).collect(),
             _ => named.to_vec(),
@@ -185,7 +188,7 @@ impl Removal {
             let disk = disk_of(&disks, board).ok_or_else(|| no_disk(&view, board))?;
             copies.push(UnusedCopy {
                 board,
-                fingerprint: disk.check_removable(&name)?,
+                volume: disk.check_removable(&name)?.clone(),
             });
         }
         Ok(Self { view, name, copies })
@@ -196,9 +199,7 @@ impl Removal {
     }
 
     fn losses(&self) -> Vec<Loss> {
-        let loss = |it: &UnusedCopy| {
-            Loss::volume(&self.name, &self.view.board_name(it.board), it.fingerprint)
-        };
+        let loss = |it: &UnusedCopy| it.volume.loss(&self.name, &self.view.board_name(it.board));
         self.copies.iter().map(loss).collect()
     }
 

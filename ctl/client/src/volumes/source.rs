@@ -157,12 +157,14 @@ mod tests {
                 used: false,
                 ready: true,
                 replica,
+                ..VolumeInfo::default()
             };
             let disk = Disk {
                 board: scene.0.board_name(board),
                 bytes: 8 << 20,
                 free_bytes: 0,
                 volumes: vec![volume],
+                ..Disk::default()
             };
             (board, disk)
         };

@@ -8,7 +8,7 @@ use hearth_pack::{FullClusterState, Size};
 
 use super::missing::{Missing, Origin};
 use super::types::{Absent, Configured, Effect, Growth, Provision, Scope};
-use crate::planned::{Loss, LossKind, VolumeSize, refusal};
+use crate::planned::{Loss, LossKind, SnapshotName, VolumeSize, refusal};
 use crate::replicas::board_names;
 use crate::volumes::disks::{Disk, disk_of, mib};
 use crate::{Client, ClusterView, Code, Result};
@@ -69,6 +69,25 @@ impl Survey<'_> {
             .of(&[VolumeSize::new(name, bytes)])
     }
 
+    /// Adds a loss and its line to the plan. `guest` is the one whose next start it waits for.
+    fn destroy(&mut self, loss: Loss, guest: Option<GuestId>) {
+        self.found.effects.push(Effect {
+            name: loss.subject.clone(),
+            text: loss.text.clone(),
+            at_next_start: guest.is_some_and(|it| self.view.is_owned(it)),
+        });
+        self.found.losses.push(loss);
+    }
+
+    /// The snapshots that a volume has on any of `boards`.
+    fn snapshots(&self, boards: BoardSet, name: &Label) -> Vec<SnapshotName> {
+        let volumes = boards.iter().filter_map(|it| self.disk(it)?.volume(name));
+        volumes
+            .flat_map(|it| &it.snapshots)
+            .map(Into::into)
+            .collect()
+    }
+
     /// Whether the configuration takes a volume away from its guest.
     pub fn is_released(&self, volume: &Volume) -> bool {
         let guest = real_guest(&self.view.state, volume.guest);
@@ -98,23 +117,21 @@ impl Survey<'_> {
                     let holder = self.view.board_name(board);
                     let text = format!("what {holder} has under that name is overwritten ({size})");
                     let loss = self.loss(LossKind::Volume, name, BoardSet::of(board), &text);
-                    self.found.losses.push(loss.on(&holder));
-                    self.effect(name, volume.id, &text);
+                    let snapshots = self.snapshots(BoardSet::of(board), name);
+                    self.destroy(loss.on(&holder).with_snapshots(snapshots), volume.id);
                 }
             }
             (_, VolumeKind::Local) => {
                 let others = self.size_and_boards(boards - volume.boards, name);
                 let text = format!("the guest stops updating its other copies ({others})");
                 let loss = self.loss(LossKind::Replica, name, boards, &text);
-                self.found.losses.push(loss);
-                self.effect(name, None, &text);
+                self.destroy(loss, None);
             }
             _ if volume.copies < boards.len() => {
                 let copies = self.size_and_boards(boards, name);
                 let text = format!("one of its copies ({copies}) is removed");
                 let loss = self.loss(LossKind::Replica, name, boards, &text);
-                self.found.losses.push(loss);
-                self.effect(name, None, &text);
+                self.destroy(loss.with_snapshots(self.snapshots(boards, name)), None);
             }
             _ => {}
         }

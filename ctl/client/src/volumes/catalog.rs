@@ -1,0 +1,126 @@
+//! Reads a board's report on its disk, and the catalog of its pool.
+
+use cluster_proto::ids::BoardId;
+use cluster_proto::service::ServiceMessage;
+use cluster_proto::service::datasets::{
+    DatasetEntry, DatasetKind, DatasetPage, DiskReport, POOLS_SINCE,
+};
+use cluster_proto::wire::codec::whole;
+
+use super::inventory::{Disk, SnapshotInfo, TemplateInfo, VolumeInfo};
+use crate::{Client, ClusterView, Code, Result};
+
+/// How often the listing of a catalog that keeps changing starts over.
+const MAX_RESTARTS: usize = 16;
+
+/// Asks for the state of a board's disk. Returns `None` if the board is silent, and at once if it predates pools.
+pub fn disk_report(
+    client: &mut Client,
+    view: &ClusterView,
+    board: BoardId,
+) -> Result<Option<DiskReport>> {
+    if !view.supports(board, POOLS_SINCE) {
+        return Ok(None);
+    }
+    client.query(board, &ServiceMessage::AskDisk {}, |reply| match reply {
+        ServiceMessage::Disk { report } => whole(report).ok(),
+        _ => None,
+    })
+}
+
+/// Lists the pool that `report` describes. Returns `None` if the board stops answering.
+pub fn read_pool(
+    client: &mut Client,
+    view: &ClusterView,
+    board: BoardId,
+    report: &DiskReport,
+) -> Result<Option<Disk>> {
+    let Some(mut entries) = read_entries(client, board)? else {
+        return Ok(None);
+    };
+    entries.sort_by(|a, b| (&a.name, a.time, &a.snapshot).cmp(&(&b.name, b.time, &b.snapshot)));
+    let mut disk = Disk {
+        board: view.board_name(board),
+        format: report.format.into(),
+        bytes: report.bytes,
+        free_bytes: report.free_bytes,
+        used_bytes: Some(report.used_bytes),
+        ..Disk::default()
+    };
+    for entry in &entries {
+        match entry.kind {
+            DatasetKind::Volume if entry.is_ready || entry.is_taken => {
+                disk.volumes.push(volume(entry, &entries))
+            }
+            DatasetKind::Volume => disk.interrupted.push(volume(entry, &[])),
+            DatasetKind::Template => disk.templates.push(TemplateInfo {
+                name: entry.name.to_string(),
+                id: entry.id,
+                time: entry.time,
+                bytes: entry.bytes,
+                used_bytes: entry.used_bytes,
+                ready: entry.is_ready,
+            }),
+            DatasetKind::Snapshot => {}
+        }
+    }
+    Ok(Some(disk))
+}
+
+fn read_entries(client: &mut Client, board: BoardId) -> Result<Option<Vec<DatasetEntry>>> {
+    for _ in 0..MAX_RESTARTS {
+        let (mut entries, mut from, mut edition) = (Vec::new(), 0, None);
+        loop {
+            let page =
+                client.query(
+                    board,
+                    &ServiceMessage::AskDatasets { from },
+                    |reply| match reply {
+                        ServiceMessage::Datasets { from: of, page } if of == from => {
+                            whole::<DatasetPage>(page).ok()
+                        }
+                        _ => None,
+                    },
+                )?;
+            let Some(page) = page else { return Ok(None) };
+            if *edition.get_or_insert(page.edition) != page.edition {
+                break;
+            }
+            entries.extend(page.entries);
+            match page.next {
+                None => return Ok(Some(entries)),
+                Some(next) if next > from => from = next,
+                Some(_) => break,
+            }
+        }
+    }
+    Err(Code::Busy.error(format!(
+        "the volumes of {} keep changing: try again",
+        client.board_name(board)
+    )))
+}
+
+fn volume(entry: &DatasetEntry, all: &[DatasetEntry]) -> VolumeInfo {
+    let snapshots = all
+        .iter()
+        .filter(|it| it.kind == DatasetKind::Snapshot && it.name == entry.name && it.is_ready);
+    let snapshots = snapshots.map(|it| SnapshotInfo {
+        name: it.snapshot.to_string(),
+        id: it.id,
+        time: it.time,
+        bytes: it.bytes,
+    });
+    VolumeInfo {
+        name: entry.name.to_string(),
+        bytes: entry.bytes,
+        read_only: entry.is_read_only,
+        used: entry.is_taken,
+        ready: entry.is_ready,
+        thin: entry.is_thin,
+        used_bytes: Some(entry.used_bytes),
+        snapshot_bytes: entry.snapshot_bytes,
+        snapshots: snapshots.collect(),
+        replica: entry.replica,
+        version: entry.version,
+    }
+}
