@@ -19,7 +19,7 @@ use cluster_proto::node::Journal;
 use cluster_proto::service::damage::Subject;
 use el2_hyp::lock::Mutex;
 use el2_hyp::volume::Sector;
-use el2_hyp::volume::table::{JOURNAL_SECTORS, JOURNAL_START};
+use el2_hyp::volume::table::JOURNAL_SECTORS;
 use platform::disk::{Flush, Operation, SubmitError};
 
 use crate::disk::{BoardDisk, BoardIo, BootError, DiskDriver, DmaBuffer, IoResult};
@@ -101,8 +101,8 @@ impl<D: DiskDriver> DiskJournal<D> {
             Ok(area)
         };
         let (staging, mut buffer) = (
-            read_area(JOURNAL_START[0])?.leak(),
-            read_area(JOURNAL_START[1])?,
+            read_area(disk.journal_start()[0])?.leak(),
+            read_area(disk.journal_start()[1])?,
         );
         let (found, newest) = journal_area::find([&mut *staging, buffer.bytes(AREA_BYTES)], owner);
         // An unreadable area may have held the newest journal.
@@ -211,7 +211,7 @@ impl<D: DiskDriver> OpenJournal<D> {
     }
 
     fn submit(&mut self, write: Write) -> Result<(), SubmitError> {
-        let area = JOURNAL_START[usize::from(write.area == Area::Second)];
+        let area = self.disk.journal_start()[usize::from(write.area == Area::Second)];
         let first = self.disk.absolute(Sector(area.0 + write.first as u64));
         self.disk.transfer(
             BoardIo::Journal,

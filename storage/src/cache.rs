@@ -49,8 +49,13 @@ pub struct Cache {
 }
 
 impl Cache {
+    /// The number of nodes that it holds.
+    pub fn capacity(layout: &Layout) -> usize {
+        WAYS * layout.data.len().div_ceil(CHUNKS_PER_SET).min(MAX_SETS)
+    }
+
     pub fn new(layout: &Layout) -> Self {
-        let slots = WAYS * layout.data.len().div_ceil(CHUNKS_PER_SET).min(MAX_SETS);
+        let slots = Self::capacity(layout);
         Self {
             slots: vec![Slot::default(); slots],
             nodes: vec![[0; BLOCK_BYTES]; slots],

@@ -1,6 +1,7 @@
 //! What the pool needs from its host. Offsets are bytes from the pool's start; they and lengths are multiples of 512.
 
 use crate::error::Error;
+use crate::layout::SECTOR_BYTES;
 
 /// Computes a CRC-32C. The host supplies it, since a board has instructions for that.
 pub type Checksum = fn(&[u8]) -> u32;
@@ -59,4 +60,21 @@ pub(crate) enum Purpose {
     Move,
     /// A read or repair of the node in this cache slot.
     Node(u16),
+}
+
+/// Reads up to 64 sectors, one by one if they fail together. Returns a bit for each unreadable one, which is zeroed.
+pub fn read_salvaging(device: &mut dyn Device, offset: u64, buffer: &mut [u8]) -> u64 {
+    let mut unreadable = 0;
+    if device.read(offset, buffer).is_err() {
+        for (at, sector) in buffer.chunks_mut(SECTOR_BYTES).enumerate() {
+            if device
+                .read(offset + (at * SECTOR_BYTES) as u64, sector)
+                .is_err()
+            {
+                sector.fill(0);
+                unreadable |= 1 << at;
+            }
+        }
+    }
+    unreadable
 }

@@ -2,6 +2,7 @@
 
 use core::ops::{Range, RangeInclusive};
 
+use crate::codec::{Reader, Writer};
 use crate::error::{Error, Result, ensure};
 
 pub const SECTOR_BYTES: usize = 512;
@@ -18,6 +19,11 @@ pub const ERASE_CHUNKS: u32 = (ERASE_BYTES / CHUNK_BYTES as u64) as u32;
 pub const MAX_POOL_BYTES: u64 = 4 << 40;
 /// The size of the largest volume.
 pub const MAX_VOLUME_BLOCKS: u32 = (MAX_POOL_BYTES / BLOCK_BYTES as u64) as u32;
+
+/// The start of a labelled disk, which the pool leaves alone.
+pub const LABEL_AREA_BYTES: u64 = 1 << 20;
+/// What the cluster's journal takes at the start of a labelled disk's metadata area.
+const CLUSTER_JOURNAL_BYTES: u64 = 2 * ERASE_BYTES;
 
 pub const SUPERBLOCK_BYTES: usize = 32 << 10;
 pub const SUPERBLOCK_SLOTS: u64 = 8;
@@ -74,9 +80,57 @@ impl Geometry {
             datasets: log_blocks.min(MAX_DATASETS.into()) as u16,
         }
     }
+
+    pub(crate) fn encode(&self, to: &mut Writer<'_>) {
+        to.u64(self.bytes)
+            .u32(self.log_blocks)
+            .u32(self.journal_sectors)
+            .u16(self.datasets);
+    }
+
+    pub(crate) fn decode(from: &mut Reader<'_>) -> Self {
+        Self {
+            bytes: from.u64(),
+            log_blocks: from.u32(),
+            journal_sectors: from.u32(),
+            datasets: from.u16(),
+        }
+    }
 }
 
-/// A valid geometry, and what follows from it.
+/// The chunks that can be allocated, counted from the pool's start. Chunk 0 is never among them.
+#[derive(Clone, Debug, Default)]
+pub struct DataChunks {
+    pub start: u32,
+    pub end: u32,
+    /// The metadata area, which lies between these and is excluded.
+    pub gap: Range<u32>,
+    /// How many bytes of the first erase block lie before the pool's start.
+    skew: u64,
+}
+
+impl DataChunks {
+    pub fn len(&self) -> usize {
+        (self.start..self.end).len() - self.gap.len()
+    }
+
+    pub fn contains(&self, chunk: &u32) -> bool {
+        (self.start..self.end).contains(chunk) && !self.gap.contains(chunk)
+    }
+
+    /// The first later chunk that shares no erase block with `chunk`.
+    pub fn after_erase_block(&self, chunk: u32) -> u32 {
+        let end = u64::from(chunk + 1) * CHUNK_BYTES as u64;
+        ((end + self.skew).next_multiple_of(ERASE_BYTES) - self.skew).div_ceil(CHUNK_BYTES as u64)
+            as u32
+    }
+
+    pub fn share_erase_block(&self, [one, other]: [u32; 2]) -> bool {
+        one.max(other) < self.after_erase_block(one.min(other))
+    }
+}
+
+/// A valid geometry and place of the metadata area, and what follows from them.
 #[derive(Clone, Debug)]
 pub struct Layout {
     pub geometry: Geometry,
@@ -85,12 +139,16 @@ pub struct Layout {
     pub catalog_pages: usize,
     /// The first disk block of the staging ring.
     staging: u32,
-    /// The chunks that can be allocated, counted from the pool's start. Chunk 0 is never among them.
-    pub data: Range<u32>,
+    /// The offset of the metadata area, at which an erase block starts.
+    pub base: u64,
+    /// The offset of the mirrored part of that area.
+    pub mirrored: u64,
+    pub data: DataChunks,
 }
 
 impl Layout {
-    pub fn new(geometry: Geometry) -> Result<Self> {
+    /// A labelled pool has its metadata area at `base`. One without a label has it at 0, without a cluster's journal.
+    pub fn new(geometry: Geometry, base: Option<u64>) -> Result<Self> {
         let is_valid = |value: u32, range: RangeInclusive<u32>| {
             value.is_power_of_two() && range.contains(&value)
         };
@@ -98,7 +156,11 @@ impl Layout {
             geometry.bytes <= MAX_POOL_BYTES
                 && is_valid(geometry.log_blocks, LOG_BLOCKS)
                 && is_valid(geometry.journal_sectors, JOURNAL_SECTORS)
-                && geometry.datasets <= MAX_DATASETS,
+                && geometry.datasets <= MAX_DATASETS
+                && base.is_none_or(|it| {
+                    (LABEL_AREA_BYTES..geometry.bytes).contains(&it)
+                        && it.is_multiple_of(SECTOR_BYTES as u64)
+                }),
             Error::Invalid,
         )?;
         let chunks = (geometry.bytes / CHUNK_BYTES as u64) as u32;
@@ -108,16 +170,23 @@ impl Layout {
             slab_pages: ((chunks / 4).min(MAX_SLABS) as usize).div_ceil(PAGE_SLABS),
             catalog_pages: usize::from(geometry.datasets).div_ceil(PAGE_DATASETS),
             staging: 0,
-            data: 0..chunks,
+            base: base.unwrap_or(0),
+            mirrored: base.map_or(0, |it| it + CLUSTER_JOURNAL_BYTES),
+            data: DataChunks::default(),
         };
         let mirrored = layout
             .page_offset(0, PAGE_SLOTS)
             .next_multiple_of(ERASE_BYTES);
-        layout.staging = (2 * mirrored / BLOCK_BYTES as u64) as u32;
-        layout.data.start =
-            ((layout.staging + geometry.log_blocks) / CHUNK_BLOCKS).next_multiple_of(ERASE_CHUNKS);
+        let staging = (layout.mirrored + 2 * mirrored).next_multiple_of(CHUNK_BYTES as u64);
+        layout.staging = (staging / BLOCK_BYTES as u64) as u32;
+        let data = &mut layout.data;
+        data.start = base.map_or(0, |_| (LABEL_AREA_BYTES / CHUNK_BYTES as u64) as u32);
+        data.end = chunks;
+        data.skew = layout.base.next_multiple_of(ERASE_BYTES) - layout.base;
+        let last_staged = (layout.staging + geometry.log_blocks) / CHUNK_BLOCKS - 1;
+        data.gap = (layout.base / CHUNK_BYTES as u64) as u32..data.after_erase_block(last_staged);
         ensure(
-            layout.data.start + MIN_DATA_CHUNKS <= chunks,
+            data.gap.end <= chunks && data.len() >= MIN_DATA_CHUNKS as usize,
             Error::Invalid,
         )?;
         Ok(layout)
@@ -132,18 +201,19 @@ impl Layout {
         self.space_pages() + self.catalog_pages
     }
 
-    pub fn superblock(generation: u64) -> Copies {
-        mirror(generation % SUPERBLOCK_SLOTS * SUPERBLOCK_BYTES as u64)
+    pub fn superblock(&self, generation: u64) -> Copies {
+        superblock_copies(self.mirrored, generation)
     }
 
     pub fn journal_sector(&self, sequence: u64) -> Copies {
-        mirror(journal_offset(
-            sequence % u64::from(self.geometry.journal_sectors),
-        ))
+        mirror(
+            self.mirrored,
+            journal_offset(sequence % u64::from(self.geometry.journal_sectors)),
+        )
     }
 
     pub fn page(&self, page: usize, slot: u8) -> Copies {
-        mirror(self.page_offset(page, slot))
+        mirror(self.mirrored, self.page_offset(page, slot))
     }
 
     fn page_offset(&self, page: usize, slot: u8) -> u64 {
@@ -158,13 +228,21 @@ impl Layout {
     }
 }
 
+/// Where a superblock lies if the mirrored area starts at `mirrored`.
+pub fn superblock_copies(mirrored: u64, generation: u64) -> Copies {
+    mirror(
+        mirrored,
+        generation % SUPERBLOCK_SLOTS * SUPERBLOCK_BYTES as u64,
+    )
+}
+
 fn journal_offset(sector: u64) -> u64 {
     SUPERBLOCK_SLOTS * SUPERBLOCK_BYTES as u64 + sector * SECTOR_BYTES as u64
 }
 
 /// Maps an offset in the mirrored area to the disk. A request must not cross a multiple of [`ERASE_BYTES`].
-fn mirror(offset: u64) -> Copies {
-    let first = offset + offset / ERASE_BYTES * ERASE_BYTES;
+fn mirror(start: u64, offset: u64) -> Copies {
+    let first = start + offset + offset / ERASE_BYTES * ERASE_BYTES;
     [first, first + ERASE_BYTES]
 }
 

@@ -13,6 +13,7 @@
 //! - `pool`: the public operations, recovery and the consistency check.
 //! - [`dataset_info`]: how boards and tools name datasets, and what their metadata holds.
 //! - [`requests`]: the queue through which clients read and write sectors.
+//! - [`label`]: how a board's disk with a pool is recognised.
 #![no_std]
 #![forbid(unsafe_code)]
 
@@ -26,6 +27,7 @@ pub mod dataset_info;
 mod error;
 mod io;
 mod journal;
+pub mod label;
 mod layout;
 mod log;
 mod node;

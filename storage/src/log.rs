@@ -76,6 +76,14 @@ impl Log {
         }
     }
 
+    /// The sizes of the two large allocations of [`Self::new`].
+    pub fn table_bytes(capacity: usize) -> [usize; 2] {
+        [
+            capacity * size_of::<Link>(),
+            capacity / 2 * size_of::<u64>(),
+        ]
+    }
+
     pub fn memory_bytes(&self) -> usize {
         let queues = MAX_DISCARDS * size_of::<u64>()
             + MAX_CHANGES * size_of::<(u64, Change)>()

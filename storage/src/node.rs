@@ -3,7 +3,7 @@
 use core::ops::Range;
 
 use crate::codec::{Reader, Writer};
-use crate::layout::{BLOCK_BYTES, CHUNK_BLOCKS, MAX_VOLUME_BLOCKS, Page, PerBlock};
+use crate::layout::{BLOCK_BYTES, CHUNK_BLOCKS, DataChunks, MAX_VOLUME_BLOCKS, Page, PerBlock};
 
 pub const LEVELS: usize = 4;
 const POINTER_BYTES: usize = 24;
@@ -180,7 +180,7 @@ pub fn highest_position(node: &Page, level: usize) -> u64 {
 }
 
 /// True if the node maps only chunks in `data`. Node numbers are checked when they are followed.
-pub fn is_valid(node: &Page, level: usize, data: &Range<u32>) -> bool {
+pub fn is_valid(node: &Page, level: usize, data: &DataChunks) -> bool {
     level > 0
         || entries(node).all(|it| {
             if it.present == 0 {

@@ -10,8 +10,8 @@ use core::ops::Range;
 use crate::codec::{Reader, Writer};
 use crate::error::{Error, Result, ensure};
 use crate::layout::{
-    CHUNK_BLOCKS, Copies, ERASE_CHUNKS, Layout, PAGE_CHUNKS, PAGE_SLABS, PAGE_WORDS, Page,
-    offset_of,
+    CHUNK_BLOCKS, Copies, DataChunks, ERASE_CHUNKS, Layout, PAGE_CHUNKS, PAGE_SLABS, PAGE_WORDS,
+    Page, offset_of,
 };
 
 /// The chunks that stay free, so that a new slab always finds two erase blocks.
@@ -37,7 +37,7 @@ struct Slab {
 }
 
 pub struct Space {
-    data: Range<u32>,
+    data: DataChunks,
     words: Vec<Word>,
     /// The free chunks in each page of `words`, so that a search skips full ones.
     page_free: Vec<u32>,
@@ -82,6 +82,14 @@ impl Space {
         }
     }
 
+    /// The sizes of the two large allocations of [`Self::new`].
+    pub fn table_bytes(layout: &Layout) -> [usize; 2] {
+        [
+            layout.bitmap_pages * PAGE_WORDS * size_of::<Word>(),
+            layout.slab_pages * PAGE_SLABS * size_of::<Slab>(),
+        ]
+    }
+
     pub fn memory_bytes(&self) -> usize {
         size_of_val(&*self.words)
             + size_of_val(&*self.slabs)
@@ -104,7 +112,8 @@ impl Space {
         for at in words {
             let from_chunk =
                 |chunk: u32| u32::MAX.unbounded_shl(chunk.saturating_sub(at as u32 * u32::BITS));
-            let usable = from_chunk(self.data.start) & !from_chunk(self.data.end);
+            let gap = from_chunk(self.data.gap.start) & !from_chunk(self.data.gap.end);
+            let usable = from_chunk(self.data.start) & !from_chunk(self.data.end) & !gap;
             let owned = from.u32();
             ensure(owned & !usable == 0, Error::Damaged)?;
             self.words[at].owned = owned;
@@ -236,10 +245,7 @@ impl Space {
         let mut slab = self.slabs[self.next_slab];
         if slab.owned == 0 {
             let first = self.allocate()?;
-            slab.chunks = [
-                first,
-                self.take_from((first + 1).next_multiple_of(ERASE_CHUNKS))?,
-            ];
+            slab.chunks = [first, self.take_from(self.data.after_erase_block(first))?];
             slab.chunks.iter().for_each(|it| self.own(*it));
             self.free_slabs -= 1;
         }

@@ -5,8 +5,11 @@ use alloc::vec::Vec;
 
 use crate::codec::{Reader, Writer, stamp, verify};
 use crate::error::{Error, Result, ensure};
-use crate::io::Checksum;
-use crate::layout::{BLOCK_BYTES, Geometry, Layout, PAGE_SLOTS};
+use crate::io::{Checksum, Device, read_salvaging};
+use crate::layout::{
+    BLOCK_BYTES, Geometry, Layout, PAGE_SLOTS, SUPERBLOCK_BYTES, SUPERBLOCK_SLOTS,
+    superblock_copies,
+};
 use crate::log::{FIRST_LSN, Mark};
 
 const MAGIC: [u8; 8] = *b"HEARTHPL";
@@ -20,6 +23,13 @@ const MAX_COUNTER: u64 = 1 << 62;
 pub struct PageRef {
     pub slot: u8,
     pub checksum: u32,
+}
+
+/// The pool that a disk's label names.
+#[derive(Clone, Copy)]
+pub struct Expected<'a> {
+    pub id: u64,
+    pub layout: &'a Layout,
 }
 
 pub struct Superblock {
@@ -56,21 +66,12 @@ impl Superblock {
     pub fn encode<'a>(&self, buffer: &'a mut [u8], checksum: Checksum) -> &'a [u8] {
         let buffer = &mut buffer[..self.bytes()];
         buffer.fill(0);
-        let Geometry {
-            bytes,
-            log_blocks,
-            journal_sectors,
-            datasets,
-        } = self.layout.geometry;
         let mut to = Writer::body(buffer);
         to.bytes(&MAGIC)
             .u32(VERSION)
             .u64(self.id)
             .u64(self.generation);
-        to.u64(bytes)
-            .u32(log_blocks)
-            .u32(journal_sectors)
-            .u16(datasets);
+        self.layout.geometry.encode(&mut to);
         to.u64(self.start.lsn)
             .u64(self.start.staged)
             .u64(self.start.sector);
@@ -82,24 +83,55 @@ impl Superblock {
         buffer
     }
 
+    /// Reads the newest intact superblock, which on a labelled disk must be of the expected pool.
+    pub fn newest(
+        device: &mut dyn Device,
+        expected: Option<Expected<'_>>,
+        checksum: Checksum,
+    ) -> Result<Self> {
+        let mut newest: Result<Self> = Err(expected.map_or(Error::NoPool, |_| Error::Damaged));
+        let mirrored = expected.map_or(0, |it| it.layout.mirrored);
+        let mut slot = vec![0; SUPERBLOCK_BYTES];
+        let size = device.bytes();
+        for offset in (0..SUPERBLOCK_SLOTS)
+            .flat_map(|it| superblock_copies(mirrored, it))
+            .filter(|it| it + SUPERBLOCK_BYTES as u64 <= size)
+        {
+            let is_readable = read_salvaging(device, offset, &mut slot) == 0;
+            match Self::decode(&slot, expected, checksum) {
+                Err(Error::Unsupported) => return Err(Error::Unsupported),
+                Err(Error::NoPool) if is_readable => {}
+                // A disk that cannot be read must not pass for one that may be formatted.
+                Err(_) => newest = newest.or(Err(Error::Damaged)),
+                Ok(found)
+                    if newest
+                        .as_ref()
+                        .is_ok_and(|it| it.generation >= found.generation) => {}
+                found => newest = found,
+            }
+        }
+        newest
+    }
+
     /// Reads a whole slot.
-    pub fn decode(slot: &[u8], checksum: Checksum) -> Result<Self> {
+    fn decode(slot: &[u8], expected: Option<Expected<'_>>, checksum: Checksum) -> Result<Self> {
         let mut from = Reader::body(slot);
         ensure(from.array() == MAGIC, Error::NoPool)?;
         let (version, id, generation) = (from.u32(), from.u64(), from.u64());
-        let geometry = Geometry {
-            bytes: from.u64(),
-            log_blocks: from.u32(),
-            journal_sectors: from.u32(),
-            datasets: from.u16(),
-        };
+        ensure(expected.is_none_or(|it| it.id == id), Error::NoPool)?;
+        let geometry = Geometry::decode(&mut from);
+        ensure(
+            expected.is_none_or(|it| it.layout.geometry == geometry),
+            Error::Damaged,
+        )?;
         let start = Mark {
             lsn: from.u64(),
             staged: from.u64(),
             sector: from.u64(),
             ..Mark::default()
         };
-        let layout = Layout::new(geometry).map_err(|_| Error::Damaged)?;
+        let layout =
+            Layout::new(geometry, expected.map(|it| it.layout.base)).map_err(|_| Error::Damaged)?;
         let mut superblock = Self {
             generation,
             start,

@@ -40,7 +40,8 @@ pub fn initialise(opened: Option<Opened<AnyDisk>>, on_direct_access: fn(&Label))
         while_blocked: power::feed_watchdog,
         on_direct_access,
     };
-    let contents = DiskContents::load(&mut device, hooks);
+    let mut contents = DiskContents::load(&mut device, hooks);
+    POOL.install_from(&mut contents);
     DISK.call_once(|| BoardDisk::new(device, contents, hooks));
 }
 

@@ -28,8 +28,9 @@ unsafe impl Sync for HeapMemory {}
 #[unsafe(link_section = ".noinit.heap")]
 static HEAP_MEMORY: HeapMemory = HeapMemory(UnsafeCell::new([0; HEAP_BYTES]));
 
+/// Its largest block has 32 MiB, for the allocation bitmap of the largest pool.
 #[global_allocator]
-static HEAP: LockedHeap<24> = LockedHeap::empty();
+static HEAP: LockedHeap<26> = LockedHeap::empty();
 
 /// The RAM that neither the image nor the firmware uses.
 pub static FRAMES: FramePool = FramePool::new();

@@ -1,18 +1,23 @@
-//! Blocking I/O for the time before guests run, and with it the loading and repair of the volume table.
+//! Blocking I/O for the time before guests run, and with it the loading and repair of the volume table or pool.
 //!
 //! There are two levels of failure. A failed [`IoResult`] means that the disk answered, and can be asked again. After
 //! a [`BootError`] it may still have the request, so the buffer is leaked and the caller gives up.
 
+use alloc::boxed::Box;
 use core::fmt;
 
 use cluster_proto::service::damage::Subject;
 use el2_hyp::volume::metadata::{self, MetadataTable, REGION_BYTES};
 use el2_hyp::volume::partition::{self, FirstSector, PartitionError};
 use el2_hyp::volume::table::{COPY_BYTES, Condition, Copies, Table, TableError};
-use el2_hyp::volume::{SECTOR_BYTES, Sector};
+use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use platform::disk::{Failure, Flush, Operation};
+use storage::dataset_info::Role;
+use storage::label::PoolLabel;
+use storage::{Device, DiskError, Pool};
 
 use super::buffer::DmaBuffer;
+use super::pool_boot::{self, checksum};
 use super::queue::submit;
 use super::tags::BoardIo;
 use super::{DiskDriver, DiskHooks, IoResult};
@@ -67,42 +72,151 @@ pub struct DiskContents {
     /// `None` also if the table may be outdated. The journal can still be used then.
     pub(super) table: Option<Table>,
     pub(super) metadata: MetadataTable,
+    pool: Option<Box<Pool>>,
+    /// Where a disk with a pool has the journal's areas.
+    pub(super) large_journal: Option<[Sector; 2]>,
 }
 
 impl DiskContents {
-    /// Reads the volume table and the replica metadata, repairs a damaged copy of the table, and logs the outcome.
+    /// Opens the pool, or reads the volume table and the replica metadata. Repairs what it can, and logs the outcome.
     // Not inlined, so that its buffers have left the stack when the `BoardDisk` is built.
     #[inline(never)]
     pub fn load(driver: &mut impl DiskDriver, hooks: DiskHooks) -> Self {
         let mut io = BlockingIo::new(driver, hooks);
-        let mib = io.sectors() / SECTORS_PER_MIB;
         let mut contents = Self {
             start: None,
             table: None,
             metadata: MetadataTable::NONE,
+            pool: None,
+            large_journal: None,
         };
-        match io.read_table() {
-            Ok((start, Some(table))) => {
-                info!("disk: {mib} MiB, {} volumes", table.volumes().len());
-                (contents.start, contents.table) = (Some(start), Some(table));
-                match io.read_metadata(start) {
-                    Ok(metadata) => contents.metadata = metadata,
-                    Err(error) => alert!(
-                        DiskErrors,
-                        "disk: the replica metadata was not loaded: {error}"
-                    ),
-                }
-            }
-            Ok((start, None)) => {
-                warn!(
-                    "disk: no volumes: its table is damaged, and the other copy may be outdated \
-                     (hearth volume repair-table)"
-                );
-                contents.start = Some(start);
-            }
-            Err(error) => info!("disk: {mib} MiB, no volumes: {error}"),
+        if let Err(error) = contents.load_partition(&mut io) {
+            info!("disk: {} MiB, no volumes: {error}", io.mib());
         }
         contents
+    }
+
+    /// Takes the pool, if the disk has one, with the absolute sector of its offset 0.
+    pub fn take_pool(&mut self) -> Option<(Pool, Sector)> {
+        Some((*self.pool.take()?, self.start?))
+    }
+
+    fn load_partition(
+        &mut self,
+        io: &mut BlockingIo<'_, impl DiskDriver>,
+    ) -> Result<(), BootError> {
+        let (mib, damage) = (io.mib(), io.hooks.damage);
+        let mut first = [0; SECTOR_BYTES as usize];
+        // Without partitions this sector belongs to the first copy of the table or label, and another may be good.
+        let is_readable = io.read_or_zero(Sector(0), &mut first)?.is_ok();
+        let partition = partition::find(&first, io.sectors()).map_err(BootError::Partition)?;
+        let Some(label) = io.with_device(partition, |it| PoolLabel::find(it, checksum))? else {
+            return self.load_extents(io, partition, is_readable);
+        };
+        if !pool_boot::grow_heap(&label) {
+            return Ok(());
+        }
+        // This shows whether the disk has a write cache. If it fails, so will the pool's own flush.
+        let _ = io.with_device(partition, |it| it.flush())?;
+        let pool = io.with_device(partition, |it| {
+            pool_boot::open(&label, it, damage).map(Box::new)
+        })?;
+        // Nothing is written to a disk whose pool does not open: its label may be a leftover among other people's data.
+        if let Some(pool) = pool {
+            let volumes = pool
+                .datasets()
+                .filter(|it| matches!(it.role(), Some(Role::Volume(_))));
+            info!("disk: {mib} MiB, {} volumes in a pool", volumes.count());
+            self.large_journal = Some(label.journal_offsets().map(|it| Sector(it / SECTOR_BYTES)));
+            (self.start, self.pool) = (Some(partition.first()), Some(pool));
+        }
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn load_extents(
+        &mut self,
+        io: &mut BlockingIo<'_, impl DiskDriver>,
+        partition: Extent,
+        is_readable: bool,
+    ) -> Result<(), BootError> {
+        let table = io.read_table(partition, is_readable)?;
+        self.start = Some(partition.first());
+        let Some(table) = table else {
+            warn!(
+                "disk: no volumes: its table is damaged, and the other copy may be outdated \
+                 (hearth volume repair-table)"
+            );
+            return Ok(());
+        };
+        info!("disk: {} MiB, {} volumes", io.mib(), table.volumes().len());
+        self.table = Some(table);
+        match io.read_metadata(partition.first()) {
+            Ok(metadata) => self.metadata = metadata,
+            Err(error) => alert!(
+                DiskErrors,
+                "disk: the replica metadata was not loaded: {error}"
+            ),
+        }
+        Ok(())
+    }
+}
+
+/// The volume partition as the `storage` crate takes it.
+struct Partition<'a, 'b, D> {
+    io: &'a mut BlockingIo<'b, D>,
+    extent: Extent,
+    /// Once this is set the disk may still have a request, so it gets no other.
+    error: Option<BootError>,
+}
+
+impl<D: DiskDriver> Partition<'_, '_, D> {
+    /// The absolute sector of a request, if the disk may get it.
+    fn locate(&self, offset: u64, bytes: usize) -> Result<Sector, DiskError> {
+        let part = self
+            .extent
+            .part(offset / SECTOR_BYTES, bytes as u64 / SECTOR_BYTES);
+        part.filter(|_| self.error.is_none())
+            .map(|it| it.first())
+            .ok_or(DiskError)
+    }
+
+    fn finish(&mut self, result: Result<IoResult, BootError>) -> Result<(), DiskError> {
+        self.error = result.err();
+        result.ok().and_then(Result::ok).ok_or(DiskError)
+    }
+}
+
+impl<D: DiskDriver> Device for Partition<'_, '_, D> {
+    fn bytes(&self) -> u64 {
+        self.extent.sectors() * SECTOR_BYTES
+    }
+
+    fn has_write_cache(&self) -> bool {
+        self.io.has_write_cache
+    }
+
+    fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        let result = self
+            .io
+            .read_or_zero(self.locate(offset, buffer.len())?, buffer);
+        self.finish(result)
+    }
+
+    fn write(&mut self, offset: u64, data: &[u8]) -> Result<(), DiskError> {
+        if self.io.driver.is_read_only() {
+            return Err(DiskError);
+        }
+        let result = self.io.write(self.locate(offset, data.len())?, data);
+        self.finish(result)
+    }
+
+    fn flush(&mut self) -> Result<(), DiskError> {
+        if self.error.is_some() || self.io.driver.is_read_only() {
+            return Err(DiskError);
+        }
+        let result = self.io.flush();
+        self.finish(result)
     }
 }
 
@@ -110,16 +224,41 @@ impl DiskContents {
 pub struct BlockingIo<'a, D> {
     driver: &'a mut D,
     hooks: DiskHooks,
+    /// True until a flush has turned out to be needless.
+    has_write_cache: bool,
 }
 
 impl<'a, D: DiskDriver> BlockingIo<'a, D> {
     pub(super) fn new(driver: &'a mut D, hooks: DiskHooks) -> Self {
-        Self { driver, hooks }
+        Self {
+            driver,
+            hooks,
+            has_write_cache: true,
+        }
     }
 
     /// The size of the whole disk.
     pub fn sectors(&self) -> u64 {
         self.driver.sectors().0
+    }
+
+    fn mib(&self) -> u64 {
+        self.sectors() / SECTORS_PER_MIB
+    }
+
+    /// Lends a partition to `body`, whose result is void if the disk has stopped answering.
+    fn with_device<T>(
+        &mut self,
+        extent: Extent,
+        body: impl FnOnce(&mut dyn Device) -> T,
+    ) -> Result<T, BootError> {
+        let mut partition = Partition {
+            io: self,
+            extent,
+            error: None,
+        };
+        let result = body(&mut partition);
+        partition.error.map_or(Ok(result), Err)
     }
 
     /// Transfers the first `length` bytes of `buffer`.
@@ -139,7 +278,10 @@ impl<'a, D: DiskDriver> BlockingIo<'a, D> {
     /// Makes everything durable that was ever written.
     pub fn flush(&mut self) -> Result<IoResult, BootError> {
         match self.driver.flush(BoardIo::Journal.tag()) {
-            Ok(Flush::Needless) => Ok(Ok(())),
+            Ok(Flush::Needless) => {
+                self.has_write_cache = false;
+                Ok(Ok(()))
+            }
             Ok(Flush::Underway) => self.wait(),
             Err(_) => Err(BootError::Flush),
         }
@@ -190,13 +332,13 @@ impl<'a, D: DiskDriver> BlockingIo<'a, D> {
         Ok(result)
     }
 
-    /// Returns the start of the volume partition, and its table unless that may be outdated. Makes both copies equal.
-    fn read_table(&mut self) -> Result<(Sector, Option<Table>), BootError> {
+    /// Returns the table unless it may be outdated. Makes both copies equal.
+    fn read_table(
+        &mut self,
+        partition: Extent,
+        mut is_readable: bool,
+    ) -> Result<Option<Table>, BootError> {
         let damage = self.hooks.damage;
-        let mut first = [0; SECTOR_BYTES as usize];
-        // Without partitions this sector belongs to the first copy, and the second copy may still be good.
-        let mut is_readable = self.read_or_zero(Sector(0), &mut first)?.is_ok();
-        let partition = partition::find(&first, self.sectors()).map_err(BootError::Partition)?;
         let start = partition.first();
         let mut copies = Copies::default();
         for (at, bytes) in copies.each_mut() {
@@ -211,7 +353,7 @@ impl<'a, D: DiskDriver> BlockingIo<'a, D> {
             })?;
         if condition == Condition::MaybeOutdated {
             damage.metadata_damaged(Subject::Table);
-            return Ok((start, None));
+            return Ok(None);
         }
         if condition != Condition::Paired {
             let (is_writable, was_damaged) = (
@@ -227,7 +369,7 @@ impl<'a, D: DiskDriver> BlockingIo<'a, D> {
                 damage.metadata_damaged(Subject::TableCopy);
             }
         }
-        Ok((start, Some(table)))
+        Ok(Some(table))
     }
 
     /// The copy that is written second may be the only good one, so it is touched only after the first is verified.

@@ -8,7 +8,8 @@
 //! - `queue` and `tags`: submitting requests and collecting their completions.
 //! - `holders`: who may use which volume. `reports`: what is done about a bad block.
 //! - `buffer`: memory for the board's own requests.
-//! - `boot`: blocking I/O before any guest runs, which loads and repairs the volume table.
+//! - `boot`: blocking I/O before any guest runs, which loads and repairs the volume table. `pool_boot`
+//!   opens a pool instead.
 //!
 //! Sectors count from the start of the volume partition, unless they are called absolute.
 //!
@@ -21,6 +22,7 @@ mod boot;
 mod buffer;
 mod guest;
 mod holders;
+mod pool_boot;
 mod queue;
 mod reports;
 mod tags;
@@ -33,7 +35,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use el2_hyp::device::virtio::block::disk::Limits;
 use el2_hyp::lock::{Mutex, MutexGuard};
 use el2_hyp::volume::metadata::{self, MetadataTable, PAYLOAD_BYTES};
-use el2_hyp::volume::table::Table;
+use el2_hyp::volume::table::{JOURNAL_START, Table};
 use el2_hyp::volume::{Extent, Label, Sector};
 use platform::disk::any::AnyDisk;
 use platform::disk::sd::SdError;
@@ -96,6 +98,7 @@ pub struct BoardDisk<D> {
     start: Sector,
     /// The disk was initialised for volumes, so its journal areas hold nobody else's data.
     is_formatted: bool,
+    large_journal: Option<[Sector; 2]>,
     table: Mutex<Option<Table>>,
     holders: Mutex<Holders>,
     metadata: Mutex<MetadataTable>,
@@ -161,6 +164,7 @@ impl<D: DiskDriver> BoardDisk<D> {
             hooks,
             start: contents.start.unwrap_or(Sector(0)),
             is_formatted: contents.start.is_some(),
+            large_journal: contents.large_journal,
             table: Mutex::new(contents.table),
             holders: Mutex::new(Holders::new(hooks.on_direct_access)),
             metadata: Mutex::new(contents.metadata),
@@ -267,6 +271,16 @@ impl<D: DiskDriver> BoardDisk<D> {
     /// Returns true if the cluster's journal may be written here. A disk without a table holds somebody else's data.
     pub fn can_hold_journal(&self) -> bool {
         self.is_formatted && !self.is_read_only()
+    }
+
+    /// Where the journal's two areas start.
+    pub fn journal_start(&self) -> [Sector; 2] {
+        self.large_journal.unwrap_or(JOURNAL_START)
+    }
+
+    /// Returns true if each area has [`storage::label::JOURNAL_AREA_BYTES`], as on every disk with a pool.
+    pub fn has_large_journal(&self) -> bool {
+        self.large_journal.is_some()
     }
 
     /// The limits that guests' block devices must keep.

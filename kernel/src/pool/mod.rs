@@ -28,7 +28,7 @@ use storage::requests::{BUFFER_BYTES, Requests};
 use storage::{Health, Lsn, Pool};
 
 use crate::cores::{self, HOUSEKEEPING_CORE};
-use crate::disk::{DmaBuffer, VolumeError};
+use crate::disk::{DiskContents, DmaBuffer, VolumeError};
 use crate::time::{self, AT_ONCE, AtomicTicks, Ticks};
 pub use device::LocalDevice;
 use local::LocalVolume;
@@ -104,6 +104,20 @@ impl BoardPool {
         self.open.call_once(|| open);
         self.due.store(AT_ONCE, Ordering::SeqCst);
         Ok(())
+    }
+
+    /// [Installs](Self::install) the pool that the disk had at boot, if any.
+    #[cold]
+    #[inline(never)]
+    pub fn install_from(&self, contents: &mut DiskContents) {
+        if let Some((pool, start)) = contents.take_pool()
+            && self.install(pool, start).is_err()
+        {
+            crate::alert!(
+                DiskErrors,
+                "disk: there is no memory for its pool's buffers"
+            );
+        }
     }
 
     /// Returns true if the disk has a pool.

@@ -11,10 +11,13 @@ use platform::disk::{
     Disk, Failure, Fault, Flush, Interrupts, MAX_SEGMENTS, Operation, Sector, Segment, SubmitError,
     Tag,
 };
+use storage::DiskError;
+use storage::label::{MIN_DISK_BYTES, PoolLabel};
 
 use super::machine::advance_us;
 use crate::disk::{BoardDisk, DiskContents, DiskDriver, DiskHooks, IoResult};
 use crate::info;
+use crate::pool::{BoardPool, checksum};
 use crate::time::Ticks;
 
 const SECTOR: usize = 512;
@@ -25,6 +28,8 @@ pub struct FakeDisk(Rc<RefCell<DiskState>>);
 
 #[derive(Default)]
 pub struct DiskState {
+    /// The size, unless it is [`SECTORS`].
+    pub sectors: Option<u64>,
     /// What reads return, and what survives a power cut. Absent sectors are zeros.
     cached: BTreeMap<u64, [u8; SECTOR]>,
     durable: BTreeMap<u64, [u8; SECTOR]>,
@@ -62,18 +67,28 @@ impl FakeDisk {
         disk
     }
 
-    /// Opens the disk as a booting board does.
-    pub fn boot(&self) -> &'static BoardDisk<Self> {
-        Box::leak(Box::new(self.open()))
+    /// The smallest disk with a pool, which is empty.
+    pub fn with_pool() -> Self {
+        let mut disk = Self::default();
+        disk.state().sectors = Some(MIN_DISK_BYTES / SECTOR as u64);
+        let label = PoolLabel::new(MIN_DISK_BYTES, 0, 1).unwrap();
+        label.format(&mut disk, checksum).unwrap();
+        disk
     }
 
-    pub fn open(&self) -> BoardDisk<Self> {
+    /// Opens the disk as a booting board does.
+    pub fn boot(&self) -> &'static BoardDisk<Self> {
+        Box::leak(Box::new(self.open(&BoardPool::new())))
+    }
+
+    pub fn open(&self, pool: &BoardPool) -> BoardDisk<Self> {
         let hooks = DiskHooks {
             damage: Box::leak(Box::default()),
             while_blocked: || advance_us(10_000),
             on_direct_access: |volume| info!("direct access to {volume}"),
         };
-        let contents = DiskContents::load(&mut self.clone(), hooks);
+        let mut contents = DiskContents::load(&mut self.clone(), hooks);
+        pool.install_from(&mut contents);
         BoardDisk::new(self.clone(), contents, hooks)
     }
 
@@ -87,10 +102,13 @@ impl FakeDisk {
     }
 
     pub fn cut_power(&self) {
-        let durable = self.0.take().durable;
+        let DiskState {
+            durable, sectors, ..
+        } = self.0.take();
         *self.state() = DiskState {
             cached: durable.clone(),
             durable,
+            sectors,
             ..DiskState::default()
         };
     }
@@ -154,7 +172,7 @@ impl DiskState {
 
 impl Disk for FakeDisk {
     fn sectors(&self) -> Sector {
-        Sector(SECTORS)
+        Sector(self.state().sectors.unwrap_or(SECTORS))
     }
 
     fn is_read_only(&self) -> bool {
@@ -230,5 +248,34 @@ impl DiskDriver for FakeDisk {
 
     fn take_sd_error(&mut self) -> Option<SdError> {
         None
+    }
+}
+
+/// The medium itself, as the tool has it while the board is off.
+impl storage::Device for FakeDisk {
+    fn bytes(&self) -> u64 {
+        self.sectors().0 * SECTOR as u64
+    }
+
+    fn has_write_cache(&self) -> bool {
+        false
+    }
+
+    fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        buffer.copy_from_slice(&Self::read(
+            self,
+            offset / SECTOR as u64,
+            (buffer.len() / SECTOR) as u64,
+        ));
+        Ok(())
+    }
+
+    fn write(&mut self, offset: u64, data: &[u8]) -> Result<(), DiskError> {
+        Self::write(self, offset / SECTOR as u64, data);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> Result<(), DiskError> {
+        Ok(())
     }
 }

@@ -15,7 +15,7 @@ use crate::codec::Writer;
 use crate::error::{Error, Result, ensure};
 use crate::io::Queue;
 use crate::journal::Journal;
-use crate::layout::{BLOCK_BYTES, Layout, PAGE_SLOTS};
+use crate::layout::{BLOCK_BYTES, PAGE_SLOTS};
 use crate::log::{Log, Mark};
 use crate::store::Store;
 use crate::superblock::{PageRef, Superblock};
@@ -173,7 +173,11 @@ impl Checkpoint {
                 store.barrier()?;
                 self.superblock.generation += 1;
                 let bytes = self.superblock.encode(&mut self.buffer, store.checksum);
-                store.write_both(io, Layout::superblock(self.superblock.generation), bytes);
+                store.write_both(
+                    io,
+                    store.layout.superblock(self.superblock.generation),
+                    bytes,
+                );
                 Phase::Flush
             }
             Phase::Flush => store.flush(io).map(|()| Phase::Commit)?,

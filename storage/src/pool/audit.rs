@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use super::Pool;
 use crate::error::{Error, Result, ensure};
 use crate::io::Device;
-use crate::layout::{BLOCK_BYTES, ERASE_CHUNKS};
+use crate::layout::BLOCK_BYTES;
 use crate::node::{self, LEVELS, Pointer};
 use crate::store::Store;
 
@@ -54,8 +54,7 @@ impl Pool {
             found: Audit::default(),
         };
         for (slab, chunks) in (0..).zip(space.slab_chunks()) {
-            auditor.found.conflicts +=
-                u32::from(chunks[0] / ERASE_CHUNKS == chunks[1] / ERASE_CHUNKS);
+            auditor.found.conflicts += u32::from(store.layout.data.share_erase_block(chunks));
             chunks
                 .into_iter()
                 .for_each(|chunk| auditor.see_chunk(chunk, u64::MAX - slab));

@@ -3,19 +3,21 @@
 use alloc::vec;
 
 use super::Pool;
-use super::replay::{Repairs, read_salvaging};
-use crate::catalog::Catalog;
+use super::replay::Repairs;
+use crate::cache::Cache;
+use crate::catalog::{Catalog, Dataset};
 use crate::checkpoint::Checkpoint;
 use crate::error::{Error, Result, ensure};
-use crate::io::{Checksum, Device};
+use crate::io::{Checksum, Device, read_salvaging};
 use crate::journal::Journal;
-use crate::layout::{BLOCK_BYTES, Copies, Geometry, Layout, SUPERBLOCK_BYTES, SUPERBLOCK_SLOTS};
+use crate::layout::{BLOCK_BYTES, Copies, Geometry, Layout, SUPERBLOCK_SLOTS};
 use crate::log::Log;
+use crate::space::Space;
 use crate::store::Store;
 use crate::superblock::Superblock;
 
 impl Pool {
-    /// Writes an empty pool over whatever the device holds. `id` must be random.
+    /// Writes an empty pool without a [label](crate::label) over whatever the device holds. `id` must be random.
     ///
     /// # Errors
     /// `Invalid` if the geometry is, or does not fit the device; `DiskFailed`.
@@ -26,16 +28,16 @@ impl Pool {
         checksum: Checksum,
     ) -> Result<()> {
         ensure(geometry.bytes <= device.bytes(), Error::Invalid)?;
-        let mut superblock = Superblock::new(id, Layout::new(geometry)?);
+        let mut superblock = Superblock::new(id, Layout::new(geometry, None)?);
         // An earlier pool must not win if the disk loses one of the writes that erase it.
         superblock.generation =
-            newest_superblock(device, checksum).map_or(0, |it| it.generation + 1);
+            Superblock::newest(device, None, checksum).map_or(0, |it| it.generation + 1);
         let mut buffer = vec![0; superblock.bytes()];
-        for offset in (0..SUPERBLOCK_SLOTS).flat_map(Layout::superblock) {
+        for offset in (0..SUPERBLOCK_SLOTS).flat_map(|it| superblock.layout.superblock(it)) {
             device.write(offset, &buffer[..BLOCK_BYTES])?;
         }
         device.flush()?;
-        for offset in Layout::superblock(superblock.generation) {
+        for offset in superblock.layout.superblock(superblock.generation) {
             device.write(offset, superblock.encode(&mut buffer, checksum))?;
         }
         Ok(device.flush()?)
@@ -47,8 +49,38 @@ impl Pool {
     /// # Errors
     /// `NoPool`, `Unsupported`, or `Damaged`, which includes a device that is smaller than its pool.
     pub fn open(device: &mut dyn Device, checksum: Checksum) -> Result<Self> {
+        let superblock = Superblock::newest(device, None, checksum)?;
+        Self::load(device, superblock, checksum)
+    }
+
+    /// The sizes of those allocations of [`Self::load`] that grow with the disk.
+    pub(crate) fn large_allocations(layout: &Layout) -> [usize; 8] {
+        let records = layout.geometry.log_blocks as usize;
+        let ([bitmap, slabs], [log, index]) =
+            (Space::table_bytes(layout), Log::table_bytes(records));
+        let catalog = usize::from(layout.geometry.datasets) * size_of::<Option<Dataset>>();
+        let (cache, sorted_writes) = (
+            Cache::capacity(layout) * BLOCK_BYTES,
+            records * size_of::<u64>(),
+        );
+        [
+            bitmap,
+            slabs,
+            cache,
+            log,
+            index,
+            sorted_writes,
+            catalog,
+            catalog,
+        ]
+    }
+
+    pub(crate) fn load(
+        device: &mut dyn Device,
+        superblock: Superblock,
+        checksum: Checksum,
+    ) -> Result<Self> {
         let mut repairs = Repairs::default();
-        let superblock = newest_superblock(device, checksum)?;
         let Superblock {
             id,
             generation,
@@ -61,7 +93,7 @@ impl Pool {
         superblock.encode(&mut expected, checksum);
         read_mirrored(
             device,
-            Layout::superblock(generation),
+            layout.superblock(generation),
             &mut found,
             &mut repairs,
             |it| it == expected,
@@ -112,30 +144,6 @@ impl Pool {
         }
         Ok(pool)
     }
-}
-
-fn newest_superblock(device: &mut dyn Device, checksum: Checksum) -> Result<Superblock> {
-    let mut newest: Result<Superblock> = Err(Error::NoPool);
-    let mut slot = vec![0; SUPERBLOCK_BYTES];
-    let size = device.bytes();
-    for offset in (0..SUPERBLOCK_SLOTS)
-        .flat_map(Layout::superblock)
-        .filter(|it| it + SUPERBLOCK_BYTES as u64 <= size)
-    {
-        let is_readable = read_salvaging(device, offset, &mut slot) == 0;
-        match Superblock::decode(&slot, checksum) {
-            Err(Error::Unsupported) => return Err(Error::Unsupported),
-            Err(Error::NoPool) if is_readable => {}
-            // A disk that cannot be read must not pass for one that may be formatted.
-            Err(_) => newest = newest.or(Err(Error::Damaged)),
-            Ok(found)
-                if newest
-                    .as_ref()
-                    .is_ok_and(|it| it.generation >= found.generation) => {}
-            found => newest = found,
-        }
-    }
-    newest
 }
 
 /// Fills `buffer` from a good copy, and notes the other for repair if it is bad.

@@ -7,7 +7,7 @@ use super::Pool;
 use crate::catalog::Change;
 use crate::codec::Reader;
 use crate::error::{Error, Result, ensure};
-use crate::io::Device;
+use crate::io::{Device, read_salvaging};
 use crate::journal::{HEADER_BYTES, Header, MAX_UNSYNCED, RUN_SECTORS, SECTOR_RECORDS};
 use crate::layout::{BLOCK_BYTES, CHUNK_BLOCKS, SECTOR_BYTES, offset_of};
 use crate::log::{MAX_CHANGES, MAX_DISCARDS, Mark};
@@ -16,23 +16,6 @@ use crate::record::{Operation, Record};
 /// How far the journal is searched past its last complete sync: further than a sync can be long.
 const LOOKAHEAD_SECTORS: u64 = 1024;
 const _: () = assert!(LOOKAHEAD_SECTORS > MAX_UNSYNCED / SECTOR_RECORDS + MAX_CHANGES as u64 + 1);
-
-/// Reads up to 64 sectors, one by one if they fail together. Returns a bit for each unreadable one, which is zeroed.
-pub fn read_salvaging(device: &mut dyn Device, offset: u64, buffer: &mut [u8]) -> u64 {
-    let mut unreadable = 0;
-    if device.read(offset, buffer).is_err() {
-        for (at, sector) in buffer.chunks_mut(SECTOR_BYTES).enumerate() {
-            if device
-                .read(offset + (at * SECTOR_BYTES) as u64, sector)
-                .is_err()
-            {
-                sector.fill(0);
-                unreadable |= 1 << at;
-            }
-        }
-    }
-    unreadable
-}
 
 /// The writes that opening puts off until it has succeeded.
 #[derive(Default)]

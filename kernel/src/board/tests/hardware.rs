@@ -46,6 +46,7 @@ impl TestBoard {
     pub fn boot(number: u8, archive: &'static [u8], disk: Option<FakeDisk>) -> Self {
         let machine = Machine::new(&format!("board {number}"));
         machine.select();
+        let pool = part();
         let parts = leak(Board::<ModelCore> {
             cores: part(),
             console: part(),
@@ -56,10 +57,10 @@ impl TestBoard {
             network: part(),
             disk: leak(
                 disk.as_ref()
-                    .map(FakeDisk::open)
+                    .map(|disk| disk.open(pool))
                     .map_or_else(Once::new, Once::initialized),
             ),
-            pool: part(),
+            pool,
             replication: part(),
             volumes: part(),
             journal: part(),

@@ -1,0 +1,269 @@
+//! The label that marks a disk as having a pool, and says where the pool's metadata and the cluster's journal are.
+//!
+//! Two copies lie where a disk with extents has its volume table, dressed as a table of a later version, so that
+//! releases without pools refuse the disk. They share an erase block, so a third copy lies in the disk's last sector.
+//! That one counts only while the disk starts with neither a label nor a table. `docs/internals/formats.md` has the
+//! bytes.
+
+use alloc::vec;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use crate::codec::{Reader, Writer, stamp, verify};
+use crate::error::{Error, Result, ensure};
+use crate::io::{Checksum, Device};
+use crate::layout::{
+    BLOCK_BYTES, CHUNK_BYTES, ERASE_BYTES, Geometry, LABEL_AREA_BYTES, Layout, SECTOR_BYTES,
+};
+use crate::pool::Pool;
+use crate::superblock::{Expected, Superblock};
+
+/// The smallest disk that can have a pool. About half of that is left for volumes.
+pub const MIN_DISK_BYTES: u64 = 64 << 20;
+/// The space for each of the two areas of the cluster's journal.
+pub const JOURNAL_AREA_BYTES: u64 = ERASE_BYTES;
+
+const MAGIC: [u8; 8] = *b"HEARTHLB";
+const TABLE_OFFSETS: [u64; 2] = [0, 512 << 10];
+const TABLE_BYTES: usize = 8 << 10;
+const TABLE_MAGIC: [u8; 8] = *b"HEARTHVT";
+const TABLE_VERSION: u32 = 2;
+const TABLE_CHECKSUM: Range<usize> = 12..16;
+/// The highest sequence numbers that each copy of a table can have, so that one label outranks a remaining table.
+const TABLE_SEQUENCES: [u64; 2] = [u64::MAX - 1, u64::MAX - 2];
+/// Where such a table has the label itself.
+const TABLE_LABEL: Range<usize> = SECTOR_BYTES..2 * SECTOR_BYTES;
+
+/// Identifies the pool of a disk. Offsets are bytes from the start of the volume partition.
+#[derive(Clone, Debug)]
+pub struct PoolLabel {
+    pub(crate) id: u64,
+    pub(crate) layout: Layout,
+}
+
+/// The offset of the third label on a disk of `bytes` bytes: the last sector of its last whole block.
+#[must_use]
+pub fn tail_offset(bytes: u64) -> u64 {
+    (bytes - bytes % BLOCK_BYTES as u64).saturating_sub(SECTOR_BYTES as u64)
+}
+
+/// Writes `data` and reads it back, since a worn card may acknowledge writes and keep nothing.
+pub(crate) fn write_checked(device: &mut dyn Device, offset: u64, data: &[u8]) -> Result<()> {
+    device.write(offset, data)?;
+    ensure(holds(device, offset, data), Error::DiskFailed)
+}
+
+fn holds(device: &mut dyn Device, offset: u64, data: &[u8]) -> bool {
+    let mut found = vec![0; data.len()];
+    device.read(offset, &mut found).is_ok() && found == data
+}
+
+impl PoolLabel {
+    /// The label for a new pool on a partition of `bytes` bytes that starts `partition_offset` bytes into its medium.
+    /// `id` must be random. Returns `None` below [`MIN_DISK_BYTES`].
+    #[must_use]
+    pub fn new(bytes: u64, partition_offset: u64, id: u64) -> Option<Self> {
+        Self::with_metadata_from(LABEL_AREA_BYTES, bytes, partition_offset, id)
+    }
+
+    /// As [`Self::new`], with the metadata area at the first erase block from `free` on.
+    pub(crate) fn with_metadata_from(
+        free: u64,
+        bytes: u64,
+        partition_offset: u64,
+        id: u64,
+    ) -> Option<Self> {
+        let base = (partition_offset + free).next_multiple_of(ERASE_BYTES) - partition_offset;
+        let end = tail_offset(bytes);
+        let layout = Layout::new(
+            Geometry::for_disk(end - end % CHUNK_BYTES as u64),
+            Some(base),
+        )
+        .ok()?;
+        (bytes >= MIN_DISK_BYTES).then_some(Self { id, layout })
+    }
+
+    /// Reads a disk's label. Returns `None` if it has none that is intact, or has a volume table instead.
+    pub fn find(device: &mut dyn Device, checksum: Checksum) -> Option<Self> {
+        let (mut table, mut has_table) = (vec![0; TABLE_BYTES], false);
+        for (copy, offset) in TABLE_OFFSETS.into_iter().enumerate() {
+            if device.bytes() < LABEL_AREA_BYTES || device.read(offset, &mut table).is_err() {
+                continue;
+            }
+            if let Some(label) = Self::decode(&table[TABLE_LABEL], offset, checksum)
+                && label.encode_as_table(copy, checksum) == table
+            {
+                return Some(label);
+            }
+            let mut from = Reader(&table);
+            has_table |= from.array() == TABLE_MAGIC && from.u32() != TABLE_VERSION;
+        }
+        (!has_table).then(|| Self::find_tail(device, checksum))?
+    }
+
+    fn find_tail(device: &mut dyn Device, checksum: Checksum) -> Option<Self> {
+        let (offset, mut sector) = (tail_offset(device.bytes()), [0; SECTOR_BYTES]);
+        let is_read = device.bytes() >= MIN_DISK_BYTES && device.read(offset, &mut sector).is_ok();
+        is_read.then(|| Self::decode(&sector, offset, checksum))?
+    }
+
+    /// Erases the third label, if there is one, from a disk that has or gets extents. Otherwise an old pool would
+    /// return if the volume table were lost. The caller ensures that no volume lies at [`tail_offset`].
+    ///
+    /// # Errors
+    /// `DiskFailed`.
+    pub fn erase_tail(device: &mut dyn Device, checksum: Checksum) -> Result<()> {
+        if Self::find_tail(device, checksum).is_some() {
+            device.write(tail_offset(device.bytes()), &[0; SECTOR_BYTES])?;
+            device.flush()?;
+        }
+        Ok(())
+    }
+
+    /// Writes an empty pool and journal, and then the label. That is at most 80 KiB: whatever an earlier pool has left
+    /// has another ID.
+    ///
+    /// # Errors
+    /// `DiskFailed`, or `Invalid` if the label was made for a larger disk.
+    pub fn format(&self, device: &mut dyn Device, checksum: Checksum) -> Result<()> {
+        ensure(self.fits(device), Error::Invalid)?;
+        for offset in self.journal_offsets() {
+            write_checked(device, offset, &[0; SECTOR_BYTES])?;
+        }
+        self.commit(
+            device,
+            &Superblock::new(self.id, self.layout.clone()),
+            checksum,
+        )
+    }
+
+    /// Writes a new pool's first superblock, and the label once everything else is durable.
+    pub(crate) fn commit(
+        &self,
+        device: &mut dyn Device,
+        superblock: &Superblock,
+        checksum: Checksum,
+    ) -> Result<()> {
+        let mut buffer = vec![0; superblock.bytes()];
+        for offset in self.layout.superblock(superblock.generation) {
+            write_checked(device, offset, superblock.encode(&mut buffer, checksum))?;
+        }
+        device.flush()?;
+        for (offset, bytes) in self.copies(device.bytes(), checksum) {
+            write_checked(device, offset, &bytes)?;
+            device.flush()?;
+        }
+        Ok(())
+    }
+
+    /// Opens the pool as [`Pool::open`] does. Call [`Self::repair`] before writing to it.
+    ///
+    /// # Errors
+    /// `Unsupported` or `Damaged`.
+    pub fn open(&self, device: &mut dyn Device, checksum: Checksum) -> Result<Pool> {
+        let superblock = self.superblock(device, checksum)?;
+        Pool::load(device, superblock, checksum)
+    }
+
+    pub(crate) fn superblock(
+        &self,
+        device: &mut dyn Device,
+        checksum: Checksum,
+    ) -> Result<Superblock> {
+        Superblock::newest(
+            device,
+            Some(Expected {
+                id: self.id,
+                layout: &self.layout,
+            }),
+            checksum,
+        )
+    }
+
+    /// How many of the label's three copies are damaged or missing.
+    pub fn bad_copies(&self, device: &mut dyn Device, checksum: Checksum) -> usize {
+        let copies = self.copies(device.bytes(), checksum);
+        copies
+            .iter()
+            .filter(|(offset, bytes)| !holds(device, *offset, bytes))
+            .count()
+    }
+
+    /// Rewrites the bad copies, and returns true if there were any. This also finishes an interrupted takeover, and
+    /// moves the third copy to the end of a disk that has become larger.
+    ///
+    /// # Errors
+    /// `DiskFailed`, after trying every copy; `Damaged` if the disk is smaller than its pool.
+    pub fn repair(&self, device: &mut dyn Device, checksum: Checksum) -> Result<bool> {
+        ensure(self.fits(device), Error::Damaged)?;
+        let mut outcome = Ok(false);
+        for (offset, bytes) in self.copies(device.bytes(), checksum) {
+            if !holds(device, offset, &bytes) {
+                let written =
+                    write_checked(device, offset, &bytes).and_then(|()| Ok(device.flush()?));
+                outcome = outcome.and(written).map(|()| true);
+            }
+        }
+        outcome
+    }
+
+    /// False if the disk is smaller than its pool, as a truncated image is.
+    pub fn fits(&self, device: &dyn Device) -> bool {
+        self.layout.geometry.bytes <= tail_offset(device.bytes())
+    }
+
+    /// Where the two areas of the cluster's journal start.
+    #[must_use]
+    pub fn journal_offsets(&self) -> [u64; 2] {
+        [self.layout.base, self.layout.base + JOURNAL_AREA_BYTES]
+    }
+
+    /// The sizes in bytes of the open pool's tables. All its other allocations together are below 512 KiB.
+    pub fn large_allocations(&self) -> impl Iterator<Item = usize> {
+        Pool::large_allocations(&self.layout).into_iter()
+    }
+
+    /// Each copy's offset and bytes, in the order of writing. The third comes first, because a power cut during a
+    /// write at the start can destroy all of that erase block.
+    fn copies(&self, disk_bytes: u64, checksum: Checksum) -> [(u64, Vec<u8>); 3] {
+        let (offset, mut tail) = (tail_offset(disk_bytes), vec![0; SECTOR_BYTES]);
+        self.encode(&mut tail, offset, checksum);
+        let table = |copy| (TABLE_OFFSETS[copy], self.encode_as_table(copy, checksum));
+        [(offset, tail), table(0), table(1)]
+    }
+
+    fn encode_as_table(&self, copy: usize, checksum: Checksum) -> Vec<u8> {
+        let mut table = vec![0; TABLE_BYTES];
+        Writer(&mut table)
+            .bytes(&TABLE_MAGIC)
+            .u32(TABLE_VERSION)
+            .u32(0)
+            .u64(TABLE_SEQUENCES[copy]);
+        self.encode(&mut table[TABLE_LABEL], TABLE_OFFSETS[copy], checksum);
+        let sum = checksum(&table);
+        Writer(&mut table[TABLE_CHECKSUM]).u32(sum);
+        table
+    }
+
+    /// A copy names its own offset, so that the label of a last partition is not taken for that of the whole medium.
+    fn encode(&self, sector: &mut [u8], offset: u64, checksum: Checksum) {
+        let mut to = Writer::body(sector);
+        to.bytes(&MAGIC)
+            .u64(offset)
+            .u64(self.id)
+            .u64(self.layout.base);
+        self.layout.geometry.encode(&mut to);
+        stamp(sector, checksum);
+    }
+
+    fn decode(sector: &[u8], offset: u64, checksum: Checksum) -> Option<Self> {
+        verify(sector, checksum)?;
+        let mut from = Reader::body(sector);
+        if from.array() != MAGIC || from.u64() != offset {
+            return None;
+        }
+        let (id, base) = (from.u64(), from.u64());
+        let layout = Layout::new(Geometry::decode(&mut from), Some(base)).ok()?;
+        Some(Self { id, layout })
+    }
+}
