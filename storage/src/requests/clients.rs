@@ -31,13 +31,14 @@ pub enum OnFailure {
     /// They are carried out.
     Continue,
     /// All but reads fail alike until [`resume`](super::Requests::resume), so the log has no gap in its stream.
+    /// A stream cannot refuse a write to part of a bad block, so that succeeds, and the block stays bad.
     Stop,
 }
 
 #[derive(Clone, Default)]
 pub struct State {
     pub is_open: bool,
-    stops_on_failure: bool,
+    pub stops_on_failure: bool,
     pub failure: Option<Error>,
     pub outstanding: usize,
     pages: usize,

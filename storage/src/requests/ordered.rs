@@ -100,7 +100,9 @@ impl Requests {
         while request.next < end {
             ensure(self.io.commands.can_write(), Error::Busy)?;
             let index = request.index_of(request.next);
-            let checksums = &request.checksums[index..][..(end - request.next) as usize];
+            let good = (request.bad >> index).trailing_zeros();
+            let checksums =
+                &request.checksums[index..][..(end - request.next).min(good.max(1)) as usize];
             let write = self.pool.begin_write(
                 &mut self.io,
                 request.span.dataset,
@@ -109,6 +111,10 @@ impl Requests {
                 request.position,
             )?;
             request.next += write.blocks();
+            if good == 0 {
+                self.pool.finish_write(write, Err(DiskError));
+                continue;
+            }
             let buffer = page_bytes(request.pages.start + index, write.blocks() as usize);
             self.io
                 .commands
@@ -161,7 +167,10 @@ impl Requests {
         }
         let request = &mut self.requests[slot];
         ensure(request.reads_in_flight == 0, Error::Busy)?;
-        ensure(request.bad == 0, Error::Damaged)?;
+        ensure(
+            request.bad == 0 || self.clients.states[request.client].stops_on_failure,
+            Error::Damaged,
+        )?;
         let pages = self
             .io
             .buffers

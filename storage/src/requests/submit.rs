@@ -18,7 +18,8 @@ type Submitted = core::result::Result<(), Busy>;
 pub struct Completion<'a> {
     /// What the client called it.
     pub id: u64,
-    /// Never `Busy`. It is `Damaged` if a block is bad. A write that fails otherwise may have been done in part.
+    /// Never `Busy`. It is `Damaged` if a block is bad, but see [`OnFailure::Stop`]. A write that fails otherwise may
+    /// have been done in part.
     pub result: Result<()>,
     /// The blocks that are unreadable or fail their checksums. A write or discard reads only its partial blocks.
     pub bad: u32,

@@ -221,6 +221,18 @@ fn a_read_names_its_bad_blocks_and_delivers_the_others() {
     rig.write(user, 16, &[9; BLOCK_BYTES]);
     assert_eq!(rig.results(user.client), [Err(Error::Damaged), Ok(())]);
     assert_eq!(rig.read(user, 16, 8).data, [9; BLOCK_BYTES]);
+
+    let stream = User {
+        client: rig.queue.open_client(OnFailure::Stop).unwrap(),
+        ..user
+    };
+    rig.write(stream, 47, &[3; 26 * SECTOR]);
+    assert_eq!(rig.results(stream.client), [Ok(())]);
+    let read = rig.read(user, 40, 40);
+    assert_eq!(
+        (read.bad, &read.data[BLOCK_BYTES..4 * BLOCK_BYTES]),
+        (0b10001, &[3; 3 * BLOCK_BYTES][..])
+    );
 }
 
 #[test]
