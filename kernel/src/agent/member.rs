@@ -10,6 +10,7 @@ use cluster_proto::agent::images::StreamRings;
 use cluster_proto::ids::{Micros, Span};
 use cluster_proto::node::Path;
 use cluster_proto::package::Package;
+use cluster_proto::service::datasets::POOLS_SINCE;
 use cluster_proto::service::time::Source;
 use cluster_proto::state::types::Reason;
 use el2_hyp::host::Network as _;
@@ -39,6 +40,7 @@ const MACHINE_V3_SINCE: u8 = 6;
 #[repr(C)]
 pub struct Member {
     has_joined: AtomicBool,
+    has_older_peers: AtomicBool,
     due: AtomicTicks,
     /// The instructions that all turns have taken, on cores that count them.
     instructions: AtomicU64,
@@ -67,6 +69,7 @@ impl Member {
     pub const fn new() -> Self {
         Self {
             has_joined: AtomicBool::new(false),
+            has_older_peers: AtomicBool::new(false),
             due: AtomicTicks::new(Ticks::NEVER),
             instructions: AtomicU64::new(0),
             image_inbox: ImageInbox::new(),
@@ -108,6 +111,11 @@ impl Member {
         self.has_joined.load(Ordering::Relaxed)
     }
 
+    /// Whether a board of the cluster runs a release that knows no pools.
+    pub(crate) fn has_older_peers(&self) -> bool {
+        self.has_older_peers.load(Ordering::Relaxed)
+    }
+
     /// Queues an unauthenticated datagram of an image stream for the next turn.
     #[inline]
     pub(crate) fn receive_image_frame(&self, datagram: &[u8]) {
@@ -135,7 +143,10 @@ impl Member {
     #[inline(never)]
     pub(crate) fn poll(&self, host: &impl MemberHost) {
         let before = host.info().instructions();
-        let deadline = self.locked.lock().take_turn(host, &self.image_inbox);
+        let deadline = self
+            .locked
+            .lock()
+            .take_turn(host, &self.image_inbox, &self.has_older_peers);
         self.due.store(time::ticks_at(deadline), Ordering::Relaxed);
         if let Some((before, after)) = before.zip(host.info().instructions()) {
             self.instructions
@@ -165,7 +176,12 @@ impl Member {
 
 impl Locked {
     /// Returns when the next turn is due.
-    fn take_turn(&mut self, host: &impl MemberHost, image_inbox: &ImageInbox) -> Micros {
+    fn take_turn(
+        &mut self,
+        host: &impl MemberHost,
+        image_inbox: &ImageInbox,
+        has_older_peers: &AtomicBool,
+    ) -> Micros {
         let (agent, net) = (&mut self.agent, host.net());
         let batch = net.batch(host);
         let turn = &mut Turn {
@@ -189,8 +205,9 @@ impl Locked {
         if agent.deadline() <= now_micros() || host.journal().has_progress() {
             agent.tick(now_micros(), turn);
             // A new guest must be able to migrate to every board, including those that have not been upgraded yet.
-            let is_v3_common = agent.node().common_version() >= MACHINE_V3_SINCE;
-            turn.state.machine = if is_v3_common {
+            let version = agent.node().common_version();
+            has_older_peers.store(version < POOLS_SINCE, Ordering::Relaxed);
+            turn.state.machine = if version >= MACHINE_V3_SINCE {
                 Version::V3
             } else {
                 Version::V2

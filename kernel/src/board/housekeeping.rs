@@ -112,7 +112,6 @@ impl<P: Platform> Core<P> {
             .get()
             .is_some_and(|disk| board.pool.poll(self, disk))
         {
-            board.replication.request_poll();
             board.volumes.poll_job();
             board.replication.resume();
         }

@@ -114,6 +114,7 @@ impl<P: Platform> GuestHost for Core<P> {
         Ok(AttachedVolume {
             extent,
             limits: disk.limits(),
+            has_discards: self.offers_discards(),
             is_read_only,
         })
     }
@@ -134,6 +135,7 @@ impl<P: Platform> GuestHost for Core<P> {
         Ok(AttachedVolume {
             extent,
             limits: disk.limits(),
+            has_discards: self.offers_discards(),
             is_read_only: false,
         })
     }
@@ -149,6 +151,13 @@ impl<P: Platform> GuestHost for Core<P> {
             self.board().pool.detach(guest);
             disk.holders().release(Holder::Guest(guest));
         }
+    }
+}
+
+impl<P: Platform> Core<P> {
+    /// A board of an earlier release would refuse a guest that was offered discards.
+    fn offers_discards(&self) -> bool {
+        self.board().pool.is_present() && !self.board().member.has_older_peers()
     }
 }
 

@@ -127,12 +127,16 @@ fn block_device(
     };
     resources.has_volumes = true;
     let volume = attached.map_err(|error| DeviceError::Volume(name.clone(), error))?;
-    Ok(Block::local(
+    let mut block = Block::local(
         volume.extent,
         volume.limits,
         volume.is_read_only || disk.read_only,
         serial,
-    ))
+    );
+    if volume.has_discards {
+        block.offer_discards();
+    }
+    Ok(block)
 }
 
 /// Allocates an overlay's block map, and space for `capacity` bytes of the guest's writes.

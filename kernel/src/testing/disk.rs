@@ -30,7 +30,7 @@ pub struct FakeDisk(Rc<RefCell<DiskState>>);
 pub struct DiskState {
     /// The size, unless it is [`SECTORS`].
     pub sectors: Option<u64>,
-    /// What reads return, and what survives a power cut. Absent sectors are zeros.
+    /// The writes since the last flush, and what survives a power cut. Absent sectors are zeros.
     cached: BTreeMap<u64, [u8; SECTOR]>,
     durable: BTreeMap<u64, [u8; SECTOR]>,
     /// Requests before and after the doorbell.
@@ -84,7 +84,7 @@ impl FakeDisk {
     pub fn open(&self, pool: &BoardPool) -> BoardDisk<Self> {
         let hooks = DiskHooks {
             damage: Box::leak(Box::default()),
-            while_blocked: || advance_us(10_000),
+            while_blocked: || advance_us(100),
             on_direct_access: |volume| info!("direct access to {volume}"),
         };
         let mut contents = DiskContents::load(&mut self.clone(), hooks);
@@ -106,7 +106,6 @@ impl FakeDisk {
             durable, sectors, ..
         } = self.0.take();
         *self.state() = DiskState {
-            cached: durable.clone(),
             durable,
             sectors,
             ..DiskState::default()
@@ -122,9 +121,21 @@ impl FakeDisk {
     /// Changes whole sectors on the medium, behind the kernel's back.
     pub fn write(&self, first: u64, bytes: &[u8]) {
         for (at, sector) in (first..).zip(bytes.as_chunks().0) {
-            self.state().cached.insert(at, *sector);
+            self.state().cached.remove(&at);
             self.state().durable.insert(at, *sector);
         }
+    }
+
+    /// The sectors that hold these bytes.
+    pub fn find(&self, bytes: &[u8; SECTOR]) -> Vec<u64> {
+        let state = self.state();
+        let written = state.cached.keys().chain(state.durable.keys()).copied();
+        written.filter(|at| state.sector(*at) == *bytes).collect()
+    }
+
+    pub fn has_completions(&self) -> bool {
+        let state = self.state();
+        !state.started.is_empty() && !state.is_hung && !state.is_gone
     }
 
     fn queue(&self, tag: Tag, request: Request) -> Result<(), SubmitError> {
@@ -138,15 +149,19 @@ impl FakeDisk {
 
 impl DiskState {
     fn sector(&self, at: u64) -> [u8; SECTOR] {
-        self.cached.get(&at).copied().unwrap_or([0; SECTOR])
+        self.cached
+            .get(&at)
+            .or_else(|| self.durable.get(&at))
+            .copied()
+            .unwrap_or([0; SECTOR])
     }
 
     fn execute(&mut self, request: Request) -> IoResult {
         let fails = self.failures > 0;
         self.failures -= usize::from(fails);
         match request {
-            Request::Flush if fails => self.cached = self.durable.clone(),
-            Request::Flush => self.durable = self.cached.clone(),
+            Request::Flush if fails => self.cached.clear(),
+            Request::Flush => self.durable.extend(std::mem::take(&mut self.cached)),
             Request::Transfer(..) if fails => {}
             Request::Transfer(operation, first, data) => {
                 let memory = data.iter().flat_map(|segment| {

@@ -1,15 +1,19 @@
 //! What the library's tests run on. Each test thread has its own machine, model cores and virtual clock.
 //!
 //! - `machine`: RAM, the log and the rest of [`System`](crate::system::System).
-//! - `package`: guest configurations and boot packages. `program`: the code that test guests run.
-//! - `devices` and `disk`: a UART, a NIC and a disk.
+//! - `package`: guest configurations and boot packages.
+//! - `program` and `disk_program`: the code that test guests run, on `cpu`.
+//! - `devices` and `disk`: a UART, a NIC and a disk. `pool`: that disk's volumes.
 //! - `host`: a board with guests and nothing else.
 
+mod cpu;
 mod devices;
 mod disk;
+pub mod disk_program;
 mod host;
 pub mod machine;
 pub mod package;
+mod pool;
 pub mod program;
 
 pub use devices::{FakeNic, FakeUart};

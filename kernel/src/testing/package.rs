@@ -3,18 +3,18 @@
 use std::io::Write as _;
 
 use cluster_proto::manifest::{
-    Board, BoardNumber, CommandLine, ConsoleMode, DEFAULT_PRIORITY, Digest, Guest, Image,
-    ImageNumber, Ipv4Cidr, MAX_MANIFEST_BYTES, Mac, MemoryMib, Name, Nic, NicRules, Protection,
-    Summary, VcpuCount, encode,
+    Backing, Board, BoardNumber, CommandLine, ConsoleMode, DEFAULT_PRIORITY, Digest, Disk, Guest,
+    Image, ImageNumber, Ipv4Cidr, MAX_MANIFEST_BYTES, Mac, MemoryMib, Name, Nic, NicRules,
+    Protection, ReplicaRules, Serial, Summary, VcpuCount, encode,
 };
 use cluster_proto::package::{EntryName, KEY_BYTES, KEY_ENTRY, MANIFEST_ENTRY, Package, crc32c};
 
-use super::program;
+use super::{disk_program, program};
 use crate::images::GuestSource;
 
 pub const CLUSTER: &str = "home";
 pub const KEY: [u8; KEY_BYTES] = [42; KEY_BYTES];
-const KERNELS: [&[u8]; 2] = [program::COUNTER, program::SILENT];
+const KERNELS: [&[u8]; 3] = [program::COUNTER, program::SILENT, disk_program::DISK_USER];
 /// The kernel that runs [`program::SILENT`].
 pub const SILENT_KERNEL: ImageNumber = ImageNumber(1);
 
@@ -45,6 +45,38 @@ pub fn guest(name: &str) -> Guest {
         stay: false,
         protect: Protection::None,
         prefer_apart: 0,
+    }
+}
+
+/// A guest that runs [`disk_program`] on one or two volumes. With a local one it belongs to board 0.
+pub fn disk_guest(name: &str, volumes: &[Backing]) -> Guest {
+    let disk = |(at, backing): (usize, &Backing)| Disk {
+        backing: backing.clone(),
+        read_only: false,
+        serial: Serial::new(&format!("disk{at}")).unwrap(),
+    };
+    Guest {
+        kernel: ImageNumber(2),
+        memory: MemoryMib::new(disk_program::MEMORY_MIB).unwrap(),
+        disks: volumes.iter().enumerate().map(disk).collect(),
+        board: volumes
+            .iter()
+            .any(|it| matches!(it, Backing::Local { .. }))
+            .then_some(BoardNumber(0)),
+        ..guest(name)
+    }
+}
+
+pub fn local(volume: &str) -> Backing {
+    Backing::Local {
+        volume: Name::new(volume).unwrap(),
+    }
+}
+
+pub fn replicated(volume: &str) -> Backing {
+    Backing::Replicated {
+        volume: Name::new(volume).unwrap(),
+        rules: ReplicaRules::DEFAULT,
     }
 }
 

@@ -7,6 +7,9 @@ use el2_hyp::arch::enter::Frame;
 use el2_hyp::arch::model::{self, Exit};
 use el2_hyp::machine::{RAM_BASE, UART_BASE, VIRTIO_BASE, WATCHDOG_CONTROL_BASE};
 
+use super::cpu::{PAGE, load, psci, read, register, store, write, yield_core};
+use super::disk_program::{self, DISK_USER};
+
 /// A kernel that counts once in each [`PERIOD_US`]. It checks its RAM, sends the number to [`CLIENT_MAC`], prints the
 /// last digit, and obeys a key.
 pub const COUNTER: &[u8] = b"counter\0";
@@ -22,7 +25,6 @@ pub const KEY_WATCHDOG: u8 = b'w';
 /// The watchdog resets the guest after two of these.
 pub const WATCHDOG_US: u64 = 50_000;
 
-const PAGE: u64 = 4096;
 /// The NIC's transmit queue and its buffers share this page.
 const DESCRIPTORS: u64 = RAM_BASE + (1 << 20);
 const AVAILABLE: u64 = DESCRIPTORS + 0x100;
@@ -34,7 +36,6 @@ const HISTORY: u64 = DESCRIPTORS + PAGE;
 const HISTORY_PAGES: u64 = 32;
 
 // The registers that the program uses.
-const SCRATCH: usize = 1;
 const KEY: usize = 2;
 const MAC_LOW: usize = 3;
 const MAC_HIGH: usize = 4;
@@ -106,16 +107,14 @@ fn execute(frame: &mut Frame) -> Result<(), Exit> {
     if kernel == SILENT {
         return Err(yield_core(frame));
     }
+    if kernel == DISK_USER {
+        return disk_program::execute(frame, entry);
+    }
     assert_eq!(kernel, COUNTER, "the kernel is in RAM");
     let now = model::now().wrapping_sub(register("cntvoff_el2"));
     match PROGRAM[(frame.pc - entry) as usize / 4] {
         Op::Store(address, value) => return Err(store(frame, address, value)),
-        Op::Load(address, to) => {
-            return Err(data_abort(
-                address,
-                WORD_ACCESS | (to as u64) << 16 | TRANSLATION_FAULT,
-            ));
-        }
+        Op::Load(address, to) => return Err(load(address, to)),
         Op::Count => {
             let number = frame.x[COUNT] + 1;
             let address = HISTORY + number % HISTORY_PAGES * PAGE;
@@ -189,82 +188,3 @@ fn queue_frame(frame: &Frame) -> Result<(), Exit> {
 // PSCI functions.
 const SYSTEM_OFF: u64 = 0x8400_0008;
 const SYSTEM_RESET: u64 = 0x8400_0009;
-// Fields of ESR_EL2.
-const WFE: u64 = 0x01 << 26 | 1;
-const HVC: u64 = 0x16 << 26;
-const DATA_ABORT: u64 = 0x24 << 26;
-const LONG_INSTRUCTION: u64 = 1 << 25;
-const WORD_ACCESS: u64 = 1 << 24 | 2 << 22;
-const WRITE: u64 = 1 << 6;
-const TRANSLATION_FAULT: u64 = 0b0111;
-const PERMISSION_FAULT: u64 = 0b1111;
-
-fn trap(syndrome: u64, address: u64) -> Exit {
-    Exit::Synchronous {
-        esr: syndrome | LONG_INSTRUCTION,
-        far: address,
-        hpfar: address >> 12 << 4,
-    }
-}
-
-fn data_abort(address: u64, details: u64) -> Exit {
-    trap(DATA_ABORT | details, address)
-}
-
-fn store(frame: &mut Frame, address: u64, value: u64) -> Exit {
-    frame.x[SCRATCH] = value;
-    data_abort(
-        address,
-        WORD_ACCESS | (SCRATCH as u64) << 16 | WRITE | TRANSLATION_FAULT,
-    )
-}
-
-fn psci(frame: &mut Frame, function: u64) -> Exit {
-    frame.x[0] = function;
-    trap(HVC, 0)
-}
-
-/// A trapped WFE always takes the vCPU off its core, which gives control back to the test.
-fn yield_core(frame: &mut Frame) -> Exit {
-    // EL2 steps over the instruction, and the guest is to execute it again.
-    frame.pc -= 4;
-    trap(WFE, 0)
-}
-
-fn register(name: &str) -> u64 {
-    // SAFETY: reading a model register has no precondition.
-    unsafe { model::read(name) }
-}
-
-/// Walks stage 2 as the MMU does. `access` is zero or [`WRITE`].
-fn translate(address: u64, access: u64) -> Result<*mut u8, Exit> {
-    const OUTPUT_ADDRESS: u64 = 0xffff_ffff_f000;
-    const VALID: u64 = 1;
-    const TABLE: u64 = 1 << 1;
-    const WRITABLE: u64 = 1 << 7;
-    let (mut descriptor, mut shift) = (register("vttbr_el2") | TABLE, 39);
-    while shift > 12 && descriptor & TABLE != 0 {
-        shift -= 9;
-        let entry = (descriptor & OUTPUT_ADDRESS) + 8 * (address >> shift & 511);
-        // SAFETY: the loaded guest's tables lie in the machine's RAM.
-        descriptor = unsafe { *(entry as *const u64) };
-        if descriptor & VALID == 0 {
-            return Err(data_abort(address, access | TRANSLATION_FAULT));
-        }
-    }
-    if access == WRITE && descriptor & WRITABLE == 0 {
-        return Err(data_abort(address, access | PERMISSION_FAULT));
-    }
-    Ok(((descriptor & OUTPUT_ADDRESS) + address % (1 << shift)) as *mut u8)
-}
-
-fn read<const N: usize>(address: u64) -> Result<[u8; N], Exit> {
-    // SAFETY: the page is mapped, and no access of the program crosses its end.
-    Ok(unsafe { *translate(address, 0)?.cast() })
-}
-
-fn write(address: u64, bytes: &[u8]) -> Result<(), Exit> {
-    // SAFETY: as in `read`.
-    unsafe { translate(address, WRITE)?.copy_from(bytes.as_ptr(), bytes.len()) };
-    Ok(())
-}

@@ -14,6 +14,7 @@ use el2_hyp::arch::model;
 use super::hardware::TestBoard;
 use crate::limits::BoardClusterState;
 use crate::net::datagram::{self, FrameBuffer, LocalAddress, PORT};
+use crate::testing::disk_program::{Answer, Drive, Io, Ticket};
 use crate::testing::{FakeDisk, package, program};
 use crate::time::{self, AT_ONCE, Ticks, now_micros};
 
@@ -61,7 +62,7 @@ impl Cluster {
         Self::start_with(boards, guests, || None)
     }
 
-    pub fn start_with(boards: u8, guests: &[Guest], disk: fn() -> Option<FakeDisk>) -> Self {
+    pub fn start_with(boards: u8, guests: &[Guest], disk: impl Fn() -> Option<FakeDisk>) -> Self {
         let mut cluster = Self::boot(
             (0..boards)
                 .map(|board| package::archive(board, boards, guests))
@@ -77,7 +78,7 @@ impl Cluster {
     }
 
     /// Boots a board from each package.
-    pub fn boot(archives: Vec<Vec<u8>>, disk: fn() -> Option<FakeDisk>) -> Self {
+    pub fn boot(archives: Vec<Vec<u8>>, disk: impl Fn() -> Option<FakeDisk>) -> Self {
         model::set_guest(program::run);
         let archives = Vec::from_iter(archives.into_iter().map(|archive| &*archive.leak()));
         let key = FrameKey::new(package::KEY, package::CLUSTER);
@@ -183,6 +184,18 @@ impl Cluster {
                 .tick(now_micros(), send)
                 .expect("the cluster answers");
         }
+    }
+
+    /// Has a guest carry out a request on its disk.
+    #[track_caller]
+    pub fn io(&mut self, drive: Drive, io: Io) -> Answer {
+        self.wait_for(drive.start(io))
+    }
+
+    #[track_caller]
+    pub fn wait_for(&mut self, ticket: Ticket) -> Answer {
+        self.run_until("the guest's disk answers", |_| ticket.answer().is_some());
+        ticket.answer().unwrap()
     }
 
     pub fn run_ms(&mut self, milliseconds: u64) {

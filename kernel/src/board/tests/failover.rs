@@ -4,7 +4,9 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{Operation, Outcome, Wanted};
 
 use super::cluster::Cluster;
+use crate::testing::disk_program::{Drive, Io};
 use crate::testing::package::guest;
+use crate::testing::package::{disk_guest, replicated};
 use crate::testing::{FakeDisk, program};
 
 const WEB: GuestId = GuestId(0);
@@ -127,4 +129,16 @@ fn a_committed_command_outlives_a_power_cut_of_all_boards() {
     });
     cluster.run_ms(500);
     assert_eq!(cluster.owner("web"), None);
+}
+
+#[test]
+fn a_guest_finds_its_writes_on_the_board_that_takes_over() {
+    let guest = disk_guest("db", &[replicated("data")]);
+    let drive = Drive::of(&guest, 0);
+    let mut cluster = Cluster::start_with(3, &[guest], || Some(FakeDisk::formatted()));
+    cluster.io(drive, Io::Write(7, vec![5; 1024])).unwrap();
+    cluster.run_ms(2_000);
+    cluster.io(drive, Io::Write(9, vec![5; 512])).unwrap();
+    cluster.boards[cluster.owner("db").unwrap()].kill();
+    assert_eq!(cluster.io(drive, Io::Read(7, 1536)), Ok(vec![5; 1536]));
 }

@@ -47,6 +47,7 @@ impl TestBoard {
         let machine = Machine::new(&format!("board {number}"));
         machine.select();
         let pool = part();
+        let opened = disk.as_ref().map(|disk| disk.open(pool));
         let parts = leak(Board::<ModelCore> {
             cores: part(),
             console: part(),
@@ -55,17 +56,13 @@ impl TestBoard {
             wall_clock: part(),
             guests: part(),
             network: part(),
-            disk: leak(
-                disk.as_ref()
-                    .map(|disk| disk.open(pool))
-                    .map_or_else(Once::new, Once::initialized),
-            ),
+            damage: opened.as_ref().map_or_else(part, BoardDisk::damage),
+            disk: leak(opened.map_or_else(Once::new, Once::initialized)),
             pool,
             replication: part(),
             volumes: part(),
             journal: part(),
             upgrade: leak(Upgrade::new(NoLoader)),
-            damage: part(),
             streams: part(),
             migrations: part(),
             protections: part(),
@@ -133,7 +130,7 @@ impl TestBoard {
             .for_each(BoardDisk::interrupt);
         self.core.run_once(&mut self.work);
         let is_busy = self.work.is_some() || self.core.has_work() || self.core.is_asked();
-        if is_busy {
+        if is_busy || self.disk.as_ref().is_some_and(FakeDisk::has_completions) {
             AT_ONCE
         } else {
             self.core.next_due()
