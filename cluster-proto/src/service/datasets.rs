@@ -39,6 +39,12 @@ choice! {
         Unwritable = 2,
         /// The board lacks the memory for a pool.
         NoMemory = 3,
+        /// A volume lies in the disk's last 4 MiB.
+        EndInUse = 4,
+        /// A volume does not consist of whole chunks.
+        Misaligned = 5,
+        /// The conversion at this boot has failed.
+        Failed = 6,
     }
 }
 
@@ -80,6 +86,8 @@ record! {
         convert_needs_bytes: u64,
         /// What a conversion has taken over and has no checksums yet.
         unverified_bytes: u64,
+        /// The RAM that the pool occupies.
+        memory_bytes: u64,
         /// The scrub.
         scrub: ScrubReport,
         /// The guests that are paused at a write until there is space.
@@ -100,6 +108,7 @@ impl DiskReport {
             convert_obstacle: None,
             convert_needs_bytes: 0,
             unverified_bytes: 0,
+            memory_bytes: 0,
             scrub: ScrubReport::default(),
             waiting: Vec::new(),
         }

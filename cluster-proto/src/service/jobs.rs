@@ -5,6 +5,7 @@
 
 use heapless::Vec;
 
+use super::volumes::VolumeError;
 use crate::manifest::MAX_DISKS;
 use crate::state::records::Name;
 use crate::state::types::Digest;
@@ -28,7 +29,7 @@ record! {
 tagged! {
     /// What a job reads or clones.
     Origin {
-        /// A volume as it is when the job starts.
+        /// A volume. A clone of it is consistent; an export only if no guest writes to it meanwhile.
         0 => Volume {
             /// Its name.
             name: Name,
@@ -155,7 +156,7 @@ choice! {
     ExportMode {
         /// The data. A damaged block ends the job.
         Verified = 0,
-        /// The data, damaged or not.
+        /// The data, without stopping at damage. A pool sends a damaged block as zeros.
         Salvage = 1,
         /// Only where the data is.
         Ranges = 2,
@@ -203,6 +204,24 @@ choice! {
         Invalid = 12,
         /// The guest has stopped or moved meanwhile. The change may have been made or not.
         Interrupted = 13,
+    }
+}
+
+/// The nearest reason that every release knows.
+impl From<JobError> for VolumeError {
+    fn from(error: JobError) -> Self {
+        match error {
+            JobError::NoDisk => Self::NoDisk,
+            JobError::Busy => Self::Busy,
+            JobError::Exists => Self::Exists,
+            JobError::NotFound | JobError::Invalid => Self::Unknown,
+            JobError::NoSpace | JobError::TooManySnapshots | JobError::TooManyDatasets => {
+                Self::NoRoom
+            }
+            JobError::InUse | JobError::NeedsPool | JobError::Interrupted => Self::Taken,
+            JobError::DiskFailed | JobError::Damaged => Self::Disk,
+            JobError::Abandoned => Self::Silent,
+        }
     }
 }
 

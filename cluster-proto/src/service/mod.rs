@@ -10,7 +10,8 @@
 //! - Saves: only the request and a refusal are service messages. The guest travels in a [bulk stream](crate::bulk).
 //! - Guests: migration [`progress`], [`checkpoints`], counters of [`nics`], [`silent`] guests, full [`overlays`], and
 //!   the [`balancing`] of services.
-//! - Disks: [`volumes`], their [`contents`], a pool's [`datasets`] and [`jobs`], and [`damage`].
+//! - Disks: [`volumes`], their [`contents`], a pool's [`datasets`] and [`jobs`], and [`damage`]. Imports and exports
+//!   travel in a [`volume_stream`].
 //! - Boards: [`load`], [`health`], [`alerts`], the [`time`] of day, and upgrades of the [`sd_card`] under a [`seal`].
 
 pub mod alerts;
@@ -36,6 +37,7 @@ pub mod silent;
 #[cfg(test)]
 mod tests;
 pub mod time;
+pub mod volume_stream;
 pub mod volumes;
 
 use crate::ids::{Epoch, GuestId, Incarnation, MigrationId, ServiceId};

@@ -54,7 +54,9 @@ impl SaveSnapshot {
             volumes: names.iter().map(sized).collect(),
             last_sent: client.stopwatch(),
         };
-        disk.check_space(snapshot.bytes(), "while the guest's volumes are saved")?;
+        if !disk.has_pool() {
+            disk.check_space(snapshot.bytes(), "while the guest's volumes are saved")?;
+        }
         let state = poll_job(client, board, &snapshot.job(0).request()?)?;
         match state.ok_or_else(|| no_disk(view, board))?.trouble {
             VolumeError::None => Ok(Some(snapshot)),

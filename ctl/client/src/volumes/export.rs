@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::disks::{VolumeCopy, board_ids, disks, is_to_run, volume_name};
+use super::download::Download;
 use super::job::Task;
 use super::read::{Destination, read_volume};
 use super::repair::{damage_of, first_sound};
@@ -19,12 +20,15 @@ use crate::partial_file::{Access, PartialFile, replaced_file};
 use crate::planned::{Loss, Planned, authorize};
 use crate::{Client, ClusterView, Code, Plan, Preview, Result};
 
-/// Asks to export a volume that no guest is writing to.
+/// Asks to export a snapshot, or a volume that no guest is writing to.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ExportRequest {
     /// The volume's name.
     pub name: String,
+    /// The snapshot to export instead of the present contents.
+    #[serde(default)]
+    pub snapshot: Option<String>,
     /// The raw image to write. It appears only once it is complete.
     pub file: PathBuf,
     /// Replace the file if it exists.
@@ -101,6 +105,8 @@ impl Plan for Planned<ExportRequest> {
 struct Export {
     view: ClusterView,
     name: Label,
+    /// The ID of the snapshot that is read instead of the volume.
+    snapshot: Option<u64>,
     /// The copies that may be read; at least one.
     copies: Vec<VolumeCopy>,
     losses: Vec<Loss>,
@@ -114,6 +120,17 @@ impl Export {
         let view = client.view()?;
         let named = board_ids(client, &request.boards)?;
         let disks = disks(client, &view, &[])?;
+        if let Some(snapshot) = &request.snapshot {
+            let found = source::choose_snapshot(&view, &name, snapshot, &disks, &named)?;
+            return Ok(Self {
+                view,
+                name,
+                snapshot: Some(found.id),
+                copies: found.copies,
+                losses,
+                warning: None,
+            });
+        }
         let mut warning = None;
         let copies = source::choose(&view, &name, &disks, &named, |it| warning = Some(it))?;
         let writer = copies
@@ -124,6 +141,7 @@ impl Export {
             return Ok(Self {
                 view,
                 name,
+                snapshot: None,
                 copies,
                 losses,
                 warning,
@@ -168,18 +186,25 @@ impl Export {
     ) -> Result<Exported> {
         let mut partial = PartialFile::create(path, Access::Default)?;
         let (file, temporary) = partial.file()?;
-        read_volume(
-            client,
-            &self.name,
-            copy,
-            task,
-            Destination {
-                file,
-                path: temporary,
-                offset: 0,
-            },
-        )?;
-        if self.starts(&client.view()?) != self.starts(&self.view) {
+        let to = Destination {
+            file,
+            path: temporary,
+            offset: 0,
+        };
+        match self.snapshot {
+            None => read_volume(client, &self.name, copy, task, to)?,
+            snapshot => {
+                let download = Download {
+                    name: &self.name,
+                    copy,
+                    snapshot,
+                    base: None,
+                    mode: task.export_mode(),
+                };
+                download.run(client, Some(&to))?;
+            }
+        }
+        if self.snapshot.is_none() && self.starts(&client.view()?) != self.starts(&self.view) {
             return Err(Code::Conflict.error(
                 "its guest was started meanwhile, so the data may be inconsistent and no \
                  file was written: export it again",

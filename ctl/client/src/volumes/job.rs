@@ -6,23 +6,25 @@ use std::time::Duration;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::ServiceMessage;
+use cluster_proto::service::jobs::{ExportMode, ImportTarget};
 use cluster_proto::service::volumes::{
     MAX_REQUEST, VolumeError, VolumeRequest, VolumeState, VolumeTask,
 };
 use cluster_proto::wire::codec::{Wire as _, Writer};
 use el2_hyp::volume::Label;
-use hearth_pack::{DiskImage, secret};
+use hearth_pack::DiskImage;
 
 use super::disks::name_list;
 use super::fill::{abort, fill};
+use super::import::Import;
+pub use super::task::new_job_id;
+use super::task::{SILENCE_TIMEOUT, wire_name};
 use super::trouble::{job_error, unresponsive};
 use crate::clock::Stopwatch;
 use crate::wait::POLL_INTERVAL;
 use crate::words::listed;
-use crate::{Client, ClusterView, Code, Result, Wait, WithCode as _};
+use crate::{Client, ClusterView, Code, Result, Wait};
 
-/// How long a board may be silent while it works on a job.
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a board may take to close a volume that its guest no longer uses.
 pub const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -32,6 +34,11 @@ pub enum Task {
     Create,
     /// Creates it from an image.
     Fill(DiskImage),
+    /// Creates it from an image, as a thin volume or a template. That needs a pool.
+    Import {
+        image: DiskImage,
+        target: ImportTarget,
+    },
     Remove,
     /// Creates it as a snapshot of this volume.
     Snapshot(Label),
@@ -50,6 +57,16 @@ pub enum Task {
     Read,
     /// Opens it for reading, including damaged blocks.
     Salvage,
+}
+
+impl Task {
+    /// What a stream sends for a task that reads.
+    pub fn export_mode(&self) -> ExportMode {
+        match self {
+            Self::Salvage => ExportMode::Salvage,
+            _ => ExportMode::Verified,
+        }
+    }
 }
 
 /// A task and its volume.
@@ -77,7 +94,7 @@ impl<'a> Job<'a> {
     pub fn request(&self) -> Result<VolumeRequest> {
         let (task, others) = match &self.task {
             Task::Create => (VolumeTask::Make, vec![]),
-            Task::Fill(_) => (VolumeTask::Fill, vec![]),
+            Task::Fill(_) | Task::Import { .. } => (VolumeTask::Fill, vec![]),
             Task::Remove => (VolumeTask::Remove, vec![]),
             Task::Snapshot(of) => (VolumeTask::Copy, vec![of]),
             Task::SnapshotOnSave { volumes, .. } => {
@@ -91,8 +108,6 @@ impl<'a> Job<'a> {
             Task::Read => (VolumeTask::Read, vec![]),
             Task::Salvage => (VolumeTask::Salvage, vec![]),
         };
-        // Labels and the protocol's names have the same maximum length.
-        let convert = |name: &Label| name.as_str().try_into().unwrap_or_default();
         let id = match self.task {
             Task::SnapshotOnSave { id, .. } => id,
             _ => new_job_id()?,
@@ -100,9 +115,9 @@ impl<'a> Job<'a> {
         Ok(VolumeRequest {
             id,
             task,
-            name: convert(self.name),
+            name: wire_name(self.name),
             mib: self.mib,
-            others: others.into_iter().map(convert).collect(),
+            others: others.into_iter().map(wire_name).collect(),
         })
     }
 
@@ -120,8 +135,15 @@ impl<'a> Job<'a> {
         boards: &[BoardId],
         wait: Wait,
     ) -> Result<bool> {
+        let boards = &self.stream(client, view, boards)?;
+        if boards.is_empty() {
+            return Ok(true);
+        }
         let request = self.request()?;
-        let needs_client = matches!(self.task, Task::Fill(_) | Task::SnapshotOnSave { .. });
+        let needs_client = matches!(
+            self.task,
+            Task::Fill(_) | Task::Import { .. } | Task::SnapshotOnSave { .. }
+        );
         let (meter, started) = (client.meter(self.label()), client.stopwatch());
         let worker = |&board| Worker {
             board,
@@ -135,7 +157,8 @@ impl<'a> Job<'a> {
             for worker in &mut workers {
                 await_contents &= worker.poll(client, &request, boards.len())?;
             }
-            if await_contents && let Task::Fill(image) = &mut self.task {
+            if await_contents && let Task::Fill(image) | Task::Import { image, .. } = &mut self.task
+            {
                 let mut buffer = [0; MAX_REQUEST];
                 fill(
                     client,
@@ -170,6 +193,27 @@ impl<'a> Job<'a> {
                 )));
             }
         }
+    }
+
+    /// Streams the job's image, if it has one. Returns the boards that still need the job.
+    fn stream(
+        &mut self,
+        client: &mut Client,
+        view: &ClusterView,
+        boards: &[BoardId],
+    ) -> Result<Vec<BoardId>> {
+        let (image, target) = match &mut self.task {
+            Task::Fill(image) => (image, Import::PLAIN),
+            Task::Import { image, target } => (image, *target),
+            _ => return Ok(boards.into()),
+        };
+        Import {
+            name: self.name,
+            mib: self.mib,
+            target,
+            image,
+        }
+        .run(client, view, boards)
     }
 
     fn label(&self) -> String {
@@ -231,11 +275,6 @@ pub fn run_when_released<'a>(
             return result;
         }
     }
-}
-
-/// A random ID that is never zero.
-pub fn new_job_id() -> Result<u64> {
-    Ok(secret::random_number().code(Code::Failed)? | 1)
 }
 
 /// Sends a job's request, and returns the job's state if the board answers.

@@ -1,7 +1,8 @@
 //! Volumes on the disks of running boards. Each board changes its own disk; the client tells it what to do.
 //!
 //! The building blocks, in reading order: `disks` lists what boards have, `job` runs one task on them (`trouble` has
-//! its errors), `fill` and `read` transfer a volume's contents, and `cleanup` frees what is no longer needed.
+//! its errors), and `task` one that only pools know. `import` and `download` stream a volume's contents; `fill` and
+//! `read` send them in fragments, for earlier releases. `cleanup` frees what is no longer needed.
 //!
 //! `create`, `remove` (with import), `grow`, `snapshot` and `export` work on one volume. The last two choose a copy
 //! with `source`, and handle damaged blocks with `repair`. `check`, `copies`, `relocate` and `force` work on all
@@ -12,11 +13,14 @@ mod check;
 pub(crate) mod cleanup;
 pub(crate) mod copies;
 mod create;
+mod diff;
 pub(crate) mod disks;
+mod download;
 mod export;
 pub(crate) mod fill;
 mod force;
 pub(crate) mod grow;
+pub(crate) mod import;
 mod inventory;
 pub(crate) mod job;
 pub(crate) mod provision;
@@ -26,12 +30,15 @@ mod remove;
 pub(crate) mod repair;
 mod snapshot;
 mod source;
+pub(crate) mod task;
 pub(crate) mod trouble;
 
 pub use check::{CheckReport, CheckRequest, plan_check};
 pub use copies::{CopiesRequest, plan_copies};
 pub use create::{CreateVolumeRequest, VolumeChanged, plan_create};
+pub use diff::{DiffRequest, Difference, plan_diff};
 pub use disks::{VolumeList, list, volume_name};
+pub use download::ChangedRange;
 pub use export::{ExportRequest, Exported, plan_export};
 pub use force::{ForceRequest, plan_force};
 pub use grow::{GrowRequest, Grown, plan_grow};

@@ -1,18 +1,18 @@
-//! Reads a volume from a board's disk into a file, one chunk at a time. Chunks of zeros are skipped.
+//! Reads a volume from a board's disk into a file. If it cannot be streamed, it is fetched one chunk at a time.
 
-use std::fs::File;
-use std::os::unix::fs::FileExt as _;
-use std::path::Path;
 use std::time::Duration;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, ChunkProgress};
+use cluster_proto::service::datasets::POOLS_SINCE;
 use cluster_proto::service::volumes::MAX_REQUEST;
 use el2_hyp::volume::Label;
 use hearth_pack::DiskImage;
 
 use super::disks::VolumeCopy;
+pub use super::download::Destination;
+use super::download::Download;
 use super::job::{Job, Task, job_message};
 use super::trouble::job_error;
 use crate::{Client, Code, Error, Result};
@@ -23,14 +23,6 @@ const RETRANSMIT_INTERVAL: Duration = Duration::from_millis(100);
 const READ_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// How long the board may be silent.
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Where a volume's contents are written. The file must end at or before `offset`, so that holes read as zeros.
-pub struct Destination<'a> {
-    pub file: &'a File,
-    /// The file's name in error messages.
-    pub path: &'a Path,
-    pub offset: u64,
-}
 
 /// A chunk whose fragments are arriving.
 struct PartialChunk {
@@ -48,11 +40,21 @@ pub fn read_volume(
     task: Task,
     to: Destination<'_>,
 ) -> Result<()> {
+    let download = Download {
+        name,
+        copy,
+        snapshot: None,
+        base: None,
+        mode: task.export_mode(),
+    };
+    let has_streams = client
+        .peers(copy.board)?
+        .is_some_and(|it| it.status.speaks >= POOLS_SINCE);
+    if has_streams && download.try_run(client, Some(&to))?.is_ok() {
+        return Ok(());
+    }
     let (board, job) = (copy.board, Job::new(name, 0, task).request()?);
-    let write_error = |error| Error::file("write", to.path, error);
-    to.file
-        .set_len(to.offset + copy.bytes)
-        .map_err(write_error)?;
+    to.extend(copy.bytes)?;
     request(
         client,
         board,
@@ -64,10 +66,7 @@ pub fn read_volume(
     let mut next = 0;
     while let Some(chunk) = fetch(client, board, job.id, next)? {
         let at = u64::from(chunk.chunk) * CHUNK as u64;
-        let length = copy.bytes.saturating_sub(at).min(CHUNK as u64) as usize;
-        to.file
-            .write_all_at(&chunk.bytes[..length], to.offset + at)
-            .map_err(write_error)?;
+        to.write(at, &chunk.bytes[..], copy.bytes)?;
         next = chunk.chunk + 1;
         meter.show_part(at, copy.bytes);
         if client.is_cancelled() {
@@ -76,7 +75,7 @@ pub fn read_volume(
         }
     }
     end(client, board, job.id)?;
-    to.file.sync_data().map_err(write_error)
+    to.sync()
 }
 
 /// Reads a volume into a private temporary file, which is gone once the image is dropped or the process ends.

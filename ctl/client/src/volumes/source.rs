@@ -84,6 +84,53 @@ pub fn choose(
     Ok(copies)
 }
 
+/// A snapshot, and the boards that have it: at least one.
+pub struct SnapshotCopies {
+    pub id: u64,
+    pub copies: Vec<VolumeCopy>,
+}
+
+/// Looks a snapshot up by its name. A stale copy of the volume may have an earlier snapshot of that name, so it is read
+/// only if its board is named.
+pub fn choose_snapshot(
+    view: &ClusterView,
+    name: &Label,
+    snapshot: &str,
+    disks: &[(BoardId, Disk)],
+    named: &[BoardId],
+) -> Result<SnapshotCopies> {
+    let boards = match named {
+        [] => choose(view, name, disks, named, drop)?
+            .iter()
+            .map(|it| it.board)
+            .collect(),
+        _ => named.to_vec(),
+    };
+    let (mut ids, mut copies) = (Vec::new(), Vec::new());
+    for (board, disk) in disks.iter().filter(|it| boards.contains(&it.0)) {
+        if let Some(found) = disk
+            .snapshots(std::slice::from_ref(name))
+            .find(|it| it.name == snapshot)
+        {
+            ids.push(found.id);
+            copies.push(VolumeCopy {
+                board: *board,
+                bytes: found.bytes,
+            });
+        }
+    }
+    ids.dedup();
+    match ids[..] {
+        [id] => Ok(SnapshotCopies { id, copies }),
+        [] => Err(Code::NotFound.error(format!(
+            "volume {name} has no snapshot {snapshot}: see `hearth volume list`"
+        ))),
+        _ => Err(Code::InvalidRequest.error(format!(
+            "boards have different snapshots {snapshot} of {name}: say which one by --board"
+        ))),
+    }
+}
+
 /// The running guest that uses the volume on `board`, and its owner.
 pub fn writer(view: &ClusterView, name: &Label, board: BoardId) -> Option<(GuestId, BoardId)> {
     users(view, name, board).into_iter().find_map(|id| {

@@ -1,7 +1,9 @@
 //! Turns a board's reason for refusing a volume job into an error.
 
 use cluster_proto::ids::BoardId;
+use cluster_proto::service::jobs::JobError;
 use cluster_proto::service::volumes::VolumeError;
+use hearth_common::wire::BULK_PORT;
 
 use crate::{Client, Code, Error};
 
@@ -28,6 +30,56 @@ pub fn job_error(client: &Client, board: BoardId, why: VolumeError) -> Error {
         ),
     };
     code.error(format!("{}: {why}", client.board_name(board)))
+}
+
+/// The same for a job that only newer boards know.
+pub fn task_error(client: &Client, board: BoardId, why: JobError) -> Error {
+    let (code, why) = match why {
+        JobError::NeedsPool => (
+            Code::Unsupported,
+            "this needs a pool on every disk with a copy: `hearth volume convert` makes one",
+        ),
+        JobError::Busy => (Code::Busy, "it is busy with other volumes: try again later"),
+        JobError::Exists => (Code::AlreadyExists, "that name is in use by now"),
+        JobError::NotFound => (
+            Code::NotFound,
+            "it does not have that volume, snapshot or image",
+        ),
+        JobError::InUse => (
+            Code::Conflict,
+            "a guest or another command is using the volume",
+        ),
+        JobError::TooManySnapshots => (
+            Code::Refused,
+            "a volume can have 64 snapshots at most: delete one first",
+        ),
+        JobError::TooManyDatasets => (
+            Code::NoSpace,
+            "its pool has reached its limit of volumes and snapshots: delete some first",
+        ),
+        JobError::Invalid => (
+            Code::InvalidRequest,
+            "it does not accept that name, size or data",
+        ),
+        JobError::Interrupted => (
+            Code::Conflict,
+            "the guest has stopped or moved meanwhile: `hearth volume list` shows whether the change was made",
+        ),
+        JobError::NoDisk
+        | JobError::NoSpace
+        | JobError::DiskFailed
+        | JobError::Damaged
+        | JobError::Abandoned => return job_error(client, board, why.into()),
+    };
+    code.error(format!("{}: {why}", client.board_name(board)))
+}
+
+/// The error for a board whose stream does not arrive, although it answers requests.
+pub fn stream_blocked(client: &Client, board: BoardId) -> Error {
+    Code::Unreachable.error(format!(
+        "{} answers, but not on UDP port {BULK_PORT}: let that port through the firewall",
+        client.board_name(board)
+    ))
 }
 
 /// The error for a board that has stopped answering during a job.

@@ -299,6 +299,7 @@ impl Export {
             name: name.to_string(),
             file: file.into(),
             overwrite: self.force,
+            snapshot: None,
             salvage: self.salvage,
             boards: self.on.boards.clone(),
         };

@@ -1,0 +1,217 @@
+//! Receives a volume, a snapshot, or the difference of two snapshots as a stream.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+use cluster_proto::bulk::frame::Body;
+use cluster_proto::bulk::{MIN_WINDOW, Receiver};
+use cluster_proto::service::contents::CHUNK;
+use cluster_proto::service::jobs::{ExportMode, JobError, JobStatus, JobTask, Origin};
+use cluster_proto::service::volume_stream::{Decoder, Record, TIMEOUT, is_zero, stream_of};
+use el2_hyp::volume::Label;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::disks::VolumeCopy;
+use super::task::{BoardJob, CONNECT_TIMEOUT, wire_name};
+use super::trouble::{stream_blocked, task_error};
+use crate::bulk::{FrameWriter, new_ring};
+use crate::{Client, Code, Error, Result};
+
+/// An ack follows this many frames, so that even the smallest window never runs dry.
+const FRAMES_PER_ACK: u32 = MIN_WINDOW / 2;
+/// How long an ack is delayed for further frames.
+const ACK_DELAY: Duration = Duration::from_millis(1);
+/// The longest wait between two checks for cancellation.
+const MAX_WAIT: Duration = Duration::from_millis(20);
+
+/// Where a volume's contents are written. The file must end at or before `offset`, so that holes read as zeros.
+pub struct Destination<'a> {
+    pub file: &'a File,
+    /// The file's name in error messages.
+    pub path: &'a Path,
+    pub offset: u64,
+}
+
+impl Destination<'_> {
+    /// Appends a hole for a volume of this size.
+    pub fn extend(&self, size: u64) -> Result<()> {
+        self.check(self.file.set_len(self.offset + size))
+    }
+
+    /// Writes the part of `data` that lies within a volume of `size` bytes.
+    pub fn write(&self, at: u64, data: &[u8], size: u64) -> Result<()> {
+        let length = size.saturating_sub(at).min(data.len() as u64) as usize;
+        self.check(self.file.write_all_at(&data[..length], self.offset + at))
+    }
+
+    pub fn sync(&self) -> Result<()> {
+        self.check(self.file.sync_data())
+    }
+
+    fn check(&self, result: std::io::Result<()>) -> Result<()> {
+        result.map_err(|error| Error::file("write", self.path, error))
+    }
+}
+
+/// A part of a volume in which two snapshots may differ. It consists of whole chunks of 64 KiB.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ChangedRange {
+    /// Its first byte.
+    pub offset: u64,
+    /// Its length.
+    pub bytes: u64,
+    /// True if it was discarded, and so reads as zeros.
+    pub zero: bool,
+}
+
+/// What to read.
+pub struct Download<'a> {
+    pub name: &'a Label,
+    /// The board, and the size of what is read.
+    pub copy: VolumeCopy,
+    /// The ID of a snapshot, or `None` for the volume itself.
+    pub snapshot: Option<u64>,
+    /// The ID of the snapshot to compare with.
+    pub base: Option<u64>,
+    pub mode: ExportMode,
+}
+
+impl Download<'_> {
+    /// Writes the data to `to`. With a base, it returns the ranges that differ, in order.
+    pub fn run(
+        &self,
+        client: &mut Client,
+        to: Option<&Destination<'_>>,
+    ) -> Result<Vec<ChangedRange>> {
+        self.try_run(client, to)?
+    }
+
+    /// The same, but with an inner error if the board cannot send a stream, and nothing has been written.
+    pub fn try_run(
+        &self,
+        client: &mut Client,
+        to: Option<&Destination<'_>>,
+    ) -> Result<Result<Vec<ChangedRange>>> {
+        let (board, name) = (self.copy.board, wire_name(self.name));
+        let origin = match self.snapshot {
+            Some(id) => Origin::Snapshot { volume: name, id },
+            None => Origin::Volume { name },
+        };
+        to.map_or(Ok(()), |to| to.extend(self.copy.bytes))?;
+        let job = BoardJob::new(
+            board,
+            JobTask::Export {
+                origin,
+                base: self.base,
+                mode: self.mode,
+                cluster: client.key().cluster,
+            },
+        )?;
+        // The request is not repeated later: a board that has restarted would begin a second stream with the same ID.
+        let received = match job.poll(client)? {
+            JobStatus::Failed {
+                error: error @ (JobError::NoDisk | JobError::NeedsPool),
+            } => return Ok(Err(task_error(client, board, error))),
+            JobStatus::Failed { error } => Err(task_error(client, board, error)),
+            _ => self.receive(client, job.request.id, to),
+        };
+        job.cancel(client);
+        let Some(ranges) = received? else {
+            return Ok(Err(stream_blocked(client, board)));
+        };
+        to.map_or(Ok(()), Destination::sync)?;
+        Ok(Ok(merged(ranges)))
+    }
+
+    /// Returns `None` if the stream does not arrive.
+    fn receive(
+        &self,
+        client: &mut Client,
+        job: u64,
+        to: Option<&Destination<'_>>,
+    ) -> Result<Option<Vec<ChangedRange>>> {
+        let VolumeCopy { board, bytes: size } = self.copy;
+        let (key, meter) = (
+            client.stream_key(stream_of(job)),
+            client.meter(format!("reading {}", self.name)),
+        );
+        let (mut receiver, mut decoder) = (
+            Receiver::new(new_ring(), client.now()),
+            Decoder::new(vec![0; CHUNK]),
+        );
+        let (connected_by, board_name) =
+            (client.deadline(CONNECT_TIMEOUT), client.board_name(board));
+        let malformed = || Code::Failed.error(format!("{board_name} has sent a malformed stream"));
+        let (mut ranges, mut records, mut unacked) = (Vec::new(), 0u64, 0);
+        while !client.is_cancelled() {
+            let frame = client.receive_bulk(if unacked == 0 { MAX_WAIT } else { ACK_DELAY })?;
+            let now = client.now();
+            if let Some(body) = frame.as_ref().and_then(|it| key.read(it)) {
+                receiver
+                    .on_frame(now, &body, &mut decoder)
+                    .map_err(|_| malformed())?;
+                unacked += 1;
+            }
+            while let Some((record, data)) = decoder.record() {
+                let (first, count, zero) = match *record {
+                    Record::Data { chunk } => (chunk, 1, false),
+                    Record::Changed {
+                        first,
+                        count,
+                        is_zero,
+                    } => (first, count, is_zero),
+                    Record::Position { chunk } => (chunk, 0, false),
+                    Record::End { .. } => return Ok(Some(ranges)),
+                    Record::Failed { error } => return Err(task_error(client, board, error)),
+                    Record::Resume { .. } => return Err(malformed()),
+                };
+                let offset = size.min(u64::from(first) * CHUNK as u64);
+                let bytes = (size - offset).min(u64::from(count) * CHUNK as u64);
+                if self.base.is_some() && bytes > 0 {
+                    ranges.push(ChangedRange {
+                        offset,
+                        bytes,
+                        zero,
+                    });
+                }
+                if let Some(to) = to.filter(|_| !is_zero(data)) {
+                    to.write(offset, data, size)?;
+                }
+                meter.show_part(offset + bytes, size);
+                records += 1;
+                decoder.clear();
+                receiver.deliver(&mut decoder).map_err(|_| malformed())?;
+            }
+            if frame.is_none() || unacked >= FRAMES_PER_ACK {
+                let mut writer = FrameWriter::new(client, board);
+                receiver.poll(now, &mut |body: &Body<'_>| writer.send(&key, body));
+                writer.finish()?;
+                unacked = 0;
+            }
+            // The first record is a position, and comes even if no ack gets through.
+            if records < 2 && connected_by.has_passed() {
+                return Ok(None);
+            }
+            if receiver.is_silent(now, TIMEOUT) {
+                return Err(Code::Unreachable.error(format!("{board_name} no longer answers")));
+            }
+        }
+        Err(Code::Cancelled.error("cancelled: no file was written"))
+    }
+}
+
+/// Sorts ranges, and joins neighbours of the same kind.
+fn merged(mut ranges: Vec<ChangedRange>) -> Vec<ChangedRange> {
+    ranges.sort_by_key(|it| it.offset);
+    ranges.dedup_by(|next, last| {
+        let continues = last.offset + last.bytes == next.offset && last.zero == next.zero;
+        if continues {
+            last.bytes += next.bytes;
+        }
+        continues
+    });
+    ranges
+}

@@ -1,0 +1,102 @@
+//! Reads an image as the records of an import, and keeps a digest of all that it has passed.
+
+use cluster_proto::service::contents::CHUNK;
+use cluster_proto::service::jobs::ResumePoint;
+use cluster_proto::service::volume_stream::{self, Record, is_zero};
+use cluster_proto::state::types::Digest;
+use hearth_pack::DiskImage;
+use sha2::{Digest as _, Sha256};
+
+use crate::{Client, Code, Result};
+
+/// The chunks of data between two resume points: 16 MiB. Each point costs the board a flush.
+const RESUME_CHUNKS: u32 = 256;
+
+pub struct ImageReader<'a> {
+    image: &'a mut DiskImage,
+    /// How far it has read. The digest chains the offset and the bytes of every chunk that is not all zeros.
+    pub point: ResumePoint,
+    /// The chunk that was read last.
+    pub data: Vec<u8>,
+    chunks_to_resume_point: u32,
+}
+
+impl<'a> ImageReader<'a> {
+    /// Reads from `point` on.
+    pub fn new(image: &'a mut DiskImage, point: ResumePoint) -> Self {
+        Self {
+            image,
+            point,
+            data: Vec::new(),
+            chunks_to_resume_point: 0,
+        }
+    }
+
+    pub fn length(&self) -> u64 {
+        self.image.length()
+    }
+
+    pub fn is_at_end(&self) -> bool {
+        self.point.offset >= self.length()
+    }
+
+    /// Reads the next chunk, and returns false if it is all zeros.
+    pub fn read_chunk(&mut self) -> Result<bool> {
+        let offset = self.point.offset;
+        self.data
+            .resize((self.length() - offset).min(CHUNK as u64) as usize, 0);
+        self.image.read_at(&mut self.data, offset)?;
+        self.point.offset += CHUNK as u64;
+        let has_data = !is_zero(&self.data);
+        if has_data {
+            self.point.digest = self.chain(offset, &self.data);
+        }
+        Ok(has_data)
+    }
+
+    /// The next record. A chunk of zeros yields a [`Record::Position`], which need not be sent.
+    pub fn next_record(&mut self) -> Result<Record> {
+        // A volume has fewer than 2^32 chunks.
+        let chunk = (self.point.offset / CHUNK as u64) as u32;
+        Ok(if self.chunks_to_resume_point == 0 {
+            self.chunks_to_resume_point = RESUME_CHUNKS;
+            Record::Resume { point: self.point }
+        } else if self.is_at_end() {
+            Record::End {
+                digest: self.final_digest(),
+            }
+        } else if self.read_chunk()? {
+            self.chunks_to_resume_point -= 1;
+            Record::Data { chunk }
+        } else {
+            Record::Position { chunk }
+        })
+    }
+
+    fn final_digest(&self) -> Digest {
+        self.chain(self.length(), &[])
+    }
+
+    fn chain(&self, offset: u64, data: &[u8]) -> Digest {
+        Sha256::new()
+            .chain_update(self.point.digest)
+            .chain_update(offset.to_le_bytes())
+            .chain_update(data)
+            .finalize()
+            .into()
+    }
+}
+
+/// The ID that a template of this image gets. It reads the whole image.
+pub fn content_id(client: &Client, image: &mut DiskImage) -> Result<u64> {
+    let meter = client.meter(format!("reading {}", image.path.display()));
+    let mut reader = ImageReader::new(image, ResumePoint::default());
+    while !reader.is_at_end() {
+        reader.read_chunk()?;
+        meter.show_part(reader.point.offset, reader.length());
+        if client.is_cancelled() {
+            return Err(Code::Cancelled.error("cancelled: nothing was changed"));
+        }
+    }
+    Ok(volume_stream::content_id(&reader.final_digest()))
+}
