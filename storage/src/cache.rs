@@ -11,9 +11,9 @@ use crate::pins::Pin;
 
 /// One set can hold the two paths that a deletion compares, whatever else is being loaded.
 const WAYS: usize = 2 * LEVELS + DEPTH;
-const MAX_SETS: usize = 64;
+const MAX_SETS: usize = 32;
 /// A small pool has a set for this many chunks, which is enough for all its leaves.
-const CHUNKS_PER_SET: usize = 512;
+const CHUNKS_PER_SET: usize = 704;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub enum State {

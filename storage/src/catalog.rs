@@ -15,7 +15,9 @@ use crate::node::{Pointer, TREE_CHUNKS};
 /// The longest name: enough for two DNS labels and a separator.
 pub const NAME_BYTES: usize = 127;
 /// The size of [`Properties::metadata`].
-pub const METADATA_BYTES: usize = 64;
+pub const METADATA_BYTES: usize = 232;
+/// The size of [`Pool::pool_metadata`](crate::Pool::pool_metadata).
+pub const POOL_METADATA_BYTES: usize = 64;
 pub const PROPERTIES_BYTES: usize = 1 + NAME_BYTES + 1 + 4 + METADATA_BYTES;
 /// The encoding of "no dataset".
 pub const NO_SLOT: u16 = u16::MAX;
@@ -53,7 +55,7 @@ pub struct Properties {
     pub kind: Kind,
     /// The size, from 1 to [`MAX_VOLUME_BLOCKS`]. It never shrinks.
     pub blocks: u32,
-    /// Opaque to the pool. It changes in order with the writes, and a snapshot inherits it.
+    /// Opaque to the pool. It changes in order with the writes.
     pub metadata: [u8; METADATA_BYTES],
 }
 
@@ -122,6 +124,8 @@ pub struct Tree {
     pub parent: Option<u16>,
     /// The chunks that it maps, shared or not.
     pub chunks: u32,
+    /// The blocks without a checksum that it maps. Its parent maps all of them, too.
+    pub unverified: u32,
     /// For a deleted dataset: everything before this chunk has been freed, or left to its child.
     pub reaped: u32,
 }
@@ -144,6 +148,8 @@ pub struct Dataset {
 #[derive(Clone)]
 pub struct Catalog {
     pub slots: Vec<Option<Dataset>>,
+    /// The pool's own metadata, which starts the first page.
+    pub metadata: [u8; POOL_METADATA_BYTES],
     /// For each table page, whether a dataset in it has been borrowed mutably.
     pub dirty: Vec<bool>,
 }
@@ -169,6 +175,7 @@ impl Catalog {
     pub fn new(layout: &Layout) -> Self {
         Self {
             slots: vec![None; layout.geometry.datasets.into()],
+            metadata: [0; _],
             dirty: vec![false; layout.catalog_pages],
         }
     }
@@ -184,6 +191,16 @@ impl Catalog {
     pub fn slot_mut(&mut self, slot: u16) -> &mut Option<Dataset> {
         self.dirty[usize::from(slot) / PAGE_DATASETS] = true;
         &mut self.slots[usize::from(slot)]
+    }
+
+    /// The metadata of a dataset, or for [`NO_SLOT`] of the pool.
+    pub fn metadata_mut(&mut self, slot: u16) -> Result<&mut [u8]> {
+        if slot == NO_SLOT {
+            self.dirty[0] = true;
+            return Ok(&mut self.metadata);
+        }
+        self.existing(slot)?;
+        Ok(&mut self[slot].properties.metadata)
     }
 
     /// The dataset in a slot, unless it has been deleted.
@@ -250,7 +267,8 @@ impl Catalog {
                 matches!(self.slots.get(usize::from(slot)), Some(None))
                     && properties.is_valid()
                     && properties.is_snapshot() == origin.is_some_and(|it| !it.is_snapshot())
-                    && origin.is_none_or(|it| it.blocks <= properties.blocks)
+                    && origin
+                        .is_none_or(|it| properties.is_snapshot() || it.blocks <= properties.blocks)
             }
             Change::Update(new) => {
                 let old = &self.existing(slot)?.properties;
@@ -282,6 +300,7 @@ impl Catalog {
                     position: source.map_or(0, |it| it.position),
                     tree: Tree {
                         chunks: source.map_or(0, |it| it.tree.chunks),
+                        unverified: source.map_or(0, |it| it.tree.unverified),
                         ..Tree::default()
                     },
                 });
@@ -301,6 +320,9 @@ impl Catalog {
     }
 
     pub fn encode_page(&self, page: usize, to: &mut Writer<'_>) {
+        if page == 0 {
+            to.bytes(&self.metadata);
+        }
         for slot in self.slots[page * PAGE_DATASETS..]
             .iter()
             .take(PAGE_DATASETS)
@@ -319,6 +341,7 @@ impl Catalog {
                 tree.root.encode(to);
                 to.u16(tree.parent.unwrap_or(NO_SLOT))
                     .u32(tree.chunks)
+                    .u32(tree.unverified)
                     .u32(tree.reaped);
             }
         }
@@ -326,6 +349,9 @@ impl Catalog {
 
     pub fn load_page(&mut self, page: usize, bytes: &Page) -> Result<()> {
         let from = &mut Reader(bytes);
+        if page == 0 {
+            self.metadata = from.array();
+        }
         for slot in self.slots[page * PAGE_DATASETS..]
             .iter_mut()
             .take(PAGE_DATASETS)
@@ -343,6 +369,7 @@ impl Catalog {
                         root: Pointer::decode(from),
                         parent: Some(from.u16()).filter(|it| *it != NO_SLOT),
                         chunks: from.u32(),
+                        unverified: from.u32(),
                         reaped: from.u32(),
                     },
                 });

@@ -13,11 +13,15 @@ use crate::record::{DATA_RECORD_BYTES, MAX_CHANGE_BYTES};
 
 /// The most records that are not durable. This bounds the data that a recovery verifies to 32 MiB.
 pub const MAX_UNSYNCED: u64 = 8192;
+/// The most writes that are not durable. After a power cut a resync may have to send a chunk for each: 64 MiB.
+pub const MAX_UNSYNCED_OPERATIONS: u64 = 1024;
 /// Requests do not cross a multiple of this many sectors, nor therefore the ring's end or an erase block's.
 pub const RUN_SECTORS: u64 = 64;
 pub const HEADER_BYTES: usize = 42;
 /// The data records in a full sector.
 pub const SECTOR_RECORDS: u64 = ((SECTOR_BYTES - HEADER_BYTES) / DATA_RECORD_BYTES) as u64;
+
+const _: () = assert!(HEADER_BYTES + MAX_CHANGE_BYTES <= SECTOR_BYTES);
 
 const LAST: u8 = 1;
 const SEALED: u8 = 2;
@@ -152,6 +156,7 @@ impl Journal {
         self.wanted_durable.min(visible) > self.durable.lsn
             || self.wanted_sealed.min(visible) > self.sealed.lsn
             || visible - self.durable.lsn >= MAX_UNSYNCED / 2
+            || log.visible.operations - self.durable.operations >= MAX_UNSYNCED_OPERATIONS / 2
     }
 
     fn write_run(&mut self, io: &mut dyn Queue, layout: &Layout, log: &Log) {

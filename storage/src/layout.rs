@@ -33,11 +33,16 @@ pub const PAGE_WORDS: usize = BLOCK_BYTES / 4;
 /// The chunks that one page of the bitmap covers.
 pub const PAGE_CHUNKS: u32 = 8 * BLOCK_BYTES as u32;
 pub const PAGE_SLABS: usize = PAGE_WORDS / 3;
-pub const PAGE_DATASETS: usize = 12;
+pub const PAGE_DATASETS: usize = 9;
 
 pub const LOG_BLOCKS: RangeInclusive<u32> = 64..=1 << 17;
 const JOURNAL_SECTORS: RangeInclusive<u32> = 128..=1 << 15;
 pub const MAX_DATASETS: u16 = 4092;
+/// The usual geometry has a dataset for this many bytes, and at least [`MIN_DATASETS`].
+const BYTES_PER_DATASET: u64 = 2 << 20;
+const MIN_DATASETS: u64 = 288;
+/// The slab table lets nodes take a quarter of the disk.
+const CHUNKS_PER_SLAB: u32 = 8;
 const MAX_SLABS: u32 = 1 << 20;
 const MIN_DATA_CHUNKS: u32 = 3 * ERASE_CHUNKS;
 /// The staging ring takes about this fraction of the disk. A large ring lets many random writes share a leaf's update.
@@ -69,15 +74,13 @@ impl Geometry {
     pub fn for_disk(bytes: u64) -> Self {
         let bytes = bytes.min(MAX_POOL_BYTES);
         let share = (bytes / DISK_PER_LOG / BLOCK_BYTES as u64) as u32;
-        let log_blocks = (2 * share.next_power_of_two()).clamp(
-            LOG_BLOCKS_PER_SECTOR * JOURNAL_SECTORS.start(),
-            *LOG_BLOCKS.end(),
-        );
+        let log_blocks =
+            (2 * share.next_power_of_two()).clamp(ERASE_CHUNKS * CHUNK_BLOCKS, *LOG_BLOCKS.end());
         Self {
             bytes,
             log_blocks,
             journal_sectors: log_blocks / LOG_BLOCKS_PER_SECTOR,
-            datasets: log_blocks.min(MAX_DATASETS.into()) as u16,
+            datasets: (bytes / BYTES_PER_DATASET).clamp(MIN_DATASETS, MAX_DATASETS.into()) as u16,
         }
     }
 
@@ -156,7 +159,7 @@ impl Layout {
             geometry.bytes <= MAX_POOL_BYTES
                 && is_valid(geometry.log_blocks, LOG_BLOCKS)
                 && is_valid(geometry.journal_sectors, JOURNAL_SECTORS)
-                && geometry.datasets <= MAX_DATASETS
+                && (1..=MAX_DATASETS).contains(&geometry.datasets)
                 && base.is_none_or(|it| {
                     (LABEL_AREA_BYTES..geometry.bytes).contains(&it)
                         && it.is_multiple_of(SECTOR_BYTES as u64)
@@ -167,7 +170,7 @@ impl Layout {
         let mut layout = Self {
             geometry,
             bitmap_pages: chunks.div_ceil(PAGE_CHUNKS) as usize,
-            slab_pages: ((chunks / 4).min(MAX_SLABS) as usize).div_ceil(PAGE_SLABS),
+            slab_pages: ((chunks / CHUNKS_PER_SLAB).min(MAX_SLABS) as usize).div_ceil(PAGE_SLABS),
             catalog_pages: usize::from(geometry.datasets).div_ceil(PAGE_DATASETS),
             staging: 0,
             base: base.unwrap_or(0),

@@ -6,7 +6,7 @@
 //!
 //! In reading order:
 //! - `layout`, `io`: the disk, and how it is reached.
-//! - `record`, `log`, `journal`: recent operations, in RAM and on disk.
+//! - `record`, `log`, `log_map`, `journal`: recent operations, in RAM and on disk.
 //! - `node`, `cache`, `space`, `store`: the trees, and the space that they occupy.
 //! - `catalog`, `superblock`: the datasets, and the root of everything.
 //! - `checkpoint`: applies the log to the trees.
@@ -30,6 +30,7 @@ mod journal;
 pub mod label;
 mod layout;
 mod log;
+mod log_map;
 mod node;
 mod pins;
 mod pool;
@@ -39,7 +40,9 @@ mod space;
 mod store;
 mod superblock;
 
-pub use catalog::{DatasetId, Kind, METADATA_BYTES, NAME_BYTES, Name, Properties};
+pub use catalog::{
+    DatasetId, Kind, METADATA_BYTES, NAME_BYTES, Name, POOL_METADATA_BYTES, Properties,
+};
 pub use error::{Error, Result};
 pub use io::{Checksum, Device, DiskError, MAX_REQUESTS, Queue, Tag};
 pub use layout::{
@@ -48,6 +51,6 @@ pub use layout::{
 };
 pub use pool::{
     Audit, Changed, DatasetInfo, Extent, Health, MAX_GROUP, Pool, Read, Reclaimable, Rollback,
-    Snapshot, Usage, Write,
+    Snapshot, StoredChecksum, Update, Usage, Write,
 };
 pub use record::Lsn;

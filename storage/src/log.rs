@@ -24,6 +24,8 @@ pub struct Mark {
     pub lsn: u64,
     /// Blocks written to the staging ring.
     pub staged: u64,
+    /// Writes and discards, however many records they have.
+    pub operations: u64,
     /// The sum of [`Operation::debt`].
     pub debt: u64,
     /// Operations with [`Record::GROWS`].
@@ -95,6 +97,16 @@ impl Log {
         self.discards.len()
     }
 
+    pub fn visible_discards(&self, slot: u16) -> impl Iterator<Item = &Record> {
+        let visible = self
+            .discards
+            .iter()
+            .take_while(|lsn| **lsn < self.visible.lsn);
+        visible
+            .map(|lsn| self.record(*lsn))
+            .filter(move |it| it.slot == slot)
+    }
+
     pub fn changes(&self) -> impl ExactSizeIterator<Item = &Change> {
         self.changes.iter().map(|it| &it.1)
     }
@@ -124,6 +136,7 @@ impl Log {
             self.discards.push_back(self.end.lsn);
         }
         if record.has(Record::FIRST) {
+            self.end.operations += 1;
             self.end.debt += record.operation.debt();
             self.end.growth += u64::from(record.has(Record::GROWS));
         }
@@ -169,7 +182,7 @@ impl Log {
                 match self.record(lsn).operation {
                     Operation::Change => self.last_change = lsn,
                     Operation::Staged | Operation::Direct => self.index(lsn),
-                    Operation::Discard => {}
+                    Operation::Discard | Operation::Patch => {}
                 }
             }
             self.visible = next.end;

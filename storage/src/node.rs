@@ -99,6 +99,8 @@ pub struct Entry {
     pub present: u16,
     /// A bit for each block that reads as an error.
     pub lost: u16,
+    /// A bit for each present block that was taken over without a checksum. It is stored as both present and lost.
+    pub unverified: u16,
     /// As in [`Pointer`], for the allocation of `chunk`.
     pub born: u64,
     pub position: u64,
@@ -119,12 +121,21 @@ impl Entry {
         self.present | self.lost == 0
     }
 
+    /// Lets the blocks that have a bit in `blocks` read as zeros.
+    pub fn clear(&mut self, blocks: u16) {
+        self.present &= !blocks;
+        self.lost &= !blocks;
+        self.unverified &= !blocks;
+    }
+
     pub fn get(leaf: &Page, index: u32) -> Self {
         let mut from = Reader(&leaf[(index % ENTRIES) as usize * ENTRY_BYTES..][..ENTRY_BYTES]);
+        let (chunk, present, lost) = (from.u32(), from.u16(), from.u16());
         Self {
-            chunk: from.u32(),
-            present: from.u16(),
-            lost: from.u16(),
+            chunk,
+            present,
+            lost: lost & !present,
+            unverified: lost & present,
             born: from.u64(),
             position: from.u64(),
             checksums: core::array::from_fn(|_| from.u32()),
@@ -135,7 +146,7 @@ impl Entry {
         let mut to = Writer(&mut leaf[(index % ENTRIES) as usize * ENTRY_BYTES..][..ENTRY_BYTES]);
         to.u32(self.chunk)
             .u16(self.present)
-            .u16(self.lost)
+            .u16(self.lost | self.unverified)
             .u64(self.born)
             .u64(self.position);
         for checksum in self.checksums {

@@ -2,14 +2,17 @@
 
 use core::ops::Range;
 
-use crate::catalog::{Change, NO_SLOT, PROPERTIES_BYTES, Properties};
+use crate::catalog::{Catalog, Change, NO_SLOT, PROPERTIES_BYTES, Properties};
 use crate::codec::{Reader, Writer};
+use crate::error::{Error, Result};
 
 /// A point in the log: the number of records before it. An operation's LSN is the point just after its records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Lsn(pub u64);
 
 pub const DATA_RECORD_BYTES: usize = 24;
+/// Metadata is patched in aligned parts of this size.
+pub const PATCH_BYTES: usize = 16;
 pub const MAX_CHANGE_BYTES: usize = 5 + PROPERTIES_BYTES;
 
 const CREATE: u8 = 4;
@@ -27,6 +30,8 @@ pub enum Operation {
     Direct = 2,
     /// A range that reads as zeros.
     Discard = 3,
+    /// A part of some metadata. `block` is the part's number, and the fields after that hold its bytes.
+    Patch = 7,
 }
 
 impl Operation {
@@ -34,7 +39,7 @@ impl Operation {
     /// are half a chunk. A discard rewrites only the paths at its ends, since all between them becomes holes.
     pub fn debt(self) -> u64 {
         match self {
-            Self::Change => 0,
+            Self::Change | Self::Patch => 0,
             Self::Direct => 1,
             Self::Discard => 2,
             Self::Staged => 3,
@@ -63,6 +68,33 @@ impl Record {
     pub const GROWS: u8 = 2;
     /// Writing the data failed.
     pub const LOST: u8 = 4;
+
+    pub fn patch(slot: u16, part: u32, bytes: &[u8]) -> Self {
+        let mut padded = [0; PATCH_BYTES];
+        Writer(&mut padded).bytes(bytes);
+        let mut from = Reader(&padded);
+        Self {
+            operation: Operation::Patch,
+            flags: 0,
+            slot,
+            block: part,
+            address: from.u32(),
+            checksum: from.u32(),
+            position: from.u64(),
+        }
+    }
+
+    pub fn apply_patch(&self, catalog: &mut Catalog) -> Result<()> {
+        let mut bytes = [0; PATCH_BYTES];
+        Writer(&mut bytes)
+            .u32(self.address)
+            .u32(self.checksum)
+            .u64(self.position);
+        let mut parts = catalog.metadata_mut(self.slot)?.chunks_mut(PATCH_BYTES);
+        let part = parts.nth(self.block as usize).ok_or(Error::Damaged)?;
+        part.copy_from_slice(&bytes[..part.len()]);
+        Ok(())
+    }
 
     pub fn has(&self, flag: u8) -> bool {
         self.flags & flag != 0
@@ -99,7 +131,13 @@ impl Record {
 
     pub fn decode(from: &mut Reader<'_>) -> Option<(Self, Option<Change>)> {
         let kind = from.u8();
-        let mut data = [Operation::Staged, Operation::Direct, Operation::Discard].into_iter();
+        let mut data = [
+            Operation::Staged,
+            Operation::Direct,
+            Operation::Discard,
+            Operation::Patch,
+        ]
+        .into_iter();
         if let Some(operation) = data.find(|it| *it as u8 == kind) {
             let record = Self {
                 operation,

@@ -94,7 +94,7 @@ impl Applier {
 
     pub fn step(&mut self, cx: &mut Context<'_>, log: &Log) -> Result<()> {
         match self.phase {
-            Phase::Scan => self.scan(cx, log),
+            Phase::Scan => self.scan(cx, log)?,
             Phase::Discard(block) => self.discard(cx, log.record(self.cursor), block)?,
             Phase::Gather => match self.writes.pop() {
                 Some(Reverse(key)) => self.gather(cx, log, key)?,
@@ -102,8 +102,7 @@ impl Applier {
             },
             Phase::Merge => self.phase = Phase::Move(self.merge(cx, log)?),
             Phase::Move(mut entry) => {
-                entry.lost |= self.mover.poll(cx.io, cx.store)?;
-                entry.present &= !entry.lost;
+                self.mover.poll(cx.io, cx.store, &mut entry)?;
                 self.editor.set(cx, self.chunk.index, entry)?;
                 (self.chunk, self.phase) = (ChunkWrites::default(), Phase::Gather);
             }
@@ -112,11 +111,15 @@ impl Applier {
         Ok(())
     }
 
-    fn scan(&mut self, cx: &mut Context<'_>, log: &Log) {
+    fn scan(&mut self, cx: &mut Context<'_>, log: &Log) -> Result<()> {
         let record = log.record(self.cursor);
         if self.cursor == self.range.end || record.operation == Operation::Change {
             self.phase = Phase::Gather;
-            return;
+            return Ok(());
+        }
+        if record.operation == Operation::Patch {
+            self.cursor += 1;
+            return record.apply_patch(cx.catalog);
         }
         let dataset = &mut cx.catalog[record.slot];
         dataset.position = dataset.position.max(record.position);
@@ -129,6 +132,7 @@ impl Applier {
         } else {
             self.phase = Phase::Discard(record.block);
         }
+        Ok(())
     }
 
     /// Discards from `block` to the end of its chunk, or skips a hole.
@@ -143,8 +147,7 @@ impl Applier {
             let mut entry = self.editor.open(cx, record.slot, index)?;
             let blocks = mask(block % CHUNK_BLOCKS..(end - index * CHUNK_BLOCKS).min(CHUNK_BLOCKS));
             if (entry.present | entry.lost) & blocks != 0 {
-                entry.present &= !blocks;
-                entry.lost &= !blocks;
+                entry.clear(blocks);
                 entry.position = entry.position.max(record.position);
                 self.editor.set(cx, index, entry)?;
             }
@@ -201,8 +204,7 @@ impl Applier {
                 continue;
             };
             let (record, bit) = (log.record(lsn), 1 << at);
-            entry.present &= !bit;
-            entry.lost &= !bit;
+            entry.clear(bit);
             entry.position = entry.position.max(record.position);
             if record.has(Record::LOST) {
                 entry.lost |= bit;

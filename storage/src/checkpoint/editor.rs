@@ -125,9 +125,15 @@ impl Editor {
         if old.chunk != 0 && old.chunk != entry.chunk && self.is_exclusive(cx, index, old.born) {
             cx.store.space.free(old.chunk)?;
         }
-        let chunks = &mut cx.catalog[self.slot].tree.chunks;
-        *chunks =
-            chunks.saturating_add_signed(i32::from(entry.chunk != 0) - i32::from(old.chunk != 0));
+        let tree = &mut cx.catalog[self.slot].tree;
+        tree.chunks = tree
+            .chunks
+            .saturating_add_signed(i32::from(entry.chunk != 0) - i32::from(old.chunk != 0));
+        if old.unverified != 0 {
+            tree.unverified = tree
+                .unverified
+                .saturating_sub((old.unverified & !entry.unverified).count_ones());
+        }
         entry.set(&mut self.path[0].bytes, index);
         self.path[0].is_dirty = true;
         Ok(())

@@ -7,6 +7,7 @@ use core::ops::Range;
 use crate::error::{Error, Result, ensure};
 use crate::io::{Purpose, Queue, Tag};
 use crate::layout::{BLOCK_BYTES, CHUNK_BLOCKS, CHUNK_BYTES, PerBlock, offset_of};
+use crate::node::Entry;
 use crate::store::Store;
 
 /// After this many failed reads a block is lost. Only the first attempt includes its neighbours.
@@ -32,6 +33,7 @@ pub struct Mover {
     /// The disk block from which each block comes.
     sources: PerBlock<u32>,
     chunk: u32,
+    blocks: u16,
     to_read: u16,
     to_write: u16,
     unreadable: u16,
@@ -50,10 +52,12 @@ impl Mover {
     /// Starts to copy the blocks that have a bit in `blocks`.
     pub fn start(&mut self, sources: PerBlock<u32>, blocks: u16, chunk: u32) {
         (self.sources, self.chunk, self.to_read, self.unreadable) = (sources, chunk, blocks, 0);
+        self.blocks = blocks;
     }
 
-    /// Busy until all writes have been submitted. Returns the blocks that could not be read.
-    pub fn poll(&mut self, io: &mut dyn Queue, store: &mut Store) -> Result<u16> {
+    /// Busy until all writes have been submitted. Then it gives the unverified blocks of `entry` that
+    /// have moved their checksums.
+    pub fn poll(&mut self, io: &mut dyn Queue, store: &mut Store, entry: &mut Entry) -> Result<()> {
         ensure(self.reading.is_none(), Error::Busy)?;
         if self.to_read != 0 {
             let run = first_run(self.to_read);
@@ -81,7 +85,15 @@ impl Mover {
             );
             self.to_write &= !mask(run);
         }
-        Ok(self.unreadable)
+        entry.clear(self.unreadable);
+        entry.lost |= self.unreadable;
+        while entry.unverified & self.blocks != 0 {
+            let block = (entry.unverified & self.blocks).trailing_zeros();
+            entry.checksums[block as usize] =
+                (store.checksum)(&self.buffer[bytes(&(block..block + 1))]);
+            entry.unverified &= !(1 << block);
+        }
+        Ok(())
     }
 
     /// Takes the completion of a read, which failed if there is no `data`.

@@ -5,7 +5,7 @@
 
 use super::Pool;
 use crate::error::{Error, Result, ensure};
-use crate::journal::{MAX_UNSYNCED, SECTOR_RECORDS};
+use crate::journal::{MAX_UNSYNCED, MAX_UNSYNCED_OPERATIONS, SECTOR_RECORDS};
 use crate::layout::CHUNK_BYTES;
 use crate::log::{MAX_CHANGES, MAX_DISCARDS, MAX_PENDING};
 use crate::record::Operation;
@@ -138,15 +138,15 @@ impl Pool {
         self.log.end.debt - self.log.start.debt
     }
 
-    /// The most sectors that the journal needs for the present log. Each change may end a sector early, and each
-    /// pending operation may get a sync and a seal of its own.
+    /// The most sectors that the journal needs for the present log. Each change may end a sector early and fill
+    /// another, and each pending operation may get a sync and a seal of its own.
     fn journal_sectors(&self) -> u64 {
         let (log, durable) = (&self.log, &self.journal.durable);
         let unsynced = log.end.lsn - durable.lsn;
         let changes = unsynced.min(log.changes().len() as u64);
         durable.sector - log.start.sector
             + unsynced / SECTOR_RECORDS
-            + changes
+            + 2 * changes
             + 2 * log.pending() as u64
             + SPARE_SECTORS
     }
@@ -171,6 +171,7 @@ impl Pool {
         ensure(
             log.pending() < MAX_PENDING
                 && end - self.journal.durable.lsn <= MAX_UNSYNCED
+                && log.end.operations - self.journal.durable.operations < MAX_UNSYNCED_OPERATIONS
                 && end - self.checkpoint.released.lsn <= self.checkpoint.log_allowance()
                 && self.journal_sectors() + 2 * records as u64
                     <= self.store.layout.geometry.journal_sectors.into()
@@ -179,8 +180,7 @@ impl Pool {
             Error::Busy,
         )?;
         // A direct write takes its chunk at once, so it needs as much as a staged one.
-        if operation == Operation::Change || self.debt() + Operation::Staged.debt() <= self.credit()
-        {
+        if operation.debt() == 0 || self.debt() + Operation::Staged.debt() <= self.credit() {
             return Ok(());
         }
         self.apply(self.end());

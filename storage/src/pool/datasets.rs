@@ -4,12 +4,12 @@
 //! durable once [`Pool::end`] has been synced.
 
 use super::Pool;
-use crate::catalog::{Change, Dataset, DatasetId, Kind, Name, Properties};
+use crate::catalog::{Change, Dataset, DatasetId, Kind, METADATA_BYTES, Name, Properties};
 use crate::error::{Error, Result, ensure};
-use crate::layout::CHUNK_BYTES;
+use crate::layout::{CHUNK_BYTES, MAX_VOLUME_BLOCKS, offset_of};
 use crate::record::Operation;
 
-/// The most volumes of one snapshot or rollback.
+/// The most datasets of one snapshot, rollback or update.
 pub const MAX_GROUP: usize = 8;
 
 /// A volume or snapshot.
@@ -23,6 +23,32 @@ pub struct DatasetInfo<'a> {
     pub position: u64,
     /// The data that it mapped at the last checkpoint, shared or not.
     pub mapped_bytes: u64,
+    /// The part of that which was taken over and has no checksums yet.
+    pub unverified_bytes: u64,
+}
+
+impl<'a> DatasetInfo<'a> {
+    fn new(slot: u16, dataset: &'a Dataset) -> Self {
+        Self {
+            id: DatasetId {
+                slot,
+                created: dataset.created,
+            },
+            properties: &dataset.properties,
+            position: dataset.position,
+            mapped_bytes: u64::from(dataset.tree.chunks) * CHUNK_BYTES as u64,
+            unverified_bytes: offset_of(dataset.tree.unverified),
+        }
+    }
+}
+
+/// New properties for a dataset.
+#[derive(Clone, Debug)]
+pub struct Update {
+    /// The dataset.
+    pub id: DatasetId,
+    /// What it is to have.
+    pub properties: Properties,
 }
 
 /// A snapshot that is to be taken.
@@ -32,22 +58,29 @@ pub struct Snapshot {
     pub volume: DatasetId,
     /// The snapshot's name.
     pub name: Name,
+    /// The snapshot's metadata.
+    pub metadata: [u8; METADATA_BYTES],
 }
 
-/// A volume that is to get a snapshot's contents and size.
+/// A volume that is to get a snapshot's contents and position.
 #[derive(Clone, Debug)]
 pub struct Rollback {
     /// The volume, and the name under which its present state is kept.
     pub keep: Snapshot,
     /// The snapshot to return to.
     pub target: DatasetId,
+    /// The volume's size afterwards, unless the snapshot is larger.
+    pub blocks: u32,
+    /// The volume's metadata afterwards.
+    pub metadata: [u8; METADATA_BYTES],
 }
 
 fn snapshot_of(volume: &Dataset, snapshot: &Snapshot) -> Change {
     let properties = Properties {
         name: snapshot.name.clone(),
         kind: Kind::Snapshot,
-        ..volume.properties.clone()
+        blocks: volume.properties.blocks,
+        metadata: snapshot.metadata,
     };
     Change::Create {
         origin: Some(snapshot.volume.slot),
@@ -59,15 +92,21 @@ impl Pool {
     /// All volumes and snapshots.
     pub fn datasets(&self) -> impl Iterator<Item = DatasetInfo<'_>> {
         let existing = self.catalog.iter().filter(|it| !it.1.is_deleted);
-        existing.map(|(slot, it)| DatasetInfo {
-            id: DatasetId {
-                slot,
-                created: it.created,
-            },
-            properties: &it.properties,
-            position: it.position,
-            mapped_bytes: u64::from(it.tree.chunks) * CHUNK_BYTES as u64,
-        })
+        existing.map(|(slot, it)| DatasetInfo::new(slot, it))
+    }
+
+    /// The dataset with this handle. Unlike [`Self::find`], it searches nothing.
+    ///
+    /// # Errors
+    /// `NotFound`.
+    pub fn get(&self, id: DatasetId) -> Result<DatasetInfo<'_>> {
+        Ok(DatasetInfo::new(id.slot, self.catalog.resolve(id)?))
+    }
+
+    /// The data that was taken over and had no checksums at the last checkpoint. What is shared counts once.
+    #[must_use]
+    pub fn unverified_bytes(&self) -> u64 {
+        self.unverified_bytes
     }
 
     /// The dataset called `name`.
@@ -76,7 +115,8 @@ impl Pool {
         self.datasets().find(|it| it.properties.name == name)
     }
 
-    /// Creates a volume: empty, or as a clone of the snapshot `origin` and at least as large.
+    /// Creates a volume: empty, or as a clone of the snapshot `origin` and at least as large. Or takes a snapshot of
+    /// the volume `origin`, which must have only holes past the snapshot's size.
     ///
     /// # Errors
     /// `Busy`, `NameTaken`, `Invalid`, `NotFound`, `TooManyDatasets`, the pool's failure, or `Full` for a reservation.
@@ -85,7 +125,6 @@ impl Pool {
         properties: Properties,
         origin: Option<DatasetId>,
     ) -> Result<DatasetId> {
-        ensure(!properties.is_snapshot(), Error::Invalid)?;
         ensure(self.find(&properties.name).is_none(), Error::NameTaken)?;
         let source = origin.map(|it| self.catalog.resolve(it)).transpose()?;
         let reservation = properties.reservation(source.map_or(0, |it| it.tree.chunks));
@@ -105,18 +144,46 @@ impl Pool {
     /// # Errors
     /// As [`Self::create`].
     pub fn update(&mut self, id: DatasetId, properties: Properties) -> Result<()> {
-        let old = self.catalog.resolve(id)?;
-        ensure(
-            self.find(&properties.name).is_none_or(|it| it.id == id),
-            Error::NameTaken,
-        )?;
-        let [before, after] =
-            [&old.properties, &properties].map(|it| it.reservation(old.tree.chunks));
-        self.change_one(
-            id.slot,
-            Change::Update(properties),
-            after.saturating_sub(before),
-        )
+        let old = &self.catalog.resolve(id)?.properties;
+        if (&old.name, old.kind, old.blocks)
+            == (&properties.name, properties.kind, properties.blocks)
+        {
+            return self.set_metadata(id, &properties.metadata);
+        }
+        self.update_all(&[Update { id, properties }])
+    }
+
+    /// Updates 1 to [`MAX_GROUP`] datasets at one instant. One may take the name that another gives up.
+    ///
+    /// # Errors
+    /// As [`Self::create`].
+    pub fn update_all(&mut self, updates: &[Update]) -> Result<()> {
+        ensure((1..=MAX_GROUP).contains(&updates.len()), Error::Invalid)?;
+        let mut reservation = 0;
+        for (at, Update { id, properties }) in updates.iter().enumerate() {
+            let old = self.catalog.resolve(*id)?;
+            for earlier in &updates[..at] {
+                ensure(earlier.id != *id, Error::Invalid)?;
+                ensure(earlier.properties.name != properties.name, Error::NameTaken)?;
+            }
+            let is_updated = |holder: DatasetInfo<'_>| updates.iter().any(|it| it.id == holder.id);
+            ensure(
+                self.find(&properties.name).is_none_or(is_updated),
+                Error::NameTaken,
+            )?;
+            self.catalog
+                .check(id.slot, &Change::Update(properties.clone()))?;
+            let [before, after] =
+                [&old.properties, properties].map(|it| it.reservation(old.tree.chunks));
+            reservation += after.saturating_sub(before);
+        }
+        self.admit(Operation::Change, updates.len())?;
+        self.admit_promise(reservation)?;
+        for Update { id, properties } in updates {
+            self.push_change(id.slot, Change::Update(properties.clone()));
+        }
+        self.end_changes();
+        Ok(())
     }
 
     /// Deletes a dataset, but not its snapshots or clones. Its space returns in the background.
@@ -154,19 +221,27 @@ impl Pool {
                 self.catalog
                     .resolve(rollback.target)?
                     .properties
-                    .is_snapshot(),
+                    .is_snapshot()
+                    && rollback.blocks <= MAX_VOLUME_BLOCKS,
                 Error::Invalid,
             )?;
         }
         self.free_slot(2 * rollbacks.len() - 1)?;
         self.admit(Operation::Change, 3 * rollbacks.len())?;
-        for Rollback { keep, target } in rollbacks {
+        for Rollback {
+            keep,
+            target,
+            blocks,
+            metadata,
+        } in rollbacks
+        {
             let volume = &self.catalog[keep.volume.slot];
             let Properties { name, kind, .. } = volume.properties.clone();
             let properties = Properties {
                 name,
                 kind,
-                ..self.catalog[target.slot].properties.clone()
+                blocks: self.catalog[target.slot].properties.blocks.max(*blocks),
+                metadata: *metadata,
             };
             self.push_creation(snapshot_of(volume, keep));
             self.push_change(keep.volume.slot, Change::Delete);
@@ -184,7 +259,7 @@ impl Pool {
         all: impl ExactSizeIterator<Item = &'a Snapshot> + Clone,
     ) -> Result<()> {
         ensure((1..=MAX_GROUP).contains(&all.len()), Error::Invalid)?;
-        for (at, Snapshot { volume, name }) in all.clone().enumerate() {
+        for (at, Snapshot { volume, name, .. }) in all.clone().enumerate() {
             let earlier = || all.clone().take(at);
             let is_volume = !self.catalog.resolve(*volume)?.properties.is_snapshot();
             ensure(

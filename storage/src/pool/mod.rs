@@ -3,6 +3,7 @@
 mod admission;
 mod audit;
 mod datasets;
+mod metadata;
 mod open;
 mod read;
 mod replay;
@@ -11,8 +12,8 @@ mod write;
 
 pub use admission::Usage;
 pub use audit::Audit;
-pub use datasets::{DatasetInfo, MAX_GROUP, Rollback, Snapshot};
-pub use read::{Extent, Read};
+pub use datasets::{DatasetInfo, MAX_GROUP, Rollback, Snapshot, Update};
+pub use read::{Extent, Read, StoredChecksum};
 pub use walks::{Changed, Reclaimable};
 pub use write::Write;
 
@@ -21,7 +22,9 @@ use crate::checkpoint::{Checkpoint, Outcome};
 use crate::error::Error;
 use crate::io::{DiskError, Purpose, Queue, Tag};
 use crate::journal::Journal;
+use crate::layout::offset_of;
 use crate::log::Log;
+use crate::log_map::LogMap;
 use crate::record::Lsn;
 use crate::store::Store;
 
@@ -45,6 +48,7 @@ pub struct Health {
 pub struct Pool {
     store: Store,
     log: Log,
+    log_map: LogMap,
     journal: Journal,
     checkpoint: Checkpoint,
     /// The datasets as of the log's end, with the trees as of its start.
@@ -56,6 +60,7 @@ pub struct Pool {
     /// The chunks that the committed trees own.
     used_chunks: u32,
     reserved_chunks: u64,
+    unverified_bytes: u64,
     /// The LSN of the newest change that deletes a dataset or gives up a reservation.
     last_release: u64,
     /// Until the log reaches this LSN, only writes that need space are charged for it, since a caller waits for some.
@@ -123,6 +128,12 @@ impl Pool {
         }
         self.can_reap = self.checkpoint.catalog.next_to_reap().is_some();
         self.used_chunks = self.store.space.owned_chunks;
+        let roots = self
+            .checkpoint
+            .catalog
+            .iter()
+            .filter(|it| it.1.tree.parent.is_none());
+        self.unverified_bytes = roots.map(|it| offset_of(it.1.tree.unverified)).sum();
         self.count_reservations();
     }
 
@@ -200,6 +211,7 @@ impl Pool {
             + self.store.space.memory_bytes()
             + self.store.cache.memory_bytes()
             + self.log.memory_bytes()
+            + LogMap::MEMORY_BYTES
             + self.journal.memory_bytes()
             + self.checkpoint.memory_bytes()
             + self.catalog.memory_bytes()

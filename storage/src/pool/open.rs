@@ -12,6 +12,7 @@ use crate::io::{Checksum, Device, read_salvaging};
 use crate::journal::Journal;
 use crate::layout::{BLOCK_BYTES, Copies, Geometry, Layout, SUPERBLOCK_SLOTS};
 use crate::log::Log;
+use crate::log_map::LogMap;
 use crate::space::Space;
 use crate::store::Store;
 use crate::superblock::Superblock;
@@ -123,6 +124,7 @@ impl Pool {
         let mut pool = Self {
             store,
             log: Log::new(layout.geometry.log_blocks, start, id),
+            log_map: LogMap::new(),
             journal: Journal::new(id, checksum, device.has_write_cache(), start),
             checkpoint: Checkpoint::new(superblock, catalog.clone()),
             catalog,
@@ -130,6 +132,7 @@ impl Pool {
             can_reap: false,
             used_chunks: 0,
             reserved_chunks: 0,
+            unverified_bytes: 0,
             last_release: 0,
             exact_until: 0,
             discards_were_futile: false,

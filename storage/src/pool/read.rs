@@ -27,9 +27,11 @@ pub enum Extent {
 #[derive(Debug)]
 #[must_use]
 pub struct Read {
-    address: u32,
+    pub(super) address: u32,
     checksums: PerBlock<u32>,
     count: usize,
+    /// A bit for each block without a checksum.
+    pub(super) unverified: u16,
     pin: Pin,
 }
 
@@ -40,11 +42,31 @@ impl Read {
         offset_of(self.address)
     }
 
-    /// One for each block. A block that does not match is damaged, and may hold another volume's data.
+    /// One for each block. That of an unverified block means nothing, so compare with [`Self::accepts`].
     #[must_use]
     pub fn checksums(&self) -> &[u32] {
         &self.checksums[..self.count]
     }
+
+    /// Returns false if block `index` of this read is damaged, given its checksum. It may hold another volume's data.
+    #[must_use]
+    #[inline]
+    pub fn accepts(&self, index: usize, checksum: u32) -> bool {
+        self.checksums[index] == checksum || self.unverified & 1 << index != 0
+    }
+}
+
+/// What the pool knows about a block's contents without reading it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoredChecksum {
+    /// It was written with this checksum.
+    Known(u32),
+    /// It is a hole.
+    Zeros,
+    /// It was taken over, and has not been summed yet.
+    Unverified,
+    /// It reads as an error.
+    Lost,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,7 +87,41 @@ impl Pool {
         id: DatasetId,
         blocks: Range<u32>,
     ) -> Result<Extent> {
-        let dataset = self.catalog.resolve(id)?;
+        self.catalog.resolve(id)?;
+        self.locate(io, id.slot, blocks)
+    }
+
+    /// The checksum that a block is expected to have.
+    ///
+    /// # Errors
+    /// As [`Self::begin_read`].
+    pub fn stored_checksum(
+        &mut self,
+        io: &mut dyn Queue,
+        id: DatasetId,
+        block: u32,
+    ) -> Result<StoredChecksum> {
+        let read = match self.begin_read(io, id, block..block.saturating_add(1))? {
+            Extent::Zeros(_) => return Ok(StoredChecksum::Zeros),
+            Extent::Lost(_) => return Ok(StoredChecksum::Lost),
+            Extent::Data(read) => read,
+        };
+        let checksum = match read.unverified {
+            0 => StoredChecksum::Known(read.checksums[0]),
+            _ => StoredChecksum::Unverified,
+        };
+        self.finish_read(read);
+        Ok(checksum)
+    }
+
+    /// As [`Self::begin_read`], also for a deleted dataset whose tree is still whole.
+    pub(super) fn locate(
+        &mut self,
+        io: &mut dyn Queue,
+        slot: u16,
+        blocks: Range<u32>,
+    ) -> Result<Extent> {
+        let dataset = &self.catalog[slot];
         ensure(
             !blocks.is_empty() && blocks.end <= dataset.properties.blocks,
             Error::Invalid,
@@ -74,7 +130,7 @@ impl Pool {
         let skipped = (blocks.start % CHUNK_BLOCKS) as usize;
         let wanted = blocks.len().min(CHUNK_BLOCKS as usize - skipped);
         let logged = &mut PerBlock::default()[..wanted];
-        let root = self.search_log(id.slot, blocks.start, logged);
+        let root = self.search_log(slot, blocks.start, logged);
         let entry = match logged.contains(&None) {
             true => self.store.entry(io, root, blocks.start / CHUNK_BLOCKS)?,
             false => Entry::default(),
@@ -99,6 +155,8 @@ impl Pool {
             _ => locate(*at) == first,
         };
         let count = 1 + (1..wanted).take_while(continues).count();
+        let is_unverified =
+            |at: &usize| logged[*at].is_none() && entry.unverified & 1 << (skipped + at) != 0;
         Ok(match first {
             Location::Zeros => Extent::Zeros(count as u32),
             Location::Lost => Extent::Lost(count as u32),
@@ -106,6 +164,9 @@ impl Pool {
                 address,
                 checksums,
                 count,
+                unverified: (0..count)
+                    .filter(is_unverified)
+                    .fold(0, |mask, at| mask | 1 << at),
                 pin: self.store.pins.pin(),
             }),
         })

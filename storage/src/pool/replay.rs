@@ -15,7 +15,8 @@ use crate::record::{Operation, Record};
 
 /// How far the journal is searched past its last complete sync: further than a sync can be long.
 const LOOKAHEAD_SECTORS: u64 = 1024;
-const _: () = assert!(LOOKAHEAD_SECTORS > MAX_UNSYNCED / SECTOR_RECORDS + MAX_CHANGES as u64 + 1);
+const _: () =
+    assert!(LOOKAHEAD_SECTORS > MAX_UNSYNCED / SECTOR_RECORDS + 2 * MAX_CHANGES as u64 + 1);
 
 /// The writes that opening puts off until it has succeeded.
 #[derive(Default)]
@@ -215,6 +216,9 @@ impl Pool {
             self.catalog.check(record.slot, &change)?;
             self.push_change(record.slot, change);
             return Ok(());
+        }
+        if record.operation == Operation::Patch {
+            return self.push_patch(record);
         }
         self.check_writable(record.slot, record.blocks())?;
         let chunk = record.address / CHUNK_BLOCKS;

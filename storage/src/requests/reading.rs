@@ -96,7 +96,7 @@ impl Requests {
                 .buffers
                 .bytes(page_bytes(request.read_page(first), count));
             for (at, page) in pages.chunks_exact_mut(BLOCK_BYTES).enumerate() {
-                if result.is_err() || (self.checksum)(page) != read.checksums()[at] {
+                if result.is_err() || !read.accepts(at, (self.checksum)(page)) {
                     // It may hold another volume's data.
                     page.fill(0);
                     request.bad |= 1 << (first + at);

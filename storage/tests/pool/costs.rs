@@ -148,11 +148,17 @@ fn opening_with_a_full_journal_and_the_longest_sync_reads_little() {
 
 #[test]
 fn memory_is_bounded() {
-    for (bytes, limit) in [(CARD_BYTES, 16 * MIB), (MAX_POOL_BYTES, 64 * MIB)] {
+    for (bytes, limit) in [
+        (64 * MIB, 3 * MIB),
+        (1 << 30, 5 * MIB),
+        (8 << 30, 10 * MIB),
+        (CARD_BYTES, 16 * MIB),
+        (MAX_POOL_BYTES, 64 * MIB),
+    ] {
         let host = Host::new(Geometry::for_disk(bytes), 1, true);
         at_most(
             &format!("memory for a disk of {bytes} bytes"),
-            host.pool.memory_bytes() as u64,
+            requests::Requests::new(host.pool, checksum).memory_bytes() as u64,
             limit,
         );
     }

@@ -50,6 +50,7 @@ fn history(host: &mut Host, name: &str) {
         .unwrap();
     host.pool.discard(volume, 740..751, 9).unwrap();
     host.pool.update(volume, grown(name)).unwrap();
+    host.pool.set_pool_metadata(&[name.len() as u8; _]).unwrap();
     host.pool.delete(snapshot).unwrap();
 }
 
@@ -80,6 +81,7 @@ fn the_golden_bytes_open() {
     }
     let mut host = Host::open(disk, 1, crc32c).unwrap();
     assert_eq!(host.pool.datasets().count(), 4);
+    assert_eq!(host.pool.pool_metadata(), &[6; _]);
     for name in ["logged", "applied"] {
         let volume = host.pool.find(name).unwrap();
         assert_eq!((volume.properties, volume.position), (&grown(name), 9));
@@ -87,6 +89,7 @@ fn the_golden_bytes_open() {
         assert_eq!(host.read(volume, 750..752), [Some(0), None]);
         assert_eq!(host.read(clone, 750..752), [Some(7), None]);
         assert_eq!(host.read(clone, 0..16), [Some(0); 16]);
+        host.settle();
         assert_eq!(host.changes(name, 9), [Changed::ToData(736..752)]);
     }
     host.settle();

@@ -250,6 +250,7 @@ impl Host {
             pool.snapshot(&[Snapshot {
                 volume,
                 name: name.try_into().unwrap(),
+                metadata: pool.get(volume)?.properties.metadata,
             }])
         })?;
         Ok(self.id(name))
@@ -333,18 +334,32 @@ impl Host {
 
     /// What has changed in a dataset from a position on.
     pub fn changes(&mut self, name: &str, since: u64) -> Vec<Changed> {
+        self.walk(name, |pool, io, id, block| {
+            pool.next_change(io, id, block, since)
+        })
+    }
+
+    pub fn difference(&mut self, from: &str, to: &str) -> Vec<Changed> {
+        let from = self.id(from);
+        self.walk(to, |pool, io, id, block| {
+            pool.next_difference(io, from, id, block)
+        })
+    }
+
+    pub fn walk(
+        &mut self,
+        name: &str,
+        next: impl Fn(&mut Pool, &mut dyn Queue, DatasetId, u32) -> Result<Changed>,
+    ) -> Vec<Changed> {
         let (id, size) = (
             self.id(name),
             self.pool.find(name).unwrap().properties.blocks,
         );
         let (mut block, mut changes) = (0, Vec::new());
         while block < size {
-            let change = self
-                .retry(|pool, io| pool.next_change(io, id, block, since))
-                .unwrap();
-            let (Changed::No(blocks) | Changed::ToZeros(blocks) | Changed::ToData(blocks)) =
-                &change;
-            block = blocks.end;
+            let change = self.retry(|pool, io| next(pool, io, id, block)).unwrap();
+            assert!(change.blocks().start == block && change.blocks().end > block);
+            block = change.blocks().end;
             changes.extend(Some(change).filter(|it| !matches!(it, Changed::No(_))));
         }
         changes

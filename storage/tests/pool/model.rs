@@ -21,10 +21,12 @@ pub struct Dataset {
 }
 
 impl Dataset {
+    fn value(&self, block: u32) -> Value {
+        self.blocks.get(&block).map_or(Some(0), |it| it.0)
+    }
+
     fn values(&self, blocks: Range<u32>) -> Vec<Value> {
-        blocks
-            .map(|block| self.blocks.get(&block).map_or(Some(0), |it| it.0))
-            .collect()
+        blocks.map(|block| self.value(block)).collect()
     }
 
     fn copy(&self, name: &str, kind: Kind) -> Self {
@@ -78,7 +80,18 @@ impl Model {
             .collect();
         let result = match (host.rng.choice(volumes), host.rng.u32(..100)) {
             (Some(volume), 0..60) => self.write(host, volume),
-            (Some(_), 60..75) => return self.read(host, &picked.unwrap().properties.name),
+            (Some(volume), 60..64) => {
+                let (id, metadata) = (
+                    host.id(&volume.properties.name),
+                    &mut volume.properties.metadata,
+                );
+                metadata[host.rng.usize(..METADATA_BYTES)..].fill(host.rng.u8(..));
+                host.retry(|pool, _| pool.set_metadata(id, metadata))
+            }
+            (Some(_), 64) if !self.tolerates_errors => {
+                return self.verify_walks(host, &picked.unwrap());
+            }
+            (Some(_), 64..75) => return self.read(host, &picked.unwrap().properties.name),
             (Some(_), 75..85) => return host.pool.sync(before),
             (Some(_), 85..87) => return host.pool.apply(before),
             _ => self.change(host, &mut state, picked),
@@ -187,11 +200,14 @@ impl Model {
                 let keep = Snapshot {
                     volume: host.id(&volume.properties.name),
                     name: name.parse().unwrap(),
+                    metadata: volume.properties.metadata,
                 };
                 host.retry(|pool, _| {
                     pool.rollback(&[Rollback {
                         keep: keep.clone(),
                         target: id,
+                        blocks: 0,
+                        metadata: picked.properties.metadata,
                     }])
                 })?;
                 vec![
@@ -203,6 +219,20 @@ impl Model {
                 let clone = picked.copy(&name, Kind::Thin);
                 host.retry(|pool, _| pool.create(clone.properties.clone(), Some(id)))?;
                 vec![clone]
+            }
+            (_, 3, Some(volume)) if volume.properties.name != picked.properties.name => {
+                let pairs = [[&picked, volume], [volume, &picked]];
+                let exchanged =
+                    pairs.map(|[it, other]| it.copy(&other.properties.name, Kind::Thin));
+                let ids = [id, host.id(&volume.properties.name)];
+                let updates = [0, 1].map(|at| Update {
+                    id: ids[at],
+                    properties: exchanged[at].properties.clone(),
+                });
+                host.retry(|pool, _| pool.update_all(&updates))?;
+                // Reads look names up in the visible state.
+                host.run_until(Pool::visible);
+                exchanged.into()
             }
             (_, 1..3, _) => {
                 picked.properties.blocks += 5;
@@ -267,24 +297,30 @@ impl Model {
                 host.pool.find(name).unwrap().mapped_bytes,
                 (chunks.len() * CHUNK_BYTES) as u64
             );
-            let since = host.rng.u64(1..=expected.position + 1);
-            let changes = host.changes(name, since);
-            for (block, (value, position)) in expected.blocks.iter() {
-                let as_zeros = changes
-                    .iter()
-                    .any(|it| matches!(it, Changed::ToZeros(it) if it.contains(block)));
-                let as_data = changes
-                    .iter()
-                    .any(|it| matches!(it, Changed::ToData(it) if it.contains(block)));
-                assert!(
-                    if as_zeros {
-                        *value == Some(0)
-                    } else {
-                        as_data || *position < since
-                    },
-                    "{name} {block}"
-                );
-            }
+            self.verify_walks(host, expected);
         }
+    }
+
+    /// Checks the changes since a random position, and the difference from a random dataset.
+    fn verify_walks(&self, host: &mut Host, expected: &Dataset) {
+        host.run_until(Pool::visible);
+        let name = &expected.properties.name;
+        let check = |changes: Vec<Changed>, is_unchanged: &dyn Fn(u32) -> bool| {
+            for block in AREAS.into_iter().flatten() {
+                let is_right = match changes.iter().find(|it| it.blocks().contains(&block)) {
+                    Some(Changed::ToZeros(_)) => expected.value(block) == Some(0),
+                    change => change.is_some() || is_unchanged(block),
+                };
+                assert!(is_right, "{name} {block} {changes:?}");
+            }
+        };
+        let since = host.rng.u64(1..=expected.position + 1);
+        check(host.changes(name, since), &|block| {
+            expected.blocks.get(&block).is_none_or(|it| it.1 < since)
+        });
+        let (from, other) = host.rng.choice(&self.states[&host.pool.end()]).unwrap();
+        check(host.difference(from, name), &|block| {
+            other.value(block) == expected.value(block)
+        });
     }
 }

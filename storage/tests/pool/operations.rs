@@ -75,6 +75,7 @@ fn a_refused_change_has_no_effect() {
     let of = |volume, name: &str| Snapshot {
         volume,
         name: name.parse().unwrap(),
+        metadata: [0; _],
     };
     let pool = &mut host.pool;
     assert_eq!(
@@ -95,6 +96,8 @@ fn a_refused_change_has_no_effect() {
         pool.rollback(&[Rollback {
             keep: of(a, "x"),
             target: b,
+            blocks: 0,
+            metadata: [0; _],
         }]),
         pool.update(a, properties("a", Kind::Thin, 31)),
         pool.update(snapshot, properties("s", Kind::Thin, 32)),

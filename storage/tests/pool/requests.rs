@@ -137,6 +137,7 @@ fn overlapping_requests_take_effect_in_order_and_a_flush_keeps_them() {
             if turn == 60 {
                 let take = move |pool: &mut Pool| {
                     pool.snapshot(&[Snapshot {
+                        metadata: [0; _],
                         volume: user.dataset,
                         name: "s".try_into().unwrap(),
                     }])
