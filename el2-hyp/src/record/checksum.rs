@@ -1,7 +1,7 @@
 //! CRC-32C (Castagnoli), the checksum of every section.
 //!
 //! A page is checksummed when it leaves and when it arrives, and a stop waits for the last of them. So the core's own
-//! instruction is used where it has one: 64 bytes in fourteen instructions, where the table of the portable way costs
+//! instruction is used where it has one: 16 bytes in three instructions, where the table of the portable way costs
 //! several instructions for each byte.
 
 use crc::{CRC_32_ISCSI, Crc, Table};
@@ -25,14 +25,15 @@ pub fn checksum(parts: [&[u8]; 2]) -> u32 {
 pub fn update(crc: u32, bytes: &[u8]) -> u32 {
     #[cfg(target_os = "none")]
     if has_crc_instructions() {
-        return by_instruction(crc, bytes);
+        // SAFETY: the core has the instructions, and nothing is copied.
+        return unsafe { by_instruction::<false>(core::ptr::null_mut(), bytes, crc) };
     }
     let mut digest = PORTABLE.digest_with_initial(crc.reverse_bits());
     digest.update(bytes);
     !digest.finalize()
 }
 
-/// Copies `from` to `to`, and carries a checksum over it.
+/// Copies `from` to `to`, and continues a checksum over the bytes that were stored.
 ///
 /// # Safety
 /// `to` is valid for as many bytes, and apart from them.
@@ -40,11 +41,14 @@ pub unsafe fn copy(to: *mut u8, from: &[u8], crc: u32) -> u32 {
     #[cfg(target_os = "none")]
     if has_crc_instructions() {
         // SAFETY: the caller's promise.
-        return unsafe { copy_by_instruction(to, from, crc) };
+        return unsafe { by_instruction::<true>(to, from, crc) };
     }
     // SAFETY: the caller's promise.
-    unsafe { to.copy_from_nonoverlapping(from.as_ptr(), from.len()) };
-    update(crc, from)
+    let copied = unsafe {
+        to.copy_from_nonoverlapping(from.as_ptr(), from.len());
+        core::slice::from_raw_parts(to, from.len())
+    };
+    update(crc, copied)
 }
 
 /// Whether the core has CRC32C instructions (ID_AA64ISAR0_EL1.CRC32).
@@ -58,68 +62,66 @@ fn has_crc_instructions() -> bool {
     isar0 >> 16 & 15 != 0
 }
 
-/// Goes on with `crc`, not inverted at either end, over `bytes`.
+/// The bytes that one pass of the unrolled loop covers: a sector.
 #[cfg(target_os = "none")]
-fn by_instruction(crc: u32, bytes: &[u8]) -> u32 {
-    const STEP: usize = 64;
-    let mut crc = crc;
-    let (steps, rest) = bytes.split_at(bytes.len() / STEP * STEP);
-    if !steps.is_empty() {
-        // SAFETY: the core has the instruction; 64 bytes at a time are read below the end. At EL2 pairs of registers
-        // are loaded at any alignment.
-        unsafe {
+const LONG_STEP: usize = 512;
+/// The bytes that one load covers: a pair of registers.
+#[cfg(target_os = "none")]
+const SHORT_STEP: usize = 16;
+
+/// Continues `crc`, which is not inverted at either end, over `from`. With `COPIES` it also copies the bytes to `to`.
+///
+/// # Safety
+/// The core has the CRC instructions. With `COPIES`, `to` is valid for as many bytes and does not overlap them.
+#[cfg(target_os = "none")]
+unsafe fn by_instruction<const COPIES: bool>(mut to: *mut u8, from: &[u8], mut crc: u32) -> u32 {
+    let (long, rest) = from.as_chunks::<LONG_STEP>();
+    let (short, rest) = rest.as_chunks::<SHORT_STEP>();
+    // SAFETY: the caller's promise. `to` advances by the bytes that were copied.
+    unsafe {
+        crc = steps::<LONG_STEP, COPIES>(&mut to, long, crc);
+        crc = steps::<SHORT_STEP, COPIES>(&mut to, short, crc);
+        for (offset, &byte) in rest.iter().enumerate() {
             core::arch::asm!(
-                ".arch_extension crc",
-                "2:", "ldp {a}, {b}, [{from}], #16", "ldp {c}, {d}, [{from}], #16",
-                "crc32cx {crc:w}, {crc:w}, {a}", "crc32cx {crc:w}, {crc:w}, {b}",
-                "crc32cx {crc:w}, {crc:w}, {c}", "crc32cx {crc:w}, {crc:w}, {d}",
-                "ldp {a}, {b}, [{from}], #16", "ldp {c}, {d}, [{from}], #16",
-                "crc32cx {crc:w}, {crc:w}, {a}", "crc32cx {crc:w}, {crc:w}, {b}",
-                "crc32cx {crc:w}, {crc:w}, {c}", "crc32cx {crc:w}, {crc:w}, {d}",
-                "cmp {from}, {end}", "b.ne 2b",
-                from = inout(reg) steps.as_ptr() => _, end = in(reg) steps.as_ptr_range().end, crc = inout(reg) crc,
-                a = out(reg) _, b = out(reg) _, c = out(reg) _, d = out(reg) _, options(nostack, readonly)
+                ".arch_extension crc", "crc32cb {crc:w}, {crc:w}, {byte:w}",
+                crc = inout(reg) crc, byte = in(reg) u32::from(byte), options(pure, nomem, nostack, preserves_flags)
             );
-        }
-    }
-    for &byte in rest {
-        // SAFETY: as above.
-        unsafe {
-            core::arch::asm!(".arch_extension crc", "crc32cb {crc:w}, {crc:w}, {byte:w}", crc = inout(reg) crc, byte = in(reg) u32::from(byte),
-                             options(pure, nomem, nostack, preserves_flags));
+            if COPIES {
+                to.add(offset).write(byte);
+            }
         }
     }
     crc
 }
 
-/// See [`copy`].
+/// Does the work of [`by_instruction`] for whole steps of `BYTES`.
 ///
 /// # Safety
-/// `to` is valid for as many bytes, and the core has the CRC instructions.
+/// As for that function.
 #[cfg(target_os = "none")]
-unsafe fn copy_by_instruction(to: *mut u8, from: &[u8], mut crc: u32) -> u32 {
-    const STEP: usize = 32;
-    let (mut source, mut target) = (from.as_ptr(), to);
-    let end = source.wrapping_add(from.len() / STEP * STEP);
-    // SAFETY: 32 bytes at a time below the end of both.
-    unsafe {
-        while source != end {
+#[inline(always)]
+unsafe fn steps<const BYTES: usize, const COPIES: bool>(
+    to: &mut *mut u8,
+    from: &[[u8; BYTES]],
+    mut crc: u32,
+) -> u32 {
+    for step in from {
+        // SAFETY: it reads the step, and writes as much at `to`. At EL2 pairs of registers need no alignment.
+        unsafe {
             core::arch::asm!(
                 ".arch_extension crc",
-                "ldp {a}, {b}, [{source}], #16", "ldp {c}, {d}, [{source}], #16",
-                "crc32cx {crc:w}, {crc:w}, {a}", "crc32cx {crc:w}, {crc:w}, {b}",
-                "crc32cx {crc:w}, {crc:w}, {c}", "crc32cx {crc:w}, {crc:w}, {d}",
-                "stp {a}, {b}, [{target}], #16", "stp {c}, {d}, [{target}], #16",
-                source = inout(reg) source, target = inout(reg) target, crc = inout(reg) crc,
-                a = out(reg) _, b = out(reg) _, c = out(reg) _, d = out(reg) _,
-                options(nostack, preserves_flags)
+                ".rept {pairs}",
+                "ldp {a}, {b}, [{from}], #16",
+                "crc32cx {crc:w}, {crc:w}, {a}",
+                "crc32cx {crc:w}, {crc:w}, {b}",
+                ".if {copies}",
+                "stp {a}, {b}, [{to}], #16",
+                ".endif",
+                ".endr",
+                pairs = const BYTES / SHORT_STEP, copies = const COPIES as u8,
+                from = inout(reg) step.as_ptr() => _, to = inout(reg) *to, crc = inout(reg) crc,
+                a = out(reg) _, b = out(reg) _, options(nostack, preserves_flags)
             );
-        }
-        for &byte in &from[from.len() / STEP * STEP..] {
-            core::arch::asm!(".arch_extension crc", "crc32cb {crc:w}, {crc:w}, {byte:w}", crc = inout(reg) crc, byte = in(reg) u32::from(byte),
-                 options(nomem, nostack, preserves_flags));
-            target.write(byte);
-            target = target.add(1);
         }
     }
     crc
