@@ -444,6 +444,7 @@ impl<P: Migratable> Sender<P> {
 }
 
 /// Removes and returns the lowest page in `words`, which start at word `first` of the dirty bitmap.
+#[inline]
 fn next_page(first: usize, words: &mut [u64; HARVEST_WORDS]) -> Option<u32> {
     let (at, word) = words.iter_mut().enumerate().find(|(_, word)| **word != 0)?;
     let page = (first + at) as u64 * PAGES_PER_WORD + u64::from(word.trailing_zeros());

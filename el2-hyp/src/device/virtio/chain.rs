@@ -67,6 +67,7 @@ impl Chain {
     }
 
     /// What the device may write.
+    #[inline]
     pub fn writable(&self) -> &[Segment] {
         &self.segments[usize::from(self.readable)..usize::from(self.count)]
     }

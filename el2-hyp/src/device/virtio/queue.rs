@@ -246,7 +246,7 @@ impl Queue {
     ///
     /// # Errors
     /// When the ring lies outside RAM. The queue is stopped.
-    #[inline]
+    #[inline(always)]
     pub fn put(
         &mut self,
         memory: &GuestMemory,

@@ -268,6 +268,7 @@ impl Receive {
 
     /// Where the two bytes of `num_buffers` lie in the buffer that was taken last. A header may begin anew in the
     /// middle of anything (section 2.7.4).
+    #[inline]
     fn count_at(&self, memory: &GuestMemory) -> Option<[Ipa; 2]> {
         let mut writer = self.chain.writer(memory);
         let mut before = BEFORE - 2;
