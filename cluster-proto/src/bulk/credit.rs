@@ -8,7 +8,7 @@ const KIND: u8 = 0xfe;
 
 /// Permission to send chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Credit {
+pub(crate) struct Credit {
     /// Counts the credits of a stream from 1, so that a delayed or replayed one is recognised.
     pub sequence: u64,
     /// The number of the first chunk that must not be sent yet.

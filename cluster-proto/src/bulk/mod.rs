@@ -24,7 +24,7 @@
 //! assert!(sender.is_all_acked() && received == b"hello");
 //! ```
 
-mod credit;
+pub(crate) mod credit;
 pub mod digest;
 pub mod frame;
 mod io;

@@ -33,6 +33,8 @@ pub struct SendWindow<R> {
     first: u32,
     /// The number of the next new chunk.
     next: u32,
+    /// No chunk from this number on was sent again or overtaken.
+    orderly_from: u32,
     /// The congestion window, in chunks.
     window: u32,
     /// The shortest round trip so far. `round_trip` is the smoothed one.
@@ -78,6 +80,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
             ring,
             first: 0,
             next: 0,
+            orderly_from: 0,
             // Only one chunk is sent until the receiver has accepted the stream.
             window: 1,
             shortest: None,
@@ -100,6 +103,14 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
         let ring = self.ring.as_mut();
         let length = ring.len();
         &mut ring[number as usize % length]
+    }
+
+    /// The chunks among which the next one to count as lost is. Without loss or reordering, that is the oldest.
+    fn suspects(&self) -> core::ops::Range<u32> {
+        match self.first >= self.orderly_from {
+            true => self.first..self.next.min(self.first.saturating_add(1)),
+            false => self.first..self.next,
+        }
     }
 
     /// Whether another chunk may be sent now.
@@ -227,7 +238,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
         }
         let mut newly_acked = 0;
         let mut latest = None;
-        for number in self.first..self.next {
+        let mut end = ack.next;
+        if ack.beyond != 0 {
+            (end, self.orderly_from) = (self.next, self.next);
+        }
+        for number in self.first..end {
             let here = number < ack.next
                 || number > ack.next && {
                     let behind = number - ack.next - 1;
@@ -251,7 +266,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
             return;
         };
         self.progress_at = now;
-        for number in self.first..self.next {
+        for number in self.suspects() {
             let chunk = self.chunk(number);
             if !chunk.is_acked && chunk.sent_at < sent {
                 chunk.overtaken = chunk.overtaken.saturating_add(1);
@@ -317,7 +332,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
     /// is not ready for it.
     pub fn has_lost(&self, now: Micros) -> bool {
         let (ring, timeout) = (self.ring.as_ref(), self.timeout());
-        let mut unacked = (self.first..self.next).map(|number| &ring[number as usize % ring.len()]);
+        let mut unacked = self
+            .suspects()
+            .map(|number| &ring[number as usize % ring.len()]);
         let is_answered = |chunk: &Chunk| self.first == 0 && self.heard_at > chunk.sent_at;
         unacked.any(|chunk| chunk.is_lost(now, timeout) && !is_answered(chunk))
     }
@@ -326,7 +343,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
     /// a request for an ack.
     pub fn next_lost(&mut self, now: Micros) -> Option<u32> {
         let timeout = self.timeout();
-        for number in self.first..self.next {
+        for number in self.suspects() {
             let chunk = self.chunk(number);
             if !chunk.is_lost(now, timeout) {
                 continue;
@@ -336,6 +353,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
             let chunk = self.chunk(number);
             (chunk.previously_sent_at, chunk.sent_at, chunk.overtaken) = (chunk.sent_at, now, 0);
             self.retransmissions += 1;
+            self.orderly_from = self.next;
             if silent && now.since(self.shrunk_at) >= timeout {
                 self.shrunk_at = now;
                 self.backoff = (self.backoff + 1).min(MAX_BACKOFF);
@@ -385,7 +403,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
             return Micros(0);
         }
         let ring = self.ring.as_ref();
-        let unacked = (self.first..self.next).map(|number| &ring[number as usize % ring.len()]);
+        let unacked = self
+            .suspects()
+            .map(|number| &ring[number as usize % ring.len()]);
         let oldest = unacked
             .filter(|chunk| !chunk.is_acked)
             .map(|chunk| chunk.sent_at)

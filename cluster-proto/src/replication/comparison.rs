@@ -1,9 +1,10 @@
 //! Copies are compared while they are in sync, because somebody wants to know: disks forget, and nobody reads another
 //! copy before it is needed. The owner's is compared with one after another.
 
-use super::owner::{Owner, RequestKind};
+use super::owner::Owner;
 use super::peer::{Progress, Stream};
 use super::repair::Inspection;
+use super::request::RequestKind;
 use super::status::Differing;
 use crate::bulk::Chunk;
 use crate::ids::{BoardId, BoardSet, Micros};
@@ -170,6 +171,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let is_read = entry
             .as_ref()
             .is_some_and(|it| it.run.widened(&self.sizes) == it.run);
+        let blocks = entry.as_ref().map_or(0, |it| it.run.all_blocks());
         let Some(RequestKind::Compare {
             differing: differing @ None,
             is_finished: over,
@@ -179,7 +181,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         else {
             return;
         };
-        let mut sent = compared.blocks & !own.lost;
+        let mut sent = compared.blocks & blocks & !own.lost;
         if let (Progress::InSync, Some(comparing)) = (stream.progress, &mut self.comparing) {
             comparing.count(stream.board, sent, self.setup.board, *own);
             sent &= match (self.membership.error, comparing.repairs) {

@@ -110,6 +110,8 @@ pub struct WriteIntents {
     /// A region has `1 << shift` sectors.
     shift: u32,
     layout: u32,
+    /// The regions whose checksums can be stale at all: none in a pool.
+    fallible: u64,
     /// Regions whose checksums may be stale even in memory.
     unsettled: u64,
     /// Regions written since the current barrier began.
@@ -167,6 +169,7 @@ impl WriteIntents {
             starts,
             shift: region.max(MIN_REGION_SECTORS).ilog2(),
             layout,
+            fallible: u64::MAX,
             unsettled: on_disk.regions,
             written: 0,
             saving: 0,
@@ -181,7 +184,18 @@ impl WriteIntents {
         }
     }
 
+    /// For volumes in a pool, whose checksums always decide. Only the barrier number is kept.
+    #[must_use]
+    pub fn for_pool(records: impl IntoIterator<Item = Option<IntentRecord>>) -> Self {
+        let mut intents = Self::new(&[], records);
+        (intents.fallible, intents.unsettled, intents.on_disk.regions) = (0, 0, 0);
+        intents
+    }
+
     fn regions_of(&self, run: &SectorRange) -> u64 {
+        if self.fallible == 0 {
+            return 0;
+        }
         let start = self.starts.get(usize::from(run.volume)).copied();
         let first = start.unwrap_or(0).saturating_add(run.first);
         let last = first.saturating_add(u64::from(run.sectors.max(1)) - 1);
@@ -215,7 +229,7 @@ impl WriteIntents {
 
     /// Distrusts all checksums: the volumes may have been written without them, or are going to be.
     pub fn unsettle(&mut self) {
-        (self.unsettled, self.is_tracked) = (u64::MAX, false);
+        (self.unsettled, self.is_tracked) = (self.fallible, false);
     }
 
     /// A comparison with another replica has ended. It covered all of the volumes (`is_whole`), or what had changed.

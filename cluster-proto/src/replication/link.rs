@@ -4,11 +4,14 @@
 use heapless::Deque;
 
 use super::queue::ENTRIES;
-use super::record::{EXTENDED, HEAD, Record};
+use super::record::{DIGEST, EXTENDED, HEAD, Record};
+use super::tombstones::Tombstones;
 use super::{BLOCKS, Board};
+use crate::bulk::credit::Credit;
 use crate::bulk::frame::Body;
 use crate::bulk::{Ack, Chunk, SAFE_CHUNK, SendWindow};
 use crate::ids::{Incarnation, Micros, Span};
+use crate::manifest::MAX_DISKS;
 
 /// The most chunks that one poll sends.
 const BATCH: usize = 16;
@@ -17,8 +20,8 @@ const LAST_CHUNK: u32 = 1 << 31;
 /// How often the follower is asked for its status while no chunk is in flight.
 const STATUS_INTERVAL: Span = Span::millis(10);
 /// The longest payload that is copied along with its header instead of being read from the ring buffer.
-const MAX_INLINE: usize = BLOCKS * super::record::DIGEST;
-const _: () = assert!(HEAD + MAX_INLINE <= SAFE_CHUNK);
+const MAX_INLINE: usize = MAX_DISKS * Tombstones::BYTES;
+const _: () = assert!(BLOCKS * DIGEST <= MAX_INLINE && HEAD + MAX_INLINE <= SAFE_CHUNK);
 
 /// Which request a record was sent for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,9 +34,13 @@ pub(super) enum RecordOrigin {
     Other,
 }
 
+/// The header and inline payload of the current record, aligned so that they are copied by words.
+#[repr(align(8))]
+struct Head([u8; HEAD + MAX_INLINE]);
+
 /// A record that is being sent.
 struct Sending {
-    head: [u8; HEAD + MAX_INLINE],
+    /// The length of its header and inline payload.
     length: usize,
     /// The offset of the unsent payload in the ring buffer. `left` is its length.
     at: usize,
@@ -46,7 +53,9 @@ struct Sending {
 pub(super) struct Link<R> {
     pub to: Incarnation,
     window: SendWindow<R>,
+    credit: Credit,
     sending: Option<Sending>,
+    head: Head,
     /// The unacknowledged records, each with the number of its first chunk.
     sent: Deque<(u32, RecordOrigin), { ENTRIES + BLOCKS }>,
     status_requested_at: Micros,
@@ -58,7 +67,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
         let mut link = Self {
             to,
             window: SendWindow::new(ring, now),
+            credit: Credit::UNLIMITED,
             sending: None,
+            head: Head([0; _]),
             sent: Deque::new(),
             status_requested_at: now,
         };
@@ -82,9 +93,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
         self.window.next() >= LAST_CHUNK
     }
 
-    /// Whether every chunk sent so far has been acknowledged.
+    /// Whether every record has been sent and acknowledged.
     pub fn is_all_acked(&self) -> bool {
-        self.window.is_all_acked()
+        self.window.is_all_acked() && self.sending.is_none()
     }
 
     /// Whether the next record may begin.
@@ -95,11 +106,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
     /// Starts a record. Its payload is either `inline`, or in the ring buffer at offset `at`.
     pub fn begin(&mut self, record: &Record, inline: &[u8], at: usize, origin: RecordOrigin) {
         debug_assert!(self.is_free());
-        let mut head = [0; HEAD + MAX_INLINE];
+        let head = &mut self.head.0;
         head[..HEAD].copy_from_slice(&record.to_bytes());
         head[HEAD..HEAD + inline.len()].copy_from_slice(inline);
         self.sending = Some(Sending {
-            head,
             length: HEAD + inline.len(),
             at,
             left: record.payload() - inline.len(),
@@ -110,9 +120,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
 
     /// Gives the record that has just begun an [extension](Record::extension).
     pub fn extend(&mut self, extension: u32) {
-        if let Some(sending) = &mut self.sending {
-            Record::extend(&mut sending.head, extension);
-        }
+        Record::extend(&mut self.head.0, extension);
     }
 
     /// Sends up to `budget` chunks of the current record, and returns the remaining budget.
@@ -123,7 +131,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
         mut budget: usize,
         send: &mut dyn FnMut(&Body<'_>),
     ) -> usize {
-        while budget > 0 && self.window.can_send() {
+        while budget > 0 && self.window.can_send() && self.window.next() < self.credit.limit {
             let Some(sending) = &mut self.sending else {
                 break;
             };
@@ -133,7 +141,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
                 0 => &[],
                 _ => board.memory(sending.at, rest),
             };
-            let number = self.window.push_both(now, &sending.head[..head], bytes);
+            let number = self.window.push_both(now, &self.head.0[..head], bytes);
             sending.at += rest;
             sending.left -= rest;
             let (first, origin) = (!sending.has_begun, sending.origin);
@@ -173,6 +181,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
             self.window.frames(last).for_each(|body| send(&body));
         }
         budget
+    }
+
+    /// Handles a credit from the follower. A lost one is repeated along with the status.
+    pub fn on_credit(&mut self, credit: Credit) {
+        if credit.sequence > self.credit.sequence {
+            self.credit = credit;
+        }
     }
 
     /// Handles an ack from the follower.

@@ -7,9 +7,10 @@
 use heapless::Vec;
 
 use super::fault::Mutation;
-use super::owner::{Owner, RequestKind};
-use super::peer::{Peer, Progress, Scope};
+use super::owner::Owner;
+use super::peer::{Peer, PoolResync, Progress, Scope};
 use super::queue::Entry;
+use super::request::RequestKind;
 use super::staleness::Rounds;
 use super::status::{FollowerHealth as Takes, Tail};
 use super::{Board, PEERS, ReplicaMetadata, SECTOR};
@@ -23,6 +24,10 @@ use crate::state::types::{Replica, ReplicaRules, Replicas, SetChange};
 pub(super) const HELLO_TIMEOUT: Span = Span::millis(1_000);
 /// After so long another stream is tried where one was refused.
 const RETRY_INTERVAL: Span = Span::millis(10_000);
+
+/// How long an owner waits for the guest to use its volumes before it brings the other replicas in sync anyway. A guest
+/// that fails at its start leaves the set as it is.
+const UNUSED_TIMEOUT: Span = Span::millis(2_000);
 
 /// What is known of the cluster.
 #[derive(Clone, Copy, Debug)]
@@ -190,6 +195,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Takes in what the cluster state says now.
     pub(super) fn decide(&mut self, now: Micros, view: &ClusterView<'_>, board: &mut impl Board) {
         let set = view.replicas;
+        if !self.membership.is_wanted && now.since(self.membership.began) >= UNUSED_TIMEOUT {
+            let has_answer = self.streams().any(|it| it.status.is_some());
+            self.membership.is_wanted = has_answer;
+        }
         let standing = &mut self.membership;
         standing.timeout = set.rules.timeout();
         // An operator waits for the other copies, also if the guest does not use its volumes.
@@ -368,6 +377,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 stream.progress_at = now;
             }
             let takes = (stream.status.as_ref()).is_none_or(|it| it.standing == Takes::Ready);
+            // A full follower first learns which snapshots to delete, since that may give it space.
+            let has_told_all =
+                stream.progress != Progress::None || stream.is_pruned() && self.membership.is_open;
+            let takes = takes && !(stream.is_full && has_told_all);
             let is_replicated = incarnation == Some(stream.link.to);
             let is_slow = now.since(stream.progress_at) >= self.membership.timeout;
             let is_over = stream.link.is_exhausted() || self.membership.given_up.has(stream.board);
@@ -455,7 +468,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         board: &mut impl Board,
     ) -> bool {
         let stream = self.peers[at].stream.as_mut();
-        let Some(stream) = stream.filter(|it| it.link.to == replica.incarnation) else {
+        let Some(stream) = stream.filter(|it| it.link.to == replica.incarnation && !it.is_full)
+        else {
             return false;
         };
         let fault = self.queue.fault;
@@ -529,6 +543,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         have_grown: bool,
         board: &mut impl Board,
     ) {
+        let is_changing = self.is_changing();
         let Some(stream) = &mut self.peers[at].stream else {
             return;
         };
@@ -536,7 +551,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             return;
         };
         match stream.progress {
-            Progress::None if have_grown => {}
+            Progress::None if have_grown || is_changing || stream.is_full => {}
             Progress::None if metadata.generation > set.generation => {
                 // It knows more than the cluster state: it is not overwritten.
                 self.peers[at].retry_at = now.after(RETRY_INTERVAL);
@@ -555,6 +570,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                     (true, true) if tail != Tail::Unknown => Scope::ChangesAndTail,
                     _ => Scope::All,
                 };
+                stream.pool_resync =
+                    (stream.has_pool() && board.pool().is_some()).then(PoolResync::new);
                 self.begin_resync(at, metadata.generation);
             }
             // It was left out, and has everything all the same.

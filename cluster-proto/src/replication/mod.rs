@@ -22,25 +22,42 @@
 //! - [`intents`] knows which checksums can be trusted after a power cut. [`repair`] and [`read_repair`] replace damaged
 //!   blocks, and `staleness` recognises a disk that has gone back in time.
 //! - [`fault`] has the deliberate faults that the simulator has to find.
+//!
+//! A board whose volumes are in a [`pool`] can do more, with the records of [`pool_messages`]:
+//!
+//! - `updates` applies the stream in order, and [`lineage`] records durably how far each volume has come.
+//! - `pool_resync` sends snapshots and volumes by their `difference`, and [`tombstones`] carry deletions.
+//! - [`volume_change`] takes snapshots and grows volumes under the running guest. `pool_upkeep` does the rest.
 
 pub mod changes;
 pub mod comparison;
+mod difference;
 pub mod follower;
 pub mod intents;
+pub mod lineage;
 mod link;
 mod membership;
 mod newest;
 pub mod owner;
 mod peer;
+pub mod pool;
+pub mod pool_messages;
+mod pool_resync;
+mod pool_upkeep;
 pub mod queue;
 pub mod read_repair;
 pub mod record;
 pub mod repair;
+mod replies;
+mod request;
 mod resync;
 mod staleness;
 pub mod status;
 #[cfg(test)]
 mod tests;
+pub mod tombstones;
+mod updates;
+pub mod volume_change;
 mod write_path;
 
 use core::task::Poll;
@@ -64,6 +81,8 @@ pub const SEGMENT: usize = 64 << 10;
 pub const BLOCK: usize = 4 << 10;
 /// The size of a sector, in bytes.
 pub const SECTOR: usize = 512;
+/// The number of sectors in a segment.
+const SEGMENT_SECTORS: u64 = (SEGMENT / SECTOR) as u64;
 /// The number of blocks in a segment.
 pub const BLOCKS: usize = SEGMENT / BLOCK;
 const _: () = assert!(BLOCKS <= u16::BITS as usize);
@@ -142,6 +161,11 @@ pub trait Board {
 
     /// Tells the operator about a damaged block of this disk.
     fn report(&mut self, _block: SectorRange, _damage: Damage) {}
+
+    /// The volumes' pool, if they are in one. Such a board also has [intents](WriteIntents::for_pool).
+    fn pool(&mut self) -> Option<&mut dyn pool::PoolVolumes> {
+        None
+    }
 }
 
 /// What has become of a damaged block.

@@ -1,24 +1,25 @@
 //! The owner: the replication engine on the board that runs the guest.
 //!
 //! It puts the guest's writes and flushes into one queue, so that all replicas apply them in the same order. This file
-//! has its state and its inputs: guest requests, disk completions and frames from followers. [`Owner::poll`] acts on
+//! has its state and its inputs: guest requests and disk completions; `replies` has the rest. [`Owner::poll`] acts on
 //! them, mostly through `write_path`.
 
 use heapless::{Deque, Vec};
 
 use super::comparison::Comparing;
-use super::fault::{Fault, Mutation};
-use super::link::{Link, RecordOrigin};
+use super::fault::Fault;
+use super::link::Link;
 use super::membership::SetMembership;
 use super::peer::{Peer, Progress, Stream};
-use super::queue::{DiskState, ENTRIES, Entry, RequestQueue, SectorRange};
+use super::queue::{Action, DiskState, ENTRIES, Entry, RequestQueue, SectorRange};
 use super::read_repair::Fetch;
-use super::repair::{Inspection, Repair};
+use super::repair::Repair;
+use super::request::{Request, RequestKind};
 use super::resync::Barrier;
-use super::status::{Extension, FollowerStatus, Slice};
-use super::{Board, PEERS, Position, RING, ReplicaMetadata, SEGMENT, Tag};
+use super::volume_change::ChangeStep;
+use super::{Board, PEERS, Position, RING, ReplicaMetadata, SEGMENT, SEGMENT_SECTORS, Tag};
 use crate::bulk::Chunk;
-use crate::bulk::frame::{Body, StreamId, StreamKey};
+use crate::bulk::frame::{Body, StreamKey};
 use crate::ids::{BoardId, BoardSet, Epoch, Incarnation, Micros};
 use crate::manifest::MAX_DISKS;
 use crate::state::types::{Replica, SetChange};
@@ -29,67 +30,6 @@ pub use crate::deprecated::in_replication_owner::*;
 
 /// Sends a frame to a board, under the key of the stream to that board.
 pub type Send<'a> = dyn FnMut(BoardId, &StreamKey, &Body<'_>) + 'a;
-
-/// What a queued request does.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum RequestKind {
-    /// A write by the guest, or one that repairs sectors with data from another replica.
-    Write { token: u32, is_repair: bool },
-    /// A flush. It has no `token` if the owner has issued it for itself.
-    Flush {
-        token: Option<u32>,
-        position: Position,
-    },
-    /// A comparison of a segment `with` one follower. Once the follower has answered, `differing` has a bit for each
-    /// block that still has to be sent. `own` is the result of verifying the owner's copy.
-    Compare {
-        with: BoardId,
-        differing: Option<u16>,
-        is_finished: bool,
-        own: Inspection,
-        /// The unrecoverable blocks that have been reported to the follower.
-        lost_reported: u16,
-    },
-    /// A block that is read, verified and repaired for the guest.
-    Read { token: u32, own: Inspection },
-    /// Metadata for a follower to write.
-    Mark(ReplicaMetadata),
-}
-
-/// The owner's state of one entry in the request queue.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Request {
-    pub kind: RequestKind,
-    /// True if the request has been completed, or if nobody expects a completion.
-    pub is_completed: bool,
-    /// The followers to which the request still has to be sent.
-    pub unsent_to: BoardSet,
-    /// The followers that have acknowledged it: a write when it is in their memory, a flush when it is done.
-    pub acked_by: BoardSet,
-}
-
-impl Request {
-    /// Whether this is an unfinished comparison.
-    pub fn is_comparing(&self) -> bool {
-        matches!(
-            self.kind,
-            RequestKind::Compare {
-                is_finished: false,
-                ..
-            }
-        )
-    }
-
-    /// Whether this request reads sectors, and later writes to them have to wait for it.
-    pub fn holds_sectors(&self) -> bool {
-        self.is_comparing() || matches!(self.kind, RequestKind::Read { .. }) && !self.is_completed
-    }
-
-    /// Whether this is an unfinished comparison with `board`.
-    pub fn compares_with(&self, board: BoardId) -> bool {
-        matches!(self.kind, RequestKind::Compare { with, is_finished: false, .. } if with == board)
-    }
-}
 
 /// The initial state of an owner.
 #[derive(Clone, Copy, Debug)]
@@ -146,6 +86,14 @@ pub struct Owner<R> {
     pub(super) barrier_number_at_start: Option<u32>,
     /// An in-sync replica with a higher barrier number than this has newer data than this board.
     pub(super) tolerated_barrier_number: u32,
+    pub(super) change: Option<ChangeStep>,
+    /// Since when a write has been waiting for space in this board's pool.
+    pub(super) full_since: Option<Micros>,
+    /// True if the guest has made a request since a resync last looked. The resync then `yields_until` a later time.
+    pub(super) has_guest_request: bool,
+    pub(super) yields_until: Micros,
+    /// True if the disk has finished a request that has not been completed yet.
+    pub(super) may_complete: bool,
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
@@ -176,6 +124,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             reads: 0,
             barrier_number_at_start: None,
             tolerated_barrier_number: 0,
+            change: None,
+            full_since: None,
+            has_guest_request: false,
+            yields_until: now,
+            may_complete: false,
         }
     }
 
@@ -208,7 +161,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Whether the guest may now read, flush, or write up to a [`SEGMENT`]. The first call asks for the volumes to be
     /// opened.
     pub fn can_accept(&mut self) -> bool {
-        self.membership.is_wanted = true;
+        (self.membership.is_wanted, self.has_guest_request) = (true, true);
         // During a comparison, part of the queue is reserved for it.
         let compares = self.streams().any(|it| self.compared_next(it).is_some());
         let (most, least) = match compares || self.needs_queue_space {
@@ -232,11 +185,41 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         token: u32,
         fill: impl FnOnce(&mut [u8]),
     ) {
-        let is_repair = false;
-        let item = self.new_request(RequestKind::Write { token, is_repair });
-        let entry = self.queue.push(run, run.bytes(), item);
-        let entry = entry.expect("who writes has asked for room");
-        fill(board.memory(entry.at, run.bytes()));
+        let at = self.push_write(board, run, run.bytes(), Action::Write, token);
+        fill(board.memory(at, run.bytes()));
+    }
+
+    /// Like [`write`](Self::write), for zeros. Returns how many sectors at the start of `run` were queued: at most a
+    /// [`SEGMENT`] if a replica without a pool has to write them.
+    ///
+    /// # Panics
+    /// If the queue is full; see [`can_accept`](Self::can_accept).
+    pub fn discard(&mut self, board: &mut impl Board, mut run: SectorRange, token: u32) -> u32 {
+        if board.pool().is_some() && self.streams().all(|it| it.has_pool() || !it.gets_writes()) {
+            self.push_write(board, run, 0, Action::Discard, token);
+        } else {
+            run.sectors = run
+                .sectors
+                .min((SEGMENT_SECTORS - run.first % SEGMENT_SECTORS) as u32);
+            let at = self.push_write(board, run, run.bytes(), Action::Discard, token);
+            board.memory(at, run.bytes()).fill(0);
+        }
+        run.sectors
+    }
+
+    /// Queues a write or a discard, and returns the offset of its `bytes` in the ring buffer.
+    fn push_write(
+        &mut self,
+        board: &mut impl Board,
+        run: SectorRange,
+        bytes: usize,
+        action: Action,
+        token: u32,
+    ) -> usize {
+        let request = self.new_request(RequestKind::Write { token });
+        let entry = self.queue.push_action(run, bytes, action, request);
+        let entry = entry.expect("the caller has checked for space");
+        entry.sequence = entry.number;
         board.changes().note(&run);
         if let Some(intents) = board.intents() {
             intents.expect_write(&run);
@@ -245,6 +228,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             epoch: self.setup.epoch,
             number: entry.number,
         };
+        entry.at
     }
 
     /// Queues a flush, which makes all completed writes durable on all in-sync replicas.
@@ -256,12 +240,18 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         assert!(pushed.is_some(), "who flushes has asked for room");
     }
 
+    /// The followers that get the guest's writes.
+    pub(super) fn write_recipients(&self) -> BoardSet {
+        let streams = self.streams().filter(|it| it.gets_writes());
+        streams.map(|it| it.board).collect()
+    }
+
     /// A request for all followers that are in sync or being resynced.
     fn new_request(&self, part: RequestKind) -> Request {
         Request {
             kind: part,
             is_completed: false,
-            unsent_to: self.peers_where(|it| it != Progress::None),
+            unsent_to: self.write_recipients(),
             acked_by: BoardSet(0),
         }
     }
@@ -324,6 +314,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             }
             return;
         }
+        self.may_complete = true;
         let Some(entry) = self.queue.complete(tag, succeeded).filter(|_| !succeeded) else {
             return;
         };
@@ -339,13 +330,28 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             _ => {
                 self.membership.given_up = self.peers_where(|_| true);
                 self.position = Position::UNKNOWN;
+                self.queue.leave_history();
+                self.fail_change();
             }
         }
+    }
+
+    /// Handles an update for which this board's pool had no space. It waits, and is submitted again.
+    pub fn complete_full(&mut self, tag: Tag) {
+        self.may_complete = true;
+        self.queue.complete_full(tag);
+    }
+
+    /// Whether a write waits for space in this board's pool.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.queue.is_full()
     }
 
     /// Handles the loss of this board's disk: all its requests fail.
     pub fn lose_disk(&mut self) {
         self.queue.fail();
+        self.may_complete = true;
         self.pending_metadata = None;
         self.membership.error = Some(OwnerError::DiskFailed);
     }
@@ -377,78 +383,6 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     pub fn has_lost(&self, to: BoardId, now: Micros) -> bool {
         let mut streams = self.streams();
         streams.any(|it| it.board == to && it.link.has_lost(now))
-    }
-
-    /// Authenticates and handles a follower's frame whose header names the stream `name`.
-    pub fn receive(&mut self, now: Micros, name: StreamId, frame: &[u8]) {
-        let stream = self.streams().find(|it| it.key.name() == name);
-        if let Some((from, body)) = stream.and_then(|it| Some((it.board, it.key.read(frame)?))) {
-            self.on_frame(now, from, &body);
-        }
-    }
-
-    /// Handles an authenticated frame from a follower: an ack, a status or fetched data.
-    pub fn on_frame(&mut self, now: Micros, from: BoardId, body: &Body<'_>) {
-        let Some(at) = self.peer_index(from) else {
-            return;
-        };
-        match body {
-            Body::Seen(ack) => {
-                let Some(stream) = &mut self.peers[at].stream else {
-                    return;
-                };
-                stream.link.on_ack(now, ack);
-                while let Some(origin) = stream.link.next_acked() {
-                    stream.progress_at = now;
-                    note_acked(&mut self.queue, from, origin);
-                }
-            }
-            Body::Word(bytes) => match (FollowerStatus::from_extended(bytes), &mut self.fetch) {
-                (Ok((status, extension)), _) => self.on_status(now, at, status, extension),
-                (Err(_), Some(fetch)) => fetch.on_slice(from, Slice::from_bytes(bytes)),
-                (Err(_), None) => {}
-            },
-            Body::Chunk { .. } | Body::Part { .. } => {}
-        }
-    }
-
-    /// Handles a follower's status. Statuses can arrive out of order, so counters only move forward.
-    fn on_status(
-        &mut self,
-        now: Micros,
-        at: usize,
-        status: FollowerStatus,
-        extension: Option<Extension>,
-    ) {
-        let Some(stream) = &mut self.peers[at].stream else {
-            return;
-        };
-        if status.marked > stream.metadata_written {
-            (stream.metadata_written, stream.progress_at) = (status.marked, now);
-        }
-        if status.flushed > stream.flushed {
-            (stream.flushed, stream.progress_at) = (status.flushed, now);
-            for entry in self.queue.iter_mut() {
-                if entry.number <= status.flushed
-                    && matches!(entry.part.kind, RequestKind::Flush { .. })
-                {
-                    entry.part.acked_by.set(stream.board, true);
-                }
-            }
-        }
-        if extension.map(|it| it.saved) > stream.extension.map(|it| it.saved) {
-            stream.extension = extension;
-        }
-        let compared = status.compared;
-        if stream.status.replace(status).is_none() {
-            let stream = self.peers[at].stream.as_ref();
-            let recent = stream.filter(|it| self.shows_recent_replica(at, it));
-            let peer_in = recent.map(|it| it.link.to);
-            self.peers[at].recent_in = peer_in.or(self.peers[at].recent_in);
-        }
-        for compared in compared.iter().filter(|it| it.number != 0) {
-            self.on_compared(now, at, compared);
-        }
     }
 
     /// Closes the stream to peer `at`, and forgets what was still to be sent on it.
@@ -488,17 +422,39 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         {
             *begun = board.write_mark(Tag::OWN, metadata);
         }
-        self.poll_read_repair(board);
-        self.inspect(board);
+        if self.fetch.is_some() {
+            self.poll_read_repair(board);
+        }
+        if self.needs_inspection {
+            self.inspect(board);
+        }
+        let has_pool = board.pool().is_some();
+        if has_pool {
+            self.poll_pool(now, board);
+        }
         for at in 0..PEERS {
-            self.poll_comparison(at, board);
+            let Some(stream) = &self.peers[at].stream else {
+                continue;
+            };
+            let compares = self.compared_next(stream).is_some();
+            if stream.damaged.is_some() {
+                self.serve_damaged_block(at, board);
+            }
+            if compares {
+                self.poll_comparison(at, now, board);
+            }
         }
         self.poll_barrier(now, board);
-        self.submit_to_disk(board);
+        self.submit_to_disk(has_pool, board);
         for at in 0..PEERS {
             self.send_to_peer(at, now, board, send);
         }
-        self.complete_requests();
+        if self.may_complete || self.is_closed {
+            self.complete_requests();
+        }
+        if self.change.is_some() {
+            self.poll_change(board);
+        }
         self.queue.release(|entry| {
             let is_over = match entry.part.kind {
                 RequestKind::Compare { is_finished, .. } => {
@@ -519,6 +475,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let is_compared = |it: &Entry<Request>| it.part.compares_with(stream.board);
         let entries = self.queue.iter();
         stream.has_unacked()
+            || stream.awaits_answer()
             || (self.fetch.as_ref()).is_some_and(|it| it.awaits(stream.board))
             || entries
                 .take_while(|it| it.number <= stream.compare_sent)
@@ -548,17 +505,25 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if self.is_closed {
             return;
         }
+        let mut has_gap = false;
         for entry in self.queue.iter_mut() {
-            let is_write = matches!(entry.part.kind, RequestKind::Write { .. });
+            let is_write = entry.action != Action::None;
             let is_unreplicated = !entry.part.acked_by.covers(self.membership.required);
             if is_write && entry.disk == DiskState::Waits && is_unreplicated {
                 // A follower may never get this write, so it must not reach this disk either.
                 entry.disk = DiskState::Failed;
-                self.position = Position::UNKNOWN;
+                has_gap = true;
+                if entry.sequence != 0 {
+                    self.position = Position::UNKNOWN;
+                }
             }
             // The guest no longer waits for its reads.
             entry.part.is_completed |= matches!(entry.part.kind, RequestKind::Read { .. });
         }
+        if has_gap {
+            self.queue.leave_history();
+        }
+        self.fail_change();
         (self.is_closed, self.reads) = (true, 0);
         (0..PEERS).for_each(|at| self.disconnect(at));
     }
@@ -607,22 +572,5 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             incarnation: self.setup.incarnation,
             name: self.metadata.name,
         }
-    }
-}
-
-/// Notes that `board` has acknowledged every chunk of a record.
-fn note_acked(queue: &mut RequestQueue<Request>, board: BoardId, origin: RecordOrigin) {
-    let is_early = queue.fault.is(Mutation::FlushAnsweredEarly);
-    let (RecordOrigin::Entry(number) | RecordOrigin::Repair(number, true)) = origin else {
-        return;
-    };
-    let Some(Entry { part: item, .. }) = queue.get_mut(number) else {
-        return;
-    };
-    match (&mut item.kind, origin) {
-        (RequestKind::Compare { is_finished, .. }, RecordOrigin::Repair(..)) => *is_finished = true,
-        (RequestKind::Write { .. }, _) => item.acked_by.set(board, true),
-        (RequestKind::Flush { .. }, _) if is_early => item.acked_by.set(board, true),
-        _ => {}
     }
 }

@@ -1,11 +1,15 @@
 //! What the owner knows about one follower: the stream to it, and how far its replica is in sync.
 
+use super::difference::Difference;
 use super::link::Link;
+use super::pool::{Dataset, Filter};
+use super::pool_messages::{DamagedBlock, Reply};
 use super::status::{Extension, FollowerStatus};
 use super::{Position, ReplicaMetadata};
 use crate::bulk::Chunk;
 use crate::bulk::frame::StreamKey;
 use crate::ids::{BoardId, Incarnation, Micros};
+use crate::manifest::MAX_DISKS;
 
 /// The stages through which a follower gets in sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +34,72 @@ pub(super) enum Scope {
     /// The changes and the follower's [tail](super::status::Tail), since it may have received more from a previous
     /// owner than this board did.
     ChangesAndTail,
+}
+
+/// The stages of a pass.
+#[allow(
+    clippy::large_enum_variant,
+    reason = "there is no heap to box the large one in"
+)]
+pub(super) enum PassStep {
+    /// Its source has yet to be chosen.
+    Select,
+    /// The follower has been asked for its lineage.
+    Describe,
+    Compare(Difference),
+}
+
+/// The state of a [resync between pools](super::pool_resync).
+pub(super) struct PoolResync {
+    pub step: PassStep,
+    pub source: Dataset,
+    /// The index of `source` among its volume's snapshots.
+    pub snapshot_index: usize,
+    /// For each volume, the last snapshot that was dealt with.
+    pub shared: [Option<u64>; MAX_DISKS],
+    /// The number of the first queue entry that the follower gets, once it has all snapshots.
+    pub live_from: Option<u64>,
+    /// The number of the latest question.
+    pub question: u64,
+    pub awaits_answer: bool,
+    pub reply: Option<Reply>,
+    /// The filter of the latest survey.
+    pub surveyed: Filter,
+    /// When the pass began, or last recorded a resume point.
+    pub recorded_at: Micros,
+}
+
+impl PoolResync {
+    pub fn new() -> Self {
+        Self {
+            step: PassStep::Select,
+            source: Dataset::live(0),
+            snapshot_index: 0,
+            shared: [None; MAX_DISKS],
+            live_from: None,
+            question: 0,
+            awaits_answer: false,
+            reply: None,
+            surveyed: Filter::Allocated {},
+            recorded_at: Micros(0),
+        }
+    }
+
+    /// Numbers a question, and waits for its answer.
+    pub fn next_question(&mut self) -> u64 {
+        (self.question, self.awaits_answer) = (self.question + 1, true);
+        self.question
+    }
+
+    pub fn end_pass(&mut self) {
+        self.step = PassStep::Select;
+        if self.source.snapshot.is_some() {
+            self.shared[usize::from(self.source.volume)] = self.source.snapshot;
+            self.snapshot_index += 1;
+        } else {
+            self.source.volume += 1;
+        }
+    }
 }
 
 /// The slot for one follower.
@@ -100,6 +170,20 @@ pub(super) struct Stream<R> {
     pub resync_compared: u64,
     /// The bytes that it has sent.
     pub resync_sent: u64,
+    /// Set from the start of a resync between pools until its statistics are taken.
+    pub pool_resync: Option<PoolResync>,
+    /// True once the follower stamps the writes as this board does.
+    pub is_in_history: bool,
+    /// True once the follower has reported a full pool.
+    pub is_full: bool,
+    /// True if the follower may lack some of this board's tombstones.
+    pub is_prune_due: bool,
+    /// The number of `Prune` records sent. `prunes_done` of them are durable.
+    pub prunes_sent: u32,
+    pub prunes_done: u32,
+    /// The block that the follower waits for, and the number of its newest such report.
+    pub damaged: Option<DamagedBlock>,
+    pub damage_reports: u32,
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
@@ -130,7 +214,39 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
             progress_at: now,
             resync_compared: 0,
             resync_sent: 0,
+            pool_resync: None,
+            is_in_history: false,
+            is_full: false,
+            is_prune_due: true,
+            prunes_sent: 0,
+            prunes_done: 0,
+            damaged: None,
+            damage_reports: 0,
         }
+    }
+
+    /// Whether the follower's volumes are in a pool.
+    pub fn has_pool(&self) -> bool {
+        matches!(self.extension, Some(Extension { pool: Some(_), .. }))
+    }
+
+    /// Whether the follower gets the guest's writes and flushes.
+    pub fn gets_writes(&self) -> bool {
+        self.progress != Progress::None
+            && self
+                .pool_resync
+                .as_ref()
+                .is_none_or(|it| it.live_from.is_some())
+    }
+
+    /// Whether the follower has applied all of this board's tombstones.
+    pub fn is_pruned(&self) -> bool {
+        !self.is_prune_due && self.prunes_done >= self.prunes_sent
+    }
+
+    /// Whether a question of the resync is unanswered.
+    pub fn awaits_answer(&self) -> bool {
+        self.pool_resync.as_ref().is_some_and(|it| it.awaits_answer)
     }
 
     /// Whether the replica was at `position` when the stream began, with an identity that the predicate accepts.
@@ -157,6 +273,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
     pub fn has_unacked(&self) -> bool {
         self.progress == Progress::None
             || !self.link.is_all_acked()
+            || self.prunes_done < self.prunes_sent
             || self.flushed < self.flush_sent
             || self.metadata_written < self.metadata_sent
     }

@@ -110,6 +110,52 @@ pub enum DiskState {
     Failed,
 }
 
+/// How a request changes the volumes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    /// It does not.
+    None,
+    Write,
+    Discard,
+    /// A block in a pool becomes lost, unless it has this checksum.
+    Lose {
+        checksum: u32,
+    },
+    /// Its data is a [`PoolRecord`](super::pool_messages::PoolRecord), which this replica got while it `is_resyncing`.
+    Record {
+        is_resyncing: bool,
+    },
+}
+
+/// Maps the owner's numbers to the stamps of the current [history](super::lineage).
+pub(super) struct Stamps {
+    /// The number of the record that started it.
+    pub start: u64,
+    pub bases: [u64; MAX_DISKS],
+}
+
+impl Stamps {
+    /// The stamp of the write with that number, if it belongs to the history.
+    pub fn of(&self, volume: u8, sequence: u64) -> Option<u64> {
+        let number = u32::try_from(sequence.checked_sub(self.start)?).ok();
+        let base = self.bases.get(usize::from(volume))?;
+        base.checked_add(2 * u64::from(number.filter(|it| *it > 0)?))
+    }
+}
+
+/// The state of a queue's [updates](super::updates) to a pool.
+pub(super) struct Updates {
+    /// The number of the first entry that may have yet to be submitted.
+    pub next: u64,
+    pub in_flight: u32,
+    /// One of those in flight has a stamp, or starts a history.
+    pub raises_stamps: bool,
+    /// The pool has to be resumed first. An earlier queue may have left it so.
+    pub is_stopped: bool,
+    pub is_full: bool,
+    pub stamps: Option<Stamps>,
+}
+
 /// A queued request.
 #[derive(Clone, Debug)]
 pub struct Entry<T> {
@@ -123,6 +169,11 @@ pub struct Entry<T> {
     pub disk: DiskState,
     /// The owner's or follower's own state for it.
     pub part: T,
+    pub(super) action: Action,
+    /// Its number in the owner's queue if it advances the replica's position, otherwise zero.
+    pub(super) sequence: u64,
+    /// The snapshot that it reads or heals, instead of the volume.
+    pub(super) snapshot: Option<u64>,
     bytes: usize,
     /// Entries from this number on are known not to block this one, and are not checked again.
     clear_from: u64,
@@ -140,12 +191,39 @@ impl<T> Entry<T> {
     pub fn tag(&self) -> Tag {
         Tag(self.number as u32 & !Tag::OWN.0)
     }
+
+    /// Starts a transfer of `run` under this entry's tag. Returns false if the disk's queue is full.
+    pub(super) fn transfer(
+        &mut self,
+        board: &mut impl Board,
+        operation: Operation,
+        run: SectorRange,
+        at: usize,
+    ) -> bool {
+        let tag = self.tag();
+        let has_started = match self.snapshot {
+            None => board.submit(tag, operation, run, at),
+            Some(snapshot) => board.pool().is_some_and(|pool| match operation {
+                Operation::Read => pool.read_snapshot(tag, snapshot, run, at),
+                Operation::Write => pool.heal_snapshot(tag, snapshot, run, at),
+            }),
+        };
+        if has_started {
+            self.disk = DiskState::Underway;
+        }
+        has_started
+    }
 }
 
 /// The requests in flight, oldest first.
 pub struct RequestQueue<T> {
     entries: Deque<Entry<T>, ENTRIES>,
     next: u64,
+    /// The number of the newest entry that has sectors and no [`Action`].
+    newest_read: u64,
+    /// The number of the newest entry that has neither, such as a flush.
+    newest_flush: u64,
+    pub(super) updates: Updates,
     /// The bytes of the ring buffer that are in use.
     used: usize,
     /// Which deliberate fault to make.
@@ -159,6 +237,16 @@ impl<T> RequestQueue<T> {
         Self {
             entries: Deque::new(),
             next: 1,
+            newest_read: 0,
+            newest_flush: 0,
+            updates: Updates {
+                next: 1,
+                in_flight: 0,
+                raises_stamps: false,
+                is_stopped: true,
+                is_full: false,
+                stamps: None,
+            },
             used: 0,
             fault: Fault::NONE,
         }
@@ -207,6 +295,17 @@ impl<T> RequestQueue<T> {
 
     /// Appends a request and reserves `bytes` for its data. Returns `None` if it does not fit.
     pub fn push(&mut self, run: SectorRange, bytes: usize, part: T) -> Option<&mut Entry<T>> {
+        self.push_action(run, bytes, Action::None, part)
+    }
+
+    /// Like [`push`](Self::push), for a request that may change the volumes.
+    pub(super) fn push_action(
+        &mut self,
+        run: SectorRange,
+        bytes: usize,
+        action: Action,
+        part: T,
+    ) -> Option<&mut Entry<T>> {
         let at = self.find_space(bytes)?;
         let entry = Entry {
             number: self.next,
@@ -214,10 +313,18 @@ impl<T> RequestQueue<T> {
             at,
             disk: DiskState::Waits,
             part,
+            action,
+            sequence: 0,
+            snapshot: None,
             bytes,
             clear_from: self.next,
         };
         self.entries.push_back(entry).ok()?;
+        match (action, run.sectors) {
+            (Action::None, 0) => self.newest_flush = self.next,
+            (Action::None, _) => self.newest_read = self.next,
+            _ => {}
+        }
         self.next += 1;
         self.used += bytes;
         self.entries.back_mut()
@@ -230,7 +337,7 @@ impl<T> RequestQueue<T> {
 
     /// The entries from this number on.
     pub fn from(&self, number: u64) -> impl Iterator<Item = &Entry<T>> {
-        let first = self.next - self.entries.len() as u64;
+        let first = self.oldest();
         // There are few entries.
         let skipped = (number.clamp(first, self.next) - first) as usize;
         (skipped..self.entries.len()).filter_map(|at| self.entries.get(at))
@@ -243,9 +350,52 @@ impl<T> RequestQueue<T> {
 
     /// The entry with that number.
     pub fn get_mut(&mut self, number: u64) -> Option<&mut Entry<T>> {
-        let first = self.entries.front()?.number;
-        let at = usize::try_from(number.checked_sub(first)?).ok()?;
+        let at = usize::try_from(number.checked_sub(self.oldest())?).ok()?;
         self.entries.get_mut(at)
+    }
+
+    pub(super) fn get(&self, number: u64) -> Option<&Entry<T>> {
+        self.entries
+            .get(usize::try_from(number.checked_sub(self.oldest())?).ok()?)
+    }
+
+    pub(super) fn newest_mut(&mut self) -> Option<&mut Entry<T>> {
+        self.entries.back_mut()
+    }
+
+    /// The number of the oldest entry, or of the next one if the queue is empty.
+    pub(super) fn oldest(&self) -> u64 {
+        self.next - self.entries.len() as u64
+    }
+
+    pub(super) fn next_number(&self) -> u64 {
+        self.next
+    }
+
+    /// Whether any entry reads or heals sectors. Scans for such entries can be skipped otherwise.
+    pub(super) fn has_reads(&self) -> bool {
+        self.newest_read >= self.oldest()
+    }
+
+    /// Whether any entry is a flush or a metadata write.
+    pub(super) fn has_flushes(&self) -> bool {
+        self.newest_flush >= self.oldest()
+    }
+
+    /// This disk lacks a write of the stream. Later ones get outside stamps, and the queued records fail, since a
+    /// snapshot or a history would name other bytes here than on the other boards.
+    #[cold]
+    pub(super) fn leave_history(&mut self) {
+        (
+            self.updates.stamps,
+            self.updates.is_stopped,
+            self.updates.is_full,
+        ) = (None, true, false);
+        for entry in &mut self.entries {
+            if matches!(entry.action, Action::Record { .. }) && entry.disk == DiskState::Waits {
+                entry.disk = DiskState::Failed;
+            }
+        }
     }
 
     /// Whether an entry that satisfies the predicate overlaps `run`.
@@ -265,7 +415,7 @@ impl<T> RequestQueue<T> {
         operation: impl Fn(&Entry<T>) -> Option<Operation>,
         keeps: impl Fn(&Entry<T>) -> bool,
     ) -> bool {
-        let oldest = self.next - self.entries.len() as u64;
+        let oldest = self.oldest();
         let is_free = self.fault.is(Mutation::OrderIgnored);
         let (front, back) = self.entries.as_mut_slices();
         for at in 0..front.len() + back.len() {
@@ -287,11 +437,8 @@ impl<T> RequestQueue<T> {
                 None => &mut front[at],
             };
             entry.clear_from = holder.map_or(0, |at| oldest + at as u64 + 1);
-            if holder.is_none() {
-                if !board.submit(entry.tag(), operation, entry.run, entry.at) {
-                    return false;
-                }
-                entry.disk = DiskState::Underway;
+            if holder.is_none() && !entry.transfer(board, operation, entry.run, entry.at) {
+                return false;
             }
         }
         true
@@ -299,8 +446,17 @@ impl<T> RequestQueue<T> {
 
     /// Records a disk completion, and returns the entry with this tag if there is one.
     pub fn complete(&mut self, tag: Tag, succeeded: bool) -> Option<&mut Entry<T>> {
-        let mut entries = self.entries.iter_mut();
-        let entry = entries.find(|it| it.tag() == tag && it.disk == DiskState::Underway)?;
+        let at = (tag.0.wrapping_sub(self.oldest() as u32) & !Tag::OWN.0) as usize;
+        let entry = self.entries.get(at);
+        let entry = entry.filter(|it| it.tag() == tag && it.disk == DiskState::Underway)?;
+        if entry.action != Action::None {
+            self.updates.in_flight = self.updates.in_flight.saturating_sub(1);
+            self.updates.is_full &= self.updates.is_stopped;
+            if !succeeded {
+                self.leave_history();
+            }
+        }
+        let entry = self.entries.get_mut(at)?;
         entry.disk = if succeeded {
             DiskState::Done
         } else {
@@ -311,6 +467,8 @@ impl<T> RequestQueue<T> {
 
     /// Fails all unfinished requests, after the loss of the disk.
     pub fn fail(&mut self) {
+        self.leave_history();
+        self.updates.in_flight = 0;
         for entry in &mut self.entries {
             if !entry.is_settled() {
                 entry.disk = DiskState::Failed;
@@ -320,10 +478,9 @@ impl<T> RequestQueue<T> {
 
     /// Removes entries from the front as long as `is_over` holds.
     pub fn release(&mut self, is_over: impl Fn(&Entry<T>) -> bool) {
-        while self.entries.front().is_some_and(&is_over)
-            && let Some(entry) = self.entries.pop_front()
-        {
+        while let Some(entry) = self.entries.front().filter(|it| is_over(it)) {
             self.used -= entry.bytes;
+            self.entries.pop_front();
         }
     }
 }

@@ -6,10 +6,11 @@
 
 use core::task::Poll;
 
-use super::owner::{Owner, OwnerError, Request, RequestKind};
+use super::owner::{Owner, OwnerError};
 use super::peer::Progress;
-use super::queue::{ENTRIES, SectorRange};
+use super::queue::{Action, ENTRIES, SectorRange};
 use super::record::Record;
+use super::request::{Request, RequestKind};
 use super::status::{SLICE, Slice};
 use super::{BLOCK, Board};
 use crate::bulk::Chunk;
@@ -57,6 +58,8 @@ enum Verdict {
 /// Sectors that are fetched.
 pub(super) struct Fetch {
     run: SectorRange,
+    /// The snapshot that they belong to, if not to the volume.
+    pub snapshot: Option<u64>,
     /// None: a [repair](super::repair) fetches them, and decides what becomes of them.
     token: Option<u32>,
     /// Whether they are written unseen.
@@ -84,6 +87,7 @@ impl Fetch {
     ) -> Self {
         let mut fetch = Self {
             run,
+            snapshot: None,
             token,
             is_trusted,
             from,
@@ -138,13 +142,20 @@ impl Fetch {
     }
 
     /// The record that asks a board for them, if that is due.
-    pub fn next_request(&mut self, to: BoardId, now: Micros) -> Option<Record> {
+    pub fn next_request(&mut self, to: BoardId, has_pool: bool, now: Micros) -> Option<Record> {
         if !self.awaits(to) || now < self.ask_at {
             return None;
         }
         self.ask_at = now.after(ASK_AGAIN);
         let (number, run) = (self.number, self.run);
-        Some(Record::Fetch { number, run })
+        Some(match self.snapshot.filter(|_| has_pool) {
+            Some(snapshot) => Record::FetchSnapshot {
+                number,
+                run,
+                snapshot,
+            },
+            None => Record::Fetch { number, run },
+        })
     }
 
     /// Something has come from a board.
@@ -226,20 +237,21 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         };
         let in_sync = self.in_sync();
         // These may have been compared with what was wrong.
-        let owed = self
-            .peers_where(|it| matches!(it, Progress::Resyncing { .. } | Progress::Flushing { .. }));
+        let owed = self.write_recipients() - in_sync;
         let Some(fetch) = &mut self.fetch else { return };
         let run = fetch.run;
         match (fetch.verdict, fetch.missing) {
             (Verdict::Approved, 0) => {
-                let is_repair = true;
                 let item = Request {
-                    kind: RequestKind::Write { token, is_repair },
+                    kind: RequestKind::Write { token },
                     is_completed: false,
                     unsent_to: owed,
                     acked_by: BoardSet::ALL,
                 };
-                if let Some(entry) = self.queue.push(run, run.bytes(), item) {
+                if let Some(entry) = self
+                    .queue
+                    .push_action(run, run.bytes(), Action::Write, item)
+                {
                     let room = board.memory(entry.at, run.bytes());
                     room.copy_from_slice(&fetch.bytes[..run.bytes()]);
                     board.changes().note(&run);

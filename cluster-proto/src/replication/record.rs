@@ -11,9 +11,11 @@
 //!
 //! `Hello` and `Flush` do not need `sectors`, and release `d9584c5` ignores the field there, so it carries their
 //! [extension](Record::extension). An owner sends `Lost` and `Settle` only to a follower that has answered the
-//! extension.
+//! extension, and the kinds from 16 on only to one that has reported a pool.
 
+use super::pool_messages::POOL_RECORD_BYTES;
 use super::queue::SectorRange;
+use super::tombstones::Tombstones;
 use super::{BLOCK, Position, ReplicaMetadata};
 use crate::ids::{Epoch, Incarnation};
 use crate::manifest::MAX_DISKS;
@@ -82,6 +84,39 @@ pub enum Record {
         /// It covered all of the volumes, not just what had changed.
         is_whole: bool,
     },
+    /// Makes any number of sectors read as zeros.
+    Discard {
+        /// The sectors.
+        run: SectorRange,
+        /// The replica's position afterwards, or `None` for a repair.
+        position: Option<Position>,
+    },
+    /// The payload is a [`PoolRecord`](super::pool_messages::PoolRecord).
+    Pool {
+        /// The replica's position afterwards, if that changes.
+        position: Option<Position>,
+    },
+    /// Deletes snapshots, ahead of all queued requests. The payload is the [`Tombstones`] of each volume.
+    Prune {
+        /// The number of volumes.
+        volumes: u8,
+    },
+    /// Like `Fetch`, for a snapshot. A follower that lacks it reads its volume, which may still have the block.
+    FetchSnapshot {
+        /// A number that grows with each fetch.
+        number: u64,
+        /// The sectors to read.
+        run: SectorRange,
+        /// The snapshot's identity.
+        snapshot: u64,
+    },
+    /// Repairs a snapshot's damaged block. The payload is its data.
+    Heal {
+        /// The block.
+        run: SectorRange,
+        /// The snapshot's identity.
+        snapshot: u64,
+    },
 }
 
 impl Record {
@@ -90,9 +125,16 @@ impl Record {
     pub fn payload(&self) -> usize {
         match self {
             Self::Hello { volumes, .. } => usize::from(*volumes) * size_of::<u64>(),
-            Self::Write { run, .. } => run.bytes(),
+            Self::Write { run, .. } | Self::Heal { run, .. } => run.bytes(),
+            Self::Pool { .. } => POOL_RECORD_BYTES,
+            Self::Prune { volumes } => usize::from(*volumes) * Tombstones::BYTES,
             Self::Compare { run, .. } => run.bytes().div_ceil(BLOCK) * DIGEST,
-            Self::Flush { .. } | Self::Fetch { .. } | Self::Lost { .. } | Self::Settle { .. } => 0,
+            Self::Flush { .. }
+            | Self::Fetch { .. }
+            | Self::Lost { .. }
+            | Self::Settle { .. }
+            | Self::Discard { .. }
+            | Self::FetchSnapshot { .. } => 0,
             Self::Mark => ReplicaMetadata::BYTES,
         }
     }
@@ -137,6 +179,28 @@ impl Record {
                 let number = is_whole.into();
                 (7, SectorRange::NONE, Position { number, ..none })
             }
+            Self::Discard { run, position } => (16, run, position.unwrap_or(none)),
+            Self::Pool { position } => (17, SectorRange::NONE, position.unwrap_or(none)),
+            Self::Prune { volumes: volume } => (
+                18,
+                SectorRange {
+                    volume,
+                    ..SectorRange::NONE
+                },
+                none,
+            ),
+            Self::FetchSnapshot {
+                number,
+                run,
+                snapshot,
+            } => {
+                let epoch = Epoch(snapshot);
+                (19, run, Position { epoch, number })
+            }
+            Self::Heal {
+                run,
+                snapshot: number,
+            } => (20, run, Position { number, ..none }),
         };
         let mut bytes = [0; HEAD];
         (bytes[0], bytes[1]) = (kind, run.volume);
@@ -169,10 +233,13 @@ impl Record {
         let [kind, volume, 0, 0] = from.array()? else {
             return Err(Malformed::Range);
         };
-        let (sectors, first) = (u32::get(&mut from)?, u64::get(&mut from)?);
-        let number = u64::get(&mut from)?;
+        let (sectors, first) = (
+            u32::from_le_bytes(from.array()?),
+            u64::from_le_bytes(from.array()?),
+        );
+        let number = u64::from_le_bytes(from.array()?);
         let position = Position {
-            epoch: Epoch::get(&mut from)?,
+            epoch: Epoch(u64::from_le_bytes(from.array()?)),
             number,
         };
         from.end()?;
@@ -182,6 +249,8 @@ impl Record {
             sectors,
         };
         let is_segment = run.is_segment();
+        let is_block = is_segment && run.is_aligned() && run.bytes() <= BLOCK;
+        let advanced = Some(position).filter(|it| it.epoch.0 != 0);
         Ok(match kind {
             0 if usize::from(volume) <= MAX_DISKS => Self::Hello {
                 incarnation: Incarnation(first),
@@ -189,7 +258,7 @@ impl Record {
             },
             1 if is_segment => Self::Write {
                 run,
-                position: Some(position).filter(|it| it.epoch.0 != 0),
+                position: advanced,
             },
             2 if volume <= 1 => Self::Flush {
                 number: first,
@@ -199,12 +268,27 @@ impl Record {
             3 if is_segment => Self::Compare { number, run },
             4 => Self::Mark,
             5 if is_segment && run.bytes() <= BLOCK => Self::Fetch { number, run },
-            6 if is_segment && run.is_aligned() && run.bytes() <= BLOCK => Self::Lost {
+            6 if is_block => Self::Lost {
                 run,
                 checksum: number.try_into().map_err(|_| Malformed::Range)?,
             },
             7 if number <= 1 => Self::Settle {
                 is_whole: number == 1,
+            },
+            16 if sectors > 0 && first.checked_add(sectors.into()).is_some() => Self::Discard {
+                run,
+                position: advanced,
+            },
+            17 => Self::Pool { position: advanced },
+            18 if (1..=MAX_DISKS).contains(&volume.into()) => Self::Prune { volumes: volume },
+            19 if is_block => Self::FetchSnapshot {
+                number,
+                run,
+                snapshot: position.epoch.0,
+            },
+            20 if is_block => Self::Heal {
+                run,
+                snapshot: number,
             },
             _ => return Err(Malformed::Range),
         })

@@ -8,17 +8,18 @@
 use core::task::Poll;
 
 use super::fault::Mutation;
-use super::owner::{Owner, OwnerError, Request, RequestKind};
+use super::owner::{Owner, OwnerError};
 use super::peer::Progress;
 use super::queue::{DiskState, Entry, SectorRange};
 use super::read_repair::Fetch;
+use super::request::{Request, RequestKind};
 use super::status::FollowerHealth;
-use super::{BLOCK, Board, Damage, NO_CHECKSUM, Operation, Tag, Verified};
+use super::{BLOCK, Board, Damage, NO_CHECKSUM, Operation, Verified};
 use crate::bulk::Chunk;
 use crate::ids::{BoardId, BoardSet};
 
 /// What a replica gets for a lost block whose checksum is not known. It says that the bytes there were never right.
-pub(super) const VOID_CHECKSUM: u32 = u32::MAX;
+pub const VOID_CHECKSUM: u32 = u32::MAX;
 
 /// What is known of the blocks of an entry, one bit each.
 #[derive(Clone, Copy, Debug, Default)]
@@ -63,9 +64,9 @@ enum Step {
 /// The repair of one entry's blocks. There is one at a time.
 #[derive(Clone, Copy)]
 pub(super) struct Repair {
-    /// The entry's number and tag, its sectors, and where they are in the ring.
+    /// The entry's number and snapshot, its sectors, and where they are in the ring.
     number: u64,
-    tag: Tag,
+    snapshot: Option<u64>,
     run: SectorRange,
     at: usize,
     /// The blocks that are left. The lowest is being repaired.
@@ -142,6 +143,23 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// # Panics
     /// If there is no [room](Self::has_room), or `block` is not a block.
     pub fn read_verified(&mut self, block: SectorRange, token: u32) {
+        self.push_read(block, None, Some(token));
+    }
+
+    /// Repairs a damaged block of a volume or of its `snapshot` from another replica. Returns false if none can be
+    /// asked now.
+    ///
+    /// # Panics
+    /// If `block` is not a block.
+    pub fn repair_block(&mut self, block: SectorRange, snapshot: Option<u64>) -> bool {
+        let can_ask = self.reads == 0 && !self.write_recipients().is_empty() && self.can_accept();
+        if can_ask {
+            self.push_read(block, snapshot, None);
+        }
+        can_ask
+    }
+
+    fn push_read(&mut self, block: SectorRange, snapshot: Option<u64>, token: Option<u32>) {
         assert!(block.is_aligned() && (1..=BLOCK).contains(&block.bytes()));
         let own = Inspection::default();
         let item = Request {
@@ -151,7 +169,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             acked_by: BoardSet(0),
         };
         let entry = self.queue.push(block, block.bytes(), item);
-        assert!(entry.is_some(), "the reader has asked for room");
+        entry.expect("the caller has checked for space").snapshot = snapshot;
         self.needs_inspection = true;
         self.reads += 1;
     }
@@ -184,7 +202,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 true if is_superseded || is_stopped => ReadOutcome::Retry,
                 true => ReadOutcome::Lost,
             };
-            answer(token, outcome);
+            if let Some(token) = token {
+                answer(token, outcome);
+            }
         }
     }
 
@@ -198,14 +218,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 
     /// Verifies the entries that the disk has read, and advances the repair.
     pub(super) fn inspect(&mut self, board: &mut impl Board) {
-        if !self.needs_inspection {
-            return;
-        }
         self.poll_repair(board);
         self.needs_inspection = false;
         let trusts_all = self.queue.fault.is(Mutation::ResyncUnverified);
         for entry in self.queue.iter_mut() {
-            let (number, tag, run, at) = (entry.number, entry.tag(), entry.run, entry.at);
+            let (number, snapshot, run, at) = (entry.number, entry.snapshot, entry.run, entry.at);
             let is_compare = matches!(entry.part.kind, RequestKind::Compare { .. });
             let Some(own) = entry.part.inspection().filter(|it| !it.is_done) else {
                 continue;
@@ -217,7 +234,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 DiskState::Failed => (run.all_blocks(), Step::Read),
                 DiskState::Done if trusts_all && is_compare => (0, Step::Verify),
                 DiskState::Done => {
-                    let Some(verified) = verify(board, run, at) else {
+                    let Some(verified) = verify_read(board, run, at) else {
                         continue;
                     };
                     own.right = verified.right;
@@ -228,7 +245,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             if suspects != 0 && self.repair.is_none() {
                 self.repair = Some(Repair {
                     number,
-                    tag,
+                    snapshot,
                     run,
                     at,
                     suspects,
@@ -286,7 +303,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                     repair.block.advance(Step::Fetch);
                 }
             },
-            Step::Verify => match verify(board, block, at) {
+            Step::Verify => match verify_read(board, block, at) {
                 None => return Poll::Pending,
                 Some(Verified { wrong: 0, right }) => {
                     repair.found.right |= right * repair.finish_block();
@@ -296,6 +313,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             Step::Fetch => return self.poll_fetch(repair, board),
             Step::Write => {
                 let is_written = core::task::ready!(self.transfer(repair, Operation::Write, board));
+                if !is_written && repair.snapshot.is_some() {
+                    // The pool has refused these bytes, and another replica may have the right ones.
+                    self.fetch = None;
+                    repair.block.advance(Step::Fetch);
+                    return Poll::Ready(());
+                }
                 match is_written && !repair.block.is_readable {
                     true => repair.block.advance(Step::ReadBack),
                     false => self.end_rewrite(repair, is_written, board),
@@ -323,9 +346,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if repair.block.is_submitted {
             return Poll::Ready(entry.disk == DiskState::Done);
         }
-        if board.submit(repair.tag, operation, block, at) {
-            (entry.disk, repair.block.is_submitted) = (DiskState::Underway, true);
-        }
+        repair.block.is_submitted = entry.transfer(board, operation, block, at);
         Poll::Pending
     }
 
@@ -336,6 +357,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             board
                 .memory(at, block.bytes())
                 .copy_from_slice(fetch.bytes());
+        }
+        let bit = repair.finish_block();
+        repair.found.repaired |= bit;
+        repair.found.right |= bit;
+        if repair.snapshot.is_some() {
+            return;
         }
         // The next barrier flushes the block.
         board.changes().note(&block);
@@ -350,9 +377,6 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if !succeeded && self.membership.can_fail_over {
             self.membership.error = Some(OwnerError::DiskFailed);
         }
-        let bit = repair.finish_block();
-        repair.found.repaired |= bit;
-        repair.found.right |= bit;
     }
 
     /// Asks one replica after another, and judges what each has.
@@ -367,7 +391,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             };
             repair.block.asked.set(from, true);
             self.fetches += 1;
-            self.fetch = Some(Fetch::for_repair(repair.current().0, from, self.fetches));
+            let fetch = Fetch::for_repair(repair.current().0, from, self.fetches);
+            self.fetch.insert(fetch).snapshot = repair.snapshot;
             return Poll::Pending;
         };
         if !fetch.is_for_repair() {
@@ -410,6 +435,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             return Poll::Ready(false);
         };
         board.memory(at, block.bytes()).swap_with_slice(theirs);
+        if repair.snapshot.is_some() {
+            // The pool checks them when it heals the block.
+            theirs.copy_from_slice(board.memory(at, block.bytes()));
+            return Poll::Ready(true);
+        }
         let verified = verify(board, block, at);
         let own = board.memory(at, block.bytes());
         own.swap_with_slice(theirs);
@@ -463,7 +493,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             {
                 return Poll::Pending;
             }
-            if !self.is_written_after(repair.number, &block) {
+            if repair.snapshot.is_none() && !self.is_written_after(repair.number, &block) {
                 board.report(block, Damage::Found);
             }
             repair.found.is_unreadable |= !state.is_readable;
@@ -474,10 +504,21 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 }
 
 /// What the checksums say of the blocks at `at`. Sectors that do not begin at a block have none.
-pub(super) fn verify(board: &mut impl Board, run: SectorRange, at: usize) -> Option<Verified> {
+fn verify(board: &mut impl Board, run: SectorRange, at: usize) -> Option<Verified> {
     match run.is_aligned() {
         true => board.verify(run, at),
         false => Some(Verified::default()),
+    }
+}
+
+/// Like [`verify`], for blocks that the disk has just read. A pool has verified them already.
+pub(super) fn verify_read(board: &mut impl Board, run: SectorRange, at: usize) -> Option<Verified> {
+    match board.pool() {
+        Some(_) => Some(Verified {
+            right: run.all_blocks(),
+            wrong: 0,
+        }),
+        None => verify(board, run, at),
     }
 }
 

@@ -3,11 +3,12 @@
 
 use super::fault::Mutation;
 use super::link::RecordOrigin;
-use super::owner::{Owner, OwnerError, Request, RequestKind};
+use super::owner::{Owner, OwnerError};
 use super::peer::{Progress, Scope, Stream};
-use super::queue::{DiskState, ENTRIES, RequestQueue, SectorRange};
+use super::queue::{Action, DiskState, ENTRIES, RequestQueue, SectorRange};
 use super::record::Record;
 use super::repair::Inspection;
+use super::request::{Request, RequestKind};
 use super::status::Tail;
 use super::{BLOCK, Board, MAX_COMPARISONS, RING, ReplicaMetadata, SECTOR, SEGMENT};
 use crate::bulk::Chunk;
@@ -146,7 +147,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 
     /// A comparison with the peer in that place has ended, and has corrected the checksums that were stale on either
     /// disk.
-    fn settle(&mut self, at: usize, is_whole: bool, board: &mut impl Board) {
+    pub(super) fn settle(&mut self, at: usize, is_whole: bool, board: &mut impl Board) {
         if let Some(stream) = &mut self.peers[at].stream {
             stream.settle_due = stream.extension.map(|_| is_whole);
             // Barriers follow at once, and save the corrected checksums.
@@ -185,7 +186,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         // A write that waits for a third board may be older than this stream. What this disk has was compared, or comes
         // before the flush.
         for entry in self.queue.iter_mut() {
-            if matches!(entry.part.kind, RequestKind::Write { .. }) && entry.is_settled() {
+            if entry.action != Action::None && entry.is_settled() {
                 entry.part.acked_by.set(board, true);
             }
         }
@@ -200,7 +201,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// Has the disk of the peer in that place say that, behind all that is under way; whether there was room.
-    fn push_metadata(&mut self, at: usize, metadata: ReplicaMetadata) -> bool {
+    pub(super) fn push_metadata(&mut self, at: usize, metadata: ReplicaMetadata) -> bool {
         let Some(stream) = &mut self.peers[at].stream else {
             return false;
         };
@@ -216,8 +217,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// Has more of the volumes compared with the replica of the peer in that place, while that is due.
-    pub(super) fn poll_comparison(&mut self, at: usize, board: &mut impl Board) {
-        // Most barriers have nothing to compare, and need not look through the order.
+    pub(super) fn poll_comparison(&mut self, at: usize, now: Micros, board: &mut impl Board) {
         let stream = self.peers[at].stream.as_ref();
         let Some((stream, mut place)) = stream.and_then(|it| Some((it, self.compared_next(it)?)))
         else {
@@ -228,6 +228,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             return;
         }
         let (with, is_resync) = (stream.board, stream.progress != Progress::InSync);
+        if is_resync && stream.pool_resync.is_some() {
+            return self.poll_pool_resync(at, now, board);
+        }
         let is_all = !is_resync || stream.scope == Scope::All;
         let entries = self.queue.iter();
         let mut in_flight = entries.filter(|it| it.part.compares_with(with)).count();
@@ -315,7 +318,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// Has sectors compared with the replica of the peer in that place; whether there was room.
-    fn push_compare(&mut self, at: usize, run: SectorRange) -> bool {
+    pub(super) fn push_compare(&mut self, at: usize, run: SectorRange) -> bool {
         let has_room =
             self.queue.free_entries() > MAX_COMPARISONS && self.queue.used() < RING / 4 * 3;
         let Some(with) = self.peers[at].board.filter(|_| has_room) else {
@@ -327,6 +330,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             is_finished: false,
             own: Inspection::default(),
             lost_reported: 0,
+            is_rewrite: false,
         };
         self.needs_inspection = true;
         let is_pushed = self.push_for(with, run, part);
@@ -356,8 +360,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// The statistics of a completed resync. Each is returned once.
     pub fn take_resync_stats(&mut self) -> Option<ResyncStats> {
         let mut streams = self.peers.iter_mut().filter_map(|it| it.stream.as_mut());
-        let stream =
-            streams.find(|it| it.progress == Progress::InSync && it.resync_compared > 0)?;
+        let stream = streams.find(|it| {
+            it.progress == Progress::InSync && (it.resync_compared > 0 || it.pool_resync.is_some())
+        })?;
+        stream.pool_resync = None;
         Some(ResyncStats {
             board: stream.board,
             compared: core::mem::take(&mut stream.resync_compared),
@@ -366,16 +372,20 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 }
 
-/// The next blocks that were found to differ on a board, as a record that writes them, and where their bytes are.
+/// The next blocks that were found to differ on a board, as a record that writes them, and where their bytes are. A
+/// follower that `has_pool` discards the blocks of zeros instead.
 pub(super) fn next_repair(
     queue: &mut RequestQueue<Request>,
     on: BoardId,
+    has_pool: bool,
+    board: &mut impl Board,
 ) -> Option<(Record, usize, RecordOrigin)> {
     for entry in queue.iter_mut() {
         let RequestKind::Compare {
             with,
             differing: Some(blocks),
             is_finished: false,
+            is_rewrite,
             ..
         } = &mut entry.part.kind
         else {
@@ -386,19 +396,30 @@ pub(super) fn next_repair(
             continue;
         }
         let first = blocks.trailing_zeros();
-        let count = (*blocks >> first).trailing_ones();
+        let mut zeros = (first..first + (*blocks >> first).trailing_ones()).map(|index| {
+            let (at, block) = (
+                entry.at + index as usize * BLOCK,
+                entry.run.block(index as usize),
+            );
+            has_pool && board.memory(at, block.bytes()).iter().all(|it| *it == 0)
+        });
+        let is_zeros = zeros.next() == Some(true);
+        let count = 1 + zeros.take_while(|it| *it == is_zeros).count() as u32;
         // Sixteen in a row are all that there are.
         let run = ((1_u32 << count) - 1) << first;
         *blocks &= !(run as u16);
         let (start, end) = (first as usize * BLOCK, (first + count) as usize * BLOCK);
         let end = end.min(entry.run.bytes());
-        let record = Record::Write {
-            run: SectorRange {
-                volume: entry.run.volume,
-                first: entry.run.first + (start / SECTOR) as u64,
-                sectors: (end.saturating_sub(start) / SECTOR) as u32,
-            },
-            position: None,
+        let run = SectorRange {
+            volume: entry.run.volume,
+            first: entry.run.first + (start / SECTOR) as u64,
+            sectors: (end.saturating_sub(start) / SECTOR) as u32,
+        };
+        let position = None;
+        let record = match entry.snapshot.filter(|_| *is_rewrite) {
+            Some(snapshot) => Record::Heal { run, snapshot },
+            None if is_zeros => Record::Discard { run, position },
+            None => Record::Write { run, position },
         };
         let origin = RecordOrigin::Repair(entry.number, *blocks == 0);
         return Some((record, entry.at + start, origin));

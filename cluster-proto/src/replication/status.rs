@@ -2,6 +2,7 @@
 //!
 //! A status is cumulative, so a lost one is covered by the next.
 
+use super::pool_messages::PoolStatus;
 use super::queue::SectorRange;
 use super::{MAX_COMPARISONS, Position, ReplicaMetadata};
 use crate::bulk::frame::MAX_REPLY;
@@ -12,7 +13,8 @@ choice! {
     FollowerHealth {
         /// The follower applies the stream.
         Ready = 0,
-        /// The follower lacks the volumes, or they are too small.
+        /// The follower lacks the volumes, or they are too small. An owner that knows no pools is also told this
+        /// when the pool is full.
         NoVolumes = 1,
         /// The follower's disk has failed.
         DiskFailed = 2,
@@ -110,6 +112,8 @@ record! {
         barrier_number: u32,
         /// The flush of the last barrier whose checksums and barrier number are durable.
         saved: u64,
+        /// Set if the volumes are in a pool.
+        pool: Option<PoolStatus>,
     }
 }
 

@@ -502,6 +502,7 @@ fn records_and_words_are_read_as_they_were_written() {
     let extension = Extension {
         barrier_number: 5,
         saved: 6,
+        pool: Some(Default::default()),
     };
     for extension in [None, Some(extension)] {
         let mut room = [0; MAX_REPLY];

@@ -13,23 +13,27 @@ use core::task::Poll;
 
 use super::fault::{Fault, Mutation};
 use super::link::RecordOrigin;
-use super::owner::{Owner, Request, RequestKind, Send};
+use super::owner::{Owner, Send};
 use super::peer::{Progress, Stream};
-use super::queue::{DiskState, Entry, RequestQueue, SectorRange};
+use super::pool::{Dataset, PoolVolumes};
+use super::queue::{Action, DiskState, Entry, RequestQueue, SectorRange};
 use super::record::{DIGEST, HEAD, Record};
 use super::repair::{VOID_CHECKSUM, accept, each_block};
+use super::request::{Request, RequestKind};
 use super::resync::{Barrier, next_repair};
+use super::tombstones::Tombstones;
 use super::{BLOCK, BLOCKS, Board, NO_CHECKSUM, Operation, Position, ReplicaMetadata};
 use crate::bulk::Chunk;
 use crate::bulk::frame::Body;
 use crate::ids::{BoardSet, Epoch, Micros};
+use crate::manifest::MAX_DISKS;
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
-    pub(super) fn submit_to_disk(&mut self, board: &mut impl Board) {
+    fn submit_flushes(&mut self, board: &mut impl Board) {
         // A flush is submitted only when all earlier writes have finished, since it has to cover them.
         for entry in self.queue.iter_mut() {
             match entry.part.kind {
-                RequestKind::Write { .. } if !entry.is_settled() => break,
+                RequestKind::Write { .. } | RequestKind::Pool if !entry.is_settled() => break,
                 RequestKind::Flush { .. }
                     if entry.disk == DiskState::Waits && board.flush(entry.tag()) =>
                 {
@@ -38,24 +42,33 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 _ => {}
             }
         }
+    }
+
+    pub(super) fn submit_to_disk(&mut self, has_pool: bool, board: &mut impl Board) {
+        if self.queue.has_flushes() {
+            self.submit_flushes(board);
+        }
         // The owner writes to its disk only after every in-sync follower has the data. After a failover, each follower
         // therefore knows where the old owner's disk can differ from its own.
         let fault = self.queue.fault;
         let is_early = fault.is(Mutation::OwnDiskFirst) || fault.is(Mutation::WriteAnsweredEarly);
         let required = self.membership.required;
+        let is_ready =
+            |entry: &Entry<Request>| is_early || is_replicated(&entry.part, required, fault);
         let operation = |entry: &Entry<Request>| match entry.part.kind {
-            RequestKind::Write { .. }
-                if is_early || is_replicated(&entry.part, required, fault) =>
-            {
-                Some(Operation::Write)
-            }
+            RequestKind::Write { .. } if !has_pool && is_ready(entry) => Some(Operation::Write),
             // A comparison or a read. Later writes to its sectors wait until it has ended.
             _ if entry.part.holds_sectors() => Some(Operation::Read),
             _ => None,
         };
         let holds = !fault.is(Mutation::ComparisonHoldsNothing);
         let still_blocks = |entry: &Entry<Request>| holds && entry.part.holds_sectors();
-        self.queue.submit(board, operation, still_blocks);
+        if has_pool {
+            self.queue.submit_updates(board, is_ready, still_blocks);
+        }
+        if !has_pool || self.queue.has_reads() {
+            self.queue.submit(board, operation, still_blocks);
+        }
     }
 
     /// Sends one batch to peer `at`: retransmissions, then control records, then blocks that a comparison found to
@@ -84,16 +97,29 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             if budget == 0 {
                 return;
             }
-            if core::mem::take(&mut stream.is_metadata_due) {
+            let has_pool = stream.has_pool();
+            if stream.is_prune_due && stream.status.is_some() {
+                stream.begin_prune(self.sizes.len() as u8, self.queue.fault, board.pool());
+                // A resync or a deletion may have been waiting for a record that was not needed.
+                self.poll_again |= has_pool;
+            } else if core::mem::take(&mut stream.is_metadata_due) {
                 stream.begin_metadata(stream.metadata);
             } else if let Some(is_whole) = stream.settle_due.take() {
                 // Tells the follower that a comparison has ended, of the whole volumes or only of their changes.
                 (stream.link).begin(&Record::Settle { is_whole }, &[], 0, RecordOrigin::Other);
-            } else if let Some(record) = self.fetch.as_mut().and_then(|it| it.next_request(to, now))
+            } else if let Some(record) = self
+                .fetch
+                .as_mut()
+                .and_then(|it| it.next_request(to, has_pool, now))
             {
                 stream.link.begin(&record, &[], 0, RecordOrigin::Other);
-            } else if let Some((record, at, origin)) = next_repair(&mut self.queue, to) {
-                if let (Progress::InSync, Record::Write { run, .. }) = (stream.progress, &record) {
+            } else if self.queue.has_reads()
+                && let Some((record, at, origin)) =
+                    next_repair(&mut self.queue, to, has_pool, board)
+            {
+                if let (Progress::InSync, Record::Write { run, .. } | Record::Discard { run, .. }) =
+                    (stream.progress, &record)
+                {
                     // Marking the range dirty makes the next barrier flush it on the follower.
                     board.changes().note(run);
                 }
@@ -111,6 +137,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Completes the writes and flushes that this disk has finished and all required followers have acknowledged.
     pub(super) fn complete_requests(&mut self) {
         let (required, fault) = (self.membership.required, self.queue.fault);
+        self.may_complete = false;
         for entry in self.queue.iter_mut() {
             if entry.part.is_completed || !entry.is_settled() {
                 continue;
@@ -120,7 +147,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 RequestKind::Write { token, .. } if fault.is(Mutation::WriteAnsweredEarly) => {
                     Some(token)
                 }
-                _ if !is_acked && !self.is_closed => continue,
+                _ if !is_acked && !self.is_closed => {
+                    self.may_complete = true;
+                    continue;
+                }
+                RequestKind::Pool => None,
                 RequestKind::Write { token, .. } => Some(token),
                 RequestKind::Flush { token, .. } => {
                     self.confirmed = self.confirmed.max(entry.number);
@@ -162,14 +193,44 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
         (self.link).begin(&Record::Mark, &metadata.to_bytes(), 0, RecordOrigin::Other);
     }
 
+    /// Starts a [`Record::Prune`], if both boards have pools and any of the volumes has a tombstone.
+    #[cold]
+    fn begin_prune(&mut self, volumes: u8, fault: Fault, pool: Option<&mut dyn PoolVolumes>) {
+        self.is_prune_due = false;
+        let Some(pool) = pool.filter(|_| self.has_pool() && !fault.is(Mutation::TombstonesUntold))
+        else {
+            return;
+        };
+        let mut all = [[0; Tombstones::BYTES]; MAX_DISKS];
+        for (volume, to) in (0..volumes).zip(&mut all) {
+            *to = pool
+                .state(Dataset::live(volume))
+                .unwrap_or_default()
+                .tombstones
+                .to_bytes();
+        }
+        let payload = all[..volumes.into()].as_flattened();
+        if payload.iter().any(|it| *it != 0) {
+            self.prunes_sent += 1;
+            self.link
+                .begin(&Record::Prune { volumes }, payload, 0, RecordOrigin::Other);
+        }
+    }
+
     /// Whether the follower's release understands [`Record::Lost`]. Those that do send an extended status.
     fn supports_lost_records(&self, queue: &RequestQueue<Request>) -> bool {
         self.extension.is_some() && !queue.fault.is(Mutation::LostBlockUntold)
     }
 
     /// Starts a record that reports an unrecoverable block. Returns false if its checksum is not in memory yet.
-    fn begin_lost(&mut self, run: SectorRange, board: &mut impl Board) -> bool {
+    fn begin_lost(
+        &mut self,
+        run: SectorRange,
+        is_of_snapshot: bool,
+        board: &mut impl Board,
+    ) -> bool {
         let checksum = match board.checksum(run) {
+            _ if is_of_snapshot => VOID_CHECKSUM,
             Poll::Pending => return false,
             Poll::Ready(NO_CHECKSUM) => VOID_CHECKSUM,
             Poll::Ready(checksum) => checksum,
@@ -195,16 +256,23 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
         };
         let (number, run, at) = (entry.number, entry.run, entry.at);
         let origin = RecordOrigin::Entry(number);
+        let position = (entry.sequence != 0).then_some(Position { epoch, number });
         match entry.part.kind {
-            RequestKind::Write { is_repair, .. } => {
+            RequestKind::Pool => self.link.begin(&Record::Pool { position }, &[], at, origin),
+            RequestKind::Write { .. } => {
                 // An earlier comparison may still send older data for these sectors, which would overwrite this write.
                 let holds = |it: &Entry<Request>| it.number < number && it.part.compares_with(to);
-                if !queue.fault.is(Mutation::ComparisonHoldsNothing) && queue.overlaps(&run, holds)
+                if queue.has_reads()
+                    && !queue.fault.is(Mutation::ComparisonHoldsNothing)
+                    && queue.overlaps(&run, holds)
                 {
                     return false;
                 }
-                let position = (!is_repair).then_some(Position { epoch, number });
-                (self.link).begin(&Record::Write { run, position }, &[], at, origin);
+                let record = match entry.action == Action::Discard && self.has_pool() {
+                    true => Record::Discard { run, position },
+                    false => Record::Write { run, position },
+                };
+                self.link.begin(&record, &[], at, origin);
             }
             RequestKind::Flush { position, .. } => {
                 let barrier = barrier.filter(|it| it.flush == number);
@@ -228,10 +296,25 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
             | RequestKind::Read { .. } => {}
             RequestKind::Compare { own, .. } if !own.is_done => return false,
             RequestKind::Compare {
+                own,
+                is_rewrite: true,
+                ..
+            } => {
+                let kind = queue.get_mut(number).map(|it| &mut it.part.kind);
+                if let Some(RequestKind::Compare {
+                    differing,
+                    is_finished,
+                    ..
+                }) = kind
+                {
+                    (*differing, *is_finished) = (Some(run.all_blocks()), own.lost != 0);
+                }
+            }
+            RequestKind::Compare {
                 own, lost_reported, ..
             } if own.lost != lost_reported && self.supports_lost_records(queue) => {
                 let index = (own.lost & !lost_reported).trailing_zeros() as usize;
-                if !self.begin_lost(run.block(index), board) {
+                if !self.begin_lost(run.block(index), entry.snapshot.is_some(), board) {
                     return false;
                 }
                 let part = queue.get_mut(number).map(|it| &mut it.part.kind);

@@ -63,6 +63,18 @@ pub enum Mutation {
     OwnBarrierIgnored,
     /// A guest starts on a member whose mark is from before the last confirmed round.
     StaleMarkCounts,
+    /// A resync between pools starts from the later of the two copies' last writes.
+    ShorterReachIgnored,
+    /// A resync between pools compares only what the owner has changed.
+    FollowerChangesIgnored,
+    /// An interrupted resync counts for the whole volume.
+    ResumeLimitIgnored,
+    /// A resync does not send the snapshots that the follower lacks.
+    SnapshotsNotResynced,
+    /// Followers are not told which snapshots were deleted.
+    TombstonesUntold,
+    /// A write for which the pool has no space counts as done.
+    FullWriteDropped,
 }
 
 /// The fault that is made, if any. Without the feature `mutations` there is none, and whatever depends on one is

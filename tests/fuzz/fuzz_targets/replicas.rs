@@ -246,6 +246,7 @@ fn own(steps: &[Step], key: &StreamKey) {
                 let extension = (name & 4 != 0).then_some(Extension {
                     barrier_number: u32::from(name >> 3),
                     saved: word.flushed,
+                    pool: None,
                 });
                 let room = &mut [0; MAX_REPLY];
                 owner.on_frame(

@@ -1,0 +1,207 @@
+//! How a follower applies its queued requests to its disk.
+
+use heapless::Vec;
+
+use super::state::{ReplicaState, RequestKind};
+use crate::bulk::frame::StreamKey;
+use crate::replication::queue::{Action, DiskState, Entry, SectorRange};
+use crate::replication::record::DIGEST;
+use crate::replication::repair::{accept, each_block, is_settled, verify_read};
+use crate::replication::status::{Differing, FollowerHealth};
+use crate::replication::{BLOCK, Board, Damage, Operation, Position, ReplicaMetadata, Tag};
+
+impl ReplicaState {
+    pub(super) fn poll(&mut self, board: &mut impl Board) {
+        let has_pool = board.pool().is_some();
+        let is_complete = |entry: &Entry<RequestKind>| !matches!(entry.part, RequestKind::Write { received } if received < entry.run.bytes());
+        let operation = |entry: &Entry<RequestKind>| match entry.part {
+            _ if has_pool && entry.action != Action::None => None,
+            RequestKind::Write { .. } => is_complete(entry).then_some(Operation::Write),
+            RequestKind::Compare { .. } | RequestKind::Fetch { .. } | RequestKind::Lost { .. } => {
+                Some(Operation::Read)
+            }
+            RequestKind::Flush { .. } | RequestKind::Mark { .. } | RequestKind::Update => None,
+        };
+        if has_pool && self.has_failed {
+            self.queue.drop_updates();
+        } else if has_pool {
+            self.queue.submit_updates(board, is_complete, |_| false);
+        }
+        if !has_pool || self.queue.has_reads() {
+            self.queue.submit(board, operation, |_| false);
+        }
+        self.queue.release(Entry::is_settled);
+        // A flush or a metadata write waits for all earlier requests.
+        if let Some(entry) = self
+            .queue
+            .iter_mut()
+            .next()
+            .filter(|it| it.disk == DiskState::Waits)
+        {
+            let has_started = match entry.part {
+                RequestKind::Flush { .. } => board.flush(entry.tag()),
+                RequestKind::Mark { metadata, .. } => board.write_mark(entry.tag(), &metadata),
+                _ => false,
+            };
+            if has_started {
+                entry.disk = DiskState::Underway;
+            }
+        }
+        if self.queue.is_full() && self.has_hello {
+            self.report_full();
+        }
+        if !self.tasks.is_idle()
+            && let Some(pruned) = board
+                .pool()
+                .and_then(|it| self.tasks.poll(it, self.queue.oldest()))
+            && let Some(status) = self.pool_status()
+        {
+            status.pruned = pruned;
+            self.is_status_due = true;
+        }
+        let is_saved = |_: &mut u64| board.intents().is_some_and(|it| it.is_barrier_done());
+        if let (Some(flush), Some(extension)) = (self.saving.take_if(is_saved), &mut self.extension)
+        {
+            (extension.saved, self.is_status_due) = (flush, true);
+        }
+        let has_failed = |_: &mut u64| board.intents().is_some_and(|it| it.has_barrier_failed());
+        if self.saving.take_if(has_failed).is_some() {
+            self.is_status_due = true;
+            self.fail();
+        }
+    }
+
+    /// Makes the owner continue without this replica, and try another stream later.
+    #[cold]
+    fn report_full(&mut self) {
+        self.is_status_due |= match self.pool_status() {
+            Some(status) => !core::mem::replace(&mut status.is_full, true),
+            None => {
+                core::mem::replace(&mut self.status.standing, FollowerHealth::NoVolumes)
+                    == FollowerHealth::Ready
+            }
+        };
+    }
+
+    /// Marks the replica as unusable until it is resynced. Queued flushes and metadata writes are dropped, since they
+    /// would vouch for incomplete data.
+    pub(super) fn fail(&mut self) {
+        (self.status.standing, self.has_failed) = (FollowerHealth::DiskFailed, true);
+        (self.position, self.metadata) = (Position::UNKNOWN, ReplicaMetadata::NONE);
+        self.queue.leave_history();
+        for entry in self.queue.iter_mut() {
+            if let RequestKind::Flush { .. } | RequestKind::Mark { .. } = entry.part
+                && entry.disk == DiskState::Waits
+            {
+                entry.disk = DiskState::Done;
+            }
+        }
+    }
+
+    pub(super) fn complete(
+        &mut self,
+        board: &mut impl Board,
+        key: &StreamKey,
+        tag: Tag,
+        succeeded: bool,
+    ) {
+        let Some(entry) = self.queue.complete(tag, succeeded) else {
+            return;
+        };
+        self.is_status_due |=
+            !matches!(entry.part, RequestKind::Write { .. } | RequestKind::Update);
+        let may_fail = entry.snapshot.is_some()
+            || matches!(
+                entry.part,
+                RequestKind::Compare { .. } | RequestKind::Fetch { .. } | RequestKind::Lost { .. }
+            );
+        if !succeeded && !may_fail || self.has_failed {
+            self.is_status_due = true;
+            return self.fail();
+        }
+        let (run, at) = (entry.run, entry.at);
+        // If a checksum is not in memory yet, the read is queued again. The disk accepts it once the checksum is
+        // loaded.
+        match entry.part {
+            RequestKind::Write { .. } | RequestKind::Update => {}
+            RequestKind::Flush {
+                number,
+                barrier_number,
+            } => {
+                self.status.flushed = self.status.flushed.max(number);
+                if let Some((barrier_number, intents)) = barrier_number.zip(board.intents()) {
+                    intents.flushed(barrier_number);
+                    self.saving = Some(number);
+                }
+            }
+            RequestKind::Lost { checksum } => match board.set_checksum(run, checksum) {
+                true => board.report(run, Damage::Found),
+                false => entry.disk = DiskState::Waits,
+            },
+            RequestKind::Mark { metadata, counts } => {
+                self.status.marked = self.status.marked.saturating_add(counts.into());
+                // A replica has no identity during a resync, so getting one marks the end.
+                self.was_resynced |= self.metadata.name == 0 && metadata.name != 0;
+                self.metadata = metadata;
+            }
+            RequestKind::Compare { number: 0 } | RequestKind::Fetch { number: 0 } => {}
+            RequestKind::Fetch { number } => {
+                let Some(damaged) = damaged_blocks(board, run, at, succeeded) else {
+                    entry.disk = DiskState::Waits;
+                    return;
+                };
+                let read = board.memory(at, if damaged == 0 { run.bytes() } else { 0 });
+                self.fetched = Vec::from_slice(read).ok().map(|bytes| (number, bytes));
+            }
+            RequestKind::Compare { number } => {
+                // Unreadable blocks count as different, so that the owner rewrites them.
+                let differ = match succeeded {
+                    true => differing_blocks(board, key, run, at),
+                    false => run.all_blocks(),
+                };
+                // Only bytes on which both copies agree get new checksums. The rest gets them when it is written.
+                if !accept(board, run, at, run.all_blocks() & !differ) {
+                    entry.disk = DiskState::Waits;
+                    return;
+                }
+                if differ != 0 && succeeded {
+                    let damaged = damaged_blocks(board, run, at, succeeded).unwrap_or(0);
+                    each_block(damaged).for_each(|it| board.report(run.block(it), Damage::Found));
+                }
+                // No more comparisons are in flight than results are kept, so the owner has seen the oldest one.
+                self.status.compared.rotate_right(1);
+                self.status.compared[0] = Differing {
+                    number,
+                    blocks: differ,
+                };
+            }
+        }
+    }
+}
+
+/// The blocks at offset `at` that do not match the owner's digests, which follow them in the ring buffer.
+fn differing_blocks(board: &mut impl Board, key: &StreamKey, run: SectorRange, at: usize) -> u16 {
+    let read = run.bytes();
+    let all = &*board.memory(at, read + read.div_ceil(BLOCK) * DIGEST);
+    let (blocks, digests) = all.split_at(read);
+    let (digests, _) = digests.as_chunks::<DIGEST>();
+    let mut differ = 0;
+    for (index, (block, its)) in blocks.chunks(BLOCK).zip(digests).enumerate() {
+        differ |= u16::from(key.digest(block) != u64::from_le_bytes(*its)) << index;
+    }
+    differ
+}
+
+/// The blocks that were not read, or fail settled checksums. None: the checksums are not in memory yet.
+fn damaged_blocks(
+    board: &mut impl Board,
+    run: SectorRange,
+    at: usize,
+    is_read: bool,
+) -> Option<u16> {
+    match (is_read, is_settled(board, &run)) {
+        (false, _) => Some(run.all_blocks()),
+        (true, false) => Some(0),
+        (true, true) => verify_read(board, run, at).map(|it| it.wrong),
+    }
+}

@@ -1,0 +1,356 @@
+//! How a follower turns the owner's records into queued requests.
+
+use super::state::{ReplicaState, RequestKind};
+use crate::bulk::Ack;
+use crate::bulk::frame::Body;
+use crate::ids::Incarnation;
+use crate::replication::pool::Dataset;
+use crate::replication::pool_messages::{POOL_RECORD_SPACE, PoolRecord, PoolStatus};
+use crate::replication::queue::{Action, Entry, SectorRange};
+use crate::replication::record::{EXTENDED, HEAD, Record};
+use crate::replication::status::{Extension, FollowerHealth};
+use crate::replication::{Board, Damage, PEERS, Position, RING, ReplicaMetadata};
+use crate::wire::codec::{Malformed, whole};
+
+/// No chunk is taken while more of the ring buffer is in use. The rest is for the records that one chunk can release.
+pub(super) const MAX_USED: usize = RING / 2;
+/// No volume grows to this size, at which a pool's block numbers end.
+const MAX_SECTORS: u64 = 1 << 35;
+
+impl ReplicaState {
+    /// Whether the queue takes all records that this frame can release from the receive window that `ack` describes.
+    pub(super) fn has_space_for(&self, body: &Body<'_>, ack: &Ack) -> bool {
+        if self.queue.free_entries() > ack.beyond.trailing_ones() as usize
+            && self.queue.used() <= MAX_USED
+        {
+            return true;
+        }
+        let Body::Chunk { number, bytes } = *body else {
+            return false;
+        };
+        let record = bytes.get(..HEAD).map(Record::from_bytes);
+        let needs_no_entry = matches!(
+            record,
+            Some(Ok(Record::Hello { .. } | Record::Prune { .. }))
+        );
+        number < ack.next || number == ack.next && ack.beyond == 0 && needs_no_entry
+    }
+
+    /// Decodes the next chunk, which either starts a record or continues a write.
+    pub(super) fn receive(
+        &mut self,
+        board: &mut impl Board,
+        chunk: &[u8],
+    ) -> Result<(), Malformed> {
+        if self.status.standing != FollowerHealth::Ready {
+            return Ok(());
+        }
+        if self.is_partial {
+            return self.fill(board, chunk);
+        }
+        let (head, payload) = chunk.split_at_checked(HEAD).ok_or(Malformed::Short)?;
+        let record = Record::from_bytes(head)?;
+        let is_whole = payload.len() == record.payload();
+        if !is_whole && !matches!(record, Record::Write { .. } | Record::Heal { .. }) {
+            return Err(Malformed::Short);
+        }
+        if !self.has_hello {
+            let Record::Hello { incarnation, .. } = record else {
+                return Err(Malformed::Range);
+            };
+            // Tracking of what the owner's disk may lack starts over with each stream.
+            board.changes().follow(self.owner);
+            let pool = board.pool().map(|_| PoolStatus::default());
+            let intents = board
+                .intents()
+                .filter(|_| Record::extension(head) == EXTENDED);
+            self.extension = intents.map(|it| Extension {
+                barrier_number: it.barrier_number(),
+                saved: 0,
+                pool,
+            });
+            return self.on_hello(incarnation, payload);
+        }
+        match record {
+            Record::Hello { .. } => Err(Malformed::Range),
+            Record::Write { run, position } => {
+                self.push_action(
+                    run,
+                    run.bytes(),
+                    Action::Write,
+                    RequestKind::Write { received: 0 },
+                )?;
+                self.note_write(board, run, position);
+                (self.is_partial, self.next_position) = (true, position);
+                self.fill(board, payload)
+            }
+            Record::Flush {
+                number,
+                position,
+                turns: barriers,
+            } => {
+                let barrier_number = barriers.then(|| Record::extension(head));
+                self.push(
+                    SectorRange::NONE,
+                    0,
+                    RequestKind::Flush {
+                        number,
+                        barrier_number,
+                    },
+                )?;
+                if let Some(barrier_number) = barrier_number {
+                    self.on_barrier(board, barrier_number);
+                }
+                self.has_tail |= !self.is_resyncing;
+                self.position = position;
+                Ok(())
+            }
+            Record::Compare { number, run } => {
+                let bytes = run.bytes() + payload.len();
+                let at = self.push(run, bytes, RequestKind::Compare { number })?.at;
+                let digests = board.memory(at + run.bytes(), payload.len());
+                digests.copy_from_slice(payload);
+                if self.is_resyncing {
+                    while self.tail.front() == Some(&run) {
+                        self.tail.pop_front();
+                    }
+                    self.report_tail();
+                }
+                Ok(())
+            }
+            Record::Fetch { number, run } => {
+                self.push(run, run.bytes(), RequestKind::Fetch { number })?;
+                Ok(())
+            }
+            Record::Lost { run, checksum } => {
+                if board.pool().is_some() {
+                    self.push_action(run, 0, Action::Lose { checksum }, RequestKind::Update)?;
+                    board.report(run, Damage::Found);
+                } else {
+                    self.push(run, run.bytes(), RequestKind::Lost { checksum })?;
+                }
+                board.changes().note(&run);
+                Ok(())
+            }
+            Record::Settle { is_whole } => {
+                if let Some(intents) = board.intents() {
+                    intents.settle(is_whole);
+                }
+                Ok(())
+            }
+            Record::Mark => {
+                let metadata: ReplicaMetadata = whole(payload)?;
+                self.push(
+                    SectorRange::NONE,
+                    0,
+                    RequestKind::Mark {
+                        metadata,
+                        counts: true,
+                    },
+                )?;
+                if self.is_resyncing {
+                    self.tail.clear();
+                }
+                self.is_resyncing = metadata.name == 0;
+                self.tasks.answer.take_if(|_| !self.is_resyncing);
+                Ok(())
+            }
+            _ if board.pool().is_none() => Err(Malformed::Range),
+            Record::Discard { run, position } => {
+                self.push_action(run, 0, Action::Discard, RequestKind::Update)?;
+                self.note_write(board, run, position);
+                self.position = position.unwrap_or(self.position);
+                Ok(())
+            }
+            Record::Pool { position } => {
+                self.on_pool_record(board, payload)?;
+                self.position = position.unwrap_or(self.position);
+                Ok(())
+            }
+            Record::Prune { volumes } if usize::from(volumes) != self.sizes.len() => {
+                Err(Malformed::Range)
+            }
+            Record::Prune { .. } => {
+                self.tasks.prune(payload);
+                Ok(())
+            }
+            Record::FetchSnapshot {
+                number,
+                run,
+                snapshot,
+            } => {
+                let (volume, snapshot) = (run.volume, Some(snapshot));
+                let entry = self.push(run, run.bytes(), RequestKind::Fetch { number })?;
+                let state = board
+                    .pool()
+                    .and_then(|it| it.state(Dataset { volume, snapshot }));
+                entry.snapshot = state.and(snapshot);
+                Ok(())
+            }
+            Record::Heal { run, snapshot } => {
+                self.push(run, run.bytes(), RequestKind::Write { received: 0 })?
+                    .snapshot = Some(snapshot);
+                (self.is_partial, self.next_position) = (true, None);
+                self.fill(board, payload)
+            }
+        }
+    }
+
+    /// Records where the write or discard that was just queued changes the volumes.
+    fn note_write(&mut self, board: &mut impl Board, run: SectorRange, position: Option<Position>) {
+        board.changes().note(&run);
+        if let Some(intents) = board.intents() {
+            intents.expect_write(&run);
+        }
+        // A resyncing replica needs no tail: it joins the set only when all members have what it has.
+        let Some(position) = position.filter(|_| !self.is_resyncing) else {
+            return;
+        };
+        if let Some(entry) = self.queue.newest_mut().filter(|_| self.is_in_history) {
+            entry.sequence = position.number;
+        }
+        // A longer discard is sent only while all members have pools, and those do not ask for the tail.
+        if run.is_segment() {
+            if self.tail.is_full() {
+                self.tail.pop_front();
+            }
+            self.tail.extend([run]);
+        }
+    }
+
+    #[cold]
+    fn on_pool_record(&mut self, board: &mut impl Board, payload: &[u8]) -> Result<(), Malformed> {
+        let record = PoolRecord::read(payload).ok_or(Malformed::Range)?;
+        let size_of = |volume: u8| {
+            self.sizes
+                .get(usize::from(volume))
+                .copied()
+                .ok_or(Malformed::Range)
+        };
+        let is_resyncing = self.is_resyncing;
+        match record {
+            PoolRecord::History { .. } => self.is_in_history = !is_resyncing,
+            PoolRecord::Reached { .. } => self.is_in_history = false,
+            PoolRecord::Snapshot { ref sizes, .. } => {
+                for (volume, size) in (0..).zip(sizes) {
+                    size_of(volume)?
+                        .checked_sub(*size)
+                        .ok_or(Malformed::Range)?;
+                }
+            }
+            PoolRecord::Grow {
+                sectors: MAX_SECTORS..,
+                ..
+            } => return Err(Malformed::Range),
+            PoolRecord::Grow { volume, sectors } => {
+                self.sizes[usize::from(volume)] = size_of(volume)?.max(sectors)
+            }
+            PoolRecord::Describe {
+                source: Dataset { volume, .. },
+                sectors: first,
+                ..
+            } => {
+                // The owner will have zeros there when it grows.
+                let excess = size_of(volume)?.saturating_sub(first);
+                if excess > 0 && is_resyncing {
+                    let sectors = excess.try_into().map_err(|_| Malformed::Range)?;
+                    let run = SectorRange {
+                        volume,
+                        first,
+                        sectors,
+                    };
+                    self.push_action(run, 0, Action::Discard, RequestKind::Update)?;
+                }
+                self.tasks.ask(record, self.queue.next_number());
+                return Ok(());
+            }
+            PoolRecord::Survey { from, .. } => {
+                size_of(from.volume)?;
+                self.tasks.ask(record, 0);
+                return Ok(());
+            }
+            PoolRecord::DamageNoted { number } => {
+                self.damaged.take_if(|it| it.number == number);
+                return Ok(());
+            }
+        }
+        let action = Action::Record { is_resyncing };
+        let entry = self.push_action(
+            SectorRange::NONE,
+            POOL_RECORD_SPACE,
+            action,
+            RequestKind::Update,
+        )?;
+        board
+            .memory(entry.at, payload.len())
+            .copy_from_slice(payload);
+        Ok(())
+    }
+
+    /// A barrier begins, so the one before has ended on the disks of all members.
+    fn on_barrier(&mut self, board: &mut impl Board, barrier_number: u32) {
+        let ended = core::mem::replace(&mut self.last_barrier_number, barrier_number);
+        board.changes().on_barrier();
+        (0..PEERS).for_each(|at| board.changes().expect_barrier_number(at, ended));
+        self.saving = None;
+        if let Some(intents) = board.intents() {
+            intents.begin_barrier();
+        }
+    }
+
+    fn on_hello(&mut self, incarnation: Incarnation, payload: &[u8]) -> Result<(), Malformed> {
+        if incarnation != self.incarnation {
+            return Err(Malformed::Range);
+        }
+        let (its, _) = payload.as_chunks::<{ size_of::<u64>() }>();
+        let fits = its.len() == self.sizes.len()
+            && (its.iter().zip(&self.sizes)).all(|(its, own)| u64::from_le_bytes(*its) <= *own);
+        if !fits {
+            self.status.standing = FollowerHealth::NoVolumes;
+        }
+        self.has_hello = true;
+        Ok(())
+    }
+
+    fn push(
+        &mut self,
+        run: SectorRange,
+        bytes: usize,
+        part: RequestKind,
+    ) -> Result<&mut Entry<RequestKind>, Malformed> {
+        self.push_action(run, bytes, Action::None, part)
+    }
+
+    fn push_action(
+        &mut self,
+        run: SectorRange,
+        bytes: usize,
+        action: Action,
+        part: RequestKind,
+    ) -> Result<&mut Entry<RequestKind>, Malformed> {
+        let is_within = run.sectors == 0 || run.is_within(&self.sizes);
+        let entry = is_within.then(|| self.queue.push_action(run, bytes, action, part));
+        entry.flatten().ok_or(Malformed::Range)
+    }
+
+    /// Appends data to the newest write.
+    fn fill(&mut self, board: &mut impl Board, bytes: &[u8]) -> Result<(), Malformed> {
+        let entry = self.queue.newest_mut().ok_or(Malformed::Range)?;
+        let RequestKind::Write { received } = &mut entry.part else {
+            return Err(Malformed::Range);
+        };
+        if *received + bytes.len() > entry.run.bytes() {
+            return Err(Malformed::Long);
+        }
+        let buffer = board.memory(entry.at + *received, bytes.len());
+        buffer.copy_from_slice(bytes);
+        *received += bytes.len();
+        self.is_partial = *received < entry.run.bytes();
+        if !self.is_partial
+            && let Some(position) = self.next_position.take()
+        {
+            self.position = position;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,129 @@
+//! What a follower knows about its replica, and what a new stream resets.
+
+use heapless::{Deque, Vec};
+
+use super::pool_tasks::PoolTasks;
+use crate::ids::{BoardId, Incarnation};
+use crate::manifest::MAX_DISKS;
+use crate::replication::pool_messages::{DamagedBlock, PoolStatus};
+use crate::replication::queue::{DiskState, ENTRIES, RequestQueue, SectorRange};
+use crate::replication::status::{Extension, FollowerHealth, FollowerStatus, Tail};
+use crate::replication::{BLOCK, Position, ReplicaMetadata};
+
+/// What a queued request does.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum RequestKind {
+    /// A write, of which `received` bytes have arrived.
+    Write { received: usize },
+    /// A flush of all earlier requests. It has a barrier number if it starts a [barrier](crate::replication::changes).
+    Flush {
+        number: u64,
+        barrier_number: Option<u32>,
+    },
+    /// A comparison. In the ring buffer, the owner's digests follow the space for the sectors.
+    Compare { number: u64 },
+    /// A metadata write. It `counts` towards the status only if it came by the current stream.
+    Mark {
+        metadata: ReplicaMetadata,
+        counts: bool,
+    },
+    /// A read of sectors that the owner needs for a repair.
+    Fetch { number: u64 },
+    /// A block that is to get this checksum. It is read only to keep its place among the writes.
+    Lost { checksum: u32 },
+    /// A change to a pool other than a write.
+    Update,
+}
+
+/// The state of the replica, which outlives any one stream.
+pub(super) struct ReplicaState {
+    pub queue: RequestQueue<RequestKind>,
+    pub incarnation: Incarnation,
+    /// The board that sends the current stream.
+    pub owner: BoardId,
+    /// The size of each volume, in sectors.
+    pub sizes: Vec<u64, MAX_DISKS>,
+    pub has_hello: bool,
+    /// True while the newest write lacks some of its data. Once it is complete, the replica is at `next_position`.
+    pub is_partial: bool,
+    pub next_position: Option<Position>,
+    pub position: Position,
+    /// True if the disk has failed a write, which makes the replica unusable.
+    pub has_failed: bool,
+    pub was_resynced: bool,
+    /// True between the metadata records that start and end a resync.
+    pub is_resyncing: bool,
+    /// The most recent writes (see [`Tail`]), valid if `has_tail`. No owner has more writes in flight than this holds.
+    pub tail: Deque<SectorRange, ENTRIES>,
+    pub has_tail: bool,
+    pub metadata: ReplicaMetadata,
+    pub status: FollowerStatus,
+    /// The extension of the status, if the owner understands it.
+    pub extension: Option<Extension>,
+    /// The number of the last barrier that has begun in this stream.
+    pub last_barrier_number: u32,
+    /// The flush of the barrier whose checksums are being saved.
+    pub saving: Option<u64>,
+    /// True if the status has changed, or the owner has asked for it.
+    pub is_status_due: bool,
+    /// The unsent answer to a fetch: its number, and the data, which is empty if the block is damaged.
+    pub fetched: Option<(u64, Vec<u8, BLOCK>)>,
+    /// True if this stream's writes belong to the volumes' newest [history](crate::replication::lineage).
+    pub is_in_history: bool,
+    pub tasks: PoolTasks,
+    /// The block that the owner is asked to send, and the number of such reports so far.
+    pub damaged: Option<DamagedBlock>,
+    pub damage_reports: u32,
+}
+
+impl ReplicaState {
+    pub(super) fn begin(&mut self) {
+        // An interrupted resync may have removed ranges from the tail without repairing them.
+        self.has_tail &= !self.is_resyncing;
+        (self.has_hello, self.is_resyncing, self.fetched) = (false, false, None);
+        (self.extension, self.last_barrier_number, self.saving) = (None, 0, None);
+        (self.is_in_history, self.tasks) = (false, PoolTasks::default());
+        if core::mem::take(&mut self.is_partial)
+            && let Some(entry) = self.queue.newest_mut()
+        {
+            // The incomplete write is dropped, so the replica's position becomes unknown.
+            entry.disk = DiskState::Done;
+            // A repair has no position, so dropping it changes nothing.
+            if self.next_position.take().is_some() {
+                self.position = Position::UNKNOWN;
+            }
+        }
+        for entry in self.queue.iter_mut() {
+            // Requests from the previous stream must not show up in the new stream's status.
+            match &mut entry.part {
+                RequestKind::Flush {
+                    number,
+                    barrier_number,
+                } => (*number, *barrier_number) = (0, None),
+                RequestKind::Compare { number } | RequestKind::Fetch { number } => *number = 0,
+                RequestKind::Mark { counts, .. } => *counts = false,
+                RequestKind::Write { .. } | RequestKind::Lost { .. } | RequestKind::Update => {}
+            }
+        }
+        let standing = match self.has_failed {
+            true => FollowerHealth::DiskFailed,
+            false => FollowerHealth::Ready,
+        };
+        self.status = FollowerStatus::new(standing, self.position, self.metadata);
+        self.report_tail();
+        self.is_status_due = true;
+    }
+
+    /// The pool's part of the status, if there is a pool and the owner understands it.
+    pub(super) fn pool_status(&mut self) -> Option<&mut PoolStatus> {
+        self.extension.as_mut()?.pool.as_mut()
+    }
+
+    pub(super) fn report_tail(&mut self) {
+        self.status.tail = match self.tail.front() {
+            _ if !self.has_tail => Tail::Unknown,
+            Some(run) => Tail::Next(*run),
+            None => Tail::Empty,
+        };
+    }
+}

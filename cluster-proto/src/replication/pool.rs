@@ -1,0 +1,167 @@
+//! What a [`Board`](super::Board) provides in addition if its volumes are in a storage pool.
+//!
+//! On such a board, a read fails if any of its blocks is damaged, and [`Board::submit`](super::Board::submit) writes
+//! only to repair a block. All other changes are [`Update`]s.
+
+use core::task::Poll;
+
+use super::Tag;
+use super::lineage::Lineage;
+use super::queue::SectorRange;
+use super::tombstones::Tombstones;
+use crate::manifest::MAX_DISKS;
+use crate::wire::codec::{record, tagged};
+
+/// The longest name of a snapshot, in bytes.
+pub const MAX_SNAPSHOT_NAME: usize = 63;
+/// The most snapshots of one volume.
+pub const MAX_SNAPSHOTS: usize = 64;
+
+record! {
+    /// What all copies of a snapshot have in common.
+    SnapshotInfo {
+        /// Its random identity, which is never zero.
+        id: u64,
+        /// When it was taken, in seconds since 1970.
+        time: u64,
+        /// The operator's name for it.
+        name: heapless::String<MAX_SNAPSHOT_NAME>,
+    }
+}
+
+record! {
+    /// A volume, or one of its snapshots.
+    #[derive(Copy)]
+    Dataset {
+        /// The volume's index among the guest's replicated volumes.
+        volume: u8,
+        /// The snapshot's identity.
+        snapshot: Option<u64>,
+    }
+}
+
+impl Dataset {
+    /// The volume itself.
+    #[must_use]
+    pub fn live(volume: u8) -> Self {
+        let snapshot = None;
+        Self { volume, snapshot }
+    }
+}
+
+/// What the pool's catalog says about a dataset. A snapshot has what its volume had when it was taken.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DatasetState {
+    /// Its size.
+    pub sectors: u64,
+    /// The highest stamp of any write or discard.
+    pub stamp: u64,
+    /// The histories in which it has taken part.
+    pub lineage: Lineage,
+    /// Its recently deleted snapshots.
+    pub tombstones: Tombstones,
+}
+
+tagged! {
+    /// Selects parts of a dataset. Selecting too much is harmless.
+    #[derive(Copy)]
+    Filter {
+        /// Everything but holes. That includes lost blocks.
+        0 => Allocated {},
+        /// What was written or discarded with this stamp or a higher one.
+        1 => StampedSince {
+            /// The lowest such stamp.
+            stamp: u64,
+        },
+        /// What the dataset does not share with a snapshot of the same volume; everything if that does not exist.
+        2 => DiffersFrom {
+            /// The snapshot's identity.
+            snapshot: u64,
+        },
+    }
+}
+
+record! {
+    /// Consecutive sectors that a [`Filter`] treats alike.
+    #[derive(Copy, Default)]
+    Stretch {
+        /// Whether the filter selects them.
+        is_selected: bool,
+        /// The sector after the last: a multiple of a segment, or at least the dataset's size.
+        end: u64,
+    }
+}
+
+/// A change to the volumes. Without a `stamp`, it gets [`Lineage::outside_stamp`].
+#[derive(Clone, Copy, Debug)]
+pub enum Update<'a> {
+    /// A write. If it covers only a part of a damaged block, it succeeds and that block becomes lost.
+    Write {
+        /// The sectors.
+        run: SectorRange,
+        /// The offset of the data in the ring buffer.
+        at: usize,
+        /// The write's stamp in the current history.
+        stamp: Option<u64>,
+    },
+    /// Makes sectors read as zeros.
+    Discard {
+        /// The sectors.
+        run: SectorRange,
+        /// The discard's stamp in the current history.
+        stamp: Option<u64>,
+    },
+    /// Makes a block unreadable until it is written again.
+    Lose(SectorRange),
+    /// Replaces the lineages of the volumes, by index. It need not be atomic.
+    Lineages(&'a [Option<Lineage>; MAX_DISKS]),
+    /// Takes a snapshot of several volumes at one instant. A volume that has it already is skipped.
+    Snapshot {
+        /// The snapshot.
+        info: &'a SnapshotInfo,
+        /// Its size for each volume in sectors, or zero to skip the volume. A volume has only zeros beyond that.
+        sizes: &'a [u64],
+    },
+    /// Grows a volume, unless it is that large already.
+    Grow {
+        /// The volume's index.
+        volume: u8,
+        /// Its new size.
+        sectors: u64,
+    },
+}
+
+/// A replica's volumes in a pool. The methods that start a request return false if they have to be called again later.
+pub trait PoolVolumes {
+    /// Starts an update. Updates take effect in the order of these calls, and a power cut leaves a prefix of them.
+    /// Once one has failed or found the pool full, all later ones end alike until [`resume`](Self::resume). That holds
+    /// up no other kind of request.
+    fn update(&mut self, tag: Tag, update: Update<'_>) -> bool;
+
+    /// Accepts updates again; none is in flight. Returns false while the pool that refused one has gained no space.
+    fn resume(&mut self) -> bool;
+
+    /// Starts reading from a snapshot to offset `at` of the ring buffer. Sectors beyond its end read as zeros.
+    fn read_snapshot(&mut self, tag: Tag, snapshot: u64, run: SectorRange, at: usize) -> bool;
+
+    /// Starts rewriting a snapshot's damaged block from offset `at`. It fails unless the data matches the checksum.
+    fn heal_snapshot(&mut self, tag: Tag, snapshot: u64, block: SectorRange, at: usize) -> bool;
+
+    /// Deletes the volume's snapshots that `deleted` contains, and [merges](Tombstones::merge) it into the volume's
+    /// tombstones. It is called again until that is durable, or the disk has failed.
+    fn prune(&mut self, volume: u8, deleted: &Tombstones) -> Poll<()>;
+
+    /// The state of a dataset, if it exists.
+    fn state(&mut self, dataset: Dataset) -> Option<DatasetState>;
+
+    /// The volume's snapshot with this index, oldest first.
+    fn snapshot(&mut self, volume: u8, index: usize) -> Option<SnapshotInfo>;
+
+    /// Returns a ticket for walks that have to see all updates that have completed by now.
+    fn begin_walk(&mut self) -> u64;
+
+    /// The stretch that starts at `sector`, a multiple of a segment. A dataset is one hole beyond its end, which may
+    /// differ from a larger snapshot. Whatever cannot be determined is selected.
+    fn walk(&mut self, ticket: u64, dataset: Dataset, filter: Filter, sector: u64)
+    -> Poll<Stretch>;
+}

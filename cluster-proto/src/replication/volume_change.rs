@@ -1,0 +1,215 @@
+//! Snapshots and growth while the guest runs.
+//!
+//! Both are records in the stream of writes, so all in-sync copies apply them at the same write. A deletion bypasses
+//! the queue, which may be waiting for the space that it frees. A resync is interrupted by each of them, and resumes
+//! with the new snapshots and sizes.
+
+use super::owner::Owner;
+use super::peer::{Progress, Stream};
+use super::pool::SnapshotInfo;
+use super::pool_messages::PoolRecord;
+use super::tombstones::Tombstones;
+use super::{Board, PEERS, Position};
+use crate::bulk::Chunk;
+
+/// A change to a running guest's replicated volumes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum VolumeChange {
+    /// Takes a snapshot of all of them.
+    Snapshot(SnapshotInfo),
+    /// Deletes a snapshot from all that have it.
+    DeleteSnapshot {
+        /// The snapshot's identity.
+        id: u64,
+    },
+    /// Grows one of them.
+    Grow {
+        /// The volume's index.
+        volume: u8,
+        /// Its new size.
+        sectors: u64,
+    },
+}
+
+/// Why a change was not made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeError {
+    /// Nothing has happened, and it may work later.
+    Busy,
+    /// This board or an in-sync follower has no pool.
+    NeedsPool,
+    /// The disk has failed, the guest has stopped, or there is no such volume. Some copies may have made the change.
+    Failed,
+}
+
+/// How far the current change is.
+#[derive(Clone, Copy)]
+pub(super) enum ChangeStep {
+    /// It is durable with this flush. `grown` has a volume's index and its size from then on.
+    Flushing {
+        flush: u64,
+        grown: Option<(u8, u64)>,
+    },
+    /// The snapshot is being deleted from this volume on this board.
+    Deleting {
+        id: u64,
+        volume: u8,
+    },
+    /// The followers are deleting it.
+    Pruning,
+    Ended(Result<(), ChangeError>),
+}
+
+impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
+    /// Starts a change, which [`take_change_result`](Self::take_change_result) answers. The caller has made sure that
+    /// this board's pool will accept it.
+    ///
+    /// # Errors
+    /// Nothing has been changed then.
+    #[cold]
+    pub fn begin_change(
+        &mut self,
+        board: &mut impl Board,
+        change: &VolumeChange,
+    ) -> Result<(), ChangeError> {
+        board.pool().ok_or(ChangeError::NeedsPool)?;
+        if self.is_closed || self.membership.error.is_some() {
+            return Err(ChangeError::Failed);
+        }
+        if self.change.is_some() {
+            return Err(ChangeError::Busy);
+        }
+        let step = match *change {
+            VolumeChange::DeleteSnapshot { id } => ChangeStep::Deleting { id, volume: 0 },
+            VolumeChange::Snapshot(ref info) => {
+                let (info, sizes) = (info.clone(), self.sizes.clone());
+                let flush = self.push_change(&PoolRecord::Snapshot { info, sizes }, board)?;
+                ChangeStep::Flushing { flush, grown: None }
+            }
+            VolumeChange::Grow { volume, sectors } => {
+                let size = self.sizes.get(usize::from(volume));
+                let sectors = sectors.max(*size.ok_or(ChangeError::Failed)?);
+                let flush = self.push_change(&PoolRecord::Grow { volume, sectors }, board)?;
+                ChangeStep::Flushing {
+                    flush,
+                    grown: Some((volume, sectors)),
+                }
+            }
+        };
+        self.change = Some(step);
+        self.disconnect_where(match change {
+            VolumeChange::Grow { .. } => |it| matches!(it.progress, Progress::Resyncing { .. }),
+            _ => |it| matches!(it.progress, Progress::Resyncing { .. }) && it.has_pool(),
+        });
+        Ok(())
+    }
+
+    /// Returns the result of the change once it has ended. After success it is durable on all in-sync copies.
+    pub fn take_change_result(&mut self) -> Option<Result<(), ChangeError>> {
+        let ChangeStep::Ended(result) = self.change? else {
+            return None;
+        };
+        self.change = None;
+        Some(result)
+    }
+
+    /// Whether a change is in flight. No resync starts meanwhile.
+    pub(super) fn is_changing(&self) -> bool {
+        !matches!(self.change, None | Some(ChangeStep::Ended(_)))
+    }
+
+    /// Fails the change that is in flight, if any.
+    pub(super) fn fail_change(&mut self) {
+        if self.is_changing() {
+            self.change = Some(ChangeStep::Ended(Err(ChangeError::Failed)));
+        }
+    }
+
+    /// Queues a record for all copies that have all data, and a flush. Returns the number of that.
+    fn push_change(
+        &mut self,
+        record: &PoolRecord,
+        board: &mut impl Board,
+    ) -> Result<u64, ChangeError> {
+        let to = self.peers_where(|it| matches!(it, Progress::InSync | Progress::Flushing { .. }));
+        if self.streams().any(|it| to.has(it.board) && !it.has_pool()) {
+            return Err(ChangeError::NeedsPool);
+        }
+        let membership = &mut self.membership;
+        membership.is_wanted = true;
+        // After a failed write, the followers that are about to be given up have other bytes than this board.
+        let is_level = to.covers(membership.required) && membership.given_up.is_empty();
+        if !membership.is_open
+            || membership.lacks_copies
+            || !is_level
+            || !self.has_space_for_records()
+        {
+            return Err(ChangeError::Busy);
+        }
+        let epoch = self.setup.epoch;
+        let entry = self.push_record(to, record, board);
+        entry.sequence = entry.number;
+        self.position = Position {
+            epoch,
+            number: entry.number,
+        };
+        self.push_flush(None).ok_or(ChangeError::Failed)
+    }
+
+    #[cold]
+    pub(super) fn poll_change(&mut self, board: &mut impl Board) {
+        if self.is_closed || self.membership.error.is_some() {
+            return self.fail_change();
+        }
+        let step = match self.change {
+            Some(ChangeStep::Flushing { flush, grown }) if self.confirmed >= flush => {
+                if let Some((volume, sectors)) = grown {
+                    self.sizes[usize::from(volume)] = sectors;
+                    self.membership.stable_in = None;
+                    // Their `Hello` had the old size.
+                    self.disconnect_where(|it| it.progress == Progress::None);
+                }
+                ChangeStep::Ended(Ok(()))
+            }
+            Some(ChangeStep::Deleting { id, volume }) if usize::from(volume) < self.sizes.len() => {
+                let mut deleted = Tombstones::default();
+                deleted.add(id);
+                if board
+                    .pool()
+                    .is_some_and(|it| it.prune(volume, &deleted).is_pending())
+                {
+                    return;
+                }
+                ChangeStep::Deleting {
+                    id,
+                    volume: volume + 1,
+                }
+            }
+            Some(ChangeStep::Deleting { .. }) => {
+                for peer in &mut self.peers {
+                    // A follower whose pool is full may have been waiting for this.
+                    peer.retry_at = crate::ids::Micros(0);
+                    peer.stream.iter_mut().for_each(|it| it.is_prune_due = true);
+                }
+                ChangeStep::Pruning
+            }
+            Some(ChangeStep::Pruning)
+                if self
+                    .streams()
+                    .all(|it| it.progress == Progress::None || it.is_pruned()) =>
+            {
+                ChangeStep::Ended(Ok(()))
+            }
+            _ => return,
+        };
+        (self.change, self.poll_again) = (Some(step), true);
+    }
+
+    fn disconnect_where(&mut self, predicate: fn(&Stream<R>) -> bool) {
+        for at in 0..PEERS {
+            if self.peers[at].stream.as_ref().is_some_and(predicate) {
+                self.disconnect(at);
+            }
+        }
+    }
+}
