@@ -183,6 +183,8 @@ identifiers! {
         PackageMismatch = "package_mismatch",
         BoardAlert = "board_alert",
         DiskDamage = "disk_damage",
+        /// A guest is paused at a write to a full pool.
+        WaitsForSpace = "waits_for_space",
         ServiceDown = "service_down",
         GroupDegraded = "group_degraded",
         ReplicasDegraded = "replicas_degraded",

@@ -45,7 +45,7 @@
 //! | talking to boards | [`clock`], [`transport`], [`connection`], [`submit`], [`wait`] |
 //! | queries | [`status`], [`why`], [`events`], [`metrics`] |
 //! | boards and guests | [`boards`], [`guests`], [`migrate`], [`scheduling`], [`protection`], [`replicas`] |
-//! | guests' files and data | [`create`], [`volumes`], [`save`], [`restore`] |
+//! | guests' files and data | [`create`], [`clone`], [`volumes`], [`snapshots`], [`templates`], [`save`], [`restore`] |
 //! | the whole cluster | [`startup`], [`apply`], [`lock`], [`upgrade`] |
 //! | load balancing | [`services`], [`groups`] |
 //! | vocabulary | [`ids`], [`words`] |
@@ -54,6 +54,7 @@ pub mod apply;
 pub mod boards;
 mod bulk;
 pub mod clock;
+pub mod clone;
 mod config;
 pub mod connection;
 pub mod create;
@@ -78,10 +79,12 @@ pub mod save;
 mod saved;
 pub mod scheduling;
 pub mod services;
+pub mod snapshots;
 mod standalone;
 pub mod startup;
 pub mod status;
 pub mod submit;
+pub mod templates;
 pub mod testing;
 pub mod transport;
 pub mod upgrade;

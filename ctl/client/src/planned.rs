@@ -98,7 +98,7 @@ pub struct Loss {
     pub board: Option<String>,
     /// The volumes that are affected.
     pub volumes: Vec<VolumeSize>,
-    /// The snapshots that are lost too.
+    /// The snapshots that are lost or, for a rollback, returned to.
     #[serde(default)]
     pub snapshots: Vec<SnapshotName>,
     /// The log index of the guest's latest start, if a further start would add to the loss.
@@ -119,6 +119,10 @@ pub enum LossKind {
     Replica,
     /// What a guest has written since some earlier time.
     Rollback,
+    /// A snapshot of a guest's volumes.
+    Snapshot,
+    /// A template.
+    Template,
     /// The memory of a running guest.
     Memory,
     /// A guest's Ethernet address.

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use hearth_client::create::CreateGuestRequest;
-use hearth_client::{Planned, Result, Wait};
+use hearth_client::{Planned, Result};
 use hearth_common::report::EXIT_CODES;
 use hearth_common::source::Source;
 use hearth_pack as pack;
@@ -118,14 +118,11 @@ impl Arguments {
 pub fn run(arguments: &Arguments) -> Result<Output> {
     arguments.target.change(|client| {
         let Source { path, text } = arguments.source()?;
-        // The two agree only if the user has given one of the options.
-        let wait = Some(arguments.wait.resolve(Wait::No))
-            .filter(|it| *it == arguments.wait.resolve(Wait::Unlimited));
         let request = CreateGuestRequest {
             table: text,
             origin: path,
             stopped: arguments.stopped,
-            wait,
+            wait: arguments.wait.given(),
         };
         let created = run_plan(client, Planned::lossless(request))?;
         Ok(Output::of(&created).failed_if(created.complete == Some(false)))

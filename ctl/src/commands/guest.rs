@@ -6,12 +6,12 @@ use hearth_client::{Plan as _, Result, Wait, status};
 use hearth_common::report::EXIT_CODES;
 
 use super::{Output, Target, WaitOptions, console, execute};
-use super::{create, restore, save};
+use super::{clone, create, restore, save, snapshot};
 
 /// The limit of `--wait` without `--timeout`.
 const DEFAULT_TIMEOUT: Wait = Wait::Seconds(60);
 
-/// List, start, stop, wake, create, save and restore guests, and attach to their consoles.
+/// List, start, stop, wake, create, clone, snapshot, save and restore guests, and attach to their consoles.
 #[derive(Args)]
 pub struct Arguments {
     #[command(subcommand)]
@@ -41,6 +41,9 @@ enum Command {
     Delete(OneGuest),
     Console(console::Arguments),
     Create(Box<create::Arguments>),
+    Clone(clone::Arguments),
+    Snapshot(snapshot::Snapshot),
+    Rollback(snapshot::Rollback),
     Save(save::Arguments),
     Restore(restore::Arguments),
 }
@@ -87,6 +90,9 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
         }),
         Command::Console(arguments) => console::run(arguments, json),
         Command::Create(arguments) => create::run(arguments),
+        Command::Clone(arguments) => clone::run(arguments),
+        Command::Snapshot(arguments) => arguments.run(),
+        Command::Rollback(arguments) => arguments.run(),
         Command::Save(arguments) => save::run(arguments),
         Command::Restore(arguments) => restore::run(arguments),
     }

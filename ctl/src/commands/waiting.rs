@@ -29,6 +29,11 @@ fn seconds(text: &str) -> Result<u64, String> {
 }
 
 impl WaitOptions {
+    /// How to wait, if any of the options was given.
+    pub fn given(&self) -> Option<Wait> {
+        (self.wait || self.no_wait || self.timeout.is_some()).then(|| self.resolve(Wait::No))
+    }
+
     /// How to wait, given what the command does without any of the options.
     pub fn resolve(&self, default: Wait) -> Wait {
         match self.timeout {

@@ -7,6 +7,7 @@ mod operations;
 pub mod progress;
 mod services;
 mod short;
+mod snapshots;
 mod status;
 pub mod table;
 pub mod time;

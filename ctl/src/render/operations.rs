@@ -1,8 +1,9 @@
-//! The answers of `apply`, `upgrade`,  and `guest create`, `save` and `restore`.
+//! The answers of `apply`, `upgrade`, and `guest create`, `clone`, `save` and `restore`.
 
 use std::fmt;
 
 use hearth_client::apply::Applied;
+use hearth_client::clone::Cloned;
 use hearth_client::create::Created;
 use hearth_client::restore::Restored;
 use hearth_client::save::SaveReport;
@@ -34,6 +35,22 @@ impl Render for Created {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.done)?;
         self.explanation.iter().try_for_each(|it| it.render(f))
+    }
+}
+
+impl Render for Cloned {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.created.done)?;
+        self.volumes
+            .iter()
+            .try_for_each(|it| writeln!(f, "  volume {it}"))?;
+        self.ips
+            .iter()
+            .try_for_each(|it| writeln!(f, "  address {it}"))?;
+        self.created
+            .explanation
+            .iter()
+            .try_for_each(|it| it.render(f))
     }
 }
 

@@ -5,12 +5,14 @@ use std::net::IpAddr;
 
 use cluster_proto::ids::Epoch;
 use hearth_client::guests::addresses::GuestAddress;
-use hearth_client::ids::ManagerId;
+use hearth_client::ids::{FormatId, ManagerId};
 use hearth_client::status::{ClusterStatus, GuestList, Quorum};
+use hearth_pack::Size;
 
 use super::groups::write_groups;
 use super::services::write_services;
 use super::table::{self, percent_cell};
+use super::time::LocalTime;
 use super::{Render, row};
 
 impl Render for ClusterStatus {
@@ -57,6 +59,7 @@ impl Render for ClusterStatus {
             writeln!(f)?;
             write_groups(f, &self.groups)?;
         }
+        write_pools(f, self)?;
         write_protected(f, self)
     }
 }
@@ -109,6 +112,38 @@ fn write_boards(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Resu
             board.guests.join(" "),
         ]);
     }
+    table::write(f, &rows)
+}
+
+fn write_pools(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Result {
+    let mut rows = vec![row!["POOL", "SIZE", "USED", "FREE", "FULL", "LAST SCRUB"]];
+    for board in &status.boards {
+        let Some(pool) = board
+            .storage
+            .as_ref()
+            .filter(|it| it.format == FormatId::Pool)
+        else {
+            continue;
+        };
+        let mut scrub = table::or_dash(
+            &pool
+                .last_scrub
+                .map(|at| LocalTime::now().show(at.saturating_mul(1000))),
+        );
+        scrub.extend(pool.scrub_percent.map(|it| format!(" (scrubbing: {it} %)")));
+        rows.push(row![
+            board.name,
+            Size(pool.bytes),
+            Size(pool.used_bytes),
+            Size(pool.free_bytes),
+            format!("{} %", pool.full_percent()),
+            scrub
+        ]);
+    }
+    if rows.len() == 1 {
+        return Ok(());
+    }
+    writeln!(f)?;
     table::write(f, &rows)
 }
 

@@ -2,30 +2,33 @@
 
 use std::fmt;
 
-use hearth_client::volumes::{CheckReport, Exported, Grown, VolumeChanged, VolumeList};
+use hearth_client::volumes::{
+    CheckReport, Difference, Disk, Exported, Grown, VolumeChanged, VolumeInfo, VolumeList,
+};
 use hearth_client::words::listed;
 use hearth_pack::Size;
 
-use super::Render;
+use super::{Render, row, table};
 
 const IN_PROGRESS: &str = "`hearth volume list` shows when that is done";
 
 impl Render for VolumeList {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for disk in &self.boards {
+            if disk.has_pool() {
+                write_pool(f, disk)?;
+                continue;
+            }
             let (all, free) = (Size(disk.bytes), Size(disk.free_bytes));
             writeln!(f, "{}: {all}, space for a volume of {free}", disk.board)?;
             let widest = disk.volumes.iter().map(|it| it.name.len()).max();
             let width = widest.unwrap_or(0);
             for volume in &disk.volumes {
                 let size = Size(volume.bytes).to_string();
-                let used = match (volume.ready, volume.used) {
-                    (false, _) => ", is being created",
-                    (true, true) => "",
-                    (true, false) => ", unused",
-                };
+                let state = state(volume);
+                let comma = if state.is_empty() { "" } else { ", " };
                 let only = if volume.read_only { ", read-only" } else { "" };
-                writeln!(f, "  {:width$}  {size:>9}{used}{only}", volume.name)?;
+                writeln!(f, "  {:width$}  {size:>9}{comma}{state}{only}", volume.name)?;
             }
             if disk.volumes.is_empty() {
                 writeln!(f, "  no volumes")?;
@@ -36,6 +39,72 @@ impl Render for VolumeList {
             writeln!(f, "no answer, or no disk with volumes: {boards}")?;
         }
         Ok(())
+    }
+}
+
+fn write_pool(f: &mut fmt::Formatter<'_>, disk: &Disk) -> fmt::Result {
+    let size = |bytes: Option<u64>| table::or_dash(&bytes.map(Size));
+    writeln!(
+        f,
+        "{}: {}, space for a volume of {}; {} used",
+        disk.board,
+        Size(disk.bytes),
+        Size(disk.free_bytes),
+        size(disk.used_bytes)
+    )?;
+    let volume_row = |it: &VolumeInfo, state: &str| {
+        let flags = [
+            (!state.is_empty(), state),
+            (it.thin, "thin"),
+            (it.read_only, "read-only"),
+        ];
+        let flags: Vec<_> = flags.iter().filter(|it| it.0).map(|it| it.1).collect();
+        row![
+            "",
+            it.name,
+            Size(it.bytes),
+            size(it.used_bytes),
+            it.snapshots.len(),
+            size(it.snapshot_bytes),
+            flags.join(", ")
+        ]
+    };
+    let mut rows = vec![row![
+        "",
+        "VOLUME",
+        "SIZE",
+        "USED",
+        "SNAPSHOTS",
+        "ONLY IN SNAPSHOTS"
+    ]];
+    rows.extend(disk.volumes.iter().map(|it| volume_row(it, state(it))));
+    rows.extend(
+        disk.interrupted
+            .iter()
+            .map(|it| volume_row(it, "import interrupted")),
+    );
+    rows.extend(disk.templates.iter().map(|it| {
+        row![
+            "",
+            it.name,
+            Size(it.bytes),
+            Size(it.used_bytes),
+            "-",
+            "-",
+            "template"
+        ]
+    }));
+    match rows.len() {
+        1 => writeln!(f, "  no volumes"),
+        _ => table::write(f, &rows),
+    }
+}
+
+fn state(volume: &VolumeInfo) -> &'static str {
+    match (volume.ready, volume.used) {
+        (false, _) => "is being created",
+        (true, true) => "",
+        (true, false) => "unused",
     }
 }
 
@@ -93,8 +162,35 @@ impl Render for Exported {
     }
 }
 
+impl Render for Difference {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            volume, from, to, ..
+        } = self;
+        if self.ranges.is_empty() {
+            return writeln!(f, "no block of {volume} has changed from {from} to {to}");
+        }
+        let mut rows = vec![row!["OFFSET", "BYTES", "NOW"]];
+        rows.extend(
+            self.ranges
+                .iter()
+                .map(|it| row![it.offset, it.bytes, if it.zero { "zeros" } else { "data" }]),
+        );
+        table::write(f, &rows)?;
+        writeln!(
+            f,
+            "{} of {volume} have changed from {from} to {to}",
+            Size(self.changed_bytes)
+        )
+    }
+}
+
 impl Render for CheckReport {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.scrubs.iter().try_for_each(|it| writeln!(f, "{it}"))?;
+        if self.board.is_empty() {
+            return Ok(());
+        }
         let (volumes, board, guest) = (self.volumes.join(", "), &self.board, &self.guest);
         if self.pending {
             return write!(

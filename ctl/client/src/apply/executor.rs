@@ -1,9 +1,10 @@
 //! Runs the steps one by one. Each is safe to repeat, so an interrupted `apply` can simply be run again.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::state::types::{Manager, Operation, ReplicaRules, Wanted};
 use hearth_pack as pack;
 use hearth_pack::FullClusterState;
@@ -16,8 +17,7 @@ use crate::create::entry::Purpose;
 use crate::create::images::upload_and_create;
 use crate::standalone::find_guest;
 use crate::submit::submit;
-use crate::volumes::grow;
-use crate::volumes::provision::Growth;
+use crate::volumes::provision::{Growth, grow_to_size};
 use crate::volumes::relocate::{DroppedReplica, NewReplica};
 use crate::wait::wait_for;
 use crate::{Client, ClusterView, Code, Error, Result, Wait, Waited};
@@ -33,6 +33,8 @@ pub struct Executor<'a> {
     pub edition: u32,
     pub restart: bool,
     pub changes: &'a [Change],
+    /// The boards for the replicas of new guests.
+    pub placements: &'a BTreeMap<String, BoardSet>,
     /// A wait fails when nothing has changed for this long.
     pub timeout: Duration,
 }
@@ -148,7 +150,8 @@ impl Executor<'_> {
         let files = files
             .ok_or_else(|| Code::InvalidRequest.error(format!("guest {slot} has no files")))?;
         let view = self.client.view()?;
-        upload_and_create(self.client, &view, &files, purpose)
+        let boards = self.placements.get(files.guest.name.as_str()).copied();
+        upload_and_create(self.client, &view, &files, purpose, boards)
     }
 
     /// Changes the replication rules. Volumes that are in use gain or lose a third copy as with `hearth volume copies`.
@@ -222,17 +225,17 @@ impl Executor<'_> {
         self.create(self.configured_slot(name)?, Purpose::Successor(of))
     }
 
-    /// Grows a volume. Its guest is stopped for that, and started again even if growing fails or is interrupted.
+    /// Grows a volume. A guest that is stopped for that is started again even if growing fails or is interrupted.
     fn grow(&mut self, growth: &Growth) -> Result<()> {
         self.check_cancelled()?;
         let view = self.client.view()?;
-        let Some(guest) = growth.guest else {
-            return grow::to_size(self.client, growth);
+        let Some(guest) = growth.stops() else {
+            return grow_to_size(self.client, growth);
         };
         let name = view.guest_name(guest);
         let wanted = view.state.guest(guest).map(|it| it.wanted);
         let stopped = self.stop(guest, &name);
-        let grown = stopped.and_then(|()| grow::to_size(self.client, growth));
+        let grown = stopped.and_then(|()| grow_to_size(self.client, growth));
         if let Some(wanted @ Wanted::Running) = wanted {
             submit(self.client, Operation::Want { guest, wanted })?;
         }

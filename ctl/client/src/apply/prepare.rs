@@ -144,7 +144,7 @@ impl<'a> Prepared<'a> {
             .volumes
             .small
             .iter()
-            .filter_map(|it| it.guest)
+            .filter_map(|it| it.stops())
             .collect();
         for Change { step, name, text } in &self.changes {
             let mut remove = |kind| losses.push(Loss::new(kind, name, text.clone()));
@@ -201,6 +201,7 @@ impl<'a> Prepared<'a> {
             edition: self.report.edition,
             restart,
             changes: &self.changes,
+            placements: &self.volumes.placements,
             timeout: Duration::from_secs(timeout_s),
         };
         executor.run(&self.volumes.small)?;
@@ -249,7 +250,7 @@ impl<'a> Prepared<'a> {
 /// Turns the changes that would stop a guest into notes.
 fn postpone_restarts(view: &ClusterView, volumes: &mut Provision, changes: &mut Vec<Change>) {
     let growing = volumes.small.extract_if(.., |it| {
-        it.guest.is_some_and(|guest| is_to_run(view, guest))
+        it.stops().is_some_and(|guest| is_to_run(view, guest))
     });
     volumes.notes.extend(growing.map(|it| it.advice()));
     for Change { name, .. } in changes.extract_if(.., |it| matches!(it.step, Step::Roll { .. })) {

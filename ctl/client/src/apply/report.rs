@@ -29,7 +29,7 @@ pub fn lines(
     let new = (volumes.new.iter()).map(|it| line(it.name(), it.describe(view), false));
     let grown = volumes.small.iter().map(|it| {
         let (name, from, to) = (it.name.as_str(), Size(it.from), Size(it.to));
-        let stopped = it.guest.filter(|guest| is_to_run(view, *guest));
+        let stopped = it.stops().filter(|guest| is_to_run(view, *guest));
         let stopped =
             stopped.map(|it| format!("; guest {} is stopped meanwhile", view.guest_name(it)));
         let stopped = stopped.unwrap_or_default();

@@ -1,5 +1,5 @@
 //! Boards: maintenance ([`drain`], [`failover`], [`key`]), and what each reports about itself ([`log`], [`alerts`],
-//! [`damage`], [`health`]).
+//! [`damage`], [`health`], [`storage`]).
 
 pub mod alerts;
 pub mod damage;
@@ -9,3 +9,4 @@ pub mod health;
 pub mod key;
 pub(crate) mod load;
 pub mod log;
+pub mod storage;

@@ -174,6 +174,14 @@ impl Client {
         self.environment.cancel = cancel;
     }
 
+    /// Runs a step that must not stop half way. A cancellation takes effect after it.
+    pub(crate) fn uncancellable<T>(&mut self, step: impl FnOnce(&mut Self) -> T) -> T {
+        let token = std::mem::take(&mut self.environment.cancel);
+        let result = step(self);
+        self.environment.cancel = token;
+        result
+    }
+
     /// The time since the client was opened.
     pub fn now(&self) -> Micros {
         // A `u64` of microseconds lasts for 584,000 years.

@@ -6,11 +6,12 @@ use cluster_proto::guest_from_manifest::{
 use cluster_proto::ids::{BoardSet, GuestId};
 use cluster_proto::manifest::{Guest, ImageNumber, Nic, addresses_of};
 use cluster_proto::state::types::{
-    self, GuestSpec, Operation, Protection, ReplicaRules, Volume, Wanted,
+    self, Digest, GuestSpec, Manager, Operation, Protection, ReplicaRules, Volume, Wanted,
 };
 use hearth_pack::{AddressMap, Claim, FullClusterState, GuestFiles, is_member_name};
 
 use crate::connection::successor_name;
+use crate::planned::refusal;
 use crate::submit::rehearse;
 use crate::{Code, Result};
 
@@ -59,6 +60,17 @@ pub fn check_name(state: &FullClusterState, name: &str) -> Result<(), String> {
     }
 }
 
+/// Checks that neither a guest nor a group has a claim to this name.
+pub fn check_new_name(state: &FullClusterState, name: &str) -> Result<()> {
+    check_name(state, name).map_err(|why| refusal(Code::AlreadyExists, why))?;
+    if state.guests().any(|it| it.2.spec.name == name) {
+        return Err(Code::AlreadyExists.error(format!(
+            "there is a guest {name} already: `hearth guest delete {name}` removes it"
+        )));
+    }
+    Ok(())
+}
+
 /// Creates a guest in a private copy of the cluster state.
 pub fn rehearse_guest(
     goal: &mut FullClusterState,
@@ -74,92 +86,127 @@ pub fn rehearse_guest(
             let _ = goal.images.push(types::Image { digest, size, held });
         }
     }
-    submit_guest(&mut |it| rehearse(goal, it), files, purpose)
+    GuestEntry::of(files).submit(&mut |it| rehearse(goal, it), purpose)
 }
 
 pub fn spec_of(files: &GuestFiles) -> Result<GuestSpec> {
-    let spec = guest_spec(&files.guest, &|number| digest_of(files, number));
-    spec.ok_or_else(|| Code::InvalidRequest.error("an image of the guest is missing"))
+    GuestEntry::of(files).spec()
 }
 
-fn digest_of(files: &GuestFiles, number: ImageNumber) -> Option<[u8; 32]> {
-    files.image(number).map(|image| image.digest.0)
+/// What the cluster state records about a new guest.
+pub struct GuestEntry<'a> {
+    pub guest: &'a Guest,
+    /// The digests of its images, by number.
+    pub images: Vec<Digest>,
+    /// Where its replicas are. The default is its `board` and the next ones by number.
+    pub replica_boards: Option<BoardSet>,
+    pub manager: Manager,
 }
 
-/// Creates a guest and its volumes through `submit`. If any operation fails, the guest is deleted again.
-pub fn submit_guest(
-    submit: &mut dyn FnMut(Operation) -> Result<u16>,
-    files: &GuestFiles,
-    purpose: Purpose,
-) -> Result<GuestId> {
-    let mut spec = spec_of(files)?;
-    if matches!(purpose, Purpose::Successor(_) | Purpose::Template) {
-        spec.name = successor_name(&spec.name)
-            .as_str()
-            .try_into()
-            .unwrap_or_default();
+impl<'a> GuestEntry<'a> {
+    pub fn of(files: &'a GuestFiles) -> Self {
+        Self {
+            guest: &files.guest,
+            images: files.images.iter().map(|it| it.image.digest.0).collect(),
+            replica_boards: None,
+            manager: Manager::File,
+        }
     }
-    // Volumes can be added only while the guest has no owner.
-    spec.wanted = Wanted::Stopped;
-    // A successor inherits protection and `prefer_apart`, and may have the same addresses.
-    let replaces = match purpose {
-        Purpose::Successor(of) => Some(of),
-        _ => None,
-    };
-    let stays = files.guest.stay.then(|| spec.clone());
-    let guest = GuestId(submit(Operation::CreateGuest { spec })?);
-    let digest = |number| digest_of(files, number);
-    let disks = files.guest.disks.iter();
-    let volumes = disks.map(|disk| guest_volume(&files.guest, disk, guest, &digest));
-    let volumes: Option<Vec<Volume>> = volumes.collect();
-    let device_spec = device_spec_of(&files.guest);
-    let mut made = volumes
-        .ok_or_else(|| Code::InvalidRequest.error("an image of a disk is missing"))
-        .and_then(|volumes| {
-            let special = device_spec != default_device_spec(&volumes);
-            volumes
-                .into_iter()
-                .try_for_each(|volume| submit(Operation::CreateVolume { volume }).map(|_| ()))?;
-            // Boards of older releases do not know the following commands, so each is sent only when needed.
-            if special {
-                submit(Operation::Equip {
-                    guest,
-                    gear: device_spec,
+
+    fn digest(&self, number: ImageNumber) -> Option<Digest> {
+        self.images.get(usize::from(number.0)).copied()
+    }
+
+    fn spec(&self) -> Result<GuestSpec> {
+        let spec = guest_spec(self.guest, &|number| self.digest(number));
+        spec.ok_or_else(|| Code::InvalidRequest.error("an image of the guest is missing"))
+    }
+
+    /// Creates a guest and its volumes through `submit`. If any operation fails, the guest is deleted again.
+    pub fn submit(
+        &self,
+        submit: &mut dyn FnMut(Operation) -> Result<u16>,
+        purpose: Purpose,
+    ) -> Result<GuestId> {
+        let mut spec = self.spec()?;
+        if matches!(purpose, Purpose::Successor(_) | Purpose::Template) {
+            spec.name = successor_name(&spec.name)
+                .as_str()
+                .try_into()
+                .unwrap_or_default();
+        }
+        // Volumes can be added only while the guest has no owner.
+        spec.wanted = Wanted::Stopped;
+        // A successor inherits protection and `prefer_apart`, and may have the same addresses.
+        let replaces = match purpose {
+            Purpose::Successor(of) => Some(of),
+            _ => None,
+        };
+        let revised = (self.guest.stay || self.replica_boards.is_some()).then(|| spec.clone());
+        // The cluster puts replicas on allowed boards, so at first no others are allowed.
+        spec.allowed = self.replica_boards.unwrap_or(spec.allowed);
+        let guest = GuestId(submit(Operation::CreateGuest { spec })?);
+        let digest = |number| self.digest(number);
+        let disks = self.guest.disks.iter();
+        let volumes = disks.map(|disk| guest_volume(self.guest, disk, guest, &digest));
+        let volumes: Option<Vec<Volume>> = volumes.collect();
+        let device_spec = device_spec_of(self.guest);
+        let mut made = volumes
+            .ok_or_else(|| Code::InvalidRequest.error("an image of a disk is missing"))
+            .and_then(|volumes| {
+                let special = device_spec != default_device_spec(&volumes);
+                volumes.into_iter().try_for_each(|volume| {
+                    submit(Operation::CreateVolume { volume }).map(|_| ())
                 })?;
-            }
-            if let Some(rules) =
-                replica_rules(&files.guest).filter(|it| *it != ReplicaRules::DEFAULT)
-            {
-                submit(Operation::SetRules { guest, rules })?;
-            }
-            let wanted = files.guest.protect;
-            if wanted != Protection::None && replaces.is_none() {
-                submit(Operation::Protect { guest, wanted })?;
-            }
-            let (addresses, set) = (addresses_of(&files.guest.nics), files.guest.prefer_apart);
-            if !addresses.is_empty() {
-                submit(Operation::SetAddresses {
-                    guest,
-                    addresses,
-                    replaces,
-                })?;
-            }
-            if set != 0 && replaces.is_none() {
-                submit(Operation::PreferApart { guest, set })?;
-            }
-            match stays {
-                Some(spec) => submit(Operation::revise(guest, spec, true)).map(|_| ()),
-                None => Ok(()),
-            }
-        });
-    if made.is_ok() && purpose == Purpose::Running {
-        let wanted = Wanted::Running;
-        made = submit(Operation::Want { guest, wanted }).map(|_| ());
+                // Boards of older releases do not know the following commands, so each is sent only when needed.
+                if special {
+                    submit(Operation::Equip {
+                        guest,
+                        gear: device_spec,
+                    })?;
+                }
+                if let Some(rules) =
+                    replica_rules(self.guest).filter(|it| *it != ReplicaRules::DEFAULT)
+                {
+                    submit(Operation::SetRules { guest, rules })?;
+                }
+                let wanted = self.guest.protect;
+                if wanted != Protection::None && replaces.is_none() {
+                    submit(Operation::Protect { guest, wanted })?;
+                }
+                let (addresses, set) = (addresses_of(&self.guest.nics), self.guest.prefer_apart);
+                if !addresses.is_empty() {
+                    submit(Operation::SetAddresses {
+                        guest,
+                        addresses,
+                        replaces,
+                    })?;
+                }
+                if set != 0 && replaces.is_none() {
+                    submit(Operation::PreferApart { guest, set })?;
+                }
+                if self.manager != Manager::File {
+                    submit(Operation::SetManager {
+                        guest,
+                        manager: self.manager,
+                    })?;
+                }
+                match revised {
+                    Some(spec) => {
+                        submit(Operation::revise(guest, spec, self.guest.stay)).map(|_| ())
+                    }
+                    None => Ok(()),
+                }
+            });
+        if made.is_ok() && purpose == Purpose::Running {
+            let wanted = Wanted::Running;
+            made = submit(Operation::Want { guest, wanted }).map(|_| ());
+        }
+        if let Err(error) = made {
+            // This may fail for the same reason; the first error is the one to report.
+            let _ = submit(Operation::DeleteGuest { guest });
+            return Err(error);
+        }
+        Ok(guest)
     }
-    if let Err(error) = made {
-        // This may fail for the same reason; the first error is the one to report.
-        let _ = submit(Operation::DeleteGuest { guest });
-        return Err(error);
-    }
-    Ok(guest)
 }

@@ -8,7 +8,7 @@ use cluster_proto::placement::free_mib;
 use cluster_proto::state::types::{self, GuestSpec};
 use hearth_pack::{FoundImage, GuestFiles};
 
-use super::entry::{Purpose, spec_of, submit_guest};
+use super::entry::{GuestEntry, Purpose, spec_of};
 use crate::submit::submit;
 use crate::upload::upload;
 use crate::wait::POLL_INTERVAL;
@@ -23,9 +23,14 @@ pub fn upload_and_create(
     view: &ClusterView,
     files: &GuestFiles,
     purpose: Purpose,
+    replica_boards: Option<BoardSet>,
 ) -> Result<GuestId> {
     upload_images(client, view, files, &files.all())?;
-    submit_guest(&mut |it| submit(client, it), files, purpose)
+    let entry = GuestEntry {
+        replica_boards,
+        ..GuestEntry::of(files)
+    };
+    entry.submit(&mut |it| submit(client, it), purpose)
 }
 
 /// Uploads images of a guest to a board that may run it, and waits until the cluster state records them.

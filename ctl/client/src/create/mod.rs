@@ -15,13 +15,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::connection::require_services;
+use crate::guests::lifecycle::wait_running;
 use crate::load::load_guest;
 use crate::planned::{Planned, authorize, refusal};
 use crate::volumes::provision::{Configured, Growth, Provision, Scope, create_missing, survey};
-use crate::wait::{POLL_INTERVAL, wait_until};
+use crate::wait::POLL_INTERVAL;
 use crate::why::{self, GuestExplanation};
-use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait, Waited};
-use entry::{GUEST_KEYS, Purpose, check_addresses, check_name, rehearse_guest, spec_of};
+use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait};
+use entry::{GUEST_KEYS, Purpose, check_addresses, check_new_name, rehearse_guest, spec_of};
 use images::{upload_and_create, upload_target};
 
 /// How long the cluster may take to choose a board.
@@ -112,15 +113,36 @@ impl Plan for Planned<CreateGuestRequest> {
         } else {
             Purpose::Stopped
         };
-        let guest = upload_and_create(client, &view, &files, purpose)?;
-        let wait = self.request.wait.filter(|it| starts && it.waits());
-        Ok(Created {
-            done: format!("guest {} is created (number {guest})", files.guest.name),
+        let name = files.guest.name.as_str();
+        let guest = upload_and_create(
+            client,
+            &view,
+            &files,
+            purpose,
+            volumes.placements.get(name).copied(),
+        )?;
+        let done = format!("guest {name} is created (number {guest})");
+        Created::after_waiting(client, done, guest, starts, self.request.wait)
+    }
+}
+
+impl Created {
+    /// Waits for a new guest that `starts`, and describes it.
+    pub(crate) fn after_waiting(
+        client: &mut Client,
+        done: String,
+        guest: GuestId,
+        starts: bool,
+        wait: Option<Wait>,
+    ) -> Result<Self> {
+        Ok(Self {
+            done,
             number: guest.0,
             complete: wait
+                .filter(|it| starts && it.waits())
                 .map(|it| wait_running(client, guest, it.timeout()))
                 .transpose()?,
-            explanation: wait_placed(client, guest, starts && self.request.wait.is_none()),
+            explanation: wait_placed(client, guest, starts && wait.is_none()),
         })
     }
 }
@@ -139,16 +161,7 @@ fn prepare(client: &mut Client, request: &CreateGuestRequest) -> Result<Prepared
     };
     let (files, notes) = load_guest(client, source)?;
     let (name, view) = (&files.guest.name, client.view()?);
-    check_name(&view.state, name.as_str()).map_err(|why| refusal(Code::AlreadyExists, why))?;
-    if view
-        .state
-        .guests()
-        .any(|it| it.2.spec.name == name.as_str())
-    {
-        return Err(Code::AlreadyExists.error(format!(
-            "there is a guest {name} already: `hearth guest delete {name}` removes it"
-        )));
-    }
+    check_new_name(&view.state, name.as_str())?;
     if files.guest.prefer_apart != 0 || !addresses_of(&files.guest.nics).is_empty() {
         require_services(&view, GUEST_KEYS)?;
     }
@@ -173,23 +186,6 @@ fn volumes_for(client: &mut Client, view: &ClusterView, files: &GuestFiles) -> R
     let slot = rehearse_guest(&mut goal, files, Purpose::Stopped)?;
     let configured = Configured::of(&goal, slot, None, &files.guest, &files.new_volumes);
     survey(client, view, &configured, Scope::Listed, &[])
-}
-
-/// Returns true if the guest comes to run in time.
-fn wait_running(client: &mut Client, guest: GuestId, timeout: Option<Duration>) -> Result<bool> {
-    let waited = wait_until(client, timeout, &mut |view| {
-        let runs = view
-            .state
-            .guest(guest)
-            .is_some_and(|it| it.phase == Phase::Running);
-        let reason = || {
-            why::explain(view, guest).map_or("the guest is not in the cluster state".into(), |it| {
-                it.in_short()
-            })
-        };
-        Vec::from_iter((!runs).then(reason))
-    })?;
-    Ok(waited == Waited::Complete)
 }
 
 /// Explains where a new guest is, after waiting for an owner if it `starts`. The guest exists even if no board answers,

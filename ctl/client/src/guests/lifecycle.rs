@@ -1,5 +1,7 @@
 //! Starts, stops, restarts, wakes and deletes guests.
 
+use std::time::Duration;
+
 use cluster_proto::ids::GuestId;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::state::types::{Operation, Phase, Wanted};
@@ -10,7 +12,10 @@ use crate::replicas::{board_names, boards_of, names_of};
 use crate::submit::submit;
 use crate::wait::wait_until;
 use crate::words::listed;
-use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result, Wait, why};
+use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result, Wait, Waited, why};
+
+/// How long a guest may take to stop or to start.
+pub(crate) const RUN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What to do with a guest's virtual power switch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -287,4 +292,37 @@ fn shrink_hint(view: &ClusterView, guest: GuestId) -> Option<String> {
     Some(format!(
         "`hearth group {group} --size N` makes the group smaller"
     ))
+}
+
+pub(crate) fn wait_stopped(client: &mut Client, id: GuestId) -> Result<Waited> {
+    wait_until(client, Some(RUN_TIMEOUT), &mut |view| {
+        let waits = why::explain(view, id).filter(|_| !is_stopped(view, id));
+        waits.map(|why| why.in_short()).into_iter().collect()
+    })
+}
+
+pub(crate) fn is_stopped(view: &ClusterView, id: GuestId) -> bool {
+    let guest = view.state.guest(id);
+    guest.is_some_and(|it| (it.wanted, it.phase) == (Wanted::Stopped, Phase::Unowned))
+}
+
+/// Returns true if the guest comes to run in time.
+pub(crate) fn wait_running(
+    client: &mut Client,
+    guest: GuestId,
+    timeout: Option<Duration>,
+) -> Result<bool> {
+    let waited = wait_until(client, timeout, &mut |view| {
+        let runs = view
+            .state
+            .guest(guest)
+            .is_some_and(|it| it.phase == Phase::Running);
+        let reason = || {
+            why::explain(view, guest).map_or("the guest is not in the cluster state".into(), |it| {
+                it.in_short()
+            })
+        };
+        Vec::from_iter((!runs).then(reason))
+    })?;
+    Ok(waited == Waited::Complete)
 }

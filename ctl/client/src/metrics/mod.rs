@@ -4,6 +4,7 @@ mod damage;
 mod families;
 mod protection;
 mod services;
+mod storage;
 mod text;
 
 use cluster_proto::ids::{BoardId, GuestId};

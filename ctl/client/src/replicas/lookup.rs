@@ -1,7 +1,7 @@
 //! Looks a guest's volumes up in the cluster state.
 
 use cluster_proto::ids::{BoardSet, GuestId};
-use cluster_proto::state::types::VolumeKind;
+use cluster_proto::state::types::{Volume, VolumeKind};
 use el2_hyp::volume::Label;
 use hearth_pack::FullClusterState;
 
@@ -26,4 +26,14 @@ pub(crate) fn boards_of(state: &FullClusterState, guest: GuestId) -> BoardSet {
 pub(crate) fn board_names(view: &ClusterView, boards: BoardSet) -> String {
     let names: Vec<_> = boards.iter().map(|it| view.board_name(it)).collect();
     listed(&names, "and")
+}
+
+/// Whether a guest only reads a volume. Its disks are in the order of its volumes.
+pub(crate) fn is_read_only(state: &FullClusterState, volume: &Volume) -> bool {
+    let volumes = state.volumes.iter().flatten();
+    let mut matching = volumes.filter(|it| it.guest == volume.guest);
+    let disk = matching.position(|it| it == volume);
+    let device_spec = state.device_spec(volume.guest).zip(disk);
+    device_spec
+        .is_some_and(|(device_spec, at)| device_spec.disks.get(at).is_some_and(|it| it.read_only))
 }

@@ -21,7 +21,7 @@ use crate::wait::POLL_INTERVAL;
 use crate::words::listed;
 use crate::{Client, ClusterView, Code, Result, Waited};
 
-pub(crate) use lookup::{board_names, boards_of, names_of};
+pub(crate) use lookup::{board_names, boards_of, is_read_only, names_of};
 pub(crate) use waiting::before_placement;
 
 /// The state of the guest's replicated volumes.

@@ -20,6 +20,7 @@ use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::guests::lifecycle::{is_stopped, wait_stopped};
 use crate::planned::{Cancellable, Loss, LossKind, Planned, authorize};
 use crate::saved::{Contents, inspect};
 use crate::submit::submit;
@@ -27,7 +28,7 @@ use crate::volumes::disks::optional_board;
 use crate::words::{self, listed};
 use crate::{Client, ClusterView, Code, Plan, Preview, Result, Waited, lock};
 use matching::{check_matches, check_placeable, class};
-use start::{Resumed, Start, is_stopped, wait_stopped};
+use start::{Resumed, Start};
 use volumes::VolumeRestore;
 
 /// Asks to restore a guest.

@@ -12,14 +12,12 @@ use hearth_pack::secret;
 
 use super::matching::{self, class};
 use super::stream::{self, Record, SendError};
+use crate::guests::lifecycle::{RUN_TIMEOUT, wait_stopped};
 use crate::saved::Contents;
 use crate::saved::devices::SavedDisk;
 use crate::submit::{refusal_code, share_cores, submit};
-use crate::wait::wait_until;
-use crate::{Client, ClusterView, Code, Error, Result, Waited, WithCode as _, why, words};
+use crate::{Client, ClusterView, Code, Error, Result, Waited, WithCode as _, words};
 
-/// How long a guest may take to stop, or to start once its state has arrived.
-const RUN_TIMEOUT: Duration = Duration::from_secs(60);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A guest, and the file that it is to resume from.
@@ -141,18 +139,6 @@ fn abandon(client: &mut Client, stream: StreamId) -> bool {
         }
 }
 
-pub fn wait_stopped(client: &mut Client, id: GuestId) -> Result<Waited> {
-    wait_until(client, Some(RUN_TIMEOUT), &mut |view| {
-        let waits = why::explain(view, id).filter(|_| !is_stopped(view, id));
-        waits.map(|why| why.in_short()).into_iter().collect()
-    })
-}
-
-pub fn is_stopped(view: &ClusterView, id: GuestId) -> bool {
-    let guest = view.state.guest(id);
-    guest.is_some_and(|it| (it.wanted, it.phase) == (Wanted::Stopped, Phase::Unowned))
-}
-
 /// Asks the cluster for an owner that waits for the saved state. Returns the owner and the ID of the stream.
 fn assign_owner(
     client: &mut Client,
@@ -251,7 +237,7 @@ mod tests {
             class: Class::NONE,
             to: None,
         });
-        let explained = why::explain(&scene.0, WEB).expect("a guest");
+        let explained = crate::why::explain(&scene.0, WEB).expect("a guest");
         assert_eq!(
             explained.in_short().split(';').next(),
             Some("web is starting on gamma: an operator had it go on from a file")

@@ -154,6 +154,7 @@ fn board_status(view: &ClusterView, id: BoardId, board: &Board) -> BoardStatus {
         slowed_by_ids: Vec::new(),
         slowed_earlier_by_ids: Vec::new(),
         damage: None,
+        storage: None,
         alerts: Vec::new(),
         guests: view
             .state

@@ -87,6 +87,7 @@ pub(crate) fn query_with_view(client: &mut Client) -> Result<(ClusterStatus, Clu
     status.ask_alerts(client, &view)?;
     status.ask_health(client, &view)?;
     status.ask_damage(client, &view)?;
+    status.ask_storage(client, &view)?;
     for (guest, seconds) in silent::ask(client, &view, None)? {
         if let Some(row) = status.guest_mut(guest) {
             row.silent_s = Some(seconds);

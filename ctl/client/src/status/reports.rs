@@ -1,4 +1,4 @@
-//! Adds to the status what only each board knows about itself: load, alerts, temperature and damage.
+//! Adds to the status what only each board knows about itself: load, alerts, temperature, damage and disk space.
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::service::ServiceMessage;
@@ -10,7 +10,10 @@ use crate::boards::alerts;
 use crate::boards::damage;
 use crate::boards::health::Throttle;
 use crate::boards::load::{percent, reporting_boards};
-use crate::ids::TroubleId;
+use crate::boards::storage;
+use crate::ids::{FormatId, TroubleId};
+use crate::volumes::disks::hosts;
+use crate::words::listed;
 use crate::{Client, ClusterView, Result};
 
 impl ClusterStatus {
@@ -71,6 +74,39 @@ impl ClusterStatus {
                 Throttle::from_bits(health.slowed_earlier & !health.slowed);
         }
         self.notes.push(format!("{name}: {health}"));
+    }
+
+    /// Adds the state of the boards' disks. Only a guest that waits for space makes the cluster not well.
+    pub(super) fn ask_storage(&mut self, client: &mut Client, view: &ClusterView) -> Result<()> {
+        let mut convertible = Vec::new();
+        for board in hosts(view) {
+            let Some(storage) = storage::ask(client, view, board)? else {
+                continue;
+            };
+            let name = view.board_name(board);
+            self.notes.extend(storage.pool_notes(&name));
+            match (storage.format, &storage.not_convertible) {
+                (FormatId::Extents, Some(why)) => self.notes.push(format!(
+                    "the disk of {name} has extents, and cannot be converted to a pool: {why}"
+                )),
+                (FormatId::Extents, None) => convertible.push(name.clone()),
+                _ => {}
+            }
+            for guest in &storage.waiting {
+                let text = storage::waiting_text(&name);
+                self.add_trouble(TroubleId::WaitsForSpace, format!("guest {guest}: {text}"));
+                if let Some(row) = self.guests.iter_mut().find(|it| it.name == *guest) {
+                    (row.trouble_id, row.trouble) = (Some(TroubleId::WaitsForSpace), Some(text));
+                }
+            }
+            if let Some(row) = self.boards.iter_mut().find(|it| it.name == name) {
+                row.storage = Some(storage);
+            }
+        }
+        if !convertible.is_empty() {
+            self.notes.push(format!("the volumes on {} are extents: `hearth volume convert` makes a pool, for snapshots and clones", listed(&convertible, "and")));
+        }
+        Ok(())
     }
 
     /// Adds the boards' damage. Unrepaired damage makes the cluster not well.

@@ -9,6 +9,7 @@ use super::links::Links;
 use crate::boards::alerts::Alert;
 use crate::boards::damage::BoardDamage;
 use crate::boards::health::Throttle;
+use crate::boards::storage::BoardStorage;
 use crate::connection::ClusterTime;
 use crate::groups::{GroupStatus, MemberState};
 use crate::guests::addresses::GuestAddress;
@@ -163,6 +164,8 @@ pub struct BoardStatus {
     pub slowed_earlier_by_ids: Vec<Throttle>,
     /// The damage that it has found on its disk; nothing if it does not report any.
     pub damage: Option<BoardDamage>,
+    /// The space and health of its disk, if it has one and reports them.
+    pub storage: Option<BoardStorage>,
     /// What it reports to be wrong with it.
     #[serde(default)]
     pub alerts: Vec<Alert>,

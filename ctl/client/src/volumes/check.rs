@@ -1,27 +1,24 @@
-//! Compares the replicas of a running guest's volumes. The guest's board does the work, and repairs every block for
-//! which a checksum shows which copy is right.
-
-use std::time::Duration;
+//! Checks a volume: compares the replicas of a running guest, and then scrubs each copy that is in a pool. The boards
+//! do the work, and repair every block for which a checksum shows which copy is right.
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::state::types::Phase;
+use el2_hyp::volume::Label;
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::disks::{disk, volume_name};
+use super::disks::{attachments, disk, disks, expected_boards, name_list, volume_name};
 use super::job::{is_over, new_job_id};
+use super::scrub::{SILENCE_TIMEOUT, ScrubResult, scrub};
 use crate::planned::{Loss, LossKind, Planned, VolumeSize, authorize};
 use crate::wait::POLL_INTERVAL;
 use crate::words::listed;
 use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait};
 
-/// How long the board may be silent.
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Asks to compare the copies of a volume, and of its guest's other replicated volumes.
+/// Asks to scrub a volume, and to compare the copies of all replicated volumes of its guest if that runs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CheckRequest {
@@ -35,14 +32,14 @@ pub struct CheckRequest {
     pub wait: Wait,
 }
 
-/// What a comparison has found.
+/// What a check has found.
 #[derive(Default, Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct CheckReport {
-    /// The guest's name.
+    /// The guest's name; empty if the volume has none.
     pub guest: String,
     /// Its replicated volumes, which are compared together.
     pub volumes: Vec<String>,
-    /// The board that runs the guest.
+    /// The board that has compared the copies; empty if they were only scrubbed.
     pub board: String,
     /// The boards of the other in-sync copies.
     pub other_boards: Vec<String>,
@@ -61,7 +58,10 @@ pub struct CheckReport {
     pub repaired: bool,
     /// The number of 64 KiB segments with a block that `board` cannot read and no other copy has.
     pub unreadable_pieces: u32,
-    /// True if the board is still comparing, so that the counts are incomplete.
+    /// What the boards with a pool have found in their copies afterwards.
+    #[serde(default)]
+    pub scrubs: Vec<ScrubResult>,
+    /// True if a board is still at work, so that the counts are incomplete.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pending: bool,
 }
@@ -69,23 +69,40 @@ pub struct CheckReport {
 impl CheckReport {
     /// True if any block differed or could not be read, even if it is repaired now.
     pub fn found_damage(&self) -> bool {
-        self.differing_blocks != 0 || self.unreadable_pieces != 0
+        self.differing_blocks != 0
+            || self.unreadable_pieces != 0
+            || self.scrubs.iter().any(|it| it.bad_blocks != 0)
     }
 }
 
-/// Plans a comparison.
+/// Plans a check.
 ///
 /// # Errors
-/// The volume is not replicated, or its guest does not run.
+/// No pool has the volume, and it is not replicated or its guest does not run.
 pub fn plan_check(client: &mut Client, request: &CheckRequest) -> Result<Planned<CheckRequest>> {
-    let Checker { report, losses, .. } = Checker::new(client, request)?;
-    let step = format!(
-        "{} compares the copies of {} ({})",
-        report.board,
-        listed(&report.volumes, "and"),
-        Size(report.bytes)
+    let Check {
+        view,
+        name,
+        pools,
+        comparer,
+        ..
+    } = Check::new(client, request)?;
+    let mut plan = Planned::lossless(request.clone());
+    if let Some(Comparer { report, losses, .. }) = comparer {
+        plan.steps.push(format!(
+            "{} compares the copies of {} ({})",
+            report.board,
+            listed(&report.volumes, "and"),
+            Size(report.bytes)
+        ));
+        plan.destroys = losses;
+    }
+    plan.steps.extend(
+        name_list(&view, &pools)
+            .iter()
+            .map(|board| format!("{board} scrubs {name}")),
     );
-    Ok(Planned::new(request, step, losses))
+    Ok(plan)
 }
 
 impl Plan for Planned<CheckRequest> {
@@ -96,34 +113,95 @@ impl Plan for Planned<CheckRequest> {
     }
 
     fn execute(self, client: &mut Client) -> Result<CheckReport> {
-        let checker = Checker::new(client, &self.request)?;
-        authorize(client, &self.destroys, &checker.losses)?;
-        let view = &checker.view;
-        for board in view.state.lagging(checker.guest).iter() {
-            client.note(format!(
-                "the copy on {} is not in sync, and is not compared",
-                view.board_name(board)
-            ));
+        let Check {
+            view,
+            name,
+            bytes,
+            pools,
+            unscrubbed,
+            comparer,
+        } = Check::new(client, &self.request)?;
+        authorize(
+            client,
+            &self.destroys,
+            comparer.as_ref().map_or(&[], |it| &it.losses),
+        )?;
+        let (wait, started) = (self.request.wait, client.stopwatch());
+        let report = match comparer {
+            Some(comparer) => comparer.compare(client, &view, wait),
+            None => {
+                client.notes(name_list(&view, &unscrubbed).iter().map(|it| format!("the copy on {it} is not checked: that board does not answer, or has no pool")));
+                Ok(CheckReport {
+                    guest: attachments(&view, &name)
+                        .next()
+                        .map(|it| view.guest_name(it.guest))
+                        .unwrap_or_default(),
+                    volumes: vec![name.to_string()],
+                    bytes,
+                    ..CheckReport::default()
+                })
+            }
+        };
+        // Copies that are out of sync cannot be compared, but each is still worth a scrub.
+        if report.as_ref().is_err_and(|it| it.code != Code::Conflict) {
+            return report;
         }
-        let found = checker.run(client, self.request.wait)?;
+        let scrubs = scrub(client, &view, &name, &pools, wait, &started)?;
+        let report =
+            report.inspect_err(|_| client.notes(scrubs.iter().map(ToString::to_string)))?;
         Ok(CheckReport {
-            differing_on: found
-                .differing_on
-                .iter()
-                .map(|it| view.board_name(it))
-                .collect(),
-            differing_blocks: found.differing,
-            right_blocks: found.right,
-            wrong_blocks: found.wrong,
-            unreadable_pieces: found.unreadable,
-            pending: found.done != Comparison::DONE,
-            ..checker.report
+            pending: report.pending || scrubs.iter().any(|it| it.pending),
+            scrubs,
+            ..report
         })
     }
 }
 
-struct Checker {
+struct Check {
     view: ClusterView,
+    name: Label,
+    bytes: u64,
+    /// The boards that scrub their copies.
+    pools: Vec<BoardId>,
+    /// The other boards that should have a copy.
+    unscrubbed: Vec<BoardId>,
+    comparer: Option<Comparer>,
+}
+
+impl Check {
+    fn new(client: &mut Client, request: &CheckRequest) -> Result<Self> {
+        let (name, view) = (volume_name(&request.name)?, client.view()?);
+        let mut unscrubbed = expected_boards(&view.state, name.as_str());
+        let (mut pools, mut bytes) = (Vec::new(), 0);
+        for (board, disk) in disks(client, &view, &unscrubbed)? {
+            if let Some(volume) = disk.volume(&name).filter(|_| disk.has_pool()) {
+                pools.push(board);
+                bytes = volume.bytes;
+            }
+        }
+        unscrubbed.retain(|it| !pools.contains(it));
+        let comparer = match Comparer::new(client, &view, request) {
+            Err(why)
+                if matches!(why.code, Code::NotFound | Code::Conflict)
+                    && !pools.is_empty()
+                    && !request.repair =>
+            {
+                None
+            }
+            other => Some(other?),
+        };
+        Ok(Self {
+            view,
+            name,
+            bytes,
+            pools,
+            unscrubbed,
+            comparer,
+        })
+    }
+}
+
+struct Comparer {
     guest: GuestId,
     owner: BoardId,
     /// The answer, still without findings.
@@ -131,10 +209,9 @@ struct Checker {
     losses: Vec<Loss>,
 }
 
-impl Checker {
-    fn new(client: &mut Client, request: &CheckRequest) -> Result<Self> {
-        let (name, view) = (volume_name(&request.name)?, client.view()?);
-        let state = &view.state;
+impl Comparer {
+    fn new(client: &mut Client, view: &ClusterView, request: &CheckRequest) -> Result<Self> {
+        let (name, state) = (&request.name, &view.state);
         let has_volume =
             |id| !state.is_successor(id) && state.replicated(id).any(|it| it.name == name.as_str());
         let Some((guest, _, entry)) = state.guests().find(|it| has_volume(it.0)) else {
@@ -154,7 +231,7 @@ impl Checker {
             .replicated(guest)
             .map(|it| it.name.to_string())
             .collect();
-        let on_disk = disk(client, &view, owner)?
+        let on_disk = disk(client, view, owner)?
             .into_iter()
             .flat_map(|it| it.volumes);
         let sizes: Vec<_> = on_disk
@@ -194,11 +271,33 @@ impl Checker {
             .map(loss)
             .collect();
         Ok(Self {
-            view,
             guest,
             owner,
             report,
             losses,
+        })
+    }
+
+    fn compare(self, client: &mut Client, view: &ClusterView, wait: Wait) -> Result<CheckReport> {
+        for board in view.state.lagging(self.guest).iter() {
+            client.note(format!(
+                "the copy on {} is not in sync, and is not compared",
+                view.board_name(board)
+            ));
+        }
+        let found = self.run(client, wait)?;
+        Ok(CheckReport {
+            differing_on: found
+                .differing_on
+                .iter()
+                .map(|it| view.board_name(it))
+                .collect(),
+            differing_blocks: found.differing,
+            right_blocks: found.right,
+            wrong_blocks: found.wrong,
+            unreadable_pieces: found.unreadable,
+            pending: found.done != Comparison::DONE,
+            ..self.report
         })
     }
 

@@ -1,5 +1,7 @@
 //! Changes how many copies a running guest's volumes have, including from local to replicated and back.
 
+use std::time::Duration;
+
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::placement::{Verdict, verdict_live};
 use cluster_proto::state::types::{Operation, Phase, Protection};
@@ -8,16 +10,20 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::cleanup::{clean_up, remove_dropped};
-use super::create::check_copy_count;
+use super::create::{VolumeSpec, check_copy_count};
 use super::disks::{
-    Disk, attachments, disk_of, disks, hosts, mib, no_disk, optional_board, volume_name,
+    Disk, VolumeInfo, attachments, disk_of, disks, hosts, no_disk, optional_board, snapshots_on,
+    volume_name,
 };
-use super::job::{Job, Task};
 use super::relocate::{DroppedReplica, NewReplica, replica_loss};
 use crate::planned::{Loss, Planned, authorize};
 use crate::replicas::{self, board_names, boards_of, names_of};
 use crate::submit::{accepted, submit, would_accept};
+use crate::wait::wait_asking;
 use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result, Wait, Waited};
+
+/// How long a migrated guest's new board may take to get the last of its snapshots.
+const SNAPSHOTS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Asks for another number of copies of all volumes of a guest.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -193,8 +199,10 @@ pub struct SecondCopy {
     guest: GuestId,
     pub to: BoardId,
     names: Vec<Label>,
-    /// The volumes' sizes in MiB, in the order of `names`.
-    sizes: Vec<u32>,
+    /// The owner's volumes, in the order of `names`.
+    originals: Vec<VolumeInfo>,
+    /// The disk of `to`.
+    disk: Disk,
 }
 
 impl SecondCopy {
@@ -229,7 +237,7 @@ impl SecondCopy {
         let (from, guest_name) = (owner(view, guest)?, view.guest_name(guest));
         let disks = disks(client, view, &[])?;
         let names = names_of(&view.state, guest);
-        let sizes = sizes(
+        let originals = originals(
             disk_of(&disks, from).ok_or_else(|| no_disk(view, from))?,
             &names,
         )?;
@@ -242,8 +250,8 @@ impl SecondCopy {
             };
             let clash = names
                 .iter()
-                .zip(&sizes)
-                .find_map(|(name, mib)| disk.check_creatable(name, *mib).err());
+                .zip(&originals)
+                .find_map(|(name, original)| disk.check_copy(name, original).err());
             veto(board).or(clash.map(|it| it.message)).or_else(|| {
                 let why = would_accept(view, &Operation::Replicate { guest, to: board }).err()?;
                 Some(format!("{name}: {why}"))
@@ -258,8 +266,8 @@ impl SecondCopy {
         let mut candidates = hosts(view);
         candidates.retain(|it| *it != from && to.is_none_or(|to| to == *it));
         let suitable = candidates.iter().filter(|it| obstacle(**it).is_none());
-        let Some(&to) = suitable.max_by_key(|it| disk_of(&disks, **it).map(|disk| disk.free_bytes))
-        else {
+        let suitable = suitable.filter_map(|it| Some((*it, disk_of(&disks, *it)?)));
+        let Some((to, disk)) = suitable.max_by_key(|it| (it.1.has_pool(), it.1.free_bytes)) else {
             let reasons: String = candidates
                 .into_iter()
                 .filter_map(obstacle)
@@ -275,7 +283,8 @@ impl SecondCopy {
             guest,
             to,
             names,
-            sizes,
+            originals,
+            disk: disk.clone(),
         })
     }
 
@@ -296,8 +305,9 @@ impl SecondCopy {
             view.guest_name(guest)
         ));
         client.note(self.step(view));
-        for (index, (name, mib)) in self.names.iter().zip(&self.sizes).enumerate() {
-            if let Err(error) = Job::new(name, *mib, Task::Create).run(client, view, &[to]) {
+        for (index, (name, original)) in self.names.iter().zip(&self.originals).enumerate() {
+            let spec = VolumeSpec::replica(name, original, &self.disk);
+            if let Err(error) = spec.start(client, view, &[to], Wait::Unlimited) {
                 // A volume of that name that has appeared since the check is somebody else's.
                 let created = index + usize::from(error.code != Code::AlreadyExists);
                 let error = if client.is_cancelled() {
@@ -326,7 +336,9 @@ impl SecondCopy {
 
     /// Goes back to one copy, on the board that runs the guest now. A failure is reported as a note.
     pub fn make_local(&self, client: &mut Client, view: &ClusterView) {
-        if let (Err(why), Some(name)) = (localize(client, self.guest), self.names.first()) {
+        let localized =
+            wait_for_snapshots(client, self.guest).and_then(|()| localize(client, self.guest));
+        if let (Err(why), Some(name)) = (localized, self.names.first()) {
             client.note(format!(
                 "the volumes of {} are still kept on two boards ({why}): `hearth volume \
                  copies {name} 1` ends that",
@@ -336,16 +348,16 @@ impl SecondCopy {
     }
 }
 
-/// The sizes of these volumes in MiB. Fails if one cannot be replicated.
-fn sizes(disk: &Disk, names: &[Label]) -> Result<Vec<u32>> {
-    let size = |name| match disk.volume(name) {
-        Some(volume) if !volume.read_only => mib(volume.bytes),
+/// Looks these volumes up. Fails if one cannot be replicated.
+fn originals(disk: &Disk, names: &[Label]) -> Result<Vec<VolumeInfo>> {
+    let find = |name| match disk.volume(name) {
+        Some(volume) if !volume.read_only => Ok(volume.clone()),
         _ => Err(Code::Conflict.error(format!(
             "{name} is read-only on {}, and such a volume has one copy",
             disk.board
         ))),
     };
-    names.iter().map(size).collect()
+    names.iter().map(find).collect()
 }
 
 /// Makes a running guest's volumes local to its owner, and removes the other copies.
@@ -354,4 +366,29 @@ fn localize(client: &mut Client, guest: GuestId) -> Result<()> {
     submit(client, Operation::Localize { guest })?;
     let boards = before.state.replicas(guest).map(|it| it.boards);
     remove_dropped(client, guest, boards.unwrap_or_default())
+}
+
+/// Waits until the board that runs a guest has the snapshots of all other copies, so that those can go unasked.
+fn wait_for_snapshots(client: &mut Client, guest: GuestId) -> Result<()> {
+    let waited = wait_asking(client, Some(SNAPSHOTS_TIMEOUT), &mut |client, view| {
+        let owner = owner(view, guest)?;
+        let kept = snapshots_on(client, view, guest, owner)?.unwrap_or_default();
+        let mut missing = Vec::new();
+        for board in boards_of(&view.state, guest).without(owner).iter() {
+            let all = snapshots_on(client, view, guest, board)?.unwrap_or_default();
+            let own = all
+                .iter()
+                .filter(|it| kept.iter().all(|other| other.id != it.id));
+            missing.extend(
+                own.map(|it| format!("only {} has snapshot {}", view.board_name(board), it.name)),
+            );
+        }
+        Ok(missing)
+    })?;
+    match waited {
+        Waited::Complete => Ok(()),
+        Waited::Cancelled(missing) | Waited::TimedOut(missing) => {
+            Err(Code::Conflict.error(missing.join("; ")))
+        }
+    }
 }

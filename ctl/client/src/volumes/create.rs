@@ -1,9 +1,11 @@
-//! Creates a volume, empty or from an image.
+//! Creates a volume, empty or from an image or a template.
 
+use std::cmp::Reverse;
 use std::path::PathBuf;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::limits::REPLICAS;
+use cluster_proto::service::jobs::{ImportTarget, JobTask, Origin};
 use cluster_proto::state::types::{Guest, Operation, Phase, Reason, VolumeKind, Wanted};
 use el2_hyp::volume::Label;
 use hearth_pack::{DiskImage, Size};
@@ -14,8 +16,10 @@ use super::disks::{
     Disk, VolumeCopy, board_ids, disk, disk_of, disks, expected_boards, marked_disks, mib,
     name_list, no_disk, volume_name,
 };
+use super::inventory::{VolumeInfo, size_from_template};
 use super::job::{Job, Task};
 use super::read::to_temporary;
+use super::task::{run_task, wire_name};
 use crate::planned::{Planned, authorize};
 use crate::submit::submit;
 use crate::words::listed;
@@ -27,14 +31,19 @@ use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait};
 pub struct CreateVolumeRequest {
     /// The volume's name.
     pub name: String,
-    /// Its size, rounded up to whole MiB. The default is the image's size.
+    /// Its size, rounded up to whole MiB. The default is that of the image or template.
     pub bytes: Option<u64>,
     /// A raw or qcow2 image to fill it with.
     pub image: Option<PathBuf>,
+    /// Instead of `image`: the template that it is a thin clone of.
+    pub template: Option<String>,
+    /// Reserve no space for it. That needs a pool.
+    #[serde(default)]
+    pub thin: bool,
     /// The boards that get it. The default is wherever a guest is missing it.
     #[serde(default)]
     pub boards: Vec<String>,
-    /// Instead of `boards`: this many, either its guest's or the first that have space.
+    /// Instead of `boards`: this many, either its guest's or those with the most free space.
     pub copies: Option<u8>,
     /// How long to wait for the boards to clear it. Contents are always sent in full.
     #[serde(default = "crate::planned::wait_unlimited")]
@@ -65,13 +74,9 @@ pub fn plan_create(
     request: &CreateVolumeRequest,
 ) -> Result<Planned<CreateVolumeRequest>> {
     let Creation {
-        view,
-        name,
-        mib,
-        boards,
-        ..
+        view, spec, boards, ..
     } = prepare(client, request)?;
-    let size = Size(u64::from(mib) << 20);
+    let (name, size) = (spec.name, Size(spec.bytes));
     let boards = listed(&name_list(&view, &boards), "and");
     Ok(Planned::new(
         request,
@@ -106,24 +111,31 @@ fn prepare(client: &mut Client, request: &CreateVolumeRequest) -> Result<Creatio
             Size(bytes)
         )));
     }
-    if bytes == 0 {
-        return Err(Code::InvalidRequest.error("a volume needs a size or an image"));
-    }
-    let mib = mib(bytes)?;
+    let contents = match (image, &request.template) {
+        (Some(_), Some(_)) => {
+            return Err(Code::InvalidRequest.error("give either an image or a template"));
+        }
+        (None, Some(template)) => Contents::Template(volume_name(template)?),
+        _ if bytes == 0 => {
+            return Err(Code::InvalidRequest.error("a volume needs a size or an image"));
+        }
+        (Some(image), None) => Contents::Image(image),
+        (None, None) => Contents::Zeros,
+    };
+    let spec = VolumeSpec {
+        name,
+        bytes,
+        is_thin: request.thin || request.template.is_some(),
+        contents,
+    };
     let boards = match request.copies {
         Some(_) if !request.boards.is_empty() => {
             return Err(Code::InvalidRequest.error("give either boards or a number of copies"));
         }
-        Some(copies) => boards_with_space(client, &name, mib, check_copy_count(copies)?)?,
+        Some(copies) => boards_with_space(client, &spec, check_copy_count(copies)?)?,
         None => board_ids(client, &request.boards)?,
     };
-    Creation::check(
-        client,
-        &name,
-        bytes,
-        image.map_or(Task::Create, Task::Fill),
-        &boards,
-    )
+    Creation::check(client, spec, &boards)
 }
 
 /// Checks that a volume can have this many copies.
@@ -134,14 +146,13 @@ pub fn check_copy_count(copies: u8) -> Result<usize> {
     }
 }
 
-/// The first boards that have space for a new volume; empty if a guest determines where it goes.
+/// The boards with the most space for a new volume; empty if a guest determines where it goes.
 fn boards_with_space(
     client: &mut Client,
-    name: &Label,
-    mib: u32,
+    spec: &VolumeSpec,
     copies: usize,
 ) -> Result<Vec<BoardId>> {
-    let view = client.view()?;
+    let (name, view) = (&spec.name, client.view()?);
     match expected_boards(&view.state, name.as_str()).len() {
         0 => {}
         expected if expected == copies => return Ok(Vec::new()),
@@ -153,38 +164,123 @@ fn boards_with_space(
         }
     }
     let mut disks = disks(client, &view, &[])?;
+    let mut obstacles = disks.iter().filter_map(|it| spec.check_on(&it.1).err());
+    let obstacle = obstacles.find(|it| it.code != Code::NoSpace);
     // A board that already has the name is chosen first, so that the clash is reported.
-    disks
-        .retain(|(_, disk)| disk.volume(name).is_some() || disk.check_creatable(name, mib).is_ok());
+    disks.retain(|(_, disk)| disk.volume(name).is_some() || spec.check_on(disk).is_ok());
     if disks.len() < copies {
-        return Err(Code::NoSpace.error(format!(
-            "only {} of the boards have space for it: `hearth volume list` shows how much each has",
-            disks.len()
-        )));
+        return Err(obstacle.unwrap_or_else(|| Code::NoSpace.error(format!("only {} of the boards have space for it: `hearth volume list` shows how much each has", disks.len()))));
     }
-    disks.sort_by_key(|it| it.1.volume(name).is_none());
+    // With extents a guest's replicas go to consecutive boards, so those keep their order.
+    disks.sort_by_key(|(_, disk)| {
+        (
+            disk.volume(name).is_none(),
+            Reverse(disk.has_pool().then_some(disk.free_bytes >> 20)),
+        )
+    });
     Ok(disks[..copies].iter().map(|it| it.0).collect())
 }
 
 /// Checks and creates a volume as part of another operation.
-pub fn create_volume(
-    client: &mut Client,
-    name: &Label,
-    bytes: u64,
-    task: Task,
-    boards: &[BoardId],
-) -> Result<()> {
-    Creation::check(client, name, bytes, task, boards)?
+pub fn create_volume(client: &mut Client, spec: VolumeSpec, boards: &[BoardId]) -> Result<()> {
+    Creation::check(client, spec, boards)?
         .start(client, Wait::Unlimited)
         .map(drop)
+}
+
+/// A volume that is to be created.
+pub struct VolumeSpec {
+    pub name: Label,
+    /// Its size; with a template, 0 stands for the template's.
+    pub bytes: u64,
+    pub is_thin: bool,
+    pub contents: Contents,
+}
+
+/// What a new volume holds.
+pub enum Contents {
+    Zeros,
+    Image(DiskImage),
+    Template(Label),
+    /// What this volume of the same disk holds now.
+    CopyOf(Label),
+}
+
+impl VolumeSpec {
+    /// An empty volume on `disk` that a resync turns into a copy of `original`.
+    pub fn replica(name: &Label, original: &VolumeInfo, disk: &Disk) -> Self {
+        Self {
+            name: name.clone(),
+            bytes: original.bytes,
+            is_thin: original.thin && disk.has_pool(),
+            contents: Contents::Zeros,
+        }
+    }
+
+    fn check_on(&self, disk: &Disk) -> Result<()> {
+        if let Contents::Template(template) = &self.contents {
+            size_from_template([disk], template, None)?;
+        }
+        if self.is_thin {
+            disk.require_pool("thin volumes")?;
+        }
+        let shares = disk.has_pool() && matches!(self.contents, Contents::CopyOf(_));
+        disk.check_creatable(
+            &self.name,
+            if self.is_thin || shares {
+                0
+            } else {
+                mib(self.bytes)?
+            },
+        )
+    }
+
+    /// Creates it without further checks, and returns true if the boards finish within `wait`.
+    pub fn start(
+        self,
+        client: &mut Client,
+        view: &ClusterView,
+        boards: &[BoardId],
+        wait: Wait,
+    ) -> Result<bool> {
+        let (mib, is_thin) = (mib(self.bytes)?, self.is_thin);
+        let mut create = |origin| {
+            run_task(
+                client,
+                view,
+                boards,
+                JobTask::Create {
+                    name: wire_name(&self.name),
+                    mib,
+                    is_thin,
+                    origin,
+                },
+            )
+            .map(|()| true)
+        };
+        let task = match self.contents {
+            Contents::Template(template) => {
+                return create(Some(Origin::Template {
+                    name: wire_name(&template),
+                }));
+            }
+            Contents::Zeros if is_thin => return create(None),
+            Contents::Zeros => Task::Create,
+            Contents::Image(image) if is_thin => Task::Import {
+                image,
+                target: ImportTarget::Volume { is_thin },
+            },
+            Contents::Image(image) => Task::Fill(image),
+            Contents::CopyOf(volume) => Task::Snapshot(volume),
+        };
+        Job::new(&self.name, mib, task).start(client, view, boards, wait)
+    }
 }
 
 /// A new volume that has passed all checks.
 pub struct Creation {
     view: ClusterView,
-    name: Label,
-    mib: u32,
-    task: Task,
+    spec: VolumeSpec,
     boards: Vec<BoardId>,
     /// A board whose copy the new ones must start from, instead of being empty.
     seed: Option<BoardId>,
@@ -192,14 +288,8 @@ pub struct Creation {
 
 impl Creation {
     /// Checks a new volume on the `named` boards or, if there are none, wherever a guest is missing it.
-    pub fn check(
-        client: &mut Client,
-        name: &Label,
-        bytes: u64,
-        task: Task,
-        named: &[BoardId],
-    ) -> Result<Self> {
-        let (mib, view) = (mib(bytes)?, client.view()?);
+    pub fn check(client: &mut Client, mut spec: VolumeSpec, named: &[BoardId]) -> Result<Self> {
+        let (name, view) = (&spec.name, client.view()?);
         let disks = marked_disks(client, &view, named)?;
         let expected = expected_boards(&view.state, name.as_str());
         let boards = match named {
@@ -207,7 +297,9 @@ impl Creation {
             _ => named.to_vec(),
         };
         let other = expected.iter().copied().find(|it| !boards.contains(it));
-        if let (Task::Fill(_), Some(other), []) = (&task, other, named) {
+        if let (Contents::Image(_) | Contents::Template(_), Some(other), []) =
+            (&spec.contents, other, named)
+        {
             return Err(Code::Conflict.error(format!(
                 "{} may have a volume {name} already, and its guest would start with that \
                  one: remove it first, or leave --from out",
@@ -215,36 +307,38 @@ impl Creation {
             )));
         }
         for &board in &boards {
-            disk_of(&disks, board)
-                .ok_or_else(|| no_disk(&view, board))?
-                .check_creatable(name, mib)?;
+            spec.check_on(disk_of(&disks, board).ok_or_else(|| no_disk(&view, board))?)?;
         }
+        if let Contents::Template(template) = &spec.contents {
+            let chosen = boards.iter().filter_map(|it| disk_of(&disks, *it));
+            spec.bytes =
+                size_from_template(chosen, template, Some(spec.bytes).filter(|it| *it > 0))?;
+        }
+        let mib = mib(spec.bytes)?;
+        spec.bytes = u64::from(mib) << 20;
         // Until a guest has used its volume, an empty copy could win over one that holds data.
-        let seed = match (&task, other) {
-            (Task::Create, Some(other)) if !is_settled(&view, name) => {
+        let seed = match (&spec.contents, other) {
+            (Contents::Zeros, Some(other)) if !is_settled(&view, name) => {
                 has_copy(client, &view, other, name, mib)?.then_some(other)
             }
             _ => None,
         };
         Ok(Self {
             view,
-            name: name.clone(),
-            mib,
-            task,
+            spec,
             boards,
             seed,
         })
     }
 
     /// Creates the volume, and waits for it as long as `wait` says.
-    pub fn start(self, client: &mut Client, wait: Wait) -> Result<VolumeChanged> {
-        let (name, bytes) = (&self.name, u64::from(self.mib) << 20);
-        let task = match self.seed {
-            Some(board) => Task::Fill(to_temporary(client, name, VolumeCopy { board, bytes })?),
-            None => self.task,
-        };
-        let is_finished =
-            Job::new(name, self.mib, task).start(client, &self.view, &self.boards, wait)?;
+    pub fn start(mut self, client: &mut Client, wait: Wait) -> Result<VolumeChanged> {
+        let (name, bytes) = (&self.spec.name.clone(), self.spec.bytes);
+        if let Some(board) = self.seed {
+            self.spec.contents =
+                Contents::Image(to_temporary(client, name, VolumeCopy { board, bytes })?);
+        }
+        let is_finished = self.spec.start(client, &self.view, &self.boards, wait)?;
         if is_finished {
             retry_waiting_guests(client, name)?;
         }

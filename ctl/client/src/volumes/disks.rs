@@ -8,8 +8,6 @@ use cluster_proto::state::types::{Phase, Volume, VolumeKind, Wanted};
 use cluster_proto::wire::codec::whole;
 use el2_hyp::volume::Label;
 use hearth_pack::{FullClusterState, Size};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
 use super::catalog::{disk_report, read_pool};
 pub use super::inventory::{Disk, SnapshotInfo, VolumeInfo};
@@ -19,39 +17,11 @@ use crate::planned::VolumeSize;
 use crate::replicas::{boards_of, names_of};
 use crate::{Client, ClusterView, Code, Error, Result};
 
-/// The disks of all boards.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct VolumeList {
-    /// The disks of the boards that answer.
-    pub boards: Vec<Disk>,
-    /// The boards that do not answer, or have no disk with volumes.
-    pub without: Vec<String>,
-}
-
 /// One board's copy of a volume.
 #[derive(Clone, Copy)]
 pub struct VolumeCopy {
     pub board: BoardId,
     pub bytes: u64,
-}
-
-/// Lists the volumes on the disks of all boards.
-///
-/// # Errors
-/// No board answers.
-pub fn list(client: &mut Client) -> Result<VolumeList> {
-    let view = client.view()?;
-    let (mut boards, mut without) = (Vec::new(), Vec::new());
-    for board in hosts(&view) {
-        match disk(client, &view, board)? {
-            Some(mut disk) => {
-                mark_used(&mut disk, &view, board);
-                boards.push(disk);
-            }
-            None => without.push(view.board_name(board)),
-        }
-    }
-    Ok(VolumeList { boards, without })
 }
 
 /// The boards that can have a disk.

@@ -1,22 +1,24 @@
 //! Makes a volume larger, and keeps its contents.
 
 use cluster_proto::ids::BoardId;
+use cluster_proto::service::jobs::JobTask;
+use cluster_proto::state::types::Phase;
 use el2_hyp::volume::Label;
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::disks::{
-    attachments, board_ids, disks, expected_boards, is_to_run, mib, name_list, no_volume,
-    volume_name,
+    Disk, attachments, board_ids, disk_of, disks, expected_boards, is_to_run, mib, name_list,
+    no_volume, volume_name,
 };
-use super::job::{Job, Task, run_when_released};
-use super::provision::Growth;
+use super::job::{Job, Task};
+use super::task::{run_task, wire_name};
 use crate::planned::{Planned, authorize, refusal};
 use crate::words::listed;
 use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait};
 
-/// Asks to grow a volume whose guest is stopped.
+/// Asks to grow a volume. Its guest may run if all copies are in pools.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GrowRequest {
@@ -51,12 +53,12 @@ pub struct Grown {
 /// Plans to grow a volume.
 ///
 /// # Errors
-/// Its guest runs, it is already larger, or a board has no space.
+/// Its guest runs and a copy has extents, it is already larger, or a board has no space.
 pub fn plan_grow(client: &mut Client, request: &GrowRequest) -> Result<Planned<GrowRequest>> {
     let name = volume_name(&request.name)?;
     let mib = mib(request.bytes)?;
     let view = client.view()?;
-    let boards = growable_on(client, &view, &name, mib, &request.boards)?;
+    let Targets { boards, .. } = growable_on(client, &view, &name, mib, &request.boards)?;
     let size = Size(u64::from(mib) << 20);
     let boards = listed(&name_list(&view, &boards), "and");
     Ok(Planned::new(
@@ -78,10 +80,21 @@ impl Plan for Planned<GrowRequest> {
         let name = volume_name(&request.name)?;
         let mib = mib(request.bytes)?;
         let view = client.view()?;
-        let boards = growable_on(client, &view, &name, mib, &request.boards)?;
+        let Targets { boards, owner } = growable_on(client, &view, &name, mib, &request.boards)?;
         authorize(client, &self.destroys, &[])?;
-        let is_finished =
-            Job::new(&name, mib, Task::Grow).start(client, &view, &boards, request.wait)?;
+        let is_finished = match owner {
+            Some(owner) => run_task(
+                client,
+                &view,
+                &[owner],
+                JobTask::Grow {
+                    name: wire_name(&name),
+                    mib,
+                },
+            )
+            .map(|()| true)?,
+            None => Job::new(&name, mib, Task::Grow).start(client, &view, &boards, request.wait)?,
+        };
         let mut later = expected_boards(&view.state, name.as_str());
         later.retain(|it| !boards.contains(it));
         Ok(Grown {
@@ -94,6 +107,23 @@ impl Plan for Planned<GrowRequest> {
     }
 }
 
+/// Where a volume grows.
+struct Targets {
+    boards: Vec<BoardId>,
+    /// The board that runs its guest, which passes the change on to the others.
+    owner: Option<BoardId>,
+}
+
+/// True if a guest on `owner` can keep running while a volume on `boards` grows.
+pub fn can_grow_online(
+    disks: &[(BoardId, Disk)],
+    owner: BoardId,
+    mut boards: impl Iterator<Item = BoardId>,
+) -> bool {
+    disk_of(disks, owner).is_some()
+        && boards.all(|it| disk_of(disks, it).is_none_or(Disk::has_pool))
+}
+
 /// Checks that the volume can grow to `mib` MiB, and returns the boards on which it will.
 fn growable_on(
     client: &mut Client,
@@ -101,19 +131,40 @@ fn growable_on(
     name: &Label,
     mib: u32,
     named: &[String],
-) -> Result<Vec<BoardId>> {
-    if let Some(volume) = attachments(view, name).find(|it| is_to_run(view, it.guest)) {
-        let guest = view.guest_name(volume.guest);
-        return Err(Code::Conflict.error(format!(
-            "{guest} runs with it, or is about to: run `hearth guest stop {guest} --wait` first"
-        )));
-    }
+) -> Result<Targets> {
     let asked = match named {
         [] => expected_boards(&view.state, name.as_str()),
         _ => board_ids(client, named)?,
     };
+    let mut disks = disks(client, view, &asked)?;
+    let mut owner = None;
+    for volume in attachments(view, name).filter(|it| is_to_run(view, it.guest)) {
+        let all = view.state.boards_of(volume);
+        if !asked.iter().any(|it| all.has(*it)) {
+            continue;
+        }
+        let running = view
+            .state
+            .guest(volume.guest)
+            .filter(|it| it.phase == Phase::Running);
+        owner = running
+            .map(|it| it.owner)
+            .filter(|it| can_grow_online(&disks, *it, all.iter()));
+        let guest = view.guest_name(volume.guest);
+        if owner.is_none() {
+            return Err(Code::Conflict.error(format!("{guest} runs with it, or is about to: run `hearth guest stop {guest} --wait` first. Only a volume \
+                 whose copies are all in pools grows under a running guest")));
+        }
+        if all != asked.iter().copied().collect() {
+            return Err(Code::InvalidRequest.error(format!(
+                "{guest} runs, so its copies grow together: give `--board {}`",
+                name_list(view, &Vec::from_iter(all.iter())).join(",")
+            )));
+        }
+        disks.retain(|it| !view.state.lagging(volume.guest).has(it.0));
+    }
     let (bytes, mut boards) = (u64::from(mib) << 20, Vec::new());
-    for (board, disk) in disks(client, view, &asked)? {
+    for (board, disk) in disks {
         let Some(volume) = disk.volume(name) else {
             continue;
         };
@@ -124,7 +175,7 @@ fn growable_on(
                 disk.board
             )));
         }
-        if bytes - volume.bytes > disk.free_bytes {
+        if volume.growth_bytes(bytes) > disk.free_bytes {
             let why = format!(
                 "the disk of {} has only {} free: see `hearth volume list`",
                 disk.board,
@@ -137,16 +188,5 @@ fn growable_on(
     if boards.is_empty() {
         return Err(no_volume(name));
     }
-    Ok(boards)
-}
-
-/// Grows a volume to its configured `size`. Its guest must have been stopped.
-pub fn to_size(client: &mut Client, growth: &Growth) -> Result<()> {
-    let (view, mib) = (client.view()?, mib(growth.to)?);
-    for board in growth.boards.iter() {
-        run_when_released(client, &view, board, || {
-            Job::new(&growth.name, mib, Task::Grow)
-        })?;
-    }
-    Ok(())
+    Ok(Targets { boards, owner })
 }

@@ -113,6 +113,24 @@ impl Disk {
         self.format == FormatId::Pool
     }
 
+    /// Checks that it has a pool. `what` needs one, and is a plural.
+    pub(crate) fn require_pool(&self, what: &str) -> Result<()> {
+        if self.has_pool() {
+            return Ok(());
+        }
+        Err(Code::Unsupported.error(format!(
+            "{what} need a pool, and the disk of {} has extents: see `hearth volume convert`",
+            self.board
+        )))
+    }
+
+    /// The complete template of that name.
+    pub(crate) fn template(&self, name: &Label) -> Option<&TemplateInfo> {
+        self.templates
+            .iter()
+            .find(|it| it.ready && it.name == name.as_str())
+    }
+
     /// The snapshots of those of these volumes that it has.
     pub(crate) fn snapshots<'a>(
         &'a self,
@@ -162,6 +180,21 @@ impl Disk {
         })
     }
 
+    /// Checks that it can take a copy of another board's volume, with all its snapshots.
+    pub(crate) fn check_copy(&self, name: &Label, original: &VolumeInfo) -> Result<()> {
+        if !original.snapshots.is_empty() {
+            self.require_pool(&format!("the snapshots of {name}"))?;
+        }
+        let bytes = match self.has_pool() {
+            true => original.occupied_bytes() + original.snapshot_bytes.unwrap_or(0),
+            false => original.bytes,
+        };
+        self.check_creatable(
+            name,
+            u32::try_from(bytes.div_ceil(1 << 20)).unwrap_or(u32::MAX),
+        )
+    }
+
     /// Checks that `bytes` are free. `purpose` completes the error's sentence.
     pub(crate) fn check_space(&self, bytes: u64, purpose: &str) -> Result<()> {
         if bytes <= self.free_bytes {
@@ -201,6 +234,19 @@ impl Disk {
 }
 
 impl VolumeInfo {
+    pub(crate) fn snapshot(&self, id: u64) -> Option<&SnapshotInfo> {
+        self.snapshots.iter().find(|it| it.id == id)
+    }
+
+    /// The free space that growing it to `bytes` takes.
+    pub(crate) fn growth_bytes(&self, bytes: u64) -> u64 {
+        if self.thin {
+            0
+        } else {
+            bytes.saturating_sub(self.bytes)
+        }
+    }
+
     /// What it uses and reserves, without its snapshots.
     pub(crate) fn occupied_bytes(&self) -> u64 {
         self.used_bytes.filter(|_| self.thin).unwrap_or(self.bytes)
@@ -237,5 +283,36 @@ impl From<&DiskVolume> for VolumeInfo {
             replica: volume.replica,
             ..Self::default()
         }
+    }
+}
+
+/// Checks that all these disks have the same template, and returns the size of a volume made from it: `wanted`, or else
+/// the template's.
+pub(crate) fn size_from_template<'a>(
+    disks: impl IntoIterator<Item = &'a Disk>,
+    name: &Label,
+    wanted: Option<u64>,
+) -> Result<u64> {
+    let mut first: Option<&TemplateInfo> = None;
+    for disk in disks {
+        disk.require_pool("templates")?;
+        let template = disk.template(name).ok_or_else(|| {
+            Code::NotFound.error(format!(
+                "{} has no template {name}: `hearth image add {name} FILE` adds it",
+                disk.board
+            ))
+        })?;
+        if first.get_or_insert(template).id != template.id {
+            return Err(Code::Conflict.error(format!("boards have different templates called {name} (`hearth image list`): delete it and add it again")));
+        }
+    }
+    let least = first.map_or(0, |it| it.bytes);
+    match wanted {
+        Some(bytes) if bytes < least => Err(Code::InvalidRequest.error(format!(
+            "template {name} has {}, more than the {} of the volume: give a larger size, or none",
+            Size(least),
+            Size(bytes)
+        ))),
+        _ => Ok(wanted.unwrap_or(least)),
     }
 }

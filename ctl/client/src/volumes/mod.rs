@@ -1,12 +1,12 @@
 //! Volumes on the disks of running boards. Each board changes its own disk; the client tells it what to do.
 //!
-//! The building blocks, in reading order: `disks` lists what boards have, `job` runs one task on them (`trouble` has
-//! its errors), and `task` one that only pools know. `import` and `download` stream a volume's contents; `fill` and
-//! `read` send them in fragments, for earlier releases. `cleanup` frees what is no longer needed.
+//! The building blocks, in reading order: `disks` and `catalog` ask for the `inventory` of boards, `job` runs one task
+//! on them (`trouble` has its errors), and `task` one that only pools know. `import` and `download` stream a volume's
+//! contents; `fill` and `read` send them in fragments, for earlier releases. `cleanup` frees what is no longer needed.
 //!
-//! `create`, `remove` (with import), `grow`, `snapshot` and `export` work on one volume. The last two choose a copy
-//! with `source`, and handle damaged blocks with `repair`. `check`, `copies`, `relocate` and `force` work on all
-//! replicas of a guest. `provision` works out which volumes a configuration needs.
+//! `create`, `remove` (with import), `grow`, `snapshot`, `export` and `diff` work on one volume. The last three choose
+//! a copy with `source`, and handle damaged blocks with `repair`. `check` (with `scrub`), `copies`, `relocate` and
+//! `force` work on all replicas of a guest. `provision` works out which volumes a configuration needs.
 
 pub(crate) mod catalog;
 mod check;
@@ -21,15 +21,17 @@ pub(crate) mod fill;
 mod force;
 pub(crate) mod grow;
 pub(crate) mod import;
-mod inventory;
+pub(crate) mod inventory;
 pub(crate) mod job;
+mod list;
 pub(crate) mod provision;
 pub(crate) mod read;
 pub(crate) mod relocate;
 mod remove;
 pub(crate) mod repair;
+mod scrub;
 mod snapshot;
-mod source;
+pub(crate) mod source;
 pub(crate) mod task;
 pub(crate) mod trouble;
 
@@ -37,13 +39,15 @@ pub use check::{CheckReport, CheckRequest, plan_check};
 pub use copies::{CopiesRequest, plan_copies};
 pub use create::{CreateVolumeRequest, VolumeChanged, plan_create};
 pub use diff::{DiffRequest, Difference, plan_diff};
-pub use disks::{VolumeList, list, volume_name};
+pub use disks::volume_name;
 pub use download::ChangedRange;
 pub use export::{ExportRequest, Exported, plan_export};
 pub use force::{ForceRequest, plan_force};
 pub use grow::{GrowRequest, Grown, plan_grow};
 pub use inventory::{Disk, SnapshotInfo, TemplateInfo, VolumeInfo};
+pub use list::{VolumeList, list};
 
 pub use relocate::{MoveRequest, plan_move};
 pub use remove::{ImportRequest, RemoveRequest, plan_import, plan_remove};
+pub use scrub::ScrubResult;
 pub use snapshot::{SnapshotRequest, plan_snapshot};

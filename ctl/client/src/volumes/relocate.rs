@@ -7,9 +7,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::cleanup::remove_dropped;
-use super::create::create_volume;
-use super::disks::{Disk, VolumeInfo, disk_of, disks, optional_board, snapshots_on, volume_sizes};
-use super::job::Task;
+use super::create::{VolumeSpec, create_volume};
+use super::disks::{
+    Disk, VolumeInfo, disk_of, disks, no_disk, optional_board, snapshots_on, volume_sizes,
+};
+use super::job::{Job, Task};
 use crate::planned::{Loss, LossKind, Planned, VolumeSize, authorize};
 use crate::replicas::{self, board_names};
 use crate::submit::{submit, would_accept};
@@ -117,12 +119,14 @@ pub struct NewReplica {
     /// All boards that have a replica afterwards.
     boards: BoardSet,
     volumes: Vec<ReplicaVolume>,
+    /// The disk of `to`.
+    disk: Disk,
 }
 
 struct ReplicaVolume {
     name: Label,
-    bytes: u64,
-    /// The unused volume of that name on the new board, which is overwritten.
+    original: VolumeInfo,
+    /// The unused volume of that name on the new board, which is overwritten. Only its own snapshots are listed.
     existing: Option<VolumeInfo>,
 }
 
@@ -150,24 +154,34 @@ impl NewReplica {
         let boards =
             from.map_or(replicas.boards, |it| replicas.boards.without(it)) | BoardSet::of(to);
         would_accept(view, &Operation::Relocate { guest, boards })?;
-        let Some(sizes) = replica_sizes(view, guest, replicas, from, &disks) else {
+        let Some(originals) = replica_volumes(view, guest, replicas, from, &disks) else {
             return Err(Code::Unreachable.error(format!(
                 "no board that has the volumes of {guest_name} answers, so their sizes are unknown"
             )));
         };
+        let disk = disk_of(&disks, to).ok_or_else(|| no_disk(view, to))?;
         let mut volumes = Vec::new();
-        for (name, bytes) in sizes {
-            let existing = disk_of(&disks, to).and_then(|it| it.volume(&name));
-            if existing.is_some_and(|it| it.used || !it.ready || it.bytes != bytes) {
+        for (name, original) in originals {
+            let mut existing = disk.volume(&name).cloned();
+            if existing
+                .as_ref()
+                .is_some_and(|it| it.used || !it.ready || it.bytes != original.bytes)
+            {
                 return Err(Code::AlreadyExists.error(format!(
                     "{new} has another volume {name}: `hearth volume list` shows it, and `hearth \
                      volume remove {name} --board {new}` removes it if it is unused"
                 )));
             }
+            match &mut existing {
+                Some(existing) => existing
+                    .snapshots
+                    .retain(|it| original.snapshot(it.id).is_none()),
+                None => disk.check_copy(&name, &original)?,
+            }
             volumes.push(ReplicaVolume {
                 name,
-                bytes,
-                existing: existing.cloned(),
+                original,
+                existing,
             });
         }
         Ok(Self {
@@ -176,6 +190,7 @@ impl NewReplica {
             to,
             boards,
             volumes,
+            disk: disk.clone(),
         })
     }
 
@@ -268,9 +283,22 @@ impl NewReplica {
             guest, boards, to, ..
         } = *self;
         let advice = "The copies are where they were: repeat this command";
-        for volume in self.volumes.iter().filter(|it| it.existing.is_none()) {
-            create_volume(client, &volume.name, volume.bytes, Task::Create, &[to])
-                .map_err(|error| error.map_message(|why| format!("{why}. {advice}")))?;
+        for volume in &self.volumes {
+            match &volume.existing {
+                Some(existing) if existing.snapshots.is_empty() => continue,
+                // A resync would leave its snapshots, which would then pass for the guest's.
+                Some(_) => {
+                    let view = client.view()?;
+                    Job::new(&volume.name, 0, Task::Remove).run(client, &view, &[to])?;
+                }
+                None => {}
+            }
+            create_volume(
+                client,
+                VolumeSpec::replica(&volume.name, &volume.original, &self.disk),
+                &[to],
+            )
+            .map_err(|error| error.map_message(|why| format!("{why}. {advice}")))?;
         }
         submit(client, Operation::Relocate { guest, boards })?;
         if !wait.waits() {
@@ -431,14 +459,14 @@ fn obstacle(view: &ClusterView, id: GuestId, replicas: &Replicas, from: BoardId)
     })
 }
 
-/// A guest's replicated volumes and their sizes in bytes, preferably according to a board other than `from`.
-fn replica_sizes(
+/// A guest's replicated volumes, preferably according to a board other than `from`.
+fn replica_volumes(
     view: &ClusterView,
     id: GuestId,
     replicas: &Replicas,
     from: Option<BoardId>,
     disks: &[(BoardId, Disk)],
-) -> Option<Vec<(Label, u64)>> {
+) -> Option<Vec<(Label, VolumeInfo)>> {
     let mut holders: Vec<_> = disks
         .iter()
         .filter(|it| replicas.boards.has(it.0))
@@ -448,14 +476,14 @@ fn replica_sizes(
         let volumes = view.state.replicated(id).map(|volume| {
             let mut matching = disk.volumes.iter();
             let found = matching.find(|it| it.name == volume.name.as_str())?;
-            Some((Label::new(&volume.name)?, found.bytes))
+            Some((Label::new(&volume.name)?, found.clone()))
         });
         volumes.collect::<Option<Vec<_>>>()
     });
     all.find_map(|it| it)
 }
 
-/// The board with the most free disk space, among those that may run the guest and have no replica.
+/// The board with the most free disk space, among those that may run the guest and have no replica. Pools come first.
 fn most_free_space(
     view: &ClusterView,
     id: GuestId,
@@ -466,7 +494,9 @@ fn most_free_space(
     let may =
         |board: BoardId| !replicas.boards.has(board) && (allowed.is_empty() || allowed.has(board));
     let others = disks.iter().filter(|it| may(it.0));
-    others.max_by_key(|it| it.1.free_bytes).map(|it| it.0)
+    others
+        .max_by_key(|it| (it.1.has_pool(), it.1.free_bytes))
+        .map(|it| it.0)
 }
 
 #[cfg(test)]

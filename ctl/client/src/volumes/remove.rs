@@ -8,7 +8,7 @@ use hearth_pack::{DiskImage, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::create::{VolumeChanged, create_volume};
+use super::create::{Contents, VolumeChanged, VolumeSpec, create_volume};
 use super::disks::{
     VolumeInfo, board_ids, disk_of, expected_boards, marked_disks, name_list, no_disk, no_volume,
     volume_name,
@@ -107,7 +107,12 @@ impl Plan for Planned<ImportRequest> {
                     "cancelled: only the copies before that on {board_name} were replaced"
                 )));
             }
-            let task = Task::Fill(DiskImage::open(image)?);
+            let spec = VolumeSpec {
+                name: name.clone(),
+                bytes: volume.bytes,
+                is_thin: volume.thin,
+                contents: Contents::Image(DiskImage::open(image)?),
+            };
             // Filling the previous copy may have taken long, so each one is checked again.
             Removal::check(client, name.clone(), &[board])?.run(client, &self.destroys)?;
             let advice = format!(
@@ -115,7 +120,7 @@ impl Plan for Planned<ImportRequest> {
                  --board {board_name}` creates it",
                 image.display()
             );
-            create_volume(client, name, volume.bytes, task, &[board])
+            create_volume(client, spec, &[board])
                 .map_err(|error| error.map_message(|why| format!("{why}. {advice}")))?;
         }
         Ok(all.answer(all.copies.iter().map(|it| it.volume.bytes).min()))

@@ -5,9 +5,8 @@ use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::create::{Creation, VolumeChanged};
+use super::create::{Contents, Creation, VolumeChanged, VolumeSpec};
 use super::disks::{Disk, VolumeCopy, board_ids, disks, volume_name};
-use super::job::Task;
 use super::repair::{first_sound, with_repair};
 use super::source;
 use crate::planned::{Planned, authorize};
@@ -125,12 +124,12 @@ impl Snapshot {
         let boards: Vec<_> = boards
             .filter(|it| self.on_all || *it == copy.board)
             .collect();
-        Creation::check(
-            client,
-            &self.name,
-            copy.bytes,
-            Task::Snapshot(self.source.clone()),
-            &boards,
-        )
+        let spec = VolumeSpec {
+            name: self.name.clone(),
+            bytes: copy.bytes,
+            is_thin: false,
+            contents: Contents::CopyOf(self.source.clone()),
+        };
+        Creation::check(client, spec, &boards)
     }
 }

@@ -62,7 +62,7 @@ pub fn task_error(client: &Client, board: BoardId, why: JobError) -> Error {
             "it does not accept that name, size or data",
         ),
         JobError::Interrupted => (
-            Code::Conflict,
+            Code::StalePlan,
             "the guest has stopped or moved meanwhile: `hearth volume list` shows whether the change was made",
         ),
         JobError::NoDisk

@@ -9,7 +9,7 @@ use cluster_proto::state::types::{EventKind, Phase, Reason, Wanted};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::boards::{damage, load};
+use crate::boards::{damage, load, storage};
 use crate::clock::rfc3339;
 use crate::events::happened_at;
 use crate::guests::addresses::{GuestAddress, LearnedAddressTable};
@@ -172,6 +172,9 @@ pub fn query(client: &mut Client, name: &str) -> Result<Explanation> {
     explanation
         .notes
         .extend(damage::of_guest(client, &view, id)?);
+    explanation
+        .notes
+        .extend(storage::of_guest(client, &view, id)?);
     let renewing = replicas::ask_resyncs(client, &view, owner)?;
     let renewing = renewing.iter().filter(|it| it.0 == id);
     (explanation.notes)

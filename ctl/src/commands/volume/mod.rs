@@ -1,6 +1,7 @@
 //! `hearth volume`. Most of its commands work either on a running cluster, through the client library, or on the disk
 //! of a board that is off, through [`crate::volume`].
 
+mod diff;
 mod replicas;
 
 use std::path::{Path, PathBuf};
@@ -60,6 +61,7 @@ enum Command {
     Import(Import),
     Export(Export),
     Snapshot(Snapshot),
+    Diff(diff::Diff),
     Check(Check),
     Grow(Grow),
     /// Rewrite both copies of a disk's volume table from the intact one, while its board is off.
@@ -93,6 +95,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         Command::Import(it) => it.run(),
         Command::Export(it) => it.run(),
         Command::Snapshot(it) => it.run(),
+        Command::Diff(it) => it.run(),
         Command::Check(it) => it.run(),
         Command::Grow(it) => it.run(),
         Command::Copies(it) => it.run(),
@@ -129,7 +132,7 @@ impl Init {
     }
 }
 
-/// Create a volume. It holds zeros, or an image followed by zeros.
+/// Create a volume. It holds zeros, or an image or template followed by zeros.
 #[derive(clap::Args)]
 struct Create {
     /// The disk, if its board is off; or else the volume's name.
@@ -138,16 +141,22 @@ struct Create {
     /// The volume's name on that disk: up to 63 lower-case letters, digits and hyphens.
     #[arg(value_parser = volume_name)]
     name: Option<Label>,
-    /// Its size; otherwise the image's.
-    #[arg(long, value_parser = Size::parse, required_unless_present = "from")]
+    /// Its size; otherwise that of the image or template.
+    #[arg(long, value_parser = Size::parse, required_unless_present_any = ["from", "template"])]
     size: Option<u64>,
     /// An image to fill it with, raw or qcow2. This is always waited for.
     #[arg(long, value_name = "IMAGE", conflicts_with_all = ["no_wait", "timeout"])]
     from: Option<PathBuf>,
+    /// A template (`hearth image list`) that it is a thin clone of. This copies nothing.
+    #[arg(long, value_name = "NAME", value_parser = volume_name, conflicts_with_all = ["from", "name"])]
+    template: Option<Label>,
+    /// Reserve no space for it: it takes only what is written, and its guest waits if the pool runs full.
+    #[arg(long, conflicts_with = "name")]
+    thin: bool,
     /// Guests may only read it.
     #[arg(long)]
     read_only: bool,
-    /// Create it on so many boards: those of its guest, or else the first that have space.
+    /// Create it on so many boards: those of its guest, or else those with the most free space.
     #[arg(long, conflicts_with = "boards", value_parser = clap::value_parser!(u8).range(1..=REPLICAS as i64))]
     copies: Option<u8>,
     #[command(flatten)]
@@ -182,6 +191,8 @@ impl Create {
             name: name.to_string(),
             bytes: self.size,
             image: self.from.clone(),
+            template: self.template.as_ref().map(Label::to_string),
+            thin: self.thin,
             boards: self.on.boards.clone(),
             copies: self.copies,
             wait,
@@ -193,7 +204,7 @@ impl Create {
     }
 }
 
-/// Remove a volume. Its bytes stay on the disk until the space is used again.
+/// Remove a volume and its snapshots. Its bytes stay on the disk until the space is used again.
 #[derive(clap::Args)]
 struct Remove {
     /// The disk, if its board is off; or else the volume.
@@ -275,6 +286,9 @@ struct Export {
     second: PathBuf,
     /// The file to write, after a disk and a volume.
     image: Option<PathBuf>,
+    /// Export this snapshot of the volume (`hearth guest snapshot`). Its guest may be running.
+    #[arg(long, value_name = "NAME", value_parser = volume_name, conflicts_with = "image")]
+    snapshot: Option<Label>,
     /// Replace the file if it exists.
     #[arg(long)]
     force: bool,
@@ -299,7 +313,7 @@ impl Export {
             name: name.to_string(),
             file: file.into(),
             overwrite: self.force,
-            snapshot: None,
+            snapshot: self.snapshot.as_ref().map(Label::to_string),
             salvage: self.salvage,
             boards: self.on.boards.clone(),
         };
@@ -342,8 +356,10 @@ impl Snapshot {
     }
 }
 
-/// Compare the copies of a volume while its guest runs, and repair blocks that fail their checksums. Exit code 1: they
-/// differed.
+/// Verify a volume against its checksums, and repair bad blocks from other copies. Exit code 1: there was damage.
+///
+/// Each board with a pool scrubs its copy and its snapshots. While a guest runs, its copies are also compared with
+/// each other; only then can blocks be repaired, and only that works on a disk with extents.
 #[derive(clap::Args)]
 struct Check {
     /// The volume. Its guest's other replicated volumes are compared too.
@@ -375,15 +391,16 @@ impl Check {
     }
 }
 
-/// Make a volume larger while its guest is stopped. The new part holds zeros.
+/// Make a volume larger. The new part holds zeros.
 ///
-/// Its other copies are resynced from one of them afterwards, so run `hearth volume check` before you stop the guest.
+/// If all copies are in pools, its guest may run and sees the new size at once. With extents, stop the guest first.
+/// The other copies are then resynced from one of them, so run `hearth volume check` before that.
 #[derive(clap::Args)]
 struct Grow {
     /// The volume.
     #[arg(value_parser = volume_name)]
     name: Label,
-    /// Its new size. If the space after it is in use, it is copied, and the disk needs this much free space.
+    /// Its new size. An extent that has no space after it is copied, which takes this much free space.
     #[arg(long, value_parser = Size::parse)]
     size: u64,
     #[command(flatten)]

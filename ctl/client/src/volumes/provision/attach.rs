@@ -4,12 +4,12 @@
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::state::types::{Volume, VolumeKind};
 use el2_hyp::volume::Label;
-use hearth_pack::{FullClusterState, digest};
+use hearth_pack::digest;
 
 use super::survey::{Survey, real_guest};
 use super::types::{Compared, Configured};
 use crate::planned::refusal;
-use crate::replicas::board_names;
+use crate::replicas::{board_names, is_read_only};
 use crate::volumes::disks::VolumeCopy;
 use crate::volumes::read::to_temporary;
 use crate::{Code, Result};
@@ -21,7 +21,10 @@ impl<'a> Survey<'a> {
     /// Checks a volume that its guest does not have yet, and returns the boards where it must be.
     pub(super) fn attach(&mut self, volume: &Configured) -> Result<BoardSet> {
         let (name, guest) = (&volume.name, &volume.guest);
-        let boards = self.inherited_boards(volume).unwrap_or(volume.boards);
+        let boards = self
+            .inherited_boards(volume)
+            .or_else(|| self.place(volume))
+            .unwrap_or(volume.boards);
         let mut users = self.other_users(volume, boards).into_iter();
         if let Some(former) = users.find(|it| self.is_released(it)) {
             return self.hand_over(volume, former, boards);
@@ -203,14 +206,4 @@ impl<'a> Survey<'a> {
         };
         (0..bytes / SEGMENT_BYTES as u64).map(next).collect()
     }
-}
-
-/// Whether a guest only reads a volume. Its disks are in the order of its volumes.
-fn is_read_only(state: &FullClusterState, volume: &Volume) -> bool {
-    let volumes = state.volumes.iter().flatten();
-    let mut matching = volumes.filter(|it| it.guest == volume.guest);
-    let disk = matching.position(|it| it == volume);
-    let device_spec = state.device_spec(volume.guest).zip(disk);
-    device_spec
-        .is_some_and(|(device_spec, at)| device_spec.disks.get(at).is_some_and(|it| it.read_only))
 }

@@ -1,15 +1,18 @@
-//! Creates the volumes that a survey has found missing.
+//! Creates the volumes that a survey has found missing, and grows those that are too small.
 
 use std::path::PathBuf;
 
-use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::service::jobs::JobTask;
 use el2_hyp::volume::Label;
-use hearth_pack::DiskImage;
+use hearth_pack::{DiskImage, Size};
 
 use crate::replicas::board_names;
-use crate::volumes::create::create_volume;
-use crate::volumes::disks::VolumeCopy;
-use crate::volumes::job::Task;
+use crate::volumes::create::{Contents, VolumeSpec, create_volume};
+use crate::volumes::disks::{VolumeCopy, mib};
+use crate::volumes::job::{Job, Task, run_when_released};
+use crate::volumes::task::{run_task, wire_name};
+
 use crate::volumes::read::to_temporary;
 use crate::{Client, ClusterView, Result};
 
@@ -29,6 +32,7 @@ pub struct Missing {
     pub(super) name: Label,
     pub(super) boards: BoardSet,
     pub(super) bytes: u64,
+    pub(super) is_thin: bool,
     pub(super) origin: Origin,
 }
 
@@ -60,23 +64,92 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
         name,
         boards,
         bytes,
+        is_thin,
         origin,
     } in volumes
     {
-        let task = match origin {
-            Origin::Image(image) => Task::Fill(DiskImage::open(&image)?),
+        let contents = match origin {
+            Origin::Image(image) => Contents::Image(DiskImage::open(&image)?),
             Origin::Other(board) => {
-                Task::Fill(to_temporary(client, &name, VolumeCopy { board, bytes })?)
+                Contents::Image(to_temporary(client, &name, VolumeCopy { board, bytes })?)
             }
-            Origin::Owner => Task::Create,
+            Origin::Owner => Contents::Zeros,
         };
         create_volume(
             client,
-            &name,
-            bytes,
-            task,
+            VolumeSpec {
+                name,
+                bytes,
+                is_thin,
+                contents,
+            },
             &boards.iter().collect::<Vec<_>>(),
         )?;
+    }
+    Ok(())
+}
+
+/// A volume that has to grow.
+pub struct Growth {
+    /// The volume.
+    pub name: Label,
+    /// The guest that has it now.
+    pub guest: Option<GuestId>,
+    /// True if that guest keeps running meanwhile.
+    pub is_online: bool,
+    /// The boards that have it.
+    pub boards: BoardSet,
+    /// Its present size in bytes.
+    pub from: u64,
+    /// Its configured size in bytes.
+    pub to: u64,
+}
+
+impl Growth {
+    /// The guest that must be stopped meanwhile.
+    pub fn stops(&self) -> Option<GuestId> {
+        self.guest.filter(|_| !self.is_online)
+    }
+
+    /// What to tell an operator whose command does not grow it.
+    pub fn advice(&self) -> String {
+        let remedy = match self.is_online {
+            true => "`hearth apply` grows it",
+            false => {
+                "`hearth apply --restart` stops its guest, grows it, and starts the guest again"
+            }
+        };
+        format!(
+            "volume {} has {}, less than its `size` of {}: {remedy}",
+            self.name,
+            Size(self.from),
+            Size(self.to)
+        )
+    }
+}
+
+/// Grows a volume to its configured `size`. Unless that is done online, its guest must have been stopped.
+pub fn grow_to_size(client: &mut Client, growth: &Growth) -> Result<()> {
+    let (view, mib) = (client.view()?, mib(growth.to)?);
+    if let Some(owner) = growth
+        .guest
+        .filter(|_| growth.is_online)
+        .and_then(|it| view.owner(it))
+    {
+        return run_task(
+            client,
+            &view,
+            &[owner],
+            JobTask::Grow {
+                name: wire_name(&growth.name),
+                mib,
+            },
+        );
+    }
+    for board in growth.boards.iter() {
+        run_when_released(client, &view, board, || {
+            Job::new(&growth.name, mib, Task::Grow)
+        })?;
     }
     Ok(())
 }

@@ -2,11 +2,12 @@
 //!
 //! A volume is a name on one board's disk. The same name on another board may be a replica, another guest's volume or
 //! an old snapshot, so every decision is made for one guest and its boards. [`types`] has the input and the result of
-//! the [`mod@survey`], which changes nothing. [`attach`] is its part for volumes that a guest does not have yet, and
-//! [`missing`] creates volumes.
+//! the [`mod@survey`], which changes nothing. [`attach`] is its part for volumes that a guest does not have yet,
+//! [`placement`] chooses their boards, and [`missing`] creates and grows volumes.
 
 mod attach;
 mod missing;
+mod placement;
 mod survey;
 mod types;
 
@@ -18,8 +19,8 @@ use crate::{Client, ClusterView, Result};
 use survey::Survey;
 use types::volume_of;
 
-pub use missing::create_missing;
-pub use types::{Absent, Compared, Configured, Growth, Provision, Scope};
+pub use missing::{Growth, create_missing, grow_to_size};
+pub use types::{Absent, Compared, Configured, Provision, Scope};
 
 /// Works out what it takes to give the guests these volumes. The copies in `compared` are not read again.
 ///

@@ -6,11 +6,13 @@ use cluster_proto::state::types::{EventKind, Manager, Volume, VolumeKind};
 use el2_hyp::volume::Label;
 use hearth_pack::{FullClusterState, Size};
 
-use super::missing::{Missing, Origin};
-use super::types::{Absent, Configured, Effect, Growth, Provision, Scope};
+use super::missing::{Growth, Missing, Origin};
+use super::types::{Absent, Configured, Effect, Provision, Scope};
 use crate::planned::{Loss, LossKind, SnapshotName, VolumeSize, refusal};
 use crate::replicas::board_names;
 use crate::volumes::disks::{Disk, disk_of, mib};
+use crate::volumes::grow::can_grow_online;
+use crate::words::listed;
 use crate::{Client, ClusterView, Code, Result};
 
 /// The cluster, its disks and the configuration, while they are compared.
@@ -117,8 +119,8 @@ impl Survey<'_> {
                     let holder = self.view.board_name(board);
                     let text = format!("what {holder} has under that name is overwritten ({size})");
                     let loss = self.loss(LossKind::Volume, name, BoardSet::of(board), &text);
-                    let snapshots = self.snapshots(BoardSet::of(board), name);
-                    self.destroy(loss.on(&holder).with_snapshots(snapshots), volume.id);
+                    self.refuse_foreign_snapshots(name, board, boards)?;
+                    self.destroy(loss.on(&holder), volume.id);
                 }
             }
             (_, VolumeKind::Local) => {
@@ -136,6 +138,33 @@ impl Survey<'_> {
             _ => {}
         }
         Ok(boards)
+    }
+
+    /// A resync from `current` would leave the snapshots of the volume on `board`, and they would pass for the guest's.
+    fn refuse_foreign_snapshots(
+        &self,
+        name: &Label,
+        board: BoardId,
+        current: BoardSet,
+    ) -> Result<()> {
+        let own = self.snapshots(current, name);
+        let foreign = self
+            .snapshots(BoardSet::of(board), name)
+            .into_iter()
+            .filter(|it| !own.contains(it));
+        let foreign: Vec<_> = foreign.map(|it| it.name).collect();
+        if foreign.is_empty() {
+            return Ok(());
+        }
+        let board = self.view.board_name(board);
+        Err(refusal(
+            Code::AlreadyExists,
+            format!(
+                "{board} has another volume {name}, with snapshots ({}): remove it first (`hearth volume remove \
+                 {name} --board {board}`)",
+                listed(&foreign, "and")
+            ),
+        ))
     }
 
     /// The `board` of a guest with a local volume has changed. That moves no data: the guest gets what is there.
@@ -212,16 +241,19 @@ impl Survey<'_> {
         if missing.is_empty() || self.found.new.iter().any(is_planned) {
             return Ok(());
         }
-        let existing = holder.and_then(|it| self.size_on(it, name));
-        let bytes = existing.unwrap_or(volume.source.bytes);
-        for disk in missing.iter().filter_map(|it| self.disk(it)) {
-            disk.check_creatable(name, mib(bytes)?)
+        let existing = holder.and_then(|it| self.disk(it)?.volume(name));
+        let disks = || missing.iter().filter_map(|it| self.disk(it));
+        let bytes = existing.map_or(volume.source.bytes, |it| it.bytes);
+        let is_thin = existing.is_some_and(|it| it.thin) && disks().all(Disk::has_pool);
+        for disk in disks() {
+            disk.check_creatable(name, if is_thin { 0 } else { mib(bytes)? })
                 .map_err(|error| refusal(error.code, error))?;
         }
         self.found.new.push(Missing {
             name: name.clone(),
             boards: missing,
             bytes,
+            is_thin,
             origin,
         });
         Ok(())
@@ -275,12 +307,15 @@ impl Survey<'_> {
             self.found.small.push(Growth {
                 name: name.clone(),
                 guest: user.map(|it| it.guest),
+                is_online: user
+                    .and_then(|it| self.view.owner(it.guest))
+                    .is_some_and(|owner| can_grow_online(&self.disks, owner, boards.iter())),
                 boards: boards - self.silent(boards),
                 from: least,
                 to,
             });
             let mut disks = boards.iter().filter_map(|it| self.disk(it));
-            let growth = |disk: &Disk| to - disk.volume(name).map_or(0, |it| it.bytes);
+            let growth = |disk: &Disk| disk.volume(name).map_or(to, |it| it.growth_bytes(to));
             if let Some(disk) = disks.find(|it| growth(it) > it.free_bytes) {
                 return Err(refusal(
                     Code::NoSpace,

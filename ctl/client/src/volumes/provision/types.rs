@@ -1,12 +1,14 @@
 //! The input and the result of a survey.
 
+use std::collections::BTreeMap;
+
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::manifest::{self, Backing};
 use cluster_proto::state::types::{Volume, VolumeKind};
 use el2_hyp::volume::Label;
-use hearth_pack::{FullClusterState, NewVolume, Size};
+use hearth_pack::{FullClusterState, NewVolume};
 
-use super::missing::Missing;
+use super::missing::{Growth, Missing};
 use crate::planned::Loss;
 
 /// A volume as the configuration has it.
@@ -23,6 +25,8 @@ pub struct Configured {
     /// Where a new cluster would keep the volume.
     pub(super) boards: BoardSet,
     pub(super) copies: usize,
+    /// The boards that may run the guest; empty for all.
+    pub(super) allowed: BoardSet,
     pub(super) read_only: bool,
 }
 
@@ -49,6 +53,7 @@ impl Configured {
                 id,
                 kind: volume.kind,
                 home: volume.board,
+                allowed: BoardSet(guest.allowed.into()),
                 boards: goal.boards_of(volume),
                 copies: goal.boards_of(volume).len(),
                 read_only: guest.disks.iter().any(is_read_only),
@@ -72,6 +77,8 @@ pub enum Scope {
 pub struct Provision {
     /// Volumes to create.
     pub new: Vec<Missing>,
+    /// The boards for the replicas of new guests, by guest.
+    pub placements: BTreeMap<String, BoardSet>,
     /// Volumes that are smaller than their `size`.
     pub small: Vec<Growth>,
     /// What the change does to data that exist.
@@ -102,33 +109,6 @@ pub struct Effect {
     pub text: String,
     /// Whether it happens only when its guest next starts.
     pub at_next_start: bool,
-}
-
-/// A volume that has to grow.
-pub struct Growth {
-    /// The volume.
-    pub name: Label,
-    /// The guest that has it now, which must be stopped meanwhile.
-    pub guest: Option<GuestId>,
-    /// The boards that have it.
-    pub boards: BoardSet,
-    /// Its present size in bytes.
-    pub from: u64,
-    /// Its configured size in bytes.
-    pub to: u64,
-}
-
-impl Growth {
-    /// What to tell an operator whose command does not grow it.
-    pub fn advice(&self) -> String {
-        format!(
-            "volume {} has {}, less than its `size` of {}: `hearth apply --restart` \
-             stops its guest, grows it, and starts the guest again",
-            self.name,
-            Size(self.from),
-            Size(self.to)
-        )
-    }
 }
 
 /// A volume that no answering board has, and that is not created now.

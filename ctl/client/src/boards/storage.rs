@@ -1,0 +1,153 @@
+//! The space and health of boards' disks.
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::service::datasets::{ConvertObstacle, DiskFormat, DiskReport};
+use hearth_pack::Size;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::ids::FormatId;
+use crate::replicas::boards_of;
+use crate::volumes::catalog::disk_report;
+use crate::{Client, ClusterView, Result};
+
+/// A pool is reported as nearly full when this share of it is used or reserved.
+const NEARLY_FULL_PERCENT: u8 = 80;
+const FREE_SPACE_ADVICE: &str =
+    "delete snapshots or volumes (`hearth volume list`), or run `fstrim` in its guests";
+
+/// The state of a board's disk.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct BoardStorage {
+    /// How it keeps its volumes.
+    pub format: FormatId,
+    /// What volumes can occupy.
+    pub bytes: u64,
+    /// What volumes, snapshots and templates do occupy.
+    pub used_bytes: u64,
+    /// What is set aside for the unwritten parts of volumes that are not thin.
+    pub reserved_bytes: u64,
+    /// What is neither used nor reserved.
+    pub free_bytes: u64,
+    /// True for a pool of which 80 % or more is used or reserved.
+    pub nearly_full: bool,
+    /// The RAM that the pool takes.
+    pub memory_bytes: u64,
+    /// What a conversion has taken over, and has no checksums yet.
+    pub unverified_bytes: u64,
+    /// When the last scrub of the whole pool ended, in seconds since 1970.
+    pub last_scrub: Option<u64>,
+    /// The progress of the scrub that is running.
+    pub scrub_percent: Option<u8>,
+    /// The guests that are paused at a write until there is space.
+    pub waiting: Vec<String>,
+    /// Why a disk with extents cannot be converted to a pool.
+    pub not_convertible: Option<String>,
+}
+
+impl BoardStorage {
+    fn new(view: &ClusterView, report: &DiskReport) -> Self {
+        let scrub = &report.scrub;
+        let mut storage = Self {
+            format: report.format.into(),
+            bytes: report.bytes,
+            used_bytes: report.used_bytes,
+            reserved_bytes: report.reserved_bytes,
+            free_bytes: report.free_bytes,
+            nearly_full: false,
+            memory_bytes: report.memory_bytes,
+            unverified_bytes: report.unverified_bytes,
+            last_scrub: scrub.finished_at,
+            scrub_percent: scrub
+                .is_running
+                .then(|| percent(scrub.checked_bytes, scrub.total_bytes)),
+            waiting: report
+                .waiting
+                .iter()
+                .map(|it| view.guest_name(*it))
+                .collect(),
+            not_convertible: obstacle_text(report),
+        };
+        storage.nearly_full =
+            storage.format == FormatId::Pool && storage.full_percent() >= NEARLY_FULL_PERCENT;
+        storage
+    }
+
+    /// The share of the disk that is used or reserved.
+    pub fn full_percent(&self) -> u8 {
+        percent(self.bytes.saturating_sub(self.free_bytes), self.bytes)
+    }
+
+    /// What the operator should know about the pool of `board`.
+    pub(crate) fn pool_notes(&self, board: &str) -> Vec<String> {
+        let full = self.nearly_full.then(|| {
+            format!(
+                "the pool of {board} is {} % full, with {} left for thin volumes and snapshots: {FREE_SPACE_ADVICE}",
+                self.full_percent(),
+                Size(self.free_bytes)
+            )
+        });
+        let unverified = (self.unverified_bytes > 0).then(|| {
+            format!("{} on {board} are unverified since its conversion, until it has computed their checksums", Size(self.unverified_bytes))
+        });
+        full.into_iter().chain(unverified).collect()
+    }
+}
+
+/// Says why a disk with extents cannot be converted, if it cannot.
+pub(crate) fn obstacle_text(report: &DiskReport) -> Option<String> {
+    let needs = Size(report.convert_needs_bytes);
+    Some(match report.convert_obstacle? {
+        ConvertObstacle::TooSmall => format!("a pool needs a disk of at least {needs}"),
+        ConvertObstacle::NoSpace => {
+            format!("that takes {needs} of free space; remove a volume first")
+        }
+        ConvertObstacle::Unwritable => "it is read-only or has failed".into(),
+        ConvertObstacle::EndInUse => {
+            "a volume lies in its last 4 MiB; move or remove that first".into()
+        }
+        ConvertObstacle::Misaligned => "a volume does not consist of whole 64 KiB chunks".into(),
+        ConvertObstacle::Failed => "the last attempt has failed; see `hearth board log`".into(),
+        ConvertObstacle::NoMemory => "the board has too little memory".into(),
+    })
+}
+
+fn percent(part: u64, total: u64) -> u8 {
+    // The result is at most 100.
+    (part.min(total).saturating_mul(100) / total.max(1)) as u8
+}
+
+/// Describes a guest that waits for space on `board`.
+pub(crate) fn waiting_text(board: &str) -> String {
+    format!("it is paused at a write, because the pool of {board} is full: {FREE_SPACE_ADVICE}")
+}
+
+/// Asks for the state of a board's disk. Boards that are silent or predate pools are skipped at no cost.
+pub(crate) fn ask(
+    client: &mut Client,
+    view: &ClusterView,
+    board: BoardId,
+) -> Result<Option<BoardStorage>> {
+    let report = disk_report(client, view, board)?.filter(|it| it.format != DiskFormat::None);
+    Ok(report.map(|it| BoardStorage::new(view, &it)))
+}
+
+/// The notes on the pools that hold a guest's volumes.
+pub(crate) fn of_guest(
+    client: &mut Client,
+    view: &ClusterView,
+    guest: GuestId,
+) -> Result<Vec<String>> {
+    let mut notes = Vec::new();
+    for board in boards_of(&view.state, guest).iter() {
+        let name = view.board_name(board);
+        match ask(client, view, board)? {
+            Some(storage) if storage.waiting.contains(&view.guest_name(guest)) => {
+                notes.insert(0, waiting_text(&name))
+            }
+            Some(storage) => notes.extend(storage.pool_notes(&name)),
+            None => {}
+        }
+    }
+    Ok(notes)
+}

@@ -1,0 +1,310 @@
+//! Templates: disk images that every pool holds, so that a volume is made from one without copying.
+//!
+//! A template's ID is a digest of its contents. So adding the same file again serves the boards that lack it, and a
+//! name that stands for different contents on two boards is noticed.
+
+use std::path::PathBuf;
+
+use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::service::jobs::{ImportTarget, JobTask};
+use el2_hyp::volume::Label;
+use hearth_pack::{DiskImage, Size};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::planned::{Planned, authorize};
+use crate::replicas::board_names;
+use crate::volumes::disks::{disks, hosts, mib, name_list};
+use crate::volumes::import::content_id;
+use crate::volumes::job::{Job, Task};
+use crate::volumes::task::{run_task, wire_name};
+use crate::volumes::{Disk, TemplateInfo, volume_name};
+use crate::words::listed;
+use crate::{Client, ClusterView, Code, Loss, LossKind, Plan, Preview, Result, SnapshotName};
+
+/// Asks to put a template on every board that has a pool.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AddTemplateRequest {
+    /// The template's name.
+    pub name: String,
+    /// A raw or qcow2 image.
+    pub file: PathBuf,
+}
+
+/// Asks to delete a template from all boards. Volumes that were made from it keep their contents.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DeleteTemplateRequest {
+    /// The template's name.
+    pub name: String,
+}
+
+/// A template that was added or deleted.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct TemplateChanged {
+    /// The template's name.
+    pub image: String,
+    /// Its size; absent if it was deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<u64>,
+    /// The boards that have it now, or from which it was deleted.
+    pub boards: Vec<String>,
+    /// The boards that do not answer, or have no pool.
+    pub without: Vec<String>,
+}
+
+/// The templates of a cluster.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct TemplateList {
+    /// The templates by name. A name appears twice if boards differ in what it holds.
+    pub images: Vec<Template>,
+    /// The boards that do not answer, or have no pool.
+    pub without: Vec<String>,
+}
+
+/// A template, and where it is.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Template {
+    /// What the first of its boards reports.
+    #[serde(flatten)]
+    pub info: TemplateInfo,
+    /// The boards that have it.
+    pub boards: Vec<String>,
+    /// The boards whose pools lack it.
+    pub missing: Vec<String>,
+}
+
+/// The pools of the boards that answer.
+struct Pools {
+    view: ClusterView,
+    disks: Vec<(BoardId, Disk)>,
+}
+
+impl Pools {
+    fn query(client: &mut Client) -> Result<Self> {
+        let view = client.view()?;
+        let mut disks = disks(client, &view, &[])?;
+        disks.retain(|it| it.1.has_pool());
+        Ok(Self { view, disks })
+    }
+
+    fn boards(&self, predicate: impl Fn(&Disk) -> bool) -> Vec<BoardId> {
+        self.disks
+            .iter()
+            .filter(|it| predicate(&it.1))
+            .map(|it| it.0)
+            .collect()
+    }
+
+    fn without(&self) -> Vec<String> {
+        let mut boards = hosts(&self.view);
+        boards.retain(|board| self.disks.iter().all(|it| it.0 != *board));
+        name_list(&self.view, &boards)
+    }
+
+    fn templates(&self) -> Vec<Template> {
+        let key = |it: &TemplateInfo| (it.name.clone(), it.ready, it.id);
+        let mut all: Vec<_> = self.disks.iter().flat_map(|it| &it.1.templates).collect();
+        all.sort_by_key(|it| key(it));
+        all.dedup_by_key(|it| key(it));
+        let template = |info: &TemplateInfo| {
+            let has = |disk: &Disk| disk.templates.iter().any(|it| key(it) == key(info));
+            Template {
+                info: info.clone(),
+                boards: name_list(&self.view, &self.boards(has)),
+                missing: name_list(&self.view, &self.boards(|it| !has(it))),
+            }
+        };
+        all.into_iter().map(template).collect()
+    }
+
+    /// Checks that a template can be deleted, and returns what that loses.
+    fn losses(&self, name: &str) -> Result<Vec<Loss>> {
+        let loss = |Template { info, boards, .. }| {
+            let text = format!(
+                "its {} are lost on {}; volumes that were made from it keep their contents",
+                Size(info.bytes),
+                listed(&boards, "and")
+            );
+            Loss {
+                snapshots: vec![SnapshotName {
+                    name: info.name,
+                    id: info.id,
+                }],
+                ..Loss::new(LossKind::Template, name, text)
+            }
+        };
+        let losses: Vec<_> = self
+            .templates()
+            .into_iter()
+            .filter(|it| it.info.name == name)
+            .map(loss)
+            .collect();
+        match losses.is_empty() {
+            true => Err(Code::NotFound.error(format!(
+                "no board that answers has a template {name}: see `hearth image list`"
+            ))),
+            false => Ok(losses),
+        }
+    }
+}
+
+/// Lists the templates on all boards.
+///
+/// # Errors
+/// No board answers.
+pub fn list(client: &mut Client) -> Result<TemplateList> {
+    let pools = Pools::query(client)?;
+    Ok(TemplateList {
+        images: pools.templates(),
+        without: pools.without(),
+    })
+}
+
+/// Plans to add a template.
+///
+/// # Errors
+/// The file cannot be read, no board has a pool, or the name stands for other contents.
+pub fn plan_add(
+    client: &mut Client,
+    request: &AddTemplateRequest,
+) -> Result<Planned<AddTemplateRequest>> {
+    let Upload {
+        pools,
+        name,
+        image,
+        to,
+    } = Upload::check(client, request)?;
+    let boards: BoardSet = to.into_iter().collect();
+    let step = match boards.is_empty() {
+        true => format!("all pools have template {name} already"),
+        false => format!(
+            "template {name} ({}) is sent to {}",
+            Size(image.length()),
+            board_names(&pools.view, boards)
+        ),
+    };
+    Ok(Planned::new(request, step, Vec::new()))
+}
+
+impl Plan for Planned<AddTemplateRequest> {
+    type Output = TemplateChanged;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<TemplateChanged> {
+        let Upload {
+            pools,
+            name,
+            image,
+            to,
+        } = Upload::check(client, &self.request)?;
+        authorize(client, &self.destroys, &[])?;
+        let mib = mib(image.length())?;
+        if !to.is_empty() {
+            client.notes(image.note());
+            let target = ImportTarget::Template {
+                time: client.unix_ms() / 1000,
+            };
+            Job::new(&name, mib, Task::Import { image, target }).run(client, &pools.view, &to)?;
+        }
+        Ok(TemplateChanged {
+            image: self.request.name,
+            bytes: Some(u64::from(mib) << 20),
+            boards: name_list(&pools.view, &pools.boards(|_| true)),
+            without: pools.without(),
+        })
+    }
+}
+
+struct Upload {
+    pools: Pools,
+    name: Label,
+    image: DiskImage,
+    /// The boards that lack the template.
+    to: Vec<BoardId>,
+}
+
+impl Upload {
+    fn check(client: &mut Client, request: &AddTemplateRequest) -> Result<Self> {
+        let (name, mut image) = (volume_name(&request.name)?, DiskImage::open(&request.file)?);
+        if image.length() == 0 {
+            return Err(Code::File.error(format!("{} is empty", request.file.display())));
+        }
+        let pools = Pools::query(client)?;
+        if pools.disks.is_empty() {
+            return Err(Code::Unsupported.error("templates need a pool, and no board that answers has one: see `hearth volume convert`"));
+        }
+        let to = pools.boards(|it| it.template(&name).is_none());
+        if to.len() < pools.disks.len() {
+            let (id, bytes) = (
+                content_id(client, &mut image)?,
+                u64::from(mib(image.length())?) << 20,
+            );
+            let differ = pools.boards(|it| {
+                it.template(&name)
+                    .is_some_and(|it| (it.id, it.bytes) != (id, bytes))
+            });
+            if !differ.is_empty() {
+                return Err(Code::AlreadyExists.error(format!(
+                    "there is a template {name} with other contents on {}: choose another name, or delete it first \
+                     (`hearth image delete {name}`)",
+                    board_names(&pools.view, differ.into_iter().collect())
+                )));
+            }
+        }
+        Ok(Self {
+            pools,
+            name,
+            image,
+            to,
+        })
+    }
+}
+
+/// Plans to delete a template.
+///
+/// # Errors
+/// No board that answers has it, or a group needs it for its members.
+pub fn plan_delete(
+    client: &mut Client,
+    request: &DeleteTemplateRequest,
+) -> Result<Planned<DeleteTemplateRequest>> {
+    let losses = Pools::query(client)?.losses(&request.name)?;
+    Ok(Planned::new(
+        request,
+        format!("template {} is deleted", request.name),
+        losses,
+    ))
+}
+
+impl Plan for Planned<DeleteTemplateRequest> {
+    type Output = TemplateChanged;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<TemplateChanged> {
+        let (name, pools) = (volume_name(&self.request.name)?, Pools::query(client)?);
+        authorize(client, &self.destroys, &pools.losses(name.as_str())?)?;
+        let boards = pools.boards(|disk| disk.templates.iter().any(|it| it.name == name.as_str()));
+        run_task(
+            client,
+            &pools.view,
+            &boards,
+            JobTask::DeleteTemplate {
+                name: wire_name(&name),
+            },
+        )?;
+        Ok(TemplateChanged {
+            image: self.request.name,
+            bytes: None,
+            boards: name_list(&pools.view, &boards),
+            without: pools.without(),
+        })
+    }
+}

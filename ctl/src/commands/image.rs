@@ -1,0 +1,81 @@
+//! `hearth image`.
+
+use std::path::PathBuf;
+
+use el2_hyp::volume::Label;
+use hearth_client::templates::{self, AddTemplateRequest, DeleteTemplateRequest};
+use hearth_client::volumes::volume_name;
+use hearth_client::{Planned, Result};
+use hearth_common::report::EXIT_CODES;
+
+use super::execute::{confirm_and_run, run_plan};
+use super::{Output, Target};
+use crate::always_waits::AlwaysWaits;
+
+/// Keep disk images on the boards, as templates for volumes.
+///
+/// `hearth volume create --template NAME`, or `template = "NAME"` for a disk in cluster.toml, makes a volume from one
+/// without copying data.
+#[derive(clap::Args)]
+#[command(after_long_help = EXIT_CODES)]
+pub struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    /// Send an image to every board that has a pool. Repeat it for boards that were away or are new.
+    Add {
+        /// The template's name: up to 63 lower-case letters, digits and hyphens.
+        #[arg(value_parser = volume_name)]
+        name: Label,
+        /// The image, raw or qcow2.
+        file: PathBuf,
+        #[command(flatten)]
+        wait: AlwaysWaits,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// List the templates, with the boards that have each.
+    List {
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Delete a template. Volumes that were made from it keep their contents.
+    #[command(visible_alias = "remove")]
+    Delete {
+        /// The template.
+        #[arg(value_parser = volume_name)]
+        name: Label,
+        /// Do not ask.
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        target: Target,
+    },
+}
+
+pub fn run(arguments: &Arguments) -> Result<Output> {
+    match &arguments.command {
+        Command::Add {
+            name, file, target, ..
+        } => target.change(|client| {
+            let request = AddTemplateRequest {
+                name: name.to_string(),
+                file: file.clone(),
+            };
+            Ok(Output::of(&run_plan(client, Planned::lossless(request))?))
+        }),
+        Command::List { target } => Ok(Output::of(&templates::list(&mut target.connect()?)?)),
+        Command::Delete { name, yes, target } => target.change(|client| {
+            let plan = templates::plan_delete(
+                client,
+                &DeleteTemplateRequest {
+                    name: name.to_string(),
+                },
+            )?;
+            confirm_and_run(client, plan, "Delete it?", *yes, Output::of)
+        }),
+    }
+}
