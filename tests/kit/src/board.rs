@@ -12,6 +12,7 @@ use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{Digest, ReplicaObstacle};
 
 use crate::disk::Disk;
+use crate::import::Import;
 
 /// A board's copy of a guest. It executes nothing, and only records what the agent did to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +82,7 @@ pub struct FakeBoard {
     pub replica_obstacle: Option<ReplicaObstacle>,
     /// Its disk. Survives a reboot.
     pub disk: Option<Disk>,
+    pub(crate) import: Option<Import>,
     /// The damage that it has found on its disk. Survives a reboot.
     pub damage: DamageLog,
 }

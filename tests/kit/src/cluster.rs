@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use cluster_proto::agent::ArrivalStatus;
 use cluster_proto::agent::images::StreamRings;
-use cluster_proto::agent::peers::Endpoint;
+use cluster_proto::agent::peers::{Destination, Endpoint};
 use cluster_proto::bulk::Chunk;
 use cluster_proto::bulk::frame::peek;
 use cluster_proto::client::Reply;
@@ -232,6 +232,15 @@ impl Cluster {
                 let now = self.now;
                 let (agent, mut host) = self.agent_and_host(board);
                 agent.receive_stream(now, bytes, &mut host);
+            }
+            Some(board) if datagram.to.port == BULK_PORT => {
+                let (fake, key) = (&mut self.boards[board], &self.specs[board].setup.key);
+                if let (Some(import), Some(disk)) = (&mut fake.import, &mut fake.disk)
+                    && let Some(ack) = import.receive(self.now, key, bytes, disk)
+                {
+                    self.network
+                        .send(self.now, datagram.to, Destination::One(datagram.from), &ack);
+                }
             }
             Some(board) => _ = self.receive(board, datagram.path, datagram.from, bytes),
             None if datagram.to != Operator::ENDPOINT => self.outbox.push(datagram),

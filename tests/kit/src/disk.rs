@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, ChunkProgress};
+use cluster_proto::service::datasets::{ConvertObstacle, DiskFormat, DiskReport};
+use cluster_proto::service::jobs::JobTask;
 use cluster_proto::service::volumes::{
     DiskVolume, DiskVolumes, VOLUMES_AT_ONCE, VolumeError, VolumeRequest, VolumeState, VolumeTask,
 };
@@ -12,7 +14,7 @@ use cluster_proto::state::types::{Reason, VolumeKind};
 use crate::FullState;
 
 pub(crate) const MIB: usize = 1 << 20;
-const DISK_MIB: usize = 64;
+pub(crate) const DISK_MIB: usize = 64;
 const DONE: VolumeState = VolumeState {
     done: VolumeState::DONE,
     trouble: VolumeError::None,
@@ -26,6 +28,46 @@ pub struct Volume {
     pub bytes: Vec<u8>,
     /// Whether it has been a member of an in-sync set.
     pub is_replica: bool,
+    /// Whether it takes only the space of what is not zeros.
+    pub is_thin: bool,
+    /// Its snapshots.
+    pub snapshots: Vec<Snapshot>,
+}
+
+/// A snapshot or a template.
+#[derive(Clone)]
+pub struct Snapshot {
+    /// Its name.
+    pub name: String,
+    /// Its ID.
+    pub id: u64,
+    /// When it was made, in seconds since 1970.
+    pub time: u64,
+    /// Its contents.
+    pub bytes: Vec<u8>,
+}
+
+/// What a disk with a pool has beside its volumes.
+pub struct Pool {
+    /// Its templates.
+    pub templates: Vec<Snapshot>,
+    /// What it reports, apart from its space.
+    pub report: DiskReport,
+    /// Selects the jobs that fail.
+    pub fails: Option<fn(&JobTask) -> bool>,
+    /// Changes to running guests' volumes that their other copies have yet to get.
+    pub(crate) unreplicated: BTreeMap<GuestId, Vec<JobTask>>,
+}
+
+impl Default for Pool {
+    fn default() -> Self {
+        Self {
+            templates: Vec::new(),
+            report: DiskReport::new(DiskFormat::Pool),
+            fails: None,
+            unreplicated: BTreeMap::new(),
+        }
+    }
 }
 
 /// A volume whose contents the tool is sending or reading.
@@ -40,13 +82,17 @@ struct Transfer {
 pub struct Disk {
     /// Its volumes, by name.
     pub volumes: BTreeMap<String, Volume>,
+    /// Without a pool it has extents.
+    pub pool: Option<Pool>,
+    /// Why its extents cannot be converted.
+    pub convert_obstacle: Option<ConvertObstacle>,
     /// The volumes that the board's running guests have open.
-    open: BTreeMap<GuestId, Vec<String>>,
+    pub(crate) open: BTreeMap<GuestId, Vec<String>>,
     /// While this is set, a volume that is to be filled never gets ready, so that a test can interrupt the tool.
     pub stalls: bool,
     transfer: Option<Transfer>,
     /// Commands are repeated on the wire, and carried out once.
-    finished: BTreeSet<u64>,
+    pub(crate) finished: BTreeSet<u64>,
 }
 
 impl Disk {
@@ -84,7 +130,7 @@ impl Disk {
             .retain(|it, _| guest.is_some_and(|guest| guest != *it));
     }
 
-    fn is_open(&self, name: &str) -> bool {
+    pub(crate) fn is_open(&self, name: &str) -> bool {
         self.open.values().flatten().any(|it| it == name)
     }
 
@@ -171,9 +217,13 @@ impl Disk {
 
     /// Creates a volume, or replaces one.
     pub fn put(&mut self, name: &str, bytes: Vec<u8>) {
-        let is_replica = false;
-        self.volumes
-            .insert(name.into(), Volume { bytes, is_replica });
+        self.volumes.insert(
+            name.into(),
+            Volume {
+                bytes,
+                ..Volume::default()
+            },
+        );
     }
 
     /// Takes a fragment of a chunk. An empty one ends the transfer, or cancels it if it is of no chunk.

@@ -11,8 +11,10 @@ use cluster_proto::service::balancing::{AnnouncerReport, BackendReport, LearnedA
 use cluster_proto::service::checkpoints::BoardCheckpoints;
 use cluster_proto::service::contents::CHUNK_PIECE;
 use cluster_proto::service::damage::DamagePage;
+use cluster_proto::service::datasets::{DatasetPage, DiskFormat, DiskReport};
 use cluster_proto::service::fetch::Store;
 use cluster_proto::service::health::BoardHealth;
+use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus, ResumePoint};
 use cluster_proto::service::load::Totals;
 use cluster_proto::service::log::LogRange;
 use cluster_proto::service::overlays::{FullDisk, FullDisks};
@@ -27,7 +29,8 @@ use cluster_proto::state::types::{Digest, Protection, Reason, ReplicaObstacle};
 use crate::FullState;
 use crate::board::{FakeBoard, FakeGuest, OutgoingMigration, StoredImage};
 use crate::disk::Disk;
-use crate::network::BULK_PORT;
+use crate::import::Import;
+use crate::network::{BULK_PORT, address_of};
 use crate::script::{CONSOLE_OUTPUT, Migrations, Script, Standbys};
 
 /// One board and the cluster's script, borrowed for one call into the agent.
@@ -388,6 +391,42 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
             count: names.len() as u8,
             volumes: names.iter().skip(from.into()).map(volume).collect(),
         })
+    }
+
+    fn disk_report(&self, _: &FullState) -> DiskReport {
+        self.board
+            .disk
+            .as_ref()
+            .map_or(DiskReport::new(DiskFormat::None), Disk::report)
+    }
+
+    fn datasets(&self, from: u16) -> DatasetPage {
+        self.board
+            .disk
+            .as_ref()
+            .map(|it| it.datasets(from))
+            .unwrap_or_default()
+    }
+
+    fn run_job(&mut self, request: &JobRequest, tool: Destination) -> JobStatus {
+        let Some(disk) = &mut self.board.disk else {
+            return JobError::NoDisk.into();
+        };
+        // Boards on loopback do not listen on the port for streams.
+        let has_streams =
+            matches!(tool, Destination::One(at) if !address_of(at).ip().is_loopback());
+        if has_streams
+            && disk.pool.is_some()
+            && !disk.finished.contains(&request.id)
+            && let Some(import) = Import::new(request)
+        {
+            self.board.import.take_if(|it| it.job != request.id);
+            self.board.import.get_or_insert(import);
+            return JobStatus::Receiving {
+                resume: ResumePoint::default(),
+            };
+        }
+        disk.run_job(request)
     }
 
     fn change_volume(&mut self, command: &VolumeRequest) -> VolumeState {

@@ -16,7 +16,21 @@ pub(crate) fn resync(
     guest: GuestId,
     owner: BoardId,
 ) -> Option<SetChange> {
+    let pool = boards[owner.at()]
+        .disk
+        .as_mut()
+        .and_then(|it| it.pool.as_mut());
+    let changes = pool
+        .and_then(|it| it.unreplicated.remove(&guest))
+        .unwrap_or_default();
     let known = state.replicas(guest)?;
+    for change in &changes {
+        for follower in state.in_sync(guest).without(owner).iter() {
+            let disk = boards[follower.at()].disk.as_mut().expect("a disk");
+            disk.apply(change)
+                .expect("a follower can do what its owner has done");
+        }
+    }
     if script.resync == Resync::Manual || (script.volumes_unused && known.in_sync.is_empty()) {
         return None;
     }
@@ -57,7 +71,17 @@ fn copy_volume(
     volume.is_replica = true;
     for member in members {
         let disk = boards[member.board.at()].disk.as_mut()?;
-        disk.volumes.insert(name.into(), volume.clone());
+        let mut copy = volume.clone();
+        // A resync leaves the snapshots that only the follower has.
+        let own = disk
+            .volumes
+            .remove(name)
+            .unwrap_or_default()
+            .snapshots
+            .into_iter();
+        copy.snapshots
+            .extend(own.filter(|it| volume.snapshots.iter().all(|other| other.id != it.id)));
+        disk.volumes.insert(name.into(), copy);
     }
     Some((volume.bytes.len() / MIB) as u32)
 }

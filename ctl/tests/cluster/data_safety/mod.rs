@@ -37,6 +37,8 @@ pub enum Step {
     Lose(&'static str),
     /// Gives a board a volume of that name that begins with a word, or overwrites the word.
     Put(&'static str, &'static str, &'static str),
+    /// Gives all disks a pool, with a template `base` that begins with that word.
+    Pools,
     /// Gives a board a blank disk.
     Wipe(&'static str),
     /// Cuts a board's power, and waits until the cluster has noticed.

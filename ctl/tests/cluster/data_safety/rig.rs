@@ -13,7 +13,7 @@ use el2_hyp::record::header::{Header, VERSIONS};
 use el2_hyp::record::{Decoder, Section};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use test_kit::Disk;
+use test_kit::{Disk, Pool, Snapshot};
 
 use super::{Row, Step};
 use crate::NAMES;
@@ -102,6 +102,15 @@ fn eventually(lacks: impl Fn() -> Option<String>) {
     }
 }
 
+fn summary(bytes: &[u8]) -> String {
+    let word = bytes
+        .iter()
+        .take(WORD_BYTES)
+        .take_while(|it| it.is_ascii_lowercase());
+    let word: String = word.map(|it| char::from(*it)).collect();
+    format!("'{word}', {} MiB", bytes.len() >> 20)
+}
+
 fn volume_with(word: &str) -> Vec<u8> {
     let mut bytes = word.as_bytes().to_vec();
     bytes.resize(VOLUME_BYTES, 0);
@@ -172,19 +181,20 @@ impl Rig {
         }
     }
 
-    /// All data and identities: each volume's first word and size, each board's number, and each guest's state,
-    /// Ethernet address and volumes, and the IPv4 addresses of guests and services. Members have no identity, so a
-    /// group has only their number.
+    /// All data and identities: the first word and size of each volume and snapshot, each board's number, and each
+    /// guest's state, Ethernet address and volumes, and the IPv4 addresses of guests and services. Members have no
+    /// identity, so a group has only their number.
     pub fn inventory(&self) -> BTreeSet<String> {
         let mut all = BTreeSet::new();
         for board in NAMES {
             self.boards.disk(board, |disk| {
                 for (name, volume) in &disk.volumes {
-                    let first = volume.bytes.iter().take(WORD_BYTES);
-                    let word = first.take_while(|it| it.is_ascii_lowercase());
-                    let word: String = word.map(|it| char::from(*it)).collect();
-                    let mib = volume.bytes.len() >> 20;
-                    all.insert(format!("{board}/{name}: '{word}', {mib} MiB"));
+                    all.insert(format!("{board}/{name}: {}", summary(&volume.bytes)));
+                    all.extend(
+                        volume.snapshots.iter().map(|it| {
+                            format!("{board}/{name}@{}: {}", it.name, summary(&it.bytes))
+                        }),
+                    );
                 }
             });
         }
@@ -349,6 +359,18 @@ impl Rig {
             Step::Put(board, name, word) => boards.disk(board, |disk| {
                 disk.volumes.entry(name.into()).or_default().bytes = volume_with(word);
             }),
+            Step::Pools => {
+                for board in NAMES {
+                    let mut pool = Pool::default();
+                    pool.templates.push(Snapshot {
+                        name: "base".into(),
+                        id: 1,
+                        time: 0,
+                        bytes: volume_with("base"),
+                    });
+                    boards.disk(board, |disk| disk.pool = Some(pool));
+                }
+            }
             Step::Wipe(board) => boards.disk(board, |disk| *disk = Disk::default()),
             Step::Off(board) => self.power(board, false),
             Step::On(board) => self.power(board, true),

@@ -13,7 +13,7 @@ use super::Step::{self, *};
 pub const NO_ROW: [&str; 3] = [
     // They change nothing.
     "board log, completions, events, guest list, manual, metrics, service list, show, status, symbolize, top, \
-     volume list, why",
+     image list, volume list, why",
     // They pass keys or votes on, and store nothing of a guest.
     "guest console, witness",
     // They need QEMU or the real replication engine, so the system tests have them.
@@ -810,6 +810,66 @@ pub const ROWS: &[Row] = &[
             Run("guest start db --wait", "runs"),
         ],
         changes: &["alpha/data: 'older', 4 MiB", "beta/data: 'older', 4 MiB"],
+    },
+    // Pools
+    Row {
+        title: "on a pool, a guest is rolled back and its snapshot deleted",
+        covers: "guest snapshot, guest rollback, volume diff",
+        steps: &[
+            Refused("guest snapshot files monday", 3, "need a pool"),
+            Pools,
+            Run("guest snapshot files monday", "took snapshot monday of files (store) on gamma"),
+            Put("gamma", "store", "later"),
+            Refused("guest snapshot files monday", 3, "has a snapshot monday already"),
+            Refused("guest rollback files mondy --yes", 3, "it has monday"),
+            Refused("guest rollback files monday --keep-as monday --yes", 3, "has a snapshot monday already"),
+            Asks("guest rollback files monday", 0, "kept as snapshot before-rollback-1"),
+            Refused("volume diff store monday before-rollback-1 -o seed.img", 3, "--force"),
+            Asks("guest snapshot files monday --delete", 0, "store (4096.0 KiB)"),
+            Run("guest snapshot files --list", "before-rollback-1"),
+            Run("volume list", "store   4096.0 KiB  64.0 KiB  1          64.0 KiB"),
+            Run("status", "LAST SCRUB"),
+        ],
+        changes: &["gamma/store@before-rollback-1: 'later', 4 MiB"],
+    },
+    Row {
+        title: "on a pool, a volume is removed with its snapshots",
+        covers: "volume remove",
+        steps: &[
+            Pools,
+            Run("guest snapshot files monday", "took"),
+            Run("guest stop files --wait", "stopped"),
+            Run("guest delete files", ""),
+            Asks("volume remove store", 0, "its snapshot monday goes with it"),
+        ],
+        changes: &["files: gone", "gamma/store: gone"],
+    },
+    Row {
+        title: "on a pool, a guest is cloned twice under one name",
+        covers: "guest clone",
+        steps: &[
+            Pools,
+            Run("guest clone files test --stopped", "volume test-store"),
+            SAME,
+            Put("gamma", "test-store", "own"),
+            Run("guest delete test", ""),
+            Refused("guest clone files test", 3, "has a volume test-store"),
+        ],
+        changes: &["gamma/test-store: 'own', 4 MiB"],
+    },
+    Row {
+        title: "on a pool, a template is replaced",
+        covers: "image add, image delete",
+        steps: &[
+            Refused("image add base seed.img", 3, "templates need a pool"),
+            Pools,
+            Refused("image add base seed.img", 3, "with other contents"),
+            Refused("volume create new --template base --size 1M --board beta", 3, "give a larger size"),
+            Run("volume create new --template base --board beta", "made volume"),
+            Run("image list", "alpha, beta, gamma"),
+            Asks("image delete base", 0, "4096.0 KiB"),
+        ],
+        changes: &["beta/new: 'base', 4 MiB"],
     },
     // Commands for files
     Row {

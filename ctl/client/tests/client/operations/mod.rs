@@ -1,6 +1,9 @@
 //! Plans, executes and cancels long operations through the library, against fake boards in virtual time.
 
+mod clones;
 mod cluster;
 mod guests;
+mod pools;
 mod rig;
+mod snapshots;
 mod volumes;

@@ -11,14 +11,15 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{Class, Operation, Phase, ReplicaObstacle, Wanted};
 use el2_hyp::record::header::{Header, VERSIONS};
 use el2_hyp::record::{Decoder, Section};
+use hearth_client::apply::{Applied, plan_apply};
 use hearth_client::{
-    CancelToken, Client, ClusterConfig, Code, ConfigSource, Environment, Progress, Result, Waited,
-    startup,
+    CancelToken, Client, ClusterConfig, Code, ConfigSource, Environment, Plan as _, Progress,
+    Result, Waited, startup,
 };
 use hearth_pack as pack;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use test_kit::{BoardSpec, Cluster, Disk, Migrations, SharedCluster};
+use test_kit::{BoardSpec, Cluster, Disk, Migrations, Pool, SharedCluster};
 
 use crate::answers::round_trip;
 use crate::fake::Fake;
@@ -71,6 +72,11 @@ pub fn assert_fails(result: Result<impl Debug>, code: Code) {
     assert_eq!(error.code, code, "{error}");
 }
 
+/// Applies the configuration, whatever that destroys.
+pub fn apply(client: &mut Client, restart: bool) -> Result<Applied> {
+    plan_apply(client, request!("restart": restart))?.execute(client)
+}
+
 pub struct Rig {
     pub fake: Fake,
     trigger: Arc<Mutex<Option<Trigger>>>,
@@ -114,6 +120,59 @@ impl Rig {
         rig.put(BETA, "data", "rows", 1);
         rig.put(GAMMA, "store", "mail", 1);
         rig
+    }
+
+    /// Boots boards whose disks have pools.
+    pub fn with_pools() -> Self {
+        let rig = Self::start();
+        for board in [ALPHA, BETA, GAMMA] {
+            rig.disk(board, |it| it.pool = Some(Pool::default()));
+        }
+        rig
+    }
+
+    pub fn disk<T>(&self, board: usize, action: impl FnOnce(&mut Disk) -> T) -> T {
+        action(
+            self.fake.cluster.lock().boards[board]
+                .disk
+                .as_mut()
+                .unwrap(),
+        )
+    }
+
+    pub fn pool(&self, board: usize, action: impl FnOnce(&mut Pool)) {
+        self.disk(board, |it| action(it.pool.as_mut().unwrap()));
+    }
+
+    /// Overwrites the start of a volume, as its guest would.
+    pub fn write(&self, boards: &[usize], name: &str, word: &str) {
+        for &board in boards {
+            self.disk(board, |it| {
+                it.volumes.get_mut(name).unwrap().bytes[..word.len()]
+                    .copy_from_slice(word.as_bytes())
+            });
+        }
+    }
+
+    /// Turns a board on or off, and lets the cluster react.
+    pub fn power(&self, board: usize, on: bool) {
+        match on {
+            true => self.fake.cluster.lock().boot(board),
+            false => self.fake.cluster.lock().turn_off(board),
+        }
+        self.fake.cluster.sleep(Duration::from_secs(12));
+    }
+
+    /// Adds a guest with one disk to the configuration.
+    pub fn add_guest(&self, name: &str, disk: &str) {
+        self.append(&format!(
+            "[[guest]]\nname = '{name}'\nmemory = 16\nkernel = 'count.elf'\ndisk = [{{ {disk} }}]\n"
+        ));
+    }
+
+    pub fn append(&self, tables: &str) {
+        let path = self.path("cluster.toml");
+        fs::write(&path, fs::read_to_string(&path).unwrap() + tables).unwrap();
     }
 
     /// Connects, and waits until the cluster is well.
@@ -179,11 +238,7 @@ impl Rig {
     pub fn put(&self, board: usize, name: &str, word: &str, mib: usize) {
         let mut bytes = vec![0; mib * MIB];
         bytes[..word.len()].copy_from_slice(word.as_bytes());
-        self.fake.cluster.lock().boards[board]
-            .disk
-            .as_mut()
-            .unwrap()
-            .put(name, bytes);
+        self.disk(board, |it| it.put(name, bytes));
     }
 
     /// Every volume with its first four bytes, once the boards are idle.

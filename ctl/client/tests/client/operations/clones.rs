@@ -1,0 +1,154 @@
+//! Templates, and clones of guests.
+
+use std::fs;
+use std::net::Ipv4Addr;
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::service::jobs::JobTask;
+use hearth_client::clone::{CloneRequest, Cloned, plan_clone};
+use hearth_client::templates::{self, TemplateChanged};
+use hearth_client::{Client, Code, Plan as _, Result, snapshots, volumes};
+
+use super::rig::*;
+use super::snapshots::take;
+
+fn clone(client: &mut Client, request: &CloneRequest) -> Result<Cloned> {
+    plan_clone(client, request)?.execute(client)
+}
+
+fn add_template(rig: &Rig, client: &mut Client, word: &str) -> Result<TemplateChanged> {
+    fs::write(rig.path("base.img"), word).unwrap();
+    templates::plan_add(
+        client,
+        request!("name": "base", "file": rig.path("base.img")),
+    )?
+    .execute(client)
+}
+
+#[test]
+fn a_clone_has_the_data_on_the_same_boards_and_survives_apply() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    stored(volumes::plan_move(
+        client,
+        request!("guest": "db", "to": "gamma", "wait": "unlimited"),
+    ))
+    .execute(client)
+    .unwrap();
+    take(client, "db", "old").unwrap();
+    rig.write(&[ALPHA, GAMMA], "data", "news");
+    let cloned = stored(clone(
+        client,
+        request!("guest": "db", "name": "now", "wait": "unlimited"),
+    ));
+    assert_eq!(cloned.volumes, ["now-data"]);
+    clone(
+        client,
+        request!("guest": "db", "name": "then", "snapshot": "old", "stopped": true),
+    )
+    .unwrap();
+    for volume in [
+        "alpha/now-data: news",
+        "gamma/now-data: news",
+        "alpha/then-data: rows",
+        "gamma/then-data: rows",
+    ] {
+        assert!(rig.has(volume), "{volume}");
+    }
+    assert!(rig.disk(GAMMA, |it| it.volumes["now-data"].is_thin));
+    assert_eq!(snapshots::list(client, "db").unwrap().snapshots.len(), 1);
+    assert_eq!(apply(client, true).unwrap().unmanaged.len(), 2);
+    let (id, state) = (GuestId(cloned.created.number), client.view().unwrap().state);
+    let spec = |id| &state.guest(id).unwrap().spec;
+    assert!(rig.runs(id) && spec(id).mac != spec(DB).mac && spec(id).allowed.is_empty());
+    assert_eq!(state.in_sync(id), state.in_sync(DB));
+}
+
+#[test]
+fn a_clone_never_has_the_originals_ip_addresses() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    rig.edit("nic = [{}]", "nic = [{ address = '10.7.0.254/24' }]\ncommand_line = 'quiet ip=10.8.0.5::10.8.0.6:255.255.0.0'");
+    apply(client, true).unwrap();
+    let cloned = clone(client, request!("guest": "db", "name": "one")).unwrap();
+    assert_eq!(
+        cloned.ips,
+        [[10, 7, 0, 4], [10, 8, 0, 7]].map(Ipv4Addr::from)
+    );
+    let state = client.view().unwrap().state;
+    assert_eq!(
+        state
+            .guest(GuestId(cloned.created.number))
+            .unwrap()
+            .spec
+            .command_line,
+        "quiet ip=10.8.0.7::10.8.0.6:255.255.0.0"
+    );
+    for (addresses, code) in [
+        (&["10.7.0.254"][..], Code::AlreadyExists),
+        (&["10.7.0.9", "10.8.0.7"], Code::AlreadyExists),
+        (&["10.7.0.255"], Code::InvalidRequest),
+        (&["10.7.0.9", "10.8.0.9", "10.9.0.9"], Code::InvalidRequest),
+    ] {
+        assert_fails(
+            clone(
+                client,
+                request!("guest": "db", "name": "two", "addresses": addresses),
+            ),
+            code,
+        );
+    }
+}
+
+#[test]
+fn a_clone_that_is_refused_cancelled_or_fails_leaves_nothing() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    rig.put(BETA, "kept-data", "mine", 1);
+    let before = rig.volumes();
+    for (name, code) in [
+        ("files", Code::AlreadyExists),
+        ("kept", Code::AlreadyExists),
+        (&"x".repeat(60), Code::InvalidRequest),
+    ] {
+        assert_fails(clone(client, request!("guest": "db", "name": name)), code);
+    }
+    let request = request!("guest": "db", "name": "test");
+    rig.cancel_at("cloning");
+    assert_fails(clone(client, request), Code::Cancelled);
+    rig.pool(BETA, |it| {
+        it.fails = Some(|task| matches!(task, JobTask::Create { .. }))
+    });
+    assert_fails(clone(client, request), Code::DiskFailed);
+    assert_eq!(snapshots::list(client, "db").unwrap().snapshots, []);
+    rig.power(BETA, false);
+    assert_fails(clone(client, request), Code::Unreachable);
+    assert_eq!(rig.volumes(), before);
+    assert_eq!(client.view().unwrap().state.guests().count(), 2);
+}
+
+#[test]
+fn a_template_reaches_a_board_that_was_away_and_its_volumes_outlive_it() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    rig.power(BETA, false);
+    assert_eq!(stored(add_template(&rig, client, "root")).without, ["beta"]);
+    rig.power(BETA, true);
+    let client = &mut rig.connect();
+    assert_eq!(stored(templates::list(client)).images[0].missing, ["beta"]);
+    let request = request!("name": "new", "template": "base", "boards": ["alpha", "beta"]);
+    assert_fails(volumes::plan_create(client, request), Code::NotFound);
+    assert_fails(add_template(&rig, client, "else"), Code::AlreadyExists);
+    assert_eq!(add_template(&rig, client, "root").unwrap().boards.len(), 3);
+
+    let plan = stored(volumes::plan_create(client, request));
+    rig.pool(BETA, |it| it.templates[0].id ^= 1);
+    assert_fails(plan.clone().execute(client), Code::Conflict);
+    rig.pool(BETA, |it| it.templates[0].id ^= 1);
+    assert_eq!(plan.execute(client).unwrap().bytes, Some(1 << 20));
+    stored(templates::plan_delete(client, request!("name": "base")))
+        .execute(client)
+        .unwrap();
+    assert_eq!(templates::list(client).unwrap().images, []);
+    assert!(rig.has("alpha/new: root") && rig.has("beta/new: root"));
+}

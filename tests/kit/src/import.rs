@@ -1,0 +1,104 @@
+//! Receives a template or a volume for a fake pool as a stream.
+
+use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamSecret};
+use cluster_proto::bulk::{Chunk, MAX_RING, Receiver};
+use cluster_proto::ids::{Era, Micros};
+use cluster_proto::node::FrameKey;
+use cluster_proto::service::contents::CHUNK;
+use cluster_proto::service::jobs::{ImportTarget, JobRequest, JobTask};
+use cluster_proto::service::volume_stream::{Decoder, Record, content_id, stream_of};
+
+use crate::disk::{Disk, MIB, Snapshot, Volume};
+
+/// An import that a board has accepted.
+pub(crate) struct Import {
+    pub job: u64,
+    name: String,
+    target: ImportTarget,
+    bytes: Vec<u8>,
+    receiver: Receiver<Vec<Chunk>>,
+    decoder: Decoder<Vec<u8>>,
+}
+
+impl Import {
+    /// Returns `None` if the request is for another task.
+    pub fn new(request: &JobRequest) -> Option<Self> {
+        let JobTask::Import {
+            name, mib, target, ..
+        } = &request.task
+        else {
+            return None;
+        };
+        Some(Self {
+            job: request.id,
+            name: name.to_string(),
+            target: *target,
+            bytes: vec![0; *mib as usize * MIB],
+            receiver: Receiver::new(vec![Chunk::EMPTY; MAX_RING], Micros(0)),
+            decoder: Decoder::new(vec![0; CHUNK]),
+        })
+    }
+
+    /// Takes a frame, and returns the ack. The last one puts the result on `disk`.
+    pub fn receive(
+        &mut self,
+        now: Micros,
+        key: &FrameKey,
+        frame: &[u8],
+        disk: &mut Disk,
+    ) -> Option<Vec<u8>> {
+        let key = StreamSecret::new(&key.key, key.cluster).stream(Era::BLANK, stream_of(self.job));
+        self.receiver
+            .on_frame(now, &key.read(frame)?, &mut self.decoder)
+            .expect("a valid stream");
+        while let Some((&record, data)) = self.decoder.record() {
+            match record {
+                Record::Data { chunk } => {
+                    self.bytes[chunk as usize * CHUNK..][..CHUNK].copy_from_slice(data)
+                }
+                Record::End { digest } => self.finish(content_id(&digest), disk),
+                _ => {}
+            }
+            self.decoder.clear();
+            self.receiver
+                .deliver(&mut self.decoder)
+                .expect("a valid stream");
+        }
+        let mut ack = None;
+        self.receiver.poll(now, &mut |body: &Body<'_>| {
+            let mut frame = [0; MAX_FRAME];
+            let length = key.write(body, &mut frame);
+            ack = Some(frame[..length].to_vec());
+        });
+        ack
+    }
+
+    fn finish(&mut self, id: u64, disk: &mut Disk) {
+        let (name, bytes) = (self.name.clone(), std::mem::take(&mut self.bytes));
+        match self.target {
+            ImportTarget::Volume { is_thin } => {
+                _ = disk.volumes.insert(
+                    name,
+                    Volume {
+                        bytes,
+                        is_thin,
+                        ..Volume::default()
+                    },
+                )
+            }
+            ImportTarget::Template { time } => {
+                disk.pool
+                    .as_mut()
+                    .expect("a pool")
+                    .templates
+                    .push(Snapshot {
+                        name,
+                        id,
+                        time,
+                        bytes,
+                    })
+            }
+        }
+        disk.finished.insert(self.job);
+    }
+}
