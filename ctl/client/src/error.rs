@@ -34,7 +34,7 @@ identifiers! {
         Busy = "busy",
         /// There is not enough memory, CPU time or disk space, or a table is full.
         NoSpace = "no_space",
-        /// A board runs a release that lacks the feature.
+        /// A board runs a release that lacks the feature, or its disk has no pool.
         Unsupported = "unsupported",
         /// The cluster, or a board that is needed, does not answer.
         Unreachable = "unreachable",
