@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use crate::io::DEPTH;
-use crate::layout::{BLOCK_BYTES, Copies, Layout, Page};
-use crate::node::{LEVELS, Pointer};
+use crate::layout::{Copies, Layout};
+use crate::node::{LEVELS, Node, Pointer};
 use crate::pins::Pin;
 
 /// One set can hold the two paths that a deletion compares, whatever else is being loaded.
@@ -19,19 +19,30 @@ const CHUNKS_PER_SET: usize = 704;
 pub enum State {
     #[default]
     Empty,
-    /// Attempts alternate between the copies.
-    Reading {
+    /// The slot has a request in flight.
+    Busy {
         copies: Copies,
-        attempt: usize,
-        pin: Pin,
-    },
-    /// The node is here, and is being written over its bad copy.
-    Repairing {
+        step: Step,
         pin: Pin,
     },
     Ready,
-    /// Neither copy is good.
-    Damaged,
+    /// Neither copy is good, which has been reported so many times.
+    Damaged {
+        reports: u8,
+    },
+}
+
+/// A slot's request. Except while reading, the node is in the cache.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    /// Attempts alternate between the copies.
+    Read { attempt: u8 },
+    /// The node is written over the copy that could not be read.
+    Repair,
+    /// A scrub compares a copy with the node.
+    Check { copy: u8 },
+    /// The node is written over the copy that differed.
+    Restore { copy: u8 },
 }
 
 #[derive(Clone, Copy, Default)]
@@ -39,12 +50,14 @@ pub struct Slot {
     pub pointer: Pointer,
     pub level: usize,
     pub state: State,
+    /// How often a checkpoint has had it read again, having found the disk working.
+    pub rereads: u8,
     last_use: u64,
 }
 
 pub struct Cache {
     pub slots: Vec<Slot>,
-    pub nodes: Vec<Page>,
+    pub nodes: Vec<Node>,
     clock: u64,
 }
 
@@ -58,7 +71,7 @@ impl Cache {
         let slots = Self::capacity(layout);
         Self {
             slots: vec![Slot::default(); slots],
-            nodes: vec![[0; BLOCK_BYTES]; slots],
+            nodes: vec![Node::ZEROS; slots],
             clock: 0,
         }
     }
@@ -87,7 +100,7 @@ impl Cache {
         for slot in self
             .slots
             .iter_mut()
-            .filter(|it| it.state == State::Damaged)
+            .filter(|it| matches!(it.state, State::Damaged { .. }))
         {
             *slot = Slot::default();
         }
@@ -95,12 +108,7 @@ impl Cache {
 
     /// Gives a node the least recently used slot of its set that has no request in flight.
     pub fn insert(&mut self, pointer: Pointer, level: usize, state: State) -> usize {
-        let is_idle = |at: &usize| {
-            !matches!(
-                self.slots[*at].state,
-                State::Reading { .. } | State::Repairing { .. }
-            )
-        };
+        let is_idle = |at: &usize| !matches!(self.slots[*at].state, State::Busy { .. });
         let idle = self.set_of(&pointer).filter(is_idle);
         let at = idle
             .min_by_key(|at| self.slots[*at].last_use)
@@ -110,6 +118,7 @@ impl Cache {
             pointer,
             level,
             state,
+            rereads: 0,
             last_use: self.clock,
         };
         at

@@ -35,6 +35,14 @@ pub struct DatasetId {
     pub(crate) created: u64,
 }
 
+impl DatasetId {
+    /// Orders the datasets of one pool by age: a later one has a higher number.
+    #[must_use]
+    pub fn created(self) -> u64 {
+        self.created
+    }
+}
+
 /// What a dataset is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -145,6 +153,15 @@ pub struct Dataset {
     pub tree: Tree,
 }
 
+impl Dataset {
+    /// The chunks by which its reservation grows if it gets these properties.
+    pub fn added_reservation(&self, properties: &Properties) -> u64 {
+        properties
+            .reservation(self.tree.chunks)
+            .saturating_sub(self.properties.reservation(self.tree.chunks))
+    }
+}
+
 #[derive(Clone)]
 pub struct Catalog {
     pub slots: Vec<Option<Dataset>>,
@@ -157,6 +174,7 @@ pub struct Catalog {
 impl Index<u16> for Catalog {
     type Output = Dataset;
 
+    #[inline]
     fn index(&self, slot: u16) -> &Dataset {
         self.get(slot)
             .expect("references to datasets are checked on entry")
@@ -164,6 +182,7 @@ impl Index<u16> for Catalog {
 }
 
 impl IndexMut<u16> for Catalog {
+    #[inline]
     fn index_mut(&mut self, slot: u16) -> &mut Dataset {
         self.slot_mut(slot)
             .as_mut()
@@ -184,10 +203,12 @@ impl Catalog {
         size_of_val(&*self.slots) + self.dirty.len()
     }
 
+    #[inline]
     pub fn get(&self, slot: u16) -> Option<&Dataset> {
         self.slots.get(usize::from(slot))?.as_ref()
     }
 
+    #[inline]
     pub fn slot_mut(&mut self, slot: u16) -> &mut Option<Dataset> {
         self.dirty[usize::from(slot) / PAGE_DATASETS] = true;
         &mut self.slots[usize::from(slot)]
@@ -204,12 +225,14 @@ impl Catalog {
     }
 
     /// The dataset in a slot, unless it has been deleted.
+    #[inline]
     pub fn existing(&self, slot: u16) -> Result<&Dataset> {
         self.get(slot)
             .filter(|it| !it.is_deleted)
             .ok_or(Error::NotFound)
     }
 
+    #[inline]
     pub fn resolve(&self, id: DatasetId) -> Result<&Dataset> {
         let dataset = self.existing(id.slot)?;
         ensure(dataset.created == id.created, Error::NotFound).map(|()| dataset)
@@ -217,8 +240,13 @@ impl Catalog {
 
     /// All datasets with their slots, including deleted ones that still hold space.
     pub fn iter(&self) -> impl Iterator<Item = (u16, &Dataset)> {
-        (0..)
-            .zip(&self.slots)
+        self.iter_from(0)
+    }
+
+    /// Those from slot `first` on, which is at most the number of slots.
+    pub fn iter_from(&self, first: u16) -> impl Iterator<Item = (u16, &Dataset)> {
+        (first..)
+            .zip(&self.slots[first.into()..])
             .filter_map(|(slot, it)| Some((slot, it.as_ref()?)))
     }
 
@@ -229,6 +257,7 @@ impl Catalog {
     }
 
     /// What the dataset maps at chunk `index` belongs to an ancestor, too, if it was born at or before this LSN.
+    #[inline]
     pub fn shared_until(&self, slot: u16, index: u32) -> u64 {
         let parent =
             self[slot]
@@ -376,6 +405,16 @@ impl Catalog {
             }
         }
         Ok(())
+    }
+
+    /// Makes any catalog safe for reading, which needs neither parents nor deleted datasets.
+    pub fn reduce_to_roots(&mut self, lsn: u64) {
+        for slot in &mut self.slots {
+            slot.take_if(|it| it.is_deleted || it.created >= lsn);
+            if let Some(dataset) = slot {
+                (dataset.tree.parent, dataset.tree.reaped) = (None, 0);
+            }
+        }
     }
 
     /// True if a catalog that was stored when the log started at `lsn` is safe to use.

@@ -13,6 +13,7 @@ impl<'a> Reader<'a> {
         Self(&buffer[CHECKSUM_BYTES..])
     }
 
+    #[inline]
     pub fn array<const N: usize>(&mut self) -> [u8; N] {
         let zeros = [0; N];
         let (field, rest) = self.0.split_at_checked(N).unwrap_or_default();
@@ -20,20 +21,34 @@ impl<'a> Reader<'a> {
         field.try_into().unwrap_or(zeros)
     }
 
+    #[inline]
     pub fn u8(&mut self) -> u8 {
         u8::from_le_bytes(self.array())
     }
 
+    #[inline]
     pub fn u16(&mut self) -> u16 {
         u16::from_le_bytes(self.array())
     }
 
+    #[inline]
     pub fn u32(&mut self) -> u32 {
         u32::from_le_bytes(self.array())
     }
 
+    #[inline]
     pub fn u64(&mut self) -> u64 {
         u64::from_le_bytes(self.array())
+    }
+
+    /// Reads the rest, which the caller knows to be `N` words.
+    #[inline(always)]
+    pub fn words<const N: usize>(self) -> [u32; N] {
+        let mut words = [0; N];
+        for (word, bytes) in words.iter_mut().zip(self.0.as_chunks().0) {
+            *word = u32::from_le_bytes(*bytes);
+        }
+        words
     }
 }
 
@@ -46,6 +61,7 @@ impl<'a> Writer<'a> {
         Self(&mut buffer[CHECKSUM_BYTES..])
     }
 
+    #[inline]
     pub fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
         let (field, rest) = core::mem::take(&mut self.0).split_at_mut(bytes.len());
         field.copy_from_slice(bytes);
@@ -53,18 +69,30 @@ impl<'a> Writer<'a> {
         self
     }
 
+    /// Fills the rest.
+    #[inline(always)]
+    pub fn words(self, words: &[u32]) {
+        for (bytes, word) in self.0.as_chunks_mut().0.iter_mut().zip(words) {
+            *bytes = word.to_le_bytes();
+        }
+    }
+
+    #[inline]
     pub fn u8(&mut self, value: u8) -> &mut Self {
         self.bytes(&[value])
     }
 
+    #[inline]
     pub fn u16(&mut self, value: u16) -> &mut Self {
         self.bytes(&value.to_le_bytes())
     }
 
+    #[inline]
     pub fn u32(&mut self, value: u32) -> &mut Self {
         self.bytes(&value.to_le_bytes())
     }
 
+    #[inline]
     pub fn u64(&mut self, value: u64) -> &mut Self {
         self.bytes(&value.to_le_bytes())
     }

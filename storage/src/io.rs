@@ -6,10 +6,19 @@ use crate::layout::SECTOR_BYTES;
 /// Computes a CRC-32C. The host supplies it, since a board has instructions for that.
 pub type Checksum = fn(&[u8]) -> u32;
 
-/// The most requests that the journal, the checkpoint's writer and the node cache each have in flight.
+/// The most requests that the checkpoint's writer and the node cache each have in flight.
 pub(crate) const DEPTH: usize = 8;
+/// The same for the journal.
+pub(crate) const JOURNAL_DEPTH: usize = 2;
+/// The most copies in flight, and the most blocks in one.
+pub(crate) const COPIES: usize = 16;
+pub(crate) const COPY_BLOCKS: usize = 2;
+/// The most requests of up to a block: for nodes, a probe and a repair.
+pub(crate) const BLOCK_REQUESTS: usize = DEPTH + 2;
+/// The most requests of up to a chunk: the checkpoint's writes, its read, and the scrub's.
+pub(crate) const CHUNK_REQUESTS: usize = DEPTH + 2;
 /// The most requests that a pool has in its [`Queue`]. Each transfers at most one chunk.
-pub const MAX_REQUESTS: usize = 3 * DEPTH + 1;
+pub const MAX_REQUESTS: usize = BLOCK_REQUESTS + JOURNAL_DEPTH + COPIES + CHUNK_REQUESTS;
 
 /// The disk failed a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +51,8 @@ pub trait Queue {
     fn read(&mut self, tag: Tag, offset: u64, bytes: usize);
     /// Starts to write a copy of `data`.
     fn write(&mut self, tag: Tag, offset: u64, data: &[u8]);
+    /// Starts to read `bytes` bytes at `from` and, if that succeeds, to write them at `to`.
+    fn copy(&mut self, tag: Tag, from: u64, to: u64, bytes: usize);
     /// Starts to make durable all writes that have completed, including the caller's own.
     fn flush(&mut self, tag: Tag);
 }
@@ -58,6 +69,14 @@ pub(crate) enum Purpose {
     Checkpoint,
     /// A read of data that a checkpoint moves.
     Move,
+    /// One of the checkpoint's [`COPIES`].
+    Copy(u8),
+    /// A read that tests whether the disk works at all.
+    Probe,
+    /// A read of data that a scrub verifies.
+    Scrub,
+    /// The write or flush that repairs a block of data.
+    Repair,
     /// A read or repair of the node in this cache slot.
     Node(u16),
 }

@@ -1,12 +1,14 @@
 //! Makes the log durable. A sync writes all visible records to fresh sectors of both copies, and then flushes the disk.
 //!
-//! One sync runs at a time. Any sector of a sync therefore proves that the previous one and its data are durable.
+//! One sync runs at a time. Any sector of a sync therefore proves that the previous one and its data are durable. If no
+//! sync follows at once, a receipt in the place of its first sector proves the same. Nobody waits for a receipt and it
+//! is not flushed, but once the disk has stored it, damage to the last sync cannot be mistaken for a torn write.
 
 use alloc::vec;
 use alloc::vec::Vec;
 
 use crate::codec::{Reader, Writer, stamp, verify};
-use crate::io::{Checksum, DEPTH, Purpose, Queue, Tag};
+use crate::io::{Checksum, JOURNAL_DEPTH, Purpose, Queue, Tag};
 use crate::layout::{Layout, SECTOR_BYTES};
 use crate::log::{Log, Mark};
 use crate::record::{DATA_RECORD_BYTES, MAX_CHANGE_BYTES};
@@ -25,6 +27,7 @@ const _: () = assert!(HEADER_BYTES + MAX_CHANGE_BYTES <= SECTOR_BYTES);
 
 const LAST: u8 = 1;
 const SEALED: u8 = 2;
+const RECEIPT: u8 = 4;
 
 /// The start of a valid sector.
 pub struct Header {
@@ -60,6 +63,10 @@ impl Header {
         from.u64() == pool && from.u64() > lsn && verify(sector, checksum).is_some()
     }
 
+    pub fn is_receipt(&self) -> bool {
+        self.flags & RECEIPT != 0
+    }
+
     pub fn ends_sync(&self) -> bool {
         self.flags & LAST != 0
     }
@@ -73,7 +80,13 @@ impl Header {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Idle,
+    /// The next run of sectors is to be filled, and written to the first copy.
     Writing,
+    /// The run is to be written to the second copy.
+    Mirroring {
+        offset: u64,
+        length: usize,
+    },
     Written,
     Flushing,
 }
@@ -126,9 +139,24 @@ impl Journal {
     }
 
     /// Takes the next step, and returns false if there is none for now.
-    pub fn step(&mut self, io: &mut dyn Queue, layout: &Layout, log: &Log) -> bool {
+    /// A disk without a cache gets one write to the mirrored area at a time, so that a power cut can destroy only one
+    /// copy's erase block. `is_area_busy` says that the checkpoint has one in flight.
+    pub fn step(
+        &mut self,
+        io: &mut dyn Queue,
+        layout: &Layout,
+        log: &Log,
+        is_area_busy: bool,
+    ) -> bool {
+        let can_write = || {
+            if self.has_write_cache {
+                self.requests < JOURNAL_DEPTH
+            } else {
+                self.requests == 0 && !is_area_busy
+            }
+        };
         match self.phase {
-            Phase::Idle if self.is_due(log) => {
+            Phase::Idle if self.requests == 0 && self.is_due(log) => {
                 self.target = Mark {
                     sector: self.durable.sector,
                     ..log.visible
@@ -136,7 +164,15 @@ impl Journal {
                 (self.next_lsn, self.previous) = (self.durable.lsn, 0);
                 self.phase = Phase::Writing;
             }
-            Phase::Writing if self.requests + 2 <= DEPTH => self.write_run(io, layout, log),
+            Phase::Writing if can_write() => self.write_run(io, layout, log),
+            Phase::Mirroring { offset, length } if can_write() => {
+                self.write(io, offset, length);
+                self.phase = if self.next_lsn == self.target.lsn {
+                    Phase::Written
+                } else {
+                    Phase::Writing
+                };
+            }
             Phase::Written if self.requests == 0 => {
                 self.requests = 1;
                 io.flush(Tag(Purpose::Journal));
@@ -145,12 +181,25 @@ impl Journal {
             Phase::Flushing if self.requests == 0 => {
                 self.synced(self.target, !self.has_write_cache);
                 self.phase = Phase::Idle;
+                if self.sealed.lsn < self.durable.lsn && !self.is_due(log) {
+                    self.fill_sector(0, log, RECEIPT);
+                    self.write(
+                        io,
+                        layout.journal_sector(self.durable.sector)[1],
+                        SECTOR_BYTES,
+                    );
+                }
             }
             _ => return false,
         }
         true
     }
 
+    pub fn is_writing(&self) -> bool {
+        self.requests > 0 && self.phase != Phase::Flushing
+    }
+
+    #[inline]
     fn is_due(&self, log: &Log) -> bool {
         let visible = log.visible.lsn;
         self.wanted_durable.min(visible) > self.durable.lsn
@@ -163,17 +212,23 @@ impl Journal {
         let copies = layout.journal_sector(self.target.sector);
         let limit = (RUN_SECTORS - self.target.sector % RUN_SECTORS) as usize * SECTOR_BYTES;
         let mut length = 0;
-        while self.phase == Phase::Writing && length < limit {
-            self.fill_sector(length, log);
+        while length == 0 || length < limit && self.next_lsn < self.target.lsn {
+            self.fill_sector(length, log, if self.has_write_cache { 0 } else { SEALED });
             length += SECTOR_BYTES;
         }
-        for offset in copies {
-            self.requests += 1;
-            io.write(Tag(Purpose::Journal), offset, &self.buffer[..length]);
-        }
+        self.write(io, copies[0], length);
+        self.phase = Phase::Mirroring {
+            offset: copies[1],
+            length,
+        };
     }
 
-    fn fill_sector(&mut self, offset: usize, log: &Log) {
+    fn write(&mut self, io: &mut dyn Queue, offset: u64, length: usize) {
+        self.requests += 1;
+        io.write(Tag(Purpose::Journal), offset, &self.buffer[..length]);
+    }
+
+    fn fill_sector(&mut self, offset: usize, log: &Log, mut flags: u8) {
         let sector = &mut self.buffer[offset..][..SECTOR_BYTES];
         sector.fill(0);
         let mut to = Writer(&mut sector[HEADER_BYTES..]);
@@ -186,10 +241,8 @@ impl Journal {
             log.record(self.next_lsn).encode(change, &mut to);
             self.next_lsn += 1;
         }
-        let mut flags = if self.has_write_cache { 0 } else { SEALED };
         if self.next_lsn == self.target.lsn {
             flags |= LAST;
-            self.phase = Phase::Written;
         }
         let mut header = Writer::body(sector);
         header

@@ -15,7 +15,7 @@ use crate::io::{Checksum, Device};
 use crate::layout::{
     BLOCK_BYTES, CHUNK_BYTES, ERASE_BYTES, Geometry, LABEL_AREA_BYTES, Layout, SECTOR_BYTES,
 };
-use crate::pool::Pool;
+use crate::pool::{OpenMode, Pool};
 use crate::superblock::{Expected, Superblock};
 
 /// The smallest disk that can have a pool. About half of that is left for volumes.
@@ -161,8 +161,21 @@ impl PoolLabel {
     /// # Errors
     /// `Unsupported` or `Damaged`.
     pub fn open(&self, device: &mut dyn Device, checksum: Checksum) -> Result<Pool> {
+        self.open_as(device, checksum, OpenMode::ReadWrite)
+    }
+
+    /// Opens the pool in any mode.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_as(
+        &self,
+        device: &mut dyn Device,
+        checksum: Checksum,
+        mode: OpenMode,
+    ) -> Result<Pool> {
         let superblock = self.superblock(device, checksum)?;
-        Pool::load(device, superblock, checksum)
+        Pool::load(device, superblock, checksum, mode)
     }
 
     pub(crate) fn superblock(

@@ -7,10 +7,10 @@
 //! In reading order:
 //! - `layout`, `io`: the disk, and how it is reached.
 //! - `record`, `log`, `log_map`, `journal`: recent operations, in RAM and on disk.
-//! - `node`, `cache`, `space`, `store`: the trees, and the space that they occupy.
+//! - `node`, `cache`, `space`, `store`, `probe`: the trees, and the space that they occupy.
 //! - `catalog`, `superblock`: the datasets, and the root of everything.
 //! - `checkpoint`: applies the log to the trees.
-//! - `pool`: the public operations, recovery and the consistency check.
+//! - `pool`: the public operations, recovery, the scrub and the consistency check.
 //! - [`dataset_info`]: how boards and tools name datasets, and what their metadata holds.
 //! - [`requests`]: the queue through which clients read and write sectors.
 //! - [`label`]: how a board's disk with a pool is recognised.
@@ -34,6 +34,7 @@ mod log_map;
 mod node;
 mod pins;
 mod pool;
+mod probe;
 mod record;
 pub mod requests;
 mod space;
@@ -50,7 +51,7 @@ pub use layout::{
     MAX_VOLUME_BLOCKS,
 };
 pub use pool::{
-    Audit, Changed, DatasetInfo, Extent, Health, MAX_GROUP, Pool, Read, Reclaimable, Rollback,
-    Snapshot, StoredChecksum, Update, Usage, Write,
+    Audit, Changed, DatasetInfo, Extent, Health, MAX_GROUP, OpenMode, Pool, Read, Reclaimable,
+    Rollback, ScrubCursor, ScrubScope, Scrubbed, Snapshot, StoredChecksum, Update, Usage, Write,
 };
 pub use record::Lsn;

@@ -10,6 +10,8 @@ use crate::record::{Operation, Record};
 
 /// Discards are searched linearly on every read, so there are few.
 pub const MAX_DISCARDS: usize = 512;
+/// Large discards wait while those in the log make a checkpoint read this many leaves: two seconds on an SD card.
+pub const MAX_DISCARDED_LEAVES: u64 = 2048;
 pub const MAX_CHANGES: usize = 256;
 /// The most operations that are not visible yet.
 pub const MAX_PENDING: usize = 128;
@@ -55,6 +57,8 @@ pub struct Log {
     discards: VecDeque<u64>,
     changes: VecDeque<(u64, Change)>,
     pending: VecDeque<Pending>,
+    /// An upper estimate of the leaves that lie wholly inside the discards.
+    pub discarded_leaves: u64,
     pub start: Mark,
     pub visible: Mark,
     pub end: Mark,
@@ -75,6 +79,7 @@ impl Log {
             visible: start,
             end: start,
             last_change: 0,
+            discarded_leaves: 0,
         }
     }
 
@@ -115,24 +120,32 @@ impl Log {
         self.pending.len()
     }
 
+    #[inline]
     fn at(&self, lsn: u64) -> usize {
         lsn as usize & (self.ring.len() - 1)
     }
 
+    #[inline]
     pub fn record(&self, lsn: u64) -> &Record {
         &self.ring[self.at(lsn)].record
     }
 
+    #[inline]
     pub fn change(&self, lsn: u64) -> Option<&Change> {
+        if self.record(lsn).operation != Operation::Change {
+            return None;
+        }
         let at = self.changes.binary_search_by_key(&lsn, |it| it.0).ok()?;
         Some(&self.changes[at].1)
     }
 
     /// Adds a record to the current operation. The caller has checked that there is room.
+    #[inline]
     pub fn push(&mut self, record: Record) {
         let at = self.at(self.end.lsn);
         self.ring[at].record = record;
         if record.operation == Operation::Discard {
+            self.discarded_leaves += u64::from(record.checksum);
             self.discards.push_back(self.end.lsn);
         }
         if record.has(Record::FIRST) {
@@ -153,6 +166,7 @@ impl Log {
     }
 
     /// Ends an operation that waits for its data to be [written](Self::written).
+    #[inline]
     pub fn end_write(&mut self) {
         self.pending.push_back(Pending {
             end: self.end,
@@ -189,6 +203,7 @@ impl Log {
         }
     }
 
+    #[inline]
     fn bucket(&self, slot: u16, block: u32) -> usize {
         let key = (u64::from(slot) << 32 | u64::from(block)) ^ self.seed;
         let mixed = key.wrapping_mul(HASH_MULTIPLIER);
@@ -197,6 +212,7 @@ impl Log {
     }
 
     /// Indexes a write, and drops the one that it supersedes, so that a hot block does not make its chain long.
+    #[inline]
     fn index(&mut self, lsn: u64) {
         let mut newer = self.at(lsn);
         let Record { slot, block, .. } = self.ring[newer].record;
@@ -245,7 +261,9 @@ impl Log {
     /// Drops what a checkpoint has applied.
     pub fn trim(&mut self, start: Mark) {
         self.start = start;
-        self.discards.retain(|lsn| *lsn >= start.lsn);
-        self.changes.retain(|it| it.0 >= start.lsn);
+        while let Some(lsn) = self.discards.pop_front_if(|lsn| *lsn < start.lsn) {
+            self.discarded_leaves -= u64::from(self.record(lsn).checksum);
+        }
+        while self.changes.pop_front_if(|it| it.0 < start.lsn).is_some() {}
     }
 }

@@ -8,8 +8,10 @@ use crate::layout::{BLOCK_BYTES, CHUNK_BLOCKS, DataChunks, MAX_VOLUME_BLOCKS, Pa
 pub const LEVELS: usize = 4;
 const POINTER_BYTES: usize = 24;
 const ENTRY_BYTES: usize = 88;
+/// Both pointers and entries have their position in this 64-bit word.
+const POSITION_WORD: usize = 2;
 const FANOUT: u32 = (BLOCK_BYTES / POINTER_BYTES) as u32;
-const ENTRIES: u32 = (BLOCK_BYTES / ENTRY_BYTES) as u32;
+pub const ENTRIES: u32 = (BLOCK_BYTES / ENTRY_BYTES) as u32;
 /// The chunks that a node of each level covers.
 const SPANS: [u32; LEVELS] = [
     ENTRIES,
@@ -25,9 +27,20 @@ const HOLE: u32 = 0;
 const LOST: u32 = u32::MAX;
 
 /// The chunks that the node at `level` on the path to chunk `index` covers.
+#[inline]
 pub fn span(level: usize, index: u32) -> Range<u32> {
     let start = index - index % SPANS[level];
     start..start + SPANS[level]
+}
+
+/// The numbers of the bits that are set in `mask`, in ascending order.
+#[inline]
+pub fn bits(mut mask: u16) -> impl Iterator<Item = usize> {
+    core::iter::from_fn(move || {
+        let bit = mask.trailing_zeros() as usize;
+        mask &= mask.checked_sub(1)?;
+        Some(bit)
+    })
 }
 
 /// A subtree: a stored node, a hole of zeros, or a range whose mapping has been lost.
@@ -60,6 +73,7 @@ impl Pointer {
         }
     }
 
+    #[inline(always)]
     pub fn decode(from: &mut Reader<'_>) -> Self {
         Self {
             node: from.u32(),
@@ -69,6 +83,7 @@ impl Pointer {
         }
     }
 
+    #[inline(always)]
     pub fn encode(&self, to: &mut Writer<'_>) {
         to.u32(self.node)
             .u32(self.checksum)
@@ -76,17 +91,24 @@ impl Pointer {
             .u64(self.position);
     }
 
+    #[inline]
     fn offset(level: usize, index: u32) -> usize {
         (index / SPANS[level - 1] % FANOUT) as usize * POINTER_BYTES
     }
 
     /// The pointer in `node`, which is at `level`, that leads towards chunk `index`.
+    #[inline(always)]
     pub fn get(node: &Page, level: usize, index: u32) -> Self {
-        Self::decode(&mut Reader(&node[Self::offset(level, index)..]))
+        Self::decode(&mut Reader(
+            &node[Self::offset(level, index)..][..POINTER_BYTES],
+        ))
     }
 
+    #[inline(always)]
     pub fn set(&self, node: &mut Page, level: usize, index: u32) {
-        self.encode(&mut Writer(&mut node[Self::offset(level, index)..]));
+        self.encode(&mut Writer(
+            &mut node[Self::offset(level, index)..][..POINTER_BYTES],
+        ));
     }
 }
 
@@ -128,6 +150,7 @@ impl Entry {
         self.unverified &= !blocks;
     }
 
+    #[inline(always)]
     pub fn get(leaf: &Page, index: u32) -> Self {
         let mut from = Reader(&leaf[(index % ENTRIES) as usize * ENTRY_BYTES..][..ENTRY_BYTES]);
         let (chunk, present, lost) = (from.u32(), from.u16(), from.u16());
@@ -138,10 +161,11 @@ impl Entry {
             unverified: lost & present,
             born: from.u64(),
             position: from.u64(),
-            checksums: core::array::from_fn(|_| from.u32()),
+            checksums: from.words(),
         }
     }
 
+    #[inline(always)]
     pub fn set(&self, leaf: &mut Page, index: u32) {
         let mut to = Writer(&mut leaf[(index % ENTRIES) as usize * ENTRY_BYTES..][..ENTRY_BYTES]);
         to.u32(self.chunk)
@@ -149,55 +173,91 @@ impl Entry {
             .u16(self.lost | self.unverified)
             .u64(self.born)
             .u64(self.position);
-        for checksum in self.checksums {
-            to.u32(checksum);
+        to.words(&self.checksums);
+    }
+}
+
+/// A node in memory. Boards forbid unaligned accesses, so its fields could otherwise only be read byte by byte. The
+/// compiler learns the alignment from a parameter's type, which is why the methods are not inlined.
+#[derive(Clone)]
+#[repr(align(8))]
+pub struct Node(pub Page);
+
+impl Node {
+    pub const ZEROS: Self = Self([0; BLOCK_BYTES]);
+
+    #[inline(never)]
+    pub fn entry(&self, index: u32) -> Entry {
+        Entry::get(&self.0, index)
+    }
+
+    #[inline(never)]
+    pub fn set_entry(&mut self, index: u32, entry: &Entry) {
+        entry.set(&mut self.0, index);
+    }
+
+    #[inline(never)]
+    pub fn pointer(&self, level: usize, index: u32) -> Pointer {
+        Pointer::get(&self.0, level, index)
+    }
+
+    #[inline(never)]
+    pub fn set_pointer(&mut self, level: usize, index: u32, pointer: &Pointer) {
+        pointer.set(&mut self.0, level, index);
+    }
+
+    /// Lets the node mean the same as `subtree`, which has no readable node.
+    pub fn expand(&mut self, level: usize, subtree: &Pointer) {
+        self.0.fill(0);
+        let (entry, pointer) = (Entry::placeholder(subtree), subtree.placeholder());
+        for index in parts(level, 0) {
+            match level {
+                0 => self.set_entry(index, &entry),
+                _ => self.set_pointer(level, index, &pointer),
+            }
         }
     }
-}
 
-pub fn entries(leaf: &Page) -> impl Iterator<Item = Entry> {
-    (0..ENTRIES).map(|index| Entry::get(leaf, index))
-}
+    pub fn is_hole(&self, level: usize) -> bool {
+        parts(level, 0).all(|index| match level {
+            0 => self.entry(index).is_hole(),
+            _ => self.pointer(level, index).is_hole(),
+        })
+    }
 
-pub fn pointers(node: &Page) -> impl Iterator<Item = Pointer> {
-    node.chunks_exact(POINTER_BYTES)
-        .map(|it| Pointer::decode(&mut Reader(it)))
-}
-
-/// Fills `node` so that it means the same as `subtree`, which has no readable node.
-pub fn expand(node: &mut Page, level: usize, subtree: &Pointer) {
-    node.fill(0);
-    if level == 0 {
-        (0..ENTRIES).for_each(|index| Entry::placeholder(subtree).set(node, index));
-    } else {
-        for bytes in node.chunks_exact_mut(POINTER_BYTES) {
-            subtree.placeholder().encode(&mut Writer(bytes));
+    #[inline(never)]
+    pub fn highest_position(&self, level: usize) -> u64 {
+        let stride = if level == 0 {
+            ENTRY_BYTES
+        } else {
+            POINTER_BYTES
+        } / size_of::<u64>();
+        let (words, mut highest) = (self.0.as_chunks().0, 0);
+        for part in 0..words.len() / stride {
+            highest = highest.max(u64::from_le_bytes(words[part * stride + POSITION_WORD]));
         }
+        highest
     }
-}
 
-pub fn is_hole(node: &Page, level: usize) -> bool {
-    match level {
-        0 => entries(node).all(|it| it.is_hole()),
-        _ => pointers(node).all(|it| it.is_hole()),
-    }
-}
-
-pub fn highest_position(node: &Page, level: usize) -> u64 {
-    match level {
-        0 => entries(node).map(|it| it.position).fold(0, u64::max),
-        _ => pointers(node).map(|it| it.position).fold(0, u64::max),
-    }
-}
-
-/// True if the node maps only chunks in `data`. Node numbers are checked when they are followed.
-pub fn is_valid(node: &Page, level: usize, data: &DataChunks) -> bool {
-    level > 0
-        || entries(node).all(|it| {
+    /// True if the node maps only chunks in `data`. Node numbers are checked when they are followed.
+    #[inline(never)]
+    pub fn is_valid(&self, level: usize, data: &DataChunks) -> bool {
+        let is_valid = |it: Entry| {
             if it.present == 0 {
                 it.chunk == 0
             } else {
                 data.contains(&it.chunk)
             }
-        })
+        };
+        level > 0 || (0..ENTRIES).all(|index| is_valid(Entry::get(&self.0, index)))
+    }
+}
+
+/// The first chunk of each entry or pointer in the node at `level` on the path to chunk `index`.
+pub fn parts(level: usize, index: u32) -> impl Iterator<Item = u32> {
+    span(level, index).step_by(
+        level
+            .checked_sub(1)
+            .map_or(1, |below| SPANS[below] as usize),
+    )
 }

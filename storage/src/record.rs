@@ -37,6 +37,7 @@ pub enum Operation {
 impl Operation {
     /// The most space that applying such an operation can allocate, in half chunks. Both copies of one path of a tree
     /// are half a chunk. A discard rewrites only the paths at its ends, since all between them becomes holes.
+    #[inline]
     pub fn debt(self) -> u64 {
         match self {
             Self::Change | Self::Patch => 0,
@@ -57,6 +58,7 @@ pub struct Record {
     pub block: u32,
     /// The block on the disk; for a discard, the number of blocks.
     pub address: u32,
+    /// For a discard, an estimate of the leaves that applying it reads.
     pub checksum: u32,
     pub position: u64,
 }
@@ -96,15 +98,18 @@ impl Record {
         Ok(())
     }
 
+    #[inline]
     pub fn has(&self, flag: u8) -> bool {
         self.flags & flag != 0
     }
 
+    #[inline]
     pub fn is_write(&self) -> bool {
         matches!(self.operation, Operation::Staged | Operation::Direct)
     }
 
     /// The blocks of the dataset that a write or discard affects.
+    #[inline]
     pub fn blocks(&self) -> Range<u32> {
         self.block
             ..self

@@ -47,6 +47,8 @@ pub struct Space {
     pub free_chunks: u32,
     pub free_slabs: u32,
     pub owned_chunks: u32,
+    /// What the checkpoint may allocate beyond the log's debt, in half chunks.
+    pub set_aside: u64,
     /// Chunks are handed out in ascending order from here, since SD cards prefer that.
     next_chunk: u32,
     /// No slab before this one has a free node.
@@ -77,6 +79,7 @@ impl Space {
             free_chunks: 0,
             free_slabs: 0,
             owned_chunks: 0,
+            set_aside: 0,
             next_chunk: 0,
             next_slab: 0,
         }
@@ -169,6 +172,22 @@ impl Space {
         self.words[word].free |= bits;
         self.page_free[word / PAGE_WORDS] += count;
         self.free_chunks += count;
+    }
+
+    /// The debt, in half chunks, that the free chunks and slabs can cover.
+    #[inline]
+    pub fn credit(&self) -> u64 {
+        let chunks = self.free_chunks.saturating_sub(FLOOR_CHUNKS);
+        (2 * u64::from(chunks.min(2 * self.free_slabs.saturating_sub(1))))
+            .saturating_sub(self.set_aside)
+    }
+
+    /// Stands in for the bitmap of a pool that is only read.
+    pub fn own_all(&mut self) {
+        let data = self.data.clone();
+        (data.start..data.gap.start)
+            .chain(data.gap.end..data.end)
+            .for_each(|chunk| self.own(chunk));
     }
 
     pub fn is_owned(&self, chunk: u32) -> bool {

@@ -1,15 +1,20 @@
 //! Reads, repairs and writes tree nodes, and bounds the requests for that.
 
-use crate::cache::{Cache, Slot, State};
+use crate::cache::{Cache, Slot, State, Step};
 use crate::error::{Error, Result, ensure};
 use crate::io::{Checksum, DEPTH, Purpose, Queue, Tag};
-use crate::layout::{BLOCK_BYTES, Copies, Layout, Page};
-use crate::node::{self, Entry, LEVELS, Pointer};
+use crate::layout::{BLOCK_BYTES, Copies, Layout};
+use crate::node::{self, Entry, LEVELS, Node, Pointer};
 use crate::pins::Pins;
+use crate::probe::Probe;
 use crate::space::Space;
 
 /// Each copy is tried twice before a node counts as damaged.
-const READ_ATTEMPTS: usize = 4;
+const READ_ATTEMPTS: u8 = 4;
+/// A checkpoint repeats all those attempts so many times, since it gives up a damaged subtree for good.
+const CHECKPOINT_REREADS: u8 = 2;
+/// Readers are told so many times that a node is damaged before it is tried again.
+const MAX_DAMAGE_REPORTS: u8 = 64;
 
 /// The part of a tree's path to a chunk that was followed.
 pub struct Path {
@@ -20,12 +25,28 @@ pub struct Path {
     pub leaf: Option<usize>,
 }
 
+impl Path {
+    /// The end of the chunks that have the same entry as chunk `index`, to which the path leads.
+    pub fn end(&self, index: u32) -> u32 {
+        self.leaf
+            .map_or(node::span(self.level, index).end, |_| index + 1)
+    }
+}
+
 pub struct Store {
     pub layout: Layout,
     pub checksum: Checksum,
     pub space: Space,
     pub cache: Cache,
     pub pins: Pins,
+    pub probe: Probe,
+    pub has_write_cache: bool,
+    /// False if the pool was opened read-only.
+    pub may_repair: bool,
+    /// True during a checkpoint's step.
+    pub is_for_checkpoint: bool,
+    /// True until [`Self::check_copies`] has finished.
+    pub is_checking: bool,
     /// The checkpoint's writes and flushes in flight.
     pub writes: usize,
     loads: usize,
@@ -34,13 +55,18 @@ pub struct Store {
 }
 
 impl Store {
-    pub fn new(layout: Layout, checksum: Checksum) -> Self {
+    pub fn new(layout: Layout, checksum: Checksum, has_write_cache: bool) -> Self {
         Self {
             space: Space::new(&layout),
             cache: Cache::new(&layout),
             layout,
             checksum,
             pins: Pins::default(),
+            probe: Probe::default(),
+            has_write_cache,
+            may_repair: true,
+            is_for_checkpoint: false,
+            is_checking: false,
             writes: 0,
             loads: 0,
             repaired: 0,
@@ -58,90 +84,148 @@ impl Store {
         if !pointer.is_stored() {
             return Ok(None);
         }
-        if let Some(at) = self.cache.find(pointer, level) {
-            return match self.cache.slots[at].state {
-                State::Reading { .. } => Err(Error::Busy),
-                state => Ok((state != State::Damaged).then_some(at)),
-            };
+        let found = self.cache.find(pointer, level);
+        if let Some(at) = found {
+            let slot = &mut self.cache.slots[at];
+            match &mut slot.state {
+                State::Busy {
+                    step: Step::Read { .. },
+                    ..
+                } => return Err(Error::Busy),
+                State::Damaged { .. } if self.is_for_checkpoint => {
+                    if slot.rereads == CHECKPOINT_REREADS {
+                        return Ok(None);
+                    }
+                    ensure(self.loads < DEPTH, Error::Busy)?;
+                    self.probe.await_disk(io, &self.layout)?;
+                    slot.rereads += 1;
+                }
+                State::Damaged {
+                    reports: MAX_DAMAGE_REPORTS,
+                } => {}
+                State::Damaged { reports } => {
+                    *reports += 1;
+                    return Ok(None);
+                }
+                _ => return Ok(Some(at)),
+            }
         }
         let Some(copies) = self.space.node_copies(pointer.node) else {
             return Ok(None);
         };
         if self.loads < DEPTH {
-            self.loads += 1;
-            let reading = State::Reading {
-                copies,
-                attempt: 0,
-                pin: self.pins.pin(),
-            };
-            let at = self.cache.insert(*pointer, level, reading);
-            io.read(Tag(Purpose::Node(at as u16)), copies[0], BLOCK_BYTES);
+            let at = found.unwrap_or_else(|| self.cache.insert(*pointer, level, State::Empty));
+            self.read_first_copy(io, at, copies, Step::Read { attempt: 0 });
         }
         Err(Error::Busy)
     }
 
-    pub fn is_good(&self, node: &Page, pointer: &Pointer, level: usize) -> bool {
-        (self.checksum)(node) == pointer.checksum && node::is_valid(node, level, &self.layout.data)
+    fn read_first_copy(&mut self, io: &mut dyn Queue, at: usize, copies: Copies, step: Step) {
+        self.loads += 1;
+        self.cache.slots[at].state = State::Busy {
+            copies,
+            step,
+            pin: self.pins.pin(),
+        };
+        io.read(Tag(Purpose::Node(at as u16)), copies[0], BLOCK_BYTES);
+    }
+
+    /// Starts to read both copies of a node and to restore the bad ones, unless the node is lost.
+    pub fn check_copies(
+        &mut self,
+        io: &mut dyn Queue,
+        pointer: &Pointer,
+        level: usize,
+    ) -> Result<()> {
+        if let Some(at) = self.load(io, pointer, level)?
+            && let Some(copies) = self.space.node_copies(pointer.node)
+        {
+            ensure(
+                self.loads < DEPTH && self.cache.slots[at].state == State::Ready,
+                Error::Busy,
+            )?;
+            self.is_checking = true;
+            self.read_first_copy(io, at, copies, Step::Check { copy: 0 });
+        }
+        Ok(())
+    }
+
+    pub fn is_good(&self, node: &Node, pointer: &Pointer, level: usize) -> bool {
+        (self.checksum)(&node.0) == pointer.checksum && node.is_valid(level, &self.layout.data)
     }
 
     /// Takes the completion of a cache slot's request, which failed if there is no `data`.
+    #[inline(never)]
     pub fn complete(&mut self, io: &mut dyn Queue, slot: u16, data: Option<&[u8]>) {
         let (at, tag) = (usize::from(slot), Tag(Purpose::Node(slot)));
         let Slot {
             pointer,
             level,
-            state,
+            state: State::Busy { copies, step, pin },
             ..
-        } = self.cache.slots[at];
-        let (next, pin) = match state {
-            State::Reading {
-                copies,
-                attempt,
-                pin,
-            } => {
-                let other = copies[(attempt + 1) % 2];
-                let node = data.and_then(|it| <&Page>::try_from(it).ok());
-                let next = if let Some(node) = node.filter(|it| self.is_good(it, &pointer, level)) {
-                    self.cache.nodes[at].copy_from_slice(node);
-                    if attempt == 0 {
-                        State::Ready
-                    } else {
-                        io.write(tag, other, node);
-                        State::Repairing { pin }
-                    }
-                } else if attempt + 1 < READ_ATTEMPTS {
-                    io.read(tag, other, BLOCK_BYTES);
-                    State::Reading {
-                        copies,
-                        attempt: attempt + 1,
-                        pin,
-                    }
+        } = self.cache.slots[at]
+        else {
+            unreachable!("a request completes once")
+        };
+        match (step, data) {
+            (Step::Read { .. }, Some(data)) => self.cache.nodes[at].0.copy_from_slice(data),
+            (Step::Repair | Step::Restore { .. }, Some(_)) => self.repaired += 1,
+            _ => {}
+        }
+        let node = &self.cache.nodes[at];
+        let mut start = |step, copy: u8| {
+            let offset = copies[usize::from(copy % 2)];
+            match step {
+                Step::Read { .. } | Step::Check { .. } => io.read(tag, offset, BLOCK_BYTES),
+                Step::Repair | Step::Restore { .. } => io.write(tag, offset, &node.0),
+            }
+            State::Busy { copies, step, pin }
+        };
+        let next = match step {
+            Step::Read { attempt } if data.is_some() && self.is_good(node, &pointer, level) => {
+                if attempt > 0 && self.may_repair {
+                    start(Step::Repair, attempt + 1)
                 } else {
-                    self.damaged_nodes += 1;
-                    State::Damaged
-                };
-                (next, pin)
+                    State::Ready
+                }
             }
-            State::Repairing { pin } => {
-                self.repaired += u64::from(data.is_some());
-                (State::Ready, pin)
+            Step::Read { attempt } if attempt + 1 < READ_ATTEMPTS => start(
+                Step::Read {
+                    attempt: attempt + 1,
+                },
+                attempt + 1,
+            ),
+            Step::Read { .. } => {
+                self.damaged_nodes += 1;
+                State::Damaged { reports: 0 }
             }
-            _ => unreachable!("a request completes once"),
+            Step::Repair => State::Ready,
+            Step::Check { copy } if data.map(self.checksum) != Some(pointer.checksum) => {
+                start(Step::Restore { copy }, copy)
+            }
+            Step::Check { copy: 0 } | Step::Restore { copy: 0 } => {
+                start(Step::Check { copy: 1 }, 1)
+            }
+            Step::Check { .. } | Step::Restore { .. } => {
+                self.is_checking = false;
+                State::Ready
+            }
         };
         self.cache.slots[at].state = next;
-        if matches!(next, State::Ready | State::Damaged) {
+        if !matches!(next, State::Busy { .. }) {
             self.loads -= 1;
             self.pins.unpin(pin);
         }
     }
 
     /// Follows the path to chunk `index` for as long as `enter` accepts the pointer to each level.
+    #[inline(never)]
     pub fn descend(
         &mut self,
         io: &mut dyn Queue,
         root: Pointer,
         index: u32,
-        enter: impl Fn(&Pointer, usize) -> bool,
+        enter: &dyn Fn(&Pointer, usize) -> bool,
     ) -> Result<Path> {
         let mut path = Path {
             pointers: [Pointer::default(); LEVELS],
@@ -156,7 +240,7 @@ impl Store {
                 path.leaf = Some(at);
                 break;
             }
-            path.pointers[path.level - 1] = Pointer::get(&self.cache.nodes[at], path.level, index);
+            path.pointers[path.level - 1] = self.cache.nodes[at].pointer(path.level, index);
             path.level -= 1;
         }
         Ok(path)
@@ -165,13 +249,13 @@ impl Store {
     /// The entry of chunk `index` at the end of its path.
     pub fn entry_at(&self, path: &Path, index: u32) -> Entry {
         match path.leaf {
-            Some(at) => Entry::get(&self.cache.nodes[at], index),
+            Some(at) => self.cache.nodes[at].entry(index),
             None => Entry::placeholder(&path.pointers[path.level]),
         }
     }
 
     pub fn entry(&mut self, io: &mut dyn Queue, root: Pointer, index: u32) -> Result<Entry> {
-        let path = self.descend(io, root, index, |_, _| true)?;
+        let path = self.descend(io, root, index, &|_, _| true)?;
         Ok(self.entry_at(&path, index))
     }
 
@@ -208,13 +292,13 @@ impl Store {
     pub fn write_node(
         &mut self,
         io: &mut dyn Queue,
-        node: &Page,
+        node: &Node,
         level: usize,
         born: u64,
     ) -> Result<Pointer> {
         self.can_write()?;
-        let position = node::highest_position(node, level);
-        if node::is_hole(node, level) {
+        let position = node.highest_position(level);
+        if node.is_hole(level) {
             return Ok(Pointer {
                 position,
                 ..Pointer::default()
@@ -222,7 +306,7 @@ impl Store {
         }
         let pointer = Pointer {
             node: self.space.allocate_node()?,
-            checksum: (self.checksum)(node),
+            checksum: (self.checksum)(&node.0),
             born,
             position,
         };
@@ -231,10 +315,10 @@ impl Store {
             self.space
                 .node_copies(pointer.node)
                 .expect("it was just allocated"),
-            node,
+            &node.0,
         );
         let at = self.cache.insert(pointer, level, State::Ready);
-        self.cache.nodes[at].copy_from_slice(node);
+        self.cache.nodes[at].0.copy_from_slice(&node.0);
         Ok(pointer)
     }
 }

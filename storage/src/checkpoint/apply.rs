@@ -10,10 +10,10 @@ use core::ops::Range;
 use super::editor::{Context, Editor};
 use super::mover::{Mover, mask};
 use crate::catalog::Change;
-use crate::error::Result;
+use crate::error::{Error, Result, ensure};
 use crate::layout::{CHUNK_BLOCKS, CHUNK_BYTES, LOG_BLOCKS, MAX_DATASETS, PerBlock};
 use crate::log::Log;
-use crate::node::Entry;
+use crate::node::{self, Entry, bits};
 use crate::record::{Operation, Record};
 
 /// A sort key is a dataset's slot, a chunk's index in 32 bits, and in these bits the record's offset in the range.
@@ -22,19 +22,23 @@ const _: () = assert!(
     *LOG_BLOCKS.end() <= 1 << OFFSET_BITS && (MAX_DATASETS as u64) < 1 << (32 - OFFSET_BITS)
 );
 
+/// A step scans up to this many records.
+const SCAN_RECORDS: usize = 32;
+
 /// A segment's writes to one chunk.
 #[derive(Default)]
 struct ChunkWrites {
     slot: u16,
     index: u32,
-    /// The LSN of each block's last write.
-    newest: PerBlock<Option<u64>>,
+    /// A bit for each block that was written, and for those the LSN of the last write.
+    blocks: u16,
+    newest: PerBlock<u64>,
     /// Where the last whole chunk was written.
     direct: Option<u32>,
     position: u64,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Scan,
     /// The record at the cursor has yet to be applied from this block on.
@@ -42,7 +46,7 @@ enum Phase {
     Gather,
     Merge,
     /// The entry is stored once its data has been moved.
-    Move(Entry),
+    Move,
     Done,
 }
 
@@ -53,6 +57,8 @@ pub struct Applier {
     /// A heap sorts in small steps.
     writes: BinaryHeap<Reverse<u64>>,
     chunk: ChunkWrites,
+    /// The new entry of that chunk.
+    entry: Entry,
     editor: Editor,
     pub mover: Mover,
 }
@@ -65,6 +71,7 @@ impl Applier {
             phase: Phase::Done,
             writes: BinaryHeap::with_capacity(log_blocks as usize),
             chunk: ChunkWrites::default(),
+            entry: Entry::default(),
             editor: Editor::new(),
             mover: Mover::new(),
         }
@@ -93,20 +100,41 @@ impl Applier {
     }
 
     pub fn step(&mut self, cx: &mut Context<'_>, log: &Log) -> Result<()> {
+        if self.phase != Phase::Move {
+            self.mover.repeat_failed(cx.io, cx.store)?;
+        }
         match self.phase {
-            Phase::Scan => self.scan(cx, log)?,
-            Phase::Discard(block) => self.discard(cx, log.record(self.cursor), block)?,
-            Phase::Gather => match self.writes.pop() {
-                Some(Reverse(key)) => self.gather(cx, log, key)?,
-                None => self.end_segment(cx, log)?,
-            },
-            Phase::Merge => self.phase = Phase::Move(self.merge(cx, log)?),
-            Phase::Move(mut entry) => {
-                self.mover.poll(cx.io, cx.store, &mut entry)?;
-                self.editor.set(cx, self.chunk.index, entry)?;
-                (self.chunk, self.phase) = (ChunkWrites::default(), Phase::Gather);
+            Phase::Scan => {
+                for _ in 0..SCAN_RECORDS {
+                    if self.phase == Phase::Scan {
+                        self.scan(cx, log)?;
+                    }
+                }
+                Ok(())
             }
-            Phase::Done => {}
+            Phase::Discard(block) => self.discard(cx, log.record(self.cursor), block),
+            Phase::Gather if self.writes.is_empty() => self.end_segment(cx, log),
+            Phase::Gather | Phase::Merge | Phase::Move => self.apply_write(cx, log),
+            Phase::Done => Ok(()),
+        }
+    }
+
+    /// Takes the next write as far through the phases as it gets.
+    fn apply_write(&mut self, cx: &mut Context<'_>, log: &Log) -> Result<()> {
+        if self.phase == Phase::Gather
+            && let Some(Reverse(key)) = self.writes.pop()
+        {
+            self.gather(cx, log, key)?;
+        }
+        if self.phase == Phase::Merge {
+            self.merge(cx, log)?;
+            self.phase = Phase::Move;
+        }
+        if self.phase == Phase::Move {
+            self.mover.poll(cx.io, cx.store, &mut self.entry)?;
+            self.editor.set(cx, self.chunk.index, &mut self.entry)?;
+            (self.chunk.blocks, self.chunk.direct, self.chunk.position) = (0, None, 0);
+            self.phase = Phase::Gather;
         }
         Ok(())
     }
@@ -135,24 +163,31 @@ impl Applier {
         Ok(())
     }
 
-    /// Discards from `block` to the end of its chunk, or skips a hole.
+    /// Discards from `block` to the end of its leaf, or skips a hole.
     fn discard(&mut self, cx: &mut Context<'_>, record: &Record, block: u32) -> Result<()> {
         let (index, end) = (block / CHUNK_BLOCKS, record.blocks().end);
         if block >= end {
             (self.cursor, self.phase) = (self.cursor + 1, Phase::Scan);
             return Ok(());
         }
-        let after_hole = self.editor.open_to_hole(cx, record.slot, index)?;
-        if after_hole.is_none() {
-            let mut entry = self.editor.open(cx, record.slot, index)?;
-            let blocks = mask(block % CHUNK_BLOCKS..(end - index * CHUNK_BLOCKS).min(CHUNK_BLOCKS));
+        if let Some(after_hole) = self.editor.open_to_hole(cx, record.slot, index)? {
+            self.phase = Phase::Discard(after_hole * CHUNK_BLOCKS);
+            return Ok(());
+        }
+        let after_leaf = node::span(0, index).end;
+        for index in index..after_leaf.min(end.div_ceil(CHUNK_BLOCKS)) {
+            let (mut entry, first) = (
+                self.editor.open(cx, record.slot, index)?,
+                index * CHUNK_BLOCKS,
+            );
+            let blocks = mask(block.saturating_sub(first)..(end - first).min(CHUNK_BLOCKS));
             if (entry.present | entry.lost) & blocks != 0 {
                 entry.clear(blocks);
                 entry.position = entry.position.max(record.position);
-                self.editor.set(cx, index, entry)?;
+                self.editor.set(cx, index, &mut entry)?;
             }
         }
-        self.phase = Phase::Discard(after_hole.unwrap_or(index + 1) * CHUNK_BLOCKS);
+        self.phase = Phase::Discard(after_leaf * CHUNK_BLOCKS);
         Ok(())
     }
 
@@ -161,7 +196,8 @@ impl Applier {
         let lsn = self.range.start + key % (1 << OFFSET_BITS);
         let (record, chunk) = (log.record(lsn), &mut self.chunk);
         (chunk.slot, chunk.index) = (record.slot, record.block / CHUNK_BLOCKS);
-        chunk.newest[(record.block % CHUNK_BLOCKS) as usize] = Some(lsn);
+        chunk.newest[(record.block % CHUNK_BLOCKS) as usize] = lsn;
+        chunk.blocks |= 1 << (record.block % CHUNK_BLOCKS);
         chunk.position = chunk.position.max(record.position);
         if record.operation == Operation::Direct && record.has(Record::FIRST) {
             let written = record.address / CHUNK_BLOCKS;
@@ -181,37 +217,38 @@ impl Applier {
     }
 
     /// Computes the gathered chunk's new entry, and starts to move its blocks into place.
-    fn merge(&mut self, cx: &mut Context<'_>, log: &Log) -> Result<Entry> {
+    fn merge(&mut self, cx: &mut Context<'_>, log: &Log) -> Result<()> {
         let ChunkWrites {
             slot,
             index,
-            mut newest,
+            blocks,
             direct,
             position,
+            ..
         } = self.chunk;
-        let mut entry = self.editor.open(cx, slot, index)?;
+        self.entry = self.editor.open(cx, slot, index)?;
+        let (entry, newest) = (&mut self.entry, &mut self.chunk.newest);
         entry.position = entry.position.max(position);
         if let Some(chunk) = direct {
             (entry.chunk, entry.born) = (chunk, self.editor.born);
         }
-        log.overlay_discards(slot, index * CHUNK_BLOCKS, self.cursor, &mut newest);
-        let mut sources: PerBlock<u32> =
-            core::array::from_fn(|at| entry.chunk * CHUNK_BLOCKS + at as u32);
-        let mut to_move = 0;
-        for (at, lsn) in newest.into_iter().enumerate() {
-            // A block that this segment did not write is as it should be. A discard of it may be an old one.
-            let Some(lsn) = self.chunk.newest[at].and(lsn) else {
-                continue;
-            };
-            let (record, bit) = (log.record(lsn), 1 << at);
-            entry.clear(bit);
+        if log.discards() > 0 {
+            let mut discards = PerBlock::default();
+            log.overlay_discards(slot, index * CHUNK_BLOCKS, self.cursor, &mut discards);
+            bits(blocks).for_each(|at| newest[at] = newest[at].max(discards[at].unwrap_or(0)));
+        }
+        let (home, mut to_move) = (entry.chunk * CHUNK_BLOCKS, 0);
+        entry.clear(blocks);
+        for at in bits(blocks) {
+            let (record, bit) = (log.record(newest[at]), 1 << at);
             entry.position = entry.position.max(record.position);
             if record.has(Record::LOST) {
                 entry.lost |= bit;
             } else if record.is_write() {
                 entry.present |= bit;
                 entry.checksums[at] = record.checksum;
-                if core::mem::replace(&mut sources[at], record.address) != record.address {
+                if record.address != home + at as u32 {
+                    self.mover.sources[at] = record.address;
                     to_move |= bit;
                 }
             }
@@ -219,14 +256,16 @@ impl Applier {
         if to_move != 0 && (entry.chunk == 0 || !self.editor.is_exclusive(cx, index, entry.born)) {
             (entry.chunk, entry.born) = (cx.store.space.allocate()?, self.editor.born);
             cx.store.space.own(entry.chunk);
+            bits(entry.present & !to_move).for_each(|at| self.mover.sources[at] = home + at as u32);
             to_move = entry.present;
         }
-        self.mover.start(sources, to_move, entry.chunk);
-        Ok(entry)
+        self.mover.start(cx.store, to_move, entry);
+        Ok(())
     }
 
     fn end_segment(&mut self, cx: &mut Context<'_>, log: &Log) -> Result<()> {
         self.editor.close(cx)?;
+        ensure(!self.mover.is_copying(), Error::Busy)?;
         match log
             .change(self.cursor)
             .filter(|_| self.cursor < self.range.end)

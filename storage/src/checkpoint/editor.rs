@@ -7,8 +7,7 @@ use core::ops::Range;
 use crate::catalog::Catalog;
 use crate::error::Result;
 use crate::io::Queue;
-use crate::layout::{BLOCK_BYTES, Page};
-use crate::node::{self, Entry, LEVELS, Pointer};
+use crate::node::{self, Entry, LEVELS, Node, Pointer};
 use crate::store::Store;
 
 /// What the steps of a checkpoint work on.
@@ -20,7 +19,7 @@ pub struct Context<'a> {
 
 #[derive(Clone)]
 struct OpenNode {
-    bytes: Page,
+    node: Node,
     original: Pointer,
     span: Range<u32>,
     is_dirty: bool,
@@ -38,7 +37,7 @@ pub struct Editor {
 impl Editor {
     pub fn new() -> Self {
         let closed = OpenNode {
-            bytes: [0; BLOCK_BYTES],
+            node: Node::ZEROS,
             original: Pointer::default(),
             span: 0..0,
             is_dirty: false,
@@ -60,7 +59,7 @@ impl Editor {
         while self.open_to_hole(cx, slot, index)?.is_some() {
             self.open_child(cx, index)?;
         }
-        Ok(Entry::get(&self.path[0].bytes, index))
+        Ok(self.path[0].node.entry(index))
     }
 
     /// As [`Self::open`], but stops at a subtree that is a hole, and returns the first chunk after it.
@@ -87,7 +86,7 @@ impl Editor {
 
     fn child(&self, cx: &Context<'_>, index: u32) -> Pointer {
         match self.path.get(self.level) {
-            Some(parent) => Pointer::get(&parent.bytes, self.level, index),
+            Some(parent) => parent.node.pointer(self.level, index),
             None => cx.catalog[self.slot].tree.root,
         }
     }
@@ -100,8 +99,8 @@ impl Editor {
         }
         let open = &mut self.path[level];
         match cx.store.load(cx.io, &pointer, level)? {
-            Some(at) => open.bytes.copy_from_slice(&cx.store.cache.nodes[at]),
-            None => node::expand(&mut open.bytes, level, &pointer),
+            Some(at) => open.node.0.copy_from_slice(&cx.store.cache.nodes[at].0),
+            None => open.node.expand(level, &pointer),
         }
         (open.original, open.span, open.is_dirty) = (pointer, node::span(level, index), false);
         self.level = level;
@@ -109,13 +108,14 @@ impl Editor {
     }
 
     /// True if what was born at `born` belongs to the open dataset alone.
+    #[inline]
     pub fn is_exclusive(&self, cx: &Context<'_>, index: u32, born: u64) -> bool {
         born > cx.catalog.shared_until(self.slot, index)
     }
 
     /// Replaces an entry of the open leaf, and frees a chunk that nobody needs any more.
-    pub fn set(&mut self, cx: &mut Context<'_>, index: u32, mut entry: Entry) -> Result<()> {
-        let old = Entry::get(&self.path[0].bytes, index);
+    pub fn set(&mut self, cx: &mut Context<'_>, index: u32, entry: &mut Entry) -> Result<()> {
+        let old = self.path[0].node.entry(index);
         if entry.present == 0 {
             let chunk = core::mem::take(&mut entry.chunk);
             if chunk != old.chunk {
@@ -134,7 +134,7 @@ impl Editor {
                 .unverified
                 .saturating_sub((old.unverified & !entry.unverified).count_ones());
         }
-        entry.set(&mut self.path[0].bytes, index);
+        self.path[0].node.set_entry(index, entry);
         self.path[0].is_dirty = true;
         Ok(())
     }
@@ -145,13 +145,13 @@ impl Editor {
         if open.is_dirty {
             let pointer = cx
                 .store
-                .write_node(cx.io, &open.bytes, self.level, self.born)?;
+                .write_node(cx.io, &open.node, self.level, self.born)?;
             if open.original.is_stored() && self.is_exclusive(cx, index, open.original.born) {
                 cx.store.space.free_node(open.original.node)?;
             }
             match self.path.get_mut(above) {
                 Some(parent) => {
-                    pointer.set(&mut parent.bytes, above, index);
+                    parent.node.set_pointer(above, index, &pointer);
                     parent.is_dirty = true;
                 }
                 None => cx.catalog[self.slot].tree.root = pointer,

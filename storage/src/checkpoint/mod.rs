@@ -6,22 +6,26 @@ mod apply;
 mod editor;
 mod mover;
 pub mod reap;
+pub mod sums;
 
 use alloc::vec;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use crate::catalog::Catalog;
 use crate::codec::Writer;
 use crate::error::{Error, Result, ensure};
 use crate::io::Queue;
 use crate::journal::Journal;
-use crate::layout::{BLOCK_BYTES, PAGE_SLOTS};
+use crate::layout::{BLOCK_BYTES, Copies, PAGE_SLOTS};
 use crate::log::{Log, Mark};
 use crate::store::Store;
 use crate::superblock::{PageRef, Superblock};
 use apply::Applier;
 use editor::Context;
+use mover::Mover;
 use reap::Victim;
+use sums::SumWriter;
 
 /// A checkpoint visits at most this many leaves of deleted datasets, and no more than the log has records, so that
 /// writers do not wait for a large deletion.
@@ -39,6 +43,7 @@ enum Phase {
         victim: Option<Victim>,
         steps: u32,
     },
+    Sums,
     /// Writes the changed table pages from this one on.
     Tables(usize),
     Superblock,
@@ -61,7 +66,12 @@ pub struct Checkpoint {
     superblock: Superblock,
     pub catalog: Catalog,
     applier: Applier,
+    pub sums: SumWriter,
+    /// True if the next commit is to write all table pages, so that both their copies are good.
+    pub rewrites_tables: bool,
     buffer: Vec<u8>,
+    /// Where the start of `buffer` has yet to be written.
+    second_copy: Option<Range<u64>>,
     /// The log's resources before this mark can be used again.
     pub released: Mark,
 }
@@ -72,6 +82,9 @@ impl Checkpoint {
             phase: Phase::Idle,
             applier: Applier::new(superblock.layout.geometry.log_blocks),
             buffer: vec![0; superblock.bytes()],
+            sums: SumWriter::new(),
+            rewrites_tables: false,
+            second_copy: None,
             released: superblock.start,
             superblock,
             catalog,
@@ -81,6 +94,7 @@ impl Checkpoint {
     pub fn memory_bytes(&self) -> usize {
         self.catalog.memory_bytes()
             + self.applier.memory_bytes()
+            + SumWriter::MEMORY_BYTES
             + self.buffer.len()
             + size_of_val(&*self.superblock.pages)
     }
@@ -96,6 +110,7 @@ impl Checkpoint {
 
     /// How many records the log may hold now. Its free part is handed out as the checkpoint advances, so that writers
     /// are slowed evenly instead of running into a full log and waiting there.
+    #[inline]
     pub fn log_allowance(&self) -> u64 {
         let capacity = u64::from(self.superblock.layout.geometry.log_blocks);
         let total = self.superblock.start.lsn - self.released.lsn;
@@ -103,8 +118,26 @@ impl Checkpoint {
         capacity - paced * self.applier.remaining() / total.max(1)
     }
 
-    pub fn complete_read(&mut self, data: Option<&[u8]>) {
-        self.applier.mover.complete(data);
+    pub fn mover(&mut self) -> &mut Mover {
+        &mut self.applier.mover
+    }
+
+    pub fn is_wanted_by_scrub(&self) -> bool {
+        self.rewrites_tables || self.sums.needs_checkpoint()
+    }
+
+    /// True if all that a scrub has asked for has been committed.
+    pub fn has_served_scrub(&self) -> bool {
+        !self.is_wanted_by_scrub()
+            && !self.writes_mirrored_area()
+            && !matches!(self.phase, Phase::Sums | Phase::Commit)
+    }
+
+    pub fn writes_mirrored_area(&self) -> bool {
+        matches!(
+            self.phase,
+            Phase::Tables(_) | Phase::Superblock | Phase::Flush
+        )
     }
 
     pub fn step(
@@ -114,6 +147,21 @@ impl Checkpoint {
         log: &mut Log,
         journal: &Journal,
     ) -> Result<Outcome> {
+        if self.writes_mirrored_area() {
+            // A power cut may destroy the erase blocks that are being written. With a cache there is no telling which.
+            ensure(
+                store.has_write_cache || store.writes == 0 && !journal.is_writing(),
+                Error::Busy,
+            )?;
+            if let Some(copy) = self.second_copy.take() {
+                store.write(
+                    io,
+                    copy.start,
+                    &self.buffer[..(copy.end - copy.start) as usize],
+                );
+                return Ok(Outcome::Continued);
+            }
+        }
         let cx = &mut Context {
             io,
             store,
@@ -136,7 +184,7 @@ impl Checkpoint {
                 steps: MAX_REAP_STEPS.min(store.layout.geometry.log_blocks),
             },
             Phase::Apply => self.applier.step(cx, log).map(|()| Phase::Apply)?,
-            Phase::Reap { steps: 0, .. } => Phase::Tables(0),
+            Phase::Reap { steps: 0, .. } => Phase::Sums,
             Phase::Reap {
                 victim: None,
                 steps,
@@ -145,7 +193,10 @@ impl Checkpoint {
                 .next_to_reap()
                 .and_then(|it| Victim::new(cx.catalog, it))
             {
-                None => Phase::Tables(0),
+                None => {
+                    self.sums.start();
+                    Phase::Sums
+                }
                 victim => Phase::Reap { victim, steps },
             },
             Phase::Reap {
@@ -155,6 +206,19 @@ impl Checkpoint {
                 victim: (!victim.reap(cx)?).then_some(victim),
                 steps: steps - 1,
             },
+            Phase::Sums if self.sums.is_done() => {
+                if core::mem::take(&mut self.rewrites_tables) {
+                    let pages = store.space.dirty.iter_mut().chain(&mut self.catalog.dirty);
+                    pages
+                        .zip(&self.superblock.pages)
+                        .for_each(|(is_dirty, stored)| *is_dirty |= stored.is_some());
+                }
+                Phase::Tables(0)
+            }
+            Phase::Sums => self
+                .sums
+                .step(cx, log.end.debt - self.superblock.start.debt)
+                .map(|()| Phase::Sums)?,
             Phase::Tables(from) => {
                 let mut dirty = store
                     .space
@@ -172,12 +236,12 @@ impl Checkpoint {
             Phase::Superblock => {
                 store.barrier()?;
                 self.superblock.generation += 1;
-                let bytes = self.superblock.encode(&mut self.buffer, store.checksum);
-                store.write_both(
-                    io,
-                    store.layout.superblock(self.superblock.generation),
-                    bytes,
-                );
+                let bytes = self
+                    .superblock
+                    .encode(&mut self.buffer, store.checksum)
+                    .len();
+                let copies = store.layout.superblock(self.superblock.generation);
+                self.write_mirrored(io, store, copies, bytes);
                 Phase::Flush
             }
             Phase::Flush => store.flush(io).map(|()| Phase::Commit)?,
@@ -213,7 +277,20 @@ impl Checkpoint {
             slot,
             checksum: (store.checksum)(bytes),
         });
-        store.write_both(io, store.layout.page(page, slot), bytes);
+        let copies = store.layout.page(page, slot);
+        self.write_mirrored(io, store, copies, BLOCK_BYTES);
         Ok(())
+    }
+
+    /// Writes the start of the buffer to the first copy, and leaves the second to the next step.
+    fn write_mirrored(
+        &mut self,
+        io: &mut dyn Queue,
+        store: &mut Store,
+        copies: Copies,
+        bytes: usize,
+    ) {
+        store.write(io, copies[0], &self.buffer[..bytes]);
+        self.second_copy = Some(copies[1]..copies[1] + bytes as u64);
     }
 }

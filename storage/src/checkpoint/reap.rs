@@ -42,21 +42,21 @@ impl Victim {
         store: &mut Store,
         catalog: &Catalog,
         index: u32,
-        mut report: impl FnMut(&mut Space, Exclusive) -> Result<()>,
+        report: &mut dyn FnMut(&mut Space, Exclusive) -> Result<()>,
     ) -> Result<u32> {
         let shared_until = catalog.shared_until(self.slot, index);
         let created = catalog[self.slot].created;
         let child_root = self
             .child
             .map_or_else(Pointer::default, |it| catalog[it].tree.root);
-        let child = store.descend(io, child_root, index, |it, _| it.born > created)?;
+        let child = store.descend(io, child_root, index, &|it, _| it.born > created)?;
         // The child's path ends at a stored node if that is inherited, or damaged so that anything below might be.
         let may_share = |level: usize| {
             level == child.level && child.leaf.is_none() && child.pointers[level].is_stored()
         };
         let is_exclusive =
             |it: &Pointer, level| it.is_stored() && it.born > shared_until && !may_share(level);
-        let own = store.descend(io, catalog[self.slot].tree.root, index, is_exclusive)?;
+        let own = store.descend(io, catalog[self.slot].tree.root, index, &is_exclusive)?;
         let span = node::span(own.level, index);
         if own.leaf.is_some() {
             for index in span.clone() {
@@ -86,7 +86,7 @@ impl Victim {
             cx.store,
             cx.catalog,
             tree.reaped,
-            |space, it| match it {
+            &mut |space, it| match it {
                 Exclusive::Chunk(chunk) => space.free(chunk),
                 Exclusive::Node(node) => space.free_node(node),
             },

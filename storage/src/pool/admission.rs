@@ -7,7 +7,7 @@ use super::Pool;
 use crate::error::{Error, Result, ensure};
 use crate::journal::{MAX_UNSYNCED, MAX_UNSYNCED_OPERATIONS, SECTOR_RECORDS};
 use crate::layout::CHUNK_BYTES;
-use crate::log::{MAX_CHANGES, MAX_DISCARDS, MAX_PENDING};
+use crate::log::{MAX_CHANGES, MAX_DISCARDED_LEAVES, MAX_DISCARDS, MAX_PENDING};
 use crate::record::Operation;
 use crate::space::FLOOR_CHUNKS;
 
@@ -16,8 +16,8 @@ const CHUNKS_PER_SLACK: u32 = 64;
 const MIN_SLACK_CHUNKS: u32 = 32;
 /// What a growing write is charged: its chunk, and rounded up its path.
 pub const GROWTH_CHUNKS: u64 = 2;
-/// Sectors for the partly filled ends of the current and the next sync, and for sealing them.
-const SPARE_SECTORS: u64 = 6;
+/// Sectors for the partly filled ends of the current and the next sync, for sealing them, and for a receipt.
+const SPARE_SECTORS: u64 = 7;
 
 /// A pool's space, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +53,7 @@ impl Pool {
             .into()
     }
 
+    #[inline]
     fn capacity_chunks(&self) -> u64 {
         self.store.layout.data.len() as u64 - u64::from(FLOOR_CHUNKS) - self.slack_chunks()
     }
@@ -76,21 +77,27 @@ impl Pool {
     }
 
     /// The chunks that are promised, or charged to writes in the log.
+    #[inline]
     fn charged_chunks(&self) -> u64 {
         self.promised_chunks() + GROWTH_CHUNKS * (self.log.end.growth - self.log.start.growth)
     }
 
     /// True if `chunks` more can be promised.
-    pub(super) fn can_grow(&self, chunks: u64) -> bool {
+    #[inline]
+    pub(super) fn can_promise(&self, chunks: u64) -> bool {
         chunks == 0 || self.charged_chunks() + chunks <= self.capacity_chunks()
     }
 
     /// Checks that `chunks` more can be promised.
     pub(super) fn admit_promise(&mut self, chunks: u64) -> Result<()> {
-        if self.can_grow(chunks) {
+        if self.can_promise(chunks) {
             return Ok(());
         }
-        Err(self.refuse(self.promised_chunks() + chunks <= self.capacity_chunks()))
+        Err(self.refuse(self.fits_without_log(chunks)))
+    }
+
+    pub(super) fn fits_without_log(&self, chunks: u64) -> bool {
+        self.promised_chunks() + chunks <= self.capacity_chunks()
     }
 
     /// Checks that all reservations can be kept. A rollback, or a discard of what a snapshot holds, raises them
@@ -127,19 +134,14 @@ impl Pool {
         Error::Full
     }
 
-    /// The debt, in half chunks, that the free chunks and slabs can cover.
-    fn credit(&self) -> u64 {
-        let space = &self.store.space;
-        let chunks = space.free_chunks.saturating_sub(FLOOR_CHUNKS);
-        2 * u64::from(chunks.min(2 * space.free_slabs.saturating_sub(1)))
-    }
-
+    #[inline]
     fn debt(&self) -> u64 {
         self.log.end.debt - self.log.start.debt
     }
 
     /// The most sectors that the journal needs for the present log. Each change may end a sector early and fill
     /// another, and each pending operation may get a sync and a seal of its own.
+    #[inline]
     fn journal_sectors(&self) -> u64 {
         let (log, durable) = (&self.log, &self.journal.durable);
         let unsynced = log.end.lsn - durable.lsn;
@@ -158,8 +160,9 @@ impl Pool {
             || 2 * (log.end.lsn - log.start.lsn) >= geometry.log_blocks.into()
             || 2 * self.journal_sectors() >= geometry.journal_sectors.into()
             || 2 * log.discards() >= MAX_DISCARDS
+            || 2 * log.discarded_leaves >= MAX_DISCARDED_LEAVES
             || 2 * log.changes().len() >= MAX_CHANGES
-            || 2 * self.debt() > self.credit()
+            || 2 * self.debt() > self.store.space.credit()
     }
 
     /// Checks that the log can take an operation of so many records.
@@ -180,7 +183,9 @@ impl Pool {
             Error::Busy,
         )?;
         // A direct write takes its chunk at once, so it needs as much as a staged one.
-        if operation.debt() == 0 || self.debt() + Operation::Staged.debt() <= self.credit() {
+        if operation.debt() == 0
+            || self.debt() + Operation::Staged.debt() <= self.store.space.credit()
+        {
             return Ok(());
         }
         self.apply(self.end());

@@ -7,8 +7,7 @@ use alloc::vec::Vec;
 use super::Pool;
 use crate::error::{Error, Result, ensure};
 use crate::io::Device;
-use crate::layout::BLOCK_BYTES;
-use crate::node::{self, LEVELS, Pointer};
+use crate::node::{self, LEVELS, Node, Pointer};
 use crate::store::Store;
 
 /// What is wrong with a pool's metadata. The default means nothing.
@@ -94,8 +93,8 @@ impl Auditor<'_> {
             return;
         }
         let read = |offset| {
-            let mut bytes = [0; BLOCK_BYTES];
-            self.device.read(offset, &mut bytes).ok()?;
+            let mut bytes = Node::ZEROS;
+            self.device.read(offset, &mut bytes.0).ok()?;
             self.store.is_good(&bytes, &pointer, level).then_some(bytes)
         };
         let good: Vec<_> = copies.into_iter().filter_map(read).collect();
@@ -103,17 +102,16 @@ impl Auditor<'_> {
         match good.first() {
             None => self.found.damaged_nodes += 1,
             Some(leaf) if level == 0 => {
-                for (index, entry) in (first..)
-                    .zip(node::entries(leaf))
-                    .filter(|it| it.1.chunk != 0)
-                {
-                    self.see_chunk(entry.chunk, entry.born << 32 | u64::from(index + 1));
+                for index in node::parts(level, first) {
+                    let entry = leaf.entry(index);
+                    if entry.chunk != 0 {
+                        self.see_chunk(entry.chunk, entry.born << 32 | u64::from(index + 1));
+                    }
                 }
             }
-            Some(bytes) => {
-                let starts = (first..).step_by(node::span(level - 1, 0).len());
-                for (child, start) in node::pointers(bytes).zip(starts) {
-                    self.see_node(child, level - 1, start, reaped);
+            Some(parent) => {
+                for start in node::parts(level, first) {
+                    self.see_node(parent.pointer(level, start), level - 1, start, reaped);
                 }
             }
         }

@@ -109,6 +109,25 @@ impl Pool {
         self.unverified_bytes
     }
 
+    /// How many more datasets fit at once. Deleted ones make room in the background.
+    #[must_use]
+    pub fn free_datasets(&self) -> usize {
+        self.catalog.slots.iter().filter(|it| it.is_none()).count()
+    }
+
+    /// Returns true if there is space to grow a volume to `blocks`, as of the last checkpoint.
+    #[must_use]
+    pub fn can_grow(&self, id: DatasetId, blocks: u32) -> bool {
+        self.catalog.resolve(id).is_ok_and(|old| {
+            let grown = Properties {
+                blocks,
+                ..old.properties.clone()
+            };
+            let added = old.added_reservation(&grown);
+            blocks <= MAX_VOLUME_BLOCKS && (added == 0 || self.fits_without_log(added))
+        })
+    }
+
     /// The dataset called `name`.
     #[must_use]
     pub fn find(&self, name: &str) -> Option<DatasetInfo<'_>> {
@@ -173,9 +192,7 @@ impl Pool {
             )?;
             self.catalog
                 .check(id.slot, &Change::Update(properties.clone()))?;
-            let [before, after] =
-                [&old.properties, properties].map(|it| it.reservation(old.tree.chunks));
-            reservation += after.saturating_sub(before);
+            reservation += old.added_reservation(properties);
         }
         self.admit(Operation::Change, updates.len())?;
         self.admit_promise(reservation)?;

@@ -6,14 +6,18 @@ mod datasets;
 mod metadata;
 mod open;
 mod read;
+mod repair;
 mod replay;
+mod scrub;
 mod walks;
 mod write;
 
 pub use admission::Usage;
 pub use audit::Audit;
 pub use datasets::{DatasetInfo, MAX_GROUP, Rollback, Snapshot, Update};
+pub use open::OpenMode;
 pub use read::{Extent, Read, StoredChecksum};
+pub use scrub::{ScrubCursor, ScrubScope, Scrubbed};
 pub use walks::{Changed, Reclaimable};
 pub use write::Write;
 
@@ -27,6 +31,8 @@ use crate::log::Log;
 use crate::log_map::LogMap;
 use crate::record::Lsn;
 use crate::store::Store;
+use repair::Repair;
+use scrub::Scrubber;
 
 /// The steps of one [`Pool::poll`]. A step handles about one record, node or table page.
 const POLL_STEPS: usize = 16;
@@ -42,6 +48,10 @@ pub struct Health {
     pub damaged_nodes: u64,
     /// True if opening dropped a sync as torn.
     pub dropped_sync: bool,
+    /// The table pages that a salvage found damaged in both copies. Datasets may be missing, or as they were earlier.
+    pub lost_pages: u32,
+    /// True if a salvage could not replay all of the log, so that the newest writes may be missing.
+    pub lost_log: bool,
 }
 
 /// The volumes and snapshots on one disk.
@@ -69,6 +79,10 @@ pub struct Pool {
     discards_were_futile: bool,
     failure: Option<Error>,
     dropped_sync: bool,
+    lost_pages: u32,
+    lost_log: bool,
+    scrubber: Scrubber,
+    repair: Repair,
 }
 
 impl Pool {
@@ -83,19 +97,32 @@ impl Pool {
         }
         let visible = self.log.visible.lsn;
         if self.checkpoint.is_idle()
-            && (self.can_reap || visible > self.log.start.lsn && self.needs_checkpoint())
+            && (self.can_reap
+                || self.checkpoint.is_wanted_by_scrub()
+                || visible > self.log.start.lsn && self.needs_checkpoint())
         {
             self.seal(Lsn(visible));
             self.checkpoint.start(visible);
         }
-        if self.journal.step(io, &self.store.layout, &self.log) {
+        let is_area_busy = self.store.writes > 0 && self.checkpoint.writes_mirrored_area();
+        if self
+            .journal
+            .step(io, &self.store.layout, &self.log, is_area_busy)
+        {
             return true;
         }
+        !self.checkpoint.is_idle() && self.step_checkpoint(io)
+    }
+
+    #[inline(never)]
+    fn step_checkpoint(&mut self, io: &mut dyn Queue) -> bool {
         let discards = self.log.discards();
-        match self
+        self.store.is_for_checkpoint = true;
+        let outcome = self
             .checkpoint
-            .step(io, &mut self.store, &mut self.log, &self.journal)
-        {
+            .step(io, &mut self.store, &mut self.log, &self.journal);
+        self.store.is_for_checkpoint = false;
+        match outcome {
             Ok(Outcome::Continued) => {}
             Ok(Outcome::Committed) => {
                 let promised = self.promised_chunks();
@@ -141,7 +168,16 @@ impl Pool {
     pub fn complete(&mut self, io: &mut dyn Queue, tag: Tag, result: Result<&[u8], DiskError>) {
         match tag.0 {
             Purpose::Node(slot) => return self.store.complete(io, slot, result.ok()),
-            Purpose::Move => return self.checkpoint.complete_read(result.ok()),
+            Purpose::Move => return self.checkpoint.mover().complete_read(result.ok()),
+            Purpose::Copy(at) => return self.checkpoint.mover().complete_copy(at, result.is_err()),
+            Purpose::Probe => return self.store.probe.complete(result.is_ok()),
+            Purpose::Scrub => return self.complete_scrub(result.ok()),
+            Purpose::Repair => {
+                // A failed write leaves the block as bad as it was. A failed flush may have lost anything.
+                if !self.complete_repair(io) {
+                    return;
+                }
+            }
             Purpose::Journal => self.journal.requests -= 1,
             Purpose::Checkpoint => self.store.writes -= 1,
         }
@@ -201,6 +237,8 @@ impl Pool {
             repaired: self.store.repaired,
             damaged_nodes: self.store.damaged_nodes,
             dropped_sync: self.dropped_sync,
+            lost_pages: self.lost_pages,
+            lost_log: self.lost_log,
         }
     }
 

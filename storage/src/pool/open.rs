@@ -3,19 +3,33 @@
 use alloc::vec;
 
 use super::Pool;
+use super::repair::Repair;
 use super::replay::Repairs;
+use super::scrub::Scrubber;
 use crate::cache::Cache;
 use crate::catalog::{Catalog, Dataset};
 use crate::checkpoint::Checkpoint;
 use crate::error::{Error, Result, ensure};
 use crate::io::{Checksum, Device, read_salvaging};
 use crate::journal::Journal;
-use crate::layout::{BLOCK_BYTES, Copies, Geometry, Layout, SUPERBLOCK_SLOTS};
+use crate::layout::{BLOCK_BYTES, Copies, Geometry, Layout, PAGE_SLOTS, SUPERBLOCK_SLOTS};
 use crate::log::Log;
 use crate::log_map::LogMap;
 use crate::space::Space;
 use crate::store::Store;
 use crate::superblock::Superblock;
+
+/// How a pool is opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OpenMode {
+    /// For normal use. Bad copies of metadata are repaired.
+    ReadWrite,
+    /// Nothing is ever written. The pool acts as after [`Error::DiskFailed`].
+    ReadOnly,
+    /// Like `ReadOnly`, but it needs no more than a superblock, and [`Pool::health`] says what it went without. Data is
+    /// verified as always. Figures of space and audits mean nothing. The device must fail reads past its end.
+    Salvage,
+}
 
 impl Pool {
     /// Writes an empty pool without a [label](crate::label) over whatever the device holds. `id` must be random.
@@ -50,8 +64,16 @@ impl Pool {
     /// # Errors
     /// `NoPool`, `Unsupported`, or `Damaged`, which includes a device that is smaller than its pool.
     pub fn open(device: &mut dyn Device, checksum: Checksum) -> Result<Self> {
+        Self::open_as(device, checksum, OpenMode::ReadWrite)
+    }
+
+    /// Opens a pool in any mode.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_as(device: &mut dyn Device, checksum: Checksum, mode: OpenMode) -> Result<Self> {
         let superblock = Superblock::newest(device, None, checksum)?;
-        Self::load(device, superblock, checksum)
+        Self::load(device, superblock, checksum, mode)
     }
 
     /// The sizes of those allocations of [`Self::load`] that grow with the disk.
@@ -76,11 +98,14 @@ impl Pool {
         ]
     }
 
+    #[cold]
     pub(crate) fn load(
         device: &mut dyn Device,
         superblock: Superblock,
         checksum: Checksum,
+        mode: OpenMode,
     ) -> Result<Self> {
+        let is_salvage = mode == OpenMode::Salvage;
         let mut repairs = Repairs::default();
         let Superblock {
             id,
@@ -89,7 +114,10 @@ impl Pool {
             ref layout,
             ..
         } = superblock;
-        ensure(layout.geometry.bytes <= device.bytes(), Error::Damaged)?;
+        ensure(
+            is_salvage || layout.geometry.bytes <= device.bytes(),
+            Error::Damaged,
+        )?;
         let [mut expected, mut found] = [(); 2].map(|()| vec![0; superblock.bytes()]);
         superblock.encode(&mut expected, checksum);
         read_mirrored(
@@ -97,29 +125,51 @@ impl Pool {
             layout.superblock(generation),
             &mut found,
             &mut repairs,
-            |it| it == expected,
+            &|it| it == expected,
         )?;
 
-        let mut store = Store::new(layout.clone(), checksum);
-        let mut catalog = Catalog::new(layout);
-        for (page, stored) in superblock.pages.iter().enumerate() {
-            let mut bytes = [0; BLOCK_BYTES];
+        let mut store = Store::new(layout.clone(), checksum, device.has_write_cache());
+        let (mut catalog, mut lost_pages) = (Catalog::new(layout), 0);
+        let first_page = if is_salvage {
+            store.space.own_all();
+            layout.bitmap_pages
+        } else {
+            0
+        };
+        for (page, stored) in superblock.pages.iter().enumerate().skip(first_page) {
+            let (mut bytes, mut is_lost) = ([0; BLOCK_BYTES], false);
             if let Some(stored) = stored {
                 let is_good = |it: &[u8]| checksum(it) == stored.checksum;
-                read_mirrored(
+                is_lost = read_mirrored(
                     device,
                     layout.page(page, stored.slot),
                     &mut bytes,
                     &mut repairs,
-                    is_good,
-                )?;
+                    &is_good,
+                )
+                .is_err();
+                if is_lost && is_salvage {
+                    // The previous version has no checksum any more, but the nodes that it leads to have theirs.
+                    let previous = layout.page(page, (stored.slot + PAGE_SLOTS - 1) % PAGE_SLOTS);
+                    _ = previous
+                        .into_iter()
+                        .any(|offset| read_salvaging(device, offset, &mut bytes) == 0);
+                }
             }
-            match page.checked_sub(layout.space_pages()) {
-                None => store.space.load_page(page, &bytes)?,
-                Some(page) => catalog.load_page(page, &bytes)?,
-            }
+            let loaded = match page.checked_sub(layout.space_pages()) {
+                None => store.space.load_page(page, &bytes),
+                Some(page) => catalog.load_page(page, &bytes),
+            };
+            lost_pages += u32::from(is_lost || loaded.is_err());
         }
-        ensure(catalog.is_valid(start.lsn), Error::Damaged)?;
+        if is_salvage {
+            catalog.reduce_to_roots(start.lsn);
+        } else {
+            ensure(
+                lost_pages == 0 && catalog.is_valid(start.lsn),
+                Error::Damaged,
+            )?;
+        }
 
         let mut pool = Self {
             store,
@@ -138,9 +188,17 @@ impl Pool {
             discards_were_futile: false,
             failure: None,
             dropped_sync: false,
+            lost_pages,
+            lost_log: false,
+            scrubber: Scrubber::default(),
+            repair: Repair::Idle,
         };
-        pool.replay(device, id, &mut repairs)?;
+        pool.replay(device, id, &mut repairs, is_salvage)?;
         pool.adopt_trees();
+        if mode != OpenMode::ReadWrite {
+            (pool.failure, pool.store.may_repair) = (Some(Error::DiskFailed), false);
+            return Ok(pool);
+        }
         match repairs.carry_out(device) {
             Ok(repaired) => pool.store.repaired = repaired,
             Err(error) => pool.failure = Some(error),
@@ -155,7 +213,7 @@ fn read_mirrored(
     copies: Copies,
     buffer: &mut [u8],
     repairs: &mut Repairs,
-    is_good: impl Fn(&[u8]) -> bool,
+    is_good: &dyn Fn(&[u8]) -> bool,
 ) -> Result<()> {
     let mut second = vec![0; buffer.len()];
     let mut read = |offset, to: &mut [u8]| read_salvaging(device, offset, to) == 0 && is_good(to);

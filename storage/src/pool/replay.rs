@@ -87,11 +87,19 @@ impl Sync {
 }
 
 impl Pool {
+    /// Refuses a damaged journal. A salvage notes the damage instead, and keeps the log as far as that leads.
+    fn require(&mut self, is_intact: bool, is_salvage: bool) -> Result<()> {
+        self.lost_log |= !is_intact;
+        ensure(is_intact || is_salvage, Error::Damaged)
+    }
+
+    #[cold]
     pub(super) fn replay(
         &mut self,
         device: &mut dyn Device,
         id: u64,
         repairs: &mut Repairs,
+        is_salvage: bool,
     ) -> Result<()> {
         let layout = self.store.layout.clone();
         let start = self.log.start.sector;
@@ -115,9 +123,9 @@ impl Pool {
                 .each_ref()
                 .map(|run| &run[at as usize * SECTOR_BYTES..][..SECTOR_BYTES]);
             // A journal that cannot be read must not be taken for one that ends here, and be erased.
-            ensure(
+            self.require(
                 sequence != current.next || unreadable[0] & unreadable[1] & 1 << at == 0,
-                Error::Damaged,
+                is_salvage,
             )?;
             for copy in [0, 1] {
                 // If the newest superblock is lost, the space that an older one refers to may have been reused.
@@ -127,20 +135,25 @@ impl Pool {
                     self.log.start.lsn,
                     self.store.checksum,
                 );
-                ensure(!is_outdated, Error::Damaged)?;
+                self.require(!is_outdated, is_salvage)?;
                 let header = Header::decode(sectors[copy], id, sequence, self.store.checksum);
-                if header.is_some() || unreadable[copy] & 1 << at != 0 {
+                if header.as_ref().is_some_and(|it| !it.is_receipt())
+                    || unreadable[copy] & 1 << at != 0
+                {
                     current.repairs.erasures.push(copies[copy]);
                 }
                 let Some(header) = header.filter(|it| it.sync >= current.first) else {
                     continue;
                 };
                 // A later sync proves that this one was complete once.
-                ensure(header.sync == current.first, Error::Damaged)?;
-                self.dropped_sync = true;
+                self.require(header.sync == current.first, is_salvage)?;
                 if let Some(proven) = unproven.take() {
-                    self.restore_sync(proven, repairs)?;
+                    self.restore_sync(proven, repairs, is_salvage)?;
                 }
+                if header.is_receipt() || header.sync != current.first {
+                    continue;
+                }
+                self.dropped_sync = true;
                 if (sequence, header.previous) == (current.next, current.previous) {
                     current.extend(&header, sectors[copy])?;
                     if sectors[0] != sectors[1] {
@@ -156,7 +169,7 @@ impl Pool {
         repairs.erasures = current.repairs.erasures;
         match unproven {
             Some(last) if last.is_sealed || self.has_data(device, &last.records) => {
-                self.restore_sync(last, repairs)?
+                self.restore_sync(last, repairs, is_salvage)?
             }
             Some(torn) => {
                 self.dropped_sync = true;
@@ -183,14 +196,14 @@ impl Pool {
             })
     }
 
-    fn restore_sync(&mut self, sync: Sync, repairs: &mut Repairs) -> Result<()> {
+    fn restore_sync(&mut self, sync: Sync, repairs: &mut Repairs, is_salvage: bool) -> Result<()> {
         let mut changes = sync.changes.into_iter();
         for record in sync.records {
             let change = (record.operation == Operation::Change)
                 .then(|| changes.next())
                 .flatten();
-            self.restore_record(record, change)
-                .map_err(|_| Error::Damaged)?;
+            let restored = self.restore_record(record, change, is_salvage);
+            self.require(restored.is_ok(), is_salvage)?;
         }
         self.log.end_operation();
         self.journal.synced(
@@ -205,7 +218,12 @@ impl Pool {
     }
 
     /// Appends a record after checking all that the rest of the pool takes for granted.
-    fn restore_record(&mut self, record: Record, change: Option<Change>) -> Result<()> {
+    fn restore_record(
+        &mut self,
+        record: Record,
+        change: Option<Change>,
+        is_salvage: bool,
+    ) -> Result<()> {
         let (log, layout) = (&self.log, &self.store.layout);
         ensure(
             log.end.lsn - log.start.lsn < layout.geometry.log_blocks.into(),
@@ -223,6 +241,7 @@ impl Pool {
         self.check_writable(record.slot, record.blocks())?;
         let chunk = record.address / CHUNK_BLOCKS;
         let is_valid = match record.operation {
+            _ if is_salvage && record.is_write() => chunk < layout.data.end,
             Operation::Staged => record.address == layout.staging_from(log.end.staged).start,
             Operation::Direct if record.has(Record::FIRST) => self.store.space.take(chunk).is_ok(),
             Operation::Direct => layout.data.contains(&chunk),

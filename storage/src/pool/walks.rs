@@ -90,11 +90,12 @@ impl Pool {
         ensure(block < dataset.properties.blocks, Error::Invalid)?;
         let path = self
             .store
-            .descend(io, dataset.tree.root, index, |it, _| it.position >= since)?;
-        let end = path
-            .leaf
-            .map_or(node::span(path.level, index).end, |_| index + 1);
-        let blocks = block..dataset.properties.blocks.min(end * CHUNK_BLOCKS);
+            .descend(io, dataset.tree.root, index, &|it, _| it.position >= since)?;
+        let blocks = block
+            ..dataset
+                .properties
+                .blocks
+                .min(path.end(index) * CHUNK_BLOCKS);
         let entry = self.store.entry_at(&path, index);
         let mut run = Run {
             blocks,
@@ -177,11 +178,9 @@ impl Pool {
             }
             for (pointer, entry) in pointers.iter_mut().zip(&mut entries) {
                 match (self.store.load(io, pointer, level)?, level) {
-                    (Some(at), 0) => *entry = Entry::get(&self.store.cache.nodes[at], index),
+                    (Some(at), 0) => *entry = self.store.cache.nodes[at].entry(index),
                     (None, 0) => *entry = Entry::placeholder(pointer),
-                    (Some(at), _) => {
-                        *pointer = Pointer::get(&self.store.cache.nodes[at], level, index)
-                    }
+                    (Some(at), _) => *pointer = self.store.cache.nodes[at].pointer(level, index),
                     (None, _) => *pointer = pointer.placeholder(),
                 }
             }
@@ -260,7 +259,7 @@ impl Pool {
         let inherited = self.catalog.shared_until(snapshot.slot, count.index);
         let own = self
             .store
-            .descend(io, roots[0], count.index, |it, _| it.born > inherited)?;
+            .descend(io, roots[0], count.index, &|it, _| it.born > inherited)?;
         let end = node::span(own.level, count.index).end;
         while own.leaf.is_some() && count.index < end {
             let trees = self.compare(io, roots, count.index)?;
@@ -292,10 +291,16 @@ impl Pool {
         else {
             return Ok(Some(count.chunks * CHUNK_BYTES as u64));
         };
-        count.index = victim.visit(io, &mut self.store, &self.catalog, count.index, |_, it| {
-            count.chunks += u64::from(matches!(it, Exclusive::Chunk(_)));
-            Ok(())
-        })?;
+        count.index = victim.visit(
+            io,
+            &mut self.store,
+            &self.catalog,
+            count.index,
+            &mut |_, it| {
+                count.chunks += u64::from(matches!(it, Exclusive::Chunk(_)));
+                Ok(())
+            },
+        )?;
         Ok(None)
     }
 

@@ -8,6 +8,8 @@ use crate::catalog::{Change, DatasetId, Kind};
 use crate::error::{Error, Result, ensure};
 use crate::io::{DiskError, Queue};
 use crate::layout::{CHUNK_BLOCKS, PerBlock, offset_of};
+use crate::log::MAX_DISCARDED_LEAVES;
+use crate::node::{self, ENTRIES};
 use crate::record::{Lsn, Operation, Record};
 
 /// Where the caller is to write data. All later operations wait until it is passed to [`Pool::finish_write`].
@@ -81,6 +83,7 @@ impl Pool {
 
     /// Reports that the disk has completed a write. If it failed, its blocks read as lost. The write takes effect when
     /// [`Self::visible`] reaches the returned LSN.
+    #[inline]
     pub fn finish_write(
         &mut self,
         write: Write,
@@ -94,27 +97,83 @@ impl Pool {
         Lsn(end)
     }
 
-    /// Lets `blocks` read as zeros once the returned LSN is visible. The next checkpoint frees their space.
+    /// Lets `blocks` read as zeros once the returned LSN is visible. The next checkpoint frees their space, and
+    /// reads all their leaves for that, so a guest's discards should go through [`Self::discard_part`].
     ///
     /// # Errors
     /// As [`Self::begin_write`], but it needs no unreserved space.
     pub fn discard(&mut self, volume: DatasetId, blocks: Range<u32>, position: u64) -> Result<Lsn> {
         self.catalog.resolve(volume)?;
         self.check_writable(volume.slot, blocks.clone())?;
+        let leaves = self.leaves_in(volume.slot, &blocks);
+        self.push_discard(volume.slot, blocks, position, leaves)
+            .map(|()| self.end())
+    }
+
+    /// Discards as many of `blocks` as a checkpoint can free without holding up other writers, and returns the first
+    /// block that is left. A part has at most 489 MiB of data.
+    ///
+    /// # Errors
+    /// As [`Self::discard`].
+    pub fn discard_part(
+        &mut self,
+        io: &mut dyn Queue,
+        volume: DatasetId,
+        mut blocks: Range<u32>,
+        position: u64,
+    ) -> Result<u32> {
+        let dataset = self.catalog.resolve(volume)?;
+        self.check_writable(volume.slot, blocks.clone())?;
+        let mut leaves = self.leaves_in(volume.slot, &blocks);
+        if leaves > 0 {
+            ensure(
+                self.log.discarded_leaves < MAX_DISCARDED_LEAVES,
+                self.failure.unwrap_or(Error::Busy),
+            )?;
+            let index = blocks.start / CHUNK_BLOCKS;
+            let path = self
+                .store
+                .descend(io, dataset.tree.root, index, &|_, level| level > 1)?;
+            let is_hole = dataset.origin.is_none() && path.pointers[path.level].is_hole();
+            let span = node::span(if is_hole { path.level } else { 1 }, index);
+            blocks.end = blocks.end.min(span.end * CHUNK_BLOCKS);
+            leaves = if is_hole {
+                0
+            } else {
+                self.leaves_in(volume.slot, &blocks)
+            };
+        }
+        self.push_discard(volume.slot, blocks.clone(), position, leaves)
+            .map(|()| blocks.end)
+    }
+
+    /// The most leaves of a volume's tree that can lie wholly inside `blocks`.
+    fn leaves_in(&self, slot: u16, blocks: &Range<u32>) -> u32 {
+        (blocks.len() as u32 / (ENTRIES * CHUNK_BLOCKS)).min(self.catalog[slot].tree.chunks)
+    }
+
+    fn push_discard(
+        &mut self,
+        slot: u16,
+        blocks: Range<u32>,
+        position: u64,
+        leaves: u32,
+    ) -> Result<()> {
         self.admit(Operation::Discard, 1)?;
         self.push(Record {
             operation: Operation::Discard,
             flags: Record::FIRST,
-            slot: volume.slot,
+            slot,
             block: blocks.start,
             address: blocks.end - blocks.start,
-            checksum: 0,
+            checksum: leaves,
             position,
         });
         self.log.end_operation();
-        Ok(self.end())
+        Ok(())
     }
 
+    #[inline]
     pub(super) fn check_writable(&self, slot: u16, blocks: Range<u32>) -> Result<()> {
         let volume = &self.catalog.existing(slot)?.properties;
         ensure(
@@ -123,6 +182,7 @@ impl Pool {
         )
     }
 
+    #[inline]
     pub(super) fn push(&mut self, record: Record) {
         let volume = &mut self.catalog[record.slot];
         volume.position = volume.position.max(record.position);
@@ -132,7 +192,7 @@ impl Pool {
     /// Returns [`Record::GROWS`] if a write to chunk `index` is charged as growth. While there is space every write
     /// is, so that none has to wait for its tree.
     fn admit_growth(&mut self, io: &mut dyn Queue, slot: u16, index: u32) -> Result<u8> {
-        let has_room = self.can_grow(GROWTH_CHUNKS);
+        let has_room = self.can_promise(GROWTH_CHUNKS);
         if has_room && self.log.end.lsn >= self.exact_until {
             return Ok(Record::GROWS);
         }

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use crate::io::{DEPTH, Purpose, Tag};
+use crate::io::{BLOCK_REQUESTS, CHUNK_REQUESTS, COPIES, COPY_BLOCKS, JOURNAL_DEPTH, Purpose, Tag};
 use crate::journal::RUN_SECTORS;
 use crate::layout::{BLOCK_BYTES, CHUNK_BYTES, SECTOR_BYTES};
 
@@ -30,22 +30,24 @@ pub struct OwnBuffers {
     bytes: usize,
 }
 
-const NODES: OwnBuffers = OwnBuffers {
-    transfers: 0..DEPTH,
+const BLOCKS: OwnBuffers = OwnBuffers {
+    transfers: 0..BLOCK_REQUESTS,
     offset: 0,
     bytes: BLOCK_BYTES,
 };
-const JOURNAL: OwnBuffers = NODES.followed_by(DEPTH, RUN_SECTORS as usize * SECTOR_BYTES);
-const CHUNKS: OwnBuffers = JOURNAL.followed_by(crate::io::MAX_REQUESTS - 2 * DEPTH, CHUNK_BYTES);
+const JOURNAL: OwnBuffers = BLOCKS.followed_by(JOURNAL_DEPTH, RUN_SECTORS as usize * SECTOR_BYTES);
+pub const COPY_BUFFERS: OwnBuffers = JOURNAL.followed_by(COPIES, COPY_BLOCKS * BLOCK_BYTES);
+const CHUNKS: OwnBuffers = COPY_BUFFERS.followed_by(CHUNK_REQUESTS, CHUNK_BYTES);
 /// The pages that clients share.
 pub const CLIENT_PAGES: usize = (BUFFER_BYTES - CHUNKS.end()) / BLOCK_BYTES;
 
 impl OwnBuffers {
     pub fn of(tag: Tag) -> Self {
         match tag.0 {
-            Purpose::Node(_) => NODES,
+            Purpose::Node(_) | Purpose::Probe | Purpose::Repair => BLOCKS,
             Purpose::Journal => JOURNAL,
-            _ => CHUNKS,
+            Purpose::Copy(_) => COPY_BUFFERS,
+            Purpose::Checkpoint | Purpose::Move | Purpose::Scrub => CHUNKS,
         }
     }
 

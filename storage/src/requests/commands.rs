@@ -5,9 +5,9 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::buffers::{Buffers, OwnBuffers};
+use super::buffers::{Buffers, COPY_BUFFERS, OwnBuffers};
 use super::request::Slot;
-use crate::io::{MAX_REQUESTS, Queue, Tag};
+use crate::io::{MAX_REQUESTS, Purpose, Queue, Tag};
 use crate::pool::{Read, Write};
 
 /// The pool's own transfers come first, and the clients share the others.
@@ -46,6 +46,12 @@ pub enum Transfer {
     Own {
         tag: Tag,
         data: Range<usize>,
+    },
+    /// The read of a copy, whose buffer is then written at `to`.
+    Copy {
+        tag: Tag,
+        to: u64,
+        buffer: Range<usize>,
     },
     Read {
         slot: Slot,
@@ -116,6 +122,25 @@ impl Commands {
         }
     }
 
+    fn push_copy(&mut self, tag: Tag, from: u64, to: u64, bytes: usize) {
+        let Purpose::Copy(number) = tag.0 else {
+            unreachable!("only checkpoints copy")
+        };
+        let at = COPY_BUFFERS.transfers.start + usize::from(number);
+        let buffer = COPY_BUFFERS.range(at, bytes);
+        self.entries[at].transfer = Some(Transfer::Copy {
+            tag,
+            to,
+            buffer: buffer.clone(),
+        });
+        self.queued.push_back(Command {
+            tag: at as u16,
+            kind: CommandKind::Read,
+            offset: from,
+            buffer,
+        });
+    }
+
     /// Queues a transfer of the pool's own, and returns its buffer.
     #[inline(never)]
     pub fn push_own(
@@ -179,6 +204,10 @@ impl Queue for Io {
         self.buffers.bytes(buffer).copy_from_slice(data);
     }
 
+    fn copy(&mut self, tag: Tag, from: u64, to: u64, bytes: usize) {
+        self.commands.push_copy(tag, from, to, bytes);
+    }
+
     fn flush(&mut self, tag: Tag) {
         self.commands.push_own(tag, CommandKind::Flush, 0, 0);
     }
@@ -202,6 +231,10 @@ impl Queue for IoWithoutBuffers<'_> {
             .commands
             .push_own(tag, CommandKind::Write, offset, data.len());
         self.writes.push((buffer, data.into()));
+    }
+
+    fn copy(&mut self, tag: Tag, from: u64, to: u64, bytes: usize) {
+        self.commands.push_copy(tag, from, to, bytes);
     }
 
     fn flush(&mut self, tag: Tag) {

@@ -38,6 +38,18 @@ impl Requests {
                 Some(Transfer::Own { tag, data }) => {
                     return self.complete_own(tag, result.map(|()| data));
                 }
+                Some(Transfer::Copy { tag, .. }) if result.is_err() => {
+                    return self.complete_own(tag, Err(DiskError));
+                }
+                Some(Transfer::Copy { tag, to, buffer }) => {
+                    entry.transfer = Some(Transfer::Own { tag, data: 0..0 });
+                    return self.io.commands.queued.push_back(Command {
+                        tag: at,
+                        kind: CommandKind::Write,
+                        offset: to,
+                        buffer,
+                    });
+                }
                 Some(Transfer::Read { slot, index, read }) => {
                     self.complete_read(slot, index, read, result)
                 }

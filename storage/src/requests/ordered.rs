@@ -133,10 +133,13 @@ impl Requests {
         );
         self.log_data(slot, blocks.start + (written & 1))?;
         let (request, end) = (&mut self.requests[slot], blocks.end - (written >> 1));
-        if request.next < end {
-            self.pool
-                .discard(request.span.dataset, request.next..end, request.position)?;
-            request.next = end;
+        while request.next < end {
+            request.next = self.pool.discard_part(
+                &mut self.io,
+                request.span.dataset,
+                request.next..end,
+                request.position,
+            )?;
         }
         self.log_data(slot, blocks.end)
     }

@@ -10,7 +10,7 @@ use crate::model::Model;
 use crate::seeds;
 
 /// A disk with trees and a sealed log, what it holds, and its last LSN.
-fn used_disk(seed: u64) -> (Disk, Model, Lsn) {
+pub fn used_disk(seed: u64) -> (Disk, Model, Lsn) {
     let mut host = Host::new(SMALL, seed, true);
     let mut model = Model::new(&host);
     (0..200).for_each(|_| model.act(&mut host));
@@ -38,7 +38,7 @@ fn survives(disk: Disk, mut model: Model, end: Lsn) -> usize {
     errors
 }
 
-fn is_data(block: &[u8; BLOCK_BYTES]) -> bool {
+pub fn is_data(block: &[u8; BLOCK_BYTES]) -> bool {
     block[4..] == block[..BLOCK_BYTES - 4]
 }
 
@@ -98,7 +98,7 @@ fn opening_restores_a_lost_copy_so_that_the_other_may_be_lost_next() {
 }
 
 /// The offsets of the blocks that contain `bytes`.
-fn containing(disk: &Disk, bytes: &[u8]) -> Vec<u64> {
+pub fn containing(disk: &Disk, bytes: &[u8]) -> Vec<u64> {
     let blocks = disk.current.0.iter();
     blocks
         .filter(|it| it.1.windows(bytes.len()).any(|it| it == bytes))
@@ -164,7 +164,7 @@ fn rot_in_the_last_sync_is_an_error_once_sealed_and_a_reported_loss_before() {
         host.io
             .disk
             .corrupt(containing(&host.io.disk, &block_of(8))[0], b"rot");
-        host.restart();
+        host.restart_at_once();
         assert_eq!(
             (host.read(volume, 0..1)[0], host.pool.health().dropped_sync),
             (expected, expected.is_some())
@@ -206,7 +206,7 @@ fn only_a_readable_disk_without_a_superblock_has_no_pool() {
 }
 
 /// A pool whose volume has 7 in its tree, and over that a durable 8 in the unsealed log.
-fn overwritten() -> (Host, DatasetId) {
+pub fn overwritten() -> (Host, DatasetId) {
     let mut host = Host::new(SMALL, 1, true);
     let volume = host.create("data", Kind::Thin, 16).unwrap();
     host.fill(volume, 0..2, 7).unwrap();
@@ -259,7 +259,7 @@ fn an_unreadable_journal_is_not_erased() {
 fn an_unreadable_block_of_the_last_sync_does_not_bring_back_older_data() {
     let (mut host, volume) = overwritten();
     host.io.disk.unreadable = BTreeSet::from_iter(containing(&host.io.disk, &block_of(8)));
-    host.restart();
+    host.restart_at_once();
     assert_eq!(host.read(volume, 0..2), [None, Some(7)]);
 }
 
@@ -291,6 +291,7 @@ fn a_write_that_formatting_loses_does_not_bring_back_the_old_pool() {
 #[test]
 fn an_audit_does_not_wait_for_a_failed_checkpoint() {
     let (mut host, _) = overwritten();
+    while host.step() {}
     host.io.disk.writes_left = Some(0);
     host.settle();
     assert_eq!(host.pool.audit(&mut host.io.disk), Err(Error::DiskFailed));
@@ -299,7 +300,7 @@ fn an_audit_does_not_wait_for_a_failed_checkpoint() {
 #[test]
 fn what_a_recovery_has_kept_is_not_dropped_by_the_next() {
     let (mut host, volume) = overwritten();
-    host.restart();
+    host.restart_at_once();
     while host.step() {}
     host.io
         .disk
@@ -314,10 +315,67 @@ fn what_a_recovery_has_dropped_does_not_return() {
     host.io
         .disk
         .corrupt(containing(&host.io.disk, &block_of(8))[0], b"torn");
-    host.restart();
+    host.restart_at_once();
     // The same bytes reach the same place in the staging ring, but for another block.
     host.fill(volume, 5..6, 8).unwrap();
     host.io.disk.flush().unwrap();
     host.restart();
     assert_eq!(host.read(volume, 0..1), [Some(7)]);
+}
+
+#[test]
+fn rot_in_a_flushed_sync_is_an_error_once_the_disk_has_stored_its_receipt() {
+    let (mut host, volume) = overwritten();
+    while host.step() {}
+    assert!(host.pool.sealed() < host.pool.end());
+    host.io.disk.flush().unwrap();
+    host.io
+        .disk
+        .corrupt(containing(&host.io.disk, &block_of(8))[0], b"rot");
+    // The second opening needs the receipt as much as the first.
+    host.restart();
+    host.restart();
+    assert_eq!(host.read(volume, 0..2), [None, Some(7)]);
+    assert!(!host.pool.health().dropped_sync);
+}
+
+#[test]
+fn a_disk_without_a_cache_never_writes_both_mirrors_at_once() {
+    for seed in seeds(3) {
+        let mut host = Host::new(SMALL, seed, false);
+        let mut model = Model::new(&host);
+        for _ in 0..500 {
+            model.act(&mut host);
+            assert!(host.io.erase_blocks_in_use().filter(|it| *it < 2).count() <= 1);
+        }
+    }
+}
+
+#[test]
+fn a_checkpoint_loses_nothing_while_the_disk_fails_all_reads() {
+    for (failures, is_cached) in [1, 5, 40, 1000]
+        .into_iter()
+        .flat_map(|it| [(it, false), (it, true)])
+    {
+        let (mut host, volume) = overwritten();
+        if !is_cached {
+            host.restart();
+        }
+        host.io.disk.failing_reads = failures;
+        host.settle();
+        assert_eq!(host.pool.health().failure.is_some(), failures == 1000);
+        host.restart();
+        host.settle();
+        assert_eq!(host.read(volume, 0..2), [Some(8), Some(7)]);
+        assert_eq!(host.audit(), Audit::default());
+    }
+}
+
+#[test]
+fn readers_try_an_unreadable_node_again() {
+    let (mut host, volume) = overwritten();
+    host.restart();
+    host.io.disk.failing_reads = 4;
+    assert_eq!(host.read(volume, 1..2), [None]);
+    assert!((0..100).any(|_| host.read(volume, 1..2) == [Some(7)]));
 }

@@ -60,6 +60,10 @@ pub struct Disk {
     cached: Vec<(u64, u64, Vec<u8>)>,
     /// Sectors that fail reads until they are written.
     pub unreadable: BTreeSet<u64>,
+    /// If set, a read past the end fails instead of failing the test.
+    pub may_be_truncated: bool,
+    /// So many of the next reads fail.
+    pub failing_reads: u32,
     /// After so many more writes, all writes and flushes fail.
     pub writes_left: Option<u32>,
     pub counts: Counts,
@@ -156,6 +160,13 @@ impl Device for Disk {
 
     fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
         self.counts.read += buffer.len() as u64;
+        if self.may_be_truncated && offset + buffer.len() as u64 > self.bytes {
+            return Err(DiskError);
+        }
+        if let Some(left) = self.failing_reads.checked_sub(1) {
+            self.failing_reads = left;
+            return Err(DiskError);
+        }
         if self
             .unreadable
             .range(self.range(offset, buffer.len()))

@@ -6,6 +6,8 @@ use crate::disk::Disk;
 use crate::host::{Host, SMALL};
 use crate::model::Model;
 
+/// A whole scrub would report each chunk of a lost subtree.
+const SCRUB_STEPS: usize = 100;
 const ACCEPT_ALL: Checksum = |_| 0;
 
 /// A disk with a random history.
@@ -29,18 +31,34 @@ pub fn metadata(disk: &Disk) -> Vec<u64> {
 }
 
 /// Uses and deletes every dataset. Returns false if the pool does not open.
-pub fn exercise(disk: Disk, seed: u64) -> bool {
+pub fn exercise(mut disk: Disk, seed: u64) -> bool {
+    disk.may_be_truncated = true;
+    if let Ok(pool) = Pool::open_as(&mut disk, ACCEPT_ALL, OpenMode::Salvage) {
+        let mut host = Host::with_pool(pool, disk.clone(), seed, ACCEPT_ALL);
+        for id in Vec::from_iter(host.pool.datasets().map(|it| it.id)) {
+            host.read(id, 0..1);
+            _ = host.retry(|pool, io| pool.next_data(io, id, 0));
+        }
+    }
+    disk.may_be_truncated = false;
     let Ok(mut host) = Host::open(disk, seed, ACCEPT_ALL) else {
         return false;
     };
     host.audit();
+    let mut cursor = host.pool.start_scrub(ScrubScope::Everything);
+    for _ in 0..SCRUB_STEPS {
+        _ = host.retry(|pool, io| pool.scrub(io, &mut cursor, &|_| true));
+    }
+    cursor = host.pool.start_scrub(ScrubScope::Unverified);
+    _ = host.scrub(cursor);
     for (id, blocks) in Vec::from_iter(host.pool.datasets().map(|it| (it.id, it.properties.blocks)))
     {
         host.read(id, 0..blocks.min(48));
         _ = host.fill(id, 15..34, 1);
-        _ = host.snapshot(id, "copy");
+        let copy = host.snapshot(id, "copy").unwrap_or(id);
         _ = host.retry(|pool, _| pool.discard(id, 20..740, 2));
         _ = host.retry(|pool, io| pool.next_change(io, id, 0, 1));
+        _ = host.retry(|pool, io| pool.next_difference(io, copy, id, 0));
         _ = host.reclaimable(id);
         _ = host.retry(|pool, _| pool.delete(id));
     }

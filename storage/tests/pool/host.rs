@@ -47,6 +47,12 @@ pub fn properties(name: &str, kind: Kind, blocks: u32) -> Properties {
 enum Request {
     Read(Tag, u64, usize),
     Write(Tag, u64, Vec<u8>),
+    Copy {
+        tag: Tag,
+        from: u64,
+        to: u64,
+        bytes: usize,
+    },
     Flush(Tag, u64),
     GuestWrite(Write, Vec<u8>),
 }
@@ -57,6 +63,7 @@ impl Request {
             Self::Read(_, offset, length) => (*offset, *length),
             Self::Write(_, offset, data) => (*offset, data.len()),
             Self::GuestWrite(write, data) => (write.offset(), data.len()),
+            Self::Copy { from, bytes, .. } => (*from, *bytes),
             Self::Flush(..) => (0, 0),
         };
         offset..offset + length as u64
@@ -67,7 +74,9 @@ impl Request {
         let (a, b) = (self.bytes(), other.bytes());
         a.start < b.end
             && b.start < a.end
-            && !matches!((self, other), (Self::Read(..), Self::Read(..)))
+            && [self, other]
+                .iter()
+                .any(|it| matches!(it, Self::Write(..) | Self::GuestWrite(..)))
     }
 }
 
@@ -79,6 +88,14 @@ pub struct Io {
 }
 
 impl Io {
+    /// The erase blocks that the pool's writes in flight go to.
+    pub fn erase_blocks_in_use(&self) -> impl Iterator<Item = u64> {
+        self.requests
+            .iter()
+            .filter(|it| matches!(it, Request::Write(..)))
+            .map(|it| it.bytes().start / ERASE_BYTES)
+    }
+
     fn submit(&mut self, request: Request, bytes: usize) {
         let own = self
             .requests
@@ -101,6 +118,18 @@ impl Queue for Io {
 
     fn write(&mut self, tag: Tag, offset: u64, data: &[u8]) {
         self.submit(Request::Write(tag, offset, data.into()), data.len());
+    }
+
+    fn copy(&mut self, tag: Tag, from: u64, to: u64, bytes: usize) {
+        self.submit(
+            Request::Copy {
+                tag,
+                from,
+                to,
+                bytes,
+            },
+            bytes,
+        );
     }
 
     fn flush(&mut self, tag: Tag) {
@@ -129,8 +158,17 @@ impl Host {
     }
 
     pub fn open(mut disk: Disk, seed: u64, checksum: Checksum) -> Result<Self> {
-        Ok(Self {
-            pool: Pool::open(&mut disk, checksum)?,
+        Ok(Self::with_pool(
+            Pool::open(&mut disk, checksum)?,
+            disk,
+            seed,
+            checksum,
+        ))
+    }
+
+    pub fn with_pool(pool: Pool, disk: Disk, seed: u64, checksum: Checksum) -> Self {
+        Self {
+            pool,
             io: Io {
                 overlaps: 0,
                 disk,
@@ -141,7 +179,7 @@ impl Host {
             cuts: None,
             checksum,
             has_straggler: false,
-        })
+        }
     }
 
     pub fn power_cut(&mut self) -> Disk {
@@ -155,6 +193,34 @@ impl Host {
 
     pub fn restart(&mut self) {
         *self = Self::open(self.power_cut(), self.rng.u64(..), self.checksum).unwrap();
+    }
+
+    /// Restarts after a power cut that came before any request in flight had reached the disk.
+    pub fn restart_at_once(&mut self) {
+        self.io.requests.clear();
+        self.restart();
+    }
+
+    /// Finishes a scrub, and returns the names and blocks that it reports.
+    pub fn scrub(&mut self, mut cursor: ScrubCursor) -> Result<Vec<(String, u32)>> {
+        let mut found = Vec::new();
+        loop {
+            match self.retry(|pool, io| pool.scrub(io, &mut cursor, &|_| true))? {
+                Scrubbed::Checked { .. } => {}
+                Scrubbed::Damaged { dataset, blocks } => {
+                    let name = &self.pool.get(dataset)?.properties.name;
+                    found.extend(blocks.map(|it| (name.to_string(), it)));
+                }
+                Scrubbed::Finished => return Ok(found),
+            }
+        }
+    }
+
+    pub fn scrub_all(&mut self, scope: ScrubScope) -> Vec<(String, u32)> {
+        let cursor = self.pool.start_scrub(scope);
+        let found = self.scrub(cursor).unwrap();
+        self.settle();
+        found
     }
 
     /// Lets one thing happen, and returns false if nothing can.
@@ -179,6 +245,19 @@ impl Host {
                 let mut data = vec![0; bytes];
                 let result = io.disk.read(offset, &mut data);
                 pool.complete(io, tag, result.map(|()| &data[..]));
+                return true;
+            }
+            Request::Copy {
+                tag,
+                from,
+                to,
+                bytes,
+            } => {
+                let mut data = vec![0; bytes];
+                match io.disk.read(from, &mut data) {
+                    Ok(()) => io.write(tag, to, &data),
+                    Err(error) => pool.complete(io, tag, Err(error)),
+                }
                 return true;
             }
             Request::Write(tag, offset, data) => {
@@ -300,14 +379,14 @@ impl Host {
 
     pub fn finish_read(&mut self, read: Read) -> Vec<Value> {
         let mut data = [0; BLOCK_BYTES];
-        let value = |(offset, sum): (u64, &u32)| {
+        let value = |(offset, at)| {
             self.io.disk.read(offset, &mut data).ok()?;
-            ((self.checksum)(&data) == *sum)
+            read.accepts(at, (self.checksum)(&data))
                 .then(|| u32::from_le_bytes(*data.first_chunk().unwrap()))
         };
         let values = (read.offset()..)
             .step_by(BLOCK_BYTES)
-            .zip(read.checksums())
+            .zip(0..read.checksums().len())
             .map(value)
             .collect();
         self.pool.finish_read(read);

@@ -12,7 +12,10 @@ mod model;
 mod operations;
 mod races;
 mod requests;
+mod salvage;
+mod scrub;
 mod space;
+mod walks;
 
 /// The seeds of a test: `usual` many, or twenty times that in a long run.
 fn seeds(usual: u64) -> impl Iterator<Item = u64> {

@@ -48,6 +48,8 @@ pub struct Model {
     states: BTreeMap<Lsn, State>,
     /// The source of values, positions and names.
     counter: u32,
+    /// A scrub runs beside everything else, and across restarts.
+    scrub: ScrubCursor,
     /// Whether a read may fail, because the disk has been damaged.
     pub tolerates_errors: bool,
 }
@@ -57,6 +59,7 @@ impl Model {
         Self {
             states: [(host.pool.end(), State::new())].into(),
             counter: 0,
+            scrub: ScrubCursor::default(),
             tolerates_errors: false,
         }
     }
@@ -103,6 +106,23 @@ impl Model {
         }
         for _ in 0..host.rng.u32(..12) {
             host.step();
+            self.scrub(host);
+        }
+    }
+
+    fn scrub(&mut self, host: &mut Host) {
+        match host.pool.scrub(&mut host.io, &mut self.scrub, &|_| true) {
+            Ok(Scrubbed::Finished) => self.scrub = host.pool.start_scrub(ScrubScope::Everything),
+            Ok(Scrubbed::Damaged { dataset, blocks }) if !self.tolerates_errors => {
+                let name = &host.pool.get(dataset).unwrap().properties.name;
+                assert!(
+                    self.states[&host.pool.visible()][name]
+                        .values(blocks)
+                        .iter()
+                        .all(Option::is_none)
+                );
+            }
+            _ => {}
         }
     }
 

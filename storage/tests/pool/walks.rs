@@ -1,0 +1,145 @@
+//! Differences are no larger than they must be, and cheap operations stay cheap. The model checks that they are right.
+
+use storage::Changed::{ToData, ToZeros};
+use storage::*;
+
+use crate::host::{Host, SMALL, properties};
+
+const LEAF_BLOCKS: u32 = 46 * CHUNK_BLOCKS;
+
+#[test]
+fn changes_in_the_log_are_found_by_block_and_without_a_checkpoint() {
+    let mut host = Host::new(SMALL, 1, true);
+    let volume = host.create("data", Kind::Thin, MAX_VOLUME_BLOCKS).unwrap();
+    host.fill(volume, 0..64, 1).unwrap();
+    host.settle();
+    let (applied, far) = (host.pool.applied(), 1 << 29);
+    host.fill(volume, 60..61, 2).unwrap();
+    host.fill(volume, far..far + 2, 3).unwrap();
+    host.pool.discard(volume, 17..30, 4).unwrap();
+    host.fill(volume, 20..21, 5).unwrap();
+    assert_eq!(
+        host.changes("data", 3),
+        [
+            ToZeros(17..20),
+            ToData(20..21),
+            ToZeros(21..30),
+            ToData(far..far + 2)
+        ]
+    );
+    assert_eq!(host.pool.applied(), applied);
+}
+
+#[test]
+fn two_branches_differ_in_what_either_has_changed() {
+    let mut host = Host::new(SMALL, 1, true);
+    let volume = host.create("data", Kind::Thin, 100 * LEAF_BLOCKS).unwrap();
+    for block in (0..50).map(|it| it * LEAF_BLOCKS) {
+        host.fill(volume, block..block + 1, 1).unwrap();
+    }
+    let base = host.snapshot(volume, "base").unwrap();
+    let clone = host
+        .pool
+        .create(
+            properties("clone", Kind::Thin, 200 * LEAF_BLOCKS),
+            Some(base),
+        )
+        .unwrap();
+    host.fill(volume, 16..17, 2).unwrap();
+    let left = host.snapshot(volume, "left").unwrap();
+    host.fill(clone, 0..1, 2).unwrap();
+    host.settle();
+    host.restart();
+    let before = host.io.disk.counts.read;
+    assert_eq!(
+        host.difference("left", "clone"),
+        [ToData(0..16), ToZeros(16..32)]
+    );
+    assert_eq!(
+        host.io.disk.counts.read - before,
+        8 * BLOCK_BYTES as u64,
+        "one path of each tree"
+    );
+
+    // Both snapshots hold the first chunk, so deleting either would not free it.
+    host.fill(volume, 0..32, 3).unwrap();
+    host.settle();
+    for snapshot in [base, left] {
+        let mut count = Reclaimable::default();
+        let step = || {
+            host.retry(|pool, io| pool.count_snapshot_only(io, snapshot, volume, &mut count))
+                .unwrap()
+        };
+        assert_eq!(
+            std::iter::repeat_with(step).flatten().next(),
+            Some(CHUNK_BYTES as u64)
+        );
+    }
+}
+
+#[test]
+fn updates_of_metadata_force_no_checkpoint() {
+    let mut host = Host::new(Geometry::for_disk(8 << 30), 1, true);
+    let volume = host.create("data", Kind::Thin, 1).unwrap();
+    let (applied, mut wanted) = (host.pool.applied(), properties("data", Kind::Thin, 1));
+    for barrier in 0..2000u64 {
+        wanted.metadata[40..48].copy_from_slice(&barrier.to_le_bytes());
+        host.pool.update(volume, wanted.clone()).unwrap();
+        host.sync();
+    }
+    host.restart();
+    assert_eq!(
+        (
+            host.pool.applied(),
+            host.pool.get(volume).unwrap().properties
+        ),
+        (applied, &wanted)
+    );
+}
+
+#[test]
+fn a_power_cut_takes_back_at_most_64_mib_of_chunks() {
+    let mut host = Host::new(Geometry::for_disk(8 << 30), 1, true);
+    let volume = host.create("data", Kind::Thin, 1).unwrap();
+    let mut unsynced = 0;
+    while let Ok(write) = host.pool.begin_write(&mut host.io, volume, 0, &[0], 1) {
+        host.pool.finish_write(write, Ok(()));
+        unsynced += CHUNK_BYTES;
+    }
+    while host.step() {}
+    assert_eq!((unsynced, host.pool.durable()), (64 << 20, host.pool.end()));
+}
+
+#[test]
+fn a_huge_discard_is_spread_over_checkpoints_and_holds_up_no_write() {
+    let mut host = Host::new(Geometry::for_disk(8 << 30), 1, true);
+    let [huge, other] =
+        ["huge", "other"].map(|it| host.create(it, Kind::Thin, MAX_VOLUME_BLOCKS).unwrap());
+    let discard = |pool: &mut Pool, io: &mut dyn Queue, from| {
+        pool.discard_part(io, huge, from..MAX_VOLUME_BLOCKS, 2)
+    };
+    assert_eq!(
+        discard(&mut host.pool, &mut host.io, 0),
+        Ok(MAX_VOLUME_BLOCKS)
+    );
+    (0..3000).for_each(|leaf| host.count_write(huge, leaf * LEAF_BLOCKS, &[0]));
+    host.settle();
+    let mut next = host.retry(|pool, io| discard(pool, io, 0)).unwrap();
+    while let Ok(end) = discard(&mut host.pool, &mut host.io, next) {
+        next = end;
+    }
+    assert!((2000..2300).contains(&(next / LEAF_BLOCKS)));
+    let write = host
+        .pool
+        .begin_write(&mut host.io, other, 0, &[0], 1)
+        .unwrap();
+    host.pool.finish_write(write, Ok(()));
+    while next < MAX_VOLUME_BLOCKS {
+        next = host.retry(|pool, io| discard(pool, io, next)).unwrap();
+    }
+    host.settle();
+    assert_eq!(
+        (host.pool.get(huge).unwrap().mapped_bytes, host.audit()),
+        Default::default()
+    );
+}
