@@ -16,8 +16,10 @@ use cluster_proto::service::balancing::{AnnouncerReport, BackendReport, LearnedA
 use cluster_proto::service::checkpoints::BoardCheckpoints;
 use cluster_proto::service::contents::CHUNK_PIECE;
 use cluster_proto::service::damage::DamagePage;
+use cluster_proto::service::datasets::{DatasetPage, DiskReport};
 use cluster_proto::service::fetch::Store;
 use cluster_proto::service::health::BoardHealth;
+use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus};
 use cluster_proto::service::load::{Counts, Totals};
 use cluster_proto::service::log::LogRange;
 use cluster_proto::service::nics::GuestNicCounters;
@@ -196,6 +198,27 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
     }
 
     // Volumes.
+
+    fn disk_report(&self, cluster: &BoardClusterState) -> DiskReport {
+        self.host
+            .volumes()
+            .report(cluster, &mut self.owned_guests().map(|it| it.0))
+    }
+
+    fn datasets(&self, from: u16) -> DatasetPage {
+        self.host.volumes().datasets(from)
+    }
+
+    fn run_job(&mut self, request: &JobRequest, tool: Destination) -> JobStatus {
+        match tool {
+            Destination::One(tool) => self.host.volumes().run_job(request, tool, &self.state.keys),
+            Destination::Everyone => JobError::Invalid.into(),
+        }
+    }
+
+    fn cancel_job(&mut self, job: u64) -> JobStatus {
+        self.host.volumes().cancel_job(job)
+    }
 
     fn volumes(&self, from: u8) -> Option<DiskVolumes> {
         self.host.volumes().list(from)

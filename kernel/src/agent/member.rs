@@ -19,13 +19,14 @@ use el2_hyp::machine::Version;
 
 use super::addresses::AddressSync;
 use super::host::{BoardInfo as _, MemberHost};
-use super::image_inbox::ImageInbox;
+use super::image_pacer::ImagePacer;
 use super::services::BalancerSync;
 use super::state::AgentState;
 use super::status::{self, LoggedStatus};
 use super::turn::Turn;
 use super::{arrivals, departures, join, standbys};
 use crate::limits::{BoardAgent, MAX_BOARD_GUESTS};
+use crate::net::FrameQueues;
 use crate::net::datagram::FRAME_BYTES;
 use crate::time::{self, AT_ONCE, AtomicTicks, Ticks, now_micros};
 use crate::wall_clock::TimeSample;
@@ -44,7 +45,7 @@ pub struct Member {
     due: AtomicTicks,
     /// The instructions that all turns have taken, on cores that count them.
     instructions: AtomicU64,
-    image_inbox: ImageInbox,
+    image_pacer: ImagePacer,
     locked: Mutex<Locked>,
 }
 
@@ -72,7 +73,7 @@ impl Member {
             has_older_peers: AtomicBool::new(false),
             due: AtomicTicks::new(Ticks::NEVER),
             instructions: AtomicU64::new(0),
-            image_inbox: ImageInbox::new(),
+            image_pacer: ImagePacer::new(),
             locked: Mutex::new(Locked {
                 agent: BoardAgent::new(),
                 state: AgentState::new(),
@@ -118,15 +119,17 @@ impl Member {
 
     /// Queues an unauthenticated datagram of an image stream for the next turn.
     #[inline]
-    pub(crate) fn receive_image_frame(&self, datagram: &[u8]) {
-        self.image_inbox.push(datagram);
+    pub(crate) fn receive_image_frame(&self, queues: &FrameQueues, datagram: &[u8]) {
+        if queues.image_inbox.push(datagram) {
+            self.image_pacer.wake();
+        }
     }
 
     #[inline]
     pub(crate) fn next_due(&self) -> Ticks {
         self.due
             .load(Ordering::Relaxed)
-            .min(self.image_inbox.next_due())
+            .min(self.image_pacer.next_due())
     }
 
     #[inline]
@@ -146,7 +149,7 @@ impl Member {
         let deadline = self
             .locked
             .lock()
-            .take_turn(host, &self.image_inbox, &self.has_older_peers);
+            .take_turn(host, &self.image_pacer, &self.has_older_peers);
         self.due.store(time::ticks_at(deadline), Ordering::Relaxed);
         if let Some((before, after)) = before.zip(host.info().instructions()) {
             self.instructions
@@ -179,7 +182,7 @@ impl Locked {
     fn take_turn(
         &mut self,
         host: &impl MemberHost,
-        image_inbox: &ImageInbox,
+        image_pacer: &ImagePacer,
         has_older_peers: &AtomicBool,
     ) -> Micros {
         let (agent, net) = (&mut self.agent, host.net());
@@ -196,7 +199,9 @@ impl Locked {
             agent.set_time(sample.at, Source::Ntp, sample.unix_ms);
         }
         receive_datagrams(agent, turn);
-        image_inbox.drain(|frame| agent.receive_stream(now_micros(), frame, turn));
+        image_pacer.drain(&net.queues().image_inbox, |frame| {
+            agent.receive_stream(now_micros(), frame, turn)
+        });
         arrivals::answer_pending(agent, turn, host);
         while let Some(event) = turn.take_event() {
             agent.local(now_micros(), event, turn);

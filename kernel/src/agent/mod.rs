@@ -14,7 +14,7 @@
 //! - `member`: the state, and the loop that drives the agent. `join`: starting it at boot.
 //! - `turn`: starting and destroying guests, and reporting what happens to them. `callbacks`: the agent's other calls.
 //! - `host`: what this needs from the board. `state`, `copy`, `source`: which guest is in which slot, and its images.
-//! - `departures`, `arrivals`, `standbys`, `saves`: opening the streams that carry guests. `image_inbox`: image
+//! - `departures`, `arrivals`, `standbys`, `saves`: opening the streams that carry guests. `image_pacer`: image
 //!   streams.
 //! - `addresses`, `services`: keeping the switch and its balancer in line with the cluster state.
 //! - `load`, `status`: reports for tools and for the console.
@@ -27,7 +27,7 @@ mod callbacks;
 mod copy;
 mod departures;
 mod host;
-mod image_inbox;
+mod image_pacer;
 mod join;
 mod load;
 mod member;

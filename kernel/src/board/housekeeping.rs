@@ -21,6 +21,7 @@ impl<P: Platform> Core<P> {
             .get()
             .map_or(Ticks::NEVER, Network::next_due)
             .min(board.disk.get().map_or(Ticks::NEVER, BoardDisk::next_due))
+            .min(board.volumes.next_due())
             .min(board.replication.next_due())
             .min(board.pool.next_due())
             .min(board.guests.next_due())
@@ -50,7 +51,12 @@ impl<P: Platform> Core<P> {
         if net.is_due() {
             net.poll(self);
         }
-        board.pool.batch(|| board.replication.poll(self));
+        board.pool.batch(|| {
+            if board.volumes.is_due() {
+                board.volumes.poll(self);
+            }
+            board.replication.poll(self);
+        });
         if board.pool.is_due() {
             self.poll_pool();
         }

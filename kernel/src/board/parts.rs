@@ -101,7 +101,7 @@ impl<P: Platform> Board<P> {
             guests: self.guests,
             hooks,
         });
-        self.volumes.connect(disk, self.replication);
+        self.volumes.connect(disk, self.pool, self.replication);
     }
 
     /// See [`DiskHooks::on_direct_access`](crate::disk::DiskHooks::on_direct_access).

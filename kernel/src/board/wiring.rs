@@ -8,6 +8,7 @@ use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::frame::peek;
 use cluster_proto::ids::MigrationId;
 use cluster_proto::manifest::{Name, Nic};
+use cluster_proto::service::volume_stream::job_of;
 use el2_hyp::balancer::Balancer;
 use el2_hyp::frame::{Frame, Mac};
 use el2_hyp::gate::Cleared;
@@ -233,10 +234,15 @@ impl<P: Platform> NetHost for Core<P> {
     #[inline]
     fn receive_stream(&self, from: Endpoint, datagram: &[u8]) {
         match peek(datagram) {
-            Some((stream, _)) if stream.is_image() => {
-                self.board().member.receive_image_frame(datagram)
-            }
+            Some((stream, _)) if stream.is_image() => self
+                .board()
+                .member
+                .receive_image_frame(self.net().queues(), datagram),
             Some((stream, _)) if stream.id.is_of_volumes() => self.replication().receive(datagram),
+            Some((stream, _)) if job_of(stream).is_some() => {
+                self.net().queues().volume_inbox.push(datagram);
+                self.volumes().wake();
+            }
             _ => self.board().streams.receive(from, datagram),
         }
     }
@@ -268,8 +274,8 @@ impl<P: Platform> MigrationHost for Core<P> {
     fn is_snapshot_prepared(&self, save: MigrationId) -> bool {
         self.volumes().is_snapshot_prepared(save)
     }
-    fn take_snapshot(&self, save: MigrationId) {
-        self.volumes().take_snapshot(save);
+    fn take_snapshot(&self, save: MigrationId) -> bool {
+        self.volumes().take_snapshot(save).is_ready()
     }
 }
 

@@ -11,8 +11,10 @@ pub enum Holder {
     Guest(usize),
     /// The replica group with that index.
     Group(usize),
-    /// The running volume job.
+    /// The running volume job on extents.
     Job,
+    /// The job on a pool with that ID.
+    PoolJob(u64),
     /// Nobody. The disk failed while a new table was written, and only a restart shows which table it has.
     Quarantine,
 }
@@ -41,6 +43,14 @@ impl Holders {
         self.claims
             .iter()
             .find(|claim| claim.volume == *volume)
+            .map(|claim| claim.holder)
+    }
+
+    /// Who has made the newest claim on a volume.
+    pub fn last_claim(&self, volume: &Label) -> Option<Holder> {
+        self.claims
+            .iter()
+            .rfind(|claim| claim.volume == *volume)
             .map(|claim| claim.holder)
     }
 

@@ -31,6 +31,8 @@ use crate::{info, warn};
 
 /// How often the lease and the destination's timeout are checked while nothing can be sent.
 const CHECK_INTERVAL: Span = Span::millis(20);
+/// How often a save checks whether its snapshot has been taken.
+const SNAPSHOT_POLL_US: u64 = 200;
 /// The fewest round trips of a handover: to propose it, to commit it, and to inform the destination.
 const HANDOVER_ROUND_TRIPS: u64 = 3;
 
@@ -72,6 +74,8 @@ impl fmt::Display for DepartureError {
 enum Phase {
     /// The guest is being read and sent.
     Sending,
+    /// A saved guest stays paused until its volumes have their snapshot.
+    AwaitingSnapshot,
     /// A saved guest runs again, and the [`SaveSummary`] follows its record.
     SendingSummary,
     /// Everything has been sent once. The destination has yet to confirm that it has a usable guest.
@@ -143,7 +147,9 @@ impl Departure {
             return Poll::Until(due);
         }
         let result = match self.phase {
-            Phase::Sending | Phase::SendingSummary => self.send(host, guest),
+            Phase::Sending | Phase::AwaitingSnapshot | Phase::SendingSummary => {
+                self.send(host, guest)
+            }
             Phase::AwaitingConfirmation => self.await_confirmation(host, guest),
             Phase::AwaitingHandover => return Poll::Until(Ticks::NEVER),
             Phase::CleaningUp => return self.clean_up(host, guest),
@@ -180,6 +186,10 @@ impl Departure {
             return Ok(self.transmit(host));
         }
         match self.phase {
+            Phase::AwaitingSnapshot if host.take_snapshot(self.route().id().id) => {
+                self.resume_after_save(guest)
+            }
+            Phase::AwaitingSnapshot => return Ok(Poll::Until(time::after_us(SNAPSHOT_POLL_US))),
             Phase::SendingSummary => self.finish_stream(),
             _ => self
                 .read_section(host, guest)
@@ -220,7 +230,7 @@ impl Departure {
                 );
                 match self.target {
                     Target::Board(_) => self.finish_stream(),
-                    Target::File => self.resume_after_save(host, guest),
+                    Target::File => self.phase = Phase::AwaitingSnapshot,
                 }
             }
         }
@@ -241,9 +251,8 @@ impl Departure {
         self.phase = Phase::AwaitingConfirmation;
     }
 
-    fn resume_after_save(&mut self, host: &impl MigrationHost, guest: &StreamedGuest) {
+    fn resume_after_save(&mut self, guest: &StreamedGuest) {
         let report = *self.precopy.record.report();
-        host.take_snapshot(self.route().id().id);
         self.precopy.record.abort(guest);
         let downtime_us = time::microseconds(time::now().since(Ticks(report.frozen_at)));
         let summary = SaveSummary {

@@ -82,7 +82,8 @@ pub trait MigrationHost: StreamHost {
     /// True if the tool has prepared a snapshot of the guest's volumes to go with this save.
     fn is_snapshot_prepared(&self, save: MigrationId) -> bool;
     /// Takes that snapshot, if there is one. The guest is paused, so its volumes match the saved memory.
-    fn take_snapshot(&self, save: MigrationId);
+    /// Returns false if it has to stay paused, and this has to be called again.
+    fn take_snapshot(&self, save: MigrationId) -> bool;
 }
 
 /// The board's migration state that outlives the individual tasks.

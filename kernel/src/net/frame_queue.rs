@@ -1,5 +1,7 @@
 //! Fixed-size queues for the frames that the board itself receives and sends.
 
+use cluster_proto::agent::images::STREAM_INBOX;
+use cluster_proto::bulk::MAX_RING;
 use cluster_proto::node::Path;
 use el2_hyp::lock::Mutex;
 
@@ -7,6 +9,8 @@ use super::datagram::FRAME_BYTES;
 
 /// The frames that one queue holds. Further ones are dropped.
 pub const CAPACITY: usize = 32;
+/// The credit that all imports share, and the acks of exports.
+const VOLUME_INBOX: usize = MAX_RING + CAPACITY;
 
 /// A board's queues. They are too large for a stack, and start as all zeros so that the image can keep them in `.bss`.
 ///
@@ -16,11 +20,13 @@ pub struct FrameQueues {
     pub(super) station_outbox: Mutex<FrameQueue>,
     network_inbox: Mutex<FrameQueue>,
     link_inbox: Mutex<FrameQueue>,
+    pub(crate) image_inbox: StreamInbox<STREAM_INBOX>,
+    pub(crate) volume_inbox: StreamInbox<VOLUME_INBOX>,
 }
 
 impl Default for FrameQueues {
     fn default() -> Self {
-        Self::new()
+        const { Self::new() }
     }
 }
 
@@ -32,6 +38,8 @@ impl FrameQueues {
             station_outbox: Mutex::new(FrameQueue::new()),
             network_inbox: Mutex::new(FrameQueue::new()),
             link_inbox: Mutex::new(FrameQueue::new()),
+            image_inbox: StreamInbox::new(),
+            volume_inbox: StreamInbox::new(),
         }
     }
 
@@ -44,19 +52,55 @@ impl FrameQueues {
     }
 }
 
+/// Where the unauthenticated datagrams of streams wait for the housekeeping core.
+pub(crate) struct StreamInbox<const N: usize>(Mutex<FrameQueue<N>>);
+
+impl<const N: usize> StreamInbox<N> {
+    pub const fn new() -> Self {
+        Self(Mutex::new(FrameQueue::new()))
+    }
+
+    /// Returns true if the inbox was empty. If it is full the datagram is dropped, and its stream retransmits.
+    #[inline(never)]
+    pub fn push(&self, datagram: &[u8]) -> bool {
+        let mut queue = self.0.lock();
+        queue.push(datagram) && queue.count == 1
+    }
+
+    /// Passes up to `count` datagrams to `handle`, with the inbox unlocked. Returns true if more are waiting.
+    #[inline(never)]
+    pub fn drain(&self, count: usize, handle: &mut dyn FnMut(&[u8])) -> bool {
+        let mut copy = Slot([0; _]);
+        for _ in 0..count {
+            let length = self.0.lock().pop(|datagram| {
+                copy.0[..datagram.len()].copy_from_slice(datagram);
+                datagram.len()
+            });
+            let Some(length) = length else { return false };
+            handle(&copy.0[..length]);
+        }
+        !self.0.lock().is_empty()
+    }
+}
+
+/// It is aligned so that frames are copied and authenticated a word at a time.
+#[derive(Clone, Copy)]
+#[repr(align(16))]
+struct Slot([u8; FRAME_BYTES]);
+
 /// A ring of frames, which are written and read in place.
-pub struct FrameQueue {
-    bytes: [[u8; FRAME_BYTES]; CAPACITY],
-    lengths: [u16; CAPACITY],
+pub struct FrameQueue<const N: usize = CAPACITY> {
+    bytes: [Slot; N],
+    lengths: [u16; N],
     first: usize,
     count: usize,
 }
 
-impl FrameQueue {
+impl<const N: usize> FrameQueue<N> {
     const fn new() -> Self {
         Self {
-            bytes: [[0; FRAME_BYTES]; CAPACITY],
-            lengths: [0; CAPACITY],
+            bytes: [Slot([0; _]); N],
+            lengths: [0; N],
             first: 0,
             count: 0,
         }
@@ -67,7 +111,7 @@ impl FrameQueue {
     }
 
     pub fn is_full(&self) -> bool {
-        self.count == CAPACITY
+        self.count == N
     }
 
     /// Appends a frame of `length` bytes for the caller to fill; `None` if the queue is full or the frame too long.
@@ -75,8 +119,8 @@ impl FrameQueue {
         if self.is_full() {
             return None;
         }
-        let index = (self.first + self.count) % CAPACITY;
-        let frame = self.bytes[index].get_mut(..length)?;
+        let index = (self.first + self.count) % N;
+        let frame = self.bytes[index].0.get_mut(..length)?;
         self.lengths[index] = length as u16;
         self.count += 1;
         Some(frame)
@@ -92,8 +136,8 @@ impl FrameQueue {
     /// Passes the oldest frame to `consume` and removes it.
     pub fn pop<R>(&mut self, consume: impl FnOnce(&[u8]) -> R) -> Option<R> {
         self.count = self.count.checked_sub(1)?;
-        let result = consume(&self.bytes[self.first][..self.lengths[self.first].into()]);
-        self.first = (self.first + 1) % CAPACITY;
+        let result = consume(&self.bytes[self.first].0[..self.lengths[self.first].into()]);
+        self.first = (self.first + 1) % N;
         Some(result)
     }
 }

@@ -58,6 +58,7 @@ use crate::{info, random};
 pub use batch::Batch;
 use datagram::{FrameBuffer, LocalAddress};
 pub use frame_queue::FrameQueues;
+pub(crate) use frame_queue::StreamInbox;
 use link::ClusterLink;
 use neighbours::ArpCache;
 use nic::Nic;

@@ -12,7 +12,7 @@ use platform::nic::Receive as _;
 
 use super::neighbours::UNKNOWN_MAC;
 use super::nic::{Carrier, Nic, NicDriver};
-use super::{NetHost, Network, datagram};
+use super::{FrameQueues, NetHost, Network, datagram};
 use crate::cores::{self, HOUSEKEEPING_CORE};
 use crate::time::{self, AT_ONCE, Ticks, now};
 use crate::{alert, info, warn};
@@ -27,6 +27,10 @@ impl<N: NicDriver> Network<N> {
         let link = self.link.as_ref().map(|link| (Path::Link, &*link.nic));
         let uplink = self.nic.as_deref().map(|nic| (Path::Network, nic));
         uplink.into_iter().chain(link)
+    }
+
+    pub(crate) fn queues(&self) -> &'static FrameQueues {
+        self.queues
     }
 
     /// Acknowledges an interrupt of either NIC. The work is left to [`poll`](Self::poll).

@@ -1,41 +1,85 @@
 //! Creates, changes, imports and exports the volumes on the board's disk while guests run.
 //!
-//! Each such operation is a *job*, which a tool requests or `provision` derives from the cluster state. Core 0 runs
-//! the jobs in short steps, and nobody waits for them.
+//! Each such operation is a *job*, which a tool requests or the board derives from the cluster state. Core 0 runs the
+//! jobs in short steps, and nobody waits for them. In reading order:
+//! - `jobs`: what both formats of disk offer. `pool` and `extents` implement it, the latter with `copy_before_write`.
+//! - `transfers`: the streams of imports and exports.
+//! - `provision`: the replicas that the board makes by itself. `report`: the disk's state.
+//! - `context`, `board_host`: the rest of the board.
 //!
-//! **Lock order.** The agent, the jobs, replication, the disk.
+//! **Lock order.** The agent, the jobs, replication, the pool, the disk.
 
+mod board_host;
+mod context;
+mod copy_before_write;
 mod extents;
+mod jobs;
+mod pool;
 mod provision;
+mod report;
+mod transfers;
 
+use alloc::boxed::Box;
 use core::sync::atomic::{AtomicBool, Ordering};
+use core::task::Poll;
 
 use cluster_proto::agent::Provision;
-use cluster_proto::ids::{BoardId, GuestId, MigrationId};
+use cluster_proto::agent::peers::Endpoint;
+use cluster_proto::bulk::BATCH;
+use cluster_proto::ids::{BoardId, GuestId, Micros, MigrationId};
+use cluster_proto::node::FrameKey;
 use cluster_proto::service::contents::CHUNK_PIECE;
+use cluster_proto::service::datasets::{DatasetPage, DiskFormat, DiskReport};
+use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus, JobTask};
 use cluster_proto::service::volumes::{DiskVolumes, VolumeError, VolumeRequest, VolumeState};
 use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::ReplicaObstacle;
+use el2_hyp::host::Network as _;
 use el2_hyp::lock::Mutex;
 use el2_hyp::volume::Label;
 use spin::Once;
 
+use crate::cores::{self, HOUSEKEEPING_CORE};
 use crate::disk::{BoardDisk, DiskDriver, IoResult};
 use crate::limits::BoardClusterState;
+use crate::net::NetHost;
+use crate::net::datagram::FrameBuffer;
+use crate::pool::BoardPool;
+use crate::random;
 use crate::replication::Replicator;
-pub(crate) use extents::CopyBeforeWrite;
-use extents::{Context, ExtentJobs, SumEraser};
+use crate::time::{self, AT_ONCE, AtomicTicks, Ticks, now_micros};
+use board_host::{BatchLink, BoardHost};
+use context::Context;
+pub(crate) use copy_before_write::CopyBeforeWrite;
+use extents::{ExtentJobs, SumEraser};
+pub use jobs::{Effect, Jobs};
+pub use pool::{JobHost, PoolJobs, PoolRunner, VolumeUser, take_snapshot};
+pub use transfers::{ToolLink, Transfers};
 
 const NO_DISK: VolumeState = VolumeState::refused(VolumeError::NoDisk);
+/// The frames that one poll takes from the inbox.
+const RECEIVE_BATCH: usize = 2 * BATCH;
+/// On a board with guests, a poll is followed by a pause of its duration divided by this, in which vCPUs can run.
+const PAUSE_DIVISOR: u64 = 4;
+
+/// What the jobs' lock protects. The jobs of the format that the disk does not have stay idle.
+struct State<D: DiskDriver> {
+    extents: ExtentJobs<D>,
+    pool: PoolJobs,
+    transfers: Transfers,
+    outgoing: FrameBuffer,
+}
 
 /// The jobs of a board's disk.
 pub struct Volumes<D: DiskDriver> {
-    /// False if [`poll_job`](Self::poll_job) has nothing to do.
+    due: AtomicTicks,
+    paused_until: AtomicTicks,
+    /// False if no job, stream or erasure waits for the disk.
     is_busy: AtomicBool,
     snapshot: CopyBeforeWrite,
     eraser: SumEraser,
     context: Once<Context<D>>,
-    jobs: Mutex<Option<ExtentJobs<D>>>,
+    state: Mutex<Option<Box<State<D>>>>,
 }
 
 impl<D: DiskDriver> Default for Volumes<D> {
@@ -48,11 +92,13 @@ impl<D: DiskDriver> Volumes<D> {
     /// Those of a board without a disk.
     pub const fn new() -> Self {
         Self {
+            due: AtomicTicks::new(Ticks::NEVER),
+            paused_until: AtomicTicks::new(AT_ONCE),
             is_busy: AtomicBool::new(false),
             snapshot: CopyBeforeWrite::new(),
             eraser: SumEraser::new(),
             context: Once::new(),
-            jobs: Mutex::new(None),
+            state: Mutex::new(None),
         }
     }
 
@@ -60,34 +106,92 @@ impl<D: DiskDriver> Volumes<D> {
     pub fn connect(
         &'static self,
         disk: &'static BoardDisk<D>,
+        pool: &'static BoardPool,
         replication: &'static Replicator<D>,
     ) {
         let context = self.context.call_once(|| Context {
             disk,
+            pool,
             replication,
             snapshot: &self.snapshot,
         });
-        *self.jobs.lock() = Some(ExtentJobs::new(context));
+        let state = State {
+            extents: ExtentJobs::new(context),
+            pool: PoolJobs::default(),
+            transfers: Transfers::default(),
+            outgoing: FrameBuffer::EMPTY,
+        };
+        *self.state.lock() = Some(Box::new(state));
+        self.wake();
     }
 
-    fn with_jobs<T>(&self, call: impl FnOnce(&mut ExtentJobs<D>) -> T) -> Option<T> {
-        self.jobs.lock().as_mut().map(call)
+    fn with_state<T>(&self, call: impl FnOnce(&mut State<D>) -> T) -> Option<T> {
+        self.state.lock().as_deref_mut().map(call)
+    }
+
+    /// Calls the jobs of the disk's format, and has them polled afterwards.
+    fn with_jobs<T>(&self, call: impl FnOnce(&mut dyn Jobs, &mut Transfers) -> T) -> Option<T> {
+        let context = self.context.get()?;
+        self.wake();
+        self.with_state(
+            |State {
+                 extents,
+                 pool,
+                 transfers,
+                 ..
+             }| {
+                let pool = &mut PoolRunner {
+                    jobs: pool,
+                    host: &mut BoardHost::new(context),
+                };
+                call(
+                    if context.pool.is_present() {
+                        pool
+                    } else {
+                        extents
+                    },
+                    transfers,
+                )
+            },
+        )
     }
 
     /// True if no job is running.
     pub fn is_idle(&self) -> bool {
-        self.with_jobs(|jobs| jobs.is_idle()).unwrap_or(true)
+        self.with_state(|it| it.extents.is_idle() && it.pool.is_idle())
+            .unwrap_or(true)
     }
 
-    /// A page of the list of volumes, if the disk can have any.
+    /// The disk's space and health. `guests` are those that this board owns.
+    pub fn report(
+        &self,
+        cluster: &BoardClusterState,
+        guests: &mut dyn Iterator<Item = GuestId>,
+    ) -> DiskReport {
+        let report = self
+            .context
+            .get()
+            .and_then(|it| report::of_pool(it, cluster, guests).or_else(|| report::of_extents(it)));
+        report.unwrap_or_else(|| DiskReport::new(DiskFormat::None))
+    }
+
+    /// See [`Jobs::list`].
     pub fn list(&self, from: u8) -> Option<DiskVolumes> {
-        self.with_jobs(|jobs| jobs.list(from))?
+        self.with_jobs(|jobs, _| jobs.list(from))?
+    }
+
+    /// See [`Jobs::datasets`].
+    pub fn datasets(&self, from: u16) -> DatasetPage {
+        self.with_jobs(|jobs, _| jobs.datasets(from))
+            .unwrap_or_default()
     }
 
     /// Whether this board has a guest's volumes.
     pub fn readiness(&self, cluster: &BoardClusterState, guest: GuestId) -> Readiness {
+        let is_creating =
+            |name: &str| self.with_state(|it| it.pool.is_creating(name)) == Some(true);
         self.context.get().map_or(Readiness::Missing, |it| {
-            provision::readiness(it.disk, cluster, guest)
+            provision::readiness(it, cluster, guest, &is_creating)
         })
     }
 
@@ -102,65 +206,135 @@ impl<D: DiskDriver> Volumes<D> {
         guest: GuestId,
         provision: Provision,
     ) -> Result<(), ReplicaObstacle> {
-        let disk = self.context.get().ok_or(ReplicaObstacle::NoDisk)?.disk;
-        let next = provision::next_job(disk, cluster, board, guest, provision)?;
-        if let Some(request) = next.filter(|_| provision == Provision::Make && self.is_idle()) {
-            self.start_job(&request);
+        let context = self.context.get().ok_or(ReplicaObstacle::NoDisk)?;
+        let task = provision::next_task(context, cluster, board, guest, provision)?;
+        if let Some(task) = task.filter(|_| {
+            provision == Provision::Make && (context.pool.is_present() || self.is_idle())
+        }) {
+            self.start_own_job(task);
         }
         Ok(())
     }
 
-    /// Starts a tool's job, or reports on it when the request is repeated.
+    /// Starts a job that the board wants by itself. Nobody is told of a refusal, so the caller has to look again later.
+    pub fn start_own_job(&self, task: JobTask) {
+        let id = u64::from_le_bytes(random::draw());
+        self.with_jobs(|jobs, _| jobs.run(&JobRequest { id, task }));
+    }
+
+    /// See [`Transfers::run`].
+    pub fn run_job(
+        &self,
+        request: &JobRequest,
+        tool: Endpoint,
+        keys: &[Option<FrameKey>],
+    ) -> JobStatus {
+        self.with_jobs(|jobs, transfers| transfers.run(now_micros(), jobs, request, tool, keys))
+            .unwrap_or(JobError::NoDisk.into())
+    }
+
+    /// See [`Transfers::cancel`].
+    pub fn cancel_job(&self, job: u64) -> JobStatus {
+        self.with_jobs(|jobs, transfers| transfers.cancel(jobs, job))
+            .unwrap_or(JobError::NoDisk.into())
+    }
+
+    /// See [`Jobs::start`].
     pub fn start_job(&self, request: &VolumeRequest) -> VolumeState {
-        self.is_busy.store(true, Ordering::Relaxed);
-        self.with_jobs(|jobs| jobs.start(request))
+        self.with_jobs(|jobs, _| jobs.start(request))
             .unwrap_or(NO_DISK)
     }
 
-    /// Gives an import one fragment of a chunk.
+    /// See [`Jobs::write_fragment`].
     pub fn write_fragment(&self, job: u64, chunk: u32, fragment: u8, bytes: &[u8]) -> VolumeState {
-        self.with_jobs(|jobs| jobs.fill(job, chunk, fragment, bytes))
+        self.with_jobs(|jobs, _| jobs.write_fragment(job, chunk, fragment, bytes))
             .unwrap_or(NO_DISK)
     }
 
-    /// Makes an export load its next chunk, from `chunk` on.
+    /// See [`Jobs::seek`].
     pub fn seek(&self, job: u64, chunk: u32) -> VolumeState {
-        self.with_jobs(|jobs| jobs.seek(job, chunk))
+        self.with_jobs(|jobs, _| jobs.seek(job, chunk))
             .unwrap_or(NO_DISK)
     }
 
-    /// Reads one fragment of the chunk that an export has loaded.
+    /// See [`Jobs::read_fragment`].
     pub fn read_fragment(&self, job: u64, fragment: u8, to: &mut [u8; CHUNK_PIECE]) {
-        self.with_jobs(|jobs| jobs.read(job, fragment, to));
+        self.with_jobs(|jobs, _| jobs.read_fragment(job, fragment, to));
     }
 
-    /// Continues the jobs, which may have waited for the disk or for a timeout.
+    /// Makes [`poll`](Self::poll) due, for example because a frame has arrived.
+    #[inline]
+    pub fn wake(&self) {
+        self.due
+            .fetch_min(self.paused_until.load(Ordering::Relaxed), Ordering::SeqCst);
+    }
+
+    /// Continues whatever waits for the disk or the pool.
     #[inline]
     pub fn poll_job(&self) {
-        if self.is_busy.load(Ordering::Relaxed)
-            && let Some(context) = self.context.get()
-        {
-            self.with_jobs(ExtentJobs::poll);
-            let has_job = !self.is_idle();
-            let is_busy =
-                self.eraser.poll(context, has_job) || has_job || self.snapshot.is_active();
-            self.is_busy.store(is_busy, Ordering::Relaxed);
+        if self.is_busy.load(Ordering::Relaxed) {
+            // An extent's job takes its entry of the disk's queue at once, before the guests take all.
+            self.with_state(|it| it.extents.poll());
+            self.wake();
         }
+    }
+
+    /// When [`poll`](Self::poll) must be called next.
+    #[inline]
+    pub fn next_due(&self) -> Ticks {
+        self.due.load(Ordering::Relaxed)
+    }
+
+    /// True if [`poll`](Self::poll) has work now.
+    #[inline]
+    pub fn is_due(&self) -> bool {
+        self.next_due() != Ticks::NEVER && self.next_due() <= time::now()
+    }
+
+    /// Continues the jobs and their streams. Call it on the housekeeping core with no lock held.
+    #[inline(never)]
+    pub fn poll(&self, host: &impl NetHost) {
+        self.due.store(Ticks::NEVER, Ordering::SeqCst);
+        let (Some(context), Some(state)) = (self.context.get(), &mut *self.state.lock()) else {
+            return;
+        };
+        let started = time::now();
+        let due = state.poll(context, host);
+        let has_extent_job = !state.extents.is_idle();
+        let is_busy = self.eraser.poll(context, has_extent_job)
+            || has_extent_job
+            || self.snapshot.is_active();
+        self.is_busy
+            .store(is_busy || !state.pool.is_idle(), Ordering::Relaxed);
+        let mut paused_until = AT_ONCE;
+        if host.guests().all().next().is_some() {
+            paused_until = time::now().after(Ticks(time::now().since(started).0 / PAUSE_DIVISOR));
+        }
+        self.paused_until.store(paused_until, Ordering::Relaxed);
+        self.due
+            .fetch_min(time::ticks_at(due).max(paused_until), Ordering::SeqCst);
     }
 
     /// Takes the result of a job's request to a disk with extents.
     pub fn complete_job_io(&self, result: IoResult) {
-        self.with_jobs(|jobs| jobs.complete(result.is_ok()));
+        self.with_state(|it| it.extents.complete(result.is_ok()));
     }
 
     /// Whether a job waits for this save, to take its snapshot at the same moment.
     pub fn is_snapshot_prepared(&self, save: MigrationId) -> bool {
         self.snapshot.awaits(save)
+            || self.with_state(|it| it.pool.awaits_save(save.0)) == Some(true)
     }
 
-    /// Takes that snapshot.
-    pub fn take_snapshot(&self, save: MigrationId) {
+    /// Takes that snapshot. Any core may call this, and must keep the guest paused until it is ready.
+    pub fn take_snapshot(&self, save: MigrationId) -> Poll<()> {
         self.snapshot.begin(save);
+        let taken = self
+            .with_state(|it| it.pool.poll_save(save.0))
+            .unwrap_or(Poll::Ready(()));
+        self.wake();
+        cores::reschedule(HOUSEKEEPING_CORE);
+        taken
     }
 
     /// What writes to extents must pass.
@@ -172,6 +346,36 @@ impl<D: DiskDriver> Volumes<D> {
     /// Erases the checksums of an extent in the background, because a guest now writes to it directly.
     pub fn erase_checksums(&self, volume: &Label) {
         self.eraser.erase_later(volume);
-        self.is_busy.store(true, Ordering::Relaxed);
+        self.wake();
+    }
+}
+
+impl<D: DiskDriver> State<D> {
+    /// Returns when it is due again.
+    fn poll(&mut self, context: &Context<D>, host: &impl NetHost) -> Micros {
+        let pool = &mut PoolRunner {
+            jobs: &mut self.pool,
+            host: &mut BoardHost::new(context),
+        };
+        let jobs: &mut dyn Jobs = if context.pool.is_present() {
+            pool
+        } else {
+            &mut self.extents
+        };
+        let (due, now, inbox) = (jobs.poll(), now_micros(), &host.net().queues().volume_inbox);
+        let has_more = inbox.drain(RECEIVE_BATCH, &mut |frame| {
+            self.transfers.receive(now, jobs, frame)
+        });
+        let batch = host.net().batch(host);
+        let streams_due = self.transfers.poll(
+            now,
+            jobs,
+            &mut BatchLink {
+                batch: &batch,
+                buffer: &mut self.outgoing,
+            },
+        );
+        batch.finish();
+        if has_more { now } else { due.min(streams_due) }
     }
 }

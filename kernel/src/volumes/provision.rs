@@ -1,36 +1,85 @@
 //! What the board's disk can do for a guest: whether it has the guest's volumes, and making a copy that it lacks.
 
+use alloc::boxed::Box;
+
 use cluster_proto::agent::Provision;
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::replication::ReplicaMetadata;
-use cluster_proto::service::volumes::{VolumeRequest, VolumeTask};
+use cluster_proto::service::jobs::JobTask;
 use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{ReplicaObstacle, Volume, VolumeKind};
-use el2_hyp::volume::Label;
-use el2_hyp::volume::table::UNIT_SECTORS;
+use el2_hyp::volume::table::Table;
+use el2_hyp::volume::{Label, SECTOR_BYTES};
+use storage::dataset_info::snapshots;
+use storage::{CHUNK_BYTES, Kind};
 
-use crate::disk::{BoardDisk, DiskDriver, Holder};
+use super::context::Context;
+use super::pool::{free_bytes, size};
+use crate::disk::{DiskDriver, Holder};
 use crate::limits::BoardClusterState;
-use crate::random;
 
-/// What the disk has of a guest's volumes. One that is being made or filled is not in the table yet.
+/// A pool with less free space takes no replica that needs space to be written to.
+const MIN_FREE_BYTES: u64 = 4 << 20;
+/// A reservation includes a byte of tree nodes for this many bytes of data.
+const BYTES_PER_NODE_BYTE: u64 = 256;
+
+/// A complete volume on the disk.
+struct Stored {
+    bytes: u64,
+    is_read_only: bool,
+    is_thin: bool,
+    has_snapshots: bool,
+    replica: Option<ReplicaMetadata>,
+}
+
+fn stored(board: &Context<impl DiskDriver>, name: &Label) -> Option<Stored> {
+    let Some(queue) = board.pool.lock() else {
+        let (extent, is_read_only) = board.disk.find(name).ok()?;
+        let replica = board
+            .disk
+            .metadata()
+            .find(name)
+            .and_then(|it| ReplicaMetadata::read(it));
+        return Some(Stored {
+            bytes: extent.sectors() * SECTOR_BYTES,
+            is_read_only,
+            is_thin: false,
+            has_snapshots: false,
+            replica,
+        });
+    };
+    let dataset = queue.pool().find(name.as_str())?;
+    let metadata = dataset.metadata();
+    Some(Stored {
+        bytes: size(dataset),
+        is_read_only: metadata.is_read_only,
+        is_thin: dataset.properties.kind == Kind::Thin,
+        has_snapshots: snapshots(queue.pool(), name.as_str()).next().is_some(),
+        replica: ReplicaMetadata::read(&metadata.replication),
+    })
+}
+
+/// What the disk has of a guest's volumes. One that a job is still making does not count.
 pub fn readiness(
-    disk: &BoardDisk<impl DiskDriver>,
+    board: &Context<impl DiskDriver>,
     state: &BoardClusterState,
     guest: GuestId,
+    is_creating: &dyn Fn(&str) -> bool,
 ) -> Readiness {
     let mut is_unused = true;
-    let volumes = state.volumes.iter().flatten();
-    for volume in volumes.filter(|it| it.guest == guest && it.kind != VolumeKind::Ephemeral) {
-        let Some(name) = Label::new(&volume.name).filter(|name| disk.find(name).is_ok()) else {
+    for volume in state
+        .volumes
+        .iter()
+        .flatten()
+        .filter(|it| it.guest == guest)
+        .filter(|it| it.kind != VolumeKind::Ephemeral)
+    {
+        let name = Label::new(&volume.name).filter(|it| !is_creating(it.as_str()));
+        let Some(Stored { replica, .. }) = name.and_then(|it| stored(board, &it)) else {
             return Readiness::Missing;
         };
-        let mark = disk
-            .metadata()
-            .find(&name)
-            .and_then(|payload| ReplicaMetadata::read(payload));
         is_unused &= volume.kind == VolumeKind::Replicated
-            && mark.is_none_or(|mark| (mark.name, mark.generation) == (0, 0));
+            && replica.is_none_or(|it| (it.name, it.generation) == (0, 0));
     }
     match is_unused {
         true => Readiness::Unused,
@@ -38,69 +87,116 @@ pub fn readiness(
     }
 }
 
-/// Checks that all of a guest's volumes would fit, and returns the job that makes or grows the next one.
+/// A disk's free space, from which a guest's volumes are taken one by one.
+enum Space {
+    Extents(Box<Table>),
+    Pool { free_bytes: u64 },
+}
+
+impl Space {
+    fn of(board: &Context<impl DiskDriver>) -> Result<Self, ReplicaObstacle> {
+        if board.disk.is_read_only() {
+            return Err(ReplicaObstacle::NoDisk);
+        }
+        let space = match board.pool.lock() {
+            Some(queue) if queue.pool().health().failure.is_some() => {
+                return Err(ReplicaObstacle::DiskFailed);
+            }
+            Some(queue) => Self::Pool {
+                free_bytes: free_bytes(queue.pool()),
+            },
+            None => Self::Extents(Box::new(board.disk.table().ok_or(ReplicaObstacle::NoDisk)?)),
+        };
+        if board.disk.has_failed() {
+            Err(ReplicaObstacle::DiskFailed)
+        } else {
+            Ok(space)
+        }
+    }
+
+    /// Takes what a volume needs to have `bytes`, and returns false if that is not free.
+    fn take(&mut self, name: &Label, bytes: u64, stored: Option<&Stored>, is_thin: bool) -> bool {
+        let growth = bytes.saturating_sub(stored.map_or(0, |it| it.bytes));
+        match self {
+            Self::Extents(table) if stored.is_none() => table
+                .create(name.clone(), bytes / SECTOR_BYTES, false)
+                .is_ok(),
+            Self::Extents(table) => growth == 0 || table.grow(name, bytes / SECTOR_BYTES).is_ok(),
+            Self::Pool { free_bytes } if stored.map_or(is_thin, |it| it.is_thin) => {
+                *free_bytes >= MIN_FREE_BYTES
+            }
+            Self::Pool { free_bytes } => {
+                let reservation =
+                    growth + (growth / BYTES_PER_NODE_BYTE).next_multiple_of(CHUNK_BYTES as u64);
+                let Some(left) = free_bytes.checked_sub(reservation) else {
+                    return false;
+                };
+                *free_bytes = left;
+                left >= MIN_FREE_BYTES || stored.is_none_or(|it| !it.has_snapshots)
+            }
+        }
+    }
+}
+
+/// Checks that all of a guest's replicas would fit on the board `id`, and returns the task that makes or grows the
+/// next.
 ///
 /// # Errors
 /// Why the disk cannot have them.
-pub fn next_job(
-    disk: &BoardDisk<impl DiskDriver>,
+#[inline(never)]
+pub fn next_task(
+    board: &Context<impl DiskDriver>,
     state: &BoardClusterState,
-    board: BoardId,
+    id: BoardId,
     guest: GuestId,
     provision: Provision,
-) -> Result<Option<VolumeRequest>, ReplicaObstacle> {
-    let mut table = disk
-        .table()
-        .filter(|_| !disk.is_read_only())
-        .ok_or(ReplicaObstacle::NoDisk)?;
-    if disk.has_failed() {
-        return Err(ReplicaObstacle::DiskFailed);
-    }
+) -> Result<Option<JobTask>, ReplicaObstacle> {
+    let (mut space, mut first) = (Space::of(board)?, None);
     let sizes = state.replicas(guest).map_or(&[][..], |it| &it.sizes);
-    let mut first = None;
     for (volume, &mib) in state.replicated(guest).zip(sizes) {
         let name = Label::new(&volume.name).ok_or(ReplicaObstacle::NameTaken)?;
-        let mut others = state.volumes.iter().flatten();
-        let is_anothers = |it: &Volume| it.guest != guest && !state.is_successor(it.guest);
-        if others
-            .any(|it| it.name == volume.name && is_anothers(it) && state.boards_of(it).has(board))
+        let is_anothers = |it: &Volume| {
+            it.name == volume.name
+                && it.guest != guest
+                && !state.is_successor(it.guest)
+                && state.boards_of(it).has(id)
+        };
+        let (stored, bytes) = (stored(board, &name), u64::from(mib) << 20);
+        let holder = board.disk.holders().of(&name);
+        if state.volumes.iter().flatten().any(is_anothers)
+            || stored
+                .as_ref()
+                .is_some_and(|it| !may_overwrite(it, holder, provision))
         {
             return Err(ReplicaObstacle::NameTaken);
         }
-        let sectors = u64::from(mib) * UNIT_SECTORS;
-        let (task, fits) = match table.find(&name) {
-            None => (VolumeTask::Make, table.create(name, sectors, false).is_ok()),
-            Some(it) if it.is_read_only() || !may_use(disk, &name, provision) => {
-                return Err(ReplicaObstacle::NameTaken);
-            }
-            Some(it) if it.extent().sectors() >= sectors => continue,
-            Some(_) => (VolumeTask::Grow, table.grow(&name, sectors).is_ok()),
-        };
-        if !fits {
+        let is_thin = false;
+        if !space.take(&name, bytes, stored.as_ref(), is_thin) {
             return Err(ReplicaObstacle::NoRoom);
         }
-        first = first.or(Some((task, &volume.name, mib)));
+        let name = volume.name.clone();
+        first = first.or_else(|| match stored {
+            _ if matches!(holder, Some(Holder::PoolJob(_))) => None,
+            None => Some(JobTask::Create {
+                name,
+                mib,
+                is_thin,
+                origin: None,
+            }),
+            Some(it) => (it.bytes < bytes).then_some(JobTask::Grow { name, mib }),
+        });
     }
-    Ok(first.map(|(task, name, mib)| VolumeRequest {
-        id: u64::from_le_bytes(random::draw()),
-        task,
-        name: name.clone(),
-        mib,
-        others: heapless::Vec::new(),
-    }))
+    Ok(first)
 }
 
-/// Whether a volume that is there, and no other guest's, may be overwritten. Making a volume or importing into it
-/// clears its mark.
-fn may_use(disk: &BoardDisk<impl DiskDriver>, name: &Label, provision: Provision) -> bool {
-    let holder = disk.holders().of(name);
-    let mark = disk
-        .metadata()
-        .find(name)
-        .and_then(|payload| ReplicaMetadata::read(payload));
-    match provision {
-        Provision::Make => !matches!(holder, Some(Holder::Guest(_))),
-        Provision::Offer => false,
-        Provision::OfferAgain => holder.is_none() && mark.is_some_and(|it| it.generation != 0),
-    }
+/// Whether a volume that is no other guest's may become the replica. A new or imported volume has no generation.
+fn may_overwrite(volume: &Stored, holder: Option<Holder>, provision: Provision) -> bool {
+    !volume.is_read_only
+        && match provision {
+            Provision::Make => !matches!(holder, Some(Holder::Guest(_))),
+            Provision::Offer => false,
+            Provision::OfferAgain => {
+                holder.is_none() && volume.replica.is_some_and(|it| it.generation != 0)
+            }
+        }
 }

@@ -6,6 +6,7 @@
 mod cluster;
 mod failover;
 mod hardware;
+mod jobs;
 mod local_volumes;
 mod migration;
 mod packages;

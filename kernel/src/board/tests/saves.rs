@@ -38,7 +38,7 @@ fn stream_key(epoch: Epoch, id: MigrationId) -> StreamKey {
     )
 }
 
-fn transport(cluster: &mut Cluster, key: &StreamKey, to: BoardId) -> impl FnMut(&Body<'_>) {
+pub fn transport(cluster: &mut Cluster, key: &StreamKey, to: BoardId) -> impl FnMut(&Body<'_>) {
     move |body| {
         let mut frame = [0; MAX_FRAME];
         let length = key.write(body, &mut frame);
@@ -49,7 +49,7 @@ fn transport(cluster: &mut Cluster, key: &StreamKey, to: BoardId) -> impl FnMut(
 }
 
 /// Runs for a millisecond, and hands the stream's frames to `on_frame`.
-fn exchange(cluster: &mut Cluster, key: &StreamKey, mut on_frame: impl FnMut(&Body<'_>)) {
+pub fn exchange(cluster: &mut Cluster, key: &StreamKey, mut on_frame: impl FnMut(&Body<'_>)) {
     cluster.run_ms(1);
     while let Some(frame) = cluster.to_tool.pop_front() {
         for (_, bytes) in [PORT, BULK_PORT]
@@ -83,7 +83,7 @@ fn sections(mut bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
 }
 
 /// Saves the guest, and repeats the request all the while.
-fn save(cluster: &mut Cluster) -> Vec<Vec<u8>> {
+pub fn save(cluster: &mut Cluster) -> Vec<Vec<u8>> {
     let (epoch, id) = (
         cluster.state(0, |state| state.epoch(WEB)),
         MigrationId::of_file(1),

@@ -9,11 +9,13 @@
 //! or none.
 
 mod reading;
+mod streaming;
 
 use core::task::Poll;
 
 use cluster_proto::ids::MigrationId;
 use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, ChunkProgress};
+use cluster_proto::service::jobs::JobError;
 use cluster_proto::service::volumes::{VolumeError, VolumeRequest, VolumeState, VolumeTask};
 use el2_hyp::arch::timer;
 use el2_hyp::volume::checksums::BLOCK_BYTES;
@@ -22,11 +24,11 @@ use el2_hyp::volume::verify::{self, CHUNK_BLOCKS, ChunkSums};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use platform::disk::{Flush, Operation, SubmitError};
 
-use super::context::Context;
 use super::plan::Plan;
 use super::sums::BoardSums;
 use super::verifier::Verifier;
 use crate::disk::{BoardDisk, BoardIo, DiskDriver, DmaBuffer, Holder};
+use crate::volumes::context::Context;
 
 /// How long a tool may be silent for which an order waits, seconds.
 const TIMEOUT_S: u64 = 30;
@@ -104,6 +106,7 @@ pub struct Job<D: DiskDriver> {
     tool_transfer: Option<Transfer>,
     /// When the tool last spoke, by the counter.
     last_heard_at: u64,
+    is_cancelled: bool,
     /// Sectors that were copied.
     copied: u64,
     /// What the disk reads.
@@ -135,7 +138,7 @@ pub enum Outcome {
     /// It is carried out.
     Done,
     /// It is not, for that reason.
-    Refused(VolumeError),
+    Refused(JobError),
     /// A volume that it read is damaged. The disk as a whole is still in use.
     Damaged,
 }
@@ -145,17 +148,17 @@ impl<D: DiskDriver> Job<D> {
     ///
     /// # Errors
     /// Why that cannot be.
-    pub fn new(board: &'static Context<D>, order: &VolumeRequest) -> Result<Self, VolumeError> {
+    pub fn new(board: &'static Context<D>, order: &VolumeRequest) -> Result<Self, JobError> {
         let disk = board.disk;
         let plan = Plan::new(order, disk)?;
         let is_passed = order.task == VolumeTask::Fill || order.task.is_read();
         let transfer = match is_passed {
-            true => Some(Transfer::new(order.task).ok_or(VolumeError::Busy)?),
+            true => Some(Transfer::new(order.task).ok_or(JobError::Busy)?),
             false => None,
         };
         let Some(mut buffer) = DmaBuffer::new(CHUNK as u32) else {
             transfer.into_iter().for_each(|it| it.buffer.free());
-            return Err(VolumeError::Busy);
+            return Err(JobError::Busy);
         };
         buffer.bytes(CHUNK).fill(0);
         BoardSums(board).begin();
@@ -177,6 +180,7 @@ impl<D: DiskDriver> Job<D> {
             buffer,
             tool_transfer: transfer,
             last_heard_at: timer::now(),
+            is_cancelled: false,
             copied: 0,
             part: None,
             is_part_read: false,
@@ -193,7 +197,7 @@ impl<D: DiskDriver> Job<D> {
         };
         let begun = job.plan.hold(order.task, board).and_then(|()| {
             let is_kept = sources.is_empty() || keep().is_some();
-            is_kept.then_some(()).ok_or(VolumeError::Busy)
+            is_kept.then_some(()).ok_or(JobError::Busy)
         });
         match begun {
             Ok(()) => Ok(job),
@@ -256,8 +260,11 @@ impl<D: DiskDriver> Job<D> {
     pub fn is_abandoned(&self) -> bool {
         let timeout = timer::frequency() * TIMEOUT_S;
         let is_silent =
-            self.last_heard_at == 0 || timer::now().saturating_sub(self.last_heard_at) > timeout;
+            self.is_cancelled || timer::now().saturating_sub(self.last_heard_at) > timeout;
         let needs_tool = matches!(self.step, Step::Fill | Step::Seek(_))
+            || self.is_cancelled
+                && self.order.task == VolumeTask::Fill
+                && matches!(self.step, Step::Clear(_))
             || self.order.task == VolumeTask::CopyWhenSaved && !self.writes_table();
         is_silent && needs_tool && !self.is_in_flight
     }
@@ -266,8 +273,7 @@ impl<D: DiskDriver> Job<D> {
     pub fn receive_fragment(&mut self, chunk: u32, piece: u8, bytes: &[u8]) {
         self.touch();
         if bytes.is_empty() && chunk == u32::MAX {
-            // It was called off: as if the tool had long been silent.
-            self.last_heard_at = 0;
+            self.is_cancelled = true;
             return;
         }
         let is_passing = matches!(self.step, Step::Fill | Step::Seek(_));

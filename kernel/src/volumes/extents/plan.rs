@@ -1,13 +1,14 @@
 //! What an order does to the disk's table, and which volumes it needs for that.
 
 use cluster_proto::manifest::MAX_DISKS;
-use cluster_proto::service::volumes::{VolumeError, VolumeRequest, VolumeTask};
+use cluster_proto::service::jobs::JobError;
+use cluster_proto::service::volumes::{VolumeRequest, VolumeTask};
 use el2_hyp::volume::table::{CreateError, Table, UNIT_SECTORS};
 use el2_hyp::volume::{Extent, Label};
 use heapless::Vec;
 
-use super::context::Context;
 use crate::disk::{BoardDisk, DiskDriver, Holder};
+use crate::volumes::context::Context;
 
 /// What comes of an order.
 pub struct Plan {
@@ -30,18 +31,15 @@ impl Plan {
     ///
     /// # Errors
     /// Why it cannot be carried out.
-    pub fn new(
-        order: &VolumeRequest,
-        disk: &BoardDisk<impl DiskDriver>,
-    ) -> Result<Self, VolumeError> {
+    pub fn new(order: &VolumeRequest, disk: &BoardDisk<impl DiskDriver>) -> Result<Self, JobError> {
         // The disk may have a table in which sectors are taken that this one calls free.
         if !order.task.is_read() && disk.holders().has(Holder::Quarantine) {
-            return Err(VolumeError::Disk);
+            return Err(JobError::DiskFailed);
         }
         let table = disk.table().filter(|_| !disk.is_read_only());
-        let label = |name: &str| Label::new(name).ok_or(VolumeError::Unknown);
+        let label = |name: &str| Label::new(name).ok_or(JobError::NotFound);
         let mut plan = Self {
-            table: table.ok_or(VolumeError::NoDisk)?,
+            table: table.ok_or(JobError::NoDisk)?,
             name: label(&order.name)?,
             extent: None,
             sources: Vec::new(),
@@ -50,20 +48,20 @@ impl Plan {
         };
         let (table, name) = (&mut plan.table, &plan.name);
         let known = |table: &Table, name: &Label| {
-            let volume = table.find(name).ok_or(VolumeError::Unknown);
+            let volume = table.find(name).ok_or(JobError::NotFound);
             volume.map(|volume| volume.extent())
         };
         let sectors = u64::from(order.mib) * UNIT_SECTORS;
         match (order.task, &order.others[..]) {
             (VolumeTask::Read | VolumeTask::Salvage, _) => plan.extent = Some(known(table, name)?),
-            (VolumeTask::Remove, _) => drop(table.remove(name).ok_or(VolumeError::Unknown)?),
+            (VolumeTask::Remove, _) => drop(table.remove(name).ok_or(JobError::NotFound)?),
             (VolumeTask::Exchange, [other, kept]) => {
                 let other = plan.other.insert(label(other)?);
                 known(table, name).and(known(table, other))?;
                 let done = table.exchange(name, other, label(kept)?);
-                done.ok_or(VolumeError::Exists)?;
+                done.ok_or(JobError::Exists)?;
             }
-            (VolumeTask::Exchange, _) => return Err(VolumeError::Unknown),
+            (VolumeTask::Exchange, _) => return Err(JobError::NotFound),
             (VolumeTask::Grow, _) => {
                 let before = known(table, name)?;
                 plan.extent = table.grow(name, sectors).map_err(volume_error)?;
@@ -79,7 +77,7 @@ impl Plan {
                 for other in others {
                     let source = known(table, &label(other)?)?;
                     if plan.sources.contains(&source) {
-                        return Err(VolumeError::Exists);
+                        return Err(JobError::Exists);
                     }
                     plan.sources.extend([source]);
                     plan.kept += source.sectors();
@@ -96,11 +94,7 @@ impl Plan {
     ///
     /// # Errors
     /// Somebody has one. One that is only read may be a guest's that is stopped.
-    pub fn hold(
-        &self,
-        task: VolumeTask,
-        board: &Context<impl DiskDriver>,
-    ) -> Result<(), VolumeError> {
+    pub fn hold(&self, task: VolumeTask, board: &Context<impl DiskDriver>) -> Result<(), JobError> {
         let disk = board.disk;
         for name in [&self.name].into_iter().chain(&self.other) {
             let holder = disk.holders().of(name);
@@ -109,7 +103,7 @@ impl Plan {
                 (Some(_), _) if task.is_read() => continue,
                 (Some(Holder::Group(set)), VolumeTask::Grow | VolumeTask::Exchange)
                     if board.replication.release(set) => {}
-                (Some(_), _) => return Err(VolumeError::Taken),
+                (Some(_), _) => return Err(JobError::InUse),
             }
             disk.holders().add(name.clone(), Holder::Job);
         }
@@ -125,9 +119,9 @@ impl Plan {
     }
 }
 
-fn volume_error(why: CreateError) -> VolumeError {
+fn volume_error(why: CreateError) -> JobError {
     match why {
-        CreateError::NameTaken => VolumeError::Exists,
-        CreateError::TableFull | CreateError::Empty | CreateError::NoRoom(_) => VolumeError::NoRoom,
+        CreateError::NameTaken => JobError::Exists,
+        CreateError::TableFull | CreateError::Empty | CreateError::NoRoom(_) => JobError::NoSpace,
     }
 }

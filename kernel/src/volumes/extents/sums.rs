@@ -9,9 +9,9 @@ use el2_hyp::volume::checksums::{Sum, area};
 use el2_hyp::volume::verify::{Eraser, SumStore};
 use el2_hyp::volume::{Label, Sector};
 
-use super::context::Context;
 use crate::disk::{DiskDriver, Holder};
 use crate::time::now_micros as now;
+use crate::volumes::context::Context;
 
 /// A guest that keeps writing to a replica keeps some checksums changed. Nobody waits longer than this for all of them.
 const WRITE_BACK_TIMEOUT: Span = Span::millis(2_000);

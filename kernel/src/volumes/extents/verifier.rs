@@ -11,12 +11,12 @@ use el2_hyp::volume::Extent;
 use el2_hyp::volume::table::{BLOCK_SECTORS, Volume};
 use el2_hyp::volume::verify::{self, ChunkSums};
 
-use super::context::Context;
 use super::sums::BoardSums;
 use crate::damage::DamageReports;
 use crate::disk::{BoardDisk, DiskDriver, Holder};
 use crate::replication::Mismatch;
 use crate::time::now_micros as now;
+use crate::volumes::context::Context;
 
 /// A write that was in flight when the job began has its checksum before the disk has its bytes. After this time it
 /// is taken to be complete.

@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{Client, Code, Result};
 
-/// The chunks of data between two resume points: 16 MiB. Each point costs the board a flush.
+/// The chunks of data between two resume points: 16 MiB. At each, the board waits for its writes in flight.
 const RESUME_CHUNKS: u32 = 256;
 
 pub struct ImageReader<'a> {

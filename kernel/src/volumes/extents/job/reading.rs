@@ -2,14 +2,16 @@
 
 use core::task::Poll;
 
-use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, ChunkProgress};
-use cluster_proto::service::volumes::{VolumeError, VolumeTask};
+use cluster_proto::service::contents::{CHUNK, ChunkProgress};
+use cluster_proto::service::jobs::JobError;
+use cluster_proto::service::volumes::VolumeTask;
 use el2_hyp::volume::{Extent, SECTOR_BYTES};
 use platform::disk::Operation;
 
 use super::{CHUNK_SECTORS, Job, Outcome, Step, Submitted};
 use crate::disk::{BoardDisk, DiskDriver};
 use crate::volumes::extents::verifier::Verdict;
+use crate::volumes::jobs::fragments_with_data;
 
 impl<D: DiskDriver> Job<D> {
     /// Has the next piece read of what is copied.
@@ -53,11 +55,7 @@ impl<D: DiskDriver> Job<D> {
         let transfer = self.tool_transfer.as_mut()?;
         let mut found = ChunkProgress::NONE;
         if self.part.is_some() {
-            let pieces = self.buffer.bytes(CHUNK).chunks_exact(CHUNK_PIECE);
-            let holds = pieces.map(|piece| piece.iter().any(|byte| *byte != 0));
-            let missing = (0..)
-                .zip(holds)
-                .fold(0, |all, (at, it)| all | u64::from(it) << at);
+            let missing = fragments_with_data(self.buffer.bytes(CHUNK));
             if missing == 0 {
                 return Some(chunk + 1);
             }
@@ -105,7 +103,7 @@ impl<D: DiskDriver> Job<D> {
     pub fn fail(&mut self) -> Option<Outcome> {
         let is_reading = matches!(self.step, Step::Copy | Step::Seek(Some(_)));
         let Some(part) = self.part.filter(|_| is_reading) else {
-            return Some(Outcome::Refused(VolumeError::Disk));
+            return Some(Outcome::Refused(JobError::DiskFailed));
         };
         self.verifier.report(part, u16::MAX);
         match self.step {
@@ -114,7 +112,9 @@ impl<D: DiskDriver> Job<D> {
                 None
             }
             // The cluster grows replicas by itself, and would try for ever on a disk that is still in use.
-            _ if self.order.task == VolumeTask::Grow => Some(Outcome::Refused(VolumeError::Disk)),
+            _ if self.order.task == VolumeTask::Grow => {
+                Some(Outcome::Refused(JobError::DiskFailed))
+            }
             _ => Some(Outcome::Damaged),
         }
     }

@@ -1,0 +1,162 @@
+//! Imports and exports.
+
+use cluster_proto::service::contents::CHUNK;
+use cluster_proto::service::jobs::{
+    ExportMode, ImportTarget, JobError, JobStatus, JobTask, Origin, ResumePoint,
+};
+use cluster_proto::service::volume_stream::Record;
+
+use super::tool::{END, START, Tool, VOLUME, data, name, volume};
+use crate::board::tests::local_volumes::unrepaired;
+use crate::testing::advance_us;
+
+const POINT: ResumePoint = ResumePoint {
+    offset: 2 * CHUNK as u64,
+    digest: [3; _],
+};
+const RESUME: Record = Record::Resume { point: POINT };
+
+#[test]
+fn streams_survive_loss() {
+    Tool::on_each_format(|mut tool| {
+        let mut frames = 0;
+        tool.lab.drops = Box::new(move |hop| {
+            frames += 1;
+            hop.from.and(hop.to).is_none() && frames % 13 == 0
+        });
+        tool.import(
+            "a",
+            VOLUME,
+            &[START, data(0), data(1), RESUME, data(2), data(31), END],
+            9,
+        )
+        .unwrap();
+        tool.cut_power();
+        assert_eq!(tool.contents(volume("a")), "0=9 1=9 2=9 31=9");
+    });
+}
+
+#[test]
+fn records_that_do_not_fit_end_an_import() {
+    Tool::on_each_format(|mut tool| {
+        for wrong in [
+            data(32),
+            data(0),
+            data(u32::MAX),
+            Record::Failed {
+                error: JobError::Busy,
+            },
+        ] {
+            assert!(
+                tool.import("a", VOLUME, &[START, data(1), wrong, END], 9)
+                    .is_err(),
+                "{wrong:?}"
+            );
+            assert!(
+                tool.volumes()
+                    .list(0)
+                    .unwrap()
+                    .volumes
+                    .iter()
+                    .all(|it| it.name != "a")
+            );
+        }
+    });
+    let mut tool = Tool::on_pool();
+    for first in [RESUME, data(0), END] {
+        assert_eq!(
+            tool.import("a", VOLUME, &[first, END], 9),
+            Err(JobError::Invalid)
+        );
+    }
+    assert_eq!(tool.catalog(0), "");
+}
+
+/// Leaves an import with data on both sides of its resume point.
+fn interrupted() -> Tool {
+    let mut tool = Tool::on_pool();
+    let job = tool.open_import("a", VOLUME);
+    tool.send(&job, &[START, data(1), RESUME, data(5)], 1);
+    let rival = tool.open_import("a", VOLUME);
+    assert_eq!(tool.finish(&rival), Err(JobError::InUse));
+    tool.lab.run_ms(4_500);
+    tool
+}
+
+#[test]
+fn an_import_continues_after_a_power_cut() {
+    let mut tool = interrupted();
+    tool.cut_power();
+    assert!(matches!(&tool.entries()[..], [it] if !it.is_ready && !it.is_taken));
+    assert_eq!(tool.volumes().list(0).unwrap().count, 0);
+    let job = tool.open_import("a", VOLUME);
+    assert_eq!(tool.status(&job), JobStatus::Receiving { resume: POINT });
+    tool.send(&job, &[RESUME, data(6), END], 2);
+    tool.finish(&job).unwrap();
+    assert_eq!(tool.contents(volume("a")), "1=1 6=2");
+}
+
+#[test]
+fn an_import_that_starts_over_keeps_nothing_of_the_last() {
+    let mut tool = interrupted();
+    tool.import("a", VOLUME, &[START, data(6), END], 2).unwrap();
+    assert_eq!(tool.contents(volume("a")), "6=2");
+}
+
+#[test]
+fn an_interrupted_import_is_kept_for_a_day() {
+    let mut tool = interrupted();
+    for (hours, expected) in [(1, "+a"), (23, "+a"), (1, "")] {
+        advance_us(hours * 3_600_000_000);
+        tool.lab.run_ms(50);
+        assert_eq!(tool.catalog(0), expected);
+    }
+}
+
+#[test]
+fn a_clone_outlives_its_template() {
+    let (mut tool, template) = (Tool::on_pool(), ImportTarget::Template { time: 5 });
+    tool.import("os", template, &[START, data(3), END], 4)
+        .unwrap();
+    let again = tool.open_import("os", template);
+    assert_eq!(tool.finish(&again), Err(JobError::Exists));
+    let clone = |is_thin| JobTask::Create {
+        name: name("os"),
+        mib: 320 << 10,
+        is_thin,
+        origin: Some(Origin::Template { name: name("os") }),
+    };
+    assert_eq!(tool.run(clone(false)), Err(JobError::NoSpace));
+    tool.run(clone(true)).unwrap();
+    assert_eq!(tool.catalog(0), "@os os");
+    tool.run(JobTask::DeleteTemplate { name: name("os") })
+        .unwrap();
+    assert_eq!(tool.catalog(0), "os");
+    assert_eq!(tool.contents(volume("os")), "3=4");
+}
+
+#[test]
+fn damage_ends_an_export_unless_it_salvages() {
+    let mut tool = Tool::on_pool();
+    tool.import("a", VOLUME, &[START, data(3), END], 0x5a)
+        .unwrap();
+    let disk = tool.lab.boards[0].disk.clone().unwrap();
+    disk.write(disk.find(&[0x5a; _])[8], &[1; 512]);
+    assert_eq!(tool.contents(volume("a")), "Damaged");
+    assert_eq!(unrepaired(&tool.lab), ["a 49..50"]);
+    assert_eq!(tool.export(volume("a"), None, ExportMode::Salvage), "3=90");
+}
+
+#[test]
+fn a_snapshot_does_not_wait_behind_exports() {
+    let mut tool = Tool::on_pool();
+    let records = Vec::from_iter([START].into_iter().chain((0..8).map(data)).chain([END]));
+    tool.import("a", VOLUME, &records, 1).unwrap();
+    let exports = [(); 4].map(|()| tool.open_export(volume("a"), None, ExportMode::Verified));
+    tool.snapshot(&["a"], 1).unwrap();
+    assert_eq!(tool.status(&exports[2]), JobStatus::Running { done: 0 });
+    assert_eq!(tool.status(&exports[3]), JobError::Busy.into());
+    advance_us(30_000_000);
+    tool.lab.run_ms(10);
+    assert!(tool.volumes().is_idle(), "their tools are gone");
+}

@@ -1,0 +1,37 @@
+//! The parts of the board that jobs use.
+
+use super::copy_before_write::CopyBeforeWrite;
+use super::jobs::Effect;
+use crate::disk::{BoardDisk, DiskDriver};
+use crate::info;
+use crate::pool::BoardPool;
+use crate::replication::Replicator;
+
+pub struct Context<D: DiskDriver> {
+    pub disk: &'static BoardDisk<D>,
+    pub pool: &'static BoardPool,
+    pub replication: &'static Replicator<D>,
+    pub snapshot: &'static CopyBeforeWrite,
+}
+
+impl<D: DiskDriver> Context<D> {
+    /// Logs what a job has done, and updates the damage reports.
+    #[cold]
+    pub fn report(&self, volume: &str, effect: &Effect) {
+        let what = match effect {
+            Effect::Created => "is made",
+            Effect::Removed => "is removed",
+            Effect::Grown => "has grown",
+            Effect::RolledBack => "is rolled back",
+            Effect::Exchanged { .. } => "holds what another one did",
+        };
+        info!("disk: volume {volume} {what}");
+        match effect {
+            Effect::Removed | Effect::RolledBack => self.disk.damage().volume_removed(volume),
+            Effect::Exchanged { other, kept } => {
+                self.disk.damage().volumes_exchanged(volume, other, kept)
+            }
+            Effect::Created | Effect::Grown => {}
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! What the jobs on extents and those on a pool have in common.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+use cluster_proto::ids::{Micros, Span};
+use cluster_proto::service::contents::CHUNK_PIECE;
+use cluster_proto::service::datasets::DatasetPage;
+use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus};
+use cluster_proto::service::volume_stream::{Record, is_zero};
+use cluster_proto::service::volumes::{DiskVolumes, VolumeError, VolumeRequest, VolumeState};
+use cluster_proto::state::types::Name;
+
+/// An import whose tool has been silent for this long gives way to a new import of the same name.
+pub const STALL_TIMEOUT: Span = Span::millis(2_000);
+/// The number of finished jobs whose results are kept.
+const REMEMBERED_RESULTS: usize = 128;
+
+/// What a job has done to a volume.
+#[derive(Clone, Debug)]
+pub enum Effect {
+    /// It has made it.
+    Created,
+    /// It has removed it.
+    Removed,
+    /// It has made it larger.
+    Grown,
+    /// It has rolled it back.
+    RolledBack,
+    /// It has renamed it, and given its name to another.
+    Exchanged {
+        /// The former name of the other volume.
+        other: Name,
+        /// The new name of this one.
+        kept: Name,
+    },
+}
+
+/// The jobs of a disk, whichever format it has.
+pub trait Jobs {
+    /// Continues the jobs. Call it when the disk has progressed, and at the time that it returns.
+    fn poll(&mut self) -> Micros;
+
+    /// A page of the list of volumes that every release knows.
+    fn list(&mut self, from: u8) -> Option<DiskVolumes>;
+    /// Starts a job that every release knows, or reports on it when the request is repeated.
+    fn start(&mut self, request: &VolumeRequest) -> VolumeState;
+    /// Gives such an import a fragment of a chunk. Without bytes it ends the transfer, or for the chunk `u32::MAX`
+    /// cancels the job.
+    fn write_fragment(&mut self, job: u64, chunk: u32, fragment: u8, bytes: &[u8]) -> VolumeState;
+    /// Makes such an export load its next chunk with data, from `chunk` on.
+    fn seek(&mut self, job: u64, chunk: u32) -> VolumeState;
+    /// Reads a fragment of that chunk.
+    fn read_fragment(&mut self, job: u64, fragment: u8, to: &mut [u8; CHUNK_PIECE]);
+
+    /// A page of a pool's volumes, snapshots and templates.
+    fn datasets(&mut self, from: u16) -> DatasetPage;
+    /// Starts a job whose ID is new. A refusal becomes its status.
+    fn run(&mut self, request: &JobRequest);
+    /// The status of a running or recent job.
+    fn status(&self, job: u64) -> Option<JobStatus>;
+    /// Notes that a job's tool is alive.
+    fn touch(&mut self, job: u64);
+    /// Ends a job that depends on its tool, and undoes it.
+    fn cancel(&mut self, job: u64);
+    /// Gives an import its next record. Returns false if it has to be offered again, which [`Record::End`] never has.
+    fn accept(&mut self, job: u64, record: &Record, data: &[u8]) -> bool;
+    /// Passes an export's next record to `emit`. That is a [`Record::Position`] if it has no other now.
+    fn produce(&mut self, job: u64, emit: &mut dyn FnMut(&Record, &[u8]));
+}
+
+struct Finished {
+    id: u64,
+    result: Result<(), JobError>,
+}
+
+/// The results of recent jobs, the newest first. Tools repeat their requests, and each job must run only once.
+#[derive(Default)]
+pub struct Results(VecDeque<Finished>);
+
+impl Results {
+    pub fn add(&mut self, id: u64, result: Result<(), JobError>) {
+        self.0.truncate(REMEMBERED_RESULTS - 1);
+        self.0.push_front(Finished { id, result });
+    }
+
+    pub fn status(&self, id: u64) -> Option<JobStatus> {
+        let finished = self.0.iter().find(|it| it.id == id)?;
+        Some(
+            finished
+                .result
+                .map_or_else(JobStatus::from, |()| JobStatus::Done {}),
+        )
+    }
+
+    /// A result as released tools know it.
+    pub fn state(&self, id: u64) -> VolumeState {
+        match self.status(id) {
+            Some(JobStatus::Failed { error }) => VolumeState::refused(error.into()),
+            Some(_) => VolumeState {
+                done: VolumeState::DONE,
+                trouble: VolumeError::None,
+                gathered: None,
+            },
+            None => VolumeState::refused(VolumeError::Busy),
+        }
+    }
+}
+
+/// Allocates a transfer's buffer. The heap is small, and running out of it must only refuse the job.
+pub fn allocate<T: Clone>(value: T, count: usize) -> Result<Vec<T>, JobError> {
+    let mut buffer = Vec::new();
+    buffer
+        .try_reserve_exact(count)
+        .map_err(|_| JobError::Busy)?;
+    buffer.resize(count, value);
+    Ok(buffer)
+}
+
+/// The fragments of a chunk that are not all zeros, a bit each.
+pub fn fragments_with_data(chunk: &[u8]) -> u64 {
+    let fragments = chunk.chunks(CHUNK_PIECE).enumerate();
+    fragments.fold(0, |all, (at, bytes)| all | u64::from(!is_zero(bytes)) << at)
+}

@@ -1,0 +1,175 @@
+//! Walks a dataset, or its difference from a snapshot, and reads ahead what has to be sent.
+
+use cluster_proto::manifest::MAX_DISKS;
+use cluster_proto::service::jobs::{ExportMode, JobError, Origin};
+use cluster_proto::service::volume_stream::Record;
+use storage::dataset_info::find_snapshot;
+use storage::requests::{Client, Requests, Sectors};
+use storage::{CHUNK_BLOCKS, Changed, DatasetId, Error, Pool};
+
+use super::edits;
+use super::host::{JobHost, ensure, job_error};
+
+/// The reads that a stream has in flight or waiting. Each holds one of the buffers that guests use too.
+pub const STREAM_DEPTH: usize = 4;
+/// The steps of the walk in one poll.
+const WALK_STEPS: usize = 32;
+
+struct Source {
+    dataset: DatasetId,
+    blocks: u32,
+}
+
+pub struct Export {
+    /// What is read, one after the other.
+    sources: heapless::Vec<Source, MAX_DISKS>,
+    base: Option<DatasetId>,
+    mode: ExportMode,
+    depth: usize,
+    /// The next chunk to look at.
+    cursor: u32,
+    /// A [`Record::Changed`] that has not been sent, and may still grow.
+    changed: Option<Record>,
+}
+
+impl Export {
+    /// With a `depth` of 1, the chunks come in order.
+    pub fn new(
+        pool: &Pool,
+        origin: &Origin,
+        base: Option<u64>,
+        mode: ExportMode,
+        depth: usize,
+    ) -> Result<Self, JobError> {
+        let (Origin::Volume { name }
+        | Origin::Template { name }
+        | Origin::Snapshot { volume: name, .. }) = origin;
+        let parts = edits::parts(pool, name).filter(|_| matches!(origin, Origin::Volume { .. }));
+        let sources = edits::resolve(pool, origin)
+            .into_iter()
+            .chain(parts)
+            .take(MAX_DISKS);
+        let sources: heapless::Vec<_, _> = sources
+            .map(|it| Source {
+                dataset: it.id,
+                blocks: it.properties.blocks,
+            })
+            .collect();
+        ensure(!sources.is_empty(), JobError::NotFound)?;
+        ensure(
+            base.is_none() || matches!(origin, Origin::Snapshot { .. }),
+            JobError::Invalid,
+        )?;
+        let base = base
+            .map(|id| find_snapshot(pool, name, id).ok_or(JobError::NotFound))
+            .transpose()?
+            .map(|it| it.id);
+        Ok(Self {
+            sources,
+            base,
+            mode,
+            depth,
+            cursor: 0,
+            changed: None,
+        })
+    }
+
+    /// The source of a chunk, and the chunk's first block there.
+    fn locate(&self, mut chunk: u32) -> Option<(&Source, u32)> {
+        for source in &self.sources {
+            match chunk.checked_sub(source.blocks.div_ceil(CHUNK_BLOCKS)) {
+                Some(rest) => chunk = rest,
+                None => return Some((source, chunk * CHUNK_BLOCKS)),
+            }
+        }
+        None
+    }
+
+    /// Continues the walk, and starts reads.
+    pub fn poll(&mut self, queue: &mut Requests, client: Client) -> Result<(), JobError> {
+        for _ in 0..WALK_STEPS {
+            match self.step(queue, client) {
+                Ok(chunks) => self.cursor += chunks,
+                Err(Error::Busy) => break,
+                Err(error) => return Err(job_error(error)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Deals with the chunks at the cursor, and returns their number.
+    fn step(&mut self, queue: &mut Requests, client: Client) -> storage::Result<u32> {
+        let next = self
+            .locate(self.cursor)
+            .filter(|_| queue.outstanding(client) < self.depth);
+        let (&Source { dataset, blocks }, first) = next.ok_or(Error::Busy)?;
+        let changed = queue.with_pool(|pool, io| match self.base {
+            Some(base) => pool.next_difference(io, base, dataset, first),
+            None => pool.next_data(io, dataset, first),
+        })?;
+        // A chunk that is only partly a hole, or only partly unchanged, is sent whole.
+        let whole_chunks = (changed.blocks().end.min(blocks) - first) / CHUNK_BLOCKS;
+        match (changed, whole_chunks) {
+            (Changed::ToZeros(_), 1..) if self.base.is_some() => {
+                self.note_change(whole_chunks, true)
+            }
+            (Changed::No(_) | Changed::ToZeros(_), 1..) => Ok(whole_chunks),
+            _ if self.mode == ExportMode::Ranges => self.note_change(1, false),
+            _ => {
+                let sectors = Sectors::of_blocks(dataset, first..blocks.min(first + CHUNK_BLOCKS));
+                queue
+                    .read(client, self.cursor.into(), sectors)
+                    .map_or(Err(Error::Busy), |()| Ok(1))
+            }
+        }
+    }
+
+    fn note_change(&mut self, chunks: u32, to_zeros: bool) -> storage::Result<u32> {
+        match self.changed.get_or_insert(Record::Changed {
+            first: self.cursor,
+            count: 0,
+            is_zero: to_zeros,
+        }) {
+            Record::Changed {
+                first,
+                count,
+                is_zero,
+            } if *first + *count == self.cursor && *is_zero == to_zeros => {
+                *count += chunks;
+                Ok(chunks)
+            }
+            _ => Err(Error::Busy),
+        }
+    }
+
+    /// See [`Jobs::produce`](crate::volumes::Jobs::produce).
+    pub fn produce(
+        &mut self,
+        host: &mut dyn JobHost,
+        client: Client,
+        emit: &mut dyn FnMut(&Record, &[u8]),
+    ) -> Result<(), JobError> {
+        let is_walked = self.locate(self.cursor).is_none();
+        if let Some(record) = self.changed.take() {
+            emit(&record, &[]);
+        } else if let Some(read) = host.queue().take_completion(client) {
+            let (chunk, bad) = (read.id as u32, read.bad);
+            let result = match read.result {
+                Err(Error::Damaged) if self.mode == ExportMode::Salvage => Ok(()),
+                result => result,
+            };
+            if result.is_ok() {
+                emit(&Record::Data { chunk }, read.data);
+            }
+            if let Some((source, first)) = self.locate(chunk).filter(|_| bad != 0) {
+                host.report_damage(source.dataset, first, bad);
+            }
+            result.map_err(job_error)?;
+        } else if is_walked && host.queue().outstanding(client) == 0 {
+            emit(&Record::End { digest: [0; _] }, &[]);
+        } else {
+            emit(&Record::Position { chunk: self.cursor }, &[]);
+        }
+        self.poll(host.queue(), client)
+    }
+}

@@ -1,0 +1,158 @@
+//! Describes a pool's datasets to tools.
+
+use cluster_proto::ids::Micros;
+use cluster_proto::service::datasets::{DatasetEntry, DatasetKind, DatasetPage, PAGE_ENTRIES};
+use cluster_proto::service::volumes::{DiskVolume, DiskVolumes, VOLUMES_AT_ONCE};
+use storage::dataset_info::Role;
+use storage::{BLOCK_BYTES, DatasetInfo, Kind, Pool};
+
+use super::edits::{mix, parts};
+use super::{PoolJobs, PoolRunner};
+use crate::volumes::jobs::Effect;
+
+/// The space that is neither used nor reserved, in bytes.
+pub fn free_bytes(pool: &Pool) -> u64 {
+    let usage = pool.usage();
+    usage.capacity.saturating_sub(usage.used + usage.reserved)
+}
+
+pub fn size(dataset: DatasetInfo<'_>) -> u64 {
+    u64::from(dataset.properties.blocks) * BLOCK_BYTES as u64
+}
+
+fn mib(bytes: u64) -> u32 {
+    // A pool has at most 4 TiB.
+    (bytes >> 20) as u32
+}
+
+impl PoolJobs {
+    /// True while a job makes this volume. It may be in the catalog already, but is not durable.
+    pub fn is_creating(&self, volume: &str) -> bool {
+        self.running
+            .iter()
+            .any(|it| matches!(it.effect, Some(Effect::Created)) && it.volumes[0] == volume)
+    }
+
+    /// True while a tool is importing this incomplete dataset.
+    fn is_filling(&self, role: Role<'_>, now: Micros) -> bool {
+        self.running
+            .iter()
+            .any(|it| it.fills(role) && !it.is_stalled(now))
+    }
+
+    /// Describes a dataset that tools see. Only a job counts as its user here.
+    #[inline(never)]
+    fn describe(&self, pool: &Pool, dataset: DatasetInfo<'_>, now: Micros) -> Option<DatasetEntry> {
+        let (role, metadata) = (dataset.role()?, dataset.metadata());
+        let (kind, name, snapshot) = match role {
+            Role::Volume(name)
+            | Role::IncompleteVolume(name)
+            | Role::Part {
+                volume: name,
+                index: 0,
+            } => (DatasetKind::Volume, name, ""),
+            Role::Template(name) | Role::IncompleteTemplate(name) => {
+                (DatasetKind::Template, name, "")
+            }
+            Role::Snapshot { volume, name } => (DatasetKind::Snapshot, volume, name),
+            Role::Part { .. } | Role::Temporary(_) => return None,
+        };
+        let is_incomplete = matches!(
+            role,
+            Role::IncompleteVolume(_) | Role::IncompleteTemplate(_)
+        );
+        let is_new = !is_incomplete && kind == DatasetKind::Volume && self.is_creating(name);
+        let mut entry = DatasetEntry {
+            kind,
+            name: name.try_into().ok()?,
+            snapshot: snapshot.try_into().ok()?,
+            id: metadata.id,
+            time: metadata.time,
+            bytes: size(dataset),
+            used_bytes: dataset.mapped_bytes,
+            snapshot_bytes: self
+                .measured
+                .iter()
+                .find(|it| it.volume == dataset.id)
+                .map(|it| it.bytes),
+            is_thin: dataset.properties.kind != Kind::Reserved,
+            is_read_only: metadata.is_read_only,
+            is_taken: is_new || self.is_filling(role, now),
+            is_ready: !is_incomplete && !is_new,
+            replica: 0,
+            version: 0,
+        };
+        if let Role::Volume(_) = role {
+            entry.replica =
+                cluster_proto::replication::ReplicaMetadata::read(&metadata.replication)
+                    .map_or(0, |it| it.name);
+        } else if let Role::Part { .. } = role {
+            entry.is_read_only = true;
+            for part in parts(pool, name).skip(1) {
+                entry.bytes += size(part);
+                entry.used_bytes += part.mapped_bytes;
+            }
+        }
+        Some(entry)
+    }
+}
+
+impl PoolRunner<'_> {
+    /// A page of all volumes, snapshots and templates.
+    #[cold]
+    pub(super) fn dataset_page(&mut self, from: u16) -> DatasetPage {
+        let (now, pool) = (self.host.now(), self.host.queue().pool());
+        let (mut page, mut edition) = (DatasetPage::default(), 0);
+        for (index, dataset) in (0..).zip(pool.datasets()) {
+            edition = mix(!edition, dataset.properties.name.as_bytes());
+            if page.entries.len() == PAGE_ENTRIES {
+                page.next.get_or_insert(index);
+            } else if index >= from {
+                page.entries.extend(self.jobs.describe(pool, dataset, now));
+            }
+        }
+        page.edition = (edition ^ edition >> u32::BITS) as u32;
+        for entry in page
+            .entries
+            .iter_mut()
+            .filter(|it| it.kind == DatasetKind::Volume && it.is_ready)
+        {
+            entry.is_taken = self.host.user(&entry.name).is_some();
+        }
+        page
+    }
+
+    /// A page of the first 255 volumes, for released tools. They would wait for ever for an interrupted import.
+    #[cold]
+    pub(super) fn volume_page(&mut self, from: u8) -> DiskVolumes {
+        let (now, pool) = (self.host.now(), self.host.queue().pool());
+        let mut page = DiskVolumes {
+            mib: mib(pool.usage().capacity),
+            free_mib: mib(free_bytes(pool)),
+            count: 0,
+            volumes: heapless::Vec::new(),
+        };
+        let listed = pool.datasets().filter(|it| match it.role() {
+            Some(role @ Role::IncompleteVolume(_)) => self.jobs.is_filling(role, now),
+            role => matches!(role, Some(Role::Volume(_) | Role::Part { index: 0, .. })),
+        });
+        for dataset in listed.take(u8::MAX.into()) {
+            if page.count >= from && page.volumes.len() < VOLUMES_AT_ONCE {
+                page.volumes
+                    .extend(self.jobs.describe(pool, dataset, now).map(|it| DiskVolume {
+                        name: it.name,
+                        mib: mib(it.bytes),
+                        read_only: it.is_read_only,
+                        taken: it.is_taken,
+                        ready: it.is_ready,
+                        replica: it.replica,
+                    }));
+            }
+            page.count += 1;
+        }
+        for volume in &mut page.volumes {
+            volume.taken |= self.host.user(&volume.name).is_some();
+        }
+        page
+    }
+}

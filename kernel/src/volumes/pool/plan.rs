@@ -1,0 +1,288 @@
+//! Checks a request, claims its volumes, and decides on the job's work. Nothing is changed yet.
+
+use alloc::boxed::Box;
+
+use cluster_proto::service::jobs::{
+    ExportMode, ImportTarget, JobError, JobTask, NewSnapshot, Origin, VolumeNames,
+};
+use cluster_proto::service::volumes::{VolumeRequest, VolumeTask};
+use cluster_proto::state::types::Name;
+use el2_hyp::volume::Label;
+use storage::dataset_info::{Role, find, find_snapshot, snapshots};
+use storage::{BLOCK_BYTES, Error, Kind, MAX_VOLUME_BLOCKS, Pool};
+
+use super::commit::Commit;
+use super::edits::{self, NewVolume};
+use super::export::{Export, STREAM_DEPTH};
+use super::fragments::Fragments;
+use super::host::{JobHost, VolumeUser, ensure, job_error};
+use super::import::{Destination, Import};
+use super::job::{Job, Work};
+use super::measure::Measure;
+use crate::volumes::jobs::Effect;
+
+type Result<T = Work> = core::result::Result<T, JobError>;
+
+/// Prepares one job.
+pub struct Planner<'a> {
+    pub job: &'a mut Job,
+    /// The jobs that are running.
+    pub others: &'a [Job],
+    pub host: &'a mut dyn JobHost,
+}
+
+fn blocks(mib: u32) -> Result<u32> {
+    let blocks = mib.checked_mul((1 << 20) / BLOCK_BYTES as u32);
+    blocks
+        .filter(|it| *it <= MAX_VOLUME_BLOCKS)
+        .ok_or(JobError::NoSpace)
+}
+
+fn edit(edit: impl Fn(&mut Pool) -> storage::Result<()> + Send + Sync + 'static) -> Result {
+    Ok(Work::Edit(Commit::new(edit)))
+}
+
+impl Planner<'_> {
+    /// For a job that every release knows.
+    #[cold]
+    pub fn volume_task(&mut self, request: &VolumeRequest) -> Result {
+        let VolumeRequest {
+            task,
+            name,
+            mib,
+            others,
+            ..
+        } = request.clone();
+        self.job.awaits_save = task == VolumeTask::CopyWhenSaved;
+        if task == VolumeTask::Fill || task.is_read() {
+            self.job.fragments = Some(Fragments::new(task)?);
+        }
+        match (task, &others[..]) {
+            (VolumeTask::Make, _) => self.task(&JobTask::Create {
+                name,
+                mib,
+                is_thin: false,
+                origin: None,
+            }),
+            (VolumeTask::Grow, _) => self.task(&JobTask::Grow { name, mib }),
+            (VolumeTask::Fill, _) => self.import(Destination {
+                name,
+                blocks: blocks(mib)?,
+                target: ImportTarget::Volume { is_thin: false },
+                is_resumable: false,
+            }),
+            (VolumeTask::Read | VolumeTask::Salvage, _) => {
+                let mode = if task == VolumeTask::Read {
+                    ExportMode::Verified
+                } else {
+                    ExportMode::Salvage
+                };
+                Export::new(self.pool(), &Origin::Volume { name }, None, mode, 1).map(Work::Export)
+            }
+            (VolumeTask::Copy | VolumeTask::CopyWhenSaved, [source]) => {
+                let origin = Some(Origin::Volume {
+                    name: source.clone(),
+                });
+                self.task(&JobTask::Create {
+                    name,
+                    mib: 0,
+                    is_thin: true,
+                    origin,
+                })
+            }
+            (VolumeTask::Copy | VolumeTask::CopyWhenSaved, sources) => {
+                sources.iter().try_for_each(|it| self.require(it))?;
+                self.claim_new(&name)?;
+                edit(move |pool| edits::create_parts(pool, &name, &others))
+            }
+            (VolumeTask::Remove, _) => {
+                ensure(
+                    self.exists(&name)
+                        || find(self.pool(), Role::IncompleteVolume(&name)).is_some(),
+                    JobError::NotFound,
+                )?;
+                ensure(self.host.user(&name).is_none(), JobError::InUse)?;
+                self.claim(&name)?;
+                self.reports(&name, Effect::Removed);
+                edit(move |pool| edits::remove(pool, &name))
+            }
+            (VolumeTask::Exchange, [other, kept]) => {
+                self.exchange(name, other.clone(), kept.clone())
+            }
+            (VolumeTask::Exchange, _) => Err(JobError::Invalid),
+        }
+    }
+
+    #[cold]
+    pub fn task(&mut self, task: &JobTask) -> Result {
+        match task.clone() {
+            JobTask::Create {
+                name,
+                mib,
+                is_thin,
+                origin,
+            } => {
+                if let Some(origin) = &origin {
+                    edits::resolve(self.pool(), origin).map_err(job_error)?;
+                }
+                self.claim_new(&name)?;
+                let kind = if is_thin { Kind::Thin } else { Kind::Reserved };
+                let volume = NewVolume {
+                    job: self.job.id,
+                    name,
+                    kind,
+                    blocks: blocks(mib)?,
+                    origin,
+                };
+                edit(move |pool| volume.create(pool))
+            }
+            JobTask::Snapshot { volumes, snapshot } => {
+                self.check_snapshot(&volumes, &snapshot)?;
+                self.share(&volumes, task)?;
+                edit(move |pool| edits::take_snapshot(pool, &volumes, &snapshot, None))
+            }
+            JobTask::DeleteSnapshot { volumes, id } => {
+                ensure(id != 0, JobError::Invalid)?;
+                self.share(&volumes, task)?;
+                edit(move |pool| edits::delete_snapshot(pool, &volumes, id))
+            }
+            JobTask::Grow { name, mib } => {
+                let blocks = blocks(mib)?;
+                self.require(&name)?;
+                self.reports(&name, Effect::Grown);
+                self.share(core::slice::from_ref(&name), task)?;
+                edit(move |pool| edits::grow(pool, &name, blocks))
+            }
+            JobTask::Rollback { volumes, id, keep } => self.rollback(volumes, id, keep),
+            JobTask::DeleteTemplate { name } => {
+                self.check_unfilled(Role::IncompleteTemplate(&name))?;
+                edit(move |pool| {
+                    edits::delete(pool, Role::IncompleteTemplate(&name))?;
+                    edits::delete(pool, Role::Template(&name))
+                })
+            }
+            JobTask::Scrub { .. } => Err(JobError::Invalid),
+            JobTask::Measure {} => Ok(Work::Measure(Measure::new(self.host.queue()))),
+            JobTask::Convert {} => Ok(Work::Nothing),
+            JobTask::Import {
+                name, mib, target, ..
+            } => self.import(Destination {
+                name,
+                blocks: blocks(mib)?,
+                target,
+                is_resumable: true,
+            }),
+            JobTask::Export {
+                origin, base, mode, ..
+            } => Export::new(self.pool(), &origin, base, mode, STREAM_DEPTH).map(Work::Export),
+        }
+    }
+
+    fn import(&mut self, to: Destination) -> Result {
+        self.check_unfilled(to.role())?;
+        match to.target {
+            ImportTarget::Volume { .. } => self.claim_new(&to.name)?,
+            ImportTarget::Template { .. } => ensure(
+                find(self.pool(), Role::Template(&to.name)).is_none(),
+                JobError::Exists,
+            )?,
+        }
+        Ok(Work::Import(Box::new(Import::new(to))))
+    }
+
+    fn exchange(&mut self, name: Name, other: Name, kept: Name) -> Result {
+        self.require(&name)?;
+        self.require(&other)?;
+        // Snapshots stay with their name, and this one would have no volume afterwards.
+        ensure(
+            snapshots(self.pool(), &other).next().is_none(),
+            JobError::InUse,
+        )?;
+        self.claim_new(&kept)?;
+        self.claim(&other)?;
+        self.claim(&name)?;
+        self.reports(
+            &name,
+            Effect::Exchanged {
+                other: other.clone(),
+                kept: kept.clone(),
+            },
+        );
+        edit(move |pool| edits::exchange(pool, &name, &other, &kept))
+    }
+
+    fn rollback(&mut self, volumes: VolumeNames, id: u64, keep: NewSnapshot) -> Result {
+        self.check_snapshot(&volumes, &keep)?;
+        self.job.volumes = volumes
+            .iter()
+            .filter(|it| find_snapshot(self.pool(), it, id).is_some())
+            .cloned()
+            .collect();
+        self.job.effect = Some(Effect::RolledBack);
+        ensure(!self.job.volumes.is_empty(), JobError::NotFound)?;
+        volumes.iter().try_for_each(|it| self.claim(it))?;
+        edit(move |pool| edits::take_snapshot(pool, &volumes, &keep, Some(id)))
+    }
+
+    fn check_snapshot(&mut self, volumes: &[Name], snapshot: &NewSnapshot) -> Result<()> {
+        ensure(!volumes.is_empty(), JobError::Invalid)?;
+        volumes
+            .iter()
+            .try_for_each(|it| match edits::plan_snapshot(self.pool(), it, snapshot) {
+                Err(Error::TooManyDatasets) => Err(JobError::TooManySnapshots),
+                result => result.map(drop).map_err(job_error),
+            })
+    }
+
+    /// Prepares a task that may happen under a running guest.
+    fn share(&mut self, volumes: &[Name], task: &JobTask) -> Result<()> {
+        for volume in volumes {
+            match self.host.user(volume) {
+                Some(VolumeUser::Guest) => {}
+                Some(VolumeUser::ReplicatedGuest) => {
+                    self.job.volumes = [volume.clone()].into();
+                    self.job.replicated = Some(Box::new(task.clone()));
+                }
+                _ => self.claim(volume)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn pool(&mut self) -> &Pool {
+        self.host.queue().pool()
+    }
+
+    fn require(&mut self, volume: &str) -> Result<()> {
+        edits::volume(self.pool(), volume)
+            .map(drop)
+            .map_err(job_error)
+    }
+
+    /// True if tools see a complete volume of that name.
+    fn exists(&mut self, name: &str) -> bool {
+        self.require(name).is_ok() || edits::parts(self.pool(), name).next().is_some()
+    }
+
+    fn check_unfilled(&self, role: Role<'_>) -> Result<()> {
+        ensure(
+            !self.others.iter().any(|it| it.fills(role)),
+            JobError::InUse,
+        )
+    }
+
+    fn claim(&mut self, name: &str) -> Result<()> {
+        ensure(Label::new(name).is_some(), JobError::Invalid)?;
+        ensure(self.host.claim(self.job.id, name), JobError::InUse)
+    }
+
+    fn claim_new(&mut self, name: &Name) -> Result<()> {
+        ensure(!self.exists(name), JobError::Exists)?;
+        self.reports(name, Effect::Created);
+        self.claim(name)
+    }
+
+    fn reports(&mut self, volume: &Name, effect: Effect) {
+        (self.job.volumes, self.job.effect) = ([volume.clone()].into(), Some(effect));
+    }
+}

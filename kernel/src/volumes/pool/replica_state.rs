@@ -1,0 +1,49 @@
+//! What jobs do to replication's part of a volume's metadata.
+//!
+//! The *lineage* describes the contents, and so goes with them. The *tombstones* name deleted snapshots, and like
+//! snapshots stay with the volume's name.
+
+use core::ops::Range;
+
+use cluster_proto::replication::lineage::Lineage;
+use cluster_proto::replication::tombstones::Tombstones;
+use storage::dataset_info::Metadata;
+
+const LINEAGE: Range<usize> = Lineage::OFFSET..Lineage::OFFSET + Lineage::BYTES;
+const TOMBSTONES: Range<usize> = Tombstones::OFFSET..Tombstones::OFFSET + Tombstones::BYTES;
+
+/// For a new volume that holds the same bytes wherever it has this `id`, so that its copies need no resync.
+pub fn seeded(id: u64, position: u64) -> Metadata {
+    let mut metadata = Metadata {
+        id,
+        ..Metadata::NEW
+    };
+    metadata.replication[LINEAGE].copy_from_slice(&Lineage::seeded(id, position).to_bytes());
+    metadata
+}
+
+/// For a volume that gets another volume's `contents`. It is no longer a replica.
+pub fn replaced(volume: &Metadata, contents: &Metadata) -> Metadata {
+    let mut metadata = Metadata {
+        is_read_only: contents.is_read_only,
+        id: contents.id,
+        ..Metadata::NEW
+    };
+    metadata.replication[LINEAGE].copy_from_slice(&contents.replication[LINEAGE]);
+    metadata.replication[TOMBSTONES].copy_from_slice(&volume.replication[TOMBSTONES]);
+    metadata
+}
+
+/// For a rollback. The volume stays the replica that it was, and its lineage shows a resync what differs.
+pub fn rolled_back(volume: &Metadata, snapshot: &Metadata) -> Metadata {
+    let mut metadata = *volume;
+    metadata.replication[LINEAGE].copy_from_slice(&snapshot.replication[LINEAGE]);
+    metadata
+}
+
+/// Records that a snapshot is deleted, so that a resync deletes it on the other copies and does not bring it back.
+pub fn add_tombstone(volume: &mut Metadata, snapshot: u64) {
+    let mut tombstones = Tombstones::read(&volume.replication[TOMBSTONES]);
+    tombstones.add(snapshot);
+    volume.replication[TOMBSTONES].copy_from_slice(&tombstones.to_bytes());
+}

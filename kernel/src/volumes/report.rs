@@ -1,0 +1,65 @@
+//! The report on a disk's space and health.
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::service::datasets::{DiskFormat, DiskReport, MAX_WAITING};
+use cluster_proto::state::types::VolumeKind;
+use el2_hyp::volume::{Extent, SECTOR_BYTES};
+
+use super::context::Context;
+use super::pool::free_bytes;
+use crate::disk::DiskDriver;
+use crate::limits::BoardClusterState;
+
+#[inline(never)]
+pub fn of_extents(board: &Context<impl DiskDriver>) -> Option<DiskReport> {
+    let table = board.disk.table()?;
+    Some(DiskReport {
+        bytes: table.disk_sectors() * SECTOR_BYTES,
+        used_bytes: table
+            .volumes()
+            .iter()
+            .map(|it| it.extent().sectors())
+            .sum::<u64>()
+            * SECTOR_BYTES,
+        free_bytes: table.free().iter().map(Extent::sectors).sum::<u64>() * SECTOR_BYTES,
+        ..DiskReport::new(DiskFormat::Extents)
+    })
+}
+
+/// `guests` are those that this board owns.
+#[inline(never)]
+pub fn of_pool(
+    board: &Context<impl DiskDriver>,
+    cluster: &BoardClusterState,
+    guests: &mut dyn Iterator<Item = GuestId>,
+) -> Option<DiskReport> {
+    let mut report = board.pool.lock().map(|queue| {
+        let (pool, usage) = (queue.pool(), queue.pool().usage());
+        DiskReport {
+            bytes: usage.capacity,
+            used_bytes: usage.used,
+            reserved_bytes: usage.reserved,
+            free_bytes: free_bytes(pool),
+            unverified_bytes: pool.unverified_bytes(),
+            ..DiskReport::new(DiskFormat::Pool)
+        }
+    })?;
+    report.memory_bytes = board.pool.memory_bytes() as u64;
+    let is_full = |name: &str| {
+        let dataset = board
+            .pool
+            .lock()
+            .and_then(|queue| Some(queue.pool().find(name)?.id));
+        dataset.is_some_and(|it| board.pool.waits_for_space(it))
+    };
+    let waiting = guests.filter(|&guest| {
+        let mut volumes = cluster
+            .volumes
+            .iter()
+            .flatten()
+            .filter(|it| it.guest == guest);
+        volumes.any(|it| it.kind == VolumeKind::Local && is_full(&it.name))
+    });
+    report.waiting.extend(waiting.take(MAX_WAITING));
+    Some(report)
+}
