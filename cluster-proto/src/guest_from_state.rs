@@ -68,16 +68,9 @@ pub fn guest_definition<const B: usize, const G: usize, const D: usize>(
     id: GuestId,
 ) -> Result<GuestDefinition, DefinitionError> {
     let spec = &state.guest(id).ok_or(DefinitionError::Unknown)?.spec;
-    let volumes = || {
-        state
-            .volumes
-            .iter()
-            .flatten()
-            .filter(|volume| volume.guest == id)
-    };
     let device_spec = state.device_spec(id);
     let (mut disks, mut images, mut overlays) = (Vec::new(), Vec::new(), 0_u32);
-    for (at, volume) in volumes().enumerate() {
+    for (at, volume) in state.volumes_of(id).enumerate() {
         let told = device_spec.and_then(|device_spec| device_spec.disks.get(at));
         let (disk, image) = disk(volume, told, state.outfits[id.at()].replicas.rules)?;
         if let Backing::Ephemeral { overlay, .. } = &disk.backing {
@@ -158,10 +151,7 @@ pub fn is_packed<const B: usize, const G: usize, const D: usize>(
         let disks = packed.disks.iter();
         disks.map(|disk| guest_volume(packed, disk, id, digest))
     };
-    let volumes = || {
-        let volumes = state.volumes.iter().flatten();
-        volumes.filter(|volume| volume.guest == id)
-    };
+    let volumes = || state.volumes_of(id);
     // Two disks may be one volume.
     guest.spec == spec
         && state

@@ -1,5 +1,9 @@
 //! The protocol's identifiers and quantities. Each has its own type, so that a term cannot be mistaken for an index.
 
+mod guest_set;
+
+pub use guest_set::GuestSet;
+
 use core::fmt;
 
 pub use crate::deprecated::in_ids::*;
@@ -261,34 +265,29 @@ impl BoardSet {
     }
 }
 
-macro_rules! set_operators {
-    ($($set:ty),*) => {$(
-        impl core::ops::BitOr for $set {
-            type Output = Self;
+impl core::ops::BitOr for BoardSet {
+    type Output = Self;
 
-            fn bitor(self, other: Self) -> Self {
-                Self(self.0 | other.0)
-            }
-        }
-
-        impl core::ops::BitAnd for $set {
-            type Output = Self;
-
-            fn bitand(self, other: Self) -> Self {
-                Self(self.0 & other.0)
-            }
-        }
-
-        impl core::ops::Sub for $set {
-            type Output = Self;
-
-            fn sub(self, other: Self) -> Self {
-                Self(self.0 & !other.0)
-            }
-        }
-    )*};
+    fn bitor(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
 }
-set_operators!(BoardSet, GuestSet);
+
+impl core::ops::BitAnd for BoardSet {
+    type Output = Self;
+
+    fn bitand(self, other: Self) -> Self {
+        Self(self.0 & other.0)
+    }
+}
+
+impl core::ops::Sub for BoardSet {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        Self(self.0 & !other.0)
+    }
+}
 
 impl FromIterator<BoardId> for BoardSet {
     fn from_iter<I: IntoIterator<Item = BoardId>>(boards: I) -> Self {
@@ -319,66 +318,6 @@ impl GroupId {
     #[must_use]
     pub fn at(self) -> usize {
         usize::from(self.0)
-    }
-}
-
-/// A set of guests, with a bit for each slot. A guest in slot 64 or above is in no set.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct GuestSet(pub u64);
-
-impl GuestSet {
-    /// No guest.
-    pub const EMPTY: Self = Self(0);
-    /// Every slot.
-    pub const ALL: Self = Self(u64::MAX);
-
-    /// Only `guest`.
-    #[must_use]
-    pub fn of(guest: GuestId) -> Self {
-        Self(1u64.checked_shl(guest.0.into()).unwrap_or(0))
-    }
-
-    /// True if `guest` is in the set.
-    #[must_use]
-    pub fn has(self, guest: GuestId) -> bool {
-        !(self & Self::of(guest)).is_empty()
-    }
-
-    /// Adds or removes `guest`.
-    pub fn set(&mut self, guest: GuestId, on: bool) {
-        let one = Self::of(guest);
-        *self = if on { *self | one } else { *self - one };
-    }
-
-    /// The number of guests.
-    #[must_use]
-    pub fn len(self) -> usize {
-        self.0.count_ones() as usize
-    }
-
-    /// True if there is no guest.
-    #[must_use]
-    pub fn is_empty(self) -> bool {
-        self.0 == 0
-    }
-
-    /// The guests, by ascending slot.
-    pub fn iter(self) -> impl Iterator<Item = GuestId> {
-        set_bits(self.0).map(|bit| GuestId(bit.into()))
-    }
-
-    /// The guests for which `keep` is true.
-    #[must_use]
-    pub fn filter(self, keep: impl Fn(GuestId) -> bool) -> Self {
-        self.iter().filter(|guest| keep(*guest)).collect()
-    }
-}
-
-impl FromIterator<GuestId> for GuestSet {
-    fn from_iter<I: IntoIterator<Item = GuestId>>(guests: I) -> Self {
-        guests
-            .into_iter()
-            .fold(Self::EMPTY, |all, guest| all | Self::of(guest))
     }
 }
 

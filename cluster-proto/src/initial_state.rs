@@ -96,22 +96,30 @@ pub fn initial_state<const B: usize, const G: usize, const D: usize>(
         room.map_err(|_| InitialStateError::Image(at as u16))?;
     }
     for (at, guest) in manifest.guests().enumerate() {
-        // A manifest has at most 64 guests.
+        // A manifest has at most 240 guests.
         add_guest(at as u8, &guest, state)?;
     }
     add_services(manifest, state)?;
     Ok(state.package_digest())
 }
 
-/// Adds groups and services. Slots were taken in order, so the manifest's positions are the cluster state's ids.
+/// Adds volumes' options, groups and services. Slots were taken in order, so the manifest's positions are their ids.
 #[inline(never)] // Keeps their records off the stack while guests are added.
 fn add_services<const B: usize, const G: usize, const D: usize>(
     manifest: &ManifestView<'_>,
     state: &mut ClusterState<B, G, D>,
 ) -> Result<(), InitialStateError> {
+    for (at, options) in (0..)
+        .zip(manifest.volume_options())
+        .filter(|it| !it.1.is_empty())
+    {
+        let set = state.set_volume_options(GuestId(u16::from(at)), &options);
+        set.map_err(|denied| InitialStateError::Disk(at, denied))?;
+    }
     for (at, group) in (0..).zip(manifest.groups()) {
         let guest = group.template;
-        let made = state.create_group(&group.spec, Template::Adopt { guest });
+        let made =
+            state.raising_limits(&|it| it.create_group(&group.spec, Template::Adopt { guest }));
         made.map_err(|denied| InitialStateError::Group(at, denied))?;
     }
     for (at, spec) in (0..).zip(manifest.services()) {
@@ -164,7 +172,8 @@ fn add_guest<const B: usize, const G: usize, const D: usize>(
         image.map(|image| image.digest)
     };
     let spec = guest_spec(guest, &|number| digest(&state.images, number));
-    let made = state.create_guest(&spec.ok_or(InitialStateError::NoImage(at))?);
+    let spec = spec.as_ref().ok_or(InitialStateError::NoImage(at))?;
+    let made = state.raising_limits(&|it| it.create_guest(spec));
     let id = GuestId(made.map_err(|denied| InitialStateError::Guest(at, denied))?);
     for disk in &guest.disks {
         let volume = guest_volume(guest, disk, id, &|number| digest(&state.images, number));
@@ -173,7 +182,7 @@ fn add_guest<const B: usize, const G: usize, const D: usize>(
             // Boards that do not know it would run the guest without its data.
             state.terms.version = state.terms.version.max(VERSION_6);
         }
-        match state.create_volume(&volume) {
+        match state.raising_limits(&|it| it.create_volume(&volume)) {
             Ok(_) => {}
             // Two disks over one volume that is only read.
             Err(Denied::Taken) if volume.kind == VolumeKind::Local => {}
@@ -181,13 +190,12 @@ fn add_guest<const B: usize, const G: usize, const D: usize>(
         }
     }
     if let Some(rules) = replica_rules(guest) {
-        let set = state.set_rules(id, rules);
+        let set = state.raising_limits(&|it| it.set_rules(id, rules));
         set.map_err(|denied| InitialStateError::Disk(at, denied))?;
     }
     // Whoever has another package learns it from the cluster state.
     let device_spec = device_spec_of(guest);
-    let volumes = state.volumes.iter().flatten();
-    if device_spec != default_device_spec(volumes.filter(|volume| volume.guest == id)) {
+    if device_spec != default_device_spec(state.volumes_of(id)) {
         if !device_spec.rules.is_empty() {
             // Boards that do not know them would run the guest without.
             state.terms.version = state.terms.version.max(VERSION_6);

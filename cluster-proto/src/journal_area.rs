@@ -9,15 +9,21 @@ use core::fmt;
 
 use crate::checksum::fnv1a;
 use crate::ids::BoardId;
-use crate::limits::{MAX_RECORD, SECTOR_BODY};
+use crate::limits::{
+    BASE_GUESTS, BASE_VOLUMES, GUESTS, JOURNAL_GROWTH, LOG, MAX_RECORD, PAYLOAD, SECTOR_BODY,
+    VOLUMES,
+};
 use crate::node::Journal;
+use crate::state::size::max_encoded_bytes;
 
 /// Bytes of a sector.
 pub const SECTOR_BYTES: usize = SECTOR_BODY + NAME_BYTES + CHECKSUM_BYTES;
-/// Sectors of an area.
+/// Sectors of an area on a disk with extents.
 pub const AREA_SECTORS: usize = 992;
-/// Bytes of an area.
+/// Bytes of such an area.
 pub const AREA_BYTES: usize = AREA_SECTORS * SECTOR_BYTES;
+/// Bytes of an area on a disk with a pool.
+pub const LARGE_AREA_BYTES: usize = 1 << 20;
 
 /// Bytes of a journal's name, at a sector's start.
 const NAME_BYTES: usize = 8;
@@ -29,6 +35,27 @@ const LENGTH_BYTES: usize = 2;
 const MAGIC: [u8; 12] = *b"HEARTHJB\x01\0\0\0";
 
 const _: () = assert!(SECTOR_BYTES == 512 && MAX_RECORD <= u16::MAX as usize);
+
+/// What a record adds to a page: its length, kind and checksum.
+const PAGE_RECORD_BYTES: usize = LENGTH_BYTES + 1 + CHECKSUM_BYTES;
+/// The longest record of a log entry that is not an operator's.
+const SHORT_RECORD_BYTES: usize = 128;
+
+/// The largest journal of a cluster with so many guests and volumes, in bytes of its area.
+const fn max_journal_bytes(guests: usize, volumes: usize) -> usize {
+    let state = max_encoded_bytes(guests, volumes);
+    // Two pages in a row hold more than one could.
+    let pages = 2 * state.div_ceil(PAYLOAD);
+    // Operators' commands are refused while half of the log is not applied.
+    let log = LOG / 2 * (MAX_RECORD + SHORT_RECORD_BYTES);
+    let snapshot = (state + pages * PAGE_RECORD_BYTES + log).div_ceil(SECTOR_BODY);
+    // Besides, there are the head, the identity and votes, and the input that exceeds the allowed growth.
+    let rest = 2 + 2 * MAX_RECORD.div_ceil(SECTOR_BODY);
+    (snapshot + JOURNAL_GROWTH as usize + rest) * SECTOR_BYTES
+}
+
+const _: () = assert!(max_journal_bytes(BASE_GUESTS, BASE_VOLUMES) <= AREA_BYTES);
+const _: () = assert!(max_journal_bytes(GUESTS, VOLUMES) <= LARGE_AREA_BYTES);
 
 /// One of the two areas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -259,6 +286,7 @@ pub struct JournalWriter<'a> {
     /// Added to a journal's number, it is the journal's name, which no other journal of this disk has had.
     salt: u64,
     newest: Newest,
+    area_sectors: usize,
     /// Which areas have nothing but sectors of this life's journals, and zeros.
     clean: [bool; 2],
     /// How many sectors the newest journal began with.
@@ -286,6 +314,7 @@ impl<'a> JournalWriter<'a> {
             newest,
             clean: [false; 2],
             initial_sectors: 0,
+            area_sectors: AREA_SECTORS,
             free: AREA_SECTORS,
             step: Step::None,
             in_flight: 0,
@@ -293,6 +322,17 @@ impl<'a> JournalWriter<'a> {
             used: 0,
             staged: 0,
             begins: false,
+        }
+    }
+
+    /// Makes a new writer use areas of so many bytes instead of [`AREA_BYTES`].
+    #[must_use]
+    pub fn with_area_bytes(self, bytes: usize) -> Self {
+        let area_sectors = bytes / SECTOR_BYTES;
+        Self {
+            area_sectors,
+            free: area_sectors,
+            ..self
         }
     }
 
@@ -378,7 +418,7 @@ impl<'a> JournalWriter<'a> {
         let first = self.free;
         for body in self.staging[..self.used].chunks(SECTOR_BODY) {
             let start = (self.free - first) * SECTOR_BYTES;
-            if self.free >= AREA_SECTORS {
+            if self.free >= self.area_sectors {
                 return Err(Full);
             }
             let sector = &mut buffer[start..start + SECTOR_BYTES];
@@ -395,10 +435,10 @@ impl<'a> JournalWriter<'a> {
         let clean = &mut self.clean[usize::from(self.newest.area == Area::Second)];
         if !core::mem::replace(clean, true) {
             // What lay here before would look like damage behind a write that is torn.
-            let all = (AREA_SECTORS - first) * SECTOR_BYTES;
+            let all = (self.area_sectors - first) * SECTOR_BYTES;
             buffer[end..all].fill(0);
             end = all;
-        } else if self.free < AREA_SECTORS {
+        } else if self.free < self.area_sectors {
             // The journal ends here, whatever an older one left.
             buffer[end..end + SECTOR_BYTES].fill(0);
             end += SECTOR_BYTES;

@@ -1,7 +1,7 @@
 //! Every capacity and every interval of the protocol, with the relations between them checked when the crate is
 //! compiled.
 
-use crate::ids::Span;
+use crate::ids::{GuestSet, Span};
 use crate::values::Name;
 use crate::values::devices::{MAX_DISKS, MAX_NIC_RULES, MAX_NICS, Serial};
 
@@ -14,13 +14,21 @@ pub const BOARDS: usize = 16;
 /// Voter slots of voters.
 pub const VOTER_SLOTS: usize = 7;
 /// Guests of a cluster, by default.
-pub const GUESTS: usize = 64;
+pub const GUESTS: usize = 240;
+/// Guests of a cluster until its [limits are raised](crate::state::types::BoardDisks).
+pub const BASE_GUESTS: usize = 64;
 /// Guests that a board runs, at most; one that is moved there counts from its order on.
 pub const BOARD_GUESTS: usize = 16;
 /// Volumes of a cluster, by default.
-pub const VOLUMES: usize = 128;
+pub const VOLUMES: usize = 1_024;
+/// Volumes of a cluster until its limits are raised.
+pub const BASE_VOLUMES: usize = 128;
+/// Volumes of removed members that the cluster state remembers, so that boards delete them.
+pub const DISCARDED_VOLUMES: usize = 256;
 /// Images for each guest: a kernel, an initial RAM disk, and one for each disk.
 pub const IMAGES_PER_GUEST: usize = 2 + MAX_DISKS;
+/// Different images of a cluster.
+pub const IMAGES: usize = IMAGES_PER_GUEST * BASE_GUESTS;
 /// Boards that are to hold each image that a guest needs.
 pub const IMAGE_COPIES: usize = 2;
 /// Boards that have a replicated volume, at least.
@@ -28,11 +36,17 @@ pub const MIN_REPLICAS: usize = 2;
 /// Boards that have a replicated volume, at most.
 pub const REPLICAS: usize = 3;
 /// Guests whose replicated volumes a board's disk has, at most.
-pub const BOARD_REPLICAS: usize = 8;
+pub const BOARD_REPLICAS: usize = 48;
+/// The same until the cluster's limits are raised, and always on a disk with extents.
+pub const BASE_REPLICAS: usize = 8;
+/// Guest memory that each replica beyond [`BASE_REPLICAS`] takes, in MiB. The others live on the board's reserve.
+pub const REPLICA_MEMORY_MIB: u32 = 1;
 /// Guests that a board keeps a copy of for others, at most, and so many of its own that others keep.
 pub const BOARD_STANDBYS: usize = 4;
 /// Services of a cluster.
 pub const SERVICES: usize = 16;
+/// Back ends of a service.
+pub const SERVICE_BACKENDS: usize = 64;
 /// Ports of a service.
 pub const SERVICE_PORTS: usize = 8;
 /// Memory that each board takes for connection tables while the cluster has a service, in MiB.
@@ -173,6 +187,11 @@ const _: () = {
         "sets of boards are 64-bit masks"
     );
     assert!(VOTER_SLOTS <= BOARDS);
+    assert!(GUESTS <= GuestSet::SLOTS && GUESTS * MAX_DISKS <= VOLUMES);
+    assert!(
+        (GROUP_SIZE_MAX as usize + 1) * MAX_DISKS <= DISCARDED_VOLUMES,
+        "deleting a group leaves no volume behind"
+    );
     assert!(
         LEASE.0 >= 3 * HEARTBEAT.0,
         "a lease survives two lost heartbeats"

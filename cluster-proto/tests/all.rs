@@ -7,6 +7,7 @@ mod conversion;
 mod images;
 mod initial_state;
 mod journal_area;
+mod limits;
 mod memory;
 mod migration;
 mod placement;

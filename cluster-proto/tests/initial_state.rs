@@ -5,16 +5,10 @@ use std::slice::from_ref;
 use cluster_proto::guest_from_state::{guest_definition, strip_uncommitted_rules};
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::initial_state::{InitialStateError, initial_state};
-use cluster_proto::journal_area::AREA_SECTORS;
-use cluster_proto::limits::{
-    ANSWERS, BOARDS, EVENTS, GUESTS, JOURNAL_GROWTH, LOG, MAX_RECORD, PAYLOAD, SECTOR_BODY, VOLUMES,
-};
+use cluster_proto::limits::{BASE_GUESTS, BASE_VOLUMES, BOARDS, GUESTS, VOLUMES};
 use cluster_proto::manifest::*;
 use cluster_proto::state::ClusterState;
-use cluster_proto::state::page::Cursor;
-use cluster_proto::state::types::{CompletedRequest, Event};
 use cluster_proto::state::types::{Denied, VolumeKind, Wanted};
-use cluster_proto::wire::codec::Writer;
 
 type FullClusterState = ClusterState<BOARDS, GUESTS, VOLUMES>;
 
@@ -223,40 +217,34 @@ fn it_is_the_same_on_every_board_and_no_other_clusters() {
     assert_ne!(made(&packed(0, 3, 3, &guests)).unwrap().0, digests[0]);
 }
 
-/// How long a cluster state is in a journal.
-fn bytes_of(state: &FullClusterState) -> usize {
-    let (mut at, mut bytes) = (Cursor::START, 0);
-    while at != Cursor::END {
-        let mut page = [0; PAYLOAD];
-        let mut to = Writer::new(&mut page);
-        at = state.write_page(at, &mut to);
-        bytes += MAX_RECORD - PAYLOAD + to.used();
-    }
-    bytes
-}
-
 #[test]
 fn the_largest_cluster_fits_but_for_its_volumes() {
-    let guests: Vec<Guest> = (0..MAX_GUESTS)
-        .map(|at| guest(&format!("guest{at}"), &[ephemeral("a"), ephemeral("b")]))
-        .collect();
-    let images = MAX_IMAGES as u16;
-    let (_, state) = made(&packed(0, MAX_BOARDS, images, &guests)).unwrap();
+    let made_of = |guests: usize, disks: &[Disk]| {
+        let guests: Vec<Guest> = (0..guests)
+            .map(|at| guest(&format!("guest{at}"), disks))
+            .collect();
+        let manifest = packed(0, MAX_BOARDS, MAX_IMAGES as u16, &guests);
+        (made(&manifest).unwrap().1, manifest)
+    };
+    let disks = ["a", "b", "c", "d"].map(ephemeral);
+    let (state, manifest) = made_of(BASE_GUESTS, &disks[..2]);
+    assert_eq!(state.volumes.all().count(), BASE_VOLUMES);
+    assert_eq!(
+        (state.terms.version, manifest[8]),
+        (5, 3),
+        "as earlier releases have it"
+    );
+    assert_eq!(made_of(BASE_GUESTS, &disks[..3]).0.terms.version, 7);
+
+    let (state, manifest) = made_of(MAX_GUESTS, &disks);
+    assert_eq!((state.terms.version, manifest[8]), (7, 8));
     assert_eq!(state.guests().count(), GUESTS);
     assert_eq!(state.images.len(), MAX_IMAGES);
-    assert_eq!(state.volumes.iter().flatten().count(), VOLUMES);
-    // With all that can happen to it, it has room on a board's disk.
-    let happened = EVENTS * size_of::<Event>() + ANSWERS * size_of::<CompletedRequest>();
-    let version_7 =
-        size_of_val(&state.options) + size_of_val(&state.services) + size_of_val(&state.groups);
-    let journal = bytes_of(&state) + version_7 + happened + LOG * MAX_RECORD;
-    let room = (AREA_SECTORS - 2 - JOURNAL_GROWTH as usize) * SECTOR_BODY;
-    assert!(journal < room, "{journal} bytes in {room}");
+    assert_eq!(state.volumes.all().count(), GUESTS * disks.len());
 
-    let mut many = guests.clone();
-    many[63] = guest("guest63", &[ephemeral("a"), ephemeral("b"), ephemeral("c")]);
-    let refused = made(&packed(0, MAX_BOARDS, images, &many)).map(|_| ());
-    assert_eq!(refused, Err(InitialStateError::Disk(63, Denied::Capacity)));
+    let mut small = Box::new(ClusterState::<BOARDS, GUESTS, BASE_VOLUMES>::new());
+    let refused = initial_state(&ManifestView::parse(&manifest).unwrap(), &mut small);
+    assert_eq!(refused, Err(InitialStateError::Disk(32, Denied::Capacity)));
 }
 
 #[test]

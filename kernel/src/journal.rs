@@ -13,7 +13,7 @@ use core::fmt::Display;
 
 use cluster_proto::agent::JournalLost;
 use cluster_proto::journal_area::{
-    self, AREA_BYTES, AREA_SECTORS, Area, Found, JournalWriter, Write,
+    self, AREA_BYTES, AREA_SECTORS, Area, Found, JournalWriter, LARGE_AREA_BYTES, Write,
 };
 use cluster_proto::node::Journal;
 use cluster_proto::service::damage::Subject;
@@ -27,6 +27,7 @@ use crate::time::{self, Ticks};
 use crate::{random, warn};
 
 const _: () = assert!(JOURNAL_SECTORS == AREA_SECTORS as u64);
+const _: () = assert!(storage::label::JOURNAL_AREA_BYTES >= LARGE_AREA_BYTES as u64);
 
 /// The journal is given up after this many failed attempts to make the same sectors durable.
 const MAX_FAILURES: u32 = 3;
@@ -55,6 +56,7 @@ struct OpenJournal<D: 'static> {
     writer: JournalWriter<'static>,
     /// Holds the sectors until they are flushed, since they must be written again if the flush fails.
     buffer: DmaBuffer,
+    area_bytes: usize,
     step: Step,
     failures: u32,
     /// When the request in flight times out.
@@ -91,11 +93,16 @@ impl<D: DiskDriver> DiskJournal<D> {
         // The previous incarnation's last writes may still be in the disk's cache, and this one will rely on them.
         disk.blocking(|io| io.flush())?
             .map_err(|_| BootError::Flush)?;
+        let area_bytes = if disk.has_large_journal() {
+            LARGE_AREA_BYTES
+        } else {
+            AREA_BYTES
+        };
         let mut is_readable = true;
         let mut read_area = |start| {
-            let mut area = DmaBuffer::new(AREA_BYTES as u32).ok_or(BootError::NoMemory)?;
+            let mut area = DmaBuffer::new(area_bytes as u32).ok_or(BootError::NoMemory)?;
             let read = disk.blocking(|io| {
-                io.transfer(Operation::Read, disk.absolute(start), &mut area, AREA_BYTES)
+                io.transfer(Operation::Read, disk.absolute(start), &mut area, area_bytes)
             })?;
             is_readable &= read.is_ok();
             Ok(area)
@@ -104,7 +111,7 @@ impl<D: DiskDriver> DiskJournal<D> {
             read_area(disk.journal_start()[0])?.leak(),
             read_area(disk.journal_start()[1])?,
         );
-        let (found, newest) = journal_area::find([&mut *staging, buffer.bytes(AREA_BYTES)], owner);
+        let (found, newest) = journal_area::find([&mut *staging, buffer.bytes(area_bytes)], owner);
         // An unreadable area may have held the newest journal.
         let found = if is_readable { found } else { Found::Damaged };
         if matches!(found, Found::Damaged) {
@@ -115,7 +122,8 @@ impl<D: DiskDriver> DiskJournal<D> {
         let salt = u64::from_le_bytes(random::draw());
         *self.0.lock() = Some(OpenJournal {
             disk,
-            writer: JournalWriter::new(owner, salt, newest, staging),
+            writer: JournalWriter::new(owner, salt, newest, staging).with_area_bytes(area_bytes),
+            area_bytes,
             buffer,
             step: Step::Idle,
             failures: 0,
@@ -184,7 +192,7 @@ impl<D: DiskDriver> OpenJournal<D> {
     fn poll(&mut self) {
         loop {
             let next = match self.step {
-                Step::Idle => match self.writer.next(self.buffer.bytes(AREA_BYTES)) {
+                Step::Idle => match self.writer.next(self.buffer.bytes(self.area_bytes)) {
                     Ok(Some(write)) => Ok(Step::WriteDue(write)),
                     Ok(None) => return,
                     Err(full) => return self.give_up(&full),

@@ -24,6 +24,12 @@ impl<const B: usize, const G: usize> BalancerState<B, G> {
         controller: Controller::NEW,
         groups: GroupScaling::NEW,
     };
+
+    /// Makes it [`Self::NEW`] in place.
+    pub(super) fn reset(&mut self) {
+        (self.term, self.groups) = (Term(0), GroupScaling::NEW);
+        self.controller.reset();
+    }
 }
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
@@ -41,7 +47,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         steering.observe(now, self.node.cluster_state(), self.loads.reports());
         // G is a small capacity, far below 65,536.
-        for guest in (0..G).map(|at| GuestId(at as u16)) {
+        for guest in (0..self.node.copy_slots()).map(|at| GuestId(at as u16)) {
             // Whoever leads next places guests at once, and by this.
             let wants = steering.balancer.wants(guest);
             self.node.set_cpu_demand(guest, wants);

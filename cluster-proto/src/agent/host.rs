@@ -246,6 +246,13 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         Err(ReplicaObstacle::NoDisk)
     }
 
+    /// Creates the volumes of [new members](ClusterState::is_new_member) that are to be on this board, and deletes
+    /// [discarded](ClusterState::is_discarded) ones. Returns true if it has more to do, and should be called again
+    /// soon.
+    fn provide_member_volumes(&mut self, _: &ClusterState<B, G, D>, _: BoardId) -> bool {
+        false
+    }
+
     /// Whether this board's disk has a guest's volumes. This is called for every heartbeat, and must not wait for the
     /// disk.
     fn volume_readiness(&self, _: &ClusterState<B, G, D>, _: GuestId) -> Readiness {

@@ -2,7 +2,7 @@
 
 use super::host::AgentHost;
 use super::{Agent, EffectSink, node_and_out};
-use crate::ids::GuestId;
+use crate::ids::GuestSet;
 use crate::limits::MAX_DEVICE_SPEC;
 use crate::service::contents::CHUNK_PIECE;
 use crate::service::load::{MAX_COUNTS, MAX_HISTORIES, MAX_LOAD};
@@ -92,11 +92,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Ok(ServiceMessage::AskAddresses { guest }) => {
                 self.send_learned_addresses(from, guest, host)
             }
-            Ok(ServiceMessage::AskAsleep {}) => {
-                // The cluster state has no more guests than there are bits.
-                let asleep = (0..G as u16).filter(|&guest| host.is_asleep(GuestId(guest)));
-                let guests = asleep.fold(0, |all, guest| all | 1 << guest);
-                self.send_message(from, &ServiceMessage::Asleep { guests }, host);
+            Ok(asked @ (ServiceMessage::AskAsleep {} | ServiceMessage::AskSuspended {})) => {
+                let slots = GuestSet::ALL.iter().take(self.node.copy_slots());
+                let guests: GuestSet = slots.filter(|it| host.is_asleep(*it)).collect();
+                let answer = match asked {
+                    ServiceMessage::AskAsleep {} => ServiceMessage::Asleep {
+                        guests: guests.0[0],
+                    },
+                    _ => ServiceMessage::Suspended { guests },
+                };
+                self.send_message(from, &answer, host);
             }
             Ok(ServiceMessage::Wake { guest }) => {
                 let answer = match host.wake(guest) {
@@ -227,6 +232,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 | ServiceMessage::Geared { .. }
                 | ServiceMessage::Counted { .. }
                 | ServiceMessage::Asleep { .. }
+                | ServiceMessage::Suspended { .. }
                 | ServiceMessage::Awake { .. }
                 | ServiceMessage::Silent { .. }
                 | ServiceMessage::Courses { .. }

@@ -176,8 +176,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.images.reset(setup);
         self.clock = Clock::new();
         self.loads = Loads::new();
-        self.balancer = BalancerState::NEW;
-        self.repairs = Repairs::NONE;
+        self.balancer.reset();
+        self.repairs.reset();
         self.pending.fill(None);
         self.poll_backends_at = now;
         self.retry_at = None;
@@ -360,7 +360,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn finish_input<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
         self.poll_images(host);
         self.retry_at = None;
-        for at in 0..G {
+        for at in 0..self.node.copy_slots() {
             if let Some(pending) = self.pending[at].filter(|pending| !pending.frozen) {
                 // G is a small capacity, far below 65,536.
                 self.try_start(GuestId(at as u16), pending, host);
@@ -472,7 +472,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Passes each guest's permit for output to the host, if it has changed.
     fn publish_permits<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
-        for at in 0..G {
+        for at in 0..self.node.copy_slots() {
             // G is a small capacity, far below 65,536.
             let guest = GuestId(at as u16);
             let held = &mut self.permits[at];

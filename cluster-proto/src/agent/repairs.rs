@@ -1,16 +1,19 @@
 //! Lost copies of guests' volumes are made anew by themselves (`docs/concepts/replication.md`).
 //!
 //! Only a board knows what its disk has room for. So each speaks for itself: the one that is to have a copy makes its
-//! volumes or declines, and others volunteer for a copy that is vacant.
+//! volumes or declines, and others volunteer for a copy that is vacant, in the order of their free space.
 
 use super::{Agent, AgentHost};
-use crate::ids::{BoardId, GuestId, Micros, Span};
+use crate::ids::{BoardId, GuestId, Index, Micros, Span};
+use crate::service::datasets::DiskFormat;
 use crate::state::readiness::{VolumeReport, keeps_volumes};
-use crate::state::types::{Operation, Phase};
+use crate::state::types::{DiskSummary, Operation, Phase};
 use crate::wire::auth::Authenticator;
 
 /// Between two looks. An order that is given at each one is answered, or given up, long before orders pile up.
 const POLL_PERIOD: Span = Span::millis(2_000);
+/// How long a board leaves a vacant copy to each board with more free space. That one may notice it a period later.
+const VOLUNTEER_TURN: Span = Span(2 * POLL_PERIOD.0);
 
 /// What is asked of a board's disk for a guest's replicated volumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +29,10 @@ pub enum Provision {
 /// What a board remembers between two looks.
 pub(super) struct Repairs<const G: usize> {
     polled_at: Micros,
+    /// When a vacancy last ended. That has changed the boards' free space, so their turns begin again.
+    filled_at: Micros,
+    /// The cluster state for which the host has no more to do about members' volumes until the next look.
+    members_provided: Option<Index>,
     /// Since when a copy of each guest's volumes is vacant, and whose.
     vacant: [Option<(Micros, BoardId)>; G],
 }
@@ -33,16 +40,36 @@ pub(super) struct Repairs<const G: usize> {
 impl<const G: usize> Repairs<G> {
     pub(super) const NONE: Self = Self {
         polled_at: Micros(0),
+        filled_at: Micros(0),
+        members_provided: None,
         vacant: [None; G],
     };
+
+    /// Makes it [`Self::NONE`] in place.
+    pub(super) fn reset(&mut self) {
+        (self.polled_at, self.filled_at) = (Micros(0), Micros(0));
+        self.members_provided = None;
+        self.vacant.fill(None);
+    }
 }
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Agent<A, B, G, D, L>
 {
-    /// Tells the node for which guests without an owner this board's disk is not ready.
-    pub(super) fn report_volumes<H: AgentHost<B, G, D>>(&mut self, host: &H) {
+    /// Tells the node for which guests without an owner this board's disk is not ready, and has the host make it
+    /// ready for new members.
+    pub(super) fn report_volumes<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
+        if self.node.disk_of(self.node.board()).is_none() {
+            self.report_disk(host);
+        }
         let (state, board) = (self.node.cluster_state(), self.node.board());
+        // The cluster state of a board that has not joined may be old, or only its package's.
+        let has_joined = self.node.lease().holds(self.now);
+        if has_joined && state.is_version_7() && self.repairs.members_provided != Some(state.index)
+        {
+            let has_more = host.provide_member_volumes(state, board);
+            self.repairs.members_provided = (!has_more).then_some(state.index);
+        }
         let mut report = VolumeReport::READY;
         for (id, _, guest) in state.guests() {
             if guest.phase == Phase::Unowned && keeps_volumes(state, id, board) {
@@ -52,14 +79,34 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.node.report_volumes(report);
     }
 
+    fn report_disk<H: AgentHost<B, G, D>>(&mut self, host: &H) {
+        let report = host.disk_report(self.node.cluster_state());
+        self.node.report_disk(DiskSummary {
+            has_pool: report.format == DiskFormat::Pool,
+            has_extents: report.format == DiskFormat::Extents,
+            free_mib: u32::try_from(report.free_bytes >> 20).unwrap_or(u32::MAX),
+        });
+    }
+
+    /// How long this board leaves a guest's vacant copy to boards with more free space.
+    fn volunteer_delay(&self, guest: GuestId) -> Span {
+        let state = self.node.cluster_state();
+        let free_mib = |board| self.node.disk_of(board).map_or(0, |it| it.free_mib);
+        let is_better = |other: &BoardId| {
+            free_mib(*other) > free_mib(self.node.board()) && state.may_volunteer(guest, *other)
+        };
+        Span(VOLUNTEER_TURN.0 * state.board_set().iter().filter(is_better).count() as u64)
+    }
+
     /// Looks now and then what this board can do for guests that lack a copy.
     pub(super) fn poll_replicas<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
         if self.now.since(self.repairs.polled_at) < POLL_PERIOD {
             return;
         }
-        self.repairs.polled_at = self.now;
+        (self.repairs.polled_at, self.repairs.members_provided) = (self.now, None);
+        self.report_disk(host);
         let mut first = None;
-        for at in 0..G {
+        for at in 0..self.node.copy_slots() {
             // G is a small capacity, far below 65,536.
             let order = self.repair(GuestId(at as u16), host);
             first = first.or(order);
@@ -73,6 +120,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn repair<H: AgentHost<B, G, D>>(&mut self, guest: GuestId, host: &mut H) -> Option<Operation> {
         let (state, board) = (self.node.cluster_state(), self.node.board());
         let (vacancy, since) = (state.vacancy(guest), &mut self.repairs.vacant[guest.at()]);
+        if since.is_some() && vacancy.is_none() {
+            self.repairs.filled_at = self.now;
+        }
         *since = vacancy.map(|it| {
             let known = since.filter(|known| known.1 == it.board);
             known.unwrap_or((self.now, it.board))
@@ -86,7 +136,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let is_news = why != state.obstacle(guest, board);
             return is_news.then_some(Operation::Decline { guest, board, why });
         }
-        if self.now.since((*since)?.0) < vacancy?.after || !state.may_volunteer(guest, board) {
+        let due = (*since)?
+            .0
+            .after(vacancy?.after)
+            .max(self.repairs.filled_at);
+        if self.now < due.after(self.volunteer_delay(guest)) || !state.may_volunteer(guest, board) {
             return None;
         }
         let offer = match set.former.has(board) {

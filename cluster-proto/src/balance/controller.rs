@@ -72,6 +72,16 @@ impl<const B: usize, const G: usize> Controller<B, G> {
         migrations: [ObservedMigration::NONE; G],
     };
 
+    /// Makes it [`Self::NEW`] without a second one on the stack or in the image.
+    pub(crate) fn reset(&mut self) {
+        self.balancer.boards.fill(super::BoardHistory::NONE);
+        self.balancer.guests.fill(super::GuestHistory::NEW);
+        self.scalers.fill(CapScaler::NONE);
+        self.caps.fill(0);
+        self.shortages.fill(Shortage::NONE);
+        self.migrations.fill(ObservedMigration::NONE);
+    }
+
     /// Begins to lead with that cluster state, at `unix_ms`, if that is known, and with what boards have said of late.
     /// Guests that were moved today count as that. The last of their moves, and one of an unknown day, counts as if it
     /// had been now.
@@ -117,7 +127,7 @@ impl<const B: usize, const G: usize> Controller<B, G> {
         told: impl Iterator<Item = (BoardId, Micros, &'l BoardLoad)>,
     ) {
         // G is a small capacity, far below 65,536.
-        for id in (0..G).map(|at| GuestId(at as u16)) {
+        for id in (0..state.guest_slots()).map(|at| GuestId(at as u16)) {
             let Some(guest) = state.guest(id) else {
                 // The next one in its place is another.
                 self.balancer.forget(id);

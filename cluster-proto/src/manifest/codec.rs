@@ -5,15 +5,15 @@ use core::marker::PhantomData;
 
 use serde::de::DeserializeOwned;
 
-use super::extension::{self, EXTENSION_BYTES, Extension, Group, Workload};
+use super::extension::{self, EXTENSION_BYTES, Extension, Group, GuestExtension, Workload};
 use super::nic::NicRulesRecord;
 use super::{
     Board, CommandLine, Guest, Image, MAX_BOARDS, MAX_DISKS, MAX_GUESTS, MAX_IMAGES, MAX_NIC_RULES,
     MAX_NICS, Name, Protection, Serial, Summary,
 };
 use crate::checksum::crc32c;
-use crate::limits::{GROUPS, SERVICES};
-use crate::state::types::ServiceSpec;
+use crate::limits::{BASE_GUESTS, GROUPS, SERVICES};
+use crate::state::types::{ServiceSpec, VolumeOptionList};
 use crate::wire::codec::{Reader, Writer};
 
 /// The first bytes of a manifest.
@@ -31,12 +31,13 @@ const WITH_STAYS: u32 = 6;
 /// The version of one in which guests are protected. Two more such sets follow: those with snapshots, and those whose
 /// memory is kept.
 const WITH_PROTECTION: u32 = 7;
-/// The version of one with an [`Extension`], which stands between the three sets and the rules.
+/// The version of one with an [`Extension`], which takes the place of the sets. Only it can have more than
+/// [`BASE_GUESTS`] guests.
 const WITH_SERVICES: u32 = 8;
 /// Bytes before the records: magic, then version, length and CRC-32C of the records as little-endian words.
 pub const HEAD_BYTES: usize = 20;
 /// The longest manifest, head included.
-pub const MAX_MANIFEST_BYTES: usize = 192 << 10;
+pub const MAX_MANIFEST_BYTES: usize = 768 << 10;
 
 /// More than the encoding of any record adds to its text: counts, numbers, a digest, addresses.
 const RECORD_BYTES: usize = 64;
@@ -46,7 +47,7 @@ const DISKS_BYTES: usize = MAX_DISKS * (16 + Name::MAX_BYTES + Serial::MAX_BYTES
 const RULES_BYTES: usize = MAX_NICS * (2 + MAX_NIC_RULES);
 /// Most that [`Sets`] take up.
 const SETS_BYTES: usize = 3 * 10;
-const _: () = assert!(MAX_GUESTS <= u64::BITS as usize);
+const _: () = assert!(BASE_GUESTS <= u64::BITS as usize);
 const _: () = assert!(
     HEAD_BYTES
         + SETS_BYTES
@@ -216,17 +217,16 @@ pub fn encode_workload<'b>(
     let snapshot = set(|it| it.protect == Protection::Snapshot);
     let memory = set(|it| it.protect == Protection::Memory);
     let protects = snapshot | memory != 0;
-    if protects || is_extended {
-        put(&[stays, snapshot, memory], buffer, &mut end)?;
-    } else if stays != 0 {
-        put(&stays, buffer, &mut end)?;
-    }
     if is_extended {
         let mut to = Writer::new(&mut buffer[end..]);
         workload
             .put_extension(&mut to)
             .map_err(|_| EncodeError::Buffer)?;
         end += to.used();
+    } else if protects {
+        put(&[stays, snapshot, memory], buffer, &mut end)?;
+    } else if stays != 0 {
+        put(&stays, buffer, &mut end)?;
     }
     let plain = end;
     for (guest, of) in (0..).zip(guests) {
@@ -291,9 +291,14 @@ impl<'a> ManifestView<'a> {
             postcard::take_from_bytes::<Summary>(records).map_err(|_| ManifestError::Summary)?;
         let (boards_said, images_said) = (u16::from(summary.boards), summary.images);
         let guests_said = u16::from(summary.guests);
+        let most_guests = if version < WITH_SERVICES {
+            BASE_GUESTS
+        } else {
+            MAX_GUESTS
+        };
         if usize::from(summary.boards) > MAX_BOARDS
             || usize::from(summary.images) > MAX_IMAGES
-            || usize::from(summary.guests) > MAX_GUESTS
+            || usize::from(summary.guests) > most_guests
             || summary.board.0 >= summary.boards
         {
             return Err(ManifestError::Summary);
@@ -302,7 +307,7 @@ impl<'a> ManifestView<'a> {
         let guests = skip::<Image>(images, images_said, boards_said)?;
         let behind = skip::<Guest>(guests, guests_said, boards_said + images_said)?;
         let (sets, behind) = match version {
-            WITH_STAYS.. => take_sets(behind, version, summary.guests)?,
+            WITH_STAYS | WITH_PROTECTION => take_sets(behind, version, summary.guests)?,
             _ => ([0; 3], behind),
         };
         let mut behind = Reader::new(behind);
@@ -379,7 +384,8 @@ impl<'a> ManifestView<'a> {
         let (sets, mut extensions) = (self.sets, Reader::new(self.extension.guests));
         let guests = Records::<Guest>::new(self.guests, self.summary.guests.into());
         (0..).zip(guests).map(move |(number, mut guest)| {
-            let [stays, snapshot, memory] = sets.map(|set| set >> number & 1 != 0);
+            let [stays, snapshot, memory] =
+                sets.map(|set| set.unbounded_shr(u32::from(number)) & 1 != 0);
             guest.stay = stays;
             if memory {
                 guest.protect = Protection::Memory;
@@ -394,6 +400,11 @@ impl<'a> ManifestView<'a> {
             extension::extend(&mut guest, &mut extensions);
             guest
         })
+    }
+
+    /// The options of each guest's volumes, in the order of [`Self::guests`]. Earlier versions yield nothing.
+    pub fn volume_options(&self) -> impl Iterator<Item = VolumeOptionList> + use<'a> {
+        extension::decode::<GuestExtension>(self.extension.guests).map(|it| it.volumes)
     }
 
     /// The groups, in the operator's order.
@@ -488,8 +499,7 @@ fn take_sets(mut bytes: &[u8], version: u32, guests: u8) -> Result<(Sets, &[u8])
     let [stays, snapshot, memory] = sets;
     let newest = if protects { snapshot | memory } else { stays };
     let beyond = (stays | snapshot | memory).checked_shr(guests.into());
-    let is_needed = newest != 0 || version >= WITH_SERVICES;
-    match is_needed && beyond.unwrap_or(0) == 0 && snapshot & memory == 0 {
+    match newest != 0 && beyond.unwrap_or(0) == 0 && snapshot & memory == 0 {
         true => Ok((sets, bytes)),
         false => Err(ManifestError::Trailing),
     }

@@ -1,12 +1,14 @@
-//! What version 8 of the manifest adds: NICs' addresses, soft anti-affinity, groups and services.
+//! What version 8 of the manifest adds: NICs' addresses, soft anti-affinity, volumes' options, groups and services.
 //!
 //! These go into the cluster state as they are, so they have its encoding: one [`GuestExtension`] for each guest, a
 //! count (u8) and so many [`Group`]s, then a count and so many [`ServiceSpec`]s.
 
 use super::{Guest, NicAddress, addresses_of};
 use crate::ids::GuestId;
-use crate::limits::{GROUPS, SERVICES};
-use crate::state::types::{Backends, GroupSpec, NicAddresses, ServiceSpec};
+use crate::limits::{BASE_GUESTS, GROUPS, SERVICES};
+use crate::state::types::{
+    Backends, GroupSpec, NicAddresses, Protection, ServiceSpec, VolumeOptionList, VolumeOptions,
+};
 use crate::wire::codec::{Full, Reader, Wire, Writer, record};
 
 /// An upper bound on the encoding, in bytes. No record's encoding is twice as long as its value.
@@ -32,6 +34,12 @@ record! {
         prefer_apart: u8,
         /// Its NICs' addresses; empty if none has one.
         addresses: NicAddresses,
+        /// See [`Guest::stay`].
+        stay: bool,
+        /// See [`Guest::protect`].
+        protect: Protection,
+        /// See [`Workload::volume_options`].
+        volumes: VolumeOptionList,
     }
 }
 
@@ -40,6 +48,8 @@ record! {
 pub struct Workload<'a> {
     /// The guests, groups' templates among them.
     pub guests: &'a [Guest],
+    /// The options of each guest's volumes. Guests beyond the end have the defaults.
+    pub volume_options: &'a [VolumeOptionList],
     /// Up to [`GROUPS`] groups.
     pub groups: &'a [Group],
     /// Up to [`SERVICES`] services. Their back ends are positions in the other two lists.
@@ -50,14 +60,21 @@ impl Workload<'_> {
     /// Whether an earlier version of the manifest cannot hold it.
     pub(super) fn needs_extension(&self) -> bool {
         let is_extended = |it: &Guest| it.prefer_apart != 0 || !addresses_of(&it.nics).is_empty();
-        !self.groups.is_empty() || !self.services.is_empty() || self.guests.iter().any(is_extended)
+        !self.groups.is_empty()
+            || !self.services.is_empty()
+            || self.guests.iter().any(is_extended)
+            || self.guests.len() > BASE_GUESTS
+            || self.volume_options.iter().any(|it| !it.is_empty())
     }
 
     pub(super) fn put_extension(&self, to: &mut Writer<'_>) -> Result<(), Full> {
-        for guest in self.guests {
+        for (at, guest) in self.guests.iter().enumerate() {
             let extension = GuestExtension {
                 prefer_apart: guest.prefer_apart,
                 addresses: addresses_of(&guest.nics),
+                stay: guest.stay,
+                protect: guest.protect,
+                volumes: self.volume_options.get(at).cloned().unwrap_or_default(),
             };
             extension.put(to)?;
         }
@@ -88,6 +105,7 @@ impl<'a> Extension<'a> {
         let exists = |guest: GuestId| guest.0 < guest_count.into();
         let guests = take_list(from, guest_count, |it: &GuestExtension| {
             it.addresses.iter().flatten().all(NicAddress::is_valid)
+                && it.volumes.iter().all(VolumeOptions::is_valid)
         })?;
         let group_count = count(from, GROUPS)?;
         let groups = take_list(from, group_count, |it: &Group| {
@@ -133,6 +151,7 @@ pub(super) fn decode<T: Wire>(bytes: &[u8]) -> impl Iterator<Item = T> {
 pub(super) fn extend(guest: &mut Guest, from: &mut Reader<'_>) {
     if let Ok(extension) = GuestExtension::get(from) {
         guest.prefer_apart = extension.prefer_apart;
+        (guest.stay, guest.protect) = (extension.stay, extension.protect);
         for (nic, address) in guest.nics.iter_mut().zip(extension.addresses) {
             nic.address = address;
         }

@@ -19,7 +19,7 @@ mod nic;
 #[cfg(test)]
 mod tests;
 
-use crate::limits::{BOARDS, GUESTS, IMAGES_PER_GUEST};
+use crate::limits::{BOARDS, GUESTS, IMAGES, IMAGES_PER_GUEST};
 use heapless::Vec;
 use serde::{Deserialize, Serialize};
 
@@ -43,9 +43,9 @@ pub use crate::deprecated::in_manifest::*;
 /// Most boards in a cluster, witnesses among them.
 pub const MAX_BOARDS: usize = 16;
 /// Most guests in a cluster.
-pub const MAX_GUESTS: usize = 64;
-/// Most images in a package: a kernel, an initrd and disks of its own for every guest.
-pub const MAX_IMAGES: usize = (2 + MAX_DISKS) * MAX_GUESTS;
+pub const MAX_GUESTS: usize = GUESTS;
+/// Most images in a package.
+pub const MAX_IMAGES: usize = IMAGES;
 /// The priority of a guest whose description names none.
 pub const DEFAULT_PRIORITY: Priority = Priority(100);
 
@@ -204,5 +204,5 @@ const _: () = assert!(MAX_IMAGES <= u16::MAX as usize);
 const _: () = assert!(MAX_BOARDS <= u16::BITS as usize);
 
 // The cluster state can hold every manifest.
-const _: () = assert!(GUESTS >= MAX_GUESTS && BOARDS >= MAX_BOARDS);
+const _: () = assert!(BOARDS >= MAX_BOARDS);
 const _: () = assert!(GUESTS * IMAGES_PER_GUEST >= MAX_IMAGES);

@@ -86,6 +86,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             staging: ClusterState::new(),
             incoming_snapshot: IncomingSnapshot::NONE,
             outgoing_snapshot: Index(0),
+            shows_staging: false,
             journal_growth: 0,
             stable: Stable::NEW,
             journaled_commit: Index(0),
@@ -104,8 +105,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             froze_at: Micros(0),
             confirmed: Micros(0),
             copies: [const { GuestCopy::NONE }; G],
+            extra_copy_slots: 0,
             replica_wait_since: [const { Micros(0) }; G],
             volumes: OwnVolumes::NONE,
+            disk: None,
             set_requests: heapless::Vec::new(),
             backoff: [const { Backoff::NONE }; G],
             migration_backoff: [const { Backoff::NONE }; G],
@@ -153,7 +156,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         self.operators = operators::Operators::NONE;
         self.forwards.clear();
-        self.wall_clock = None;
+        (self.wall_clock, self.disk) = (None, None);
         self.counters = Counters::NEW;
         self.newest_generation = 0;
         self.lacks_entropy = !setup.is_random;

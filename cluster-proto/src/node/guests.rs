@@ -8,7 +8,7 @@
 use super::guest_copy::{CopyReport, GuestCopy};
 use super::{CopyState, Effect, Node, Sink};
 use crate::ids::{BoardId, Epoch, GuestId, MigrationId, Tenure};
-use crate::limits::{REPORT_GAP, STEADY};
+use crate::limits::{BASE_GUESTS, REPORT_GAP, STEADY};
 use crate::state::types::{Guest, Migration, Observation, Origin, Phase, ProtectionState, Reason};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{JoinRequest, Message, Report, Role};
@@ -16,8 +16,13 @@ use crate::wire::message::{JoinRequest, Message, Report, Role};
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
+    /// This board has no copy of a guest from this slot on.
+    pub(crate) fn copy_slots(&self) -> usize {
+        G.min(BASE_GUESTS + usize::from(self.extra_copy_slots))
+    }
+
     pub(super) fn any_copy_runs(&self) -> bool {
-        self.copies.iter().any(GuestCopy::runs)
+        self.copies[..self.copy_slots()].iter().any(GuestCopy::runs)
     }
 
     /// Freezes all running copies if the lease has expired. This runs before every input.
@@ -31,7 +36,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         self.counters.freezes += 1;
         self.froze_at = self.now;
-        for at in 0..G {
+        for at in 0..self.copy_slots() {
             let copy = &mut self.copies[at];
             if copy.runs() {
                 copy.frozen = true;
@@ -47,11 +52,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Starts, resumes and destroys copies as the cluster state demands, and sends the reports that are due.
     pub(super) fn reconcile_copies(&mut self, out: &mut dyn Sink) {
+        self.extra_copy_slots = self
+            .extra_copy_slots
+            .max(self.cluster_state.extra_guest_slots);
         let holds = self.lease.holds(self.now);
         let confirmed = holds && self.confirmed > self.froze_at;
         let tenure = self.own_tenure();
         let is_due = self.standbys_at.take_if(|at| *at <= self.now).is_some();
-        for at in 0..G {
+        for at in 0..self.copy_slots() {
             let slot = &self.cluster_state.guests[at];
             if slot.guest.is_none() && self.copies[at].state == CopyState::None {
                 continue;
@@ -275,7 +283,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Destroys all copies, because this board is leaving the era that they belong to.
     pub(super) fn destroy_copies(&mut self, out: &mut dyn Sink) {
-        for at in 0..G {
+        for at in 0..self.copy_slots() {
             let copy = &mut self.copies[at];
             if copy.runs() || copy.frozen || copy.handover.is_some() {
                 copy.begin_destroy();
@@ -296,7 +304,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         };
         let needs_tenure = entry.tenure.0 == 0 || entry.incarnation != self.incarnation;
-        let clean = self.copies.iter().all(|copy| copy.state == CopyState::None);
+        let clean = self.copies[..self.copy_slots()]
+            .iter()
+            .all(|copy| copy.state == CopyState::None);
         #[cfg(feature = "mutations")]
         let clean = clean || self.mutated(super::Mutation::EpochIgnored);
         if self.era.is_blank() || entry.witness || !needs_tenure || !clean {

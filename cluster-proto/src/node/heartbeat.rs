@@ -115,9 +115,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 break;
             }
         }
-        for note in self.behind_notes().chain(self.volumes_note()).chain(note) {
+        for note in self.behind_notes().chain(note) {
             note.append(&mut to);
         }
+        self.append_disk_notes(&mut to);
         let used = to.used();
         &scratch[..used]
     }
@@ -263,7 +264,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             peer.hears != hears || old.map(leader_inputs) != Some(leader_inputs(&status));
         peer.promised = promised;
         peer.hears = hears;
-        peer.volumes = VolumeReport::READY;
+        (peer.volumes, peer.disk) = (VolumeReport::READY, None);
         peer.status = Some(status);
         if has_changed && self.role == Role::Leader {
             // An input to the leader's decisions has changed, so do not wait for the next periodic poll.
@@ -284,7 +285,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 index,
             } => self.on_behind(board, storage_id, index, out),
             Note::Edition { edition } => self.peers[board.at()].edition = edition,
-            Note::Volumes { report } => self.peers[board.at()].volumes = report,
+            Note::Volumes { part } => self.peers[board.at()].volumes.merge(part),
+            Note::Disk { disk } => self.peers[board.at()].disk = Some(disk),
             Note::ReturnBlocked { .. } => {}
         }
     }

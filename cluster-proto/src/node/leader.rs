@@ -43,6 +43,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let away = self.fence_lost_boards(out);
             self.poll_membership(out);
             self.propose_timing(out);
+            self.propose_disks(None, out);
             self.watch_reachability(away, out);
             // Decide one thing at a time, on a cluster state that includes all earlier decisions.
             if self.cluster_state.index == self.log.last() && !self.log.is_full() {
@@ -420,7 +421,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return None;
         }
         // G is a small capacity, far below 65,536.
-        (0..G).find_map(|at| self.evacuation(GuestId(at as u16), away, hints))
+        (0..self.cluster_state.guest_slots())
+            .find_map(|at| self.evacuation(GuestId(at as u16), away, hints))
     }
 
     /// The command that takes a guest off its board, if that is drained: a live migration if possible, or else a stop

@@ -7,7 +7,7 @@ use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, Index, Span, Tenure, Term};
 use crate::limits::{APPEND_ENTRIES, APPEND_RETRY, FRAME_HEADS, NARROW_FRAME, PATH_FRAME};
 use crate::state::page::Cursor;
-use crate::state::types::{Command, Entry, Operation};
+use crate::state::types::{Command, Entry};
 use crate::wire::auth::Authenticator;
 use crate::wire::codec::Writer;
 use crate::wire::message::{AppendHead, AppendResponse, Message, Role, read_entries};
@@ -504,15 +504,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 debug_assert!(false, "an agreed entry is in the log until it is applied");
                 return;
             };
-            if let Command::Operate {
-                operation: Operation::CreateVolume { .. },
-                ..
-            } = entry.decree
-            {
-                self.volumes.created_at = next;
-            }
+            let insertions = self.cluster_state.volumes.insertions();
             if let Some((id, outcome)) = self.cluster_state.apply(next, &entry) {
                 self.answer(&id, outcome, out);
+            }
+            if self.cluster_state.volumes.insertions() != insertions {
+                self.volumes.created_at = next;
             }
         }
         self.after_apply();

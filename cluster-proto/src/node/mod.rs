@@ -18,14 +18,15 @@
 //!   multicast), `paths` (boards with two NICs).
 //! - Forming a cluster: `bootstrap`, `membership`, and after a majority has lost its state `reform` and `auto_reform`.
 //! - Persistence: `journal`, `stable` (what waits for the disk), `durable` and `recovery` (outdated journals).
-//! - Guests: `migration`, `standbys`, `replicas` and `readiness` (volumes), `services`, `balancing`, `spreading` (soft
-//!   anti-affinity).
+//! - Guests: `migration`, `standbys`, `replicas`, `readiness` and `disks` (volumes), `services`, `balancing`,
+//!   `spreading` (soft anti-affinity).
 //! - Operators: `requests` (their commands), `timing` (the length of a lease), `timestamps` (the times of events).
 
 mod auto_reform;
 mod balancing;
 mod boot;
 mod bootstrap;
+mod disks;
 mod durable;
 mod election;
 mod guest_copy;
@@ -73,7 +74,7 @@ use crate::ids::{
 use crate::lease::{Grant, Lease, Promises};
 use crate::log::Log;
 use crate::state::ClusterState;
-use crate::state::types::{Capacity, Membership, Name, Operation, RequestId};
+use crate::state::types::{Capacity, DiskSummary, Membership, Name, Operation, RequestId};
 use crate::timing::Timing;
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::{Party, Recipient};
@@ -178,6 +179,8 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     incoming_snapshot: IncomingSnapshot,
     /// The index of the snapshot in `staging` that is being sent; zero for none.
     outgoing_snapshot: Index,
+    /// True if `staging` holds a whole cluster state that tools are reading.
+    shows_staging: bool,
     /// An upper bound on the sectors appended to the journal since its snapshot.
     journal_growth: u32,
     stable: Stable,
@@ -207,11 +210,14 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     /// later than `froze_at`.
     confirmed: Micros,
     copies: [GuestCopy; G],
+    /// The most slots beyond the base limit that any cluster state here has used. Copies can outlive their state.
+    extra_copy_slots: u16,
     /// Since when each guest has waited for an absent replica that may be newer than the available ones.
     replica_wait_since: [Micros; G],
     volumes: OwnVolumes,
+    disk: Option<DiskSummary>,
     /// The changes of in-sync sets that this board has requested for its guests.
-    set_requests: heapless::Vec<replicas::SetRequest, { crate::limits::BOARD_REPLICAS }>,
+    set_requests: heapless::Vec<replicas::SetRequest, { crate::limits::BOARD_GUESTS }>,
     backoff: [Backoff; G],
     migration_backoff: [Backoff; G],
     standby_backoff: [Backoff; G],

@@ -4,6 +4,7 @@ use super::Node;
 use crate::ids::{BoardId, BoardSet, GuestId, Index};
 use crate::state::readiness::{VolumeReport, volume_wait};
 use crate::wire::auth::Authenticator;
+use crate::wire::codec::Writer;
 use crate::wire::note::Note;
 
 /// This board's own report, and how new a report has to be.
@@ -31,16 +32,21 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.volumes.report = Some((report, self.cluster_state.index));
     }
 
-    /// The report as a note, unless there is nothing to say.
-    pub(super) fn volumes_note(&self) -> Option<Note> {
-        let (report, _) = self.volumes.report?;
-        (report != VolumeReport::READY).then_some(Note::Volumes { report })
+    /// Appends the notes about this board's disk to a heartbeat.
+    pub(super) fn append_disk_notes(&self, to: &mut Writer<'_>) {
+        if let Some(disk) = self.disk {
+            Note::Disk { disk }.append(to);
+        }
+        if let Some((report, _)) = &self.volumes.report {
+            report
+                .parts()
+                .for_each(|part| Note::Volumes { part }.append(to));
+        }
     }
 
     /// The boards on which a guest cannot use its volumes yet.
     pub(super) fn unready_boards(&self, id: GuestId) -> BoardSet {
-        let mut volumes = self.cluster_state.volumes.iter().flatten();
-        if !volumes.any(|volume| volume.guest == id) {
+        if self.cluster_state.volumes_of(id).next().is_none() {
             return BoardSet(0);
         }
         let waits = |board: &BoardId| {

@@ -46,13 +46,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     fn send_state_page(&mut self, number: u8, version: u8, from: Cursor, out: &mut dyn Sink) {
         let mut buffer = [0; _];
-        let (page, next) = self
-            .cluster_state
-            .write_sent_page(version, from, &mut buffer);
+        let state = self.state_to_show(from);
+        let (page, next) = state.write_sent_page(version, from, &mut buffer);
+        let index = state.index;
         let head = PageHead {
             era: self.era,
             term: self.term,
-            index: self.cluster_state.index,
+            index,
             from,
             next,
             checksum: 0,
@@ -123,6 +123,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             // A board came meanwhile that does not know it.
             return false;
         }
+        if let Command::Operate { operation, .. } = &command {
+            self.propose_disks(Some(operation), out);
+        }
         let crowded = self.is_log_crowded();
         if crowded {
             self.counters.log_full += 1;
@@ -136,7 +139,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// True if an operation of `version` shuts no board out. From version 7 on, boards that are down count, too.
-    fn all_understand(&self, version: u8) -> bool {
+    pub(super) fn all_understand(&self, version: u8) -> bool {
         let is_first_use = version >= SERVICES_SINCE && version > self.cluster_state.terms.version;
         let mut others = self.cluster_state.board_set().without(self.board).iter();
         version <= self.common_version()

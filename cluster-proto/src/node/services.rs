@@ -22,7 +22,10 @@ impl<const G: usize> Ages<G> {
     const ZERO: Self = Self([0; G]);
 
     fn advance(&mut self, guests: GuestSet, ticks: u8) {
-        for (guest, age) in GuestSet::ALL.iter().zip(&mut self.0) {
+        if guests.is_empty() {
+            return self.0.fill(0);
+        }
+        for (guest, age) in (0..).map(GuestId).zip(&mut self.0) {
             *age = if guests.has(guest) {
                 age.saturating_add(ticks)
             } else {

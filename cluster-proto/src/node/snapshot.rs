@@ -1,10 +1,10 @@
 //! The cluster state as a whole, for whom the log is too long ago: page by page, checked as a whole, and only then in
 //! the place of the old one.
 
-use super::state::IncomingSnapshot;
+use super::state::{IncomingSnapshot, Peer};
 use super::{Node, Sink};
 use crate::ids::{BoardId, Index, Span};
-use crate::limits::{FRAME_HEADS, MAX_FRAME, NARROW_FRAME, PATH_FRAME};
+use crate::limits::{BASE_GUESTS, FRAME_HEADS, MAX_FRAME, NARROW_FRAME, PATH_FRAME};
 use crate::state::ClusterState;
 use crate::state::page::Cursor;
 use crate::wire::auth::Authenticator;
@@ -61,6 +61,31 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub(super) fn staging_free(&mut self) {
         self.incoming_snapshot = IncomingSnapshot::NONE;
         self.outgoing_snapshot = Index(0);
+        self.shows_staging = false;
+    }
+
+    /// The state from which a tool gets the page at `from`.
+    ///
+    /// A tool starts over when the state changes between two pages. With the hundreds of pages of a large, busy cluster
+    /// it might never finish, so it reads a copy that is made for its first page, unless a snapshot needs that space.
+    pub(super) fn state_to_show(&mut self, from: Cursor) -> &ClusterState<B, G, D> {
+        let is_current = self.shows_staging && self.staging.index == self.cluster_state.index;
+        if from == Cursor::START && !is_current {
+            let sends =
+                |peer: &Peer| peer.progress.page.is_some() && peer.detector.is_alive(self.now);
+            let is_taken = self.incoming_snapshot.index.0 != 0
+                || (self.role == Role::Leader && self.peers.iter().any(sends));
+            self.shows_staging = self.cluster_state.guest_slots() > BASE_GUESTS && !is_taken;
+            if self.shows_staging {
+                self.staging.copy_from(&self.cluster_state);
+                self.outgoing_snapshot = Index(0);
+            }
+        }
+        if self.shows_staging {
+            &self.staging
+        } else {
+            &self.cluster_state
+        }
     }
 
     pub(super) fn send_page(&mut self, board: BoardId, from: Cursor, out: &mut dyn Sink) {
@@ -106,6 +131,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         if self.incoming_snapshot.index != head.index || head.from == Cursor::START {
             self.staging.clear();
+            self.shows_staging = false;
             self.incoming_snapshot = IncomingSnapshot {
                 index: head.index,
                 ..IncomingSnapshot::NONE

@@ -122,7 +122,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub(super) fn next_standby(&mut self, away: BoardSet) -> Option<Command> {
         let away = away | self.to_fence;
         // G is a small capacity, far below 65,536.
-        (0..G).find_map(|at| self.standby_command(GuestId(at as u16), away))
+        (0..self.cluster_state.guest_slots())
+            .find_map(|at| self.standby_command(GuestId(at as u16), away))
     }
 
     fn standby_command(&mut self, id: GuestId, away: BoardSet) -> Option<Command> {

@@ -10,6 +10,7 @@ use crate::ids::{
 };
 use crate::lease::Lease;
 use crate::state::ClusterState;
+use crate::state::disks::DiskSummary;
 use crate::state::page::Cursor;
 use crate::state::readiness::VolumeReport;
 use crate::state::types::{Membership, Operation, RequestId};
@@ -106,6 +107,8 @@ pub(super) struct Peer {
     pub edition: u32,
     /// What its disk lacks, by its newest heartbeat.
     pub volumes: VolumeReport,
+    /// Its disk, by its newest heartbeat.
+    pub disk: Option<DiskSummary>,
 }
 
 impl Peer {
@@ -130,6 +133,7 @@ impl Peer {
         join_at: Micros(0),
         edition: 0,
         volumes: VolumeReport::READY,
+        disk: None,
     };
 
     /// A peer that has not been heard yet.

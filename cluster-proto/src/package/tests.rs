@@ -391,7 +391,7 @@ fn without_a_manifest_there_is_nothing() {
     let message = "boot package: manifest: is corrupted: its checksum is wrong";
     assert_eq!(why(&archive(&corrupted)), message);
     let huge = [(MANIFEST_ENTRY.to_string(), vec![0; MAX_MANIFEST_BYTES + 1])];
-    assert!(why(&archive(&huge)).starts_with("boot package: manifest: is 196609 bytes long"));
+    assert!(why(&archive(&huge)).starts_with("boot package: manifest: is 786433 bytes long"));
     let crowd = vec![("x".to_string(), vec![]); 600];
     assert!(why(&archive(&crowd)).ends_with("is one entry too many"));
 }

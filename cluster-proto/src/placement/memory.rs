@@ -4,7 +4,7 @@
 //! guest there needs them. A spare copy of an image can be evicted, so it counts only if it is the cluster's last.
 
 use crate::ids::{BoardId, BoardSet, GuestId};
-use crate::limits::SERVICE_MEMORY_MIB;
+use crate::limits::{BASE_REPLICAS, REPLICA_MEMORY_MIB, SERVICE_MEMORY_MIB};
 use crate::state::ClusterState;
 use crate::state::records::Digest;
 
@@ -44,7 +44,7 @@ pub(super) enum Accounting {
     Guests,
 }
 
-/// The memory in MiB that `board` would use with these guests, including the services' connection tables.
+/// The memory in MiB that `board` would use with these guests, including its replicas and the services' tables.
 pub(super) fn used_mib<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     board: BoardId,
@@ -61,7 +61,13 @@ pub(super) fn used_mib<const B: usize, const G: usize, const D: usize>(
     } else {
         0
     };
-    there.fold(images.saturating_add(services), |sum, (_, _, guest)| {
+    let extra_replicas = match state.disks.has_raised_limits {
+        // There are no more than guests.
+        true => state.replica_count(board).saturating_sub(BASE_REPLICAS) as u32,
+        false => 0,
+    };
+    let own = services + extra_replicas * REPLICA_MEMORY_MIB;
+    there.fold(images.saturating_add(own), |sum, (_, _, guest)| {
         sum.saturating_add(guest.spec.memory_mib)
     })
 }
@@ -74,7 +80,9 @@ fn images_mib<const B: usize, const G: usize, const D: usize>(
 ) -> u32 {
     let needed = |digest: &Digest| {
         // G is a small capacity, far below 65,536.
-        let mut there = (0..G).filter(|at| guests[*at]).map(|at| GuestId(at as u16));
+        let mut there = (0..state.guest_slots())
+            .filter(|at| guests[*at])
+            .map(|at| GuestId(at as u16));
         there.any(|guest| state.images_of(guest).any(|image| image == digest))
     };
     let is_last = |digest: &Digest| {

@@ -164,15 +164,10 @@ pub fn pinned_by_volume<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     guest: GuestId,
 ) -> Option<BoardId> {
-    let local = |volume: &&crate::state::records::Volume| {
-        volume.guest == guest && volume.kind == VolumeKind::Local
-    };
-    state
-        .volumes
-        .iter()
-        .flatten()
-        .find(local)
-        .map(|volume| volume.board)
+    let local = state
+        .volumes_of(guest)
+        .find(|it| it.kind == VolumeKind::Local);
+    local.map(|volume| volume.board)
 }
 
 /// True if a guest has local or replicated volumes.

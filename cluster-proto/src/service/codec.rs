@@ -122,6 +122,11 @@ impl<'a> ServiceMessage<'a> {
                 21u8.put(to)?;
                 guests.put(to)
             }
+            Self::AskSuspended {} => 90u8.put(to),
+            Self::Suspended { guests } => {
+                91u8.put(to)?;
+                guests.put(to)
+            }
             Self::Wake { guest } => {
                 22u8.put(to)?;
                 guest.put(to)
@@ -591,6 +596,10 @@ impl<'a> ServiceMessage<'a> {
             },
             74 => Self::AskStream {
                 request: Wire::get(from)?,
+            },
+            90 => Self::AskSuspended {},
+            91 => Self::Suspended {
+                guests: Wire::get(from)?,
             },
             80 => Self::AskDisk {},
             81 => Self::Disk {

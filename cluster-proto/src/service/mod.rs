@@ -40,8 +40,8 @@ pub mod time;
 pub mod volume_stream;
 pub mod volumes;
 
-use crate::ids::{Epoch, GuestId, Incarnation, MigrationId, ServiceId};
-use crate::limits::{GUESTS, MAX_FRAME, PATH_FRAME};
+use crate::ids::{Epoch, GuestId, GuestSet, Incarnation, MigrationId, ServiceId};
+use crate::limits::{MAX_FRAME, PATH_FRAME};
 use crate::replication::comparison::Comparison;
 use crate::state::types::Digest;
 use crate::wire::codec::choice;
@@ -75,7 +75,7 @@ const _: () = assert!(
         && CHUNK_PIECE < PIECE,
     "pieces and consoles pass a tunnel"
 );
-const _: () = assert!(WINDOW <= u16::BITS && GUESTS <= u64::BITS as usize);
+const _: () = assert!(WINDOW <= u16::BITS);
 
 choice! {
     /// Why a board does not take an image.
@@ -263,8 +263,15 @@ pub enum ServiceMessage<'a> {
     AskAsleep {},
     /// Answers [`AskAsleep`](Self::AskAsleep).
     Asleep {
-        /// A bit for each guest, by its number.
+        /// A bit for each of the first 64 guests, by its number.
         guests: u64,
+    },
+    /// From a tool: like [`AskAsleep`](Self::AskAsleep), for all guests. Known since version 7.
+    AskSuspended {},
+    /// Answers [`AskSuspended`](Self::AskSuspended).
+    Suspended {
+        /// The suspended guests on this board.
+        guests: GuestSet,
     },
     /// From a tool: a guest is to wake if it sleeps.
     Wake {

@@ -87,6 +87,10 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
         ServiceMessage::AskTime {},
         ServiceMessage::AskGear { guest },
         ServiceMessage::AskCards { guest },
+        ServiceMessage::AskSuspended {},
+        ServiceMessage::Suspended {
+            guests: GuestSet::of(GuestId(239))
+        },
         ServiceMessage::AskAsleep {},
         ServiceMessage::Asleep {
             guests: 1 << 63 | 1

@@ -21,6 +21,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.term = entry.term;
         let answer = self.apply_command(index, entry);
         self.promote_successors();
+        self.volumes.reindex();
         // These two are frequent, and affect no standby, service or group.
         if !matches!(entry.decree, Command::Clock { .. } | Command::Cap { .. }) {
             self.reconcile();
@@ -55,6 +56,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             } => self.assign_standby(*guest, *epoch, Target::new(*to, *tenure)),
             Command::Unback { guest, id, reason } => self.drop_standby(*guest, *id, *reason),
             Command::Service { change } => self.apply_service_change(*change),
+            Command::Disks { disks } => self.record_disks(*disks),
             Command::Configure {
                 seats: membership,
                 board,

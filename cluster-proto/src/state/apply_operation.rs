@@ -128,6 +128,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             } => self.update_group(*group, spec, *template),
             Operation::RollGroup { group, all } => self.roll_group(*group, *all),
             Operation::DeleteGroup { group } => self.delete_group(*group),
+            Operation::SetVolumeOptions { guest, options } => {
+                self.set_volume_options(*guest, options)
+            }
         };
         match result {
             Ok(number) => Outcome::Done { number },
@@ -168,14 +171,15 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         {
             return Err(Denied::Taken);
         }
-        let at = self
-            .guests
+        let at = self.guests[..self.guest_limit()]
             .iter()
             .position(|slot| slot.guest.is_none())
             .ok_or(Denied::Capacity)?;
         self.guests[at].guest = Some(Guest::new(spec));
         // G is a small capacity, far below 65,536.
-        Ok(at as u16)
+        let id = GuestId(at as u16);
+        self.use_guest_slot(id);
+        Ok(id.0)
     }
 
     /// Changes a guest's CPU weight or cap. An explicit cap turns automatic caps off.

@@ -45,7 +45,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if self.bound_to(board).next().is_some() {
             return Err(Denied::Running);
         }
-        let mut volumes = self.volumes.iter().flatten();
+        let mut volumes = self.volumes.all();
         let keeps = |it: &Volume| it.kind == VolumeKind::Local && it.board == board;
         let replicated = |guest| self.replicas(guest).is_some_and(|it| it.boards.has(board));
         if volumes.any(|it| keeps(it) || replicated(it.guest)) {

@@ -1,5 +1,6 @@
 //! The commands in the Raft log, and the reports of guests' owners that some of them carry.
 
+use super::disks::BoardDisks;
 use super::membership::Membership;
 use super::operation::Operation;
 use super::reconcile::ServiceChange;
@@ -208,6 +209,11 @@ tagged! {
         17 => Service {
             /// The fact.
             change: ServiceChange,
+        },
+        /// Records the formats of the boards' disks, and may raise the limits. Known since version 7.
+        18 => Disks {
+            /// What the boards have reported.
+            disks: BoardDisks,
         },
     }
 }

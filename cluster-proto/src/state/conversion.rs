@@ -3,7 +3,7 @@
 
 use super::ClusterState;
 use super::events::EventKind;
-use super::records::{Denied, Phase, Volume, VolumeKind};
+use super::records::{Denied, Phase, Volume, VolumeKind, Wanted};
 use super::replicas::Replicas;
 use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::placement::pinned_by_volume;
@@ -25,6 +25,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             VolumeKind::Replicated => self
                 .replicas(volume.guest)
                 .map_or(BoardSet(0), |it| it.boards),
+            // A successor is never wanted running, which spares most guests the search below.
+            VolumeKind::Local
+                if self
+                    .guest(volume.guest)
+                    .is_some_and(|it| it.wanted == Wanted::Running) =>
+            {
+                BoardSet::of(volume.board)
+            }
             VolumeKind::Local => {
                 let mut guests = self.guests().map(|it| it.0);
                 let former = guests.find(|id| self.successor(*id) == Some(volume.guest));
@@ -41,8 +49,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Whether two guests have a local volume of the same name.
     fn share_a_volume(&self, one: GuestId, other: GuestId) -> bool {
         let names = |guest| {
-            let volumes = self.volumes.iter().flatten();
-            let local = volumes.filter(move |it| it.guest == guest && it.kind == VolumeKind::Local);
+            let local = self
+                .volumes_of(guest)
+                .filter(|it| it.kind == VolumeKind::Local);
             local.map(|it| &it.name)
         };
         names(one).any(|name| names(other).any(|it| it == name))
@@ -60,7 +69,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let disks = self
             .device_spec(id)
             .map_or(&[][..], |device_spec| &device_spec.disks);
-        let mut volumes = self.volumes.iter().flatten().filter(|it| it.guest == id);
+        let mut volumes = self.volumes_of(id);
         let is_only_read = disks.iter().any(|disk| {
             let volume = volumes.next();
             disk.read_only && volume.as_ref().is_none_or(is_local)
@@ -116,8 +125,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// is a replicated one of `id`. While that runs, any copy can fall behind.
     pub(super) fn may_lose_data(&self, id: GuestId, by: GuestId) -> bool {
         let has_ended = self.guest(id).is_some_and(|it| it.phase == Phase::Unowned);
-        self.volumes.iter().flatten().any(|local| {
-            (local.guest, local.kind) == (by, VolumeKind::Local)
+        self.volumes_of(by).any(|local| {
+            local.kind == VolumeKind::Local
                 && self.replicated(id).any(|it| it.name == local.name)
                 && !(has_ended && self.has_data_on(id, local.board))
         })

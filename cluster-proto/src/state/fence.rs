@@ -25,7 +25,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         entry.fenced_at = index;
         self.announcements.retain(|it| it.board != board);
         self.record_event(EventKind::Fenced, reason, board, None);
-        for at in 0..G {
+        for at in 0..self.guest_slots() {
             // at is below G, a small capacity.
             let id = GuestId(at as u16);
             self.lose_standby(id, board);

@@ -8,7 +8,7 @@ use heapless::Vec;
 use super::ClusterState;
 use super::records::{Board, Denied, Digest, NO_IMAGE, NO_NUMBER, VolumeKind};
 use crate::ids::{BoardId, BoardSet, GuestId};
-use crate::limits::{BOARDS, BOARDS_MAX, IMAGE_COPIES, IMAGES_PER_GUEST};
+use crate::limits::{BOARDS, BOARDS_MAX, IMAGE_COPIES, IMAGES, IMAGES_PER_GUEST};
 use crate::placement::free_mib;
 use crate::wire::codec::record;
 
@@ -91,7 +91,7 @@ impl<const G: usize> Images<G> {
     /// Whether there is no room for another.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.parts.iter().all(Vec::is_full)
+        self.len() >= IMAGES.min(G * IMAGES_PER_GUEST)
     }
 
     /// The image in place `at`.
@@ -110,6 +110,9 @@ impl<const G: usize> Images<G> {
     /// # Errors
     /// The image, when there is no room.
     pub fn push(&mut self, image: Image) -> Result<(), Image> {
+        if self.is_full() {
+            return Err(image);
+        }
         match self.parts.iter_mut().find(|part| !part.is_full()) {
             Some(part) => part.push(image),
             None => Err(image),
@@ -153,9 +156,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let own = spec
             .into_iter()
             .flat_map(|spec| [&spec.kernel, &spec.initrd]);
-        let disks = self.volumes.iter().flatten();
-        let disks =
-            disks.filter(move |disk| disk.guest == guest && disk.kind == VolumeKind::Ephemeral);
+        let disks = self
+            .volumes_of(guest)
+            .filter(|disk| disk.kind == VolumeKind::Ephemeral);
         own.chain(disks.map(|disk| &disk.image))
             .filter(|digest| **digest != NO_IMAGE)
     }
@@ -165,7 +168,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     pub fn names_image(&self, digest: &Digest) -> bool {
         let named = |image: &Digest| image == digest;
         let mut guests = self.guests().map(|(_, _, guest)| &guest.spec);
-        let mut volumes = self.volumes.iter().flatten();
+        let mut volumes = self.volumes.all();
         guests.any(|spec| named(&spec.kernel) || named(&spec.initrd))
             || volumes.any(|volume| named(&volume.image))
     }

@@ -157,7 +157,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let number = self.with_board(board, EventKind::drain(on), |entry| {
             (entry.drained, entry.downtime) = (on, downtime.filter(|_| on));
         })?;
-        for at in 0..G {
+        for at in 0..self.guest_slots() {
             // G is a small capacity, far below 65,536.
             let id = GuestId(at as u16);
             let Some(guest) = self.guest(id).filter(|guest| guest.owner == board) else {

@@ -18,6 +18,7 @@ mod boards;
 pub mod class;
 pub mod command;
 mod conversion;
+pub(crate) mod disks;
 pub mod events;
 pub mod fault;
 mod fence;
@@ -40,23 +41,28 @@ mod replicas;
 mod restore;
 mod services;
 pub mod settings;
+pub mod size;
 pub mod timestamps;
 pub mod types;
 mod updates;
+mod volume_options;
+mod volume_table;
 mod volumes;
 
 use heapless::Vec;
 pub use images::Images;
+pub use volume_table::{GuestVolumes, VolumeTable};
 
 use crate::ids::{BoardId, BoardSet, Epoch, GuestId, Index, Tenure, Term};
-use crate::limits::{ANSWERS, EVENTS, GROUPS, SERVICES};
+use crate::limits::{ANSWERS, DISCARDED_VOLUMES, EVENTS, GROUPS, SERVICES};
 use announcers::Announcement;
+use disks::BoardDisks;
 use events::Event;
 use fault::Fault;
 use groups::Group;
 use membership::Membership;
 use options::GuestOptions;
-use records::{Board, CompletedRequest, Guest, Phase, RequestId, Volume};
+use records::{Board, CompletedRequest, Guest, Phase, RequestId};
 use services::Service;
 use settings::{ClusterSettings, GuestExtensions};
 use timestamps::LogTimestamp;
@@ -72,7 +78,7 @@ pub struct GuestEntry {
 
 /// The cluster state: `B` boards, `G` guests and [`IMAGES_PER_GUEST`](crate::limits::IMAGES_PER_GUEST) times as many
 /// images, `D` volumes.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Debug, PartialEq, Eq, Hash)]
 pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     /// The index of the last applied entry.
     pub index: Index,
@@ -89,7 +95,7 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     /// The guests, by slot.
     pub guests: [GuestEntry; G],
     /// The volumes, by slot.
-    pub volumes: [Option<Volume>; D],
+    pub volumes: VolumeTable<G, D>,
     /// The images.
     pub images: Images<G>,
     /// The most recent events.
@@ -112,6 +118,12 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     pub unreachable: BoardSet,
     /// The groups, by slot.
     pub groups: [Option<Group>; GROUPS],
+    /// The formats of the boards' disks.
+    pub disks: BoardDisks,
+    /// Hashes of the names of removed members' volumes.
+    pub discarded: Ring<u64, DISCARDED_VOLUMES>,
+    /// By how much [`Self::guest_slots`] exceeds the base limit.
+    pub extra_guest_slots: u16,
     /// A deliberate fault for tests of replicated volumes. It is not replicated.
     pub fault: Fault,
 }
@@ -180,32 +192,37 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         epoch: Epoch(0),
         guest: None,
     };
-    const NO_VOLUME: Option<Volume> = None;
 
     /// An empty cluster state, before any log entry.
     #[must_use]
     pub const fn new() -> Self {
-        Self {
-            index: Index(0),
-            term: Term(0),
-            seats: Membership::NONE,
-            seats_at: Index(0),
-            disarmed: false,
-            boards: [Self::NO_BOARD; B],
-            guests: [Self::NO_GUEST; G],
-            volumes: [Self::NO_VOLUME; D],
-            images: Images::new(),
-            events: Ring::new(),
-            answers: Ring::new(),
-            marks: Ring::new(),
-            terms: ClusterSettings::FIRST,
-            outfits: [const { GuestExtensions::NONE }; G],
-            options: [const { GuestOptions::NONE }; G],
-            services: [const { None }; SERVICES],
-            announcements: Vec::new(),
-            unreachable: BoardSet(0),
-            groups: [const { None }; GROUPS],
-            fault: Fault::NONE,
+        // As a constant it is copied once. An unoptimised build would put each table on the stack, too.
+        const {
+            Self {
+                index: Index(0),
+                term: Term(0),
+                seats: Membership::NONE,
+                seats_at: Index(0),
+                disarmed: false,
+                boards: [Self::NO_BOARD; B],
+                guests: [Self::NO_GUEST; G],
+                volumes: VolumeTable::new(),
+                images: Images::new(),
+                events: Ring::new(),
+                answers: Ring::new(),
+                marks: Ring::new(),
+                terms: ClusterSettings::FIRST,
+                outfits: [const { GuestExtensions::NONE }; G],
+                options: [const { GuestOptions::NONE }; G],
+                services: [const { None }; SERVICES],
+                announcements: Vec::new(),
+                unreachable: BoardSet(0),
+                groups: [const { None }; GROUPS],
+                disks: BoardDisks::NONE,
+                discarded: Ring::new(),
+                extra_guest_slots: 0,
+                fault: Fault::NONE,
+            }
         }
     }
 
@@ -221,6 +238,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             *slot = Self::NO_GUEST;
         }
         self.volumes.fill(None);
+        self.volumes.reindex();
         self.images.clear();
         self.events.clear();
         self.answers.clear();
@@ -232,6 +250,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.announcements.clear();
         self.unreachable = BoardSet(0);
         self.groups.fill(None);
+        self.disks = BoardDisks::NONE;
+        self.discarded.clear();
+        self.extra_guest_slots = 0;
     }
 
     /// The board `board`, if there is one.
@@ -278,10 +299,16 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// The guests, with their slots and epochs.
     pub fn guests(&self) -> impl Iterator<Item = (GuestId, Epoch, &Guest)> {
         // G is a small capacity, far below 65,536.
-        self.guests
+        self.guests[..self.guest_slots()]
             .iter()
             .enumerate()
             .filter_map(|(at, slot)| Some((GuestId(at as u16), slot.epoch, slot.guest.as_ref()?)))
+    }
+
+    /// A guest's volumes, in the order of its disks.
+    #[must_use]
+    pub fn volumes_of(&self, guest: GuestId) -> GuestVolumes<'_> {
+        self.volumes.of(guest)
     }
 
     /// The guests that `board` owns.
@@ -305,6 +332,63 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .items
             .iter()
             .find(|answered| answered.id == *id)
+    }
+}
+
+// A derived implementation would need a stack several times as large as the state.
+impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G, D> {
+    fn clone(&self) -> Self {
+        let mut copy = Self::new();
+        copy.clone_from(self);
+        copy
+    }
+
+    fn clone_from(&mut self, source: &Self) {
+        // The pattern names every field, so that a new one cannot be forgotten.
+        let Self {
+            index,
+            term,
+            seats,
+            seats_at,
+            disarmed,
+            boards,
+            guests,
+            volumes,
+            images,
+            events,
+            answers,
+            marks,
+            terms,
+            outfits,
+            options,
+            services,
+            announcements,
+            unreachable,
+            groups,
+            disks,
+            discarded,
+            extra_guest_slots,
+            fault,
+        } = source;
+        (self.index, self.term, self.disarmed) = (*index, *term, *disarmed);
+        (self.seats, self.seats_at, self.fault) = (*seats, *seats_at, *fault);
+        (self.unreachable, self.disks) = (*unreachable, *disks);
+        self.extra_guest_slots = *extra_guest_slots;
+        self.boards.clone_from_slice(boards);
+        self.guests.clone_from_slice(guests);
+        self.outfits.clone_from_slice(outfits);
+        self.options.clone_from_slice(options);
+        self.services.clone_from_slice(services);
+        self.groups.clone_from_slice(groups);
+        self.volumes.clone_from_slice(volumes.as_slice());
+        self.volumes.reindex();
+        self.images.clone_from(images);
+        self.events.clone_from(events);
+        self.answers.clone_from(answers);
+        self.marks.clone_from(marks);
+        self.terms.clone_from(terms);
+        self.announcements.clone_from(announcements);
+        self.discarded.clone_from(discarded);
     }
 }
 

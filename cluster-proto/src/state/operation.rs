@@ -9,6 +9,7 @@ use super::records::{Digest, GuestSpec, Name, Volume, VolumeKind, Wanted};
 use super::replica_rules::{ReplicaObstacle, ReplicaRules};
 use super::services::ServiceSpec;
 use super::settings::{CapLimits, DeviceSpec};
+use super::volume_options::VolumeOptionList;
 use crate::ids::{BoardId, BoardSet, GroupId, GuestId, MigrationId, ServiceId, VolumeId};
 use crate::wire::codec::tagged;
 use crate::wire::frame::{SERVICES_SINCE, VERSION};
@@ -308,6 +309,13 @@ tagged! {
             /// The group.
             group: GroupId,
         },
+        /// Says how boards create a guest's volumes.
+        40 => SetVolumeOptions {
+            /// The guest.
+            guest: GuestId,
+            /// By disk index.
+            options: VolumeOptionList,
+        },
     }
 }
 
@@ -356,7 +364,8 @@ impl Operation {
             | Self::CreateGroup { .. }
             | Self::UpdateGroup { .. }
             | Self::RollGroup { .. }
-            | Self::DeleteGroup { .. } => SERVICES_SINCE,
+            | Self::DeleteGroup { .. }
+            | Self::SetVolumeOptions { .. } => SERVICES_SINCE,
             _ => VERSION,
         }
     }

@@ -3,6 +3,7 @@
 use super::ClusterState;
 use super::addresses::NicAddresses;
 use super::records::Denied;
+use super::volume_options::VolumeOptionList;
 use crate::ids::GuestId;
 use crate::wire::codec::{choice, record};
 use crate::wire::frame::SERVICES_SINCE;
@@ -32,6 +33,8 @@ record! {
         prefer_apart: u8,
         /// Who manages it.
         manager: Manager,
+        /// How its volumes are created.
+        volumes: VolumeOptionList,
     }
 }
 
@@ -41,6 +44,7 @@ impl GuestOptions {
         addresses: NicAddresses::new(),
         prefer_apart: 0,
         manager: Manager::File,
+        volumes: VolumeOptionList::new(),
     };
 }
 

@@ -6,6 +6,7 @@
 use super::ClusterState;
 use super::page_v7::{self, put_unless};
 use super::settings::{ClusterSettings, GuestExtensions};
+use crate::ids::GuestId;
 use crate::limits::{EVENTS, PAYLOAD};
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
 use crate::wire::frame::{NEWEST, SERVICES_SINCE, VERSION};
@@ -61,11 +62,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     fn items(&self, section: u8, version: u8) -> usize {
         match section {
             0 if version < 6 => 1,
-            0 if version >= SERVICES_SINCE && self.is_version_7() => page_v7::FIRST_OPTIONS + G,
-            0 => usize::from(FIRST_EXTENSIONS) + G,
+            0 if version >= SERVICES_SINCE && self.is_version_7() => {
+                page_v7::FIRST_OPTIONS + self.guest_slots()
+            }
+            0 => usize::from(FIRST_EXTENSIONS) + self.guest_slots(),
             1 => B,
-            2 => G,
-            3 => D,
+            2 => self.guest_slots(),
+            3 => self.volumes.used_slots().len(),
             4 => self.images.len(),
             5 => self.events.len(),
             6 => self.answers.len(),
@@ -153,7 +156,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     pub fn write_page_for(&self, version: u8, from: Cursor, to: &mut Writer<'_>) -> Cursor {
         let mut at = from;
         while at.section < SECTIONS {
-            if at.section == 0 && usize::from(at.item) >= usize::from(FIRST_EXTENSIONS) + G {
+            if at.section == 0
+                && usize::from(at.item) >= usize::from(FIRST_EXTENSIONS) + self.guest_slots()
+            {
                 at.item = at.item.max(page_v7::FIRST_ITEM);
             }
             if usize::from(at.item) >= self.items(at.section, version) {
@@ -229,8 +234,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 let slot = self.guests.get_mut(place).ok_or(Malformed::Range)?;
                 slot.epoch = Wire::get(from)?;
                 slot.guest = Wire::get(from)?;
+                self.use_guest_slot(GuestId(at.item));
             }
-            3 => *self.volumes.get_mut(place).ok_or(Malformed::Range)? = Some(Wire::get(from)?),
+            3 => self
+                .volumes
+                .insert(place, Wire::get(from)?)
+                .ok_or(Malformed::Range)?,
             4 => self
                 .images
                 .push(Wire::get(from)?)
@@ -278,4 +287,4 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 }
 
 /// Section, place and length before an item's value.
-const ITEM_HEAD: usize = 5;
+pub(super) const ITEM_HEAD: usize = 5;

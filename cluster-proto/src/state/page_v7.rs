@@ -3,11 +3,13 @@
 use super::ClusterState;
 use super::addresses::NicAddress;
 use super::announcers::Announcement;
+use super::disks::BoardDisks;
 use super::groups::Group;
 use super::options::GuestOptions;
 use super::services::{Backends, Service};
+use super::volume_options::VolumeOptions;
 use crate::ids::BoardSet;
-use crate::limits::{GROUPS, SERVICES};
+use crate::limits::{DISCARDED_VOLUMES, GROUPS, SERVICES};
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
 
 /// Beyond all items of version 6, so that the numbers do not depend on the capacity for guests.
@@ -17,7 +19,12 @@ const UNREACHABLE: usize = FIRST_ITEM as usize;
 const FIRST_ANNOUNCEMENT: usize = UNREACHABLE + 1;
 const FIRST_SERVICE: usize = FIRST_ANNOUNCEMENT + SERVICES;
 const FIRST_GROUP: usize = FIRST_SERVICE + SERVICES;
-pub(super) const FIRST_OPTIONS: usize = FIRST_GROUP + GROUPS;
+const DISKS: usize = FIRST_GROUP + GROUPS;
+const EXTRA_GUEST_SLOTS: usize = DISKS + 1;
+const FIRST_DISCARDED: usize = EXTRA_GUEST_SLOTS + 1;
+/// Discarded volumes in one item.
+const DISCARDED_RUN: usize = 64;
+pub(super) const FIRST_OPTIONS: usize = FIRST_DISCARDED + DISCARDED_VOLUMES.div_ceil(DISCARDED_RUN);
 
 fn put_some<T: Wire>(value: Option<&T>, to: &mut Writer<'_>) -> Result<(), Full> {
     value.map_or(Ok(()), |value| value.put(to))
@@ -40,7 +47,16 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             FIRST_SERVICE..FIRST_GROUP => {
                 put_some(self.services[item - FIRST_SERVICE].as_ref(), to)
             }
-            FIRST_GROUP..FIRST_OPTIONS => put_some(self.groups[item - FIRST_GROUP].as_ref(), to),
+            FIRST_GROUP..DISKS => put_some(self.groups[item - FIRST_GROUP].as_ref(), to),
+            DISKS => put_unless(Some(&self.disks), &BoardDisks::NONE, to),
+            EXTRA_GUEST_SLOTS => put_unless(Some(&self.extra_guest_slots), &0, to),
+            FIRST_DISCARDED..FIRST_OPTIONS => {
+                let rest = self
+                    .discarded
+                    .iter()
+                    .skip((item - FIRST_DISCARDED) * DISCARDED_RUN);
+                rest.take(DISCARDED_RUN).try_for_each(|hash| hash.put(to))
+            }
             FIRST_OPTIONS.. => put_unless(
                 self.options.get(item - FIRST_OPTIONS),
                 &GuestOptions::NONE,
@@ -71,14 +87,25 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 self.services[item - FIRST_SERVICE] =
                     Some(get_valid(from, Self::is_valid_service)?);
             }
-            FIRST_GROUP..FIRST_OPTIONS => {
+            FIRST_GROUP..DISKS => {
                 self.groups[item - FIRST_GROUP] =
                     Some(get_valid(from, |it: &Group| it.is_valid(G))?);
             }
+            DISKS => self.disks = Wire::get(from)?,
+            EXTRA_GUEST_SLOTS => {
+                self.extra_guest_slots = self.extra_guest_slots.max(Wire::get(from)?)
+            }
+            FIRST_DISCARDED..FIRST_OPTIONS => {
+                while from.left() > 0 {
+                    self.discarded.push(Wire::get(from)?);
+                }
+            }
             FIRST_OPTIONS.. => {
                 let slot = self.options.get_mut(item - FIRST_OPTIONS);
-                let is_valid =
-                    |it: &GuestOptions| it.addresses.iter().flatten().all(NicAddress::is_valid);
+                let is_valid = |it: &GuestOptions| {
+                    it.addresses.iter().flatten().all(NicAddress::is_valid)
+                        && it.volumes.iter().all(VolumeOptions::is_valid)
+                };
                 *slot.ok_or(Malformed::Range)? = get_valid(from, is_valid)?;
             }
         }

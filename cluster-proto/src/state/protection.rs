@@ -120,7 +120,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             standby.is_some_and(|it| it.board == board)
         };
         // G is a small capacity, far below 65,536.
-        (0..G).map(|at| GuestId(at as u16)).filter(is_there)
+        (0..self.guest_slots())
+            .map(|at| GuestId(at as u16))
+            .filter(is_there)
     }
 
     /// True if the operator wants the guest to have a standby.
@@ -132,8 +134,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// True if all of a guest's volumes allow that protection mode.
     #[must_use]
     pub fn volumes_allow(&self, id: GuestId, wanted: Protection) -> bool {
-        let mut volumes = self.volumes.iter().flatten();
-        volumes.all(|it| it.guest != id || wanted.allows(it.kind))
+        self.volumes_of(id).all(|it| wanted.allows(it.kind))
     }
 
     /// True if a volume of this kind suits the guest's protection mode, and the mode that it will inherit as a
@@ -267,7 +268,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Drops every standby that could no longer take over, as part of the entry that caused it.
     pub(super) fn drop_unusable_standbys(&mut self) {
         let mut keepers = BoardSet(0);
-        for at in 0..G {
+        for at in 0..self.guest_slots() {
             // G is a small capacity, far below 65,536.
             let id = GuestId(at as u16);
             if !self.is_protected(id) {

@@ -6,6 +6,7 @@
 use super::ClusterState;
 use super::records::VolumeKind;
 use crate::ids::{BoardId, GuestId};
+use crate::limits::GUESTS;
 use crate::wire::codec::record;
 
 /// What a board's disk has of one guest's volumes.
@@ -19,50 +20,90 @@ pub enum Readiness {
     Missing,
 }
 
+/// What a board's disk has of the volumes of guests without an owner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct VolumeReport {
+    /// A bit for each guest that is [`Readiness::Missing`].
+    missing: [u32; PARTS],
+    /// A bit for each guest that is [`Readiness::Unused`].
+    unused: [u32; PARTS],
+}
+
+const PART_GUESTS: usize = u32::BITS as usize;
+const PARTS: usize = GUESTS.div_ceil(PART_GUESTS);
+
 record! {
-    /// What a board's disk has of the volumes of guests without an owner: a bit for each guest, by its number.
+    /// As much of a [`VolumeReport`] as fits a heartbeat's note: 32 guests, with a bit for each.
     #[derive(Copy)]
-    VolumeReport {
+    ReportPart {
+        /// The first guest's slot, divided by 32.
+        number: u8,
         /// The guests that are [`Readiness::Missing`].
-        missing: u64,
+        missing: u32,
         /// The guests that are [`Readiness::Unused`].
-        unused: u64,
+        unused: u32,
     }
 }
 
 impl VolumeReport {
     /// Nothing is known against any guest.
     pub const READY: Self = Self {
-        missing: 0,
-        unused: 0,
+        missing: [0; PARTS],
+        unused: [0; PARTS],
     };
     /// Every guest's volumes are missing.
     pub const MISSING: Self = Self {
-        missing: u64::MAX,
-        unused: 0,
+        missing: [u32::MAX; PARTS],
+        ..Self::READY
     };
-
-    /// Guests from number 64 on have no bit, and count as ready.
-    fn bit(guest: GuestId) -> u64 {
-        1_u64.checked_shl(guest.0.into()).unwrap_or(0)
-    }
 
     /// Adds a guest to the report.
     pub fn add(&mut self, guest: GuestId, readiness: Readiness) {
-        match readiness {
-            Readiness::Ready => {}
-            Readiness::Unused => self.unused |= Self::bit(guest),
-            Readiness::Missing => self.missing |= Self::bit(guest),
+        let words = match readiness {
+            Readiness::Ready => return,
+            Readiness::Unused => &mut self.unused,
+            Readiness::Missing => &mut self.missing,
+        };
+        if let Some(word) = words.get_mut(guest.at() / PART_GUESTS) {
+            *word |= 1 << (guest.at() % PART_GUESTS);
         }
     }
 
     /// What the report says of a guest.
     #[must_use]
     pub fn of(&self, guest: GuestId) -> Readiness {
-        match Self::bit(guest) {
-            bit if self.missing & bit != 0 => Readiness::Missing,
-            bit if self.unused & bit != 0 => Readiness::Unused,
-            _ => Readiness::Ready,
+        let bit = 1 << (guest.at() % PART_GUESTS);
+        let is_in = |words: &[u32]| {
+            words
+                .get(guest.at() / PART_GUESTS)
+                .is_some_and(|it| it & bit != 0)
+        };
+        if is_in(&self.missing) {
+            Readiness::Missing
+        } else if is_in(&self.unused) {
+            Readiness::Unused
+        } else {
+            Readiness::Ready
+        }
+    }
+
+    /// The parts that name a guest.
+    pub fn parts(&self) -> impl Iterator<Item = ReportPart> {
+        let words = (0..).zip(self.missing.iter().zip(&self.unused));
+        words
+            .map(|(number, (&missing, &unused))| ReportPart {
+                number,
+                missing,
+                unused,
+            })
+            .filter(|it| it.missing | it.unused != 0)
+    }
+
+    /// Takes in a part. One with a number out of range is ignored.
+    pub fn merge(&mut self, part: ReportPart) {
+        let at = usize::from(part.number);
+        if at < PARTS {
+            (self.missing[at], self.unused[at]) = (part.missing, part.unused);
         }
     }
 }
@@ -83,10 +124,9 @@ pub fn keeps_volumes<const B: usize, const G: usize, const D: usize>(
     id: GuestId,
     board: BoardId,
 ) -> bool {
-    let mut volumes = state.volumes.iter().flatten();
-    volumes.any(|it| {
-        it.guest == id && it.kind != VolumeKind::Ephemeral && state.boards_of(it).has(board)
-    })
+    state
+        .volumes_of(id)
+        .any(|it| it.kind != VolumeKind::Ephemeral && state.boards_of(it).has(board))
 }
 
 /// What keeps a guest from using its volumes on `board` for now, by the boards' `reports`.

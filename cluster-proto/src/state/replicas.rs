@@ -9,7 +9,7 @@ use super::fault::Mutation;
 use super::records::{Denied, Phase, Reason, Volume, VolumeKind};
 use super::replica_rules::{Declined, ReplicaRules};
 use crate::ids::{BoardId, BoardSet, GuestId, Incarnation};
-use crate::limits::{BOARD_REPLICAS, MIN_REPLICAS, REPLICAS};
+use crate::limits::{MIN_REPLICAS, REPLICAS};
 use crate::values::devices::MAX_DISKS;
 use crate::wire::codec::record;
 
@@ -101,8 +101,8 @@ record! {
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// A guest's replicated volumes.
     pub fn replicated(&self, id: GuestId) -> impl Iterator<Item = &Volume> {
-        let volumes = self.volumes.iter().flatten();
-        volumes.filter(move |it| it.guest == id && it.kind == VolumeKind::Replicated)
+        self.volumes_of(id)
+            .filter(|it| it.kind == VolumeKind::Replicated)
     }
 
     /// What is agreed of a guest's replicated volumes, if it has any.
@@ -121,9 +121,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Whether a board can have the replicated volumes of one more guest.
     pub(super) fn has_replica_slot(&self, board: BoardId) -> bool {
-        let extensions = self.outfits.iter();
-        let its = extensions.filter(|it| it.replicas.boards.has(board));
-        its.count() < BOARD_REPLICAS
+        self.replica_count(board) < self.replica_limit(board)
     }
 
     /// A guest gets another replicated volume, whose board is `home`. The first says on which boards all of them are:

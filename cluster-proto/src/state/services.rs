@@ -8,7 +8,7 @@ use super::events::EventKind;
 use super::options::Manager;
 use super::records::{Denied, Name};
 use crate::ids::{GroupId, GuestSet, Index, ServiceId};
-use crate::limits::{CHECK_PATH_BYTES, SERVICE_PORTS};
+use crate::limits::{CHECK_PATH_BYTES, SERVICE_BACKENDS, SERVICE_PORTS};
 use crate::placement::lacks_service_memory;
 use crate::values::devices::VLAN_MAX;
 use crate::wire::codec::{choice, record, tagged};
@@ -150,6 +150,7 @@ impl ServiceSpec {
                 .iter()
                 .all(|port| port.is_valid() && is_unique(port))
             && self.check.is_valid()
+            && !matches!(self.backends, Backends::Guests { guests } if guests.len() > SERVICE_BACKENDS)
     }
 
     /// True if the service has `address` in `vlan`.

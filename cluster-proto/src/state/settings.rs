@@ -218,7 +218,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Whether `id` only waits to take another guest's place.
     #[must_use]
     pub fn is_successor(&self, id: GuestId) -> bool {
-        self.outfits.iter().any(|it| it.successor == Some(id))
+        self.outfits[..self.guest_slots()]
+            .iter()
+            .any(|it| it.successor == Some(id))
     }
 
     /// Has boards take leases of so many milliseconds, and voters promise for as long or longer. What is out of range

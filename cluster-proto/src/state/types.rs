@@ -5,6 +5,7 @@ pub use super::announcers::Announcement;
 pub use super::backends::BackendChange;
 pub use super::class::{Class, Incompatibility};
 pub use super::command::{Command, Entry, Observation};
+pub use super::disks::{BoardDisks, DiskSummary};
 pub use super::events::{Event, EventKind};
 pub use super::groups::{Group, GroupObstacle, GroupSpec, Template};
 pub use super::images::{Image, fetched_marker};
@@ -24,3 +25,4 @@ pub use super::services::{
 pub use super::settings::{
     CapLimits, ClusterSettings, DeviceSpec, DiskSpec, GuestExtensions, Overload,
 };
+pub use super::volume_options::{VolumeOptionList, VolumeOptions};

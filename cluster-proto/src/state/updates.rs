@@ -111,7 +111,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Puts successors in the place of guests that have ended.
     pub(super) fn promote_successors(&mut self) {
-        for at in 0..G {
+        for at in 0..self.guest_slots() {
             // G is a small capacity, far below 65,536.
             let id = GuestId(at as u16);
             let ended = |guest: &Guest| guest.phase == Phase::Unowned;
@@ -129,6 +129,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let heir = self.guests[by.at()].guest.take();
         let options = core::mem::replace(&mut self.options[by.at()], GuestOptions::NONE);
         self.options[id.at()].addresses = options.addresses;
+        self.options[id.at()].volumes = options.volumes;
         self.leave_services(by);
         let extensions = core::mem::replace(&mut self.outfits[by.at()], GuestExtensions::NONE);
         self.outfits[id.at()] = GuestExtensions {
@@ -177,5 +178,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 *volume = volume.take().filter(|volume| volume.guest != id);
             }
         }
+        self.volumes.reindex();
     }
 }

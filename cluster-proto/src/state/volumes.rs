@@ -5,7 +5,7 @@ use super::records::{Denied, Phase, Volume, VolumeKind};
 use crate::ids::VolumeId;
 
 /// The largest volume, in MiB: that of the largest [`DiskSize`](crate::manifest::DiskSize).
-const VOLUME_MIB_MAX: u32 = 1 << 21;
+pub(super) const VOLUME_MIB_MAX: u32 = 1 << 21;
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Adds a volume; also how a manifest's volumes come into the first cluster state.
@@ -25,31 +25,31 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if volume.kind != VolumeKind::Ephemeral && self.board(volume.board).is_none() {
             return Err(Denied::Unknown);
         }
-        // A group removes members without asking, so they must hold no data.
+        // A group deletes the volumes of members that it removes, so they may have only those that it gave them.
         let would_be_lost =
             volume.kind != VolumeKind::Ephemeral && self.belongs_to_group(volume.guest);
         if would_be_lost || !self.protection_allows(volume.guest, volume.kind) {
             return Err(Denied::LocalVolume);
         }
         if self
-            .volumes
-            .iter()
-            .flatten()
-            .any(|other| other.name == volume.name && other.guest == volume.guest)
+            .volumes_of(volume.guest)
+            .any(|it| it.name == volume.name)
         {
             return Err(Denied::Taken);
         }
-        let at = self
-            .volumes
-            .iter()
-            .position(Option::is_none)
-            .ok_or(Denied::Capacity)?;
+        let at = self.free_volume_slot().ok_or(Denied::Capacity)?;
         if volume.kind == VolumeKind::Replicated {
             self.expect_replicas(volume.guest, volume.board)?;
         }
-        self.volumes[at] = Some(volume.clone());
+        self.volumes.insert(at, volume.clone());
         // D is a small capacity, far below 65,536.
         Ok(at as u16)
+    }
+
+    pub(super) fn free_volume_slot(&self) -> Option<usize> {
+        self.volumes[..self.volume_limit()]
+            .iter()
+            .position(Option::is_none)
     }
 
     pub(super) fn delete_volume(&mut self, id: VolumeId) -> Result<u16, Denied> {
@@ -63,6 +63,15 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .is_some_and(|guest| guest.phase != Phase::Unowned)
         {
             return Err(Denied::Running);
+        }
+        let (guest, disk) = (
+            slot.guest,
+            self.volumes_of(slot.guest).position(|it| it == slot),
+        );
+        if let Some((options, disk)) = self.options.get_mut(guest.at()).zip(disk)
+            && disk < options.volumes.len()
+        {
+            options.volumes.remove(disk);
         }
         self.volumes[usize::from(id.0)] = None;
         Ok(id.0)

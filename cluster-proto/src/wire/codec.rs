@@ -203,10 +203,23 @@ wrappers!(
     Micros,
     Span,
     BoardSet,
-    GuestSet,
     ServiceId,
     GroupId
 );
+
+impl Wire for GuestSet {
+    fn put(&self, to: &mut Writer<'_>) -> Result<(), Full> {
+        self.0.iter().try_for_each(|word| word.put(to))
+    }
+
+    fn get(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let mut set = Self::EMPTY;
+        for word in &mut set.0 {
+            *word = Wire::get(from)?;
+        }
+        Ok(set)
+    }
+}
 
 impl Wire for BoardId {
     fn put(&self, to: &mut Writer<'_>) -> Result<(), Full> {

@@ -6,7 +6,8 @@
 use super::codec::{Reader, Wire, Writer, tagged};
 use super::message::ECHO;
 use crate::ids::{BoardSet, Index, StorageId};
-use crate::state::readiness::VolumeReport;
+use crate::state::disks::DiskSummary;
+use crate::state::readiness::ReportPart;
 
 /// The first byte of every note.
 const MARKER: u8 = 0xFF;
@@ -42,8 +43,13 @@ tagged! {
         },
         /// What the sender's disk lacks. Without this note it lacks nothing.
         4 => Volumes {
-            /// For each guest without an owner.
-            report: VolumeReport,
+            /// For some of the guests without an owner.
+            part: ReportPart,
+        },
+        /// The sender's disk. Earlier releases send none.
+        5 => Disk {
+            /// Its format and free space.
+            disk: DiskSummary,
         },
     }
 }

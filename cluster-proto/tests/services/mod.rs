@@ -7,6 +7,7 @@ mod groups;
 mod rolls;
 mod snapshots;
 mod spreading;
+mod volumes;
 
 use cluster_proto::ids::*;
 use cluster_proto::placement::{Choice, choose};

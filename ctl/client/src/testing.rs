@@ -60,7 +60,7 @@ impl Scene {
             leader: None,
             reports: vec![None; 3],
             migrations: Vec::new(),
-            asleep: 0,
+            asleep: cluster_proto::ids::GuestSet::EMPTY,
             package: None,
             unix_ms: 1_800_000_000_000,
         });

@@ -290,7 +290,11 @@ pub fn denied(why: Denied) -> &'static str {
             "the cluster knows no such guest, board or volume: `hearth status` shows what there is"
         }
         Denied::Taken => "the name is taken: choose another",
-        Denied::Capacity => "the cluster has no capacity for one more: delete what is not needed",
+        Denied::Capacity => {
+            "the cluster has no capacity for one more: delete what is not needed. It holds 240 guests, 1,024 disks \
+             and 48 replicas a board, but only 64, 128 and 8 until all boards run this release (`hearth upgrade`) and \
+             no disk has extents (`hearth volume convert`)"
+        }
         Denied::Running => "not while it runs: `hearth guest stop` first",
         Denied::Busy => {
             "the cluster is busy and did not get to it in time: look whether it was done, or try again"

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 
 use cluster_proto::limits::REPLICAS;
 use cluster_proto::manifest::{
-    Backing, BoardNumber, Disk, DiskSize, MAX_DISKS, MemoryMib, Name, ReplicaRules, Serial,
+    Backing, BoardNumber, Disk, DiskSize, Guest, MAX_DISKS, MemoryMib, Name, ReplicaRules, Serial,
 };
+use cluster_proto::state::types::{VolumeOptionList, VolumeOptions};
 use hearth_common::source::{Problem, resolve};
 use hearth_common::units::Unit;
 use sha2::{Digest as _, Sha256};
@@ -18,6 +19,7 @@ use super::keys::{Keys, Located};
 use super::replica_rules::DeclaredRules;
 use super::role::Role;
 use super::values::{limit, read_memory};
+use super::volume_options::{PoolKeys, read_pool_keys};
 
 const EXAMPLE_IMAGE: &str = "image = \"root.ext4\"";
 const EXAMPLE_VOLUME: &str = "volume = \"web-data\"";
@@ -50,6 +52,38 @@ pub struct NewVolume {
     pub bytes: u64,
     /// Its `size` in bytes, if the configuration gives one. Unlike an image's size, it applies to an existing volume.
     pub size: Option<u64>,
+    /// No space is reserved for it.
+    pub thin: bool,
+    /// The template of which it is a clone. `bytes` is then 0 unless it has a `size`.
+    pub template: Option<Name>,
+}
+
+/// What the cluster state records about the creation of a guest's `volumes`.
+pub fn volume_options(guest: &Guest, volumes: &[NewVolume]) -> VolumeOptionList {
+    let of_disk = |disk: &Disk| {
+        let (Backing::Local { volume } | Backing::Replicated { volume, .. }) = &disk.backing else {
+            return None;
+        };
+        let new = volumes.iter().find(|it| it.name == *volume)?;
+        let size = new.size.filter(|_| new.template.is_some()).unwrap_or(0);
+        Some(VolumeOptions {
+            is_thin: new.thin,
+            template: new
+                .template
+                .as_ref()
+                .and_then(|it| it.as_str().try_into().ok()),
+            size_mib: u32::try_from(size >> 20).ok()?,
+        })
+    };
+    let mut all: VolumeOptionList = guest
+        .disks
+        .iter()
+        .map(|it| of_disk(it).unwrap_or_default())
+        .collect();
+    while all.last() == Some(&VolumeOptions::default()) {
+        all.pop();
+    }
+    all
 }
 
 /// A disk that can be packed, and the file that its image came from.
@@ -99,6 +133,12 @@ pub fn read_disks(
     problems: &mut Vec<Problem>,
 ) -> Option<Vec<PlannedDisk>> {
     let mut names = HashSet::new();
+    // Members' volumes get names of their own, which clash with no other guest's.
+    let volumes = if owner.role == Role::Guest {
+        volumes
+    } else {
+        &mut Volumes::new()
+    };
     let (mut disks, mut said) = (Vec::new(), DeclaredRules::default());
     for table in tables.iter().take(MAX_DISKS) {
         let mut keys = Keys::new(
@@ -107,12 +147,13 @@ pub fn read_disks(
             owner.role.disk_heading(),
             problems,
         );
-        if owner.role != Role::Guest {
+        if owner.role != Role::Guest && !keys.has("template") {
             keys.require("image", EXAMPLE_IMAGE);
             for key in VOLUME_KEYS {
                 keys.refuse(
                     key,
-                    "members come and go, and keep no data; give the volume to a [[guest]]",
+                    "members come and go, and keep no data; give the volume to a [[guest]], or add a `template` of \
+                     which each member gets a clone",
                 );
             }
         }
@@ -180,6 +221,8 @@ fn read_disk(
     let overlay = read_memory(keys, "overlay", EXAMPLE_OVERLAY);
     let copies = keys.number("copies", 1..=REPLICAS as u32, EXAMPLE_COPIES);
     let name = disk_name(keys, given, image.as_ref().or(volume.as_ref()), names);
+    let PoolKeys { thin, template } = read_pool_keys(keys);
+    let takes_size = keys.has("image") || keys.has("template");
     let read_only = read_only?.value;
     let mut new_volume = None;
     let backing = match (keys.has("image"), keys.has("volume")) {
@@ -193,13 +236,12 @@ fn read_disk(
             read_image(keys, owner, images, &image?, (size, overlay, read_only))
         }
         (has_image, true) => {
-            let wrong = ["size", "overlay"].into_iter().filter(|key| {
-                // An image says what a volume is made of, and its size.
-                keys.has(key) && !(has_image && *key == "size")
-            });
+            let wrong = ["size", "overlay"]
+                .into_iter()
+                .filter(|key| keys.has(key) && !(takes_size && *key == "size"));
             for key in wrong.collect::<Vec<_>>() {
                 let message = format!("`{key}` is for a disk over an image");
-                let help = match has_image {
+                let help = match takes_size {
                     true => "remove it; what is written to a volume takes no memory",
                     false => "remove it; a volume is as large as `hearth volume` has made it",
                 };
@@ -207,17 +249,20 @@ fn read_disk(
             }
             new_volume = volume.as_ref().and_then(|volume| {
                 let name = Name::new(volume.value).ok()?;
+                let size = size.as_ref().map(|it| u64::from(it.value) << 20);
                 Some(NewVolume {
                     name,
                     image: None,
-                    bytes: 0,
-                    size: size.as_ref().map(|it| u64::from(it.value) << 20),
+                    bytes: size.filter(|_| !has_image).unwrap_or(0),
+                    size,
+                    thin,
+                    template,
                 })
             });
             if has_image {
                 let image = image?;
                 if resolve(owner.folder, image.value).exists() {
-                    new_volume = Some(read_new_volume(keys, owner.folder, &image, &volume, size)?);
+                    new_volume = Some(with_image(keys, owner.folder, &image, new_volume, size)?);
                 } else {
                     images.note(&format!(
                         "{} is not there: where no board has the volume yet, it cannot be made",
@@ -253,12 +298,12 @@ fn read_disk(
     })
 }
 
-/// What a volume is made of where there is none yet.
-fn read_new_volume(
+/// Completes a new volume with the image that it is made of.
+fn with_image(
     keys: &mut Keys<'_, '_, '_>,
     folder: &Path,
     image: &Located<&str>,
-    volume: &Option<Located<&str>>,
+    volume: Option<NewVolume>,
     size: Option<Located<u32>>,
 ) -> Option<NewVolume> {
     let length = disk_length(keys, folder, image)?;
@@ -268,11 +313,9 @@ fn read_new_volume(
         None => length,
     };
     Some(NewVolume {
-        // What is wrong with it is told where the disk is read.
-        name: Name::new(volume.as_ref()?.value).ok()?,
         image: Some(resolve(folder, image.value)),
         bytes,
-        size: size.map(|_| bytes),
+        ..volume?
     })
 }
 

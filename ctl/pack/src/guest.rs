@@ -205,7 +205,16 @@ pub fn read_machine(
         problems,
     );
     let nobody = Name::new("guest").ok();
-    let first = shared.boards.iter().map(|board| board.number).min();
+    // A group has no `board`, so its volumes are checked as if they began on the first one that it may use.
+    let may_be_first = |number: &u8| {
+        role == Role::Guest || allowed.is_none_or(|it| it == 0 || it >> number & 1 != 0)
+    };
+    let first = shared
+        .boards
+        .iter()
+        .map(|board| board.number)
+        .filter(may_be_first)
+        .min();
     let first = BoardNumber(first.unwrap_or(0));
     let disks = name.as_ref().or(nobody.as_ref()).and_then(|guest| {
         let board = board.flatten().unwrap_or(first);

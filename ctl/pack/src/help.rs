@@ -30,7 +30,7 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   name = "desk"
   address = "10.7.0.9/24"    # optional
 
-  [[guest]]                  # up to 64
+  [[guest]]                  # up to 240; 64 while a disk has extents
   name = "web"
   was = "shop"               # optional: what it was called before, so that it stays the same guest
   vcpus = 2                  # 1 to 8; default 1
@@ -61,15 +61,17 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   [[guest.disk]]             # up to 4
   image = "root.ext4"        # raw or qcow2, fresh at every start of the guest, or:
   volume = "web-data"        # a volume of the board's disk; with an image, too, it is made of that where there is none
+  template = "debian"        # or it is a clone of what `hearth image add` has stored; needs a pool
+  thin = true                # no space is reserved for the volume; default only with a template; needs a pool
   copies = 2                 # on how many boards the volume is kept: 1 to 3; default 1
   replica_timeout = "10s"    # how long a copy may hold up a write before it leaves the in-sync set
-  size = 1024                # MiB, with an image; default the image's size
+  size = 1024                # MiB, with an image or template; default its size
   overlay = 256              # MiB that can be written over an image; default all of it
   read_only = true           # default false
   name = "root"              # default from the file or volume; makes the serial web-root
 
   [[group]]                  # up to 8: copies of one guest, called app-1, app-2 and so on
-  name = "app"               # and a guest's other keys, [[group.nic]], and [[group.disk]] over images
+  name = "app"               # and a guest's other keys, [[group.nic]], and [[group.disk]] with an image or template
   size = "2..5"              # it grows and shrinks with its load; or a fixed 3; up to 32
   busy = 70                  # the load at which it grows, percent of the members' vCPUs; default 70
   addresses = "10.7.0.21-10.7.0.29/24"   # optional: for the members' first NICs

@@ -52,6 +52,7 @@ mod terminal;
 #[cfg(test)]
 mod tests;
 mod values;
+mod volume_options;
 
 pub use address_map::{AddressMap, Claim};
 pub use balancing::{Balancing, check_text};

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use cluster_proto::manifest::{Backing, Board, Guest, Image, ImageNumber, Summary};
 use cluster_proto::package::Settings;
-use cluster_proto::state::types::ServiceSpec;
+use cluster_proto::state::types::{ServiceSpec, VolumeOptionList};
 
-use super::disks::NewVolume;
+use super::disks::{NewVolume, volume_options};
 use super::group::PlannedGroup;
 use super::guest::PlannedGuest;
 use super::images::{FoundImage, Images};
@@ -75,6 +75,11 @@ pub struct GuestFiles {
 }
 
 impl GuestFiles {
+    /// How its volumes are created; empty if none is thin or has a template.
+    pub fn volume_options(&self) -> VolumeOptionList {
+        volume_options(&self.guest, &self.new_volumes)
+    }
+
     /// What the manifest would say of image `number`.
     pub fn image(&self, number: ImageNumber) -> Option<&Image> {
         let found = self.images.get(usize::from(number.0))?;

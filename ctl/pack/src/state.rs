@@ -5,7 +5,7 @@ use std::path::Path;
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::initial_state::{InitialStateError, initial_state};
-use cluster_proto::limits::{GUESTS, VOLUMES};
+use cluster_proto::limits::{BOARD_REPLICAS, GUESTS, VOLUMES};
 use cluster_proto::manifest::{
     Board, BoardNumber, Group, Guest, Image, MAX_MANIFEST_BYTES, ManifestView, Workload,
     encode_workload,
@@ -16,6 +16,7 @@ use cluster_proto::timing::Timing;
 use hearth_common::report::Failure;
 use hearth_common::source::Problem;
 
+use super::disks::volume_options;
 use super::full_state::FullClusterState;
 use super::images::digest;
 use super::lock::Lock;
@@ -34,7 +35,11 @@ impl Plan {
             .zip(templates)
             .map(|(spec, template)| Group { spec, template })
             .collect();
+        let options = self
+            .machines()
+            .map(|it| volume_options(&it.guest, &it.new_volumes));
         let workload = Workload {
+            volume_options: &options.collect::<Vec<_>>(),
             guests: &guests,
             groups: &groups,
             services: &self.services,
@@ -144,7 +149,7 @@ pub fn check_cluster_state(plan: &Plan, tables: &[Range<usize>]) -> Option<Probl
         InitialStateError::Disk(guest, _) => (
             Some(usize::from(guest)),
             format!(
-                "a cluster has at most {VOLUMES} disks in all; give this guest or those before it fewer"
+                "a board has copies of at most {BOARD_REPLICAS} guests' volumes; give this guest another `board`"
             ),
         ),
         InitialStateError::Guest(guest, _) | InitialStateError::NoImage(guest) => (

@@ -222,7 +222,7 @@ fn boot(identity: &Identity) -> io::Result<Box<Voter>> {
         )
     };
     let view = ManifestView::parse(&identity.manifest).map_err(io::Error::other)?;
-    let mut agent = Box::new(Voter::new());
+    let mut agent = Box::new(const { Voter::new() });
     let mut made = Ok(0);
     agent.boot(&setup, now(), |state| made = initial_state(&view, state));
     made.map_err(io::Error::other)?;

@@ -28,7 +28,7 @@ const _: () = {
             && limits::SERVICE_PORTS == balancer::MAX_SERVICE_PORTS
     );
     assert!(
-        limits::GUESTS <= balancer::MAX_BACKENDS
+        limits::SERVICE_BACKENDS == balancer::MAX_BACKENDS
             && limits::CHECK_PATH_BYTES == balancer::MAX_CHECK_PATH
     );
     let [pool, indexes, cache] = HEAP_BLOCKS;
@@ -212,6 +212,15 @@ pub fn report_addresses(slot: &GuestSlot) -> LearnedAddresses {
         .collect()
 }
 
+/// A free number for a back end. It follows from the guest's slot where possible, so that it rarely changes and
+/// connections need not be searched for.
+fn backend_number(guest: GuestId, taken: u64) -> Option<usize> {
+    let numbers = (guest.at()..).take(balancer::MAX_BACKENDS);
+    numbers
+        .map(|it| it % balancer::MAX_BACKENDS)
+        .find(|it| taken >> it & 1 == 0)
+}
+
 /// Translates a service of the cluster state into the balancer's configuration.
 fn describe_service(
     state: &BoardClusterState,
@@ -221,10 +230,17 @@ fn describe_service(
     let service = state.service(id)?;
     let spec = &service.spec;
     let (mut candidates, mut macs) = (0, [Mac([0; 6]); balancer::MAX_BACKENDS]);
-    for guest in service.candidates().iter() {
-        if let Some(nic) = state.backend_nic(id, guest) {
-            candidates |= 1 << guest.at();
-            macs[guest.at()] = Mac(nic.mac);
+    let mut healthy = 0;
+    // Draining guests come on top of the configured ones, and must not crowd those out.
+    let spare = balancer::MAX_BACKENDS.saturating_sub(service.healthy.len());
+    for guest in (service.healthy | service.draining.iter().take(spare).collect()).iter() {
+        if let Some((nic, number)) = state
+            .backend_nic(id, guest)
+            .zip(backend_number(guest, candidates))
+        {
+            candidates |= 1 << number;
+            healthy |= u64::from(service.healthy.has(guest)) << number;
+            macs[number] = Mac(nic.mac);
         }
     }
     let ports = spec.ports.iter().map(|it| PortMapping {
@@ -249,7 +265,7 @@ fn describe_service(
             HealthCheck::Http { port, path } => Check::Http(*port, path.chars().collect()),
         },
         is_announced,
-        healthy: service.healthy.0 & candidates,
+        healthy,
         candidates,
         macs,
     })

@@ -118,3 +118,22 @@ fn flushes_that_always_fail_lose_the_journal() {
         assert_eq!(board.complete_requests(1).is_err(), attempt == MAX_FAILURES);
     }
 }
+
+#[test]
+fn only_a_pool_holds_the_journal_of_a_large_cluster() {
+    let write_large_state = |medium| {
+        let board = Board::boot(medium);
+        board.journal.write(Journal::Begin, b"header");
+        (0..600).for_each(|_| board.journal.write(Journal::Append, &[1; 1_300]));
+        board.journal.write(Journal::Complete, b"state");
+        board.journal.poll();
+        board
+    };
+    assert_eq!(
+        write_large_state(FakeDisk::formatted()).complete_requests(10),
+        Err(JournalLost)
+    );
+    let board = write_large_state(FakeDisk::with_pool());
+    assert_eq!(board.complete_requests(10), Ok(602));
+    assert_eq!(board.last_record_after_power_cut(), b"state");
+}

@@ -27,7 +27,7 @@ const MIN_STEP: Span = Span(250);
 /// How long the cluster may take to start or to answer a command.
 const TIMEOUT: Span = Span::millis(10_000);
 /// The stack of a thread that builds agents. Unoptimised code copies one more often than a test's stack can hold.
-pub(crate) const STACK_BYTES: usize = 16 << 20;
+pub(crate) const STACK_BYTES: usize = 64 << 20;
 
 /// Agents on fake boards. Time passes only when a test asks for it, and every run is the same.
 pub struct Cluster {

@@ -69,6 +69,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             }
             Step::Remove(member) => {
                 self.record_member_event(EventKind::MemberRemoved, member);
+                self.discard_volumes(member);
                 self.remove_guest(member);
             }
             Step::Delete => {
@@ -87,7 +88,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let (number, name) =
             names.find(|(_, name)| self.guests().all(|it| it.2.spec.name != *name))?;
         let address = self.free_address(group, number - 1);
+        let volumes = self
+            .boards_for_member(group)
+            .zip(self.member_rules(group.template));
         let member = self.copy_guest(group.template, name, Wanted::Running)?;
+        if let Some((boards, rules)) = volumes {
+            self.give_volumes(member, boards, rules);
+        }
         self.options[member.at()]
             .addresses
             .extend(address.map(Some));
@@ -110,7 +117,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     fn free_guest_slots(&self) -> GuestSet {
-        GuestSet::ALL.filter(|id| id.at() < G && self.guest(id).is_none())
+        let slots = GuestSet::ALL.iter().take(self.guest_limit());
+        slots.filter(|id| self.guest(*id).is_none()).collect()
     }
 
     /// True if the tables of guests and volumes can hold `copies` copies of `original` once `leaving` is removed.
@@ -120,14 +128,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         original: GuestId,
         leaving: Option<GuestId>,
     ) -> bool {
-        let volumes_of = |guest| {
-            self.volumes
-                .iter()
-                .flatten()
-                .filter(|it| it.guest == guest)
-                .count()
-        };
-        let free_volumes = self.volumes.iter().filter(|it| it.is_none()).count();
+        let volumes_of = |guest| self.volumes_of(guest).count();
+        let free_volumes = self
+            .volume_limit()
+            .saturating_sub(self.volumes.all().count());
         copies <= self.free_guest_slots().len() + usize::from(leaving.is_some())
             && copies * volumes_of(original) <= free_volumes + leaving.map_or(0, volumes_of)
     }
@@ -168,9 +172,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             *mac = derive_mac(*mac, &name);
         }
         guest.spec.name = name;
+        self.use_guest_slot(id);
         self.options[id.at()] = GuestOptions {
             prefer_apart: self.prefer_apart(original),
             manager: Manager::Group,
+            volumes: self.options[original.at()].volumes.clone(),
             ..GuestOptions::NONE
         };
         // Free slots fill in ascending order, which keeps the order of the disks.
@@ -179,12 +185,15 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 .as_ref()
                 .filter(|it| it.guest == original)
                 .cloned()
-                && let Some(free) = self.volumes.iter_mut().find(|it| it.is_none())
+                && let Some(free) = self.free_volume_slot()
             {
-                *free = Some(Volume {
-                    guest: id,
-                    ..volume
-                });
+                self.volumes.insert(
+                    free,
+                    Volume {
+                        guest: id,
+                        ..volume
+                    },
+                );
             }
         }
         Some(id)

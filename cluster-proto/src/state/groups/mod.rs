@@ -5,6 +5,7 @@
 
 mod members;
 mod plan;
+mod volumes;
 
 pub use plan::GroupObstacle;
 
@@ -16,7 +17,6 @@ use super::records::{Denied, Name, Phase, Reason, Wanted};
 use super::services::Backends;
 use crate::ids::{GroupId, GuestId, GuestSet};
 use crate::limits::{GROUP_NAME_BYTES, GROUP_SIZE_MAX};
-use crate::placement::has_disk_volumes;
 use crate::wire::codec::{record, tagged};
 use members::member_name;
 
@@ -181,7 +181,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     ///
     /// # Errors
     /// `Invalid`, `Taken` for its name or its template's, `AddressTaken`, `Capacity`; for the template `Unknown`,
-    /// `Running`, and `LocalVolume` if it has a local or replicated volume.
+    /// `Running`, and `LocalVolume` if it has a local or replicated volume without a template.
     pub fn create_group(&mut self, spec: &GroupSpec, template: Template) -> Result<u16, Denied> {
         if self.group_named(&spec.name).is_some() {
             return Err(Denied::Taken);
@@ -288,7 +288,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if !spec.is_valid() || (spec.addresses.is_some() && self.nics(source).next().is_none()) {
             return Err(Denied::Invalid);
         }
-        if has_disk_volumes(self, source) {
+        if self.uncopyable_volume(source).is_some() {
             return Err(Denied::LocalVolume);
         }
         let is_own = |user| match user {
@@ -321,12 +321,16 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         {
             return Err(Denied::Taken);
         }
+        let rules = self.member_rules(template.guest());
         let id = match template {
             Template::Adopt { guest } => self.adopt(guest, name)?,
             Template::Copy { guest } => self
                 .copy_guest(guest, name, Wanted::Stopped)
                 .ok_or(Denied::Capacity)?,
         };
+        if let Some(rules) = rules {
+            self.make_placeholders(id, rules);
+        }
         self.require_version_7();
         if let Some(former) = former {
             self.remove_guest(former);

@@ -7,7 +7,7 @@ use core::cmp::Reverse;
 
 use super::Group;
 use crate::ids::{GroupId, GuestId, GuestSet, ServiceId};
-use crate::placement::{crowding, fits_instead_of, fits_somewhere};
+use crate::placement::{crowding, fits_instead_of, fits_somewhere, has_disk_volumes};
 use crate::state::ClusterState;
 use crate::state::records::{Phase, Wanted};
 use crate::state::services::HealthCheck;
@@ -21,6 +21,8 @@ pub enum GroupObstacle {
     NoAddress,
     /// No board can run the member.
     NoRoom,
+    /// Too few boards with a pool can take its volumes.
+    NoPool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,10 +130,15 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
         let (active, size) = (group.active(), usize::from(group.size));
         // Nobody depends on a member that cannot start, so a template that can replaces it without waiting for a roll.
+        // One that only waits for the board with its volumes is kept.
+        let has_data = |member| has_disk_volumes(self, member) && !self.is_new_member(member);
         let mut outdated = (active & group.outdated).iter();
-        if let Some(member) = outdated.find(|it| self.fits_nowhere(*it))
+        if let Some(member) = outdated.find(|it| self.fits_nowhere(*it) && !has_data(*it))
             && fits_somewhere(self, group.template)
         {
+            return Step::Retire(member);
+        }
+        if let Some(member) = active.iter().find(|it| self.is_stranded(group, *it)) {
             return Step::Retire(member);
         }
         if active.len() < size {
@@ -182,6 +189,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     fn roll_step(&self, group: &Group) -> Step {
         let has_room = fits_somewhere(self, group.template);
         let obstacle = match self.shortage(group) {
+            // Removing an old member would not help.
+            Some(GroupObstacle::NoPool) => return Step::Blocked(GroupObstacle::NoPool),
             Some(obstacle) => obstacle,
             None if has_room => return Step::Add,
             None => GroupObstacle::NoRoom,
@@ -202,6 +211,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// What a further member would lack in the cluster state.
     fn shortage(&self, group: &Group) -> Option<GroupObstacle> {
+        if self.member_rules(group.template).is_some() && self.boards_for_member(group).is_none() {
+            return Some(GroupObstacle::NoPool);
+        }
         if !self.has_slots_for(1, group.template, None) {
             return Some(GroupObstacle::NoSlot);
         }

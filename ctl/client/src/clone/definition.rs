@@ -98,6 +98,7 @@ impl CloneDefinition {
             images: self.images.clone(),
             replica_boards: self.replica_boards,
             manager: Manager::Command,
+            volume_options: Default::default(),
         };
         entry.submit(submit, Purpose::Stopped)
     }

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use cluster_proto::client::{Question, gather};
-use cluster_proto::ids::{BoardId, Era, GuestId};
+use cluster_proto::ids::{BoardId, Era, GuestId, GuestSet};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::progress::Progress;
 use cluster_proto::state::page::Cursor;
 use cluster_proto::state::readiness::VolumeReport;
-use cluster_proto::state::types::{EventKind, Phase};
+use cluster_proto::state::types::{DiskSummary, EventKind, Phase};
 use cluster_proto::wire::frame::{NEWEST, SERVICES_SINCE};
 use cluster_proto::wire::message::{Echo, Role, Status};
 use cluster_proto::wire::note::Note;
@@ -35,6 +35,16 @@ pub struct BoardReport {
     pub notes: Vec<Note>,
 }
 
+impl BoardReport {
+    /// The format and free space of its disk; `None` for an earlier release.
+    pub fn disk(&self) -> Option<DiskSummary> {
+        self.notes.iter().find_map(|note| match note {
+            Note::Disk { disk } => Some(*disk),
+            _ => None,
+        })
+    }
+}
+
 /// The cluster as a client has seen it at one instant.
 pub struct ClusterView {
     /// The cluster state, as far as `source` has applied the log.
@@ -49,8 +59,8 @@ pub struct ClusterView {
     pub reports: Vec<Option<BoardReport>>,
     /// The progress of the migrations in flight, as their sources report it.
     pub migrations: Vec<(GuestId, Progress)>,
-    /// A bitmap of the suspended guests, by guest number.
-    pub asleep: u64,
+    /// The suspended guests.
+    pub asleep: GuestSet,
     /// The manifest hash that a board reports if it was packed from the newest configuration.
     pub package: Option<u64>,
     /// When the view was taken, by the client's clock, in milliseconds since 1970.
@@ -72,12 +82,13 @@ impl ClusterView {
 
     /// Which volumes of unplaced guests `board` reports as missing or unused.
     pub fn volume_report(&self, board: BoardId) -> VolumeReport {
-        let mut notes = self.report(board).into_iter().flat_map(|it| &it.notes);
-        let text = notes.find_map(|note| match note {
-            Note::Volumes { report } => Some(*report),
-            _ => None,
-        });
-        text.unwrap_or(VolumeReport::READY)
+        let mut report = VolumeReport::READY;
+        for note in self.report(board).into_iter().flat_map(|it| &it.notes) {
+            if let Note::Volumes { part } = note {
+                report.merge(*part);
+            }
+        }
+        report
     }
 
     /// Whether `board` has answered, and supports that protocol version.
@@ -111,7 +122,7 @@ impl ClusterView {
 
     /// Whether the guest has suspended itself.
     pub fn is_asleep(&self, guest: GuestId) -> bool {
-        self.asleep >> guest.0 & 1 != 0
+        self.asleep.has(guest)
     }
 }
 
@@ -147,7 +158,10 @@ impl Client {
             self.send_time(&reports)?;
             self.time_sync_at = self.deadline(TIME_SYNC_INTERVAL);
         }
-        let (era, state) = self.read_state(source)?;
+        let (era, mut state) = self.read_state(source)?;
+        // The leader may raise the limits only when an operation needs that, and rehearsals must foresee it.
+        let disks = state.reported_disks(&|board| reports.get(board.at())?.as_ref()?.disk());
+        state.disks.has_raised_limits = disks.has_raised_limits;
         // The source's list of peers must be at least as new as its cluster state.
         if let Some(report) = self.peers(source)? {
             reports[source.at()] = Some(report);
@@ -164,13 +178,13 @@ impl Client {
                 .filter(|reported| reported.id == id);
             moves.extend(reported.map(|reported| (guest, reported)));
         }
-        let mut asleep = 0;
+        let mut asleep = GuestSet::EMPTY;
         for (at, report) in reports.iter().enumerate() {
             // A cluster has at most 16 boards, so the index fits.
             let board = BoardId(at as u8);
             let speaks = report.as_ref().map_or(0, |report| report.status.speaks);
             if speaks >= QUERIES_SINCE && state.owned_by(board).next().is_some() {
-                asleep |= self.asleep(board)?;
+                asleep = asleep | self.asleep(board, speaks)?;
             }
         }
         tracing::debug!(
@@ -258,16 +272,17 @@ fn best_source(reports: &[Option<BoardReport>]) -> Option<(BoardId, Option<Board
 }
 
 impl Client {
-    /// Queries the bitmap of a board's suspended guests; empty if it does not answer.
-    fn asleep(&mut self, board: BoardId) -> Result<u64> {
-        let reported = self.query(
-            board,
-            &ServiceMessage::AskAsleep {},
-            |message| match message {
-                ServiceMessage::Asleep { guests } => Some(guests),
-                _ => None,
-            },
-        );
-        Ok(reported?.unwrap_or(0))
+    /// Queries a board's suspended guests; empty if it does not answer.
+    fn asleep(&mut self, board: BoardId, version: u8) -> Result<GuestSet> {
+        let question = match version {
+            SERVICES_SINCE.. => ServiceMessage::AskSuspended {},
+            _ => ServiceMessage::AskAsleep {},
+        };
+        let reported = self.query(board, &question, |message| match message {
+            ServiceMessage::Asleep { guests } => Some(GuestSet::from_bits(guests)),
+            ServiceMessage::Suspended { guests } => Some(guests),
+            _ => None,
+        });
+        Ok(reported?.unwrap_or_default())
     }
 }

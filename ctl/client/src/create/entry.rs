@@ -6,7 +6,8 @@ use cluster_proto::guest_from_manifest::{
 use cluster_proto::ids::{BoardSet, GuestId};
 use cluster_proto::manifest::{Guest, ImageNumber, Nic, addresses_of};
 use cluster_proto::state::types::{
-    self, Digest, GuestSpec, Manager, Operation, Protection, ReplicaRules, Volume, Wanted,
+    self, Digest, GuestSpec, Manager, Operation, Protection, ReplicaRules, Volume,
+    VolumeOptionList, Wanted,
 };
 use hearth_pack::{AddressMap, Claim, FullClusterState, GuestFiles, is_member_name};
 
@@ -101,6 +102,7 @@ pub struct GuestEntry<'a> {
     /// Where its replicas are. The default is its `board` and the next ones by number.
     pub replica_boards: Option<BoardSet>,
     pub manager: Manager,
+    pub volume_options: VolumeOptionList,
 }
 
 impl<'a> GuestEntry<'a> {
@@ -110,6 +112,7 @@ impl<'a> GuestEntry<'a> {
             images: files.images.iter().map(|it| it.image.digest.0).collect(),
             replica_boards: None,
             manager: Manager::File,
+            volume_options: files.volume_options(),
         }
     }
 
@@ -169,6 +172,10 @@ impl<'a> GuestEntry<'a> {
                     replica_rules(self.guest).filter(|it| *it != ReplicaRules::DEFAULT)
                 {
                     submit(Operation::SetRules { guest, rules })?;
+                }
+                if !self.volume_options.is_empty() {
+                    let options = self.volume_options.clone();
+                    submit(Operation::SetVolumeOptions { guest, options })?;
                 }
                 let wanted = self.guest.protect;
                 if wanted != Protection::None && replaces.is_none() {

@@ -4,8 +4,7 @@ use cluster_proto::guest_from_manifest::default_device_spec;
 use cluster_proto::ids::{GroupId, GuestId, GuestSet};
 use cluster_proto::limits::{GROUP_NAME_BYTES, GROUPS};
 use cluster_proto::state::types::{
-    Backends, Group, GroupSpec, GuestSpec, Manager, Name, NicAddress, Operation, Template,
-    VolumeKind, Wanted,
+    Backends, Group, GroupSpec, GuestSpec, Manager, Name, NicAddress, Operation, Template, Wanted,
 };
 use hearth_pack::parse::{self, GroupSize, Ipv4Range};
 use hearth_pack::{AddressMap, Claim, DEFAULT_BUSY_PERCENT, Outline};
@@ -262,10 +261,10 @@ impl Planner<'_> {
     }
 
     fn check_copyable(&self, guest: GuestId) -> Result<(), String> {
-        let mut volumes = self.view.state.volumes.iter().flatten();
-        match volumes.find(|it| it.guest == guest && it.kind != VolumeKind::Ephemeral) {
+        match self.view.state.uncopyable_volume(guest) {
             Some(volume) => Err(format!(
-                "guest {} has the volume {}, and members cannot keep data: copy a guest whose disks are images",
+                "guest {} has the volume {}, which is not made from a `template`: copy a guest whose disks are \
+                 images or have one",
                 self.view.guest_name(guest),
                 volume.name
             )),

@@ -4,7 +4,6 @@ use std::fmt;
 use std::net::Ipv4Addr;
 
 use cluster_proto::ids::{BoardId, GroupId, GuestId};
-use cluster_proto::limits::GUESTS;
 use cluster_proto::service::load::BoardLoad;
 use cluster_proto::state::types::{Backends, Group, GroupObstacle, Phase, Wanted};
 use hearth_pack::parse::Ipv4Range;
@@ -273,7 +272,11 @@ pub(crate) fn services_of(view: &ClusterView, group: GroupId) -> Vec<String> {
 fn obstacle(view: &ClusterView, id: GroupId, group: &Group) -> Option<String> {
     Some(match view.state.group_obstacle(id)? {
         GroupObstacle::NoSlot => {
-            format!("the cluster has reached its limit of {GUESTS} guests, or that of volumes")
+            let limit = view.state.guest_limit();
+            format!("the cluster has reached its limit of {limit} guests, or that of volumes")
+        }
+        GroupObstacle::NoPool => {
+            "too few boards with a pool can take another member's volumes".into()
         }
         GroupObstacle::NoAddress => "its range has no free address".into(),
         GroupObstacle::NoRoom => format!(

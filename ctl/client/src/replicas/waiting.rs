@@ -103,7 +103,8 @@ mod tests {
         for (text, readiness) in scene.0.reports.iter_mut().flatten().zip(readiness) {
             let mut report = VolumeReport::READY;
             report.add(WEB, readiness);
-            text.notes.push(Note::Volumes { report });
+            text.notes
+                .extend(report.parts().map(|part| Note::Volumes { part }));
         }
         scene
     }

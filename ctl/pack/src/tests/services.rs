@@ -88,7 +88,7 @@ fn a_cluster_begins_with_its_addresses_members_and_services() {
         state.backends(ServiceId(0)),
         state.group(GroupId(0)).unwrap().members
     );
-    assert_eq!(state.backends(ServiceId(1)), GuestSet(1));
+    assert_eq!(state.backends(ServiceId(1)), GuestSet::from_bits(1));
     let [www, sql] = [0, 1].map(|at| state.service(ServiceId(at)).unwrap().spec.mac);
     assert!(www == sql && www.starts_with(&SERVICE_MAC_PREFIX));
 }

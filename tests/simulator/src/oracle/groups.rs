@@ -233,6 +233,8 @@ pub(crate) fn unsettled(state: &SimState) -> Option<String> {
         // Only an obstacle that is both real and reported excuses a group.
         let is_excused = match state.group_obstacle(id) {
             None => state.member_halting_roll(id).is_some_and(is_stopped),
+            // No simulated member has volumes.
+            Some(GroupObstacle::NoPool) => false,
             Some(GroupObstacle::NoSlot) => state.guests().count() == GUESTS,
             Some(_) => !can_surge(state, group),
         };

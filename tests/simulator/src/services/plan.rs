@@ -82,7 +82,7 @@ pub fn drop_anti_affinity() -> Operation {
 }
 
 fn random_service(dice: &mut Dice, number: u8) -> ServiceSpec {
-    let guests = GuestSet([1, dice.below(8)][dice.pick(2)]);
+    let guests = GuestSet::from_bits([1, dice.below(8)][dice.pick(2)]);
     let backends = [MEMBERS, Backends::Guests { guests }][dice.pick(2)];
     let mut spec = service(number, 50 + dice.below(ADDRESSES) as u8, backends);
     if dice.chance(200_000) {
@@ -115,7 +115,7 @@ fn random_group(dice: &mut Dice) -> GroupSpec {
 fn random_workload(dice: &mut Dice) -> Workload {
     Workload {
         demand: [0, dice.below(3_000)][dice.pick(2)],
-        failing: GuestSet([0, dice.below(1 << GUESTS)][dice.pick(2)]),
+        failing: GuestSet::from_bits([0, dice.below(1 << GUESTS)][dice.pick(2)]),
         lingers: dice.chance(200_000),
     }
 }

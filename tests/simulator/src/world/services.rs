@@ -163,7 +163,7 @@ impl World {
     /// The members of a group that serve share its demand evenly.
     fn measure_load(&mut self, board: usize, workload: Workload) -> BoardLoad {
         let state = self.machines[board].node.cluster_state();
-        let booted = GuestSet::ALL.filter(|it| it.at() < GUESTS && self.has_booted(it));
+        let booted = GuestSet::from_bits((1 << GUESTS) - 1).filter(|it| self.has_booted(it));
         let serving = |group: GroupId| state.ready_members(group) & booted;
         let guests = self.running_on(board).iter().map(|guest| {
             let share = match state.group_of(guest).map(serving) {

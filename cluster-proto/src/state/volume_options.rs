@@ -1,0 +1,81 @@
+//! How boards create a guest's volumes: thin or not, and from which template.
+
+use heapless::Vec;
+
+use super::ClusterState;
+use super::records::{Denied, Name, Volume};
+use super::volumes::VOLUME_MIB_MAX;
+use crate::ids::{GuestId, GuestSet};
+use crate::values::devices::MAX_DISKS;
+use crate::wire::codec::record;
+
+record! {
+    /// How a volume is created on a pool. It has no effect on a volume that exists.
+    #[derive(Default)]
+    VolumeOptions {
+        /// No space is reserved for it.
+        is_thin: bool,
+        /// The template of which it starts as a clone.
+        template: Option<Name>,
+        /// The size of that clone in MiB; zero for the template's own.
+        size_mib: u32,
+    }
+}
+
+impl VolumeOptions {
+    /// True if every value is in its range.
+    #[must_use]
+    pub fn is_valid(&self) -> bool {
+        let is_label = |name: &Name| crate::values::Name::new(name).is_ok();
+        self.size_mib <= VOLUME_MIB_MAX && self.template.as_ref().is_none_or(is_label)
+    }
+}
+
+/// The options of a guest's volumes, in the order of its disks; empty if all have the defaults.
+pub type VolumeOptionList = Vec<VolumeOptions, MAX_DISKS, u8>;
+
+impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
+    /// The options of a volume, if its guest has any.
+    #[must_use]
+    pub fn volume_options(&self, volume: &Volume) -> Option<&VolumeOptions> {
+        let at = self
+            .volumes_of(volume.guest)
+            .position(|it| it.name == volume.name)?;
+        self.options.get(volume.guest.at())?.volumes.get(at)
+    }
+
+    /// True if a new copy of a volume reserves no space.
+    #[must_use]
+    pub fn is_thin(&self, volume: &Volume) -> bool {
+        self.volume_options(volume).is_some_and(|it| it.is_thin)
+    }
+
+    /// The template of which a volume starts as a clone.
+    #[must_use]
+    pub fn volume_template(&self, volume: &Volume) -> Option<&Name> {
+        self.volume_options(volume)?.template.as_ref()
+    }
+
+    /// The guests with a volume that starts from the template `name`, including those that groups copy.
+    #[must_use]
+    pub fn template_users(&self, name: &str) -> GuestSet {
+        let uses = |volume: &&Volume| self.volume_template(volume).is_some_and(|it| it == name);
+        self.volumes.all().filter(uses).map(|it| it.guest).collect()
+    }
+
+    /// Sets the options of a guest's volumes.
+    ///
+    /// # Errors
+    /// `Unknown` if there is no such guest; `Invalid` for a value out of range, and for a guest of a group.
+    pub(crate) fn set_volume_options(
+        &mut self,
+        id: GuestId,
+        options: &VolumeOptionList,
+    ) -> Result<u16, Denied> {
+        if self.belongs_to_group(id) || !options.iter().all(VolumeOptions::is_valid) {
+            return Err(Denied::Invalid);
+        }
+        self.options_mut(id)?.volumes.clone_from(options);
+        Ok(id.0)
+    }
+}

@@ -1,0 +1,275 @@
+//! When a cluster's limits are raised, and a cluster that reaches them.
+
+mod rack;
+
+use cluster_proto::ids::*;
+use cluster_proto::limits::*;
+use cluster_proto::placement::free_mib;
+use cluster_proto::state::page::Cursor;
+use cluster_proto::state::size::max_encoded_bytes;
+use cluster_proto::state::types::*;
+use cluster_proto::wire::codec::Writer;
+use rack::Rack;
+use test_kit::FullState;
+
+const NO_DISK: DiskSummary = DiskSummary {
+    has_pool: false,
+    has_extents: false,
+    free_mib: 0,
+};
+const POOL: DiskSummary = DiskSummary {
+    has_pool: true,
+    ..NO_DISK
+};
+const EXTENTS: DiskSummary = DiskSummary {
+    has_extents: true,
+    ..NO_DISK
+};
+
+/// A name of the greatest length.
+fn name(stem: &str, number: usize) -> Name {
+    format!("{:x<63}", format!("{stem}{number}"))
+        .as_str()
+        .try_into()
+        .unwrap()
+}
+
+fn spec(number: usize) -> GuestSpec {
+    GuestSpec {
+        wanted: Wanted::Stopped,
+        ..GuestSpec::new(name("guest", number), 64)
+    }
+}
+
+fn volume(guest: usize, number: usize, board: usize) -> Volume {
+    Volume {
+        name: name("volume", number),
+        guest: GuestId(guest as u16),
+        kind: VolumeKind::Replicated,
+        board: BoardId(board as u8),
+        size_mib: 0,
+        image: NO_IMAGE,
+    }
+}
+
+fn create_guest(rack: &mut Rack, number: usize) -> Result<u16, Denied> {
+    rack.submit(Operation::CreateGuest { spec: spec(number) })
+}
+
+fn create_volume(rack: &mut Rack, volume: Volume) -> Result<u16, Denied> {
+    rack.submit(Operation::CreateVolume { volume })
+}
+
+#[test]
+fn the_base_limits_hold_until_the_last_disk_is_converted() {
+    let mut rack = Rack::new(&[POOL, POOL, EXTENTS]);
+    for guest in 0..=BASE_GUESTS {
+        assert_eq!(create_guest(&mut rack, guest).is_ok(), guest < BASE_GUESTS);
+    }
+    for guest in 0..=BASE_REPLICAS {
+        assert_eq!(
+            create_volume(&mut rack, volume(guest, guest, 0)).is_ok(),
+            guest < BASE_REPLICAS
+        );
+    }
+    for number in BASE_REPLICAS..=BASE_VOLUMES {
+        assert_eq!(
+            create_volume(&mut rack, volume(0, number, 0)).is_ok(),
+            number < BASE_VOLUMES
+        );
+    }
+    assert_eq!(
+        rack.state().terms.version,
+        6,
+        "earlier releases can still join"
+    );
+    assert_eq!(rack.state().checksum(), rack.state().checksum_for(6));
+
+    rack.machines[2].node.report_disk(POOL);
+    rack.run_until(|it| it.disks.pools == BoardSet(0b111));
+    let free_before = free_mib(rack.state(), BoardId(0));
+    assert_eq!(create_guest(&mut rack, 64), Ok(64));
+    assert_eq!(create_volume(&mut rack, volume(64, 128, 0)), Ok(128));
+    assert_eq!(
+        free_mib(rack.state(), BoardId(0)),
+        free_before - REPLICA_MEMORY_MIB
+    );
+
+    // An old card comes back. Only its own board is limited again.
+    rack.machines[0].node.report_disk(EXTENTS);
+    rack.run_until(|it| it.disks.extents == BoardSet(1));
+    assert_eq!(create_guest(&mut rack, 65), Ok(65));
+    assert_eq!(
+        create_volume(&mut rack, volume(65, 129, 0)),
+        Err(Denied::Capacity)
+    );
+    assert_eq!(create_volume(&mut rack, volume(65, 129, 1)), Ok(129));
+}
+
+#[test]
+fn a_cluster_with_a_diskless_board_locks_earlier_releases_out_only_when_it_must() {
+    let mut rack = Rack::new(&[POOL, POOL, NO_DISK]);
+    for guest in 0..=BASE_GUESTS {
+        assert_eq!(create_guest(&mut rack, guest), Ok(guest as u16));
+        assert_eq!(rack.state().terms.version == 7, guest == BASE_GUESTS);
+    }
+}
+
+#[test]
+fn a_full_cluster_runs_again_after_a_power_cut() {
+    let mut rack = Rack::new(&[POOL; BOARDS]);
+    for guest in 0..=GUESTS {
+        assert_eq!(create_guest(&mut rack, guest).is_ok(), guest < GUESTS);
+    }
+    for number in 0..=VOLUMES {
+        let guest = number * (GUESTS - 1) / (VOLUMES - 1);
+        assert_eq!(
+            create_volume(&mut rack, volume(guest, number, guest % BOARDS)).is_ok(),
+            number < VOLUMES
+        );
+    }
+    for guest in (0..GUESTS as u16).map(GuestId) {
+        let rules = ReplicaRules {
+            copies: 3,
+            ..ReplicaRules::DEFAULT
+        };
+        rack.submit(Operation::SetRules { guest, rules }).unwrap();
+        rack.submit(Operation::Want {
+            guest,
+            wanted: Wanted::Running,
+        })
+        .unwrap();
+    }
+    let runs_all = |state: &FullState, epoch| {
+        let running = state
+            .guests()
+            .filter(|it| it.2.phase == Phase::Running && it.1 >= epoch);
+        running.count() == GUESTS
+    };
+    rack.run_until(|it| runs_all(it, Epoch(0)));
+    let before = Box::new(rack.state().clone());
+    assert_eq!(before.replica_count(BoardId(5)), 3 * GUESTS / BOARDS);
+
+    rack.cut_power();
+    rack.run_until(|it| runs_all(it, Epoch(before.epoch(GuestId(0)).0 + 1)));
+    assert!(
+        rack.machines
+            .iter()
+            .all(|it| it.node.cluster_state().volumes == before.volumes)
+    );
+}
+
+/// A guest's extensions, with every list full and every option set.
+fn longest_extensions() -> GuestExtensions {
+    let (board, id) = (BoardId(0), MigrationId(1));
+    let disk = DiskSpec {
+        read_only: false,
+        overlay_mib: Some(2),
+        serial: "s".repeat(20).as_str().try_into().unwrap(),
+    };
+    let rules = cluster_proto::manifest::NicRules {
+        macs: filled([2; 6]),
+        multicast: Some(500),
+        vlan: Some(2),
+        ..Default::default()
+    };
+    let mut extensions = GuestExtensions {
+        gear: Some(DeviceSpec {
+            cards: filled([2; 6]),
+            disks: filled(disk),
+            rules: filled(rules),
+            ..DeviceSpec::PLAIN
+        }),
+        successor: Some(GuestId(0)),
+        limits: Some(CapLimits { least: 1, most: 2 }),
+        strain: Some(Overload {
+            board,
+            busy: 1,
+            waited: 1,
+        }),
+        replicas: Replicas {
+            in_sync: filled(Replica {
+                board,
+                incarnation: Incarnation(1),
+                name: 1,
+            }),
+            sizes: filled(1),
+            declined: filled(Declined {
+                board,
+                why: ReplicaObstacle::NoRoom,
+            }),
+            ..Replicas::NONE
+        },
+        moves: filled(Index(1)),
+        described_home: Some(board),
+        ..GuestExtensions::NONE
+    };
+    extensions.shelter.backup = Some(Standby {
+        id,
+        board,
+        tenure: Tenure(1),
+        ready: true,
+    });
+    extensions
+}
+
+fn filled<T: Clone, const N: usize, L: heapless::LenType>(item: T) -> heapless::Vec<T, N, L> {
+    std::iter::repeat_n(item, N).collect()
+}
+
+#[test]
+fn the_longest_guests_and_volumes_are_within_the_bound_and_are_read_back() {
+    let mut state = Box::<FullState>::default();
+    (state.terms.version, state.disks.has_raised_limits) = (7, true);
+    let address = NicAddress {
+        address: [10, 7, 0, 1],
+        prefix: 24,
+        gateway: Some([10, 7, 0, 254]),
+        dns: filled([10, 7, 0, 253]),
+    };
+    for at in 0..GUESTS {
+        let command_line = "c".repeat(1_024).as_str().try_into().unwrap();
+        state
+            .create_guest(&GuestSpec {
+                command_line,
+                ..spec(at)
+            })
+            .unwrap();
+        let (guest, id) = (state.guests[at].guest.as_mut().unwrap(), MigrationId(1));
+        guest.origin = Origin::Arrived { id };
+        guest.moving = Some(Migration {
+            id,
+            to: BoardId(0),
+            tenure: Tenure(1),
+            reason: Reason::None,
+            downtime: Some(9),
+        });
+        state.outfits[at] = longest_extensions();
+        state.options[at].addresses = filled(Some(address.clone()));
+        state.options[at].volumes = filled(VolumeOptions {
+            template: Some(name("template", 0)),
+            ..Default::default()
+        });
+    }
+    (0..VOLUMES).for_each(|at| state.volumes[at] = Some(volume(at % GUESTS, at, 0)));
+    (0..DISCARDED_VOLUMES as u64).for_each(|hash| state.discarded.push(hash));
+
+    let (mut copy, mut at, mut bytes) = (Box::<FullState>::default(), Cursor::START, 0);
+    while at != Cursor::END {
+        let mut page = [0; PATH_FRAME - FRAME_HEADS];
+        let mut to = Writer::new(&mut page);
+        at = state.write_page(at, &mut to);
+        assert_ne!(to.used(), 0, "an item outgrew a page");
+        copy.read_page(to.bytes()).unwrap();
+        bytes += to.used();
+    }
+    assert!(copy == state);
+    assert!(
+        GuestSet::ALL
+            .iter()
+            .all(|it| copy.volumes_of(it).eq(state.volumes_of(it))),
+        "with and without the index"
+    );
+    let bound = max_encoded_bytes(GUESTS, VOLUMES) - max_encoded_bytes(0, 0);
+    assert!(bytes <= bound, "{bytes} bytes exceed {bound}");
+}

@@ -1,0 +1,189 @@
+//! Nodes at full capacity with journals on raw areas, on a perfect network. Guests start at once.
+
+use std::collections::VecDeque;
+
+use cluster_proto::ids::{BoardId, Incarnation, Micros, Span};
+use cluster_proto::journal_area::{
+    Area, Found, JournalWriter, LARGE_AREA_BYTES, SECTOR_BYTES, find,
+};
+use cluster_proto::limits::{BOARDS, GUESTS, LOG, VOLUMES};
+use cluster_proto::node::{Effect, FrameKey, Local, Node, Setup, Sink};
+use cluster_proto::state::types::*;
+use cluster_proto::wire::auth::ClusterKey;
+use cluster_proto::wire::frame::{Party, Recipient};
+use test_kit::FullState;
+
+const OWNER: u64 = 7;
+const VOTERS: usize = 3;
+const STEP: Span = Span::millis(1);
+const TIMEOUT: Span = Span::millis(30_000);
+
+/// Where a node's effects go.
+struct Outputs {
+    journal: JournalWriter<'static>,
+    frames: Vec<(Recipient, Vec<u8>)>,
+    events: VecDeque<Local>,
+    outcome: Option<Outcome>,
+}
+
+impl Sink for Outputs {
+    fn emit(&mut self, effect: Effect<'_>) {
+        match effect {
+            Effect::Send { to, frame } => self.frames.push((to, frame.to_vec())),
+            Effect::Persist { place, record } => {
+                self.journal.write(place, record).expect("it fits")
+            }
+            Effect::Start { guest, epoch, .. } => {
+                self.events.push_back(Local::Started { guest, epoch })
+            }
+            Effect::Answer { outcome, .. } => self.outcome = Some(outcome),
+            _ => {}
+        }
+    }
+}
+
+pub struct Machine {
+    pub node: Box<Node<ClusterKey, BOARDS, GUESTS, VOLUMES, LOG>>,
+    out: Outputs,
+    areas: [Vec<u8>; 2],
+}
+
+pub struct Rack {
+    pub machines: Vec<Machine>,
+    /// What each board reports when it boots.
+    disks: Vec<DiskSummary>,
+    now: Micros,
+    buffer: Vec<u8>,
+}
+
+impl Rack {
+    /// A cluster without guests that all boards have joined.
+    pub fn new(disks: &[DiskSummary]) -> Self {
+        let mut rack = Self {
+            machines: Vec::new(),
+            disks: disks.to_vec(),
+            now: Micros(1_000),
+            buffer: vec![0; LARGE_AREA_BYTES],
+        };
+        let garbage = || vec![0xa5; LARGE_AREA_BYTES];
+        disks
+            .iter()
+            .for_each(|_| rack.boot_next([garbage(), garbage()]));
+        rack.run_until(|state| state.boards().all(|it| it.1.tenure.0 != 0));
+        rack
+    }
+
+    fn boot_next(&mut self, areas: [Vec<u8>; 2]) {
+        let board = BoardId(self.machines.len() as u8);
+        let seed = self.now.0 * 100 + u64::from(board.0);
+        let setup = Setup {
+            capacity: Capacity::new(4_096, 4),
+            journal: true,
+            ..Setup::new(
+                board,
+                FrameKey::new([9; 32], "rack"),
+                (Incarnation(seed), seed),
+            )
+        };
+        let mut node = Box::new(const { Node::new() });
+        node.boot(&setup, self.now, |state: &mut FullState| {
+            for at in 0..self.disks.len() {
+                state.boards[at] = Some(Board::new(super::name("board", at), at < VOTERS, false));
+                assert!(at >= VOTERS || state.seats.add(BoardId(at as u8)));
+            }
+        });
+        let [mut first, mut second] = areas.clone();
+        let (found, newest) = find([&mut first, &mut second], OWNER);
+        match found {
+            Found::Records(records) => _ = node.replay_journal(records).expect("a whole journal"),
+            other => assert!(matches!(other, Found::Nothing), "{other:?}"),
+        }
+        node.report_disk(self.disks[board.at()]);
+        let out = Outputs {
+            journal: JournalWriter::new(OWNER, seed, newest, first.leak())
+                .with_area_bytes(LARGE_AREA_BYTES),
+            frames: Vec::new(),
+            events: VecDeque::new(),
+            outcome: None,
+        };
+        self.machines.push(Machine { node, out, areas });
+    }
+
+    /// Boots all boards again, with nothing but what has reached their disks.
+    pub fn cut_power(&mut self) {
+        for machine in std::mem::take(&mut self.machines) {
+            self.boot_next(machine.areas);
+        }
+    }
+
+    fn step(&mut self) {
+        self.now = self.now.after(STEP);
+        for from in 0..self.machines.len() {
+            let Machine { node, out, areas } = &mut self.machines[from];
+            while let Some(event) = out.events.pop_front() {
+                node.local(self.now, event, out);
+            }
+            if node.deadline() <= self.now {
+                node.tick(self.now, out);
+            }
+            if let Some(write) = out.journal.next(&mut self.buffer).expect("it fits") {
+                let area = &mut areas[usize::from(write.area == Area::Second)];
+                area[write.first * SECTOR_BYTES..][..write.bytes]
+                    .copy_from_slice(&self.buffer[..write.bytes]);
+                node.persisted(self.now, out.journal.done(), out);
+            }
+            for (to, frame) in std::mem::take(&mut out.frames) {
+                for Machine { node, out, .. } in &mut self.machines {
+                    let is_meant =
+                        [Recipient::All, Recipient::One(Party::Board(node.board()))].contains(&to);
+                    if is_meant && node.board().at() != from {
+                        node.receive(self.now, &frame, out);
+                    }
+                }
+            }
+        }
+    }
+
+    /// The first board's cluster state.
+    pub fn state(&self) -> &FullState {
+        self.machines[0].node.cluster_state()
+    }
+
+    #[track_caller]
+    fn wait(&mut self, is_done: impl Fn(&Self) -> bool) {
+        let end = self.now.after(TIMEOUT);
+        while !is_done(self) {
+            assert!(self.now < end, "timed out");
+            self.step();
+        }
+    }
+
+    /// Runs until `holds` is true of every board's cluster state.
+    #[track_caller]
+    pub fn run_until(&mut self, holds: impl Fn(&FullState) -> bool) {
+        self.wait(|rack| {
+            rack.machines
+                .iter()
+                .all(|it| holds(it.node.cluster_state()))
+        });
+    }
+
+    pub fn submit(&mut self, operation: Operation) -> Result<u16, Denied> {
+        let Machine { node, out, .. } = &mut self.machines[0];
+        node.command(
+            self.now,
+            RequestId {
+                operator: 1,
+                request: self.now.0,
+            },
+            operation,
+            out,
+        );
+        self.step();
+        self.wait(|rack| rack.machines[0].out.outcome.is_some());
+        match self.machines[0].out.outcome.take().expect("just seen") {
+            Outcome::Done { number } => Ok(number),
+            Outcome::Refused { why } => Err(why),
+        }
+    }
+}

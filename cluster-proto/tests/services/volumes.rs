@@ -1,0 +1,158 @@
+//! Members' volumes.
+
+use super::*;
+
+impl Cluster {
+    /// A stopped guest with the volume `root`, made from `template`.
+    fn model(&mut self, kind: VolumeKind, template: &str) -> GuestId {
+        let guest = self.stopped("model", 64);
+        let volume = Volume {
+            name: "root".try_into().unwrap(),
+            guest,
+            kind,
+            board: BOARDS[0],
+            size_mib: 0,
+            image: NO_IMAGE,
+        };
+        self.done(Operation::CreateVolume { volume });
+        let options = [VolumeOptions {
+            is_thin: true,
+            template: template.try_into().ok(),
+            size_mib: 0,
+        }]
+        .into();
+        self.done(Operation::SetVolumeOptions { guest, options });
+        guest
+    }
+
+    fn with_volumes(kind: VolumeKind) -> Self {
+        let mut cluster = Self::without_guests();
+        let template = Template::Adopt {
+            guest: cluster.model(kind, "debian"),
+        };
+        cluster.done(Operation::CreateGroup {
+            spec: group(3, 9),
+            template,
+        });
+        cluster.serve(ServiceSpec {
+            backends: Backends::Group { group: WEB },
+            ..service("www", 50, &[])
+        });
+        cluster
+    }
+
+    fn member_volumes(&self) -> Vec<Volume> {
+        self.web()
+            .members
+            .iter()
+            .flat_map(|it| self.0.volumes_of(it))
+            .cloned()
+            .collect()
+    }
+
+    fn record_pools(&mut self, pools: BoardSet) {
+        self.apply(Command::Disks {
+            disks: BoardDisks {
+                pools,
+                ..BoardDisks::NONE
+            },
+        });
+    }
+}
+
+#[test]
+fn members_get_volumes_of_their_own_on_different_boards() {
+    for (kind, replicas) in [(VolumeKind::Local, 0), (VolumeKind::Replicated, 2)] {
+        let mut cluster = Cluster::with_volumes(kind);
+        cluster.settle();
+        assert_eq!(cluster.0.ready_members(WEB).len(), 3);
+        for (volume, board) in cluster.member_volumes().iter().zip(BOARDS) {
+            assert!(
+                volume
+                    .name
+                    .starts_with(&format!("web-{}-root-", board.0 + 1))
+            );
+            assert_eq!(volume.kind, kind);
+            assert_eq!(cluster.0.owned_by(board).count(), 1);
+            assert!(cluster.0.is_thin(volume) && !cluster.0.is_new_member(volume.guest));
+            assert_eq!(cluster.0.replica_count(board), replicas);
+        }
+        assert_eq!(cluster.0.template_users("debian").len(), 4);
+    }
+}
+
+#[test]
+fn only_the_removal_by_its_group_discards_a_members_volumes() {
+    let mut cluster = Cluster::with_volumes(VolumeKind::Local);
+    cluster.settle();
+    let volumes = cluster.member_volumes();
+    cluster.end(volumes[0].guest);
+    cluster.stop(volumes[1].guest);
+    cluster.done(Operation::DeleteGuest {
+        guest: volumes[1].guest,
+    });
+    cluster.settle();
+    for size in [2, 3] {
+        cluster.update(group(size, 9), None);
+        cluster.settle();
+    }
+    assert!(
+        volumes
+            .iter()
+            .map(|it| cluster.0.is_discarded(&it.name))
+            .eq([false, false, true])
+    );
+    let is_used = |old: &Volume| {
+        cluster
+            .member_volumes()
+            .iter()
+            .any(|it| it.name == old.name)
+    };
+    assert!(
+        volumes.iter().map(is_used).eq([true, false, false]),
+        "no name is reused"
+    );
+}
+
+#[test]
+fn a_roll_gives_new_members_clones_of_the_new_template() {
+    let mut cluster = Cluster::with_volumes(VolumeKind::Replicated);
+    cluster.settle();
+    let old = cluster.member_volumes();
+    let guest = cluster.model(VolumeKind::Replicated, "trixie");
+    cluster.update(group(3, 9), Some(Template::Copy { guest }));
+    assert_eq!(cluster.member_volumes(), old);
+    cluster.done(Operation::RollGroup {
+        group: WEB,
+        all: false,
+    });
+    assert_eq!(cluster.settle(), 3);
+    assert!(cluster.0.template_users("debian").is_empty());
+    assert!(old.iter().all(|it| cluster.0.is_discarded(&it.name)));
+    assert!(
+        cluster.0.replicas(guest).is_some(),
+        "the model keeps its volume"
+    );
+}
+
+#[test]
+fn members_that_have_not_started_leave_boards_without_a_pool() {
+    let mut cluster = Cluster::with_volumes(VolumeKind::Replicated);
+    cluster.record_pools(BoardSet(0b110));
+    cluster.settle();
+    let volumes = cluster.member_volumes();
+    assert!(
+        volumes
+            .iter()
+            .map(|it| cluster.0.boards_of(it))
+            .eq([BoardSet(0b110); 3])
+    );
+
+    cluster.record_pools(BoardSet(0b100));
+    cluster.done(Operation::RollGroup {
+        group: WEB,
+        all: true,
+    });
+    assert_eq!(cluster.0.group_obstacle(WEB), Some(GroupObstacle::NoPool));
+    assert_eq!(cluster.member_volumes(), volumes);
+}

@@ -1,0 +1,47 @@
+//! The keys of a disk that need a pool: `thin` and `template`.
+
+use cluster_proto::manifest::Name;
+
+use super::keys::Keys;
+
+const EXAMPLE_TEMPLATE: &str = "template = \"debian\"";
+
+/// How a disk's volume is created.
+pub struct PoolKeys {
+    pub thin: bool,
+    pub template: Option<Name>,
+}
+
+/// Reads both keys, and notes their mistakes.
+pub fn read_pool_keys(keys: &mut Keys<'_, '_, '_>) -> PoolKeys {
+    let thin = keys.truth("thin", keys.has("template"));
+    let text = keys.text("template", EXAMPLE_TEMPLATE);
+    for key in ["thin", "template"] {
+        if keys.has(key) && !keys.has("volume") {
+            let message = format!("`{key}` is for a disk that is a volume");
+            keys.problem(
+                keys.span.clone(),
+                message,
+                "name one with `volume`, or remove it",
+            );
+        }
+    }
+    let template = text.and_then(|text| {
+        if keys.has("image") {
+            let help = "remove one of them; `hearth image add` makes a template of an image's file";
+            keys.problem(
+                text.span.clone(),
+                "a volume starts from an `image` or a `template`, not both",
+                help,
+            );
+        }
+        let message = format!("\"{}\" cannot be a template's name", text.value);
+        let name = Name::new(text.value);
+        name.map_err(|rule| keys.problem(text.span, message, rule.to_string()))
+            .ok()
+    });
+    PoolKeys {
+        thin: thin.is_some_and(|it| it.value),
+        template,
+    }
+}
