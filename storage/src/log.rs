@@ -180,6 +180,20 @@ impl Log {
         self.written(self.end.lsn);
     }
 
+    /// Changes the position of the newest operation, which is a write or discard, and returns its dataset's slot.
+    pub fn set_last_position(&mut self, position: u64) -> u16 {
+        let mut lsn = self.end.lsn;
+        loop {
+            lsn -= 1;
+            let at = self.at(lsn);
+            let record = &mut self.ring[at].record;
+            record.position = position;
+            if record.has(Record::FIRST) {
+                return record.slot;
+            }
+        }
+    }
+
     pub fn mark_lost(&mut self, records: Range<u64>) {
         for lsn in records {
             let at = self.at(lsn);

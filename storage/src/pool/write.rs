@@ -147,6 +147,12 @@ impl Pool {
             .map(|()| blocks.end)
     }
 
+    /// Raises the position of the write or discard that has just been logged. There must have been no poll since.
+    pub(crate) fn raise_last_position(&mut self, position: u64) {
+        let volume = &mut self.catalog[self.log.set_last_position(position)];
+        volume.position = volume.position.max(position);
+    }
+
     /// The most leaves of a volume's tree that can lie wholly inside `blocks`.
     fn leaves_in(&self, slot: u16, blocks: &Range<u32>) -> u32 {
         (blocks.len() as u32 / (ENTRIES * CHUNK_BLOCKS)).min(self.catalog[slot].tree.chunks)

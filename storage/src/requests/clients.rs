@@ -32,6 +32,8 @@ pub enum OnFailure {
     Continue,
     /// All but reads fail alike until [`resume`](super::Requests::resume), so the log has no gap in its stream.
     /// A stream cannot refuse a write to part of a bad block, so that succeeds, and the block stays bad.
+    ///
+    /// While a request at an even position is in the log only in part, its dataset has the odd position before that.
     Stop,
 }
 

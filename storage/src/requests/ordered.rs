@@ -84,18 +84,29 @@ impl Requests {
         }
         let request = &mut self.requests[slot];
         let end = request.span.blocks.end;
+        // A power cut may keep only some parts, and the dataset's position must not claim the whole request then.
+        let whole = request.position;
+        let is_in_stream =
+            self.clients.states[request.client].stops_on_failure && whole.is_multiple_of(2);
+        let partial = whole.saturating_sub((is_in_stream && request.span.blocks.len() > 1).into());
         match request.action {
-            Action::Write => self.log_data(slot, end),
-            Action::Discard => self.log_discard(slot),
-            Action::MarkLost => self.log_loss(slot),
-            Action::Change => request.change.as_mut().ok_or(Error::Invalid)?(&mut self.pool)
-                .map(|()| self.changes += 1),
-            Action::Flush | Action::Read => Ok(()),
+            Action::Write => self.log_data(slot, end, partial)?,
+            Action::Discard => self.log_discard(slot, partial)?,
+            Action::MarkLost => self.log_loss(slot, partial)?,
+            Action::Change => {
+                request.change.as_mut().ok_or(Error::Invalid)?(&mut self.pool)?;
+                self.changes += 1;
+            }
+            Action::Flush | Action::Read => {}
         }
+        if partial < whole {
+            self.pool.raise_last_position(whole);
+        }
+        Ok(())
     }
 
     /// Starts to write a request's pages, up to block `end`.
-    fn log_data(&mut self, slot: Slot, end: u32) -> Result<()> {
+    fn log_data(&mut self, slot: Slot, end: u32, position: u64) -> Result<()> {
         let request = &mut self.requests[slot];
         while request.next < end {
             ensure(self.io.commands.can_write(), Error::Busy)?;
@@ -108,7 +119,7 @@ impl Requests {
                 request.span.dataset,
                 request.next,
                 checksums,
-                request.position,
+                position,
             )?;
             request.next += write.blocks();
             if good == 0 {
@@ -125,27 +136,27 @@ impl Requests {
 
     /// Discards the blocks that end up all zeros, and writes the partial ones that do not.
     #[inline(never)]
-    fn log_discard(&mut self, slot: Slot) -> Result<()> {
+    fn log_discard(&mut self, slot: Slot, position: u64) -> Result<()> {
         let request = &self.requests[slot];
         let (blocks, written) = (
             request.span.blocks.clone(),
             request.edges() & !request.holes,
         );
-        self.log_data(slot, blocks.start + (written & 1))?;
+        self.log_data(slot, blocks.start + (written & 1), position)?;
         let (request, end) = (&mut self.requests[slot], blocks.end - (written >> 1));
         while request.next < end {
             request.next = self.pool.discard_part(
                 &mut self.io,
                 request.span.dataset,
                 request.next..end,
-                request.position,
+                position,
             )?;
         }
-        self.log_data(slot, blocks.end)
+        self.log_data(slot, blocks.end, position)
     }
 
     #[cold]
-    fn log_loss(&mut self, slot: Slot) -> Result<()> {
+    fn log_loss(&mut self, slot: Slot, position: u64) -> Result<()> {
         let request = &mut self.requests[slot];
         while request.next < request.span.blocks.end {
             let write = self.pool.begin_write(
@@ -153,7 +164,7 @@ impl Requests {
                 request.span.dataset,
                 request.next,
                 &[0],
-                request.position,
+                position,
             )?;
             self.pool.finish_write(write, Err(DiskError));
             request.next += 1;

@@ -1,9 +1,10 @@
 //! Differences are no larger than they must be, and cheap operations stay cheap. The model checks that they are right.
 
 use storage::Changed::{ToData, ToZeros};
+use storage::requests::{OnFailure, Requests, Sectors};
 use storage::*;
 
-use crate::host::{Host, SMALL, properties};
+use crate::host::{Host, SMALL, checksum, properties};
 
 const LEAF_BLOCKS: u32 = 46 * CHUNK_BLOCKS;
 
@@ -142,4 +143,38 @@ fn a_huge_discard_is_spread_over_checkpoints_and_holds_up_no_write() {
         (host.pool.get(huge).unwrap().mapped_bytes, host.audit()),
         Default::default()
     );
+}
+
+#[test]
+fn a_request_that_is_logged_in_part_does_not_reach_its_position() {
+    let mut host = Host::new(SMALL, 1, true);
+    let volume = host.create("data", Kind::Thin, 1 << 20).unwrap();
+    let mut queue = Requests::new(host.pool, checksum);
+    let client = queue.open_client(OnFailure::Stop).unwrap();
+    // Each write overwrites the end of one chunk and starts another, until there is no space for that.
+    for chunk in 0.. {
+        let (at, position) = (
+            Sectors::of_blocks(volume, 16 * chunk + 15..16 * chunk + 17),
+            2 * u64::from(chunk) + 2,
+        );
+        queue
+            .write(client, 0, at, position, &[0; 2 * BLOCK_BYTES])
+            .unwrap();
+        queue.run(&mut host.io.disk);
+        let is_full = queue.take_completion(client).unwrap().result == Err(Error::Full);
+        assert_eq!(
+            queue.pool().get(volume).unwrap().position,
+            position - u64::from(is_full)
+        );
+        if is_full {
+            break;
+        }
+        if chunk == 0 {
+            queue.flush(client, 0).unwrap();
+            queue.run(&mut host.io.disk);
+            queue.take_completion(client).unwrap();
+            let reopened = Pool::open(&mut host.io.disk.clone(), checksum).unwrap();
+            assert_eq!(reopened.get(volume).unwrap().position, position);
+        }
+    }
 }
