@@ -98,6 +98,7 @@ impl<P: Platform> Board<P> {
         }));
         self.replication.connect(ReplicaParts {
             disk,
+            pool: self.pool,
             guests: self.guests,
             hooks,
         });

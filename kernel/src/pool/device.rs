@@ -74,6 +74,28 @@ impl BoardPool {
         }
     }
 
+    /// The virtio slot in which a guest has this local volume.
+    pub fn device_of(&self, guest: usize, name: &Label) -> Option<usize> {
+        let open = self.open()?;
+        let mut volumes = open
+            .volumes
+            .iter()
+            .filter(|it| it.address.guest == guest && !it.is_detached);
+        volumes
+            .find(|it| it.name == *name)
+            .map(|it| it.address.device)
+    }
+
+    /// The local volumes of the guest in a slot.
+    pub fn datasets_of(&self, guest: usize) -> alloc::vec::Vec<DatasetId> {
+        let open = self.open();
+        let volumes = open.iter().flat_map(|open| &open.volumes);
+        volumes
+            .filter(|it| it.address.guest == guest && !it.is_detached)
+            .map(|it| it.dataset)
+            .collect()
+    }
+
     /// Returns true if a guest is paused at a write to this local volume because the pool is full.
     pub fn waits_for_space(&self, volume: DatasetId) -> bool {
         self.open().is_some_and(|open| {

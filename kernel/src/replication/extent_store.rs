@@ -26,7 +26,8 @@ use platform::disk::{self as driver, Flush, SubmitError};
 use super::checksums::ChecksumCache;
 use super::parts::ReplicaParts;
 use super::store::{
-    MAX_STORE_REQUESTS, Store, StoreCompletion, StoreRequest, VolumeSizes, newest_metadata,
+    DeliverRead, MAX_STORE_REQUESTS, Store, StoreCompletion, StoreRequest, VolumeSizes,
+    newest_metadata,
 };
 use super::volumes::{GroupDisk, Volume};
 use crate::disk::{
@@ -135,7 +136,7 @@ impl<D: DiskDriver> ExtentStore<D> {
     fn complete_early(&mut self, tag: Tag, succeeded: bool) -> bool {
         self.completions.push_back(StoreCompletion {
             request: StoreRequest::Protocol(tag),
-            succeeded,
+            outcome: succeeded.into(),
         });
         true
     }
@@ -154,8 +155,10 @@ impl<D: DiskDriver> ExtentStore<D> {
                 }
                 (ReplicaIo::Metadata, None) => continue,
             };
-            self.completions
-                .push_back(StoreCompletion { request, succeeded });
+            self.completions.push_back(StoreCompletion {
+                request,
+                outcome: succeeded.into(),
+            });
         }
     }
 
@@ -283,6 +286,12 @@ impl<D: DiskDriver> Store for ExtentStore<D> {
 
     fn checksum_of(&self, block: &[u8; BLOCK]) -> u32 {
         Sum::of(block).to_bits()
+    }
+
+    fn collect(&mut self, _: &mut DeliverRead<'_>) {
+        if !self.is_idle() {
+            self.poll();
+        }
     }
 
     /// Writes the checksums and the metadata that the write intents need.
@@ -449,6 +458,9 @@ impl<D: DiskDriver> Board for ExtentStore<D> {
     }
 
     fn report(&mut self, block: SectorRange, found: Damage) {
-        self.disk.report_damage(block, found);
+        if let Some(volume) = self.disk.volumes.get(usize::from(block.volume)) {
+            self.disk
+                .report_block(volume.name.as_str(), block.first / BLOCK_SECTORS, found);
+        }
     }
 }

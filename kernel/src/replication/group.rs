@@ -1,8 +1,9 @@
 //! One board's replica of one guest's volumes.
 //!
 //! A group runs the protocol's [`Owner`] while the guest is here, and its [`Follower`] otherwise. `roles` switches
-//! between them.
+//! between them, and `changes` takes an operator's requests.
 
+mod changes;
 mod roles;
 
 use alloc::boxed::Box;
@@ -19,8 +20,9 @@ use el2_hyp::device::virtio::block::disk::Refused;
 
 use super::host::{GroupEvent, GroupHost};
 use super::requests::{Chunks, GuestRequest, Requests};
-use super::store::{Store, StoreCompletion, StoreRequest};
+use super::store::{Outcome, Store, StoreCompletion, StoreRequest};
 use super::view::ClusterView;
+use changes::LastChange;
 
 /// The chunks that each end of a stream buffers, for retransmission and reordering.
 const STREAM_CHUNKS: usize = 64;
@@ -74,6 +76,11 @@ pub struct ReplicaGroup<S> {
     is_retired: bool,
     /// A write to the disk has failed, so the replica is incomplete until it is resynced.
     has_disk_failed: bool,
+    /// The last owner has left the guest to another replica because the pool was full.
+    has_yielded: bool,
+    last_change: Option<LastChange>,
+    /// What was last reported about the pool.
+    was_full: bool,
     fault: Fault,
 }
 
@@ -105,6 +112,9 @@ impl<S: Store> ReplicaGroup<S> {
             has_era_changed: false,
             is_retired: false,
             has_disk_failed: false,
+            has_yielded: false,
+            last_change: None,
+            was_full: false,
             fault,
         }
     }
@@ -122,6 +132,11 @@ impl<S: Store> ReplicaGroup<S> {
     /// The volumes, for passing them the disk's completions.
     pub fn store_mut(&mut self) -> &mut S {
         &mut self.store
+    }
+
+    /// Drops the group, and returns its volumes.
+    pub fn into_store(self) -> S {
+        self.store
     }
 
     /// The protocol's owner, if the group has that role.
@@ -183,12 +198,17 @@ impl<S: Store> ReplicaGroup<S> {
             Role::Owner(owner) => owner.is_drained(),
             Role::Follower(follower) => follower.is_drained(),
         };
-        is_drained && self.requests.is_empty() && self.store.is_idle()
+        is_drained && self.requests.is_empty() && self.store.is_idle() && !self.is_changing()
     }
 
     /// Returns true if the disk has failed a write since the last resync.
     pub fn has_disk_failed(&self) -> bool {
-        self.has_disk_failed || self.follower().is_some_and(Follower::has_failed)
+        match self.follower() {
+            Some(follower) => {
+                follower.has_failed() || self.has_disk_failed && !follower.was_resynced()
+            }
+            None => self.has_disk_failed,
+        }
     }
 
     /// Drops all requests because the disk is broken. The guest's devices have failed theirs already.
@@ -242,14 +262,15 @@ impl<S: Store> ReplicaGroup<S> {
         if let Some(body) = self.stream.as_ref().and_then(|it| it.key.read(frame))
             && self.store.acquire_ring()
         {
-            follower.receive(&mut self.store, &body);
+            follower.enqueue(&mut self.store, &body);
         }
     }
 
     /// Takes the store's completions, advances the current role, and completes the guest's finished requests. Returns
     /// when to poll again if nothing happens before.
     pub fn poll(&mut self, now: Micros, host: &mut impl GroupHost) -> Micros {
-        self.store.poll();
+        self.store
+            .collect(&mut |slot, offset, bytes| self.requests.deliver(slot, offset, bytes, host));
         while let Some(completion) = self.store.next_completion() {
             self.complete(completion, host);
         }
@@ -260,22 +281,39 @@ impl<S: Store> ReplicaGroup<S> {
             Role::Owner(_) => self.poll_owner(now, host),
             Role::Follower(_) => self.poll_follower(now, host),
         };
+        if self.is_changing() {
+            self.poll_change();
+        }
+        if self.is_full() != self.was_full {
+            self.was_full = !self.was_full;
+            host.report(GroupEvent::PoolFull(self.was_full));
+        }
         // The role may have asked for checksums or metadata to be written.
         if self.store.poll() { now } else { due }
     }
 
     fn complete(
         &mut self,
-        StoreCompletion { request, succeeded }: StoreCompletion,
+        StoreCompletion { request, outcome }: StoreCompletion,
         host: &mut impl GroupHost,
     ) {
+        let (succeeded, is_full) = (outcome == Outcome::Done, outcome == Outcome::Full);
         match (request, &mut self.role, &self.stream) {
+            (StoreRequest::Protocol(tag), Role::Owner(owner), _) if is_full => {
+                owner.complete_full(tag)
+            }
+            (StoreRequest::Protocol(tag), Role::Follower(follower), _) if is_full => {
+                follower.complete_full(tag)
+            }
+            (StoreRequest::GuestRead(slot), ..) if succeeded && self.store.verifies_reads() => {
+                self.requests.complete_part(slot.into(), true, host)
+            }
             (StoreRequest::GuestRead(slot), ..) => {
                 self.requests.complete_disk_read(slot, succeeded, host)
             }
             (StoreRequest::Protocol(tag), Role::Owner(owner), _) => owner.complete(tag, succeeded),
             (StoreRequest::Protocol(tag), Role::Follower(follower), Some(stream)) => {
-                follower.complete(&mut self.store, &stream.key, tag, succeeded);
+                follower.note_completion(&mut self.store, &stream.key, tag, succeeded);
             }
             // A follower makes requests only for a stream, and a role ends only when it has none.
             (StoreRequest::Protocol(_), ..) => {}
@@ -337,8 +375,13 @@ impl<S: Store> ReplicaGroup<S> {
         }
         if let Some(error) = owner.error().filter(|_| !self.has_reported_failure) {
             self.has_reported_failure = true;
-            self.has_disk_failed |= error == OwnerError::DiskFailed;
-            host.report(GroupEvent::OwnerFailed(error));
+            self.has_yielded |= error == OwnerError::DiskFailed && owner.is_full();
+            self.has_disk_failed |= error == OwnerError::DiskFailed && !self.has_yielded;
+            host.report(if self.has_yielded {
+                GroupEvent::OwnerFull
+            } else {
+                GroupEvent::OwnerFailed(error)
+            });
         }
         if has_more { now } else { due.min(latest) }
     }
@@ -346,7 +389,7 @@ impl<S: Store> ReplicaGroup<S> {
     fn poll_follower(&mut self, now: Micros, host: &mut impl GroupHost) -> Micros {
         if let Role::Follower(follower) = &mut self.role {
             follower.poll(&mut self.store);
-            if follower.has_failed() {
+            if follower.has_failed() && !self.is_retired && !self.has_era_changed {
                 host.report(GroupEvent::FollowerFailed);
             }
             if let Some(stream) = self.stream.as_ref().filter(|it| host.can_reach(it.sender)) {

@@ -28,6 +28,10 @@ pub enum GroupEvent {
     Compared(Comparison),
     /// The guest cannot continue on this replica, and has to be stopped. It is reported once for each epoch.
     OwnerFailed(OwnerError),
+    /// A write has found the pool full, or has got its space.
+    PoolFull(bool),
+    /// The guest has to be stopped because the pool is full, and another replica is in sync.
+    OwnerFull,
     /// The disk has failed a follower's write. It is reported by each poll.
     FollowerFailed,
     /// The path to this board seems to have lost a frame.

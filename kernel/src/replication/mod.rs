@@ -8,11 +8,12 @@
 //! - `group`: one replica, which switches between the protocol's two roles as its `view` of the cluster changes.
 //! - `requests`: the guest's queue in front of the owner.
 //! - `host` and `store`: the traits through which a group reaches its board and its disk.
+//! - `pool_store`: a store in a storage pool. `any_store`: a store of either format.
 //!
 //! These bind them to a board:
 //! - `replicator`: all groups of the board, and which of them have work.
 //! - `extent_store`: a store on contiguous extents, with the cache of their `checksums`.
-//! - `rings`: the buffers that busy groups borrow.
+//! - `rings`: the buffers that busy groups borrow. `volumes`: what both stores share.
 //!
 //! A guest's write takes these steps:
 //! 1. The core that serves the virtio device queues it through [`ReplicatedDevice`], and wakes the housekeeping core,
@@ -25,12 +26,14 @@
 //! **Lock order.** A guest's device, then a group, then the disk or the network. Completions are therefore delivered to
 //! devices with no group locked.
 
+mod any_store;
 mod bits;
 mod checksums;
 mod extent_store;
 mod group;
 mod host;
 mod parts;
+mod pool_store;
 mod replicator;
 mod requests;
 mod rings;
@@ -38,11 +41,15 @@ mod store;
 mod view;
 mod volumes;
 
+pub use any_store::AnyStore;
 pub use checksums::ChecksumCache;
 pub use group::ReplicaGroup;
 pub use host::{GroupEvent, GroupHost, RequestId};
 pub use parts::{ReplicaParts, ReplicationHooks};
-pub use replicator::{Mismatch, ReplicatedDevice, Replicator};
+pub use pool_store::{PoolAccess, PoolStore, pool_metadata, pool_version};
+pub use replicator::{Mismatch, ReplicatedDevice, Replicator, VolumeChange};
 pub use requests::{GuestRequest, RequestKind};
-pub use store::{Store, StoreCompletion, StoreRequest, VolumeSizes};
+pub use store::{
+    ChangeError, DeliverRead, Outcome, Store, StoreCompletion, StoreRequest, VolumeSizes,
+};
 pub use view::{ClusterView, LocalBoard};

@@ -4,6 +4,7 @@ use el2_hyp::volume::Sector;
 
 use crate::disk::BoardDisk;
 use crate::guests::Guests;
+use crate::pool::BoardPool;
 
 /// The most replica groups on one board.
 pub const MAX_GROUPS: usize = 48;
@@ -13,6 +14,8 @@ const _: () = assert!(MAX_GROUPS >= cluster_proto::limits::BOARD_REPLICAS);
 pub struct ReplicaParts<D: 'static> {
     /// The disk that holds the replicas.
     pub disk: &'static BoardDisk<D>,
+    /// Its pool, if it has one.
+    pub pool: &'static BoardPool,
     /// The guests whose requests they serve.
     pub guests: &'static Guests,
     /// The parts in higher layers.

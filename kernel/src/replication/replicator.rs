@@ -3,6 +3,7 @@
 //! Each input wakes the one group that it is for, and a poll visits only the groups that are woken or whose deadline
 //! has come. An idle follower has no deadline.
 
+mod changes;
 mod conversion;
 mod device;
 mod group_host;
@@ -24,19 +25,22 @@ use el2_hyp::machine::VIRTIO_SLOTS;
 use el2_hyp::volume::Sector;
 use spin::Once;
 
+use super::any_store::AnyStore;
 use super::bits::each_bit;
 use super::checksums::ChecksumCache;
 use super::extent_store::ExtentStore;
 use super::group::ReplicaGroup;
 use super::parts::{MAX_GROUPS, ReplicaParts};
+use super::pool_store::PoolStore;
 use super::rings::Rings;
-use super::volumes::Volume;
+use super::volumes::{GroupDisk, Volume};
 use crate::cores::{self, HOUSEKEEPING_CORE};
 use crate::disk::{Completion, DiskDriver, IoResult, ReplicaIo};
 use crate::limits::MAX_BOARD_GUESTS;
 use crate::net::NetHost;
 use crate::net::datagram::FrameBuffer;
 use crate::time::{self, AT_ONCE, AtomicTicks, Ticks, now_micros, ticks_at};
+pub use changes::VolumeChange;
 use conversion::Conversion;
 pub use device::ReplicatedDevice;
 use group_host::{BoardHost, Completions, Endpoints};
@@ -47,7 +51,7 @@ const NO_GROUP: u64 = 1 << MAX_GROUPS;
 
 /// A group, with what binds it to this board.
 struct Replica<D: 'static> {
-    group: ReplicaGroup<ExtentStore<D>>,
+    group: ReplicaGroup<AnyStore<ExtentStore<D>, PoolStore<GroupDisk<D>>>>,
     /// The volumes as the guest's devices address them.
     volumes: Vec<Volume>,
     /// The guest's slot, if the guest is on this board.
@@ -56,6 +60,8 @@ struct Replica<D: 'static> {
     /// Set while the running guest's volumes change between local and replicated.
     conversion: Option<Conversion>,
     must_stop_guest: bool,
+    /// The guest's devices may have smaller sizes than their volumes.
+    must_announce_sizes: bool,
 }
 
 /// What only [`Replicator::poll`] uses.
@@ -211,7 +217,9 @@ impl<D: DiskDriver> Replicator<D> {
     /// Passes the disk's completions to the group that submitted the requests.
     pub fn complete(&self, group: usize, io: ReplicaIo, completions: &[Completion]) {
         self.with(group, |replica| {
-            replica.group.store_mut().complete(io, completions)
+            if let AnyStore::Extents(store) = replica.group.store_mut() {
+                store.complete(io, completions);
+            }
         });
         self.wake(1 << group);
     }
@@ -268,13 +276,14 @@ impl<D: DiskDriver> Replicator<D> {
     #[cold]
     pub fn mismatch_at(&self, sector: Sector) -> Mismatch {
         let judge = |Replica { group, .. }: &mut Replica<D>| {
-            Some(
-                match (group.store().is_checksum_settled(sector)?, group.owner()) {
-                    (true, _) => Mismatch::Damage,
-                    (false, Some(owner)) if !owner.in_sync().is_empty() => Mismatch::Undecided,
-                    (false, _) => Mismatch::Tolerated,
-                },
-            )
+            let AnyStore::Extents(store) = group.store() else {
+                return None;
+            };
+            Some(match (store.is_checksum_settled(sector)?, group.owner()) {
+                (true, _) => Mismatch::Damage,
+                (false, Some(owner)) if !owner.in_sync().is_empty() => Mismatch::Undecided,
+                (false, _) => Mismatch::Tolerated,
+            })
         };
         let found = self.existing().find_map(|index| self.with(index, judge)?);
         found.unwrap_or(Mismatch::Damage)
@@ -302,11 +311,13 @@ impl<D: DiskDriver> Replicator<D> {
             let deadline = self.poll_group(index, now, host, &mut poller.frame);
             poller.schedule(index, deadline);
         }
-        if self.checksums.poll(now, parts.disk) {
-            self.request_poll();
-        }
         self.due.store(ticks_at(poller.earliest), Ordering::Relaxed);
-        parts.disk.start_submitted();
+        if !parts.pool.is_present() {
+            if self.checksums.poll(now, parts.disk) {
+                self.request_poll();
+            }
+            parts.disk.start_submitted();
+        }
     }
 
     /// Returns the group's next deadline.
@@ -326,7 +337,7 @@ impl<D: DiskDriver> Replicator<D> {
             .and_then(|slot| parts.guests.find(slot))
             .map(|it| &it.guest);
         let (batch, mut completions) = (host.net().batch(host), Completions::new());
-        let conversion = replica.conversion;
+        let (conversion, epoch) = (replica.conversion, replica.group.epoch());
         let mut deadline = Micros(u64::MAX);
         if conversion != Some(Conversion::ToReplicated) {
             let mut group_host = BoardHost {
@@ -342,6 +353,12 @@ impl<D: DiskDriver> Replicator<D> {
             };
             deadline = replica.group.poll(now, &mut group_host);
         }
+        // A guest that has arrived has the sizes of its record.
+        let has_arrived = replica.group.epoch() != epoch;
+        if let AnyStore::Pool(store) = replica.group.store_mut() {
+            replica.must_announce_sizes |= store.take_growth() || has_arrived;
+        }
+        let must_announce_sizes = replica.must_announce_sizes;
         let others = self.busy.load(Ordering::Relaxed) & !(1 << index);
         self.busy.store(
             others | u64::from(!replica.group.is_idle()) << index,
@@ -359,6 +376,9 @@ impl<D: DiskDriver> Replicator<D> {
                 );
             }
             guest.resume_disks(host);
+        }
+        if let Some(guest) = guest.filter(|_| must_announce_sizes) {
+            self.announce_sizes(index, guest, host);
         }
         if conversion.is_some() {
             self.poll_conversion(index, guest, host);

@@ -41,6 +41,8 @@ pub enum RequestKind {
     Read,
     /// Writes the buffers to all in-sync replicas.
     Write,
+    /// Makes the sectors read as zeros on all in-sync replicas.
+    Discard,
     /// Makes all completed writes durable.
     Flush,
 }
@@ -224,12 +226,14 @@ impl Requests {
                     owner.flush(slot.into());
                     true
                 }
-                RequestKind::Write => host.clearance_for(checkpoint).is_some_and(|cleared| {
-                    is_blocked =
-                        each_bit(self.reads).any(|read| self.slots[read].range.overlaps(&range));
-                    !is_blocked
-                        && self.slots[index].write(slot.into(), owner, store, host, &cleared)
-                }),
+                RequestKind::Write | RequestKind::Discard => {
+                    host.clearance_for(checkpoint).is_some_and(|cleared| {
+                        is_blocked = each_bit(self.reads)
+                            .any(|read| self.slots[read].range.overlaps(&range));
+                        !is_blocked
+                            && self.slots[index].write(slot.into(), owner, store, host, &cleared)
+                    })
+                }
             };
             if !has_started {
                 self.waiting[kept] = slot;
@@ -262,6 +266,13 @@ impl Requests {
         });
     }
 
+    /// Copies data that the store has read for `slot` to the guest.
+    pub fn deliver(&self, slot: u8, offset: usize, bytes: &[u8], host: &mut impl GroupHost) {
+        if self.reads >> slot & 1 != 0 {
+            host.copy_to_guest(&self.slots[usize::from(slot)].buffers, offset, bytes);
+        }
+    }
+
     /// Takes the store's completion of the read in `slot`. The data is verified next.
     pub fn complete_disk_read(&mut self, slot: u8, succeeded: bool, host: &mut impl GroupHost) {
         match self.slots.get_mut(usize::from(slot)) {
@@ -284,7 +295,7 @@ impl Requests {
     }
 
     /// Completes one part, and the whole request if that was its last.
-    fn complete_part(&mut self, slot: usize, succeeded: bool, host: &mut impl GroupHost) {
+    pub fn complete_part(&mut self, slot: usize, succeeded: bool, host: &mut impl GroupHost) {
         let Some(request) = self.slots.get_mut(slot).filter(|it| it.open_parts > 0) else {
             return;
         };
@@ -320,7 +331,7 @@ impl Requests {
 }
 
 impl Request {
-    /// Copies parts of a write into the owner's ring, which has space for one at least. Returns true after the last.
+    /// Passes parts of a write or discard to the owner, which has space for one. Returns true after the last.
     /// [`Cleared`] proves that the write's checkpoint is safe.
     fn write(
         &mut self,
@@ -332,19 +343,26 @@ impl Request {
     ) -> bool {
         loop {
             let first = self.range.first + u64::from(self.sectors_submitted);
-            // Parts end on multiples of a segment, where a pool takes whole chunks without staging them.
-            let to_boundary = SEGMENT_SECTORS - (first % u64::from(SEGMENT_SECTORS)) as u32;
-            let sectors = (self.range.sectors - self.sectors_submitted).min(to_boundary);
-            let offset = self.sectors_submitted as usize * SECTOR;
-            let part = SectorRange {
+            let rest = SectorRange {
                 first,
-                sectors,
+                sectors: self.range.sectors - self.sectors_submitted,
                 ..self.range
             };
-            owner.write(store, part, token, |to| {
-                host.copy_from_guest(&self.buffers, offset, to)
-            });
-            self.sectors_submitted += sectors;
+            self.sectors_submitted += if self.kind == RequestKind::Discard {
+                owner.discard(store, rest, token)
+            } else {
+                // Parts end on multiples of a segment, where a pool takes whole chunks without staging them.
+                let to_boundary = SEGMENT_SECTORS - (first % u64::from(SEGMENT_SECTORS)) as u32;
+                let part = SectorRange {
+                    sectors: rest.sectors.min(to_boundary),
+                    ..rest
+                };
+                let offset = self.sectors_submitted as usize * SECTOR;
+                owner.write(store, part, token, |to| {
+                    host.copy_from_guest(&self.buffers, offset, to)
+                });
+                part.sectors
+            };
             if self.sectors_submitted == self.range.sectors {
                 // The last part takes over the count for waiting.
                 return true;

@@ -105,6 +105,12 @@ impl RingLoan {
         self.is_quarantined = self.ring.is_some();
     }
 
+    /// The bytes of a ring that the disk never uses; empty if there is no ring.
+    #[inline]
+    pub fn bytes(&mut self) -> &mut [u8] {
+        self.ring.as_mut().map_or(&mut [], |ring| ring.bytes(RING))
+    }
+
     /// The ring, which must have been [acquired](Self::acquire).
     #[inline]
     pub fn buffer(&mut self) -> &mut DmaBuffer {

@@ -2,6 +2,7 @@
 
 use cluster_proto::manifest::MAX_DISKS;
 use cluster_proto::replication::queue::{ENTRIES, SectorRange};
+use cluster_proto::replication::volume_change::VolumeChange;
 use cluster_proto::replication::{BLOCK, Board, ReplicaMetadata, Tag};
 use el2_hyp::device::virtio::block::IN_FLIGHT;
 use el2_hyp::device::virtio::block::disk::DmaSegment;
@@ -28,8 +29,47 @@ pub enum StoreRequest {
 pub struct StoreCompletion {
     /// Which one.
     pub request: StoreRequest,
-    /// Whether it succeeded.
-    pub succeeded: bool,
+    /// How it has ended.
+    pub outcome: Outcome,
+}
+
+/// How a request to a store has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// It has succeeded.
+    Done,
+    /// The disk has failed it, or a block that it read is damaged.
+    Failed,
+    /// The pool has no space for this update, or for an earlier one.
+    Full,
+}
+
+impl From<bool> for Outcome {
+    fn from(succeeded: bool) -> Self {
+        if succeeded { Self::Done } else { Self::Failed }
+    }
+}
+
+/// Takes the slot of a guest's read, a byte offset in that read, and the data there.
+pub type DeliverRead<'a> = dyn FnMut(u8, usize, &[u8]) + 'a;
+
+/// Why the volumes of a running guest were not changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeError {
+    /// The guest does not run on this board.
+    NotOwner,
+    /// This copy, or another that is in sync, is on extents.
+    NeedsPool,
+    /// Another change is in progress.
+    Busy,
+    /// The pool has no space.
+    Full,
+    /// A snapshot has that name or ID.
+    Exists,
+    /// A volume or the pool has reached its limit of snapshots.
+    TooManySnapshots,
+    /// A disk has failed, or the guest has stopped. Some copies may have the change.
+    Failed,
 }
 
 /// The volumes of one replica. [`Board`] has what the protocol asks of them, and this adds what the group does.
@@ -39,18 +79,35 @@ pub trait Store: Board {
     /// The replica's identity and generation, as last written.
     fn metadata(&self) -> ReplicaMetadata;
 
+    /// Tells the store which role uses it from now on.
+    fn begin_role(&mut self, _is_owner: bool) {}
+
     /// Makes sure that the store has the ring behind [`Board::memory`]. Returns false if there is no memory for it.
     fn acquire_ring(&mut self) -> bool;
     /// Gives up the ring, if the store has it. No request may be using it.
     fn release_ring(&mut self);
 
-    /// Starts a read straight into the buffers of a guest's request, which must stay in flight until the completion.
+    /// Starts a read into the buffers of a guest's request, which must stay in flight until the completion.
     /// Returns false if the disk cannot take it now.
     fn read_for_guest(&mut self, slot: u8, range: SectorRange, buffers: &[DmaSegment]) -> bool;
+    /// Returns true if a read that succeeds has passed its checksums.
+    fn verifies_reads(&self) -> bool {
+        false
+    }
     /// What [`Board::checksum`] returns for a block that holds these bytes.
     fn checksum_of(&self, block: &[u8; BLOCK]) -> u32;
 
-    /// Does the store's own work. Returns true if the group has to be polled again at once.
+    /// Checks that this store could make a change.
+    ///
+    /// # Errors
+    /// Why it could not.
+    fn check_change(&mut self, _change: &VolumeChange) -> Result<(), ChangeError> {
+        Err(ChangeError::NeedsPool)
+    }
+
+    /// Takes in what the disk has finished. A store that does not read into the guest's memory calls `deliver`.
+    fn collect(&mut self, deliver: &mut DeliverRead<'_>);
+    /// Starts the store's own work. Returns true if the group has to be polled again at once.
     fn poll(&mut self) -> bool;
     /// Takes the oldest completion.
     fn next_completion(&mut self) -> Option<StoreCompletion>;

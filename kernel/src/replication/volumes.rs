@@ -1,24 +1,24 @@
 //! What a group's store has on either kind of disk: its volumes, its ring, and the reports of damage.
 
 use alloc::vec::Vec;
+use core::ops::DerefMut;
 
+use cluster_proto::replication::Damage;
 use cluster_proto::replication::queue::SectorRange;
-use cluster_proto::replication::{BLOCK, Damage};
 use el2_hyp::volume::table::BLOCK_SECTORS;
 use el2_hyp::volume::{Extent, Label};
+use storage::requests::Requests;
 
 use super::parts::ReplicaParts;
+use super::pool_store::PoolAccess;
 use super::rings::{RingLoan, Rings};
 use crate::disk::DiskDriver;
-use crate::warn;
-
-/// After this many disk errors, only those whose number is a power of two are logged.
-const ERRORS_ALWAYS_LOGGED: u64 = 16;
 
 /// A replicated volume on this board's disk.
 #[derive(Clone)]
 pub struct Volume {
     pub name: Label,
+    /// Its sectors when the group was created. In a pool they start at zero.
     pub extent: Extent,
 }
 
@@ -62,31 +62,45 @@ impl<D: DiskDriver> GroupDisk<D> {
 
     /// Tells the operator about a damaged block.
     #[cold]
-    pub fn report_damage(&self, block: SectorRange, found: Damage) {
-        let Some(volume) = self.volumes.get(usize::from(block.volume)) else {
-            return;
-        };
-        let (disk, name, number) = (
-            self.parts.disk,
-            volume.name.as_str(),
-            block.first / BLOCK_SECTORS,
-        );
-        let outcome = match found {
-            Damage::Found => {
-                disk.damage().block_damaged(name, number);
-                "is not repaired so far"
-            }
-            Damage::Repaired => {
-                disk.damage().block_repaired(name, number);
-                "was repaired from another copy"
-            }
-        };
-        let errors = disk.count_error();
-        if errors <= ERRORS_ALWAYS_LOGGED || errors.is_power_of_two() {
-            let byte = number * BLOCK as u64;
-            warn!(
-                "disk: error {errors}: the block at byte {byte} of volume {name} is damaged, and {outcome}"
-            );
+    pub fn report_block(&self, dataset: &str, block: u64, damage: Damage) {
+        let reports = self.parts.disk.block_reports();
+        match damage {
+            Damage::Found => reports.damaged(dataset, block),
+            Damage::Repaired => reports.repaired(dataset, block),
         }
+    }
+}
+
+impl<D: DiskDriver> PoolAccess for GroupDisk<D> {
+    #[inline]
+    fn lock(&mut self) -> (impl DerefMut<Target = Requests>, &mut [u8]) {
+        (
+            self.parts.pool.lock().expect("a pool stays"),
+            self.ring.bytes(),
+        )
+    }
+
+    fn ring(&mut self) -> &mut [u8] {
+        self.ring.bytes()
+    }
+
+    fn acquire_ring(&mut self) -> bool {
+        self.ring.acquire()
+    }
+
+    fn release_ring(&mut self) {
+        self.ring.release();
+    }
+
+    fn checksum(bytes: &[u8]) -> u32 {
+        crate::pool::checksum(bytes)
+    }
+
+    fn report_damage(&mut self, dataset: &str, block: u64, damage: Damage) {
+        self.report_block(dataset, block, damage);
+    }
+
+    fn clear_damage(&mut self, range: SectorRange) {
+        GroupDisk::clear_damage(self, range);
     }
 }

@@ -11,6 +11,7 @@ mod local_volumes;
 mod migration;
 mod packages;
 mod protection;
+mod replicas;
 mod saves;
 mod services;
 mod standalone;

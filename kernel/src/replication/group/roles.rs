@@ -47,9 +47,15 @@ impl<S: Store> ReplicaGroup<S> {
     }
 
     /// Retires the group unless a guest uses it, and returns true if it is retired. A group whose disk has failed
-    /// stays, because its replacement would not know of the failure.
+    /// stays, because its replacement would not know of the failure. So does a member of the in-sync set whose
+    /// acknowledged writes wait for space.
     pub fn release(&mut self) -> bool {
-        self.is_retired |= !self.is_attached && !self.has_disk_failed();
+        let is_member = self
+            .view
+            .as_ref()
+            .is_some_and(|it| it.replicas.on(it.local.board).is_some());
+        self.is_retired |=
+            !(self.is_attached || self.has_disk_failed() || is_member && self.is_full());
         self.is_retired
     }
 
@@ -105,7 +111,7 @@ impl<S: Store> ReplicaGroup<S> {
     }
 
     /// The epoch in which the group has to be the owner.
-    fn owned_epoch(&self) -> Option<Epoch> {
+    pub(super) fn owned_epoch(&self) -> Option<Epoch> {
         let view = self
             .current_view()
             .filter(|it| it.is_owned_here() && self.is_attached);
@@ -145,17 +151,24 @@ impl<S: Store> ReplicaGroup<S> {
             }
             Role::Follower(follower) => {
                 follower.end();
+                if follower.is_full() && (self.is_retired || self.has_era_changed) {
+                    follower.abandon();
+                }
                 if !follower.is_drained() {
                     return false;
                 }
                 self.position = follower.position();
                 // A resync has rewritten whatever an earlier failure lost.
                 self.has_disk_failed &= !follower.was_resynced();
+                self.has_yielded &= !follower.was_resynced();
                 self.has_disk_failed |= follower.has_failed();
             }
             Role::None => {}
         }
         self.role = Role::None;
+        if self.is_changing() {
+            self.poll_change();
+        }
         true
     }
 
@@ -172,11 +185,22 @@ impl<S: Store> ReplicaGroup<S> {
             return;
         };
         let (board, incarnation) = (view.local.board, view.local.incarnation);
+        let has_other_member = view.others.iter().any(|it| {
+            it.is_in
+                && view
+                    .replicas
+                    .on(it.board)
+                    .is_some_and(|its| its.incarnation == it.incarnation)
+        });
         let (sizes, metadata) = (self.store.sizes(), self.store.metadata());
+        self.store.begin_role(self.owned_epoch().is_some());
         match self.owned_epoch() {
             // The attached guest may be an earlier instance that is still stopping. The new epoch is for the next one.
             Some(epoch) if epoch > self.epoch && !host.is_guest_gone() => {
-                (self.epoch, self.has_reported_failure) = (epoch, false);
+                let previous = core::mem::replace(&mut self.epoch, epoch);
+                self.has_reported_failure = false;
+                // It keeps refusing the guest until another replica has had its turn.
+                self.has_yielded &= has_other_member && epoch.0 == previous.0 + 1;
                 let setup = Setup {
                     board,
                     incarnation,
@@ -184,7 +208,7 @@ impl<S: Store> ReplicaGroup<S> {
                     mark: metadata,
                     position: self.position,
                     name: random_replica_id(host),
-                    has_failed: self.has_disk_failed,
+                    has_failed: self.has_disk_failed || self.has_yielded,
                 };
                 let mut owner = Box::new(Owner::new(setup, &sizes, now));
                 owner.mutate(self.fault);

@@ -8,10 +8,13 @@
 use cluster_proto::ids::Span;
 use el2_hyp::guest::Guest;
 use el2_hyp::host::Host;
+use el2_hyp::machine::VIRTIO_SLOTS;
 
-use super::Replicator;
-use crate::disk::{DiskDriver, Holder};
+use super::{Replicator, Volume};
+use crate::disk::{DiskDriver, Holder, VolumeError};
+use crate::guests::DeviceAddress;
 use crate::info;
+use crate::pool::BoardPool;
 
 /// How often a group is polled during a conversion.
 pub const POLL_INTERVAL: Span = Span::millis(1);
@@ -28,6 +31,21 @@ pub enum Conversion {
 }
 
 impl<D: DiskDriver> Replicator<D> {
+    /// Gives a guest's replicated devices local routes in the pool, which take effect when it is unrouted here.
+    fn attach_locally(
+        &self,
+        guest: usize,
+        volumes: &[Volume],
+        pool: &BoardPool,
+    ) -> Result<(), VolumeError> {
+        for device in (0..VIRTIO_SLOTS as usize).map(|device| DeviceAddress { guest, device }) {
+            if let Some(route) = self.route_of(device) {
+                pool.attach(device, volumes[usize::from(route.volume)].name.as_str())?;
+            }
+        }
+        Ok(())
+    }
+
     /// Advances a group's conversion. Call it with no group locked.
     #[cold]
     pub(super) fn poll_conversion(&self, index: usize, guest: Option<&Guest>, host: &impl Host) {
@@ -39,7 +57,8 @@ impl<D: DiskDriver> Replicator<D> {
         let (group, mut is_local) = (&mut replica.group, false);
         match (replica.conversion, guest) {
             (Some(Conversion::ToReplicated), _) if group.pending_requests() == in_flight => {
-                replica.conversion = None
+                guest.inspect(|it| parts.pool.detach(it.id));
+                replica.conversion = None;
             }
             (Some(Conversion::RecordingSoleCopy | Conversion::ToLocal), None) => {
                 replica.conversion = None;
@@ -49,9 +68,17 @@ impl<D: DiskDriver> Replicator<D> {
                 replica.conversion = Some(Conversion::ToLocal);
                 return;
             }
-            (Some(Conversion::ToLocal), _)
+            (Some(Conversion::ToLocal), Some(guest))
                 if in_flight == 0 && group.owner().is_some() && group.is_idle() =>
             {
+                if parts.pool.is_present()
+                    && self
+                        .attach_locally(guest.id, &replica.volumes, parts.pool)
+                        .is_err()
+                {
+                    // Memory is short, so the guest waits for the next attempt.
+                    return parts.pool.detach(guest.id);
+                }
                 info!(
                     "guest {}: its volumes are on this board alone",
                     group.guest()

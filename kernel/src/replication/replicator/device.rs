@@ -13,6 +13,7 @@ use crate::disk::{DiskDriver, VolumeError};
 use crate::guests::DeviceAddress;
 use crate::replication::host::RequestId;
 use crate::replication::requests::{GuestRequest, RequestKind};
+use crate::replication::store::Store as _;
 
 /// A replicated volume on this board.
 #[derive(Clone, Copy)]
@@ -91,7 +92,12 @@ impl<D: DiskDriver> Replicator<D> {
         let target = self.find_volume(name).ok_or(VolumeError::Unknown)?;
         let attach = |replica: &mut Replica<D>| {
             self.attach_guest(target.group, replica, device.guest)?;
-            Ok(replica.volumes[usize::from(target.volume)].extent)
+            let volume = usize::from(target.volume);
+            Extent::new(
+                replica.volumes[volume].extent.first(),
+                replica.group.store().sizes()[volume],
+            )
+            .ok_or(VolumeError::Unknown)
         };
         let extent = self
             .with(target.group, attach)
@@ -211,6 +217,10 @@ impl<D: DiskDriver> BoardDisk for ReplicatedDevice<D> {
         let bytes: u64 = segments.iter().map(|it| u64::from(it.bytes)).sum();
         let sectors = u32::try_from(bytes / SECTOR_BYTES).map_err(|_| Refused)?;
         self.push(tag, kind, first, sectors, segments)
+    }
+
+    fn discard(&mut self, tag: Tag, first: Sector, sectors: u32) -> Result<(), Refused> {
+        self.push(tag, RequestKind::Discard, first, sectors, &[])
     }
 
     fn flush(&mut self, tag: Tag) -> Result<Flushed, Refused> {

@@ -74,6 +74,21 @@ impl<D: DiskDriver, B: FrameBatch> GroupHost for BoardHost<'_, D, B> {
                 report::failure(self.id, error);
                 *self.must_stop_guest = self.guest.is_some();
             }
+            GroupEvent::PoolFull(true) => crate::warn!(
+                "guest {}: this board's pool is full, and the copy of its volumes here waits for space",
+                self.id
+            ),
+            GroupEvent::PoolFull(false) => crate::info!(
+                "guest {}: the copy of its volumes here no longer waits for space",
+                self.id
+            ),
+            GroupEvent::OwnerFull => {
+                crate::warn!(
+                    "guest {}: this board's pool is full, so it restarts on another copy",
+                    self.id
+                );
+                *self.must_stop_guest = self.guest.is_some();
+            }
             GroupEvent::FollowerFailed => self.parts.disk.note_failure(),
             GroupEvent::FrameLost(board) => {
                 if let Some(endpoint) = self.endpoints.get(&board).filter(|_| self.batch.has_link())

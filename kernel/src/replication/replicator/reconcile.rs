@@ -11,10 +11,14 @@ use cluster_proto::replication::PEERS;
 use cluster_proto::replication::changes::Regions;
 use cluster_proto::replication::fault::Fault;
 use cluster_proto::state::types::{self, VolumeKind};
-use el2_hyp::volume::Label;
+use el2_hyp::volume::{Extent, Label, Sector};
+use storage::requests::BLOCK_SECTORS;
 
 use super::device::VolumeAddress;
-use super::{Conversion, Endpoints, ExtentStore, MAX_GROUPS, Replica, Replicator, each_bit};
+use super::{
+    AnyStore, Conversion, Endpoints, ExtentStore, MAX_GROUPS, PoolStore, Replica, ReplicaParts,
+    Replicator, each_bit,
+};
 use crate::disk::{DiskDriver, Holder, VolumeError};
 use crate::guests::DeviceAddress;
 use crate::limits::{BoardAgent, BoardClusterState};
@@ -52,7 +56,16 @@ impl Reconciler {
     }
 }
 
-impl<D> Replica<D> {
+impl<D: DiskDriver> Replica<D> {
+    #[cold]
+    fn close(self) {
+        let mut store = self.group.into_store();
+        store.release_ring();
+        if let AnyStore::Pool(store) = store {
+            store.close();
+        }
+    }
+
     /// Returns true if the group consists of exactly these volumes, in this order.
     fn has_names<'a>(&self, names: impl Iterator<Item = &'a str>) -> bool {
         names.eq(self.volumes.iter().map(|it| it.name.as_str()))
@@ -182,7 +195,7 @@ impl<D: DiskDriver> Replicator<D> {
         let mut volumes = Vec::new();
         for name in replicated_volumes(state, id) {
             let name = Label::new(name).ok_or(VolumeError::Unknown)?;
-            match parts.disk.find(&name)? {
+            match find_volume(parts, &name)? {
                 _ if parts.disk.holders().of(&name) != holder => return Err(VolumeError::Taken),
                 (_, true) => return Err(VolumeError::ReadOnly),
                 (extent, false) => volumes.push(Volume { name, extent }),
@@ -192,9 +205,15 @@ impl<D: DiskDriver> Replicator<D> {
         let sizes: VolumeSizes = volumes.iter().map(|it| it.extent.sectors()).collect();
         let bitmap_bytes = (Regions::of(&sizes).words() * size_of::<u64>()).next_power_of_two();
         self.reconciler.bitmap_bytes[index].store((1 + PEERS) * bitmap_bytes, Ordering::Relaxed);
-        self.reserve_memory(1 << index, 0)?;
+        self.reserve_memory(1 << index, u64::from(guest.is_some()) << index)?;
         let disk = GroupDisk::new(parts, &self.rings, index, volumes.clone());
-        let store = ExtentStore::new(disk, &self.checksums, guest.is_some())?;
+        let store = match parts.pool.is_present() {
+            true => {
+                let names: Vec<_> = replicated_volumes(state, id).collect();
+                AnyStore::Pool(PoolStore::open(disk, &names).ok_or(VolumeError::TooManyReplicas)?)
+            }
+            false => AnyStore::Extents(ExtentStore::new(disk, &self.checksums, guest.is_some())?),
+        };
         let mut replica = Box::new(Replica {
             group: ReplicaGroup::new(id, store, Fault::NONE),
             volumes: volumes.clone(),
@@ -202,9 +221,13 @@ impl<D: DiskDriver> Replicator<D> {
             endpoints: Endpoints::new(),
             conversion: guest.map(|_| Conversion::ToReplicated),
             must_stop_guest: false,
+            must_announce_sizes: false,
         });
-        if let Some(guest) = guest {
-            self.attach_guest(index, &mut replica, guest.id)?;
+        if let Some(guest) = guest
+            && let Err(error) = self.attach_guest(index, &mut replica, guest.id)
+        {
+            replica.close();
+            return Err(error);
         }
 
         match holder {
@@ -221,9 +244,12 @@ impl<D: DiskDriver> Replicator<D> {
         self.group_of_guest[usize::from(id.0)].store(index as u8 + 1, Ordering::Relaxed);
         // The new group has no view of the cluster yet.
         self.reconciler.reconciled.store(0, Ordering::Relaxed);
-        for (volume, Volume { extent, .. }) in (0..).zip(volumes) {
+        for (volume, Volume { name, extent }) in (0..).zip(volumes) {
             if let Some(guest) = guest
-                && let Some(device) = guest.slot_of(extent)
+                && let Some(device) = parts
+                    .pool
+                    .device_of(guest.id, &name)
+                    .or_else(|| guest.slot_of(extent).filter(|_| !parts.pool.is_present()))
             {
                 self.route(
                     DeviceAddress {
@@ -266,8 +292,7 @@ impl<D: DiskDriver> Replicator<D> {
     /// Drops an idle group, and releases the volumes that it still holds.
     #[cold]
     pub(super) fn free_group(&self, index: usize) {
-        let (Some(mut replica), Some(parts)) =
-            (self.replicas[index].lock().take(), self.parts.get())
+        let (Some(replica), Some(parts)) = (self.replicas[index].lock().take(), self.parts.get())
         else {
             return;
         };
@@ -275,7 +300,7 @@ impl<D: DiskDriver> Replicator<D> {
         for set in [&self.existing, &self.attached, &self.busy] {
             set.fetch_and(!(1 << index), Ordering::Relaxed);
         }
-        replica.group.store_mut().release_ring();
+        replica.close();
         parts.disk.holders().release(Holder::Group(index));
         // Fewer groups need no more memory.
         let _ = self.reserve_memory(0, 0);
@@ -300,6 +325,28 @@ impl<D: DiskDriver> Replicator<D> {
         let known = state.replicas(id).zip(state.guest(id)).zip(metadata);
         known.is_none_or(|((replicas, guest), metadata)| metadata.may_count(replicas, guest.owner))
     }
+}
+
+/// Returns a volume's sectors on a disk of either format, and whether it is read-only.
+fn find_volume(
+    parts: &ReplicaParts<impl DiskDriver>,
+    name: &Label,
+) -> Result<(Extent, bool), VolumeError> {
+    let Some(queue) = parts.pool.lock() else {
+        return parts.disk.find(name);
+    };
+    let dataset = queue
+        .pool()
+        .find(name.as_str())
+        .ok_or(VolumeError::Unknown)?;
+    let extent = Extent::new(
+        Sector(0),
+        u64::from(dataset.properties.blocks) * BLOCK_SECTORS,
+    );
+    Ok((
+        extent.ok_or(VolumeError::Unknown)?,
+        dataset.metadata().is_read_only || parts.disk.is_read_only(),
+    ))
 }
 
 /// Gives a group its view, or winds it down. Returns false if that has to be repeated.

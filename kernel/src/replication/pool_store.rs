@@ -1,0 +1,439 @@
+//! A replica's [`Store`] in a storage pool, on its request queue.
+//!
+//! The pool keeps data and checksums together, so a checksum always decides and no write waits for an intent. The store
+//! is two clients of the queue. One carries the stream's updates, and stops at the first failure, so that the log holds
+//! a prefix of the stream. The other carries reads, flushes, repairs and metadata, which go on while the pool is full.
+//!
+//! - `updates`: what the protocol asks only of a pool.
+//! - `catalog`: changes of the datasets and their metadata. `durable`: those that have to be flushed.
+//! - `reads`: reads into the ring and for the guest.
+
+mod catalog;
+mod durable;
+mod reads;
+mod updates;
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::ops::DerefMut;
+use core::task::Poll;
+
+use cluster_proto::replication::changes::{Changes, Regions};
+use cluster_proto::replication::intents::WriteIntents;
+use cluster_proto::replication::pool::PoolVolumes;
+use cluster_proto::replication::queue::SectorRange;
+use cluster_proto::replication::volume_change::VolumeChange;
+use cluster_proto::replication::{
+    BLOCK, Board, Damage, NO_CHECKSUM, Operation, ReplicaMetadata, Tag, Verified,
+};
+use el2_hyp::device::virtio::block::disk::DmaSegment;
+use storage::requests::{BLOCK_SECTORS, Client, OnFailure, Requests, Sectors};
+use storage::{DatasetId, Error};
+
+use super::store::{
+    ChangeError, DeliverRead, MAX_STORE_REQUESTS, Outcome, Store, StoreCompletion, StoreRequest,
+    VolumeSizes, newest_metadata,
+};
+pub use catalog::{pool_metadata, pool_version};
+use durable::{DurableChange, Prune};
+use reads::{GuestReads, RingTransfer};
+
+/// How a [`PoolStore`] reaches its pool, its ring and the operator.
+pub trait PoolAccess {
+    /// Locks the queue, and also returns the [ring](Self::ring).
+    fn lock(&mut self) -> (impl DerefMut<Target = Requests>, &mut [u8]);
+    /// The ring, which is empty unless it is acquired.
+    fn ring(&mut self) -> &mut [u8];
+    /// See [`Store::acquire_ring`].
+    fn acquire_ring(&mut self) -> bool;
+    /// See [`Store::release_ring`].
+    fn release_ring(&mut self);
+    /// The function that the pool was opened with.
+    fn checksum(bytes: &[u8]) -> u32;
+    /// Reports what has become of a damaged block of the dataset with this name.
+    fn report_damage(&mut self, dataset: &str, block: u64, damage: Damage);
+    /// Reports that these sectors are being overwritten.
+    fn clear_damage(&mut self, range: SectorRange);
+}
+
+/// What a request to the queue is for. It is the top byte of the request's ID.
+#[derive(Clone, Copy)]
+enum Purpose {
+    /// The rest of the ID is the protocol's tag.
+    Protocol,
+    /// The same, and the volumes' sizes may have changed.
+    Growth,
+    /// The same, and there is a [`RingTransfer`].
+    RingTransfer,
+    /// A part of a guest's read, with its slot and offset.
+    GuestRead,
+    /// A step of the [`DurableChange`].
+    DurableChange,
+}
+
+impl Purpose {
+    const SHIFT: u32 = u64::BITS - u8::BITS;
+
+    fn id(self, rest: impl Into<u64>) -> u64 {
+        (self as u64) << Self::SHIFT | rest.into()
+    }
+
+    fn of(id: u64) -> Self {
+        [
+            Self::Protocol,
+            Self::Growth,
+            Self::RingTransfer,
+            Self::GuestRead,
+            Self::DurableChange,
+        ][(id >> Self::SHIFT) as usize]
+    }
+}
+
+struct Volume {
+    dataset: DatasetId,
+    sectors: u64,
+}
+
+/// The volumes of one replica group in a pool.
+pub struct PoolStore<A> {
+    access: A,
+    volumes: Vec<Volume>,
+    update_client: Client,
+    general_client: Client,
+    metadata: ReplicaMetadata,
+    /// Needed for a replica on extents.
+    changes: Changes<Box<[u64]>>,
+    /// They keep only the barrier number.
+    intents: WriteIntents,
+    durable_change: Option<DurableChange>,
+    /// The one that has just ended.
+    finished_prune: Option<Prune>,
+    ring_transfers: Vec<RingTransfer>,
+    guest_reads: GuestReads,
+    completions: VecDeque<StoreCompletion>,
+    /// After an update has found the pool full: the least unpromised space since, in bytes.
+    space_when_full: Option<i64>,
+    /// The protocol was told to ask again when the pool has progressed.
+    is_awaited: bool,
+    /// Volumes that are not replicated, and that the owner's snapshots include.
+    local_volumes: Vec<DatasetId>,
+    is_owner: bool,
+    has_grown: bool,
+    is_disk_lost: bool,
+}
+
+impl<A: PoolAccess> PoolStore<A> {
+    /// Opens the volumes with these names; `None` if one is missing or the queue has too many clients.
+    #[cold]
+    pub fn open(mut access: A, names: &[&str]) -> Option<Self> {
+        let (mut queue, _) = access.lock();
+        let datasets = names
+            .iter()
+            .map(|name| queue.pool().find(name))
+            .collect::<Option<Vec<_>>>()?;
+        let metadata = newest_metadata(
+            datasets
+                .iter()
+                .filter_map(|it| pool_metadata(&it.metadata().replication)),
+        );
+        let intents = WriteIntents::for_pool(datasets.iter().map(catalog::intent_record));
+        let volumes: Vec<_> = datasets
+            .iter()
+            .map(|it| Volume {
+                dataset: it.id,
+                sectors: catalog::sectors_of(it),
+            })
+            .collect();
+        let sizes: VolumeSizes = volumes.iter().map(|it| it.sectors).collect();
+        let update_client = queue.open_client(OnFailure::Stop)?;
+        let Some(general_client) = queue.open_client(OnFailure::Continue) else {
+            queue.close_client(update_client);
+            return None;
+        };
+        drop(queue);
+        Some(Self {
+            access,
+            volumes,
+            update_client,
+            general_client,
+            metadata,
+            changes: Changes::new(Regions::of(&sizes), |words| {
+                alloc::vec![0; words].into_boxed_slice()
+            }),
+            intents,
+            durable_change: None,
+            finished_prune: None,
+            ring_transfers: Vec::new(),
+            guest_reads: GuestReads::default(),
+            completions: VecDeque::with_capacity(MAX_STORE_REQUESTS),
+            space_when_full: None,
+            is_awaited: false,
+            local_volumes: Vec::new(),
+            is_owner: false,
+            has_grown: false,
+            is_disk_lost: false,
+        })
+    }
+
+    /// Gives up the queue's clients, and returns what the store was opened with.
+    #[cold]
+    pub fn close(mut self) -> A {
+        for client in [self.update_client, self.general_client] {
+            self.access.lock().0.close_client(client);
+        }
+        self.access
+    }
+
+    /// What the store was opened with.
+    pub fn access(&mut self) -> &mut A {
+        &mut self.access
+    }
+
+    /// Has this owner's snapshots include the guest's local volumes, so that they show all its disks at one moment.
+    pub fn set_local_volumes(&mut self, volumes: Vec<DatasetId>) {
+        self.local_volumes = volumes;
+    }
+
+    /// The replicated volumes, and then the local ones.
+    #[cold]
+    fn all_volumes(&self) -> Vec<DatasetId> {
+        let mut all = catalog::handles(&self.volumes);
+        all.extend_from_slice(&self.local_volumes);
+        all
+    }
+
+    /// Returns true once after a volume has grown.
+    pub fn take_growth(&mut self) -> bool {
+        core::mem::take(&mut self.has_grown)
+    }
+
+    /// The protocol and the guest's device have checked that the volume exists.
+    fn sectors(&self, range: SectorRange) -> Sectors {
+        Sectors {
+            dataset: self.volumes[usize::from(range.volume)].dataset,
+            first: range.first,
+            count: range.sectors,
+        }
+    }
+
+    /// Completes a request that never reaches the queue. Returns true.
+    fn complete_early(&mut self, tag: Tag, succeeded: bool) -> bool {
+        self.completions.push_back(StoreCompletion {
+            request: StoreRequest::Protocol(tag),
+            outcome: succeeded.into(),
+        });
+        true
+    }
+
+    #[cold]
+    fn report_damage(&mut self, dataset: DatasetId, block: u64, damage: Damage) {
+        let name = self
+            .access
+            .lock()
+            .0
+            .pool()
+            .get(dataset)
+            .map(|it| it.properties.name.clone());
+        if let Ok(name) = name {
+            self.access.report_damage(&name, block, damage);
+        }
+    }
+}
+
+impl<A: PoolAccess> Store for PoolStore<A> {
+    fn sizes(&self) -> VolumeSizes {
+        self.volumes.iter().map(|it| it.sectors).collect()
+    }
+
+    fn metadata(&self) -> ReplicaMetadata {
+        self.metadata
+    }
+
+    fn begin_role(&mut self, is_owner: bool) {
+        self.is_owner = is_owner;
+        self.local_volumes.clear();
+    }
+
+    fn acquire_ring(&mut self) -> bool {
+        self.access.acquire_ring()
+    }
+
+    fn release_ring(&mut self) {
+        self.access.release_ring();
+    }
+
+    fn read_for_guest(&mut self, slot: u8, range: SectorRange, _: &[DmaSegment]) -> bool {
+        self.guest_reads.push(slot, self.sectors(range));
+        true
+    }
+
+    fn verifies_reads(&self) -> bool {
+        true
+    }
+
+    fn checksum_of(&self, block: &[u8; BLOCK]) -> u32 {
+        reads::protocol_checksum(A::checksum(block))
+    }
+
+    fn check_change(&mut self, change: &VolumeChange) -> Result<(), ChangeError> {
+        let volumes = self.all_volumes();
+        catalog::check_change(self.access.lock().0.pool(), &volumes, change)
+    }
+
+    fn collect(&mut self, deliver: &mut DeliverRead<'_>) {
+        self.is_awaited = false;
+        let (mut queue, ring) = self.access.lock();
+        while let Some(done) = queue.take_completion(self.update_client) {
+            let (id, result) = (done.id, done.result);
+            let outcome = match result {
+                Ok(()) => Outcome::Done,
+                Err(Error::Full | Error::TooManyDatasets) => {
+                    self.space_when_full
+                        .get_or_insert(catalog::unpromised_bytes(queue.pool()));
+                    Outcome::Full
+                }
+                Err(_) => Outcome::Failed,
+            };
+            if let Purpose::Growth = Purpose::of(id) {
+                self.has_grown |= catalog::reload_sizes(queue.pool(), &mut self.volumes);
+            }
+            self.completions.push_back(StoreCompletion {
+                request: StoreRequest::Protocol(Tag(id as u32)),
+                outcome,
+            });
+        }
+        while let Some(done) = queue.take_completion(self.general_client) {
+            let (tag, succeeded) = (Tag(done.id as u32), done.result.is_ok());
+            match Purpose::of(done.id) {
+                Purpose::Protocol | Purpose::Growth => {
+                    self.completions.push_back(StoreCompletion {
+                        request: StoreRequest::Protocol(tag),
+                        outcome: succeeded.into(),
+                    });
+                }
+                Purpose::RingTransfer => {
+                    let transfers = self.ring_transfers.iter_mut().filter(|it| it.tag == tag);
+                    transfers.for_each(|it| it.complete(&done, ring));
+                }
+                Purpose::GuestRead => self
+                    .completions
+                    .extend(self.guest_reads.complete(&done, deliver)),
+                Purpose::DurableChange => self
+                    .durable_change
+                    .iter_mut()
+                    .for_each(|it| it.complete(succeeded)),
+            }
+        }
+        drop(queue);
+        if !self.ring_transfers.is_empty() {
+            self.poll_ring_transfers();
+        }
+        if self.durable_change.is_some() {
+            self.poll_durable_change();
+        }
+    }
+
+    fn next_completion(&mut self) -> Option<StoreCompletion> {
+        self.completions.pop_front()
+    }
+
+    fn poll(&mut self) -> bool {
+        if self.guest_reads.has_unsubmitted() {
+            self.guest_reads
+                .submit(&mut self.access.lock().0, self.general_client);
+        }
+        if self.intents.take_save_request() {
+            self.intents.checksums_written(true);
+        }
+        if self.durable_change.is_none() && !self.is_disk_lost && self.intents.is_due() {
+            self.begin_metadata_write(None, self.metadata);
+        }
+        !self.completions.is_empty()
+    }
+
+    fn is_idle(&self) -> bool {
+        self.durable_change.is_none() && !self.is_awaited
+    }
+
+    /// The queue fails what is in flight by itself.
+    fn lose_disk(&mut self) {
+        self.is_disk_lost = true;
+        self.guest_reads = GuestReads::default();
+        self.ring_transfers.clear();
+        self.completions.clear();
+    }
+}
+
+impl<A: PoolAccess> Board for PoolStore<A> {
+    type Map = Box<[u64]>;
+
+    fn changes(&mut self) -> &mut Changes<Self::Map> {
+        &mut self.changes
+    }
+
+    fn memory(&mut self, at: usize, bytes: usize) -> &mut [u8] {
+        &mut self.access.ring()[at..][..bytes]
+    }
+
+    #[inline(never)]
+    fn submit(&mut self, tag: Tag, operation: Operation, range: SectorRange, at: usize) -> bool {
+        match operation {
+            Operation::Read => self.read_to_ring(tag, self.sectors(range), at),
+            Operation::Write => self.rewrite(tag, range, at),
+        }
+    }
+
+    fn flush(&mut self, tag: Tag) -> bool {
+        self.access
+            .lock()
+            .0
+            .flush(self.general_client, Purpose::Protocol.id(tag.0))
+            .is_ok()
+    }
+
+    fn write_mark(&mut self, tag: Tag, metadata: &ReplicaMetadata) -> bool {
+        let is_free = self.durable_change.is_none();
+        if is_free {
+            self.begin_metadata_write(Some(tag), *metadata);
+        }
+        is_free
+    }
+
+    #[cold]
+    fn verify(&mut self, range: SectorRange, at: usize) -> Option<Verified> {
+        let mut verified = Verified::default();
+        for index in 0..range.bytes() / BLOCK {
+            let first = range.first + index as u64 * BLOCK_SECTORS;
+            let found =
+                reads::protocol_checksum(A::checksum(self.memory(at + index * BLOCK, BLOCK)));
+            match self.checksum(SectorRange { first, ..range }) {
+                Poll::Pending => return None,
+                Poll::Ready(NO_CHECKSUM) => {}
+                Poll::Ready(expected) if expected == found => verified.right |= 1 << index,
+                Poll::Ready(_) => verified.wrong |= 1 << index,
+            }
+        }
+        Some(verified)
+    }
+
+    fn checksum(&mut self, block: SectorRange) -> Poll<u32> {
+        self.expected_checksum(self.sectors(block))
+    }
+
+    fn intents(&mut self) -> Option<&mut WriteIntents> {
+        Some(&mut self.intents)
+    }
+
+    fn report(&mut self, block: SectorRange, damage: Damage) {
+        self.report_damage(
+            self.sectors(block).dataset,
+            block.first / BLOCK_SECTORS,
+            damage,
+        );
+    }
+
+    fn pool(&mut self) -> Option<&mut dyn PoolVolumes> {
+        Some(self)
+    }
+}

@@ -1,0 +1,264 @@
+//! Reads into the ring and for the guest, and the repair of what they find damaged.
+
+use alloc::collections::VecDeque;
+use core::task::Poll;
+
+use cluster_proto::replication::queue::SectorRange;
+use cluster_proto::replication::repair::VOID_CHECKSUM;
+use cluster_proto::replication::{Damage, NO_CHECKSUM, SECTOR, Tag};
+use storage::requests::{BLOCK_SECTORS, Client, Completion, MAX_TRANSFER_BYTES, Requests, Sectors};
+use storage::{Error, StoredChecksum};
+
+use super::{DeliverRead, PoolAccess, PoolStore, Purpose, StoreCompletion, StoreRequest, catalog};
+use crate::replication::bits::each_bit;
+
+const PART_SECTORS: u32 = (MAX_TRANSFER_BYTES / SECTOR) as u32;
+
+/// A pool's checksum as the protocol and extents have it, for which zero means none.
+pub fn protocol_checksum(checksum: u32) -> u32 {
+    checksum.max(NO_CHECKSUM + 1)
+}
+
+/// A read into the ring, or the healing of a snapshot's block from there.
+pub struct RingTransfer {
+    pub tag: Tag,
+    sectors: Sectors,
+    at: usize,
+    is_heal: bool,
+    step: Step,
+}
+
+#[derive(Clone, Copy)]
+enum Step {
+    Repairing,
+    Reading,
+    Ended { succeeded: bool, bad_blocks: u32 },
+}
+
+impl RingTransfer {
+    pub fn complete(&mut self, done: &Completion<'_>, ring: &mut [u8]) {
+        ring[self.at..][..done.data.len()].copy_from_slice(done.data);
+        self.step = Step::Ended {
+            succeeded: done.result.is_ok(),
+            bad_blocks: done.bad,
+        };
+    }
+}
+
+impl<A: PoolAccess> PoolStore<A> {
+    pub(super) fn read_to_ring(&mut self, tag: Tag, sectors: Sectors, at: usize) -> bool {
+        let has_started = self
+            .access
+            .lock()
+            .0
+            .read(
+                self.general_client,
+                Purpose::RingTransfer.id(tag.0),
+                sectors,
+            )
+            .is_ok();
+        if has_started {
+            self.ring_transfers.push(RingTransfer {
+                tag,
+                sectors,
+                at,
+                is_heal: false,
+                step: Step::Reading,
+            });
+        }
+        has_started
+    }
+
+    /// Starts to rewrite a damaged block in place, which repairs all datasets that share it.
+    #[cold]
+    fn repair_in_place(&mut self, sectors: Sectors, at: usize) -> storage::Result<()> {
+        let (mut queue, ring) = self.access.lock();
+        let (block, data) = (
+            (sectors.first / BLOCK_SECTORS) as u32,
+            &ring[at..][..sectors.count as usize * SECTOR],
+        );
+        queue.with_pool(|pool, io| pool.repair(io, sectors.dataset, block, data))
+    }
+
+    /// Starts to repair a snapshot's block. Reading it back tells whether that has worked.
+    pub(super) fn heal(&mut self, tag: Tag, sectors: Sectors, at: usize) -> bool {
+        match self.repair_in_place(sectors, at) {
+            Ok(()) => self.ring_transfers.push(RingTransfer {
+                tag,
+                sectors,
+                at,
+                is_heal: true,
+                step: Step::Repairing,
+            }),
+            Err(Error::Busy) => return false,
+            Err(_) => return self.complete_early(tag, false),
+        }
+        true
+    }
+
+    /// Starts to write a volume's damaged block again.
+    #[cold]
+    pub(super) fn rewrite(&mut self, tag: Tag, block: SectorRange, at: usize) -> bool {
+        let sectors = self.sectors(block);
+        // This is for the snapshots that share the block. If it fails, the next scrub finds them.
+        let _ = self.repair_in_place(sectors, at);
+        let (mut queue, ring) = self.access.lock();
+        let stamp = catalog::outside_stamp(queue.pool(), sectors.dataset);
+        queue
+            .write(
+                self.general_client,
+                Purpose::Protocol.id(tag.0),
+                sectors,
+                stamp,
+                &ring[at..][..block.bytes()],
+            )
+            .is_ok()
+    }
+
+    #[inline(never)]
+    pub(super) fn poll_ring_transfers(&mut self) {
+        for index in (0..self.ring_transfers.len()).rev() {
+            let RingTransfer {
+                tag,
+                sectors,
+                is_heal,
+                step,
+                ..
+            } = self.ring_transfers[index];
+            if let Step::Repairing = step {
+                let (mut queue, _) = self.access.lock();
+                if !queue.pool().is_repairing()
+                    && queue
+                        .read(
+                            self.general_client,
+                            Purpose::RingTransfer.id(tag.0),
+                            sectors,
+                        )
+                        .is_ok()
+                {
+                    self.ring_transfers[index].step = Step::Reading;
+                }
+            }
+            let Step::Ended {
+                succeeded,
+                bad_blocks,
+            } = step
+            else {
+                continue;
+            };
+            self.ring_transfers.swap_remove(index);
+            let first = sectors.first / BLOCK_SECTORS;
+            // An owner reports a volume's bad block itself, when it knows whether that could be repaired.
+            let is_left_to_owner =
+                self.is_owner && self.volumes.iter().any(|it| it.dataset == sectors.dataset);
+            for block in each_bit(bad_blocks.into()).filter(|_| !is_left_to_owner) {
+                self.report_damage(sectors.dataset, first + block as u64, Damage::Found);
+            }
+            if is_heal && succeeded {
+                self.report_damage(sectors.dataset, first, Damage::Repaired);
+            }
+            self.complete_early(tag, succeeded);
+        }
+    }
+
+    /// The checksum that the pool has for the first block of these sectors.
+    #[cold]
+    pub(super) fn expected_checksum(&mut self, sectors: Sectors) -> Poll<u32> {
+        let block = (sectors.first / BLOCK_SECTORS) as u32;
+        match self
+            .access
+            .lock()
+            .0
+            .with_pool(|pool, io| pool.stored_checksum(io, sectors.dataset, block))
+        {
+            Err(Error::Busy) => Poll::Pending,
+            Err(_) | Ok(StoredChecksum::Lost) => Poll::Ready(VOID_CHECKSUM),
+            Ok(StoredChecksum::Zeros | StoredChecksum::Unverified) => Poll::Ready(NO_CHECKSUM),
+            Ok(StoredChecksum::Known(checksum)) => Poll::Ready(protocol_checksum(checksum)),
+        }
+    }
+}
+
+struct GuestRead {
+    slot: u8,
+    sectors: Sectors,
+    /// The sectors that have been submitted.
+    submitted: u32,
+    parts_in_flight: u32,
+    has_failed: bool,
+}
+
+/// The guest's reads, oldest first. Each is cut into parts of the size that the queue takes.
+#[derive(Default)]
+pub struct GuestReads(VecDeque<GuestRead>);
+
+impl GuestReads {
+    pub fn push(&mut self, slot: u8, sectors: Sectors) {
+        self.0.push_back(GuestRead {
+            slot,
+            sectors,
+            submitted: 0,
+            parts_in_flight: 0,
+            has_failed: false,
+        });
+    }
+
+    pub fn has_unsubmitted(&self) -> bool {
+        self.0
+            .back()
+            .is_some_and(|it| it.submitted < it.sectors.count)
+    }
+
+    /// Submits parts in order, until the queue takes no more.
+    pub fn submit(&mut self, queue: &mut Requests, client: Client) {
+        for read in &mut self.0 {
+            while read.submitted < read.sectors.count {
+                let first = read.sectors.first + u64::from(read.submitted);
+                let to_boundary = PART_SECTORS - (first % u64::from(PART_SECTORS)) as u32;
+                let count = (read.sectors.count - read.submitted).min(to_boundary);
+                let id = Purpose::GuestRead
+                    .id(u64::from(read.slot) << u32::BITS | u64::from(read.submitted));
+                if queue
+                    .read(
+                        client,
+                        id,
+                        Sectors {
+                            first,
+                            count,
+                            ..read.sectors
+                        },
+                    )
+                    .is_err()
+                {
+                    return;
+                }
+                read.submitted += count;
+                read.parts_in_flight += 1;
+            }
+        }
+    }
+
+    /// Delivers a part, and returns the read's completion after its last.
+    pub fn complete(
+        &mut self,
+        done: &Completion<'_>,
+        deliver: &mut DeliverRead<'_>,
+    ) -> Option<StoreCompletion> {
+        let (slot, skipped) = ((done.id >> u32::BITS) as u8, done.id as u32);
+        let index = self.0.iter().position(|it| it.slot == slot)?;
+        let read = &mut self.0[index];
+        match done.result {
+            Ok(()) => deliver(slot, skipped as usize * SECTOR, done.data),
+            Err(_) => read.has_failed = true,
+        }
+        read.parts_in_flight -= 1;
+        if read.parts_in_flight > 0 || read.submitted < read.sectors.count {
+            return None;
+        }
+        let succeeded = !self.0.remove(index)?.has_failed;
+        Some(StoreCompletion {
+            request: StoreRequest::GuestRead(slot),
+            outcome: succeeded.into(),
+        })
+    }
+}

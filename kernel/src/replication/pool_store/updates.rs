@@ -1,0 +1,283 @@
+//! The stream's updates, and the snapshots and tree walks that a resync between pools uses.
+
+use alloc::boxed::Box;
+use core::task::Poll;
+
+use cluster_proto::replication::pool::{
+    Dataset, DatasetState, Filter, PoolVolumes, SnapshotInfo, Stretch, Update,
+};
+use cluster_proto::replication::queue::SectorRange;
+use cluster_proto::replication::tombstones::Tombstones;
+use cluster_proto::replication::{SECTOR, Tag};
+use storage::requests::{BLOCK_SECTORS, Change, Sectors};
+use storage::{CHUNK_BLOCKS, Changed, DatasetId, Error, Pool, Queue};
+
+use super::{PoolAccess, PoolStore, Prune, Purpose, catalog};
+
+impl<A: PoolAccess> PoolStore<A> {
+    /// Submits a write from offset `at` of the ring, or without one a discard.
+    #[inline]
+    fn update_data(
+        &mut self,
+        tag: Tag,
+        run: SectorRange,
+        at: Option<usize>,
+        stamp: Option<u64>,
+    ) -> bool {
+        let (sectors, id) = (self.sectors(run), Purpose::Protocol.id(tag.0));
+        let (mut queue, ring) = self.access.lock();
+        let stamp = stamp.unwrap_or_else(|| catalog::outside_stamp(queue.pool(), sectors.dataset));
+        let submitted = match at {
+            Some(at) => queue.write(
+                self.update_client,
+                id,
+                sectors,
+                stamp,
+                &ring[at..][..run.bytes()],
+            ),
+            None => queue.discard(self.update_client, id, sectors, stamp),
+        };
+        drop(queue);
+        if submitted.is_ok() {
+            self.access.clear_damage(run);
+        }
+        submitted.is_ok()
+    }
+
+    #[cold]
+    fn update_catalog(&mut self, id: u64, change: Change) -> bool {
+        self.access
+            .lock()
+            .0
+            .change(self.update_client, id, change)
+            .is_ok()
+    }
+
+    /// The handle of a snapshot, and its size in sectors.
+    #[cold]
+    fn find_snapshot(&mut self, volume: u8, snapshot: u64) -> Option<(DatasetId, u64)> {
+        let (queue, snapshot) = (self.access.lock().0, Some(snapshot));
+        let found = catalog::find(queue.pool(), &self.volumes, Dataset { volume, snapshot })?;
+        Some((found.id, catalog::sectors_of(&found)))
+    }
+}
+
+impl<A: PoolAccess> PoolVolumes for PoolStore<A> {
+    fn update(&mut self, tag: Tag, update: Update<'_>) -> bool {
+        let id = Purpose::Protocol.id(tag.0);
+        match update {
+            Update::Write { run, at, stamp } => self.update_data(tag, run, Some(at), stamp),
+            Update::Discard { run, stamp } => self.update_data(tag, run, None, stamp),
+            Update::Lose(block) => {
+                let (sectors, (mut queue, _)) = (self.sectors(block), self.access.lock());
+                let stamp = catalog::outside_stamp(queue.pool(), sectors.dataset);
+                queue
+                    .mark_lost(self.update_client, id, sectors, stamp)
+                    .is_ok()
+            }
+            Update::Lineages(&lineages) => {
+                let volumes = catalog::handles(&self.volumes);
+                self.update_catalog(
+                    id,
+                    Box::new(move |pool| catalog::set_lineages(pool, &volumes, &lineages)),
+                )
+            }
+            Update::Snapshot { info, sizes } => {
+                let (volumes, info) = (self.all_volumes(), info.clone());
+                let mut sizes = sizes.to_vec();
+                sizes.resize(self.volumes.len(), 0);
+                sizes.resize(volumes.len(), u64::MAX);
+                self.update_catalog(
+                    id,
+                    Box::new(move |pool| catalog::take_snapshot(pool, &volumes, &sizes, &info)),
+                )
+            }
+            Update::Grow { volume, sectors } => {
+                let volume = self.volumes.get(usize::from(volume)).map(|it| it.dataset);
+                let grow = move |pool: &mut Pool| {
+                    catalog::grow(pool, volume.ok_or(Error::Invalid)?, sectors)
+                };
+                self.update_catalog(Purpose::Growth.id(tag.0), Box::new(grow))
+            }
+        }
+    }
+
+    #[cold]
+    fn resume(&mut self) -> bool {
+        let (mut queue, _) = self.access.lock();
+        let space = catalog::unpromised_bytes(queue.pool());
+        if self
+            .space_when_full
+            .take()
+            .is_some_and(|least| space <= least)
+        {
+            self.space_when_full = Some(space);
+            return false;
+        }
+        queue.resume(self.update_client);
+        true
+    }
+
+    #[cold]
+    fn read_snapshot(&mut self, tag: Tag, snapshot: u64, run: SectorRange, at: usize) -> bool {
+        let Some((dataset, size)) = self.find_snapshot(run.volume, snapshot) else {
+            return self.complete_early(tag, false);
+        };
+        let count = size.saturating_sub(run.first).min(run.sectors.into()) as u32;
+        let within = Sectors {
+            dataset,
+            first: run.first,
+            count,
+        };
+        self.access.ring()[at..][count as usize * SECTOR..run.bytes()].fill(0);
+        match count {
+            0 => self.complete_early(tag, true),
+            _ => self.read_to_ring(tag, within, at),
+        }
+    }
+
+    #[cold]
+    fn heal_snapshot(&mut self, tag: Tag, snapshot: u64, block: SectorRange, at: usize) -> bool {
+        match self.find_snapshot(block.volume, snapshot) {
+            Some((dataset, _)) => self.heal(
+                tag,
+                Sectors {
+                    dataset,
+                    ..self.sectors(block)
+                },
+                at,
+            ),
+            None => self.complete_early(tag, false),
+        }
+    }
+
+    #[cold]
+    fn prune(&mut self, volume: u8, deleted: &Tombstones) -> Poll<()> {
+        let Some(volume) = self.volumes.get(usize::from(volume)).map(|it| it.dataset) else {
+            return Poll::Ready(());
+        };
+        let prune = Prune {
+            volume,
+            deleted: *deleted,
+        };
+        if self.finished_prune.take_if(|it| *it == prune).is_some() {
+            return Poll::Ready(());
+        }
+        if self.durable_change.is_none() {
+            if !catalog::needs_prune(self.access.lock().0.pool(), volume, deleted) {
+                return Poll::Ready(());
+            }
+            self.begin_prune(prune);
+        }
+        Poll::Pending
+    }
+
+    #[cold]
+    fn state(&mut self, dataset: Dataset) -> Option<DatasetState> {
+        catalog::find(self.access.lock().0.pool(), &self.volumes, dataset)
+            .map(|it| catalog::state_of(&it))
+    }
+
+    #[cold]
+    fn snapshot(&mut self, volume: u8, index: usize) -> Option<SnapshotInfo> {
+        catalog::nth_snapshot(
+            self.access.lock().0.pool(),
+            self.volumes.get(usize::from(volume))?.dataset,
+            index,
+        )
+    }
+
+    /// The pool's walks see all completed updates, so they need no ticket.
+    fn begin_walk(&mut self) -> u64 {
+        0
+    }
+
+    #[inline(never)]
+    fn walk(&mut self, _: u64, dataset: Dataset, filter: Filter, sector: u64) -> Poll<Stretch> {
+        let (mut queue, _) = self.access.lock();
+        let find = |dataset| {
+            catalog::find(queue.pool(), &self.volumes, dataset).map(|it| Tree {
+                id: it.id,
+                sectors: catalog::sectors_of(&it),
+            })
+        };
+        let base = match filter {
+            Filter::DiffersFrom { snapshot } => find(Dataset {
+                snapshot: Some(snapshot),
+                ..dataset
+            }),
+            _ => None,
+        };
+        let tree = find(dataset);
+        let stretch = queue.with_pool(|pool, io| {
+            tree.ok_or(Error::NotFound)?
+                .next_stretch(pool, io, filter, base, sector)
+        });
+        self.is_awaited |= stretch == Err(Error::Busy);
+        match stretch {
+            Ok(stretch) => Poll::Ready(stretch),
+            Err(Error::Busy) => Poll::Pending,
+            Err(_) => Poll::Ready(Stretch {
+                is_selected: true,
+                end: u64::MAX,
+            }),
+        }
+    }
+}
+
+/// A dataset that is being walked.
+#[derive(Clone, Copy)]
+struct Tree {
+    id: DatasetId,
+    sectors: u64,
+}
+
+impl Tree {
+    /// `base` is the snapshot that the filter names, if that exists.
+    fn next_stretch(
+        self,
+        pool: &mut Pool,
+        io: &mut dyn Queue,
+        filter: Filter,
+        base: Option<Self>,
+        sector: u64,
+    ) -> storage::Result<Stretch> {
+        let block = (sector / BLOCK_SECTORS) as u32;
+        let changed = match (filter, base) {
+            (Filter::DiffersFrom { .. }, None) => return Err(Error::NotFound),
+            // Beyond its end a dataset is a hole, which differs from all that the base has there.
+            (_, Some(base)) if sector >= self.sectors => {
+                return base.next_stretch(pool, io, Filter::Allocated {}, None, sector);
+            }
+            (_, None) if sector >= self.sectors => {
+                return Ok(Stretch {
+                    is_selected: false,
+                    end: u64::MAX,
+                });
+            }
+            (_, Some(base)) => pool.next_difference(io, base.id, self.id, block)?,
+            (Filter::StampedSince { stamp }, _) => pool.next_change(io, self.id, block, stamp)?,
+            (Filter::Allocated {}, _) => pool.next_data(io, self.id, block)?,
+        };
+        let (is_selected, blocks) = match changed {
+            Changed::No(blocks) => (false, blocks),
+            Changed::ToZeros(blocks) => (!matches!(filter, Filter::Allocated {}), blocks),
+            Changed::ToData(blocks) => (true, blocks),
+        };
+        // The log tells blocks apart, but a stretch has whole chunks. One that is mixed is selected.
+        let whole_chunks_end = blocks.end - blocks.end % CHUNK_BLOCKS;
+        let is_last = u64::from(blocks.end) * BLOCK_SECTORS
+            >= self.sectors.max(base.map_or(0, |it| it.sectors));
+        let (is_selected, end) = match is_selected {
+            false if !is_last && whole_chunks_end > block => (false, whole_chunks_end),
+            _ => (
+                is_selected || !is_last,
+                blocks.end.next_multiple_of(CHUNK_BLOCKS),
+            ),
+        };
+        Ok(Stretch {
+            is_selected,
+            end: u64::from(end) * BLOCK_SECTORS,
+        })
+    }
+}
