@@ -9,10 +9,11 @@ use cluster_proto::replication::fault::Mutation;
 use simulator::dice::Dice;
 use simulator::stats::Stats;
 use simulator::volumes::scenes::{
-    design, given_up, late_questions, outage, silence, silent_destination, slow_flush,
-    stalled_question, third_unmarked, too_few, uneven, unheard, unmarked,
+    design, full_pool, given_up, interrupted_resync, late_questions, missed_snapshots, outage,
+    silence, silent_destination, slow_flush, stalled_question, third_unmarked, too_few, uneven,
+    unheard, unmarked,
 };
-use simulator::volumes::{Plan, RARE, Strikes, run, run_seed};
+use simulator::volumes::{Formats, Plan, RARE, Strikes, run, run_seed};
 
 use crate::sample::{campaign, seed};
 
@@ -56,11 +57,12 @@ fn what_was_acknowledged_outlives_whatever_happens() {
 
 /// Something is lost, or differs, with a fault, where the worst happens to so many copies to which `scene` leads.
 /// Replicas that never come in step do not count: that alone could be slowness.
-fn demand(mutation: Mutation, copies: u8, scene: fn(&mut Dice) -> Strikes) {
+fn demand_on(formats: Formats, mutation: Mutation, copies: u8, scene: fn(&mut Dice) -> Strikes) {
     let seen = (1..FAULT_SEEDS).find_map(|seed| {
         let strikes = scene(&mut Dice::new(seed));
         let plan = Plan {
             copies,
+            formats,
             idle_ratio: [1, 16, 16][seed as usize % 3],
             strikes,
         };
@@ -75,8 +77,14 @@ fn demand(mutation: Mutation, copies: u8, scene: fn(&mut Dice) -> Strikes) {
         }
         is_the_faults.then_some((seed, violation))
     });
-    println!("{mutation:?}: {seen:?}");
-    assert!(seen.is_some(), "{mutation:?} was not seen");
+    println!("on {formats:?}, {mutation:?}: {seen:?}");
+    assert!(seen.is_some(), "on {formats:?}, {mutation:?} was not seen");
+}
+
+/// The same on both formats.
+fn demand(mutation: Mutation, copies: u8, scene: fn(&mut Dice) -> Strikes) {
+    demand_on(Formats::Extents, mutation, copies, scene);
+    demand_on(Formats::Pools, mutation, copies, scene);
 }
 
 /// Anything may happen.
@@ -123,7 +131,7 @@ fn volumes_blank_disk_counts_is_seen() {
 
 #[test]
 fn volumes_order_ignored_is_seen() {
-    demand(Mutation::OrderIgnored, 2, anything);
+    demand_on(Formats::Extents, Mutation::OrderIgnored, 2, anything);
 }
 
 #[test]
@@ -153,12 +161,12 @@ fn volumes_handed_to_any_is_seen() {
 
 #[test]
 fn volumes_own_disk_first_is_seen() {
-    demand(Mutation::OwnDiskFirst, 2, unheard);
+    demand_on(Formats::Extents, Mutation::OwnDiskFirst, 2, unheard);
 }
 
 #[test]
 fn volumes_turn_ends_at_once_is_seen() {
-    demand(Mutation::TurnEndsAtOnce, 2, slow_flush);
+    demand_on(Formats::Extents, Mutation::TurnEndsAtOnce, 2, slow_flush);
 }
 
 #[test]
@@ -178,5 +186,60 @@ fn volumes_members_unmarked_is_seen() {
 
 #[test]
 fn volumes_tail_ignored_is_seen() {
-    demand(Mutation::TailIgnored, 3, uneven);
+    demand_on(Formats::Extents, Mutation::TailIgnored, 3, uneven);
+}
+
+#[test]
+fn volumes_shorter_reach_ignored_is_seen() {
+    demand_on(
+        Formats::Pools,
+        Mutation::ShorterReachIgnored,
+        2,
+        missed_snapshots,
+    );
+}
+
+#[test]
+fn volumes_follower_changes_ignored_is_seen() {
+    demand_on(
+        Formats::Pools,
+        Mutation::FollowerChangesIgnored,
+        2,
+        missed_snapshots,
+    );
+}
+
+#[test]
+fn volumes_resume_limit_ignored_is_seen() {
+    demand_on(
+        Formats::Pools,
+        Mutation::ResumeLimitIgnored,
+        2,
+        interrupted_resync,
+    );
+}
+
+#[test]
+fn volumes_snapshots_not_resynced_is_seen() {
+    demand_on(
+        Formats::Pools,
+        Mutation::SnapshotsNotResynced,
+        2,
+        missed_snapshots,
+    );
+}
+
+#[test]
+fn volumes_tombstones_untold_is_seen() {
+    demand_on(
+        Formats::Pools,
+        Mutation::TombstonesUntold,
+        2,
+        missed_snapshots,
+    );
+}
+
+#[test]
+fn volumes_full_write_dropped_is_seen() {
+    demand_on(Formats::Pools, Mutation::FullWriteDropped, 2, full_pool);
 }

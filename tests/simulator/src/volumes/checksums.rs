@@ -3,6 +3,7 @@
 use cluster_proto::replication::queue::SectorRange;
 use cluster_proto::replication::{BLOCK, NO_CHECKSUM, SECTOR};
 
+use super::disk::{is_uniform, number};
 use crate::dice::Dice;
 
 /// Sectors of a block.
@@ -25,6 +26,23 @@ pub fn blocks_of(run: &SectorRange) -> impl Iterator<Item = BlockId> + use<> {
 pub fn checksum(sectors: impl IntoIterator<Item = u64>) -> u32 {
     let mix = |sum: u64, it: u64| (sum.rotate_left(32) ^ it).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     (sectors.into_iter().fold(1, mix) >> 32) as u32 | 1
+}
+
+/// The same for any bytes. It stands in for CRC-32C, which would take most of a run's time.
+pub fn checksum_of_bytes(bytes: &[u8]) -> u32 {
+    checksum(bytes.chunks(SECTOR).map(|sector| {
+        if is_uniform(sector) {
+            return number(sector);
+        }
+        let (words, rest) = sector.as_chunks();
+        checksum(
+            words
+                .iter()
+                .map(|it| u64::from_le_bytes(*it))
+                .chain(rest.iter().map(|it| u64::from(*it))),
+        )
+        .into()
+    }))
 }
 
 /// The checksums of one disk.

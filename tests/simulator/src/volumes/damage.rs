@@ -4,6 +4,7 @@ use cluster_proto::ids::Micros;
 use cluster_proto::replication::comparison::Comparison;
 
 pub use super::disk::Decay;
+use super::node::Node;
 use super::world::World;
 use crate::violation::{Violation, violation};
 
@@ -16,13 +17,34 @@ impl World {
         self.kill(one);
         self.kill(other);
         self.proposals.clear();
-        let [one, other] = (self.boards.get_disjoint_mut([one, other])).expect("two boards");
-        std::mem::swap(&mut one.disk, &mut other.disk);
+        let [first, second] = [one, other].map(|at| self.boards[at].take_disk());
+        self.boards[one].insert_disk(second);
+        self.boards[other].insert_disk(first);
+    }
+
+    /// Damages one in `of` of the blocks of a board's disk.
+    pub(super) fn damage(&mut self, at: usize, how: Decay, of: u64) {
+        // Extents promise nothing for the last seconds' writes, whichever disk has yet to get their checksums.
+        let spared: Vec<_> = self
+            .boards
+            .iter()
+            .filter_map(Node::extents)
+            .flat_map(|it| it.recent_blocks())
+            .collect();
+        self.boards[at].disk().decay(how, of, &spared);
+        // On extents, bytes on which all copies agree count as verified.
+        for other in (0..self.boards.len()).filter(|other| *other != at) {
+            if let Some((one, other)) = self.boards[at].extents().zip(self.boards[other].extents())
+            {
+                self.guest.unguarded.extend(one.damaged_like(other));
+            }
+        }
+        self.is_damaged = true;
     }
 
     /// Whether a disk has done anything that could leave a block without a good copy.
     pub(super) fn has_seen_damage(&self) -> bool {
-        self.is_damaged || self.boards.iter().any(|it| it.disk.has_failed_a_transfer)
+        self.is_damaged
     }
 
     /// Has an operator check the volumes, which repairs what can be.
@@ -32,8 +54,11 @@ impl World {
     pub(super) fn check_volumes(&mut self) -> Result<(), Violation> {
         let (end, mut id) = (Micros(self.now.0 + CHECK_TIME), None);
         while self.now < end {
-            let owner = self.boards.iter_mut().find_map(|it| it.owner.as_mut());
-            let found = owner.and_then(|it| it.it.compare(*id.get_or_insert(self.now.0), false));
+            let owner = self
+                .boards
+                .iter_mut()
+                .find_map(|it| it.wake_group().owner_mut());
+            let found = owner.and_then(|it| it.compare(*id.get_or_insert(self.now.0), false));
             match found {
                 Some(found) if found.done == Comparison::DONE => return Ok(()),
                 Some(found) if !found.is_broken => {}

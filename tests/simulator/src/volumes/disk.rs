@@ -1,544 +1,17 @@
-//! A board's disk that answers in any order, forgets part of what it was not told to keep, may fail, and may be
-//! damaged.
-
-use std::collections::BTreeSet;
-use std::task::Poll;
+//! What the world can do to a board's disk of either format, and what it can see there.
+//!
+//! Every sector of a volume is filled with one number.
 
 use cluster_proto::ids::Micros;
-use cluster_proto::replication::changes::{Changes, Regions};
-use cluster_proto::replication::intents::{IntentRecord, WriteIntents};
-use cluster_proto::replication::queue::SectorRange;
-use cluster_proto::replication::{
-    BLOCK, Board, NO_CHECKSUM, Operation, RING, ReplicaMetadata, SECTOR, Tag, Verified,
-};
 
-use super::checksums::{BLOCK_SECTORS, BlockId, Checksums, Table, blocks_of, checksum};
+use super::checksums::{BLOCK_SECTORS, BlockId};
 use crate::dice::Dice;
 use crate::violation::Violation;
 
-/// Requests that it takes at once.
-const QUEUE_DEPTH: usize = 16;
-/// The tags of what the board does for its write intents.
-const SAVE: Tag = Tag(u32::MAX);
-const RECORD: Tag = Tag(u32::MAX - 1);
+/// The requests that a disk takes at once.
+pub const QUEUE_DEPTH: usize = 16;
 /// What a rotten sector is filled with. No write has this number.
-const GARBAGE: u64 = u64::MAX;
-
-enum Request {
-    Transfer(Operation, SectorRange, usize),
-    /// Its number, and what the disk had when it began.
-    Flush(u64, Vec<Vec<u64>>),
-    Mark(ReplicaMetadata, IntentRecord),
-    /// The checksums as they were when it began.
-    Save(Table),
-    /// A write whose intent could not be recorded.
-    Refused,
-}
-
-/// What a disk held at one time.
-#[derive(Clone)]
-pub struct Image {
-    sectors: Vec<Vec<u64>>,
-    checksums: Table,
-    mark: ReplicaMetadata,
-    record: Option<IntentRecord>,
-}
-
-/// A disk with the volumes of one guest. Every sector is filled with one number.
-pub struct Disk {
-    /// What a read finds, and what a loss of power leaves at least.
-    now: Vec<Vec<u64>>,
-    safe: Vec<Vec<u64>>,
-    /// How many flushes have begun, and the newest that has ended.
-    flushes: (u64, u64),
-    /// What it says of its replica.
-    pub mark: ReplicaMetadata,
-    record: Option<IntentRecord>,
-    intents: WriteIntents,
-    checksums: Checksums,
-    /// Blocks that were damaged or declared lost, and not written as a whole since.
-    damaged: BTreeSet<BlockId>,
-    unreadable: BTreeSet<BlockId>,
-    /// Damaged blocks that have lost their checksums in one of the ways that the limits allow.
-    pub unguarded: Vec<BlockId>,
-    /// What it goes back to when it loses its power: it has kept no write since.
-    pub keeps_only: Option<Image>,
-    in_flight: Vec<(Tag, Micros, Request)>,
-    memory: Vec<u8>,
-    /// The time.
-    pub clock: Micros,
-    dice: Dice,
-    /// A request takes less than so many microseconds.
-    pub slowness: u64,
-    /// Of so many requests in a hundred it says that they have failed.
-    pub failures: u64,
-    /// One of those was a read, or a write of blocks or checksums. Blocks then may not match their checksums.
-    pub has_failed_a_transfer: bool,
-    changes: Changes<Vec<u64>>,
-    /// What an end of the replication has done that no disk allows.
-    pub violation: Option<Violation>,
-}
-
-impl Disk {
-    /// An empty one, whose volumes have so many sectors.
-    pub fn new(sizes: &[u64], seed: u64) -> Self {
-        let all: Vec<Vec<u64>> = sizes.iter().map(|it| vec![0; *it as usize]).collect();
-        Self {
-            now: all.clone(),
-            safe: all,
-            flushes: (0, 0),
-            mark: ReplicaMetadata::NONE,
-            record: None,
-            intents: intents(sizes.iter().copied(), None),
-            checksums: Checksums::new(sizes),
-            damaged: BTreeSet::new(),
-            unreadable: BTreeSet::new(),
-            unguarded: Vec::new(),
-            keeps_only: None,
-            in_flight: Vec::new(),
-            memory: vec![0; RING],
-            clock: Micros(0),
-            dice: Dice::new(seed),
-            slowness: 500,
-            failures: 0,
-            has_failed_a_transfer: false,
-            changes: Changes::new(Regions::of(sizes), |words| vec![0; words]),
-            violation: None,
-        }
-    }
-
-    /// Whether it says nothing of a replica.
-    pub fn is_new(&self) -> bool {
-        self.mark == ReplicaMetadata::NONE
-    }
-
-    /// The power is gone: of what was not flushed any part may be there, and of what was under way, too.
-    pub fn lose_power(&mut self) {
-        self.changes.forget();
-        for (_, _, request) in std::mem::take(&mut self.in_flight) {
-            match request {
-                Request::Transfer(Operation::Write, run, at) => self.write(&run, at, 2),
-                Request::Mark(mark, record) if self.dice.below(2) == 0 => {
-                    (self.mark, self.record) = (mark, Some(record));
-                }
-                _ => {}
-            }
-        }
-        for (now, safe) in self.now.iter_mut().zip(&mut self.safe) {
-            for (now, safe) in now.iter_mut().zip(safe) {
-                if self.dice.below(2) == 0 {
-                    *now = *safe;
-                }
-                *safe = *now;
-            }
-        }
-        self.checksums.lose_power(&mut self.dice);
-        if let Some(image) = self.keeps_only.take() {
-            (self.now, self.safe) = (image.sectors.clone(), image.sectors);
-            (self.mark, self.record) = (image.mark, image.record);
-            self.checksums.current.clone_from(&image.checksums);
-            self.checksums.written.clone_from(&image.checksums);
-            self.checksums.durable = image.checksums;
-        }
-        self.intents = intents(self.now.iter().map(|it| it.len() as u64), self.record);
-        // A block that was declared lost in the last seconds may have its former checksum again.
-        let forgotten = self.damaged.iter().filter(|it| !self.is_suspect(**it));
-        let forgotten: Vec<_> = forgotten.copied().collect();
-        self.unguarded.extend(forgotten);
-    }
-
-    /// What it has made durable so far.
-    pub fn image(&self) -> Image {
-        Image {
-            sectors: self.safe.clone(),
-            checksums: self.checksums.durable.clone(),
-            mark: self.mark,
-            record: self.record,
-        }
-    }
-
-    fn blocks(&self) -> impl Iterator<Item = BlockId> + use<> {
-        let counts: Vec<_> = self.checksums.current.iter().map(Vec::len).collect();
-        let volumes = counts.into_iter().enumerate();
-        volumes.flat_map(|(volume, count)| (0..count).map(move |block| (volume, block)))
-    }
-
-    /// The blocks whose checksums on the disk are not those of their last writes, or may not be.
-    pub fn recent_blocks(&self) -> Vec<BlockId> {
-        let (sums, durable) = (&self.checksums.current, &self.checksums.durable);
-        let is_recent = |&id @ (volume, block): &BlockId| {
-            sums[volume][block] != durable[volume][block]
-                || self.is_suspect(id) && !self.damaged.contains(&id)
-        };
-        self.blocks().filter(is_recent).collect()
-    }
-
-    /// Damages one in `of` of the blocks whose checksums are durable, other than the `spared` ones.
-    pub fn decay(&mut self, how: Decay, of: u64, spared: &[BlockId]) {
-        let is_busy = |request: &Request, id| match request {
-            Request::Transfer(_, run, _) => blocks_of(run).any(|it| it == id),
-            _ => false,
-        };
-        for id @ (volume, block) in self.blocks() {
-            let sectors = block * BLOCK_SECTORS..(block + 1) * BLOCK_SECTORS;
-            if !self.checksums.is_durable(id)
-                || spared.contains(&id)
-                || self.now[volume][sectors.clone()] != self.safe[volume][sectors.clone()]
-                || self.in_flight.iter().any(|it| is_busy(&it.2, id))
-                || self.dice.below(of) != 0
-            {
-                continue;
-            }
-            let sector = sectors.start + self.dice.pick(BLOCK_SECTORS);
-            for all in [&mut self.now, &mut self.safe] {
-                match how {
-                    Decay::Rot | Decay::Unreadable => all[volume][sector] = GARBAGE,
-                    Decay::LostWrites => all[volume][sectors.clone()].fill(0),
-                }
-            }
-            if how == Decay::Unreadable {
-                self.unreadable.insert(id);
-            }
-            if self.is_suspect(id) {
-                self.damaged.insert(id);
-            }
-        }
-    }
-
-    /// Whether a block cannot be read or fails its checksum, so that a guest gets it only through the owner.
-    pub fn is_suspect(&self, id @ (volume, block): BlockId) -> bool {
-        let expected = self.checksums.current[volume][block];
-        let sectors = self.now[volume]
-            .iter()
-            .skip(block * BLOCK_SECTORS)
-            .take(BLOCK_SECTORS);
-        self.unreadable.contains(&id)
-            || expected != NO_CHECKSUM && expected != checksum(sectors.copied())
-    }
-
-    /// The damaged blocks in which another disk has the very same bytes.
-    pub fn damaged_like(&self, other: &Self) -> Vec<BlockId> {
-        let is_alike = |&(volume, block): &BlockId| {
-            let sectors = block * BLOCK_SECTORS..(block + 1) * BLOCK_SECTORS;
-            self.now[volume][sectors.clone()] == other.now[volume][sectors]
-        };
-        let both = self.damaged.intersection(&other.damaged);
-        both.copied().filter(is_alike).collect()
-    }
-
-    fn is_durably_sound(&self, id @ (volume, block): BlockId) -> bool {
-        let sectors = self.safe[volume]
-            .iter()
-            .skip(block * BLOCK_SECTORS)
-            .take(BLOCK_SECTORS);
-        let expected = self.checksums.current[volume][block];
-        self.checksums.is_durable(id)
-            && !self.is_suspect(id)
-            && checksum(sectors.copied()) == expected
-    }
-
-    /// The first block that [is suspect](Self::is_suspect), of those that `counts` accepts.
-    pub fn first_suspect(&self, counts: impl Fn(BlockId) -> bool) -> Option<BlockId> {
-        self.blocks().find(|it| counts(*it) && self.is_suspect(*it))
-    }
-
-    /// Takes the checksums of sectors in memory, as a board does when it writes them.
-    fn note(&mut self, run: &SectorRange, at: usize) {
-        let (first, end) = (
-            run.first as usize,
-            run.first as usize + run.sectors as usize,
-        );
-        for id @ (volume, block) in blocks_of(run) {
-            let start = block * BLOCK_SECTORS;
-            let is_whole = start >= first && start + BLOCK_SECTORS <= end;
-            self.checksums.current[volume][block] = match is_whole {
-                true => self.checksum_at(at + (start - first) * SECTOR),
-                false => NO_CHECKSUM,
-            };
-            // An unreadable block comes from another replica, where an unsettled checksum cannot tell of damage.
-            let is_unverified = is_whole
-                && self.unreadable.contains(&id)
-                && !self.intents.is_settled(run)
-                && (self.memory[at..at + run.bytes()].chunks(SECTOR))
-                    .any(|it| [GARBAGE, 0].contains(&number(it)));
-            if is_unverified || !is_whole && self.damaged.contains(&id) {
-                self.unguarded.push(id);
-            }
-        }
-    }
-
-    /// The checksum of the block that lies in memory at `at`.
-    fn checksum_at(&self, at: usize) -> u32 {
-        checksum(self.memory[at..at + BLOCK].chunks(SECTOR).map(number))
-    }
-
-    /// Does what a board does for its write intents.
-    pub fn poll(&mut self) {
-        let is_saving = self.in_flight.iter().any(|it| it.0 == SAVE);
-        if !is_saving && self.in_flight.len() < QUEUE_DEPTH && self.intents.take_save_request() {
-            self.begin(SAVE, Request::Save(self.checksums.current.clone()));
-        }
-        if self.intents.is_due() {
-            let mark = self.mark;
-            self.write_mark(RECORD, &mark);
-        }
-    }
-
-    /// Writes one sector of so many, by chance.
-    fn write(&mut self, run: &SectorRange, at: usize, of: u64) {
-        let sectors = self.memory[at..at + run.bytes()].as_chunks::<SECTOR>().0;
-        let volume = &mut self.now[usize::from(run.volume)];
-        for (to, bytes) in volume[run.first as usize..].iter_mut().zip(sectors) {
-            let (words, _) = bytes.as_chunks();
-            let number = u64::from_le_bytes(words[0]);
-            if words[1..] != words[..words.len() - 1] {
-                let detail = format!("a sector of {run:?} has bytes of several writes");
-                self.violation.get_or_insert(Violation {
-                    property: "whole sectors",
-                    detail,
-                });
-            }
-            if self.dice.below(of) == 0 {
-                *to = number;
-            }
-        }
-    }
-
-    /// The number that stands in a sector.
-    pub fn read(&self, volume: usize, sector: usize) -> u64 {
-        self.now[volume][sector]
-    }
-
-    /// The first sector in which two disks differ, in the blocks that `counts` accepts and that neither suspects.
-    pub fn difference(&self, other: &Self, counts: impl Fn(BlockId) -> bool) -> Option<String> {
-        let sectors = |disk: &Self| disk.now.clone().into_iter().enumerate();
-        sectors(self)
-            .zip(sectors(other))
-            .find_map(|((volume, a), (_, b))| {
-                let is_sound = |id| counts(id) && !self.is_suspect(id) && !other.is_suspect(id);
-                let at = (0..a.len())
-                    .find(|at| a[*at] != b[*at] && is_sound((volume, at / BLOCK_SECTORS)))?;
-                let (a, b) = (a[at], b[at]);
-                Some(format!(
-                    "sector {at} of volume {volume}: one has {a}, the other {b}"
-                ))
-            })
-    }
-
-    /// Whether a mark is being written.
-    pub fn is_marking(&self) -> bool {
-        let is_mark = |request: &Request| matches!(request, Request::Mark(..));
-        self.in_flight
-            .iter()
-            .any(|it| it.0 != RECORD && is_mark(&it.2))
-    }
-
-    /// When the next request ends.
-    pub fn due(&self) -> Option<Micros> {
-        self.in_flight.iter().map(|it| it.1).min()
-    }
-
-    /// The next request that has ended, and whether it went well.
-    pub fn next_done(&mut self) -> Option<(Tag, bool)> {
-        loop {
-            let clock = self.clock;
-            let at = self.in_flight.iter().position(|it| it.1 <= clock)?;
-            let (tag, _, request) = self.in_flight.swap_remove(at);
-            let is_mark = matches!(request, Request::Mark(..));
-            let succeeded = self.carry_out(request);
-            if is_mark {
-                self.intents.end_record(succeeded);
-            }
-            match tag {
-                SAVE => self.intents.checksums_written(succeeded),
-                RECORD => {}
-                _ => return Some((tag, succeeded)),
-            }
-        }
-    }
-
-    /// Returns whether the request succeeds.
-    fn carry_out(&mut self, request: Request) -> bool {
-        if self.dice.below(100) < self.failures {
-            self.has_failed_a_transfer |=
-                matches!(request, Request::Transfer(..) | Request::Save(_));
-            if let Request::Transfer(Operation::Write, run, at) = request {
-                self.write(&run, at, 2);
-            }
-            return false;
-        }
-        match request {
-            Request::Transfer(Operation::Write, run, at) => {
-                self.write(&run, at, 1);
-                for id in blocks_of(&run) {
-                    self.unreadable.remove(&id);
-                }
-            }
-            Request::Transfer(Operation::Read, run, at) => {
-                if blocks_of(&run).any(|it| self.unreadable.contains(&it)) {
-                    fill(&mut self.memory[at..at + run.bytes()], GARBAGE);
-                    return false;
-                }
-                let sectors = self.memory[at..at + run.bytes()]
-                    .as_chunks_mut::<SECTOR>()
-                    .0;
-                let volume = &self.now[usize::from(run.volume)];
-                for (bytes, number) in sectors.iter_mut().zip(&volume[run.first as usize..]) {
-                    fill(bytes, *number);
-                }
-            }
-            Request::Flush(number, then) => {
-                if number > self.flushes.1 {
-                    (self.flushes.1, self.safe) = (number, then);
-                    // A repair counts once it is durable.
-                    let damaged = std::mem::take(&mut self.damaged).into_iter();
-                    self.damaged = damaged.filter(|it| !self.is_durably_sound(*it)).collect();
-                }
-            }
-            Request::Mark(mark, record) => {
-                (self.mark, self.record) = (mark, Some(record));
-                self.checksums.durable.clone_from(&self.checksums.written);
-            }
-            Request::Save(checksums) => self.checksums.written = checksums,
-            Request::Refused => return false,
-        }
-        true
-    }
-
-    fn begin(&mut self, tag: Tag, request: Request) -> bool {
-        if self.in_flight.iter().any(|it| it.0 == tag) {
-            self.violation.get_or_insert(Violation {
-                property: "tags",
-                detail: format!("{tag:?} is under way already"),
-            });
-        }
-        if self.in_flight.len() == QUEUE_DEPTH {
-            return false;
-        }
-        // A mark is written for each volume, and flushed then.
-        let parts = if matches!(request, Request::Mark(..)) {
-            4
-        } else {
-            1
-        };
-        let due = Micros(self.clock.0 + self.dice.below(self.slowness * parts));
-        self.in_flight.push((tag, due, request));
-        true
-    }
-}
-
-/// The write intents of volumes with so many sectors, each of which has this record.
-fn intents(sizes: impl Iterator<Item = u64>, record: Option<IntentRecord>) -> WriteIntents {
-    let extents: Vec<_> = sizes.map(|sectors| (0, sectors)).collect();
-    WriteIntents::new(&extents, [record])
-}
-
-/// The number that a sector is filled with.
-pub fn number(sector: &[u8]) -> u64 {
-    u64::from_le_bytes(*sector.first_chunk().expect("a sector"))
-}
-
-/// Fills sectors with a number.
-pub fn fill(bytes: &mut [u8], number: u64) {
-    bytes.as_chunks_mut().0.fill(number.to_le_bytes());
-}
-
-impl Board for Disk {
-    type Map = Vec<u64>;
-
-    fn changes(&mut self) -> &mut Changes<Vec<u64>> {
-        &mut self.changes
-    }
-
-    fn memory(&mut self, at: usize, bytes: usize) -> &mut [u8] {
-        let is_lent = |request: &Request| match request {
-            Request::Transfer(Operation::Read, run, its) => {
-                *its < at + bytes && at < its + run.bytes()
-            }
-            _ => false,
-        };
-        if self.in_flight.iter().any(|it| is_lent(&it.2)) {
-            self.violation.get_or_insert(Violation {
-                property: "memory",
-                detail: format!("{bytes} bytes at {at} are used, and the disk reads there"),
-            });
-        }
-        &mut self.memory[at..at + bytes]
-    }
-
-    fn submit(&mut self, tag: Tag, operation: Operation, run: SectorRange, at: usize) -> bool {
-        if operation == Operation::Read {
-            return self.begin(tag, Request::Transfer(operation, run, at));
-        }
-        match self.intents.may_write(&run) {
-            Poll::Pending => false,
-            Poll::Ready(false) => self.begin(tag, Request::Refused),
-            Poll::Ready(true) => {
-                let is_begun = self.begin(tag, Request::Transfer(operation, run, at));
-                if is_begun {
-                    self.note(&run, at);
-                }
-                is_begun
-            }
-        }
-    }
-
-    fn flush(&mut self, tag: Tag) -> bool {
-        self.flushes.0 += 1;
-        let then = self.now.clone();
-        self.begin(tag, Request::Flush(self.flushes.0, then))
-    }
-
-    fn write_mark(&mut self, tag: Tag, mark: &ReplicaMetadata) -> bool {
-        let is_marking = self
-            .in_flight
-            .iter()
-            .any(|it| matches!(it.2, Request::Mark(..)));
-        if is_marking || self.in_flight.len() == QUEUE_DEPTH {
-            return false;
-        }
-        let record = self.intents.begin_record();
-        self.begin(tag, Request::Mark(*mark, record))
-    }
-
-    fn accept(&mut self, run: SectorRange, at: usize) -> bool {
-        self.note(&run, at);
-        true
-    }
-
-    fn verify(&mut self, run: SectorRange, at: usize) -> Option<Verified> {
-        let mut verified = Verified::default();
-        for (index, (volume, block)) in blocks_of(&run).take(run.bytes() / BLOCK).enumerate() {
-            match self.checksums.current[volume][block] {
-                NO_CHECKSUM => {}
-                it if it == self.checksum_at(at + index * BLOCK) => verified.right |= 1 << index,
-                _ => verified.wrong |= 1 << index,
-            }
-        }
-        Some(verified)
-    }
-
-    fn checksum(&mut self, run: SectorRange) -> Poll<u32> {
-        Poll::Ready(
-            self.checksums.current[usize::from(run.volume)][run.first as usize / BLOCK_SECTORS],
-        )
-    }
-
-    fn set_checksum(&mut self, run: SectorRange, checksum: u32) -> bool {
-        let id @ (volume, block) = (usize::from(run.volume), run.first as usize / BLOCK_SECTORS);
-        self.checksums.current[volume][block] = checksum;
-        if checksum != NO_CHECKSUM {
-            self.damaged.insert(id);
-        } else if self.damaged.contains(&id) && !self.intents.is_settled(&run) {
-            self.unguarded.push(id);
-        }
-        true
-    }
-
-    fn intents(&mut self) -> Option<&mut WriteIntents> {
-        Some(&mut self.intents)
-    }
-}
+pub const GARBAGE: u64 = u64::MAX;
 
 /// How a block is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -549,4 +22,104 @@ pub enum Decay {
     LostWrites,
     /// It cannot be read until it is written again.
     Unreadable,
+}
+
+/// The timing and the errors of a disk.
+pub struct Drive {
+    /// The time.
+    pub clock: Micros,
+    /// All of the disk's randomness.
+    pub dice: Dice,
+    /// A request takes less than so many microseconds.
+    pub slowness: u64,
+    /// The percentage of requests that fail.
+    pub failures: u64,
+    /// One of those was a read or a write, so blocks may not match their checksums.
+    pub has_failed_a_transfer: bool,
+    /// Damaged blocks that have lost their checksums in one of the ways that the limits allow.
+    pub unguarded: Vec<BlockId>,
+    /// What the replication has done that no disk allows.
+    pub violation: Option<Violation>,
+}
+
+impl Drive {
+    /// A healthy one.
+    pub fn new(seed: u64) -> Self {
+        Self {
+            clock: Micros(0),
+            dice: Dice::new(seed),
+            slowness: 500,
+            failures: 0,
+            has_failed_a_transfer: false,
+            unguarded: Vec::new(),
+            violation: None,
+        }
+    }
+}
+
+/// The number in each sector of each volume; `None` in a block that is unreadable or fails its checksum.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Contents(pub Vec<Vec<Option<u64>>>);
+
+impl Contents {
+    /// Each sector's volume, index and number.
+    pub fn sectors(&self) -> impl Iterator<Item = (usize, usize, Option<u64>)> {
+        let volumes = self.0.iter().enumerate();
+        volumes.flat_map(|(volume, all)| {
+            all.iter()
+                .enumerate()
+                .map(move |(sector, it)| (volume, sector, *it))
+        })
+    }
+
+    /// The first bad block among those that `counts` accepts.
+    pub fn first_bad(&self, counts: impl Fn(BlockId) -> bool) -> Option<BlockId> {
+        let bad = self.sectors().filter(|it| it.2.is_none());
+        bad.map(|(volume, sector, _)| (volume, sector / BLOCK_SECTORS))
+            .find(|it| counts(*it))
+    }
+
+    /// Describes the first sector that differs, in the blocks that both have intact and that `counts` accepts.
+    pub fn difference(&self, other: &Self, counts: impl Fn(BlockId) -> bool) -> Option<String> {
+        self.sectors().find_map(|(volume, sector, one)| {
+            let (one, other) = one.zip(*other.0[volume].get(sector)?)?;
+            (one != other && counts((volume, sector / BLOCK_SECTORS))).then(|| {
+                format!("sector {sector} of volume {volume}: one has {one}, the other {other}")
+            })
+        })
+    }
+}
+
+/// A disk that answers in any order, forgets part of what was not flushed, may fail, and may be damaged.
+pub trait Disk {
+    /// Its timing and errors.
+    fn drive(&mut self) -> &mut Drive;
+    /// When its next request ends.
+    fn due(&self) -> Option<Micros>;
+    /// What the volumes hold now.
+    fn contents(&mut self) -> Contents;
+    /// Cuts the power. Any part of what was unflushed or in flight may survive.
+    fn lose_power(&mut self);
+    /// Copies what is durable.
+    fn take_image(&mut self);
+    /// Makes the disk go back to that copy at its next loss of power.
+    fn restore_image_later(&mut self);
+    /// Damages one in `of` of the blocks whose checksums are durable, other than the `spared` ones.
+    fn decay(&mut self, how: Decay, of: u64, spared: &[BlockId]);
+}
+
+/// The number that a sector is filled with.
+pub fn number(sector: &[u8]) -> u64 {
+    u64::from_le_bytes(*sector.first_chunk().expect("a sector"))
+}
+
+/// Whether a sector is filled with one number.
+pub fn is_uniform(sector: &[u8]) -> bool {
+    let word = size_of::<u64>();
+    sector.len() >= word && sector[word..] == sector[..sector.len() - word]
+}
+
+/// Fills sectors with a number.
+pub fn fill(bytes: &mut [u8], number: u64) {
+    bytes.copy_from_slice(&number.to_le_bytes().repeat(bytes.len() / size_of::<u64>()));
 }

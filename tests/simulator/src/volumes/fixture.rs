@@ -5,7 +5,9 @@ use cluster_proto::limits::REPLICAS;
 use cluster_proto::state::ClusterState;
 
 /// The volumes' sectors: several pieces, and less than one.
-pub const SIZES: [u64; 2] = [500, 24];
+pub const SIZES: [u64; 2] = [504, 24];
+/// Their names.
+pub const NAMES: [&str; 2] = ["data", "log"];
 
 /// The guest.
 pub const GUEST: GuestId = GuestId(0);

@@ -1,248 +1,297 @@
-//! A guest that remembers of each sector what it was told: what it finds there later must be that, or newer.
+//! A guest that remembers what it was told about each sector. What it finds there later must be that, or newer.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_proto::replication::queue::SectorRange;
 
 use super::checksums::{BLOCK_SECTORS, BlockId};
-use super::disk::{Disk, fill};
+use super::disk::Contents;
 use crate::violation::{Violation, violation};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Promise {
+    /// The write has failed, and may be on some disks.
+    Failed,
     Nothing,
-    /// That it was written, or the guest has read it.
+    /// It has completed, or the guest has read it.
     Written,
     Durable,
 }
 
+/// One write or discard of a sector.
+#[derive(Clone, Copy, Debug)]
+struct Version {
+    /// The request's token. Tokens grow.
+    token: u32,
+    /// The number that it leaves in the sector.
+    value: u64,
+    promise: Promise,
+}
+
+/// The versions of a sector that may be on a disk, oldest first.
+type History = Vec<Version>;
+
+enum Pending {
+    Write(SectorRange),
+    /// It covers the writes before this token.
+    Flush(u32),
+    /// With the numbers that it may return for each sector.
+    Read(SectorRange, Vec<Vec<u64>>),
+}
+
 /// The guest, and whoever relies on what it was told.
 pub struct Guest {
-    /// What was written to each sector, in order, and what was told of that.
-    sectors: Vec<Vec<Vec<(u64, Promise)>>>,
-    next: u64,
-    /// Under way: token, sectors, number.
-    writes: Vec<(u32, SectorRange, u64)>,
-    /// And flushes, with the first number that was under way when they began.
-    flushes: Vec<(u32, u64)>,
+    sectors: Vec<Vec<History>>,
+    pending: BTreeMap<u32, Pending>,
     token: u32,
-    /// Writes that have failed since it started: the disk may have what they wrote, or not.
-    failed: Vec<u64>,
-    /// Sectors whose blocks were suspect when it started, and that it has neither read nor written since.
-    unseen: BTreeSet<(usize, usize)>,
+    /// The last token before its last start.
+    started_after: u32,
     /// Blocks about which nothing is promised any more: they were damaged, and have lost their checksums.
     pub unguarded: BTreeSet<BlockId>,
-    /// Writes that were answered, and went well.
+    /// The number of writes that have succeeded.
     pub acknowledged: u64,
-    /// The newest write of which it was told that it is durable.
-    pub durable: u64,
+    /// The token of the newest write of which it was told that it is durable.
+    pub durable: u32,
+}
+
+fn settled(value: u64) -> History {
+    vec![Version {
+        token: 0,
+        value,
+        promise: Promise::Durable,
+    }]
+}
+
+/// The versions that a read may return: the newest that was promised, and all later ones.
+fn readable(history: &[Version]) -> &[Version] {
+    &history[history
+        .iter()
+        .rposition(|it| it.promise >= Promise::Written)
+        .unwrap_or(0)..]
 }
 
 impl Guest {
     /// One with volumes of so many sectors.
     pub fn new(sizes: &[u64]) -> Self {
-        let volume = |sectors: &u64| (0..*sectors).map(|_| vec![(0, Promise::Durable)]).collect();
         Self {
-            sectors: sizes.iter().map(volume).collect(),
-            next: 1,
-            writes: Vec::new(),
-            flushes: Vec::new(),
+            sectors: sizes
+                .iter()
+                .map(|it| vec![settled(0); *it as usize])
+                .collect(),
+            pending: BTreeMap::new(),
             token: 0,
-            failed: Vec::new(),
-            unseen: BTreeSet::new(),
+            started_after: 0,
             unguarded: BTreeSet::new(),
             acknowledged: 0,
             durable: 0,
         }
     }
 
-    fn histories(&mut self, run: &SectorRange) -> impl Iterator<Item = &mut Vec<(u64, Promise)>> {
-        let first = run.first as usize;
-        self.sectors[usize::from(run.volume)][first..first + run.sectors as usize].iter_mut()
+    /// The sectors that it has been promised for a volume.
+    pub fn size(&self, volume: u8) -> u64 {
+        self.sectors[usize::from(volume)].len() as u64
     }
 
-    /// Begins to write, perhaps where it writes already: the token, and what to fill the bytes with.
-    pub fn write(&mut self, run: SectorRange) -> (u32, impl FnOnce(&mut [u8]) + use<>) {
-        let number = self.next;
-        self.next += 1;
-        self.token += 1;
-        self.writes.push((self.token, run, number));
-        self.histories(&run)
-            .for_each(|it| it.push((number, Promise::Nothing)));
-        (self.token, move |bytes: &mut [u8]| fill(bytes, number))
+    /// Tells it that a volume has grown.
+    pub fn grow(&mut self, volume: u8, sectors: u64) {
+        let sectors = sectors.max(self.size(volume));
+        self.sectors[usize::from(volume)].resize(sectors as usize, settled(0));
     }
 
-    /// Wants everything durable that was answered: the token.
-    pub fn flush(&mut self) -> u32 {
+    /// Tells it, while it is stopped, that its volumes have been given these contents.
+    pub fn roll_back(&mut self, contents: &Contents) {
+        self.sectors.iter_mut().for_each(|it| it.fill(settled(0)));
+        for (volume, sector, value) in contents.sectors() {
+            match (self.sectors[volume].get_mut(sector), value) {
+                (Some(history), Some(value)) => *history = settled(value),
+                (Some(_), None) => _ = self.unguarded.insert((volume, sector / BLOCK_SECTORS)),
+                (None, _) => {}
+            }
+        }
+    }
+
+    fn histories(&mut self, run: &SectorRange) -> &mut [History] {
+        &mut self.sectors[usize::from(run.volume)][run.first as usize..][..run.sectors as usize]
+    }
+
+    fn begin(&mut self, request: Pending) -> u32 {
         self.token += 1;
-        let written = self.writes.iter().map(|it| it.2).min().unwrap_or(self.next);
-        self.flushes.push((self.token, written));
+        self.pending.insert(self.token, request);
         self.token
     }
 
-    /// What it asked for by this token has ended.
-    pub fn on_completion(&mut self, token: u32, succeeded: bool) {
-        if let Some(at) = self.writes.iter().position(|it| it.0 == token) {
-            let (_, run, number) = self.writes.swap_remove(at);
-            if !succeeded {
-                self.failed.push(number);
-            } else {
-                self.acknowledged += 1;
-                for sector in run.first..run.first + u64::from(run.sectors) {
-                    self.unseen.remove(&(run.volume.into(), sector as usize));
-                }
+    /// Begins to fill sectors with the token that it returns, or with zeros. Other requests may overlap them.
+    pub fn write(&mut self, run: SectorRange, is_discard: bool) -> u32 {
+        let token = self.begin(Pending::Write(run));
+        let value = if is_discard { 0 } else { token.into() };
+        let version = Version {
+            token,
+            value,
+            promise: Promise::Nothing,
+        };
+        self.histories(&run)
+            .iter_mut()
+            .for_each(|it| it.push(version));
+        for pending in self.pending.values_mut() {
+            if let Pending::Read(read, allowed) = pending
+                && read.overlaps(&run)
+            {
+                let written = run.first..run.first + u64::from(run.sectors);
+                let sectors = (read.first..)
+                    .zip(allowed)
+                    .filter(|it| written.contains(&it.0));
+                sectors.for_each(|(_, allowed)| allowed.push(value));
+            }
+        }
+        token
+    }
+
+    /// Begins a flush, and returns its token.
+    pub fn flush(&mut self) -> u32 {
+        let oldest = self
+            .pending
+            .iter()
+            .find(|it| matches!(it.1, Pending::Write(_)));
+        self.begin(Pending::Flush(oldest.map_or(self.token + 1, |it| *it.0)))
+    }
+
+    /// Begins a read, and returns its token.
+    pub fn read(&mut self, run: SectorRange) -> u32 {
+        let values = |history: &History| readable(history).iter().map(|it| it.value).collect();
+        let allowed = self.histories(&run).iter().map(values).collect();
+        self.begin(Pending::Read(run, allowed))
+    }
+
+    /// Takes the end of a request. `data` has the numbers that a read has returned.
+    ///
+    /// # Errors
+    /// `what is read`, if one of them is older than what was promised when the read began.
+    pub fn complete(
+        &mut self,
+        token: u32,
+        succeeded: bool,
+        data: &[Option<u64>],
+    ) -> Result<(), Violation> {
+        match self.pending.remove(&token) {
+            Some(Pending::Write(run)) => {
+                self.acknowledged += u64::from(succeeded);
                 for history in self.histories(&run) {
-                    if let Some(its) = history.iter_mut().find(|it| it.0 == number) {
-                        its.1 = Promise::Written;
+                    match history.iter_mut().rfind(|it| it.token == token) {
+                        Some(version) if succeeded => version.promise = Promise::Written,
+                        Some(version) if version.promise == Promise::Nothing => {
+                            version.promise = Promise::Failed
+                        }
+                        _ => {}
                     }
                 }
             }
-        }
-        if let Some(at) = self.flushes.iter().position(|it| it.0 == token) {
-            let (_, before) = self.flushes.swap_remove(at);
-            if succeeded {
-                let is_settled = |it: &[(u64, Promise)]| matches!(it, [(_, Promise::Durable)]);
-                for history in self
-                    .sectors
-                    .iter_mut()
-                    .flatten()
-                    .filter(|it| !is_settled(it))
-                {
-                    let written = history.iter_mut();
-                    for its in written.filter(|it| it.0 < before && it.1 == Promise::Written) {
-                        its.1 = Promise::Durable;
-                        self.durable = self.durable.max(its.0);
+            Some(Pending::Flush(before)) if succeeded => {
+                for history in self.sectors.iter_mut().flatten().filter(|it| it.len() > 1) {
+                    let is_covered =
+                        |it: &Version| it.token < before && it.promise == Promise::Written;
+                    if let Some(at) = history.iter().rposition(is_covered) {
+                        // What lies before a durable write can never come back.
+                        history.drain(..at);
+                        history[0].promise = Promise::Durable;
+                        self.durable = self.durable.max(history[0].token);
                     }
-                    forget_old(history);
                 }
             }
-        }
-    }
-
-    /// It starts anew, and looks at everything. `is_cut`: all power was lost, and what was not flushed may be lost.
-    ///
-    /// # Errors
-    /// `what was told`, if something is missing.
-    pub fn start(&mut self, disk: &Disk, is_cut: bool) -> Result<(), Violation> {
-        self.writes.clear();
-        self.flushes.clear();
-        self.failed.clear();
-        self.unseen.clear();
-        for volume in 0..self.sectors.len() {
-            for sector in 0..self.sectors[volume].len() {
-                let history = self.sectors[volume][sector].iter_mut();
-                for its in history.filter(|it| is_cut && it.1 == Promise::Written) {
-                    its.1 = Promise::Nothing;
-                }
-                match disk.is_suspect((volume, sector / BLOCK_SECTORS)) {
-                    true => _ = self.unseen.insert((volume, sector)),
-                    false => self.find(volume, sector, disk.read(volume, sector))?,
+            Some(Pending::Read(run, allowed)) if succeeded => {
+                for ((sector, allowed), found) in (run.first as usize..).zip(allowed).zip(data) {
+                    let volume = usize::from(run.volume);
+                    match found.filter(|_| self.is_guarded(volume, sector)) {
+                        Some(found) if allowed.contains(&found) => {
+                            self.rely_on(volume, sector, found)
+                        }
+                        Some(found) => {
+                            let detail = format!(
+                                "sector {sector} of volume {volume} has {found}, not one of {allowed:?}"
+                            );
+                            return violation("what is read", detail);
+                        }
+                        None => {}
+                    }
                 }
             }
+            _ => {}
         }
         Ok(())
     }
 
-    /// It sees a sector for the first time since it started. What it finds has to stay.
-    fn find(&mut self, volume: usize, sector: usize, found: u64) -> Result<(), Violation> {
-        if self.unguarded.contains(&(volume, sector / BLOCK_SECTORS)) {
-            return Ok(());
-        }
-        let history = &mut self.sectors[volume][sector];
-        let at = history.iter().position(|it| it.0 == found);
-        let needed = history.iter().rposition(|it| it.1 >= Promise::Written);
-        if at.is_none() || at < needed {
-            let known = &history[needed.unwrap_or(0)..];
-            let detail =
-                format!("sector {sector} of volume {volume} has {found}, and was {known:?}");
-            return violation("what was told", detail);
-        }
-        history.truncate(at.unwrap_or(0) + 1);
-        if let Some(last) = history.last_mut() {
-            last.1 = last.1.max(Promise::Written);
-        }
-        forget_old(history);
-        Ok(())
+    fn is_guarded(&self, volume: usize, sector: usize) -> bool {
+        !self.unguarded.contains(&(volume, sector / BLOCK_SECTORS))
     }
 
-    /// Looks at everything, while it writes nothing.
+    /// It has seen this number, which has to stay. Later writes from before its start must not turn up any more.
+    fn rely_on(&mut self, volume: usize, sector: usize, found: u64) {
+        let (history, started_after) = (&mut self.sectors[volume][sector], self.started_after);
+        let first = history.len() - readable(history).len();
+        let seen = history[first..].iter_mut().find(|it| it.value == found);
+        // Only the owner's disk may have a write that has failed since the start.
+        if let Some(seen) =
+            seen.filter(|it| it.promise != Promise::Failed || it.token <= started_after)
+        {
+            seen.promise = seen.promise.max(Promise::Written);
+            // Zeros may come from a later discard, which a power cut can still undo.
+            if found != 0 || history[first..].iter().filter(|it| it.value == 0).count() == 1 {
+                let token = readable(history)[0].token;
+                history.retain(|it| it.token <= token || it.token > started_after);
+            }
+        }
+    }
+
+    /// It boots, and looks at everything. `is_cut`: all power was lost, and what was not flushed may be lost.
     ///
     /// # Errors
     /// `what was told`, if something is missing.
-    pub fn verify_all(&mut self, disk: &Disk) -> Result<(), Violation> {
-        self.start(disk, false)
+    pub fn start(&mut self, contents: &Contents, is_cut: bool) -> Result<(), Violation> {
+        self.pending.clear();
+        self.started_after = self.token;
+        let versions = self.sectors.iter_mut().flatten().flatten();
+        for version in versions.filter(|it| is_cut && it.promise == Promise::Written) {
+            version.promise = Promise::Nothing;
+        }
+        self.verify_all(contents)
     }
 
-    /// The number of the last write.
-    pub fn newest(&self) -> u64 {
-        self.next - 1
+    /// It looks at everything, while it [is idle](Self::is_idle).
+    ///
+    /// # Errors
+    /// `what was told`, if something is missing.
+    pub fn verify_all(&mut self, contents: &Contents) -> Result<(), Violation> {
+        if let Some(volume) = self
+            .sectors
+            .iter()
+            .zip(&contents.0)
+            .position(|(told, found)| found.len() < told.len())
+        {
+            return violation("what was told", format!("volume {volume} has shrunk"));
+        }
+        for (volume, sector, found) in contents.sectors() {
+            let history = self.sectors[volume]
+                .get(sector)
+                .filter(|_| self.is_guarded(volume, sector));
+            let Some((found, known)) = found.zip(history.map(|it| readable(it))) else {
+                continue;
+            };
+            if known.iter().all(|it| it.value != found) {
+                let detail =
+                    format!("sector {sector} of volume {volume} has {found}, and was {known:?}");
+                return violation("what was told", detail);
+            }
+            self.rely_on(volume, sector, found);
+        }
+        Ok(())
+    }
+
+    /// The token of the last request.
+    pub fn newest(&self) -> u32 {
+        self.token
     }
 
     /// Whether it waits for nothing.
     pub fn is_idle(&self) -> bool {
-        self.writes.is_empty() && self.flushes.is_empty()
-    }
-
-    /// It goes on on another board, and was [at rest](Self::is_idle): nothing may have changed.
-    ///
-    /// # Errors
-    /// `what is read`, if it has.
-    pub fn resume(&mut self, disk: &Disk) -> Result<(), Violation> {
-        for (volume, sectors) in (0..).zip(self.sectors.iter().map(Vec::len).collect::<Vec<_>>()) {
-            for first in 0..sectors as u64 {
-                let sectors = 1;
-                self.read(
-                    disk,
-                    &SectorRange {
-                        volume,
-                        first,
-                        sectors,
-                    },
-                )?;
-            }
-        }
-        Ok(())
-    }
-
-    /// It reads a sector that it does not write. If its block is suspect, the disk does not tell what it would get.
-    ///
-    /// # Errors
-    /// As [`get`](Self::get).
-    pub fn read(&mut self, disk: &Disk, run: &SectorRange) -> Result<(), Violation> {
-        let (volume, sector) = (usize::from(run.volume), run.first as usize);
-        match disk.is_suspect((volume, sector / BLOCK_SECTORS)) {
-            true => Ok(()),
-            false => self.get(run, disk.read(volume, sector)),
-        }
-    }
-
-    /// It is given the number `found` for a sector that it does not write.
-    ///
-    /// # Errors
-    /// `what is read`, if that is not what was written last.
-    pub fn get(&mut self, run: &SectorRange, found: u64) -> Result<(), Violation> {
-        let (volume, sector) = (usize::from(run.volume), run.first as usize);
-        if self.unseen.remove(&(volume, sector))
-            || self.unguarded.contains(&(volume, sector / BLOCK_SECTORS))
-        {
-            return self.find(volume, sector, found);
-        }
-        let history = &self.sectors[volume][sector];
-        let newest = history.last().map(|it| it.0);
-        let has_failed = |it: &&(u64, Promise)| self.failed.contains(&it.0);
-        let unsure = history.iter().rev().take_while(has_failed).count();
-        let mut possible = history.iter().rev().take(unsure + 1);
-        if !possible.any(|it| it.0 == found) {
-            let detail = format!("sector {sector} of volume {volume} has {found}, not {newest:?}");
-            return violation("what is read", detail);
-        }
-        Ok(())
-    }
-}
-
-/// What lies before the newest durable write can never come back.
-fn forget_old(history: &mut Vec<(u64, Promise)>) {
-    if let Some(at) = history.iter().rposition(|it| it.1 == Promise::Durable) {
-        history.drain(..at);
+        self.pending.is_empty()
     }
 }

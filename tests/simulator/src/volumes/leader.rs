@@ -45,7 +45,7 @@ impl World {
                     tenure,
                     reason,
                 });
-            } else if tenure.0 == 0 && board.is_up && board.owner.is_none() && is_noticed {
+            } else if tenure.0 == 0 && board.is_up && board.instance.is_none() && is_noticed {
                 let (incarnation, after) = (board.incarnation, self.newest().index);
                 self.commit(Command::Join {
                     board: id,
@@ -60,6 +60,7 @@ impl World {
         let (is_time, first) = (self.dice.below(20) == 0, self.dice.pick(self.boards.len()));
         if is_time
             && !self.conditions.is_stalled
+            && self.operator.rollback.is_none()
             && self.newest().guest(GUEST).expect("known").phase == Phase::Unowned
         {
             self.start(first);

@@ -2,39 +2,86 @@
 //! their disks, the network and the cluster state go through everything that may happen to them
 //! (`docs/concepts/replication.md`).
 //!
-//! [`world`] has time, the network, the cluster state and the guest's course; [`leader`] decides where the guest runs,
-//! and [`operator`] where its copies are; [`board`] is a board around the engine; [`disk`] its disk, with its
-//! [`checksums`] and its [`damage`]; [`guest`] what the guest was told; [`scenes`] what goes wrong. Here is a run:
-//! first [strikes](Strike), then a healed world, in which all replicas have to become the same.
+//! - [`world`] has the time, the network and the cluster state. [`leader`] decides where the guest runs.
+//! - [`node`] is a board. It runs the kernel's replica group on a [`disk`]: a real pool ([`pool_disk`], on a
+//!   [`medium`]), or a model of extents ([`extent_disk`], with its [`checksums`]).
+//! - `workload` makes the guest's requests, and [`guest`] remembers what it was told.
+//! - [`operator`] moves copies, `snapshots` changes volumes, and [`damage`] rots disks. [`scenes`] combines those.
+//!
+//! A run has [strikes](Strike) first, and then a healed world, in which all replicas have to become the same.
 
-pub mod board;
 pub mod checksums;
 pub mod damage;
 pub mod disk;
+pub mod extent_disk;
 mod fixture;
 pub mod guest;
 pub mod leader;
+pub mod medium;
+pub mod node;
 pub mod operator;
+pub mod pool_disk;
 pub mod scenes;
+mod snapshots;
+mod workload;
 pub mod world;
 
 use cluster_proto::ids::Micros;
 use cluster_proto::replication::fault::{Fault, Mutation};
 use cluster_proto::state::types::Operation;
 
+use crate::dice::Dice;
 use crate::stats::Stats;
 use crate::violation::{Violation, violation};
 use damage::Decay;
+use disk::Contents;
 use world::{GUEST, HEALTHY, WITHOUT, World};
 
 /// What goes wrong, and how many microseconds after what went wrong before.
 pub type Strikes = Vec<(u64, Strike)>;
+
+/// The formats of the boards' disks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Formats {
+    /// All have extents.
+    Extents,
+    /// All have pools.
+    Pools,
+    /// Only this one has extents.
+    ExtentsOn(u8),
+    /// Only this one has a pool.
+    PoolOn(u8),
+}
+
+impl Formats {
+    /// Pools for half of the runs, and a quarter each for extents and a mixture.
+    pub fn any(dice: &mut Dice, copies: u8) -> Self {
+        let at = dice.below(copies.into()) as u8;
+        match dice.below(8) {
+            0 => Self::ExtentsOn(at),
+            1 => Self::PoolOn(at),
+            2 | 3 => Self::Extents,
+            _ => Self::Pools,
+        }
+    }
+
+    fn has_pool(self, board: u8) -> bool {
+        match self {
+            Self::Extents => false,
+            Self::Pools => true,
+            Self::ExtentsOn(at) => at != board,
+            Self::PoolOn(at) => at == board,
+        }
+    }
+}
 
 /// A run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// How many boards have the volumes.
     pub copies: u8,
+    /// What their disks have.
+    pub formats: Formats,
     /// The guest turns to its volumes in one of so many steps. One that always does keeps the order full.
     pub idle_ratio: u64,
     /// What goes wrong.
@@ -105,6 +152,16 @@ pub enum Strike {
     KeepNothing(usize),
     /// Two boards are switched off, and their disks change places.
     Swap(usize, usize),
+    /// Another volume takes all the space of a board's pool, or gives it back.
+    Full(usize, bool),
+    /// An operator takes a snapshot of the running guest.
+    Snapshot,
+    /// An operator deletes one.
+    DeleteSnapshot,
+    /// An operator grows a volume by so many sectors.
+    Grow(u8, u64),
+    /// An operator stops the guest, and rolls it back to a snapshot.
+    Rollback,
 }
 
 /// What a long campaign must have met.
@@ -115,6 +172,7 @@ pub const RARE: &[&str] = &[
     "disk_failed",
     "disk_replaced",
     "fence",
+    "grown",
     "kill",
     "late",
     "loss",
@@ -123,12 +181,16 @@ pub const RARE: &[&str] = &[
     "moved",
     "outage",
     "patience",
+    "pool_full",
     "reform",
     "relocated",
     "replay",
     "resized",
     "restart",
+    "rolled_back",
     "slow",
+    "snapshot_deleted",
+    "snapshot_taken",
     "started",
     "started_after_outage",
     "swept",
@@ -149,9 +211,22 @@ pub struct Failure {
 }
 
 impl World {
+    /// What each replica holds.
+    fn contents(&mut self) -> Vec<Contents> {
+        let keepers = self.keepers();
+        let keeping = self.boards.iter_mut().filter(|it| keepers.has(it.id));
+        keeping.map(|it| it.disk().contents()).collect()
+    }
+
+    fn set_full(&mut self, at: usize, is_full: bool) {
+        if let Some(pool) = self.boards[at].pool() {
+            pool.set_full(is_full);
+        }
+    }
+
     /// The disk of a board works again. A board on which it has failed is started anew.
     fn repair(&mut self, at: usize) {
-        self.boards[at].disk.failures = 0;
+        self.boards[at].disk().drive().failures = 0;
         if self.boards[at].has_failed() {
             self.kill(at);
             self.boot(at);
@@ -195,12 +270,13 @@ impl World {
                 "late"
             }
             Strike::Slow(at, slowness) => {
-                self.boards[at].disk.slowness = slowness;
+                self.boards[at].disk().drive().slowness = slowness;
                 "slow"
             }
             Strike::Fail(at, failures) => {
                 self.repair(at);
-                self.boards[at].disk.failures = failures;
+                self.boards[at].disk().drive().failures = failures;
+                self.has_disk_failed |= failures > 0;
                 "disk_failed"
             }
             Strike::Restart => {
@@ -253,19 +329,7 @@ impl World {
                 "idle"
             }
             Strike::Damage(at, how, of) => {
-                // Nothing is promised for the last seconds' writes, whichever disk has yet to get their checksums.
-                let spared: Vec<_> = self
-                    .boards
-                    .iter()
-                    .flat_map(|it| it.disk.recent_blocks())
-                    .collect();
-                self.boards[at].disk.decay(how, of, &spared);
-                // Bytes on which all copies agree count as verified.
-                for other in (0..self.boards.len()).filter(|other| *other != at) {
-                    let alike = self.boards[at].disk.damaged_like(&self.boards[other].disk);
-                    self.guest.unguarded.extend(alike);
-                }
-                self.is_damaged = true;
+                self.damage(at, how, of);
                 "damage"
             }
             Strike::ExpectRepair => {
@@ -273,25 +337,39 @@ impl World {
                 "expect_repair"
             }
             Strike::TakeImage(at) => {
-                self.images[at] = Some(self.boards[at].disk.image());
+                self.boards[at].disk().take_image();
                 "image"
             }
             Strike::PutBack(at) => {
-                self.boards[at].disk.keeps_only = self.images[at].take();
+                self.boards[at].disk().restore_image_later();
                 self.kill(at);
                 "put_back"
             }
             Strike::KeepNothing(at) => {
-                self.boards[at].disk.keeps_only = Some(self.boards[at].disk.image());
+                self.boards[at].disk().take_image();
+                self.boards[at].disk().restore_image_later();
                 "keeps_nothing"
             }
             Strike::Swap(one, other) => {
                 self.swap_disks(one, other);
                 "swap"
             }
-            Strike::Reform | Strike::Replace(_) | Strike::Relocate(_) | Strike::Resize(_) => {
-                "not_now"
+            Strike::Full(at, is_full) => {
+                self.set_full(at, is_full);
+                "ballast"
             }
+            Strike::Snapshot if self.request_snapshot() => "change",
+            Strike::DeleteSnapshot if self.request_deletion() => "change",
+            Strike::Grow(volume, by) if self.request_growth(volume, by) => "change",
+            Strike::Rollback if self.request_rollback() => "change",
+            Strike::Snapshot
+            | Strike::DeleteSnapshot
+            | Strike::Grow(..)
+            | Strike::Rollback
+            | Strike::Reform
+            | Strike::Replace(_)
+            | Strike::Relocate(_)
+            | Strike::Resize(_) => "not_now",
         };
         self.stats.see(what);
     }
@@ -321,9 +399,10 @@ fn both_phases(world: &mut World, plan: &Plan) -> Result<(), Violation> {
     world.log("healed".into());
     (world.conditions, world.is_trapped) = (HEALTHY, None);
     for at in 0..world.boards.len() {
-        world.boards[at].disk.slowness = 500;
+        world.boards[at].disk().drive().slowness = 500;
         world.repair(at);
         world.boot(at);
+        world.set_full(at, false);
     }
     world.is_idle = false;
     settle(world)?;
@@ -333,11 +412,9 @@ fn both_phases(world: &mut World, plan: &Plan) -> Result<(), Violation> {
     }
     // Without damage, a resync has to leave no stale checksum behind.
     if world.expects_repair || !world.has_seen_damage() {
+        let all = world.contents();
         let is_guarded = |id| !world.guest.unguarded.contains(&id);
-        if let Some(block) = world
-            .keeping()
-            .find_map(|it| it.disk.first_suspect(is_guarded))
-        {
+        if let Some(block) = all.iter().find_map(|it| it.first_bad(is_guarded)) {
             return violation(
                 "the good copy wins",
                 format!("block {block:?} stays damaged"),
@@ -353,15 +430,13 @@ fn settle(world: &mut World) -> Result<(), Violation> {
     while world.now < end {
         world.step()?;
         if world.are_in_sync() && world.is_quiet() {
-            let one = world.replica_index(world.keeping().next().expect("there are some").id);
-            let one = &world.boards[one].disk;
+            world.check_all_snapshots()?;
+            let all = world.contents();
             let is_guarded = |id| !world.guest.unguarded.contains(&id);
-            let difference = world
-                .keeping()
-                .find_map(|it| one.difference(&it.disk, is_guarded));
+            let difference = all.iter().find_map(|it| all[0].difference(it, is_guarded));
             return match difference {
                 Some(detail) => violation("sameness", detail),
-                None => world.guest.verify_all(one),
+                None => all.iter().try_for_each(|it| world.guest.verify_all(it)),
             };
         }
     }

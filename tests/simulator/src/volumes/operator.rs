@@ -1,11 +1,11 @@
 //! What an operator does to boards, disks and copies, and when the cluster can be expected to get over that by itself.
 
 use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::state::types::Operation;
 
-use super::board::Board;
-use super::disk::Disk;
-use super::world::{GUEST, SIZES, World};
+use super::node::{ClosedDisk, Node, new_disk};
+use super::world::{GUEST, World};
 use crate::violation::violation;
 
 impl World {
@@ -13,13 +13,16 @@ impl World {
     /// owner's copy was given up before another disk called itself a member.
     #[must_use]
     pub fn may_reform(&self) -> bool {
-        let newest = self.keeping().map(|it| it.disk.mark.generation).max();
-        let counts = |it: &Board| {
-            let mark = it.disk.mark;
+        let newest = self.keeping().map(|it| it.metadata().generation).max();
+        let counts = |it: &Node| {
+            let mark = it.metadata();
             Some(mark.generation) == newest && mark.members.has(it.id)
         };
         let has_given_up = self.keeping().count() < self.boards.len();
-        !self.boards.iter().any(|it| it.disk.is_new())
+        !self
+            .boards
+            .iter()
+            .any(|it| it.metadata() == ReplicaMetadata::NONE)
             && (!has_given_up || self.keeping().any(counts))
     }
 
@@ -28,7 +31,7 @@ impl World {
     fn other_members(&self, at: usize) -> (usize, usize) {
         let set = self.newest().replicas(GUEST).expect("it has some");
         let others = self.boards.iter().filter(|it| it.id != self.boards[at].id);
-        let names = others.filter_map(|it| Some((set.on(it.id)?.name, it.disk.mark.name)));
+        let names = others.filter_map(|it| Some((set.on(it.id)?.name, it.metadata().name)));
         let names: Vec<_> = names.collect();
         (names.len(), names.iter().filter(|it| it.0 == it.1).count())
     }
@@ -67,7 +70,7 @@ impl World {
         if is_done {
             self.kill(at);
             let seed = self.dice.roll();
-            self.boards[at] = Board::new(new, seed, self.newest().fault);
+            self.boards[at] = Node::new(new, self.new_disk(at), seed, self.newest().fault);
             self.boards[at].sees = self.states.len() - 1;
             self.fence_gone(id);
         }
@@ -85,6 +88,16 @@ impl World {
     pub fn replace(&mut self, at: usize) {
         self.kill(at);
         self.proposals.clear();
-        self.boards[at].disk = Disk::new(&SIZES, self.dice.roll());
+        let disk = self.new_disk(at);
+        self.boards[at].insert_disk(disk);
+    }
+
+    /// An empty disk in the format that this board has.
+    fn new_disk(&mut self, at: usize) -> ClosedDisk {
+        new_disk(
+            self.boards[at].extents().is_none(),
+            &self.largest_sizes(),
+            self.dice.roll(),
+        )
     }
 }

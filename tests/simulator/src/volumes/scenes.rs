@@ -4,13 +4,15 @@
 use cluster_proto::ids::Span;
 use cluster_proto::state::types::ReplicaRules;
 
-use super::{Plan, Strike, Strikes};
+use super::{Formats, Plan, Strike, Strikes};
 use crate::dice::Dice;
 
 /// How long an owner waits for a board that is not heard.
 const TIMEOUT: Span = ReplicaRules::DEFAULT.timeout();
 /// Strikes of a run, at most, beside those of its scene.
 const STRIKES: u64 = 16;
+/// Further strikes of a run with pools, at most.
+const POOL_STRIKES: u64 = 10;
 /// How seldom guests write. With a lazy one replicas are often level when something strikes, and a life takes little
 /// time.
 const IDLE_RATIOS: [u64; 8] = [1, 4, 4, 16, 16, 16, 64, 64];
@@ -34,6 +36,16 @@ fn any_strike(dice: &mut Dice, copies: u8) -> Strike {
         17 => Strike::Reform,
         18 => Strike::Replace(at),
         _ => Strike::Replay,
+    }
+}
+
+fn any_pool_strike(dice: &mut Dice, copies: u8) -> Strike {
+    match dice.below(12) {
+        0..5 => Strike::Snapshot,
+        5 | 6 => Strike::DeleteSnapshot,
+        7 => Strike::Grow(dice.below(2) as u8, [8, 128][dice.pick(2)]),
+        8 | 9 => Strike::Rollback,
+        _ => Strike::Full(dice.pick(copies.into()), dice.below(3) != 0),
     }
 }
 
@@ -179,6 +191,49 @@ pub fn too_few(dice: &mut Dice) -> Strikes {
     ]
 }
 
+/// Snapshots come and go while a board is away, and then the guest is rolled back.
+#[must_use]
+pub fn missed_snapshots(dice: &mut Dice) -> Strikes {
+    let at = dice.pick(2);
+    vec![
+        (dice.below(200_000), Strike::Snapshot),
+        (100_000, Strike::Kill(at)),
+        (500_000, Strike::Snapshot),
+        (100_000, Strike::DeleteSnapshot),
+        (100_000, Strike::Snapshot),
+        (100_000, Strike::Boot(at)),
+        (dice.below(800_000), Strike::Rollback),
+    ]
+}
+
+/// A pool runs full after a snapshot, when every first write needs space.
+#[must_use]
+pub fn full_pool(dice: &mut Dice) -> Strikes {
+    let at = dice.pick(2);
+    vec![
+        (dice.below(200_000), Strike::Full(at, true)),
+        (1, Strike::Snapshot),
+        (dice.below(3_000_000), Strike::Full(at, false)),
+    ]
+}
+
+/// A resync is so slow that it records its progress, and is interrupted.
+#[must_use]
+pub fn interrupted_resync(dice: &mut Dice) -> Strikes {
+    let at = dice.pick(2);
+    vec![
+        (1, Strike::Timeout(60)),
+        (1, Strike::Kill(at)),
+        (500_000, Strike::Grow(0, 1024)),
+        (2_000_000, Strike::Idle(true)),
+        (100_000, Strike::Slow(at, 3_000_000)),
+        (1, Strike::Boot(at)),
+        (15_000_000 + dice.below(25_000_000), Strike::Kill(at)),
+        (1, Strike::Slow(at, 500)),
+        (1, Strike::Boot(at)),
+    ]
+}
+
 /// Three boards in some order.
 fn three(dice: &mut Dice) -> [usize; 3] {
     let (first, step) = (dice.pick(3), 1 + dice.pick(2));
@@ -254,6 +309,9 @@ pub fn design(seed: u64) -> Plan {
         3 if copies == 3 && seed % 8 == 3 => uneven(&mut dice),
         3 if copies == 3 && seed % 16 == 7 => third_unmarked(&mut dice),
         3 if copies == 3 && seed % 32 == 15 => two_return(&mut dice),
+        3 if seed % 20 == 3 => interrupted_resync(&mut dice),
+        3 if seed % 20 == 7 => full_pool(&mut dice),
+        3 if seed % 20 >= 15 => missed_snapshots(&mut dice),
         _ => Strikes::new(),
     };
     if seed % 7 == 4 {
@@ -277,8 +335,22 @@ pub fn design(seed: u64) -> Plan {
         strikes.push((pause, strike));
     }
     let idle_ratio = IDLE_RATIOS[dice.pick(IDLE_RATIOS.len())];
+    let formats = Formats::any(&mut dice, copies);
+    if formats != Formats::Extents {
+        for _ in 0..dice.below(POOL_STRIKES) {
+            let strike = (dice.below(100_000), any_pool_strike(&mut dice, copies));
+            // The scene's own timing is left alone.
+            let at = if dice.below(4) == 0 {
+                0
+            } else {
+                strikes.len() - dice.pick(count as usize)
+            };
+            strikes.insert(at, strike);
+        }
+    }
     Plan {
         copies,
+        formats,
         idle_ratio,
         strikes,
     }

@@ -2,35 +2,26 @@
 //! later than it is agreed.
 
 use cluster_proto::bulk::frame::{StreamId, peek};
-use cluster_proto::ids::{BoardId, BoardSet, Epoch, Micros, MigrationId, Term};
+use cluster_proto::ids::{BoardId, BoardSet, Epoch, Micros, Term};
 use cluster_proto::limits::REPLICAS;
 use cluster_proto::replication::fault::Fault;
-use cluster_proto::replication::owner::OwnerError;
-use cluster_proto::replication::queue::SectorRange;
-use cluster_proto::replication::read_repair::RepairStart;
 use cluster_proto::replication::{SECTOR, SEGMENT};
 use cluster_proto::state::types::{
-    Command, Entry, GuestSpec, Observation, Operation, Origin, Phase, Reason, Replica,
-    ReplicaRules, Replicas, RequestId, SetChange, Volume, VolumeKind,
+    Command, Entry, GuestSpec, Observation, Operation, Phase, Replica, ReplicaRules, RequestId,
+    SetChange, Volume, VolumeKind,
 };
 
 use super::Plan;
-use super::board::{Board, Frames, PollOutput, REPAIR_TOKEN};
-use super::checksums::BLOCK_SECTORS;
-use super::disk::Image;
+use super::fixture::NAMES;
 pub use super::fixture::{Agreed, GUEST, SIZES};
 use super::guest::Guest;
+use super::node::{Frames, Node, new_disk};
+use super::snapshots::Operator;
 use crate::dice::Dice;
 use crate::stats::Stats;
-use crate::violation::{Violation, violation};
+use crate::violation::Violation;
 
 const _: () = assert!(SIZES[0] as usize * SECTOR > 3 * SEGMENT);
-/// Sectors among which the guest writes for a while.
-const AT_ONCE: u64 = 16;
-/// After so many requests on the average it turns to others.
-const TURNS_AFTER: u64 = 500;
-/// Of so many requests one is a read that fails.
-const UNREADABLE: u64 = 200;
 /// A board without a replica.
 pub const WITHOUT: BoardId = BoardId(2 * REPLICAS as u8);
 
@@ -84,7 +75,7 @@ pub struct World {
     pub stats: Stats,
     pub(super) states: Vec<Box<Agreed>>,
     /// Those with a replica.
-    pub boards: Vec<Board>,
+    pub boards: Vec<Node>,
     frames: Vec<Frame>,
     /// The newest streams, as somebody has recorded them.
     recorded: Vec<(StreamId, Vec<Frame>)>,
@@ -95,25 +86,26 @@ pub struct World {
     /// The weather.
     pub conditions: Conditions,
     /// The newest write when a board was lost last.
-    shared: u64,
+    shared: u32,
     /// A board that loses its power as soon as something later is durable for the guest, while its disk writes a mark.
     pub is_trapped: Option<usize>,
     /// The guest starts where what was not flushed may be lost.
     pub is_weak: bool,
     /// Where it writes now: a volume, and the first sector.
-    writes_at: (u8, u64),
+    pub(super) writes_at: (u8, u64),
     /// As its [`Plan`] says.
-    idle_ratio: u64,
+    pub(super) idle_ratio: u64,
     /// It writes nothing for a while.
     pub(super) is_idle: bool,
-    /// A disk was damaged on purpose.
+    /// A disk was damaged on purpose, or has failed a read or a write.
     pub(super) is_damaged: bool,
     /// Every damaged block has a good copy, so all have to be repaired in the end.
     pub(super) expects_repair: bool,
-    /// What somebody has copied of each board's disk.
-    pub(super) images: [Option<Image>; REPLICAS],
+    /// A disk was made to fail requests.
+    pub(super) has_disk_failed: bool,
+    pub(super) operator: Operator,
     /// It could do something in the last step.
-    is_busy: bool,
+    pub(super) is_busy: bool,
     /// Whether a strike has shown something wrong.
     pub(super) violation: Result<(), Violation>,
     /// What has happened, if somebody wants to know.
@@ -132,14 +124,22 @@ impl World {
             stats: Stats::default(),
             states: vec![Box::new(first)],
             boards: (0..plan.copies)
-                .map(|at| Board::new(BoardId(at), seed ^ (u64::from(at) + 1) << 32, fault))
+                .map(|at| {
+                    let seed = seed ^ (u64::from(at) + 1) << 32;
+                    Node::new(
+                        BoardId(at),
+                        new_disk(plan.formats.has_pool(at), &SIZES, seed),
+                        seed,
+                        fault,
+                    )
+                })
                 .collect(),
             frames: Vec::new(),
             recorded: Vec::new(),
             proposals: Vec::new(),
             guest: Guest::new(&SIZES),
             conditions: HEALTHY,
-            shared: u64::MAX,
+            shared: u32::MAX,
             is_trapped: None,
             is_weak: false,
             writes_at: (0, 0),
@@ -147,7 +147,8 @@ impl World {
             is_idle: false,
             is_damaged: false,
             expects_repair: false,
-            images: Default::default(),
+            has_disk_failed: false,
+            operator: Operator::default(),
             is_busy: false,
             violation: Ok(()),
             trace: None,
@@ -171,7 +172,7 @@ impl World {
             ..GuestSpec::new("db".try_into().expect("short"), 2)
         };
         self.submit(Operation::CreateGuest { spec });
-        for name in ["data", "log"] {
+        for name in NAMES {
             self.submit(Operation::CreateVolume {
                 volume: Volume {
                     name: name.try_into().expect("short"),
@@ -200,7 +201,7 @@ impl World {
     }
 
     /// These boards.
-    pub fn keeping(&self) -> impl Iterator<Item = &Board> {
+    pub fn keeping(&self) -> impl Iterator<Item = &Node> {
         let keepers = self.keepers();
         self.boards.iter().filter(move |it| keepers.has(it.id))
     }
@@ -262,7 +263,7 @@ impl World {
         self.states.last().expect("there is one")
     }
 
-    fn owner(&self) -> Option<usize> {
+    pub(super) fn owner(&self) -> Option<usize> {
         let guest = self.newest().guest(GUEST)?;
         (guest.phase != Phase::Unowned).then(|| self.replica_index(guest.owner))
     }
@@ -279,8 +280,8 @@ impl World {
         let guest = self.newest().guest(GUEST);
         let goes_on = guest.is_some_and(|it| matches!(it.phase, Phase::Starting | Phase::Running));
         let epoch = self.newest().epoch(GUEST);
-        let has_started = |it: &Board| {
-            let owner = it.owner.as_ref();
+        let has_started = |it: &Node| {
+            let owner = it.instance.filter(|it| it.stop_reason.is_none());
             owner.is_some_and(|it| it.has_started && it.epoch == epoch)
         };
         let set = self.newest().replicas(GUEST).map(|it| &it.in_sync);
@@ -292,7 +293,8 @@ impl World {
     /// Whether nothing is under way, once the guest writes nothing for a while.
     pub fn is_quiet(&mut self) -> bool {
         let is_quiet = self.frames.is_empty()
-            && self.keeping().all(Board::is_drained)
+            && self.operator.is_idle()
+            && self.keeping().all(|it| it.group().is_idle())
             && self
                 .keeping()
                 .filter(|it| !it.is_healthy_follower())
@@ -305,6 +307,12 @@ impl World {
     /// A board loses its power, and what it has sent and nobody has.
     pub fn kill(&mut self, at: usize) {
         self.boards[at].lose_power();
+        self.guest
+            .unguarded
+            .extend(self.boards[at].disk().drive().unguarded.drain(..));
+        if let Err(violation) = self.check_snapshots_of(at) {
+            self.violation = Err(violation);
+        }
         self.frames.retain(|it| it.from != at && it.to != at);
         self.shared = self.guest.newest();
     }
@@ -339,9 +347,9 @@ impl World {
             return Micros(soon);
         }
         let boards = self.boards.iter().filter(|it| it.is_up);
-        let boards = boards.flat_map(|it| [Some(it.due), it.disk.due()]);
-        let frames = self.frames.iter().map(|it| Some(it.due));
-        let next = boards.chain(frames).flatten().min();
+        let boards = boards.map(|it| it.due);
+        let frames = self.frames.iter().map(|it| it.due);
+        let next = boards.chain(frames).min();
         let next = next.map_or(u64::MAX, |it| it.0);
         Micros(next.clamp(soon, soon + MAX_STEP))
     }
@@ -375,22 +383,15 @@ impl World {
             let Frame { to, bytes, .. } = self.frames.swap_remove(at);
             let board = &mut self.boards[to];
             if board.is_up {
-                let answers = board.receive(self.now, &self.states[board.sees], &bytes);
-                self.send(to, answers);
+                board.receive(self.now, &bytes);
             }
         }
         for at in 0..self.boards.len() {
             if self.boards[at].is_up {
                 self.poll(at)?;
             }
-            self.guest
-                .unguarded
-                .extend(self.boards[at].disk.unguarded.drain(..));
-            if let Some(wrong) = self.boards[at].disk.violation.take() {
-                return Err(wrong);
-            }
         }
-        Ok(())
+        self.poll_operator()
     }
 
     fn send(&mut self, from: usize, frames: Frames) {
@@ -437,79 +438,41 @@ impl World {
         if self.dice.below(10) == 0 {
             board.sees += self.dice.pick(newest - board.sees + 1);
         }
-        let PollOutput {
-            frames,
-            proposal,
-            ended,
-            error,
-            done,
-            differing,
-            read,
-            resyncs,
-        } = board.poll(self.now, &self.states[board.sees], &mut self.dice);
-        let set = self.states[board.sees].replicas(GUEST);
-        let is_short = |it: &&Replicas| (1..it.rules.min_copies.into()).contains(&it.in_sync.len());
-        // Until its disk has the set's mark, the owner goes by the one before.
-        let is_marked = |set: &&Replicas| board.disk.mark.generation == set.generation;
-        if let Some(set) = set
-            .filter(is_short)
-            .filter(is_marked)
-            .filter(|_| done.iter().any(|it| it.1))
+        let output = board.poll(self.now, &self.states[board.sees]);
+        let drive = board.disk().drive();
+        self.guest.unguarded.extend(drive.unguarded.drain(..));
+        self.is_damaged |= drive.has_failed_a_transfer;
+        drive.violation.take().map_or(Ok(()), Err)?;
+        output
+            .events
+            .iter()
+            .try_for_each(|it| self.on_event(at, *it))?;
+        output
+            .completions
+            .iter()
+            .try_for_each(|it| self.complete(at, it))?;
+        if self.is_trapped == Some(at)
+            && self.boards[at].is_writing_metadata()
+            && self.guest.durable > self.shared
         {
-            return violation("enough copies", format!("board {at} answers with {set:?}"));
-        }
-        self.guest.unguarded.extend(board.disk.unguarded.drain(..));
-        match read.filter(|_| self.owner() == Some(at) && !self.boards[at].is_frozen) {
-            Some((run, Some(found))) => {
-                self.stats.see("read_verified");
-                self.guest.get(&run, found)?;
-            }
-            Some((run, None)) if !self.has_seen_damage() => {
-                return violation("no error without damage", format!("board {at}: {run:?}"));
-            }
-            Some(_) => self.stats.see("read_lost"),
-            None => {}
-        }
-        for resyncs in resyncs {
-            let all = SIZES.iter().sum::<u64>() * SECTOR as u64;
-            self.stats
-                .see(["swept_in_part", "swept"][usize::from(resyncs.compared == all)]);
-        }
-        done.into_iter()
-            .for_each(|(token, succeeded)| self.guest.on_completion(token, succeeded));
-        let is_marking = self.boards[at].disk.is_marking();
-        if self.is_trapped == Some(at) && is_marking && self.guest.durable > self.shared {
             self.is_trapped = None;
             self.stats.see("trapped");
             self.log(format!("board {at} loses its power while it writes a mark"));
             self.kill(at);
             return Ok(());
         }
-        if let Some((epoch, change)) = proposal
+        let board = &self.boards[at];
+        if let Some(change) = board
+            .group()
+            .proposal()
+            .filter(|_| !board.is_frozen && board.instance.is_some())
             && self.dice.below(20) == 0
         {
             let due = Micros(self.now.0 + self.dice.below(self.conditions.late));
-            self.proposals.push((due, epoch, change));
+            self.proposals
+                .push((due, board.group().epoch(), change.clone()));
         }
-        // What a disk could not read counts as different.
-        if differing > 0 && !self.has_seen_damage() {
-            let detail = format!("board {at}: {differing} blocks differ");
-            return violation("copies in step are the same", detail);
-        }
-        let mut gone = ended.map(|epoch| (epoch, Reason::Operator));
-        if let Some((epoch, why)) = error {
-            self.log(format!("board {at}: {why:?}"));
-            let owner = self.boards[at].owner.take();
-            let has_started = owner.is_some_and(|it| it.has_started);
-            let runs = has_started || self.was_migrated();
-            // With a broken disk it goes on at another board.
-            if runs && self.owner() == Some(at) && why != OwnerError::DiskFailed {
-                let detail = format!("a guest that runs loses its volumes: {why:?}");
-                return violation("what runs goes on", detail);
-            }
-            gone = Some((epoch, Reason::StartFailed));
-        }
-        if let Some((epoch, reason)) = gone {
+        if let Some((epoch, reason)) = output.ended {
             let seen = Observation::Gone { reason };
             self.commit(Command::Observe {
                 guest: GUEST,
@@ -517,159 +480,7 @@ impl World {
                 seen,
             });
         }
-        self.send(at, frames);
+        self.send(at, output.frames);
         self.use_volumes(at)
-    }
-
-    /// Whether the guest has what it had in memory: it was moved while it ran, or was to be.
-    fn was_migrated(&self) -> bool {
-        let guest = self.newest().guest(GUEST).expect("known");
-        guest.phase != Phase::Unowned && guest.origin != Origin::Fresh {}
-    }
-
-    /// The guest stands still, since it moves: when nothing is under way at its volumes another board is to have it.
-    fn hand_over(&mut self, id: MigrationId) {
-        if self.guest.is_idle() {
-            self.commit(Command::Hand {
-                guest: GUEST,
-                epoch: self.newest().epoch(GUEST),
-                complete: Some(id),
-                reason: Reason::None,
-            });
-            let what = ["kept", "moved"][usize::from(
-                self.newest()
-                    .guest(GUEST)
-                    .is_some_and(|it| it.phase == Phase::Starting),
-            )];
-            self.stats.see(what);
-        }
-    }
-
-    fn use_volumes(&mut self, at: usize) -> Result<(), Violation> {
-        let is_newest = self.owner() == Some(at);
-        let (was_migrated, is_faultless) =
-            (self.was_migrated(), self.newest().fault == Fault::NONE);
-        let order = self
-            .newest()
-            .guest(GUEST)
-            .and_then(|it| it.moving.as_ref())
-            .map(|it| it.id);
-        let board = &mut self.boards[at];
-        let Some(owner) = board.owner.as_mut().filter(|_| !board.is_frozen) else {
-            return Ok(());
-        };
-        if !owner.it.can_accept() || !is_newest {
-            return Ok(());
-        }
-        if !owner.has_started {
-            owner.has_started = true;
-            if was_migrated {
-                self.guest.resume(&board.disk)?;
-            } else {
-                let what = ["started", "started_after_outage"][usize::from(self.is_weak)];
-                self.stats.see(what);
-                let is_weak = std::mem::take(&mut self.is_weak);
-                self.guest.start(&board.disk, is_weak)?;
-            }
-            let epoch = owner.epoch;
-            self.commit(Command::Observe {
-                guest: GUEST,
-                epoch,
-                seen: Observation::Running {},
-            });
-            return Ok(());
-        }
-        if let Some(id) = order {
-            self.hand_over(id);
-            return Ok(());
-        }
-        for _ in 0..self.dice.below(3) {
-            if self.is_idle || !owner.it.can_accept() {
-                return Ok(());
-            }
-            self.is_busy = true;
-            if self.idle_ratio > 1 && self.dice.below(self.idle_ratio) != 0 {
-                continue;
-            }
-            let run = any_run(&mut self.dice, &mut self.writes_at);
-            if [owner.repairing, owner.reading]
-                .iter()
-                .flatten()
-                .any(|it| it.overlaps(&run))
-            {
-                continue;
-            }
-            // The scenes in which a deliberate fault shows stay as they are.
-            if is_faultless
-                && !self.is_damaged
-                && owner.repairing.is_none()
-                && self.dice.below(UNREADABLE) == 0
-            {
-                let run = SectorRange {
-                    sectors: run.sectors.min(8),
-                    ..run
-                };
-                if !owner.it.overlaps_pending_write(&run)
-                    && owner.it.repair_sectors(run, REPAIR_TOKEN) == RepairStart::Begun
-                {
-                    owner.repairing = Some(run);
-                    self.stats.see("mended");
-                }
-                continue;
-            }
-            match self.dice.below(12) {
-                0 => {
-                    let token = self.guest.flush();
-                    owner.it.flush(token);
-                }
-                1..4 => {
-                    let run = SectorRange { sectors: 1, ..run };
-                    let block = run.first as usize / BLOCK_SECTORS;
-                    if owner.it.overlaps_pending_write(&run) {
-                        continue;
-                    }
-                    if !board.disk.is_suspect((run.volume.into(), block)) {
-                        self.guest.read(&board.disk, &run)?;
-                    } else if owner.reading.is_none() {
-                        let first = (block * BLOCK_SECTORS) as u64;
-                        let sectors = (SIZES[usize::from(run.volume)] - first)
-                            .min(BLOCK_SECTORS as u64) as u32;
-                        owner.it.read_verified(
-                            SectorRange {
-                                first,
-                                sectors,
-                                ..run
-                            },
-                            0,
-                        );
-                        owner.reading = Some(run);
-                    }
-                }
-                _ => {
-                    let (token, fill) = self.guest.write(run);
-                    owner.it.write(&mut board.disk, run, token, fill);
-                }
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Sectors: mostly a few, often of those that others have, too.
-fn any_run(dice: &mut Dice, at: &mut (u8, u64)) -> SectorRange {
-    if dice.below(TURNS_AFTER) == 0 {
-        let volume = dice.below(2) as u8;
-        *at = (volume, dice.below(SIZES[usize::from(volume)]));
-    }
-    let (volume, from) = *at;
-    let sectors = SIZES[usize::from(volume)];
-    let first = from + dice.below(AT_ONCE.min(sectors - from));
-    let most = [4, 4, 4, 4, 4, 4, 16, 128][dice.pick(8)];
-    let most = (sectors - first).min(1 + dice.below(most));
-    SectorRange {
-        volume,
-        first,
-        // At most a piece.
-        sectors: most as u32,
     }
 }

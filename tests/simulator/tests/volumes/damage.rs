@@ -5,7 +5,7 @@ use cluster_proto::replication::fault::Mutation;
 use simulator::dice::Dice;
 use simulator::volumes::damage::Decay;
 use simulator::volumes::scenes::design;
-use simulator::volumes::{Plan, Strike, Strikes, run, run_plan};
+use simulator::volumes::{Formats, Plan, Strike, Strikes, run, run_plan};
 
 use crate::sample::{campaign, seed};
 
@@ -27,6 +27,7 @@ fn plan(seed: u64, scene: Scene) -> Plan {
         copies: copies as u8,
         idle_ratio: [4, 16][dice.pick(2)],
         strikes: scene(&mut dice, copies),
+        formats: Formats::any(&mut dice, copies as u8),
     }
 }
 
@@ -39,8 +40,16 @@ fn holds(scene: Scene) {
 }
 
 fn is_seen(mutation: Mutation, scene: Scene) {
+    is_seen_on(Formats::Extents, mutation, scene);
+}
+
+fn is_seen_on(formats: Formats, mutation: Mutation, scene: Scene) {
     let seen = (1..FAULT_SEEDS).find_map(|seed| {
-        let violation = run(seed, &plan(seed, scene), Some(mutation)).1.err()?;
+        let plan = Plan {
+            formats,
+            ..plan(seed, scene)
+        };
+        let violation = run(seed, &plan, Some(mutation)).1.err()?;
         (violation.property != "wholeness").then_some((seed, violation))
     });
     println!("{mutation:?}: {seen:?}");
