@@ -7,6 +7,7 @@ use cluster_proto::bulk::frame::{Body, StreamKey};
 use cluster_proto::ids::Micros;
 use cluster_proto::service::jobs::{JobError, JobTask};
 use el2_hyp::volume::Label;
+use el2_hyp::volume::table::UNIT_SECTORS;
 use storage::DatasetId;
 use storage::requests::Requests;
 
@@ -18,6 +19,7 @@ use crate::disk::{DiskDriver, Holder};
 use crate::net::FrameBatch;
 use crate::net::datagram::FrameBuffer;
 use crate::pool::PoolGuard;
+use crate::replication::{ChangeError, VolumeChange};
 use crate::time::now_micros;
 
 /// A board with a pool. The pool is locked on demand, and unlocked before any other part is called.
@@ -58,6 +60,9 @@ impl<D: DiskDriver> JobHost for BoardHost<'_, D> {
         let board = self.board();
         let holder = board.disk.holders().of(&Label::new(volume)?)?;
         Some(match holder {
+            Holder::Guest(_) | Holder::Group(_) if board.replication.is_owner_of(volume) => {
+                VolumeUser::ReplicatedGuest
+            }
             Holder::Guest(_) => VolumeUser::Guest,
             Holder::Group(_) => VolumeUser::Replica,
             _ => VolumeUser::Job,
@@ -89,8 +94,34 @@ impl<D: DiskDriver> JobHost for BoardHost<'_, D> {
         board.replication.request_reconcile();
     }
 
-    fn replicate(&mut self, _: u64, _: &str, _: &JobTask) -> Poll<Result<(), JobError>> {
-        Poll::Ready(Err(JobError::InUse))
+    fn replicate(&mut self, job: u64, volume: &str, task: &JobTask) -> Poll<Result<(), JobError>> {
+        let change = match *task {
+            JobTask::Snapshot { ref snapshot, .. } => VolumeChange::Snapshot {
+                id: snapshot.id,
+                name: snapshot
+                    .name
+                    .as_str()
+                    .try_into()
+                    .map_err(|_| JobError::Invalid)?,
+                time: snapshot.time,
+            },
+            JobTask::DeleteSnapshot { id, .. } => VolumeChange::DeleteSnapshot { id },
+            JobTask::Grow { mib, .. } => VolumeChange::Grow {
+                sectors: u64::from(mib) * UNIT_SECTORS,
+            },
+            _ => return Poll::Ready(Err(JobError::Invalid)),
+        };
+        self.board()
+            .replication
+            .change(volume, job, &change)
+            .map_err(|error| match error {
+                ChangeError::NeedsPool => JobError::NeedsPool,
+                ChangeError::Busy => JobError::Busy,
+                ChangeError::Full => JobError::NoSpace,
+                ChangeError::Exists => JobError::Exists,
+                ChangeError::TooManySnapshots => JobError::TooManySnapshots,
+                ChangeError::NotOwner | ChangeError::Failed => JobError::Interrupted,
+            })
     }
 
     #[cold]

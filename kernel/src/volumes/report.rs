@@ -58,7 +58,8 @@ pub fn of_pool(
             .iter()
             .flatten()
             .filter(|it| it.guest == guest);
-        volumes.any(|it| it.kind == VolumeKind::Local && is_full(&it.name))
+        board.replication.is_waiting_for_space(guest)
+            || volumes.any(|it| it.kind == VolumeKind::Local && is_full(&it.name))
     });
     report.waiting.extend(waiting.take(MAX_WAITING));
     Some(report)

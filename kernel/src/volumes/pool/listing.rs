@@ -8,6 +8,7 @@ use storage::{BLOCK_BYTES, DatasetInfo, Kind, Pool};
 
 use super::edits::{mix, parts};
 use super::{PoolJobs, PoolRunner};
+use crate::replication::{pool_metadata, pool_version};
 use crate::volumes::jobs::Effect;
 
 /// The space that is neither used nor reserved, in bytes.
@@ -83,9 +84,8 @@ impl PoolJobs {
             version: 0,
         };
         if let Role::Volume(_) = role {
-            entry.replica =
-                cluster_proto::replication::ReplicaMetadata::read(&metadata.replication)
-                    .map_or(0, |it| it.name);
+            entry.replica = pool_metadata(&metadata.replication).map_or(0, |it| it.name);
+            entry.version = pool_version(&dataset);
         } else if let Role::Part { .. } = role {
             entry.is_read_only = true;
             for part in parts(pool, name).skip(1) {
