@@ -7,10 +7,17 @@
 use core::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_proto::ids::Micros;
-use cluster_proto::service::damage::{DamageLog, DamagePage, Subject};
+use cluster_proto::service::damage::{DamageLog, DamagePage, Outcome, Subject};
 use el2_hyp::lock::Mutex;
 
 use crate::time::now_micros;
+
+/// The part of a dataset's name that a finding holds. A snapshot's, `volume@name`, can be too long.
+pub fn listed_name(dataset: &str) -> &str {
+    dataset
+        .get(..cluster_proto::manifest::Name::MAX_BYTES)
+        .unwrap_or(dataset)
+}
 
 /// A [`DamageLog`] that all cores share.
 pub struct DamageReports {
@@ -44,12 +51,12 @@ impl DamageReports {
 
     /// Records that a block fails its checksum or cannot be read. Reporting it again changes nothing.
     pub fn block_damaged(&self, volume: &str, block: u64) {
-        self.update(|log, now| log.block_damaged(now, volume, block));
+        self.update(|log, now| log.block_damaged(now, listed_name(volume), block));
     }
 
     /// Records that a block was rewritten from a good copy. It need not have been reported before.
     pub fn block_repaired(&self, volume: &str, block: u64) {
-        self.update(|log, now| log.block_repaired(now, volume, block));
+        self.update(|log, now| log.block_repaired(now, listed_name(volume), block));
     }
 
     /// Clears the damage of blocks that were overwritten whole, or have been verified.
@@ -57,13 +64,31 @@ impl DamageReports {
     pub fn blocks_written(&self, volume: &str, first_block: u64, count: u64) {
         if self.has_damaged_blocks.load(Ordering::Relaxed) {
             let blocks = first_block..first_block.saturating_add(count);
-            self.update(|log, now| log.supersede(now, volume, blocks));
+            self.update(|log, now| log.supersede(now, listed_name(volume), blocks));
         }
     }
 
     /// Clears the damage of a volume that was removed.
     pub fn volume_removed(&self, volume: &str) {
         self.blocks_written(volume, 0, u64::MAX);
+    }
+
+    /// Clears the damage of the volumes that `is_clear` accepts.
+    #[cold]
+    pub(crate) fn clear_volumes(&self, is_clear: &dyn Fn(&str) -> bool) {
+        let mut from = self.has_damaged_blocks.load(Ordering::Relaxed).then_some(0);
+        while let Some(page) = from.map(|from| self.page(from)) {
+            for finding in &page.findings {
+                if finding.outcome == Outcome::Unrepaired && is_clear(&finding.volume) {
+                    self.volume_removed(&finding.volume);
+                }
+            }
+            from = page
+                .findings
+                .last()
+                .filter(|_| page.has_more)
+                .map(|it| it.number + 1);
+        }
     }
 
     /// Records that volume `name` was renamed to `kept`, and `other` to `name`.

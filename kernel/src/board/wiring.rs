@@ -14,7 +14,7 @@ use el2_hyp::frame::{Frame, Mac};
 use el2_hyp::gate::Cleared;
 use el2_hyp::host::Host;
 use el2_hyp::switch::{AttachError, Delivery, Forwarded, PortId, Stations};
-use el2_hyp::volume::Sector;
+use el2_hyp::volume::{Label, Sector};
 use platform::disk::{Segment, Tag};
 
 use super::core::Core;
@@ -30,6 +30,7 @@ use crate::journal::DiskJournal;
 use crate::led::StatusLed;
 use crate::migration::{MigrationHost, Migrations};
 use crate::net::{Batch, FrameBatch, NetHost, Network, addresses};
+use crate::pool::{Repair, ScrubHost, volume_of};
 use crate::protection::{ProtectionHost, Protections, Traffic};
 use crate::rehearsal::RehearsalHost;
 use crate::replication::{ReplicatedDevice, Replicator};
@@ -189,6 +190,22 @@ impl<P: Platform> VolumeRouter for &Core<P> {
             .volumes
             .copy_before_write()
             .hold(tag, first, data)
+    }
+}
+
+impl<P: Platform> ScrubHost for Core<P> {
+    fn date(&self) -> u32 {
+        self.board().wall_clock.seconds()
+    }
+
+    fn repair(&self, dataset: &str, _block: u64) -> Repair {
+        let holder = volume_of(dataset)
+            .and_then(Label::new)
+            .and_then(|name| self.board_disk()?.holders().of(&name));
+        match holder {
+            Some(Holder::Group(_)) => Repair::Later,
+            _ => Repair::Impossible,
+        }
     }
 }
 

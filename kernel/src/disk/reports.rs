@@ -42,6 +42,11 @@ impl BlockReports<'_> {
         );
     }
 
+    /// No block is bad in the volumes whose [listed names](crate::damage::listed_name) `is_clear` accepts.
+    pub fn clear_volumes(&self, is_clear: &dyn Fn(&str) -> bool) {
+        self.damage.clear_volumes(is_clear);
+    }
+
     fn log(&self, volume: &str, block: u64, outcome: &str) {
         let errors = self.errors.fetch_add(1, Ordering::Relaxed) + 1;
         if errors <= ERRORS_ALWAYS_LOGGED || errors.is_power_of_two() {

@@ -5,8 +5,9 @@ use core::sync::atomic::Ordering;
 use storage::requests::BLOCK_SECTORS;
 
 use super::local::Finished;
-use super::{BoardPool, OpenPool};
-use crate::disk::{BoardDisk, DiskDriver, Requester};
+use super::{BoardPool, OpenPool, ScrubHost};
+use crate::damage::listed_name;
+use crate::disk::{BlockReports, BoardDisk, DiskDriver, Requester};
 use crate::guests::{DeviceAddress, GuestHost};
 use crate::time::{self, AT_ONCE, Ticks};
 use crate::{alert, cores, warn};
@@ -23,7 +24,11 @@ const SHUTDOWN_TIMEOUT_US: u64 = 10_000_000;
 impl BoardPool {
     /// Does a bounded amount of work. Call it on the housekeeping core with no lock held, when it is due and after each
     /// poll of the disk. Returns true if the other clients may have completions, or room for more.
-    pub fn poll(&self, host: &impl GuestHost, disk: &BoardDisk<impl DiskDriver>) -> bool {
+    pub fn poll(
+        &self,
+        host: &(impl GuestHost + ScrubHost),
+        disk: &BoardDisk<impl DiskDriver>,
+    ) -> bool {
         let Some(lock) = self.open.get() else {
             return false;
         };
@@ -60,6 +65,14 @@ impl BoardPool {
             if !open.queue.needs_poll() {
                 break;
             }
+        }
+        if has_progressed {
+            open.scrubber.resume();
+        }
+        if open.scrub_due() <= now {
+            drop(open);
+            self.scrub(host, &disk.block_reports());
+            open = lock.lock();
         }
         open.watch(now, disk);
         self.due.store(open.next_due(), Ordering::SeqCst);
@@ -146,10 +159,16 @@ fn complete(host: &impl GuestHost, address: DeviceAddress, finished: &Finished) 
 }
 
 impl OpenPool {
+    fn scrub_due(&self) -> Ticks {
+        self.bad_range
+            .as_ref()
+            .map_or(self.scrubber.next_due(), |it| it.due)
+    }
+
     fn next_due(&self) -> Ticks {
         match self.queue.needs_poll() {
             true => AT_ONCE,
-            false => self.guests_due.min(self.seal_due),
+            false => self.guests_due.min(self.seal_due).min(self.scrub_due()),
         }
     }
 
@@ -163,7 +182,7 @@ impl OpenPool {
             self.queue.with_pool(|pool, _| pool.seal(end));
         }
         if self.queue.changes() != self.seen_changes {
-            self.update_sizes();
+            self.follow_catalog(&disk.block_reports());
         }
         if self.queue.pool().health() != self.seen_health {
             self.report_health(disk);
@@ -171,16 +190,19 @@ impl OpenPool {
     }
 
     #[cold]
-    fn update_sizes(&mut self) {
+    fn follow_catalog(&mut self, reports: &BlockReports<'_>) {
         self.seen_changes = self.queue.changes();
-        for volume in &mut self.volumes {
-            if let Some(dataset) = self
-                .queue
-                .pool()
+        let pool = self.queue.pool();
+        reports.clear_volumes(&|name| {
+            !pool
                 .datasets()
-                .find(|it| it.id == volume.dataset)
-            {
+                .any(|it| listed_name(&it.properties.name) == name)
+        });
+        for volume in &mut self.volumes {
+            if let Ok(dataset) = pool.get(volume.dataset) {
                 volume.sectors = u64::from(dataset.properties.blocks) * BLOCK_SECTORS;
+            }
+            if volume.sectors != volume.announced_sectors {
                 self.guests_due = AT_ONCE;
             }
         }

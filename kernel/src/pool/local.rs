@@ -3,6 +3,7 @@
 //! A request is cut into parts at the boundaries of chunks. One that finds the pool full gives its buffers back and is
 //! *parked*. The device's other requests pass it, as virtio allows, so the guest can still read and discard.
 
+use cluster_proto::replication::lineage::Lineage;
 use el2_hyp::device::virtio::block::IN_FLIGHT;
 use el2_hyp::device::virtio::block::disk::Tag;
 use el2_hyp::volume::{Label, SECTOR_BYTES};
@@ -52,6 +53,7 @@ pub struct LocalVolume {
     pub announced_sectors: u64,
     /// It takes no new requests, and is dropped when it is idle.
     pub is_detached: bool,
+    /// Marks its writes as outside any replicated stream, in case it has been a replica or becomes one.
     position: u64,
     requests: [Request; IN_FLIGHT],
     /// The requests with parts that have not been submitted, oldest first.
@@ -79,7 +81,8 @@ impl LocalVolume {
             sectors: u64::from(dataset.properties.blocks) * BLOCK_SECTORS,
             announced_sectors: 0,
             is_detached: false,
-            position: dataset.position.saturating_add(1),
+            position: Lineage::read(&dataset.metadata().replication[Lineage::OFFSET..])
+                .outside_stamp(dataset.position),
             requests: Default::default(),
             backlog: heapless::Deque::new(),
             busy: 0,

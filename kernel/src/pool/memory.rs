@@ -3,6 +3,7 @@
 use core::ops::Range;
 use core::slice;
 
+use el2_hyp::addr::{PAGE_SIZE, Pa};
 use el2_hyp::device::virtio::block::IN_FLIGHT;
 use el2_hyp::device::virtio::block::disk::{DmaSegment, MAX_DMA_SEGMENTS};
 use el2_hyp::record::checksum as crc;
@@ -30,12 +31,12 @@ impl Buffers for DmaBuffer {
 
 type SegmentLists = [[DmaSegment; MAX_DMA_SEGMENTS]; IN_FLIGHT];
 const LIST_PAGES: usize = size_of::<SegmentLists>()
-    .div_ceil(el2_hyp::addr::PAGE_SIZE as usize)
+    .div_ceil(PAGE_SIZE as usize)
     .next_power_of_two();
 
 /// The memory of one device's requests, by tag. The lists are too large for the heap.
 pub struct GuestBuffers {
-    lists: el2_hyp::addr::Pa,
+    lists: Pa,
     lengths: [usize; IN_FLIGHT],
 }
 
@@ -140,5 +141,27 @@ impl Cursor<'_> {
             };
             from = &from[to.len()..];
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cursor_gathers_and_scatters_at_any_byte() {
+        let mut ram = *b"abcdefghij";
+        let start = ram.as_mut_ptr() as u64;
+        let segments = [(7, 3), (5, 1), (0, 4)].map(|(at, bytes)| DmaSegment {
+            address: Pa(start + at),
+            bytes,
+        });
+        let (mut buffers, mut copy) = (GuestBuffers::new().unwrap(), [0; 6]);
+        // SAFETY: `ram` outlives `buffers`.
+        assert_eq!(unsafe { buffers.remember(IN_FLIGHT - 1, &segments) }, 8);
+        let sum = buffers.cursor(IN_FLIGHT - 1, 1).read_and_sum(&mut copy);
+        assert_eq!((&copy, sum), (b"ijfabc", checksum(b"ijfabc")));
+        buffers.cursor(IN_FLIGHT - 1, 3).write(b"XYZ");
+        assert_eq!(&ram, b"YZcdeXghij");
     }
 }

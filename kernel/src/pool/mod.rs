@@ -4,6 +4,7 @@
 //! - `device`: where a guest's request for a local volume enters. `local`: how it is carried out.
 //! - `commands`: the way to the disk and back.
 //! - `housekeeping`: completions for guests, timers, and the last sync.
+//! - `scrub`: when the pool is verified. `findings`: what becomes of bad blocks.
 //! - `memory`: copying and summing.
 //!
 //! **Cores.** Any core submits. The housekeeping core takes the completions and does the background work.
@@ -12,9 +13,11 @@
 
 mod commands;
 mod device;
+mod findings;
 mod housekeeping;
 mod local;
 mod memory;
+mod scrub;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -31,8 +34,12 @@ use crate::cores::{self, HOUSEKEEPING_CORE};
 use crate::disk::{DiskContents, DmaBuffer, VolumeError};
 use crate::time::{self, AT_ONCE, AtomicTicks, Ticks};
 pub use device::LocalDevice;
+use findings::BadRange;
+pub use findings::{Repair, ScrubHost};
 use local::LocalVolume;
 pub use memory::checksum;
+use scrub::Scrubber;
+pub use scrub::volume_of;
 
 /// The board's pool, shared by all cores. It stays empty if the disk has extents, or there is no disk.
 pub struct BoardPool {
@@ -50,6 +57,10 @@ struct OpenPool {
     /// The physical address of the queue's buffers.
     buffers: u64,
     volumes: Vec<LocalVolume>,
+    scrubber: Scrubber,
+    bad_range: Option<BadRange>,
+    /// Carried from one range to the next, so that an absent peer delays the scrub only once.
+    repair_retries: u32,
     /// When to retry parked writes and to announce new sizes.
     guests_due: Ticks,
     /// When to seal the log, unless it grows beyond `seen_end` first.
@@ -89,6 +100,9 @@ impl BoardPool {
             start,
             buffers: buffers.segment(0, BUFFER_BYTES).address,
             volumes: Vec::new(),
+            scrubber: Scrubber::new(&pool),
+            bad_range: None,
+            repair_retries: 0,
             guests_due: Ticks::NEVER,
             seal_due: AT_ONCE,
             seen_end: pool.end(),

@@ -124,6 +124,10 @@ impl<D: DiskDriver> JobHost for BoardHost<'_, D> {
             })
     }
 
+    fn start_scrub(&mut self, volume: Option<&str>) {
+        self.board().pool.start_check(volume);
+    }
+
     #[cold]
     fn report_damage(&mut self, dataset: DatasetId, first: u32, blocks: u32) {
         let reports = self.context.disk.block_reports();

@@ -44,7 +44,8 @@ pub fn of_pool(
             ..DiskReport::new(DiskFormat::Pool)
         }
     })?;
-    report.memory_bytes = board.pool.memory_bytes() as u64;
+    (report.memory_bytes, report.scrub) =
+        (board.pool.memory_bytes() as u64, board.pool.scrub_status());
     let is_full = |name: &str| {
         let dataset = board
             .pool

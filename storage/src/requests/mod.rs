@@ -61,6 +61,7 @@ pub struct Requests {
     logged: VecDeque<Slot>,
     /// Flushes that wait to become durable, by LSN.
     syncing: VecDeque<Slot>,
+    submitted: u64,
     changes: u64,
     needs_poll: bool,
     is_disk_lost: bool,
@@ -95,6 +96,7 @@ impl Requests {
             waiting: Vec::with_capacity(MAX_OUTSTANDING),
             logged: VecDeque::with_capacity(MAX_OUTSTANDING),
             syncing: VecDeque::with_capacity(MAX_OUTSTANDING),
+            submitted: 0,
             changes: 0,
             needs_poll: true,
             is_disk_lost: false,
@@ -150,10 +152,22 @@ impl Requests {
             || !self.waiting.is_empty()
     }
 
+    /// How many requests have been submitted. Background work can tell from it whether the disk is in demand.
+    #[must_use]
+    pub fn submitted(&self) -> u64 {
+        self.submitted
+    }
+
     /// How many [changes](Self::change) have been carried out. While it stays the same, so does the catalog.
     #[must_use]
     pub fn changes(&self) -> u64 {
         self.changes
+    }
+
+    /// Returns true after [`Self::lose_disk`].
+    #[must_use]
+    pub fn is_disk_lost(&self) -> bool {
+        self.is_disk_lost
     }
 
     /// The RAM that the queue and the pool occupy.

@@ -246,6 +246,7 @@ impl Requests {
             _ => self.waiting.push(slot),
         }
         self.needs_poll = true;
+        self.submitted += 1;
         Ok(slot)
     }
 }

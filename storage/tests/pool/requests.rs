@@ -22,6 +22,14 @@ struct User {
 }
 
 impl User {
+    fn snapshot(self, pool: &mut Pool) -> Result<()> {
+        pool.snapshot(&[Snapshot {
+            volume: self.dataset,
+            name: "s".try_into().unwrap(),
+            metadata: [0; _],
+        }])
+    }
+
     fn at(self, first: usize, count: usize) -> Sectors {
         Sectors {
             dataset: self.dataset,
@@ -135,13 +143,7 @@ fn overlapping_requests_take_effect_in_order_and_a_flush_keeps_them() {
                 rig.write(user, first, part);
             }
             if turn == 60 {
-                let take = move |pool: &mut Pool| {
-                    pool.snapshot(&[Snapshot {
-                        metadata: [0; _],
-                        volume: user.dataset,
-                        name: "s".try_into().unwrap(),
-                    }])
-                };
+                let take = move |pool: &mut Pool| user.snapshot(pool);
                 rig.submit(user.client, |it| it.change(user.client, 0, Box::new(take)));
                 at_snapshot = model.clone();
             }
@@ -325,4 +327,21 @@ fn malformed_ranges_and_a_lost_disk_fail_their_requests() {
     rig.queue.next_command().unwrap();
     rig.queue.lose_disk();
     assert_eq!(rig.results(user.client), [Err(Error::DiskFailed); 4]);
+}
+
+#[test]
+fn a_write_after_a_snapshot_waits_for_no_flush() {
+    let mut rig = Rig::new(1);
+    let user = rig.user("a", 16, OnFailure::Stop);
+    rig.write(user, 0, &[1; BLOCK_BYTES]);
+    let take = move |pool: &mut Pool| user.snapshot(pool);
+    rig.queue.change(user.client, 1, Box::new(take)).unwrap();
+    rig.queue.flush(user.client, 2).unwrap();
+    rig.write(user, 0, &[2; BLOCK_BYTES]);
+    rig.queue.poll();
+    let both = rig.queue.next_command().unwrap();
+    rig.queue.execute(both, &mut rig.disk);
+    rig.queue.poll();
+    let completed = std::iter::from_fn(|| Some(rig.queue.take_completion(user.client)?.id));
+    assert_eq!(Vec::from_iter(completed), [0, 1, 0]);
 }

@@ -80,7 +80,7 @@ fn fill(lab: &mut Cluster, drive: Drive, mut sector: u64) -> (Ticket, u64) {
 #[test]
 fn unaligned_writes_and_discards_survive_a_power_cut_after_a_flush() {
     const SECTORS: usize = MAX_BYTES / 512;
-    for boards in 1..=1 {
+    for boards in [1, 3] {
         let (mut lab, drive) = start(boards);
         // Together these exceed the buffers, and neighbours share blocks.
         let mut model = [vec![0; 3 * 512], pattern(0, 6 * MAX_BYTES)].concat();

@@ -13,6 +13,7 @@ mod packages;
 mod protection;
 mod replicas;
 mod saves;
+mod scrub;
 mod services;
 mod standalone;
 mod streams;

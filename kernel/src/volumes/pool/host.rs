@@ -40,6 +40,8 @@ pub trait JobHost {
     fn release(&mut self, job: u64);
     /// Has a running guest's stream carry out a snapshot, its deletion or a growth. It is repeated until it is ready.
     fn replicate(&mut self, job: u64, volume: &str, task: &JobTask) -> Poll<Result<(), JobError>>;
+    /// Starts a scrub of a volume with its snapshots, or of everything.
+    fn start_scrub(&mut self, volume: Option<&str>);
     /// Reports damaged blocks: bit 0 of `blocks` stands for block `first`.
     fn report_damage(&mut self, dataset: DatasetId, first: u32, blocks: u32);
     /// Reports a change that is durable.

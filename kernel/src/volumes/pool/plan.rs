@@ -161,7 +161,11 @@ impl Planner<'_> {
                     edits::delete(pool, Role::Template(&name))
                 })
             }
-            JobTask::Scrub { .. } => Err(JobError::Invalid),
+            JobTask::Scrub { volume } => {
+                volume.iter().try_for_each(|it| self.require(it))?;
+                self.host.start_scrub(volume.as_deref());
+                Ok(Work::Nothing)
+            }
             JobTask::Measure {} => Ok(Work::Measure(Measure::new(self.host.queue()))),
             JobTask::Convert {} => Ok(Work::Nothing),
             JobTask::Import {

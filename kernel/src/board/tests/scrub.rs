@@ -1,0 +1,130 @@
+//! The scrub of a board's pool.
+
+use cluster_proto::service::datasets::ScrubReport;
+use storage::{BLOCK_BYTES, Snapshot};
+
+use super::cluster::Cluster;
+use super::local_volumes::{change, start, unrepaired};
+use crate::testing::advance_us;
+use crate::testing::disk_program::{Drive, Io, MAX_BYTES};
+use crate::time::now_micros;
+
+const MINUTE_US: u64 = 60_000_000;
+const DAY_US: u64 = 24 * 60 * MINUTE_US;
+/// The contents of block 300.
+const MARK: u8 = 0x77;
+
+fn written() -> (Cluster, Drive) {
+    let (mut lab, drive) = start(1);
+    for at in 0..4 {
+        lab.io(drive, Io::Write(at * 512, vec![1; MAX_BYTES]))
+            .unwrap();
+    }
+    lab.io(drive, Io::Write(300 * 8, vec![MARK; BLOCK_BYTES]))
+        .unwrap();
+    (lab, drive)
+}
+
+fn status(lab: &Cluster) -> ScrubReport {
+    lab.boards[0].parts.pool.scrub_status()
+}
+
+fn check(lab: &mut Cluster, volume: Option<&str>) -> ScrubReport {
+    lab.boards[0].parts.pool.start_check(volume);
+    lab.run_until("the check ends", |lab| !status(lab).is_running);
+    status(lab)
+}
+
+fn skip(lab: &mut Cluster, microseconds: u64) {
+    advance_us(microseconds);
+    lab.step();
+}
+
+#[test]
+fn a_check_finds_rot_in_a_volume_and_in_its_snapshot() {
+    let (mut lab, drive) = written();
+    change(&mut lab, |pool| {
+        pool.snapshot(&[Snapshot {
+            volume: pool.find("data").unwrap().id,
+            name: "data@old".try_into().unwrap(),
+            metadata: [0; _],
+        }])
+    });
+    lab.boards[0].disk.as_ref().unwrap().rot(MARK);
+    assert_eq!(check(&mut lab, Some("ballast")).bad_blocks, 0);
+    let report = check(&mut lab, Some("data"));
+    assert_eq!((report.bad_blocks, report.finished_at), (2, None));
+    assert_eq!(unrepaired(&lab).len(), 2);
+    lab.io(drive, Io::Discard(300 * 8, 8)).unwrap();
+    assert_eq!(unrepaired(&lab), ["data@old 300..301"]);
+    change(&mut lab, |pool| {
+        pool.delete(pool.find("data@old").unwrap().id)
+    });
+    assert!(unrepaired(&lab).is_empty());
+    let report = check(&mut lab, None);
+    assert!(
+        report.bad_blocks == 0
+            && report.checked_bytes >= 4 * MAX_BYTES as u64
+            && report.finished_at.is_some()
+    );
+}
+
+#[test]
+fn a_check_clears_the_report_of_an_error_that_has_passed() {
+    let (mut lab, drive) = written();
+    lab.run_ms(50);
+    lab.io(drive, Io::Read(0, 512)).unwrap();
+    lab.boards[0].disk.as_ref().unwrap().state().failures = 1;
+    lab.io(drive, Io::Read(0, 512)).unwrap_err();
+    check(&mut lab, Some("ballast"));
+    assert_eq!(unrepaired(&lab), ["data 0..1"]);
+    check(&mut lab, Some("data"));
+    assert!(unrepaired(&lab).is_empty());
+}
+
+#[test]
+fn the_monthly_scrub_starts_by_itself_and_continues_after_a_restart() {
+    let (mut lab, _) = written();
+    skip(&mut lab, MINUTE_US);
+    skip(&mut lab, 29 * DAY_US);
+    lab.run_ms(10);
+    lab.reboot(0);
+    lab.boards[0].disk.as_ref().unwrap().rot(MARK);
+    skip(&mut lab, MINUTE_US);
+    assert!(!status(&lab).is_running);
+    skip(&mut lab, DAY_US);
+    assert!(status(&lab).is_running);
+    lab.boards[0].command("q");
+    lab.step();
+    lab.reboot(0);
+    assert!(status(&lab).is_running);
+    skip(&mut lab, MINUTE_US);
+    lab.run_until("it ends", |lab| status(lab).finished_at.is_some());
+    assert_eq!(unrepaired(&lab), ["data 300..301"]);
+    skip(&mut lab, DAY_US);
+    assert_eq!(lab.boards[0].logged("the monthly scrub starts"), 0);
+}
+
+#[test]
+fn the_monthly_scrub_is_slower_than_a_check_and_gives_way_to_a_guest() {
+    let (mut lab, drive) = written();
+    check(&mut lab, None);
+    let [requested, idle, busy] = [0, 1, 2].map(|way| {
+        match way {
+            0 => lab.boards[0].parts.pool.start_check(None),
+            _ => skip(&mut lab, 31 * DAY_US),
+        }
+        let started = now_micros().0;
+        while status(&lab).is_running {
+            match way {
+                2 => drop(lab.io(drive, Io::Read(0, 512))),
+                _ => lab.step(),
+            }
+        }
+        now_micros().0 - started
+    });
+    assert!(
+        idle > 2 * requested && busy > 2 * idle,
+        "{requested} {idle} {busy}"
+    );
+}
