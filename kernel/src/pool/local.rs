@@ -100,6 +100,7 @@ impl LocalVolume {
     }
 
     /// Takes a request with a free tag. A read or write has its memory in [`Self::buffers`].
+    #[inline]
     pub fn start(
         &mut self,
         queue: &mut Requests,

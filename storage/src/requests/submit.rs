@@ -191,6 +191,7 @@ impl Requests {
     }
 
     /// Takes a client's oldest completion. Until then the request keeps its buffer.
+    #[inline]
     pub fn take_completion(&mut self, client: Client) -> Option<Completion<'_>> {
         let slot = self.clients.pop_completion(client.index())?;
         self.release(slot);
@@ -220,6 +221,7 @@ impl Requests {
             .map(drop)
     }
 
+    #[inline]
     fn add(
         &mut self,
         client: Client,

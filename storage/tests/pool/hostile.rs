@@ -26,3 +26,13 @@ fn forged_metadata_is_refused_or_harmless() {
     }
     assert!(opened.iter().all(|it| *it > 0), "{opened:?}");
 }
+
+#[test]
+fn any_requests_complete() {
+    let succeeded = seeds(30).map(|seed| {
+        let mut steps = [0; 2000];
+        fastrand::Rng::with_seed(seed).fill(&mut steps);
+        crate::any_requests::exercise(&steps)
+    });
+    assert!(succeeded.sum::<usize>() > 500);
+}

@@ -1,5 +1,6 @@
 //! The pool on a simulated disk, against a map as its model.
 
+mod any_requests;
 mod costs;
 mod damage;
 mod disk;
