@@ -198,11 +198,14 @@ impl<P: Platform> ScrubHost for Core<P> {
         self.board().wall_clock.seconds()
     }
 
-    fn repair(&self, dataset: &str, _block: u64) -> Repair {
+    fn repair(&self, dataset: &str, block: u64) -> Repair {
         let holder = volume_of(dataset)
             .and_then(Label::new)
             .and_then(|name| self.board_disk()?.holders().of(&name));
         match holder {
+            Some(Holder::Group(_)) if self.board().replication.repair_block(dataset, block) => {
+                Repair::Started
+            }
             Some(Holder::Group(_)) => Repair::Later,
             _ => Repair::Impossible,
         }
