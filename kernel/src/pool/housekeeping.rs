@@ -10,7 +10,7 @@ use crate::damage::listed_name;
 use crate::disk::{BlockReports, BoardDisk, DiskDriver, Requester};
 use crate::guests::{DeviceAddress, GuestHost};
 use crate::time::{self, AT_ONCE, Ticks};
-use crate::{alert, cores, warn};
+use crate::{alert, cores, info, warn};
 
 /// How often one poll goes round before the core's other duties get their turn.
 const POLL_ROUNDS: usize = 4;
@@ -217,6 +217,11 @@ impl OpenPool {
             alert!(
                 Disk,
                 "the pool is read-only until the board restarts: {error}"
+            );
+        }
+        if health.dropped_sync && !seen.dropped_sync {
+            info!(
+                "disk: the last flush before this boot was incomplete or damaged, and its writes are dropped"
             );
         }
         if seen.damaged_nodes == 0 && health.damaged_nodes > 0 {

@@ -107,7 +107,11 @@ impl BoardPool {
             seal_due: AT_ONCE,
             seen_end: pool.end(),
             seen_changes: 0,
-            seen_health: pool.health(),
+            // A power cut alone causes repairs at opening, so those are not worth a warning.
+            seen_health: Health {
+                repaired: pool.health().repaired,
+                ..Health::default()
+            },
             queue: Requests::with_buffers(
                 pool,
                 checksum,

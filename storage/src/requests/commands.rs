@@ -17,6 +17,9 @@ const WRITE_TRANSFERS: usize = 64;
 /// A longer command would keep others waiting for more than 10 ms on an SD card.
 const MAX_COMMAND_BYTES: usize = 256 << 10;
 
+/// A failed write loses its blocks, and so can a failed read of a partial one. A passing error must not do that.
+const MAX_RETRIES: u8 = 2;
+
 /// What a disk is asked to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommandKind {
@@ -69,6 +72,9 @@ pub struct Entry {
     pub transfer: Option<Transfer>,
     /// The next transfer of the same command.
     pub next: Option<u16>,
+    /// The command that starts with this transfer, once the disk has taken it, and how often that has failed.
+    pub command: Option<Command>,
+    pub failures: u8,
 }
 
 pub struct Commands {
@@ -106,6 +112,7 @@ impl Commands {
         if let Some(last) = self.queued.back_mut()
             && (last.kind, kind) == (CommandKind::Write, CommandKind::Write)
             && usize::from(last.tag) >= MAX_REQUESTS
+            && self.entries[usize::from(last.tag)].failures == 0
             && last.buffer.end == buffer.start
             && last.offset + last.buffer.len() as u64 == offset
             && buffer.end - last.buffer.start <= MAX_COMMAND_BYTES
@@ -139,6 +146,28 @@ impl Commands {
             offset: from,
             buffer,
         });
+    }
+
+    /// Queues a client's failed command again, and returns true, unless it has failed too often. A read of several
+    /// blocks is split instead.
+    #[cold]
+    pub fn retry(&mut self, tag: u16) -> bool {
+        let entry = &mut self.entries[usize::from(tag)];
+        let is_repeatable = match &entry.transfer {
+            Some(Transfer::Write { .. }) => true,
+            Some(Transfer::Read { read, .. }) => read.checksums().len() == 1,
+            _ => false,
+        };
+        let Some(command) = entry
+            .command
+            .take()
+            .filter(|_| is_repeatable && entry.failures < MAX_RETRIES)
+        else {
+            return false;
+        };
+        entry.failures += 1;
+        self.queued.push_front(command);
+        true
     }
 
     /// Queues a transfer of the pool's own, and returns its buffer.

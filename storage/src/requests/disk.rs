@@ -18,7 +18,13 @@ impl Requests {
     /// Takes the oldest command. Writes that wait here are merged, so take one only when the disk has room for it.
     #[inline]
     pub fn next_command(&mut self) -> Option<Command> {
-        self.io.commands.queued.pop_front_if(|_| !self.is_disk_lost)
+        let command = self
+            .io
+            .commands
+            .queued
+            .pop_front_if(|_| !self.is_disk_lost)?;
+        self.io.commands.entries[usize::from(command.tag)].command = Some(command.clone());
+        Some(command)
     }
 
     /// The memory of a command, for a disk without DMA.
@@ -29,10 +35,13 @@ impl Requests {
     /// Takes the completion of a command.
     pub fn complete(&mut self, tag: u16, result: Result<(), DiskError>) {
         self.needs_poll = true;
+        if result.is_err() && !self.is_disk_lost && self.io.commands.retry(tag) {
+            return;
+        }
         let mut next = Some(tag);
         while let Some(at) = next {
             let entry = &mut self.io.commands.entries[usize::from(at)];
-            next = entry.next.take();
+            (next, entry.failures) = (entry.next.take(), 0);
             match entry.transfer.take() {
                 None => return,
                 Some(Transfer::Own { tag, data }) => {

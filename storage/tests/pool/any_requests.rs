@@ -62,10 +62,11 @@ pub fn exercise(steps: &[u8]) -> usize {
                     continue;
                 };
                 let command = in_flight.swap_remove(chosen);
-                has_failed |= action == u8::MAX;
-                match action {
-                    u8::MAX => queue.complete(command.tag, Err(DiskError)),
-                    _ => queue.execute(command, &mut disk),
+                let fails = action == u8::MAX || action > 200 && steps[0] > 160;
+                has_failed |= fails;
+                match fails {
+                    true => queue.complete(command.tag, Err(DiskError)),
+                    false => queue.execute(command, &mut disk),
                 }
             }
         }

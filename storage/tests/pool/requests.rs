@@ -345,3 +345,25 @@ fn a_write_after_a_snapshot_waits_for_no_flush() {
     let completed = std::iter::from_fn(|| Some(rig.queue.take_completion(user.client)?.id));
     assert_eq!(Vec::from_iter(completed), [0, 1, 0]);
 }
+
+#[test]
+fn passing_disk_errors_do_not_cost_a_partial_write_its_neighbours() {
+    let mut rig = Rig::new(1);
+    let user = rig.user("a", 16, OnFailure::Stop);
+    rig.write(user, 0, &[1; BLOCK_BYTES]);
+    rig.results(user.client);
+    rig.write(user, 1, &[2; SECTOR]);
+    for attempt in 1..=6 {
+        rig.queue.poll();
+        let command = rig.queue.next_command().unwrap();
+        match attempt % 3 {
+            0 => rig.queue.execute(command, &mut rig.disk),
+            _ => rig.queue.complete(command.tag, Err(storage::DiskError)),
+        }
+    }
+    assert_eq!(rig.results(user.client), [Ok(())]);
+    assert_eq!(
+        rig.read(user, 0, 2).data,
+        [[1; SECTOR], [2; SECTOR]].concat()
+    );
+}

@@ -74,7 +74,7 @@ fn a_check_clears_the_report_of_an_error_that_has_passed() {
     let (mut lab, drive) = written();
     lab.run_ms(50);
     lab.io(drive, Io::Read(0, 512)).unwrap();
-    lab.boards[0].disk.as_ref().unwrap().state().failures = 1;
+    lab.boards[0].disk.as_ref().unwrap().state().failures = 3;
     lab.io(drive, Io::Read(0, 512)).unwrap_err();
     check(&mut lab, Some("ballast"));
     assert_eq!(unrepaired(&lab), ["data 0..1"]);
