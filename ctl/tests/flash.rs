@@ -178,3 +178,32 @@ fn what_cannot_become_a_card_is_refused_with_what_to_do() {
     );
     assert!(!folder.join("card.img").exists());
 }
+
+#[test]
+fn a_card_gets_a_pool_only_with_an_image_that_reads_it() {
+    let folder = cluster();
+    let arguments = ["--board", "alpha", "--format", "pool", "-o", "card.img"];
+    refused(folder.path(), &arguments, 3, "cannot read a pool");
+    let image = File::options()
+        .write(true)
+        .open(folder.path().join("hearth.img"));
+    image.unwrap().write_all_at(b"POOL", 72).unwrap();
+    done(folder.path(), &arguments);
+    for (line, says) in [
+        ("list card.img", "in a pool"),
+        ("create card.img data --size 2G", "made"),
+        ("check card.img", "data: ok"),
+    ] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_hearth"));
+        let output = command
+            .arg("volume")
+            .args(line.split(' '))
+            .current_dir(folder.path())
+            .output()
+            .unwrap();
+        assert!(
+            String::from_utf8_lossy(&output.stdout).contains(says),
+            "{output:?}"
+        );
+    }
+}

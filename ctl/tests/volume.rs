@@ -4,6 +4,8 @@
 mod codes;
 #[path = "volume/damage.rs"]
 mod damage;
+#[path = "volume/pool.rs"]
+mod pool;
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};

@@ -143,6 +143,16 @@ impl<D: DiskDriver, B: BootControl> Upgrade<D, B> {
         self.due.load(Ordering::Relaxed)
     }
 
+    /// Returns true if a restart would bring back the previous image.
+    pub fn is_on_trial(&self) -> bool {
+        self.next_due() != Ticks::NEVER
+    }
+
+    /// Restarts the board from its usual image.
+    pub fn restart(&self) {
+        self.boot.restart();
+    }
+
     /// Starts the step that the tool asks for, unless one is running, and returns the progress. `find` looks up the
     /// uploaded image with that digest.
     pub fn step(

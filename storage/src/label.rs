@@ -23,6 +23,8 @@ pub const MIN_DISK_BYTES: u64 = 64 << 20;
 /// The space for each of the two areas of the cluster's journal.
 pub const JOURNAL_AREA_BYTES: u64 = ERASE_BYTES;
 
+/// The ID in a label whose pool has not been formatted yet.
+const BLANK: u64 = 0;
 const MAGIC: [u8; 8] = *b"HEARTHLB";
 const TABLE_OFFSETS: [u64; 2] = [0, 512 << 10];
 const TABLE_BYTES: usize = 8 << 10;
@@ -63,16 +65,36 @@ impl PoolLabel {
     /// `id` must be random. Returns `None` below [`MIN_DISK_BYTES`].
     #[must_use]
     pub fn new(bytes: u64, partition_offset: u64, id: u64) -> Option<Self> {
-        Self::with_metadata_from(LABEL_AREA_BYTES, bytes, partition_offset, id)
+        Some(Self::blank(bytes, partition_offset)?.with_id(id))
     }
 
-    /// As [`Self::new`], with the metadata area at the first erase block from `free` on.
-    pub(crate) fn with_metadata_from(
-        free: u64,
-        bytes: u64,
-        partition_offset: u64,
-        id: u64,
-    ) -> Option<Self> {
+    /// As [`Self::new`], but without an ID. Whoever first writes to a disk with such a label formats a new pool.
+    ///
+    /// This is for images. They have the same bytes each time, and a pool with a repeated ID would pick up what its
+    /// predecessor has left on the card.
+    #[must_use]
+    pub fn blank(bytes: u64, partition_offset: u64) -> Option<Self> {
+        Self::with_metadata_from(LABEL_AREA_BYTES, bytes, partition_offset)
+    }
+
+    /// True if the label is [blank](Self::blank), and there is no pool to open yet.
+    #[must_use]
+    pub fn is_blank(&self) -> bool {
+        self.id == BLANK
+    }
+
+    /// The same label with a random ID.
+    #[must_use]
+    pub fn with_id(&self, id: u64) -> Self {
+        Self {
+            id: id.max(BLANK + 1),
+            layout: self.layout.clone(),
+        }
+    }
+
+    /// As [`Self::blank`], with the metadata area at the first erase block from the offset `free` on.
+    #[must_use]
+    pub fn with_metadata_from(free: u64, bytes: u64, partition_offset: u64) -> Option<Self> {
         let base = (partition_offset + free).next_multiple_of(ERASE_BYTES) - partition_offset;
         let end = tail_offset(bytes);
         let layout = Layout::new(
@@ -80,7 +102,7 @@ impl PoolLabel {
             Some(base),
         )
         .ok()?;
-        (bytes >= MIN_DISK_BYTES).then_some(Self { id, layout })
+        (bytes >= MIN_DISK_BYTES).then_some(Self { id: BLANK, layout })
     }
 
     /// Reads a disk's label. Returns `None` if it has none that is intact, or has a volume table instead.
@@ -120,13 +142,13 @@ impl PoolLabel {
         Ok(())
     }
 
-    /// Writes an empty pool and journal, and then the label. That is at most 80 KiB: whatever an earlier pool has left
+    /// Writes an empty pool and journal, and then the label. That is at most 96 KiB: whatever an earlier pool has left
     /// has another ID.
     ///
     /// # Errors
-    /// `DiskFailed`, or `Invalid` if the label was made for a larger disk.
+    /// `DiskFailed`, or `Invalid` if the label is blank or was made for a larger disk.
     pub fn format(&self, device: &mut dyn Device, checksum: Checksum) -> Result<()> {
-        ensure(self.fits(device), Error::Invalid)?;
+        ensure(self.fits(device) && !self.is_blank(), Error::Invalid)?;
         for offset in self.journal_offsets() {
             write_checked(device, offset, &[0; SECTOR_BYTES])?;
         }
@@ -225,6 +247,12 @@ impl PoolLabel {
         self.layout.geometry.bytes <= tail_offset(device.bytes())
     }
 
+    /// The pool's [`Usage::capacity`](crate::Usage::capacity).
+    #[must_use]
+    pub fn capacity_bytes(&self) -> u64 {
+        Pool::capacity_of(&self.layout) * CHUNK_BYTES as u64
+    }
+
     /// Where the two areas of the cluster's journal start.
     #[must_use]
     pub fn journal_offsets(&self) -> [u64; 2] {
@@ -238,7 +266,8 @@ impl PoolLabel {
 
     /// Each copy's offset and bytes, in the order of writing. The third comes first, because a power cut during a
     /// write at the start can destroy all of that erase block.
-    fn copies(&self, disk_bytes: u64, checksum: Checksum) -> [(u64, Vec<u8>); 3] {
+    #[must_use]
+    pub fn copies(&self, disk_bytes: u64, checksum: Checksum) -> [(u64, Vec<u8>); 3] {
         let (offset, mut tail) = (tail_offset(disk_bytes), vec![0; SECTOR_BYTES]);
         self.encode(&mut tail, offset, checksum);
         let table = |copy| (TABLE_OFFSETS[copy], self.encode_as_table(copy, checksum));

@@ -13,7 +13,7 @@
 //! - `pool`: the public operations, recovery, the scrub and the consistency check.
 //! - [`dataset_info`]: how boards and tools name datasets, and what their metadata holds.
 //! - [`requests`]: the queue through which clients read and write sectors.
-//! - [`label`]: how a board's disk with a pool is recognised.
+//! - [`label`]: how a board's disk with a pool is recognised. [`takeover`]: a pool around existing volumes.
 #![no_std]
 #![forbid(unsafe_code)]
 
@@ -40,6 +40,7 @@ pub mod requests;
 mod space;
 mod store;
 mod superblock;
+pub mod takeover;
 
 pub use catalog::{
     DatasetId, Kind, METADATA_BYTES, NAME_BYTES, Name, POOL_METADATA_BYTES, Properties,

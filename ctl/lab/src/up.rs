@@ -10,6 +10,7 @@ use hearth_common::report::{Answer, Failure};
 use hearth_common::source::resolve;
 use hearth_common::state;
 use hearth_common::terminal::EscapeKey;
+use hearth_pack::DiskFormat;
 use hearth_pack::disk::Disk;
 use hearth_pack::{self as pack, Size};
 use lab_clock::Pace;
@@ -386,17 +387,30 @@ impl Making<'_> {
         };
         let path = named.unwrap_or_else(|| self.base.join(format!("{name}.img")));
         if !path.exists() {
-            Disk::make_ready(&path, size)?;
+            let image = self.named_image().and_then(|it| fs::read(it).ok());
+            let format = match image {
+                Some(image) if !DiskFormat::Pool.is_read_by(&image) => DiskFormat::Extents,
+                _ => DiskFormat::default_for(size),
+            };
+            Disk::make(&path, size)?.initialise(format)?;
         }
         Ok(Some(path))
     }
 
+    /// The image that the arguments or the configuration name in place of this program's.
+    fn named_image(&self) -> Option<PathBuf> {
+        let configured = || {
+            self.lab
+                .image
+                .as_ref()
+                .map(|image| resolve(self.base, image))
+        };
+        self.arguments.image.clone().or_else(configured)
+    }
+
     fn image(&self) -> Result<PathBuf, Failure> {
-        if let Some(image) = &self.arguments.image {
-            return Ok(image.clone());
-        }
-        if let Some(image) = &self.lab.image {
-            return Ok(resolve(self.base, image));
+        if let Some(image) = self.named_image() {
+            return Ok(image);
         }
         let beside = std::env::current_exe().map(|program| program.with_file_name("hearth.img"));
         match beside {

@@ -5,14 +5,21 @@ use std::io::{Seek as _, SeekFrom};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+use el2_hyp::volume::metadata::REGION_BYTES;
 use el2_hyp::volume::partition::{self, PartitionError};
-use el2_hyp::volume::table::{COPY_START, Condition, Copies, MIN_DISK_SECTORS, Table, TableError};
+use el2_hyp::volume::table::{
+    COPY_START, Condition, Copies, JOURNAL_SECTORS, JOURNAL_START, MIN_DISK_SECTORS, Table,
+    TableError,
+};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use hearth_common::report::Failure;
 use rustix::fs::{FallocateFlags, FlockOperation, fallocate, fcntl_lock};
+use storage::label::{PoolLabel, tail_offset};
+use storage::{Device, DiskError};
+use takeover::checksum;
 
-use crate::Size;
 use crate::content::{START_BYTES, not_raw};
+use crate::{DiskFormat, Size, secret};
 
 pub use crate::deprecated::in_disk::*;
 
@@ -52,14 +59,68 @@ impl Disk {
         Self::new(file, path, access, room)
     }
 
-    /// A new image file of `bytes` with an empty table of volumes.
+    /// A new image file of `bytes` without volumes, in the [default format](DiskFormat::default_for).
     pub fn make_ready(path: &Path, bytes: u64) -> Result<(), Failure> {
-        let disk = Self::make(path, bytes)?;
-        // It is large enough, or had not been made.
-        if let Some(mut table) = Table::new(disk.sectors()) {
-            disk.commit(&mut table)?;
+        Self::make(path, bytes)?.initialise(DiskFormat::default_for(bytes))
+    }
+
+    /// Gives the disk an empty pool or table, and an empty journal. Whatever it held is lost.
+    ///
+    /// # Errors
+    /// It cannot be written, or is smaller than [`DiskFormat::min_bytes`].
+    pub fn initialise(&self, format: DiskFormat) -> Result<(), Failure> {
+        let too_small =
+            || Failure::Trouble(format!("{} is too small for volumes", self.path.display()));
+        let mut device = self.device();
+        match format {
+            DiskFormat::Pool => {
+                let id = secret::random_number().map_err(|it| Failure::Trouble(it.to_string()))?;
+                let label = PoolLabel::new(device.bytes(), self.at(0), id).ok_or_else(too_small)?;
+                label
+                    .format(&mut device, checksum)
+                    .map_err(|it| device.failure(it))
+            }
+            DiskFormat::Extents => {
+                let mut table = Table::new(self.sectors()).ok_or_else(too_small)?;
+                PoolLabel::erase_tail(&mut device, checksum).map_err(|it| device.failure(it))?;
+                self.clear_journal()?;
+                self.commit(&mut table)
+            }
+        }
+    }
+
+    /// Erases the board's persistent state and replica metadata. Areas of zeros are not written, so that a new image
+    /// stays sparse.
+    fn clear_journal(&self) -> Result<(), Failure> {
+        // The replica metadata follows each journal area.
+        let mut area = vec![0; JOURNAL_SECTORS as usize * SECTOR_BYTES as usize + REGION_BYTES];
+        for start in JOURNAL_START {
+            let offset = start.0 * SECTOR_BYTES;
+            self.read(offset, &mut area)?;
+            if area.iter().any(|&byte| byte != 0) {
+                area.fill(0);
+                self.write(offset, &area)?;
+            }
         }
         Ok(())
+    }
+
+    /// The label of its pool, if it has one.
+    pub fn pool_label(&self) -> Option<PoolLabel> {
+        PoolLabel::find(&mut self.device(), checksum)
+    }
+
+    /// The disk as the `storage` crate takes it.
+    pub fn device(&self) -> PoolDevice<'_> {
+        PoolDevice {
+            disk: self,
+            last_failure: None,
+        }
+    }
+
+    /// The sectors of the file or device that are for volumes.
+    pub fn region(&self) -> Extent {
+        self.place
     }
 
     /// A new image file of `bytes`, full of holes. It goes away again if it cannot be a disk.
@@ -237,6 +298,50 @@ impl Disk {
     }
 }
 
+/// A [`Disk`] that keeps the system's last error, of which a pool learns nothing.
+pub struct PoolDevice<'a> {
+    disk: &'a Disk,
+    last_failure: Option<Failure>,
+}
+
+impl PoolDevice<'_> {
+    /// The system's error behind an error of the pool, or else that error itself.
+    pub fn failure(&mut self, error: storage::Error) -> Failure {
+        self.last_failure
+            .take()
+            .unwrap_or_else(|| Failure::Trouble(format!("{}: {error}", self.disk.path.display())))
+    }
+
+    fn note(&mut self, result: Result<(), Failure>) -> Result<(), DiskError> {
+        result.map_err(|failure| {
+            self.last_failure = Some(failure);
+            DiskError
+        })
+    }
+}
+
+impl Device for PoolDevice<'_> {
+    fn bytes(&self) -> u64 {
+        self.disk.sectors() * SECTOR_BYTES
+    }
+
+    fn has_write_cache(&self) -> bool {
+        true
+    }
+
+    fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        self.note(self.disk.read(offset, buffer))
+    }
+
+    fn write(&mut self, offset: u64, data: &[u8]) -> Result<(), DiskError> {
+        self.note(self.disk.write(offset, data))
+    }
+
+    fn flush(&mut self) -> Result<(), DiskError> {
+        self.note(self.disk.sync())
+    }
+}
+
 /// Where the volumes of a disk of `sectors` are.
 fn find_volume_region(
     file: &File,
@@ -248,9 +353,13 @@ fn find_volume_region(
     if room != VolumeRegion::Whole && sectors > 0 {
         let read = file.read_exact_at(&mut first, 0);
         if let Err(error) = read {
-            // Without partitions this sector is part of the table's first copy, and the second may serve.
+            // Without partitions this sector is part of the table's first copy, and the second or a pool's last label
+            // may serve.
             let second = file.read_exact_at(&mut first, COPY_START[1].0 * SECTOR_BYTES);
-            second.map_err(|_| Failure::file("read", path, error))?;
+            let tail = tail_offset(sectors * SECTOR_BYTES);
+            second
+                .or_else(|_| file.read_exact_at(&mut first, tail))
+                .map_err(|_| Failure::file("read", path, error))?;
             first.fill(0);
         }
     }

@@ -114,6 +114,10 @@ impl UpgradeHost for Host<'_> {
         self.image.id
     }
 
+    fn reads_pools(&self) -> bool {
+        pack::DiskFormat::Pool.is_read_by(&self.image.bytes)
+    }
+
     fn pack(&self, board: &str, to: &Path) -> Result<()> {
         let target = &self.arguments.target;
         pack::run(&pack::Arguments {

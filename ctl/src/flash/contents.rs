@@ -9,6 +9,8 @@ use std::path::Path;
 use el2_hyp::volume::slots::{BootChoice, CHOICE_BYTES};
 use el2_hyp::volume::table::{DATA_START, Table};
 use el2_hyp::volume::{Extent, SECTOR_BYTES};
+use hearth_pack::DiskFormat;
+use storage::label::PoolLabel;
 
 use super::fat::{self, Entry};
 use super::firmware::{self, Firmware};
@@ -64,7 +66,12 @@ impl Contents<'_> {
     ///
     /// # Errors
     /// What the system says.
-    pub fn write(&self, image: &File, layout: &Layout) -> io::Result<Vec<Range<u64>>> {
+    pub fn write(
+        &self,
+        image: &File,
+        layout: &Layout,
+        format: Option<DiskFormat>,
+    ) -> io::Result<Vec<Range<u64>>> {
         image.set_len(layout.bytes)?;
         let [first, second] = layout.boot;
         let range = |extent: Extent, length: u64| {
@@ -79,7 +86,7 @@ impl Contents<'_> {
             range(layout.start, start),
             range(first, self.write_boot(image, first)?),
             range(second, fat::make(image, second, "UPGRADES", !self.id, [])?),
-            range(layout.volumes, init_volume_table(image, layout.volumes)?),
+            range(layout.volumes, init_volumes(image, layout.volumes, format)?),
         ];
         image.write_all_at(&layout.record(self.id), 0)?;
         Ok(written)
@@ -100,15 +107,32 @@ impl Contents<'_> {
     }
 }
 
-/// Writes an empty table of volumes, as `hearth volume init` does; how many bytes of the partition have a meaning then.
-fn init_volume_table(image: &File, extent: Extent) -> io::Result<u64> {
-    let table = Table::new(extent.sectors());
-    let mut table =
-        table.ok_or_else(|| io::Error::other("the SD card has no space for volumes"))?;
-    for copy in table.commit_pair() {
-        let at = extent.first().0 + copy.start.0;
-        image.write_all_at(&copy.bytes[..], at * SECTOR_BYTES)?;
+/// Writes an empty table of volumes, or the blank label of a pool that the board formats when it first boots. Returns
+/// how many bytes of the partition have a meaning then.
+fn init_volumes(image: &File, extent: Extent, format: Option<DiskFormat>) -> io::Result<u64> {
+    let no_space = || io::Error::other("the SD card has no space for volumes");
+    let (start, bytes) = (
+        extent.first().0 * SECTOR_BYTES,
+        extent.sectors() * SECTOR_BYTES,
+    );
+    match format.unwrap_or(DiskFormat::default_for(bytes)) {
+        DiskFormat::Pool => {
+            let label = PoolLabel::blank(bytes, start).ok_or_else(no_space)?;
+            // A blank label at the end could outlive its pool's on a partition that is enlarged.
+            let [_tail, at_start @ ..] = label.copies(bytes, takeover::checksum);
+            for (offset, copy) in at_start {
+                image.write_all_at(&copy, start + offset)?;
+            }
+        }
+        DiskFormat::Extents => {
+            for copy in Table::new(extent.sectors())
+                .ok_or_else(no_space)?
+                .commit_pair()
+            {
+                image.write_all_at(&copy.bytes[..], start + copy.start.0 * SECTOR_BYTES)?;
+            }
+        }
     }
-    // The journal's place is in it, and empty.
+    // That includes the journal of a disk with extents, which must be empty.
     Ok(DATA_START.0 * SECTOR_BYTES)
 }

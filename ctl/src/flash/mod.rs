@@ -1,7 +1,7 @@
 //! `hearth flash`: from `cluster.toml` to the card that a Raspberry Pi 4 boots from.
 //!
 //! [`layout`] says where on the card everything is, [`contents`] what: files in a [`fat`] file system, among them the
-//! maker's [`firmware`], and an empty table of volumes. An image of the card is always made first. [`target`] is where
+//! maker's [`firmware`], and an empty volume partition. An image of the card is always made first. [`target`] is where
 //! it goes: to a file, or to a [`disk`] that may be overwritten, by [`burn`].
 
 mod answer;
@@ -22,7 +22,7 @@ use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use hearth_client::{Code, Error};
 use hearth_common::report::EXIT_CODES;
 use hearth_common::source::Source;
-use hearth_pack::{self as pack, Packed, Size};
+use hearth_pack::{self as pack, DiskFormat, Packed, Size};
 
 use crate::always_waits::AlwaysWaits;
 use crate::image::BoardImage;
@@ -58,6 +58,9 @@ pub struct Arguments {
     /// The image's size, as 16G or 4096M; 4G by default.
     #[arg(long, value_parser = Size::parse, conflicts_with = "to")]
     size: Option<u64>,
+    /// How the SD card keeps volumes; by default as for `hearth volume init`.
+    #[arg(long)]
+    format: Option<DiskFormat>,
     /// Write to the SD card in this device, /dev/sdX or the like. Everything on it is lost.
     #[arg(long, value_name = "DISK", conflicts_with = "output")]
     to: Option<PathBuf>,
@@ -109,11 +112,21 @@ pub fn run(arguments: &Arguments) -> Result<Flashed, Error> {
         Ok((board, target))
     });
     let targets: Vec<_> = targets.collect::<Result<_, Error>>()?;
-    let image = BoardImage::find(arguments.image.as_deref())?.with_memory();
+    let image = BoardImage::find(arguments.image.as_deref())?;
+    let format = match arguments.format {
+        format if DiskFormat::Pool.is_read_by(&image.bytes) => format,
+        Some(DiskFormat::Pool) => {
+            return Err(
+                Code::Unsupported.error("this image cannot read a pool; leave --format out")
+            );
+        }
+        _ => Some(DiskFormat::Extents),
+    };
+    let image = image.with_memory();
     let firmware = Firmware::find(arguments.firmware.as_deref())?;
     let cards = targets
         .into_iter()
-        .map(|(board, target)| make(arguments, board, target, &image, &firmware));
+        .map(|(board, target)| make(arguments, board, target, &image, &firmware, format));
     Ok(Flashed::new(cards.collect::<Result<_, _>>()?))
 }
 
@@ -190,6 +203,7 @@ fn make(
     target: Target,
     image: &[u8],
     firmware: &Firmware,
+    format: Option<DiskFormat>,
 ) -> Result<SdCard, Error> {
     let scratch = target.scratch()?;
     let package = scratch.path().join("boot.cpio");
@@ -217,7 +231,9 @@ fn make(
     };
     let content = contents.length().map_err(trouble)?;
     let layout = Layout::new(target.bytes(), content).map_err(|least| target.too_small(least))?;
-    let path = target.fill(&scratch, board, |file| contents.write(file, &layout))?;
+    let path = target.fill(&scratch, board, |file| {
+        contents.write(file, &layout, format)
+    })?;
     Ok(SdCard::new(
         path,
         &packed,

@@ -7,7 +7,7 @@ use hearth_client::clone::Cloned;
 use hearth_client::create::Created;
 use hearth_client::restore::Restored;
 use hearth_client::save::SaveReport;
-use hearth_client::upgrade::Upgraded;
+use hearth_client::upgrade::{Converted, Upgraded};
 
 use super::Render;
 
@@ -21,6 +21,12 @@ impl Render for Applied {
         self.unmanaged
             .iter()
             .try_for_each(|it| writeln!(f, "not in the file, and left alone: {it}"))
+    }
+}
+
+impl Render for Converted {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.done)
     }
 }
 

@@ -5,11 +5,17 @@ use std::path::{Path, PathBuf};
 
 use el2_hyp::volume::table::{Table, Volume};
 use el2_hyp::volume::{Extent, SECTOR_BYTES};
-use hearth_pack::Size;
 use hearth_pack::disk::Disk;
+use hearth_pack::{DiskFormat, Size};
 use serde::Serialize;
+use storage::dataset_info::{self, Role};
+use storage::label::PoolLabel;
+use storage::{BLOCK_BYTES, DatasetInfo, Kind, Pool};
 
-use super::length;
+use super::bytes::length;
+
+/// The other reason why a block of an extent can fail its checksum.
+const STALE_CHECKSUMS: &str = ", or were written just before the board lost power";
 
 /// What was done.
 #[derive(Debug, Serialize)]
@@ -27,6 +33,10 @@ pub enum Done {
     Imported(VolumeReport),
     /// A volume was copied.
     Exported(VolumeReport),
+    /// Extents have become a pool.
+    Converted(VolumeList),
+    /// A whole disk was read.
+    Checked(CheckReport),
 }
 
 /// What is in whole MiB, for people.
@@ -41,11 +51,15 @@ pub struct VolumeList {
     /// The first sector of the partition that they are in; absent if they have the whole disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     partition: Option<u64>,
+    format: DiskFormat,
     bytes: u64,
     free_bytes: u64,
-    /// How many of the table's two copies are whole.
+    /// How many of the table's two copies are whole. For a pool it is 1 if any copy of the label is bad.
     whole_copies: usize,
     volumes: Vec<VolumeInfo>,
+    /// The templates of a pool.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    images: Vec<SnapshotInfo>,
 }
 
 /// A volume and its disk.
@@ -56,15 +70,122 @@ pub struct VolumeReport {
     /// The byte offsets of the 4 KiB blocks that an export found damaged.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     damaged_blocks: Vec<u64>,
+    /// Damage to the pool that may have affected a salvaged volume.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    problems: Vec<String>,
+}
+
+/// What reading a whole disk has found.
+#[derive(Debug, Serialize)]
+pub struct CheckReport {
+    disk: PathBuf,
+    format: DiskFormat,
+    /// Damage to metadata.
+    pub problems: Vec<String>,
+    /// What could be read but not verified, since it has no checksums.
+    pub unverified_bytes: u64,
+    volumes: Vec<CheckedVolume>,
 }
 
 #[derive(Debug, Serialize)]
-struct VolumeInfo {
+struct CheckedVolume {
+    /// `volume@snapshot` for a snapshot, and `@image` for a template.
+    name: String,
+    damaged_blocks: Vec<u64>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct VolumeInfo {
     name: String,
     bytes: u64,
-    first_sector: u64,
+    /// A volume in a pool has none.
+    first_sector: Option<u64>,
     sectors: u64,
     read_only: bool,
+    #[serde(flatten)]
+    in_pool: Option<PoolVolumeInfo>,
+}
+
+#[derive(Debug, Serialize)]
+struct PoolVolumeInfo {
+    thin: bool,
+    /// As of the pool's last checkpoint.
+    used_bytes: u64,
+    /// False if its creation was interrupted.
+    ready: bool,
+    /// Oldest first.
+    snapshots: Vec<SnapshotInfo>,
+}
+
+#[derive(Debug, Serialize)]
+struct SnapshotInfo {
+    name: String,
+    id: String,
+    time: u64,
+    bytes: u64,
+}
+
+pub fn size_of_dataset(dataset: &DatasetInfo<'_>) -> u64 {
+    u64::from(dataset.properties.blocks) * BLOCK_BYTES as u64
+}
+
+/// What is neither used nor reserved.
+pub fn free_bytes(pool: &Pool) -> u64 {
+    let usage = pool.usage();
+    usage.capacity.saturating_sub(usage.used + usage.reserved)
+}
+
+impl SnapshotInfo {
+    fn of(dataset: DatasetInfo<'_>) -> Option<Self> {
+        let (Role::Snapshot { name, .. } | Role::Template(name)) = dataset.role()? else {
+            return None;
+        };
+        let metadata = dataset.metadata();
+        Some(Self {
+            name: name.into(),
+            id: format!("{:016x}", metadata.id),
+            time: metadata.time,
+            bytes: size_of_dataset(&dataset),
+        })
+    }
+}
+
+impl VolumeInfo {
+    pub fn of_dataset(pool: &Pool, name: &str, dataset: &DatasetInfo<'_>) -> Self {
+        let mut snapshots: Vec<_> = dataset_info::snapshots(pool, name)
+            .filter_map(SnapshotInfo::of)
+            .collect();
+        snapshots.sort_by_key(|it| it.time);
+        let bytes = size_of_dataset(dataset);
+        Self {
+            name: name.into(),
+            bytes,
+            first_sector: None,
+            sectors: bytes / SECTOR_BYTES,
+            read_only: dataset.metadata().is_read_only,
+            in_pool: Some(PoolVolumeInfo {
+                thin: dataset.properties.kind == Kind::Thin,
+                used_bytes: dataset.mapped_bytes,
+                ready: !matches!(dataset.role(), Some(Role::IncompleteVolume(_))),
+                snapshots,
+            }),
+        }
+    }
+
+    fn snapshots(&self) -> impl Iterator<Item = &SnapshotInfo> {
+        self.in_pool.iter().flat_map(|it| &it.snapshots)
+    }
+
+    fn remarks(&self) -> Vec<String> {
+        let mut remarks = Vec::from_iter(self.first_sector.map(|it| format!("from sector {it}")));
+        if let Some(it) = &self.in_pool {
+            remarks.push(format!("{} used", mib(it.used_bytes)));
+            remarks.extend(it.thin.then(|| "thin".into()));
+            remarks.extend((!it.ready).then(|| "incomplete: create it again, or remove it".into()));
+        }
+        remarks.extend(self.read_only.then(|| "read-only".into()));
+        remarks
+    }
 }
 
 impl From<&Volume> for VolumeInfo {
@@ -73,7 +194,8 @@ impl From<&Volume> for VolumeInfo {
         Self {
             name: volume.name().to_string(),
             bytes: length(extent),
-            first_sector: extent.first().0,
+            first_sector: Some(extent.first().0),
+            in_pool: None,
             sectors: extent.sectors(),
             read_only: volume.is_read_only(),
         }
@@ -93,18 +215,91 @@ impl VolumeList {
             free_bytes: free * SECTOR_BYTES,
             whole_copies,
             volumes,
+            format: DiskFormat::Extents,
+            images: Vec::new(),
         }
+    }
+
+    /// A pool that has not been formatted yet.
+    pub fn of_blank_pool(disk: &Disk, label: &PoolLabel) -> Self {
+        Self {
+            disk: disk.path().to_path_buf(),
+            partition: disk.partition().map(|first| first.0),
+            format: DiskFormat::Pool,
+            bytes: disk.sectors() * SECTOR_BYTES,
+            free_bytes: label.capacity_bytes(),
+            whole_copies: 2,
+            volumes: Vec::new(),
+            images: Vec::new(),
+        }
+    }
+
+    /// The volumes of `pool`, by name.
+    pub fn of_pool(disk: &Disk, label: &PoolLabel, pool: &Pool) -> Self {
+        let mut list = Self::of_blank_pool(disk, label);
+        list.free_bytes = free_bytes(pool);
+        list.whole_copies -= label
+            .bad_copies(&mut disk.device(), takeover::checksum)
+            .min(1);
+        for dataset in pool.datasets() {
+            match dataset.role() {
+                Some(Role::Volume(name) | Role::IncompleteVolume(name)) => list
+                    .volumes
+                    .push(VolumeInfo::of_dataset(pool, name, &dataset)),
+                Some(Role::Template(_)) => list.images.extend(SnapshotInfo::of(dataset)),
+                _ => {}
+            }
+        }
+        list.volumes.sort_by(|a, b| a.name.cmp(&b.name));
+        list
+    }
+}
+
+impl CheckReport {
+    pub fn new(disk: &Disk, format: DiskFormat) -> Self {
+        Self {
+            disk: disk.path().to_path_buf(),
+            format,
+            problems: Vec::new(),
+            unverified_bytes: 0,
+            volumes: Vec::new(),
+        }
+    }
+
+    pub fn add(&mut self, name: &str, damaged_blocks: Vec<u64>) {
+        self.volumes.push(CheckedVolume {
+            name: name.into(),
+            damaged_blocks,
+        });
+    }
+
+    fn has_damaged_blocks(&self) -> bool {
+        self.volumes.iter().any(|it| !it.damaged_blocks.is_empty())
+    }
+
+    fn found_damage(&self) -> bool {
+        !self.problems.is_empty() || self.has_damaged_blocks()
     }
 }
 
 impl VolumeReport {
     /// `volume`, which is on `disk`.
-    pub fn new(disk: &Path, volume: &Volume) -> Self {
+    pub fn new(disk: &Path, volume: impl Into<VolumeInfo>) -> Self {
         Self {
             disk: disk.to_path_buf(),
             volume: volume.into(),
             damaged_blocks: Vec::new(),
+            problems: Vec::new(),
         }
+    }
+
+    pub fn snapshot_names(&self) -> impl Iterator<Item = &str> {
+        self.volume.snapshots().map(|it| it.name.as_str())
+    }
+
+    /// The same, with the damage to its pool.
+    pub fn with_problems(self, problems: Vec<String>) -> Self {
+        Self { problems, ..self }
     }
 
     /// The same, with the byte offsets of its damaged blocks.
@@ -117,9 +312,13 @@ impl VolumeReport {
 }
 
 impl Done {
-    /// True for an export that has found damaged blocks.
+    /// True for an export or a check that has found damage.
     pub fn found_damage(&self) -> bool {
-        matches!(self, Self::Exported(it) if !it.damaged_blocks.is_empty())
+        match self {
+            Self::Exported(it) => !it.damaged_blocks.is_empty() || !it.problems.is_empty(),
+            Self::Checked(it) => it.found_damage(),
+            _ => false,
+        }
     }
 }
 
@@ -127,6 +326,8 @@ impl fmt::Display for Done {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Init(disk) => write!(f, "ready for volumes: {disk}"),
+            Self::Converted(disk) => write!(f, "converted {disk}"),
+            Self::Checked(report) => report.fmt(f),
             Self::List(disk) => disk.fmt(f),
             Self::Created(shown) => write!(f, "made {shown}"),
             Self::Removed(shown) => write!(f, "removed {shown}"),
@@ -144,8 +345,18 @@ impl fmt::Display for VolumeList {
         if let Some(first) = self.partition {
             write!(f, ", partition from sector {first}")?;
         }
-        writeln!(f, ": {bytes}, {free} free")?;
-        if self.whole_copies < 2 {
+        let has_pool = self.format == DiskFormat::Pool;
+        writeln!(
+            f,
+            ": {bytes}, {free} free{}",
+            if has_pool { " in a pool" } else { "" }
+        )?;
+        if self.whole_copies < 2 && has_pool {
+            writeln!(
+                f,
+                "a copy of the label is damaged or missing; the next change or boot repairs it"
+            )?;
+        } else if self.whole_copies < 2 {
             writeln!(
                 f,
                 "one of the table's two copies is torn or damaged; the next change or boot repairs it"
@@ -155,12 +366,17 @@ impl fmt::Display for VolumeList {
         for volume in &self.volumes {
             let (name, size) = (&volume.name, mib(volume.bytes));
             let width = widest.unwrap_or(0);
-            write!(
+            writeln!(
                 f,
-                "  {name:width$}  {size:>10}  from sector {}",
-                volume.first_sector
+                "  {name:width$}  {size:>10}  {}",
+                volume.remarks().join(", ")
             )?;
-            writeln!(f, "{}", if volume.read_only { ", read-only" } else { "" })?;
+            for snapshot in volume.snapshots() {
+                writeln!(f, "    snapshot {}", snapshot.name)?;
+            }
+        }
+        for image in &self.images {
+            writeln!(f, "  image {} ({})", image.name, mib(image.bytes))?;
         }
         if self.volumes.is_empty() {
             writeln!(f, "  no volumes")?;
@@ -174,10 +390,64 @@ impl fmt::Display for VolumeReport {
         let (name, size) = (&self.volume.name, mib(self.volume.bytes));
         write!(f, "volume {name} of {} ({size})", self.disk.display())?;
         if let Some(first) = self.damaged_blocks.first() {
+            let doubt = if self.volume.in_pool.is_some() {
+                ""
+            } else {
+                STALE_CHECKSUMS
+            };
             write!(
                 f,
-                "\nwarning: {} of its blocks are damaged, or were written just before the board lost power; the first is at byte {first}, and --json lists all",
+                "\nwarning: {} of its blocks are damaged{doubt}; the first is at byte {first}, and --json lists all",
                 self.damaged_blocks.len()
+            )?;
+        }
+        self.problems
+            .iter()
+            .try_for_each(|it| write!(f, "\nwarning: {it}"))
+    }
+}
+
+impl fmt::Display for CheckReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verdict = if self.found_damage() {
+            "damage found"
+        } else {
+            "no damage found"
+        };
+        writeln!(f, "{}: {verdict}", self.disk.display())?;
+        self.problems
+            .iter()
+            .try_for_each(|it| writeln!(f, "  {it}"))?;
+        let doubt = if self.format == DiskFormat::Pool {
+            ""
+        } else {
+            STALE_CHECKSUMS
+        };
+        for CheckedVolume {
+            name,
+            damaged_blocks,
+        } in &self.volumes
+        {
+            let count = damaged_blocks.len();
+            match damaged_blocks.first() {
+                Some(first) => writeln!(
+                    f,
+                    "  {name}: {count} blocks are damaged{doubt}; the first is at byte {first}"
+                )?,
+                None => writeln!(f, "  {name}: ok")?,
+            }
+        }
+        if self.unverified_bytes > 0 {
+            writeln!(
+                f,
+                "{} have no checksums, and were only read",
+                Size(self.unverified_bytes)
+            )?;
+        }
+        if self.has_damaged_blocks() {
+            writeln!(
+                f,
+                "`hearth volume export --salvage` copies what is left of a volume"
             )?;
         }
         Ok(())

@@ -6,17 +6,13 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use el2_hyp::volume::checksums::BLOCK_BYTES;
-use el2_hyp::volume::table::Volume;
-use el2_hyp::volume::{Extent, SECTOR_BYTES};
+use el2_hyp::volume::{Extent, Label, SECTOR_BYTES};
 use hearth_client::{Code, Error};
 use hearth_common::progress::Bar;
 use hearth_common::report::Failure;
 use hearth_common::whole::write_atomically;
 use hearth_pack::DiskImage;
 use hearth_pack::disk::Disk;
-
-use super::checksums::DiskSums;
-use super::length;
 
 /// How much is copied at a time.
 const CHUNK: usize = 1 << 20;
@@ -71,63 +67,90 @@ pub enum OnDamage {
     Salvage,
 }
 
+/// A volume or snapshot that is being read. Offsets and lengths are bytes, in whole blocks.
+pub trait Contents {
+    fn length(&self) -> u64;
+
+    /// The first offset from this one on that may hold data.
+    fn skip_holes(&mut self, offset: u64) -> Result<u64, Error> {
+        Ok(offset)
+    }
+
+    /// Fills `bytes`, and returns the offsets of the damaged blocks among them.
+    fn read(&mut self, offset: u64, bytes: &mut [u8]) -> Result<Vec<u64>, Error>;
+}
+
+/// Reads blocks, one by one if they fail together. Returns the indices of the unreadable ones, which are zeroed.
+pub fn read_salvaging(disk: &Disk, offset: u64, bytes: &mut [u8]) -> Vec<usize> {
+    let mut unreadable = Vec::new();
+    if disk.read(offset, bytes).is_err() {
+        for (index, block) in bytes.chunks_mut(BLOCK_BYTES).enumerate() {
+            if disk
+                .read(offset + (index * BLOCK_BYTES) as u64, block)
+                .is_err()
+            {
+                block.fill(0);
+                unreadable.push(index);
+            }
+        }
+    }
+    unreadable
+}
+
+/// Calls `each` with every chunk's offset and bytes, and the first damaged block so far. Returns all damaged blocks.
+fn scan(
+    contents: &mut dyn Contents,
+    mut each: impl FnMut(u64, &[u8], Option<&u64>) -> Result<(), Error>,
+) -> Result<Vec<u64>, Error> {
+    let (bar, length) = (Bar::new("reading"), contents.length());
+    let (mut buffer, mut damaged) = (vec![0; CHUNK], BTreeSet::new());
+    let mut at = contents.skip_holes(0)?;
+    while at < length {
+        let bytes = &mut buffer[..(length - at).min(CHUNK as u64) as usize];
+        damaged.extend(contents.read(at, bytes)?);
+        each(at, bytes, damaged.first())?;
+        bar.show_part(at, length);
+        at = contents.skip_holes(at + bytes.len() as u64)?;
+    }
+    Ok(damaged.into_iter().collect())
+}
+
+/// Reads everything, and returns the offsets of the damaged blocks.
+pub fn check(contents: &mut dyn Contents) -> Result<Vec<u64>, Error> {
+    scan(contents, |_, _, _| Ok(()))
+}
+
 /// Copies a volume to a new file at `path`, in place of one that may be there. It has holes where there are zeros.
 /// Returns the offsets of the blocks that are damaged.
 pub fn export(
-    disk: &Disk,
-    volume: &Volume,
-    checks: (Option<DiskSums<'_>>, OnDamage),
+    contents: &mut dyn Contents,
+    name: &Label,
+    on_damage: OnDamage,
     path: &Path,
 ) -> Result<Vec<u64>, Error> {
-    write_atomically(path, |beside| write_export(disk, volume, checks, beside))
+    write_atomically(path, |path| {
+        let cannot_write = |error| Failure::file("write", path, error);
+        let file = File::create_new(path).map_err(cannot_write)?;
+        file.set_len(contents.length()).map_err(cannot_write)?;
+        let damaged = scan(contents, |at, bytes, first_damaged| {
+            if let Some(first) = first_damaged.filter(|_| on_damage == OnDamage::Refuse) {
+                return Err(Code::Damaged.error(format!(
+                    "the block at byte {first} of volume {name} is damaged, and no file was written; --salvage copies the volume as it is"
+                )));
+            }
+            if !is_zero(bytes) {
+                file.write_all_at(bytes, at).map_err(cannot_write)?;
+            }
+            Ok(())
+        })?;
+        file.sync_data().map_err(cannot_write)?;
+        Ok(damaged)
+    })
 }
 
-fn write_export(
-    disk: &Disk,
-    volume: &Volume,
-    (mut sums, on_damage): (Option<DiskSums<'_>>, OnDamage),
-    path: &Path,
-) -> Result<Vec<u64>, Error> {
-    let extent = volume.extent();
-    let mut damaged = BTreeSet::new();
-    let trouble = |error| Failure::file("write", path, error);
-    let file = File::create_new(path).map_err(trouble)?;
-    file.set_len(length(extent)).map_err(trouble)?;
-    let start = extent.first().0 * SECTOR_BYTES;
-    let bar = Bar::new("reading");
-    let mut buffer = vec![0; CHUNK];
-    for (at, chunk) in chunks(length(extent)) {
-        let bytes = &mut buffer[..chunk];
-        match disk.read(start + at, bytes) {
-            Err(_) if on_damage == OnDamage::Salvage => {
-                for (block, at) in bytes
-                    .chunks_mut(BLOCK_BYTES)
-                    .zip((at..).step_by(BLOCK_BYTES))
-                {
-                    if disk.read(start + at, block).is_err() {
-                        block.fill(0);
-                        damaged.insert(at);
-                    }
-                }
-            }
-            read => read?,
-        }
-        if let Some(sums) = &mut sums {
-            damaged.extend(sums.mismatches(extent, at, bytes)?);
-        }
-        if let Some(first) = damaged.first().filter(|_| on_damage == OnDamage::Refuse) {
-            return Err(Code::Damaged.error(format!(
-                "the block at byte {first} of volume {} is damaged, and no file was written; --salvage copies the volume as it is",
-                volume.name()
-            )));
-        }
-        if !is_zero(bytes) {
-            file.write_all_at(bytes, at).map_err(trouble)?;
-        }
-        bar.show_part(at, length(extent));
-    }
-    file.sync_data().map_err(trouble)?;
-    Ok(damaged.into_iter().collect())
+/// Bytes of an extent.
+pub fn length(extent: Extent) -> u64 {
+    extent.sectors() * SECTOR_BYTES
 }
 
 /// Where each chunk of `length` bytes begins, and its length.
@@ -137,7 +160,7 @@ fn chunks(length: u64) -> impl Iterator<Item = (u64, usize)> {
         .map(move |at| (at, (length - at).min(CHUNK as u64) as usize))
 }
 
-fn is_zero(bytes: &[u8]) -> bool {
+pub fn is_zero(bytes: &[u8]) -> bool {
     bytes
         .chunks(CHUNK)
         .all(|chunk| chunk == &ZEROS[..chunk.len()])

@@ -1,6 +1,7 @@
 //! The board's [`kernel::disk::BoardDisk`] on its physical disk, with the volumes, journal and upgrade that live there.
 
 use el2_hyp::volume::Label;
+use kernel::convert::Converter;
 use kernel::damage::DamageReports;
 use kernel::disk::{DiskContents, DiskHooks};
 use kernel::journal::DiskJournal;
@@ -18,6 +19,7 @@ pub type BoardDisk = kernel::disk::BoardDisk<AnyDisk>;
 
 pub static DISK: Once<BoardDisk> = Once::new();
 pub static POOL: BoardPool = BoardPool::new();
+pub static CONVERTER: Converter = Converter::new();
 pub static DAMAGE: DamageReports = DamageReports::new();
 pub static JOURNAL: DiskJournal<AnyDisk> = DiskJournal::new();
 pub static REPLICATION: Replicator<AnyDisk> = Replicator::new();

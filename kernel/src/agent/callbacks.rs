@@ -19,7 +19,7 @@ use cluster_proto::service::damage::DamagePage;
 use cluster_proto::service::datasets::{DatasetPage, DiskReport};
 use cluster_proto::service::fetch::Store;
 use cluster_proto::service::health::BoardHealth;
-use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus};
+use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus, JobTask};
 use cluster_proto::service::load::{Counts, Totals};
 use cluster_proto::service::log::LogRange;
 use cluster_proto::service::nics::GuestNicCounters;
@@ -34,6 +34,7 @@ use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{DeviceSpec, Digest, Protection, Reason, ReplicaObstacle};
 
 use super::addresses::nic_counts;
+use super::conversion::convert_disk;
 use super::copy::{PendingMigration, PendingStandby};
 use super::host::{BoardInfo as _, MemberHost};
 use super::turn::Turn;
@@ -41,8 +42,8 @@ use super::{arrivals, saves, services};
 use crate::limits::BoardClusterState;
 use crate::net::FrameBatch as _;
 use crate::net::datagram::{BULK_PORT, FrameBuffer};
-use crate::time;
 use crate::upgrade::SealedImage;
+use crate::{convert, time};
 
 impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
     // Ownership and leases.
@@ -200,9 +201,14 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
     // Volumes.
 
     fn disk_report(&self, cluster: &BoardClusterState) -> DiskReport {
-        self.host
+        let mut report = self
+            .host
             .volumes()
-            .report(cluster, &mut self.owned_guests().map(|it| it.0))
+            .report(cluster, &mut self.owned_guests().map(|it| it.0));
+        if let Some(disk) = self.host.board_disk() {
+            convert::describe(disk, &mut report);
+        }
+        report
     }
 
     fn datasets(&self, from: u16) -> DatasetPage {
@@ -210,6 +216,9 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
     }
 
     fn run_job(&mut self, request: &JobRequest, tool: Destination) -> JobStatus {
+        if let JobTask::Convert {} = request.task {
+            return convert_disk(self.host);
+        }
         match tool {
             Destination::One(tool) => self.host.volumes().run_job(request, tool, &self.state.keys),
             Destination::Everyone => JobError::Invalid.into(),

@@ -24,6 +24,7 @@
 pub(crate) mod addresses;
 mod arrivals;
 mod callbacks;
+mod conversion;
 mod copy;
 mod departures;
 mod host;
@@ -39,6 +40,7 @@ mod state;
 mod status;
 mod turn;
 
+pub use conversion::convert_disk;
 pub use host::{BoardInfo, MemberHost};
 pub use join::is_for_member;
 pub use member::Member;

@@ -13,6 +13,7 @@ use super::core_state::CoreState;
 use super::probe::CompressionProbe;
 use crate::agent::{BoardInfo, Member};
 use crate::console::{Console, Mode, RemoteLog, Uart};
+use crate::convert::Converter;
 use crate::damage::DamageReports;
 use crate::disk::{BoardDisk, DiskDriver};
 use crate::guests::Guests;
@@ -54,6 +55,8 @@ pub struct Board<P: Platform> {
     pub volumes: &'static Volumes<P::Disk>,
     pub journal: &'static DiskJournal<P::Disk>,
     pub upgrade: &'static Upgrade<P::Disk, P::Boot>,
+    /// The request to convert the disk to a pool.
+    pub converter: &'static Converter,
     pub damage: &'static DamageReports,
     pub streams: &'static Streams,
     pub migrations: &'static Migrations,

@@ -21,6 +21,7 @@ use super::core::Core;
 use super::parts::{Board, Platform};
 use crate::agent::{BoardInfo, MemberHost};
 use crate::console::{Console, RemoteLog, Uart};
+use crate::convert::Converter;
 use crate::damage::DamageReports;
 use crate::disk::{BoardDisk, Holder, VolumeError, VolumeRouter};
 use crate::guests::{
@@ -386,6 +387,10 @@ impl<P: Platform> MemberHost for Core<P> {
 
     fn journal(&self) -> &DiskJournal<P::Disk> {
         self.board().journal
+    }
+
+    fn converter(&self) -> &Converter {
+        self.board().converter
     }
 
     fn upgrade(&self) -> &Upgrade<P::Disk, impl BootControl> {

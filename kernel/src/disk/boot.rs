@@ -15,9 +15,10 @@ use platform::disk::{Failure, Flush, Operation};
 use storage::dataset_info::Role;
 use storage::label::PoolLabel;
 use storage::{Device, DiskError, Pool};
+use takeover::{Request, checksum};
 
 use super::buffer::DmaBuffer;
-use super::pool_boot::{self, checksum};
+use super::pool_boot;
 use super::queue::submit;
 use super::tags::BoardIo;
 use super::{DiskDriver, DiskHooks, IoResult};
@@ -46,6 +47,8 @@ pub enum BootError {
     NoTable,
     /// The disk is missing, read-only or not initialised for volumes.
     NoJournalArea,
+    /// A new pool, or the table after a failed conversion, could not be written.
+    Unwritable,
 }
 
 impl fmt::Display for BootError {
@@ -60,6 +63,7 @@ impl fmt::Display for BootError {
             Self::NoTable => {
                 "its table is not readable, or it has none (hearth volume init makes one)"
             }
+            Self::Unwritable => "it cannot be written",
             Self::NoJournalArea => "the disk has no journal area",
         })
     }
@@ -67,11 +71,12 @@ impl fmt::Display for BootError {
 
 /// What a disk held at boot.
 pub struct DiskContents {
-    /// The absolute start of the volume partition, if the disk was initialised for volumes.
-    pub(super) start: Option<Sector>,
+    /// The volume partition in absolute sectors, if the disk was initialised for volumes.
+    pub(super) partition: Option<Extent>,
     /// `None` also if the table may be outdated. The journal can still be used then.
     pub(super) table: Option<Table>,
     pub(super) metadata: MetadataTable,
+    pub(super) conversion_has_failed: bool,
     pool: Option<Box<Pool>>,
     /// Where a disk with a pool has the journal's areas.
     pub(super) large_journal: Option<[Sector; 2]>,
@@ -84,7 +89,8 @@ impl DiskContents {
     pub fn load(driver: &mut impl DiskDriver, hooks: DiskHooks) -> Self {
         let mut io = BlockingIo::new(driver, hooks);
         let mut contents = Self {
-            start: None,
+            partition: None,
+            conversion_has_failed: false,
             table: None,
             metadata: MetadataTable::NONE,
             pool: None,
@@ -98,7 +104,7 @@ impl DiskContents {
 
     /// Takes the pool, if the disk has one, with the absolute sector of its offset 0.
     pub fn take_pool(&mut self) -> Option<(Pool, Sector)> {
-        Some((*self.pool.take()?, self.start?))
+        Some((*self.pool.take()?, self.partition?.first()))
     }
 
     fn load_partition(
@@ -110,12 +116,20 @@ impl DiskContents {
         // Without partitions this sector belongs to the first copy of the table or label, and another may be good.
         let is_readable = io.read_or_zero(Sector(0), &mut first)?.is_ok();
         let partition = partition::find(&first, io.sectors()).map_err(BootError::Partition)?;
-        let Some(label) = io.with_device(partition, |it| PoolLabel::find(it, checksum))? else {
-            return self.load_extents(io, partition, is_readable);
+        let label = match io.find_label(partition)? {
+            Some(label) if label.is_blank() => {
+                let formatted = io.with_device(partition, |it| pool_boot::format(it, partition))?;
+                Some(formatted.ok_or(BootError::Unwritable)?).filter(pool_boot::grow_heap)
+            }
+            Some(label) => Some(label).filter(pool_boot::grow_heap),
+            None => {
+                self.load_extents(io, partition, is_readable)?;
+                self.convert_on_request(io, partition)?
+            }
         };
-        if !pool_boot::grow_heap(&label) {
+        let Some(label) = label else {
             return Ok(());
-        }
+        };
         // This shows whether the disk has a write cache. If it fails, so will the pool's own flush.
         let _ = io.with_device(partition, |it| it.flush())?;
         let pool = io.with_device(partition, |it| {
@@ -128,9 +142,43 @@ impl DiskContents {
                 .filter(|it| matches!(it.role(), Some(Role::Volume(_))));
             info!("disk: {mib} MiB, {} volumes in a pool", volumes.count());
             self.large_journal = Some(label.journal_offsets().map(|it| Sector(it / SECTOR_BYTES)));
-            (self.start, self.pool) = (Some(partition.first()), Some(pool));
+            (self.partition, self.pool) = (Some(partition), Some(pool));
         }
         Ok(())
+    }
+
+    /// Returns the label if the extents have become a pool.
+    #[inline(never)]
+    fn convert_on_request(
+        &mut self,
+        io: &mut BlockingIo<'_, impl DiskDriver>,
+        partition: Extent,
+    ) -> Result<Option<PoolLabel>, BootError> {
+        let Some(mut table) = self.table.take() else {
+            return Ok(None);
+        };
+        // Neither the extents nor their journal may be used while it is unknown which format the disk has.
+        self.partition = None;
+        if io.with_device(partition, |it| {
+            pool_boot::convert_on_request(it, partition, &table, &self.metadata)
+        })? {
+            if let Some(label) = io.find_label(partition)? {
+                self.metadata = MetadataTable::NONE;
+                return Ok(Some(label));
+            }
+            // A label that is on the medium but was not read back would outrank the table at a later boot.
+            if io
+                .write_both_copies(partition.first(), &mut table)?
+                .is_err()
+            {
+                return Err(BootError::Unwritable);
+            }
+            // The new table has voided the request already, and each boot erases a stale label.
+            let _ = io.with_device(partition, Request::withdraw)?;
+            self.conversion_has_failed = true;
+        }
+        (self.partition, self.table) = (Some(partition), Some(table));
+        Ok(None)
     }
 
     #[inline(never)]
@@ -141,7 +189,7 @@ impl DiskContents {
         is_readable: bool,
     ) -> Result<(), BootError> {
         let table = io.read_table(partition, is_readable)?;
-        self.start = Some(partition.first());
+        self.partition = Some(partition);
         let Some(table) = table else {
             warn!(
                 "disk: no volumes: its table is damaged, and the other copy may be outdated \
@@ -150,14 +198,14 @@ impl DiskContents {
             return Ok(());
         };
         info!("disk: {} MiB, {} volumes", io.mib(), table.volumes().len());
+        let metadata = io.read_metadata(partition.first());
         self.table = Some(table);
-        match io.read_metadata(partition.first()) {
-            Ok(metadata) => self.metadata = metadata,
-            Err(error) => alert!(
+        self.metadata = metadata.inspect_err(|error| {
+            alert!(
                 DiskErrors,
                 "disk: the replica metadata was not loaded: {error}"
-            ),
-        }
+            )
+        })?;
         Ok(())
     }
 }
@@ -244,6 +292,10 @@ impl<'a, D: DiskDriver> BlockingIo<'a, D> {
 
     fn mib(&self) -> u64 {
         self.sectors() / SECTORS_PER_MIB
+    }
+
+    fn find_label(&mut self, partition: Extent) -> Result<Option<PoolLabel>, BootError> {
+        self.with_device(partition, |it| PoolLabel::find(it, checksum))
     }
 
     /// Lends a partition to `body`, whose result is void if the disk has stopped answering.

@@ -48,6 +48,7 @@ pub use boot::{BootError, DiskContents};
 pub use buffer::DmaBuffer;
 pub use guest::{GuestDisk, VolumeRouter};
 pub use holders::{Holder, Holders};
+pub(crate) use pool_boot::pool_heap_mib;
 pub use queue::{Completion, DiskBatch, DiskStats};
 use queue::{Counters, MAX_DEFERRED_FLUSHES};
 pub use reports::BlockReports;
@@ -96,8 +97,9 @@ pub struct BoardDisk<D> {
     hooks: DiskHooks,
     /// The absolute sector at which the volume partition starts.
     start: Sector,
-    /// The disk was initialised for volumes, so its journal areas hold nobody else's data.
-    is_formatted: bool,
+    /// That partition, if it was initialised for volumes, so that its journal areas hold nobody else's data.
+    partition: Option<Extent>,
+    conversion_has_failed: bool,
     large_journal: Option<[Sector; 2]>,
     table: Mutex<Option<Table>>,
     holders: Mutex<Holders>,
@@ -162,8 +164,9 @@ impl<D: DiskDriver> BoardDisk<D> {
             },
             driver: Mutex::new(driver),
             hooks,
-            start: contents.start.unwrap_or(Sector(0)),
-            is_formatted: contents.start.is_some(),
+            start: contents.partition.map_or(Sector(0), |it| it.first()),
+            partition: contents.partition,
+            conversion_has_failed: contents.conversion_has_failed,
             large_journal: contents.large_journal,
             table: Mutex::new(contents.table),
             holders: Mutex::new(Holders::new(hooks.on_direct_access)),
@@ -270,7 +273,17 @@ impl<D: DiskDriver> BoardDisk<D> {
 
     /// Returns true if the cluster's journal may be written here. A disk without a table holds somebody else's data.
     pub fn can_hold_journal(&self) -> bool {
-        self.is_formatted && !self.is_read_only()
+        self.partition.is_some() && !self.is_read_only()
+    }
+
+    /// The volume partition in absolute sectors, if it was initialised.
+    pub fn partition(&self) -> Option<Extent> {
+        self.partition
+    }
+
+    /// Returns true if this boot has tried in vain to convert the disk to a pool.
+    pub fn conversion_has_failed(&self) -> bool {
+        self.conversion_has_failed
     }
 
     /// Where the journal's two areas start.

@@ -1,27 +1,34 @@
-//! Opens a disk's pool at boot.
+//! Opens a disk's pool at boot, after formatting a new card or converting a disk with extents.
 
 use cluster_proto::service::damage::Subject;
 use el2_hyp::addr::PAGE_SIZE;
-use el2_hyp::record::checksum::update;
+use el2_hyp::volume::metadata::MetadataTable;
+use el2_hyp::volume::table::Table;
+use el2_hyp::volume::{Extent, SECTOR_BYTES};
 use storage::label::PoolLabel;
 use storage::{Device, Pool};
+use takeover::{Plan, Request, checksum};
 
 use crate::damage::DamageReports;
-use crate::{alert, memory, warn};
+use crate::{alert, info, memory, random, warn};
 
-pub(crate) fn checksum(bytes: &[u8]) -> u32 {
-    !update(!0, bytes)
-}
+/// A conversion logs its progress after so many GiB of volumes.
+const PROGRESS_GIB: u64 = 16;
 
 /// The sizes of the blocks that the heap, a buddy allocator, needs for a pool's tables.
-pub(crate) fn heap_blocks(label: &PoolLabel) -> impl Iterator<Item = usize> {
+fn heap_blocks(label: &PoolLabel) -> impl Iterator<Item = usize> {
     let sizes = label.large_allocations();
     sizes.map(|bytes| bytes.next_power_of_two().max(PAGE_SIZE as usize))
 }
 
+/// The memory by which the heap grows for a pool.
+pub fn pool_heap_mib(label: &PoolLabel) -> usize {
+    heap_blocks(label).sum::<usize>().div_ceil(1 << 20)
+}
+
 /// Adds the memory for a pool to the heap. Returns false, with an alert, if the board has too little.
-pub(crate) fn grow_heap(label: &PoolLabel) -> bool {
-    let mib = heap_blocks(label).sum::<usize>().div_ceil(1 << 20);
+pub(super) fn grow_heap(label: &PoolLabel) -> bool {
+    let mib = pool_heap_mib(label);
     let has_grown =
         mib < memory::free_mib() && heap_blocks(label).all(|it| memory::grow_heap(it).is_some());
     if !has_grown {
@@ -31,6 +38,53 @@ pub(crate) fn grow_heap(label: &PoolLabel) -> bool {
         );
     }
     has_grown
+}
+
+/// Formats the pool of a partition whose label is blank.
+#[cold]
+pub(super) fn format(device: &mut dyn Device, partition: Extent) -> Option<PoolLabel> {
+    let id = u64::from_le_bytes(random::draw());
+    let label = PoolLabel::new(device.bytes(), partition.first().0 * SECTOR_BYTES, id)?;
+    label.format(device, checksum).ok().map(|()| label)
+}
+
+/// Tries to convert a disk with extents if it holds a request for that, and returns true if it does. The label shows
+/// the outcome, and the heap has been grown if there is one.
+#[cold]
+#[inline(never)]
+pub(super) fn convert_on_request(
+    device: &mut dyn Device,
+    partition: Extent,
+    table: &Table,
+    replicas: &MetadataTable,
+) -> bool {
+    if takeover::erase_stale_label(device, table).is_err() {
+        warn!("disk: the label of an earlier pool cannot be erased");
+    }
+    let Ok(plan) = Plan::new(table, partition) else {
+        return false;
+    };
+    let Some(request) = Request::begin_attempt(device, table) else {
+        return false;
+    };
+    info!("disk: converting it to a pool");
+    let mut log_progress = |bytes: u64| {
+        if bytes.is_multiple_of(PROGRESS_GIB << 30) {
+            info!("disk: {} GiB converted", bytes >> 30);
+        }
+    };
+    let id = u64::from_le_bytes(random::draw());
+    if grow_heap(plan.label())
+        && plan
+            .execute(device, replicas, request.uses, id, &mut log_progress)
+            .is_err()
+    {
+        alert!(
+            DiskErrors,
+            "disk: it failed a request during its conversion"
+        );
+    }
+    true
 }
 
 /// Opens the pool, for which the heap has been [grown](grow_heap), repairs its label, and reports any damage.
@@ -64,7 +118,27 @@ pub(super) fn open(
 
 #[cfg(test)]
 mod tests {
+    use super::*;
     use crate::testing::FakeDisk;
+
+    #[test]
+    fn a_flashed_card_is_formatted_once_and_forgets_its_earlier_pool() {
+        let mut fake = FakeDisk::with_pool().with_volume("old", storage::Kind::Thin, 1);
+        let [_, at_start @ ..] = PoolLabel::blank(fake.bytes(), 0)
+            .unwrap()
+            .copies(fake.bytes(), checksum);
+        at_start
+            .iter()
+            .for_each(|(offset, copy)| FakeDisk::write(&fake, offset / SECTOR_BYTES, copy));
+        assert!(fake.boot().has_large_journal());
+        let formatted = FakeDisk::read(&fake, 0, 2);
+        assert!(fake.boot().has_large_journal() && FakeDisk::read(&fake, 0, 2) == formatted);
+        let label = PoolLabel::find(&mut fake, checksum).unwrap();
+        assert_eq!(
+            label.open(&mut fake, checksum).unwrap().datasets().count(),
+            0
+        );
+    }
 
     #[test]
     fn a_pool_whose_first_erase_block_is_lost_opens_and_gets_its_label_back() {

@@ -81,7 +81,7 @@ struct Direction {
 pub fn shared_slots(driver: &impl DiskDriver) -> usize {
     driver
         .room()
-        .saturating_sub(cores::online() + BoardIo::ALL.len())
+        .saturating_sub(cores::online() + BoardIo::RESERVED_SLOTS)
 }
 
 #[inline]

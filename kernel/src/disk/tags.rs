@@ -52,6 +52,8 @@ pub enum BoardIo {
     VolumeJob,
     /// The cache of block checksums.
     Checksums,
+    /// The request to convert the disk to a pool.
+    Convert,
 }
 
 impl ReplicaIo {
@@ -59,11 +61,14 @@ impl ReplicaIo {
 }
 
 impl BoardIo {
-    pub(super) const ALL: [Self; 4] = [
+    /// A conversion needs no slot of its own, since it waits until no volume job runs.
+    pub(super) const RESERVED_SLOTS: usize = Self::ALL.len() - 1;
+    pub(super) const ALL: [Self; 5] = [
         Self::Journal,
         Self::Upgrade,
         Self::VolumeJob,
         Self::Checksums,
+        Self::Convert,
     ];
 
     pub(super) fn tag(self) -> Tag {

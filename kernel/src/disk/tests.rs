@@ -128,7 +128,7 @@ fn guests_and_replicas_leave_slots_for_the_board() {
         Err(SubmitError::Full)
     );
     assert_eq!(
-        BoardIo::ALL.map(|user| disk.flush(user)),
+        core::array::from_fn::<_, { BoardIo::RESERVED_SLOTS }, _>(|at| disk.flush(BoardIo::ALL[at])),
         [Ok(Flush::Underway); 4]
     );
 }

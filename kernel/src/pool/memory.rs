@@ -12,11 +12,6 @@ use storage::requests::Buffers;
 use crate::disk::DmaBuffer;
 use crate::memory;
 
-/// The [`storage::Checksum`] of boards.
-pub fn checksum(bytes: &[u8]) -> u32 {
-    !crc::update(u32::MAX, bytes)
-}
-
 pub fn copy_and_sum(to: &mut [u8], from: &[u8]) -> u32 {
     assert!(to.len() == from.len());
     // SAFETY: both are as long, and a mutable slice overlaps no other.

@@ -37,9 +37,9 @@ pub use device::LocalDevice;
 use findings::BadRange;
 pub use findings::{Repair, ScrubHost};
 use local::LocalVolume;
-pub use memory::checksum;
 use scrub::Scrubber;
 pub use scrub::volume_of;
+pub use takeover::checksum;
 
 /// The board's pool, shared by all cores. It stays empty if the disk has extents, or there is no disk.
 pub struct BoardPool {

@@ -40,6 +40,8 @@ pub struct DiskState {
     pub failures: usize,
     /// Writes succeed and change nothing.
     pub drops_writes: bool,
+    /// The same for these sectors only.
+    pub worn: std::ops::Range<u64>,
     /// Nothing completes.
     pub is_hung: bool,
     /// The next request finds the queue full, as if another core emptied it just afterwards.
@@ -57,7 +59,13 @@ impl FakeDisk {
 
     /// A disk whose table has one volume, `data`.
     pub fn formatted() -> Self {
-        let (disk, mut table) = (Self::default(), Table::new(SECTORS).unwrap());
+        Self::with_extents(SECTORS)
+    }
+
+    /// The same with another size.
+    pub fn with_extents(sectors: u64) -> Self {
+        let (disk, mut table) = (Self::default(), Table::new(sectors).unwrap());
+        disk.state().sectors = Some(sectors);
         table
             .create(Label::new("data").unwrap(), UNIT_SECTORS, false)
             .unwrap();
@@ -175,7 +183,7 @@ impl DiskState {
                 for (at, sector) in (first.0..).zip(memory) {
                     match operation {
                         Operation::Read => *sector = self.sector(at),
-                        Operation::Write if self.drops_writes => {}
+                        Operation::Write if self.drops_writes || self.worn.contains(&at) => {}
                         Operation::Write => _ = self.cached.insert(at, *sector),
                     }
                 }

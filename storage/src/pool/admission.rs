@@ -6,7 +6,7 @@
 use super::Pool;
 use crate::error::{Error, Result, ensure};
 use crate::journal::{MAX_UNSYNCED, MAX_UNSYNCED_OPERATIONS, SECTOR_RECORDS};
-use crate::layout::CHUNK_BYTES;
+use crate::layout::{CHUNK_BYTES, Layout};
 use crate::log::{MAX_CHANGES, MAX_DISCARDED_LEAVES, MAX_DISCARDS, MAX_PENDING};
 use crate::record::Operation;
 use crate::space::FLOOR_CHUNKS;
@@ -47,15 +47,21 @@ impl Pool {
         }
     }
 
-    fn slack_chunks(&self) -> u64 {
-        (self.store.layout.data.len() as u32 / CHUNKS_PER_SLACK)
+    fn slack_chunks(layout: &Layout) -> u64 {
+        (layout.data.len() as u32 / CHUNKS_PER_SLACK)
             .max(MIN_SLACK_CHUNKS)
             .into()
     }
 
     #[inline]
     fn capacity_chunks(&self) -> u64 {
-        self.store.layout.data.len() as u64 - u64::from(FLOOR_CHUNKS) - self.slack_chunks()
+        Self::capacity_of(&self.store.layout)
+    }
+
+    /// The chunks that a pool with this layout can promise.
+    #[inline]
+    pub(crate) fn capacity_of(layout: &Layout) -> u64 {
+        layout.data.len() as u64 - u64::from(FLOOR_CHUNKS) - Self::slack_chunks(layout)
     }
 
     pub(super) fn promised_chunks(&self) -> u64 {
@@ -103,7 +109,7 @@ impl Pool {
     /// Checks that all reservations can be kept. A rollback, or a discard of what a snapshot holds, raises them
     /// without freeing anything. Half the slack is allowed for, since partly used slabs are charged to nobody.
     pub(super) fn check_reservations(&mut self) -> Result<()> {
-        let limit = self.capacity_chunks() + self.slack_chunks() / 2;
+        let limit = self.capacity_chunks() + Self::slack_chunks(&self.store.layout) / 2;
         if self.charged_chunks() <= limit {
             return Ok(());
         }

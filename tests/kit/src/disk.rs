@@ -86,6 +86,8 @@ pub struct Disk {
     pub pool: Option<Pool>,
     /// Why its extents cannot be converted.
     pub convert_obstacle: Option<ConvertObstacle>,
+    /// The tool has asked for a conversion. The restart, and its outcome, are up to the test.
+    pub wants_conversion: bool,
     /// The volumes that the board's running guests have open.
     pub(crate) open: BTreeMap<GuestId, Vec<String>>,
     /// While this is set, a volume that is to be filled never gets ready, so that a test can interrupt the tool.

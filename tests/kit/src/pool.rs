@@ -131,6 +131,10 @@ impl Disk {
 
     /// Runs a job that has no stream.
     pub(crate) fn run_job(&mut self, request: &JobRequest) -> JobStatus {
+        if let JobTask::Convert {} = request.task {
+            self.wants_conversion = true;
+            return JobStatus::Running { done: 0 };
+        }
         if self.finished.contains(&request.id) {
             return JobStatus::Done {};
         }

@@ -1,7 +1,7 @@
 //! The space and health of boards' disks.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::service::datasets::{ConvertObstacle, DiskFormat, DiskReport};
+use cluster_proto::service::datasets::{DiskFormat, DiskReport};
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::FormatId;
 use crate::replicas::boards_of;
 use crate::volumes::catalog::disk_report;
+use crate::volumes::convert::obstacle_text;
 use crate::{Client, ClusterView, Result};
 
 /// A pool is reported as nearly full when this share of it is used or reserved.
@@ -92,24 +93,6 @@ impl BoardStorage {
         });
         full.into_iter().chain(unverified).collect()
     }
-}
-
-/// Says why a disk with extents cannot be converted, if it cannot.
-pub(crate) fn obstacle_text(report: &DiskReport) -> Option<String> {
-    let needs = Size(report.convert_needs_bytes);
-    Some(match report.convert_obstacle? {
-        ConvertObstacle::TooSmall => format!("a pool needs a disk of at least {needs}"),
-        ConvertObstacle::NoSpace => {
-            format!("that takes {needs} of free space; remove a volume first")
-        }
-        ConvertObstacle::Unwritable => "it is read-only or has failed".into(),
-        ConvertObstacle::EndInUse => {
-            "a volume lies in its last 4 MiB; move or remove that first".into()
-        }
-        ConvertObstacle::Misaligned => "a volume does not consist of whole 64 KiB chunks".into(),
-        ConvertObstacle::Failed => "the last attempt has failed; see `hearth board log`".into(),
-        ConvertObstacle::NoMemory => "the board has too little memory".into(),
-    })
 }
 
 fn percent(part: u64, total: u64) -> u8 {

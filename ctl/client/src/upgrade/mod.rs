@@ -2,9 +2,10 @@
 //!
 //! `outdated` finds the boards that need it and checks that it is safe to begin, and `claim` keeps other clients from
 //! upgrading at the same time. `rollout` takes each board through its restart. A `loader` boots a board on trial;
-//! `sd_card` is the one for real boards.
+//! `sd_card` is the one for real boards. `convert` uses the same rolling restart to give boards' disks a pool.
 
 mod claim;
+mod convert;
 mod loader;
 mod outdated;
 mod rollout;
@@ -18,14 +19,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::load::load_configuration;
-use crate::planned::{refusal, stale_plan};
+use crate::planned::stale_plan;
 use crate::volumes::disks::optional_board;
 use crate::{Client, ClusterView, Code, Preview, Result, WithCode as _, lock};
 use claim::{UpgradeClaim, already_claimed, running_image};
-use outdated::{UpgradeGoal, stuck};
-use rollout::{End, Rollout, loader_for};
+use outdated::{UpgradeGoal, check_restartable};
+use rollout::{End, NewImage, Rollout, loader_for};
 use sd_card::check_package;
 
+pub use convert::{ConvertPlan, ConvertRequest, Converted, ExtentDisk, plan_convert};
 pub use loader::{Loader, UpgradeHost};
 pub use outdated::{OutdatedBoard, UpgradeReason};
 
@@ -100,7 +102,11 @@ pub fn plan_upgrade(
     let found = Outdated::find(client, request, host)?;
     client.notes(found.configuration.images.notes());
     found.check(client, host)?;
-    Ok(found.plan(request, host))
+    let mut plan = found.plan(request, host);
+    if plan.report.complete {
+        plan.report.next.extend(convert::offer(client));
+    }
+    Ok(plan)
 }
 
 impl UpgradePlan {
@@ -140,21 +146,28 @@ impl UpgradePlan {
             }
             loader_for(client, board, host)?;
         }
-        let mut rollout = Rollout {
-            client,
+        let new = NewImage {
             host,
             package: found.package,
             trial_timeout: Duration::from_secs(self.request.trial_timeout_s),
+        };
+        let mut rollout = Rollout {
+            client,
             claim: UpgradeClaim::new()?,
         };
-        let end = rollout.run(&report.boards, &mut report.upgraded);
+        let end = rollout.run(&report.boards, &mut report.upgraded, &|it, board| {
+            it.upgrade(&new, board)
+        });
         rollout.claim.release(rollout.client);
         report.done = match &report.upgraded[..] {
             [] => "no board has the new image".into(),
             names => format!("upgraded: {}", names.join(", ")),
         };
         match end? {
-            End::Done => report.complete = true,
+            End::Done => {
+                report.complete = true;
+                report.next.extend(convert::offer(client));
+            }
             End::Stopped(why) => {
                 report.done = format!("{why}. The upgrade stops here; {}", report.done)
             }
@@ -238,14 +251,9 @@ impl Outdated {
             // The other upgrade explains a missing board, so nobody should set out to repair it.
             return Err(already_claimed());
         }
-        if !troubles.is_empty() {
-            return Err(refusal(
-                Code::Conflict,
-                format!("the cluster is not well: {}", troubles.join("; ")),
-            ));
-        }
-        if let Some(why) = stuck(&self.view, &self.boards) {
-            return Err(refusal(Code::Conflict, why));
+        check_restartable(client.outline.cluster.as_str(), &self.view, &self.boards)?;
+        if !host.reads_pools() {
+            convert::refuse_downgrade(client, &self.view, &self.boards)?;
         }
         // The images are all but a few KiB of a package. Its exact size is checked before each board is drained.
         let bytes = self.configuration.images.total_bytes();

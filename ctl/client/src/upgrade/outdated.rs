@@ -8,10 +8,11 @@ use hearth_pack::FullClusterState;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::ClusterView;
+use crate::planned::refusal;
 use crate::protection::obstacles;
 use crate::status::ClusterStatus;
 use crate::status::troubles::package_mismatches;
+use crate::{ClusterView, Code, Result};
 
 /// A board that needs an upgrade.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -31,6 +32,17 @@ pub struct OutdatedBoard {
 }
 
 impl OutdatedBoard {
+    /// A board that restarts from the image that it has.
+    pub(super) fn to_restart(view: &ClusterView, board: BoardId) -> Self {
+        Self {
+            name: view.board_name(board),
+            number: board.0,
+            witness: false,
+            why: Vec::new(),
+            why_ids: Vec::new(),
+        }
+    }
+
     pub(super) fn id(&self) -> BoardId {
         BoardId(self.number)
     }
@@ -133,6 +145,25 @@ impl UpgradeGoal {
             why_ids: why,
         })
     }
+}
+
+/// Refuses a rolling restart unless the cluster is well, and all guests can leave these boards.
+pub fn check_restartable(
+    cluster: &str,
+    view: &ClusterView,
+    boards: &[OutdatedBoard],
+) -> Result<()> {
+    let troubles = troubles(cluster, view);
+    if !troubles.is_empty() {
+        return Err(refusal(
+            Code::Conflict,
+            format!("the cluster is not well: {}", troubles.join("; ")),
+        ));
+    }
+    if let Some(why) = stuck(view, boards) {
+        return Err(refusal(Code::Conflict, why));
+    }
+    Ok(())
 }
 
 /// Says which guest could not leave one of these boards, if there is one.

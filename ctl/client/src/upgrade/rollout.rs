@@ -24,14 +24,18 @@ const RESYNC_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 /// by itself.
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(420);
 
-/// An upgrade in flight.
+/// A rolling restart in flight.
 pub struct Rollout<'a> {
     pub client: &'a mut Client,
+    pub claim: UpgradeClaim,
+}
+
+/// What an upgrade gives each board.
+pub struct NewImage<'a> {
     pub host: &'a dyn UpgradeHost,
     /// The digest that boards report for the new boot package.
     pub package: u64,
     pub trial_timeout: Duration,
-    pub claim: UpgradeClaim,
 }
 
 /// How a part of the rollout has ended.
@@ -60,8 +64,13 @@ pub fn loader_for<'a>(
 }
 
 impl Rollout<'_> {
-    /// Upgrades these boards, and adds the name of each one that succeeds to `upgraded`.
-    pub fn run(&mut self, boards: &[OutdatedBoard], upgraded: &mut Vec<String>) -> Result<End> {
+    /// Calls `restart` for each board while the cluster is well, and adds the names of those that succeed to `done`.
+    pub fn run(
+        &mut self,
+        boards: &[OutdatedBoard],
+        done: &mut Vec<String>,
+        restart: &dyn Fn(&mut Self, &OutdatedBoard) -> Result<End>,
+    ) -> Result<End> {
         self.claim.renew(self.client)?;
         let (mut remaining, mut services) = (boards.to_vec(), Vec::new());
         loop {
@@ -87,13 +96,13 @@ impl Rollout<'_> {
             if let Some(why) = stuck(&view, std::slice::from_ref(&board)) {
                 return Ok(End::Stopped(why));
             }
-            if let End::Stopped(why) = self.upgrade(&board)? {
+            if let End::Stopped(why) = restart(self, &board)? {
                 // Let the cluster recover, so that the operator's next command finds it well.
                 self.client.cancel_token().reset();
                 self.settle(&services)?;
                 return Ok(End::Stopped(why));
             }
-            upgraded.push(board.name);
+            done.push(board.name);
         }
     }
 
@@ -129,25 +138,34 @@ impl Rollout<'_> {
         })
     }
 
-    fn upgrade(&mut self, board: &OutdatedBoard) -> Result<End> {
-        let mut loader = loader_for(self.client, board, self.host)?;
+    pub fn upgrade(&mut self, new: &NewImage<'_>, board: &OutdatedBoard) -> Result<End> {
+        let mut loader = loader_for(self.client, board, new.host)?;
         let scratch = tempfile::tempdir().map_err(|error| {
             Code::File.error(format!("cannot create a temporary folder: {error}"))
         })?;
         let package = scratch.path().join("boot.cpio");
-        self.host.pack(&board.name, &package)?;
+        new.host.pack(&board.name, &package)?;
         let metadata = package
             .metadata()
             .map_err(|error| Error::file("read", &package, error))?;
-        check_package(self.client, board, self.host, metadata.len())?;
+        check_package(self.client, board, new.host, metadata.len())?;
         if board.witness {
-            return self.restart(board, &package, &mut *loader);
+            return self.restart(new, board, &package, &mut *loader);
         }
+        self.while_drained(board, |it| it.restart(new, board, &package, &mut *loader))
+    }
+
+    /// Calls `restart` once the board's guests have left.
+    pub fn while_drained(
+        &mut self,
+        board: &OutdatedBoard,
+        restart: impl FnOnce(&mut Self) -> Result<End>,
+    ) -> Result<End> {
         self.client
             .step(format!("{}: its guests leave, if it has any", board.name));
         start_drain(self.client, board.id(), None)?;
         let end = match self.wait(None, |view| shutdown_blockers(view, board.id())) {
-            Ok(Waited::Complete) => self.restart(board, &package, &mut *loader),
+            Ok(Waited::Complete) => restart(self),
             Ok(_) => Ok(unchanged(board)),
             Err(error) => Err(error),
         };
@@ -158,6 +176,7 @@ impl Rollout<'_> {
     /// Restarts a drained board on trial, and commits the new image if the board rejoins with it.
     fn restart(
         &mut self,
+        new: &NewImage<'_>,
         board: &OutdatedBoard,
         package: &Path,
         loader: &mut dyn Loader,
@@ -166,12 +185,12 @@ impl Rollout<'_> {
         let before = self.client.view()?.state.board(id).map(|it| it.incarnation);
         self.client.step(format!("{name}: restarts"));
         self.claim.extend(self.client)?;
-        match loader.start_trial(self.client, board, package, self.trial_timeout) {
+        match loader.start_trial(self.client, board, package, new.trial_timeout) {
             Err(error) if error.code == Code::Cancelled => return Ok(unchanged(board)),
             started => started?,
         }
-        let digest = self.package;
-        let waited = self.wait(Some(self.trial_timeout), |view| {
+        let digest = new.package;
+        let waited = self.wait(Some(new.trial_timeout), |view| {
             let is_back = match board.witness {
                 true => view
                     .report(id)
@@ -183,7 +202,7 @@ impl Rollout<'_> {
         let why = match waited {
             Waited::Complete => {
                 if running_image(self.client, id)?
-                    .is_some_and(|it| !board.witness && it.id != self.host.image_id())
+                    .is_some_and(|it| !board.witness && it.id != new.host.image_id())
                 {
                     return Ok(End::Stopped(format!("{name} came back with its old image")));
                 }
@@ -194,7 +213,7 @@ impl Rollout<'_> {
             Waited::Cancelled(_) => "interrupted".to_string(),
             Waited::TimedOut(_) => format!(
                 "{name} was not in the cluster {} s after its restart",
-                self.trial_timeout.as_secs()
+                new.trial_timeout.as_secs()
             ),
         };
         self.client
@@ -212,7 +231,7 @@ impl Rollout<'_> {
     }
 
     /// Waits until nothing is `pending`, and renews the claim meanwhile.
-    fn wait(
+    pub fn wait(
         &mut self,
         timeout: Option<Duration>,
         pending: impl Fn(&ClusterView) -> Vec<String>,
@@ -235,7 +254,7 @@ impl Rollout<'_> {
     }
 }
 
-fn unchanged(board: &OutdatedBoard) -> End {
+pub fn unchanged(board: &OutdatedBoard) -> End {
     End::Stopped(format!("interrupted: {} is as it was", board.name))
 }
 
@@ -253,7 +272,7 @@ fn next(view: &ClusterView, remaining: &[OutdatedBoard]) -> usize {
 }
 
 /// True if a board answers, and is in the cluster with another incarnation than `before`.
-fn has_rejoined(view: &ClusterView, board: BoardId, before: Option<Incarnation>) -> bool {
+pub fn has_rejoined(view: &ClusterView, board: BoardId, before: Option<Incarnation>) -> bool {
     view.state
         .board(board)
         .is_some_and(|it| it.tenure.0 != 0 && Some(it.incarnation) != before)

@@ -229,7 +229,7 @@ pub fn check_package(
     }
 }
 
-fn card_state(client: &mut Client, board: &OutdatedBoard) -> Result<CardState> {
+pub fn card_state(client: &mut Client, board: &OutdatedBoard) -> Result<CardState> {
     Ok(SealedImage::NONE
         .request(client, board, CardStep::Look)?
         .unwrap_or(CardState::NONE))

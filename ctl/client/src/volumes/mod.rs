@@ -11,6 +11,7 @@
 pub(crate) mod catalog;
 mod check;
 pub(crate) mod cleanup;
+pub mod convert;
 pub(crate) mod copies;
 mod create;
 mod diff;

@@ -1,6 +1,7 @@
 //! `hearth volume`. Most of its commands work either on a running cluster, through the client library, or on the disk
 //! of a board that is off, through [`crate::volume`].
 
+mod convert;
 mod diff;
 mod replicas;
 
@@ -14,10 +15,11 @@ use hearth_client::volumes::{
 };
 use hearth_client::{Code, Planned, Result, Wait};
 use hearth_common::report::EXIT_CODES;
-use hearth_pack::Size;
 use hearth_pack::disk::VolumeRegion;
+use hearth_pack::{DiskFormat, Size};
 
-use super::execute::{confirm_and_run, run_plan};
+use super::confirm::{Prompt, confirmed};
+use super::execute::{confirm_and_run, declined, run_plan};
 use super::output::Output;
 use super::target::Target;
 use super::waiting::WaitOptions;
@@ -48,6 +50,7 @@ pub struct Arguments {
 #[derive(clap::Subcommand)]
 enum Command {
     Init(Init),
+    Convert(convert::Convert),
     Create(Create),
     /// List the volumes.
     List {
@@ -68,7 +71,7 @@ enum Command {
     ///
     /// A board does this by itself when it boots, unless the damaged copy may have held a later change. Then look at
     /// `hearth volume list DISK` first: a volume that was created, grown or restored last may be missing or show old
-    /// data. Replicated volumes are resynced from another copy afterwards.
+    /// data. Replicated volumes are resynced from another copy afterwards. On a pool this repairs the label.
     RepairTable {
         /// The disk.
         disk: PathBuf,
@@ -90,6 +93,10 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
             offline_output(offline::repair_table(existing_disk(disk)?))
         }
         Command::Init(it) => it.run(),
+        Command::Convert(it) => match it.disk() {
+            Some(disk) => it.run_offline(existing_disk(disk)?),
+            None => it.run_in_cluster(),
+        },
         Command::Create(it) => it.run(),
         Command::Remove(it) => it.run(),
         Command::Import(it) => it.run(),
@@ -112,6 +119,9 @@ struct Init {
     /// Create a sparse image file of this size.
     #[arg(long, value_parser = Size::parse)]
     size: Option<u64>,
+    /// How the disk keeps its volumes; by default in a pool, unless it is small.
+    #[arg(long)]
+    format: Option<DiskFormat>,
     /// Continue even though the disk is not empty. Its volumes, or whatever begins there, are lost; so are all
     /// partitions, if none of them is for volumes.
     #[arg(long)]
@@ -128,7 +138,13 @@ impl Init {
             (false, true) => VolumeRegion::Forced,
             (false, false) => VolumeRegion::Found,
         };
-        offline_output(offline::init(&self.disk, self.size, region, self.force))
+        offline_output(offline::init(
+            &self.disk,
+            self.size,
+            region,
+            self.format,
+            self.force,
+        ))
     }
 }
 
@@ -151,7 +167,7 @@ struct Create {
     #[arg(long, value_name = "NAME", value_parser = volume_name, conflicts_with_all = ["from", "name"])]
     template: Option<Label>,
     /// Reserve no space for it: it takes only what is written, and its guest waits if the pool runs full.
-    #[arg(long, conflicts_with = "name")]
+    #[arg(long)]
     thin: bool,
     /// Guests may only read it.
     #[arg(long)]
@@ -172,13 +188,14 @@ impl Create {
             needs_cluster("--copies");
         }
         if let Some(disk) = self.on.offline(disk) {
-            return offline_output(offline::create(
-                existing_disk(disk)?,
-                &name,
-                self.size,
-                self.from.as_deref(),
-                self.read_only,
-            ));
+            let new = offline::NewVolume {
+                name: &name,
+                size: self.size,
+                image: self.from.as_deref(),
+                is_read_only: self.read_only,
+                is_thin: self.thin,
+            };
+            return offline_output(offline::create(existing_disk(disk)?, &new));
         }
         if self.read_only {
             usage_error(
@@ -224,7 +241,14 @@ impl Remove {
     fn run(&self) -> Result<Output> {
         let (disk, name) = named(&self.first, self.name.as_ref());
         if let Some(disk) = self.on.offline(disk) {
-            return offline_output(offline::remove(existing_disk(disk)?, &name));
+            let prompt = Prompt {
+                question: "Remove it?",
+                unattended: "--yes removes it with its snapshots",
+            };
+            let removed = offline::remove(existing_disk(disk)?, &name, |losses| {
+                confirmed(losses, prompt, self.yes)
+            })?;
+            return Ok(removed.map_or_else(declined, Output::displayed));
         }
         let request = RemoveRequest {
             name: name.to_string(),
@@ -287,7 +311,7 @@ struct Export {
     /// The file to write, after a disk and a volume.
     image: Option<PathBuf>,
     /// Export this snapshot of the volume (`hearth guest snapshot`). Its guest may be running.
-    #[arg(long, value_name = "NAME", value_parser = volume_name, conflicts_with = "image")]
+    #[arg(long, value_name = "NAME", value_parser = volume_name)]
     snapshot: Option<Label>,
     /// Replace the file if it exists.
     #[arg(long)]
@@ -305,7 +329,13 @@ impl Export {
     fn run(&self) -> Result<Output> {
         let (disk, name, file) = named_file(&self.first, &self.second, self.image.as_deref());
         if let Some(disk) = self.on.offline(disk) {
-            let done = offline::export(disk, &name, file, self.force, self.salvage)?;
+            let options = offline::ExportOptions {
+                file,
+                snapshot: self.snapshot.as_ref().map(Label::as_str),
+                overwrite: self.force,
+                salvage: self.salvage,
+            };
+            let done = offline::export(disk, &name, &options)?;
             let has_failed = self.salvage && done.found_damage();
             return Ok(Output::displayed(done).failed_if(has_failed));
         }
@@ -362,9 +392,10 @@ impl Snapshot {
 /// each other; only then can blocks be repaired, and only that works on a disk with extents.
 #[derive(clap::Args)]
 struct Check {
-    /// The volume. Its guest's other replicated volumes are compared too.
-    #[arg(value_parser = volume_name)]
-    name: Label,
+    /// The volume. Its guest's other replicated volumes are compared too. Or a disk whose board is off, which is only
+    /// read; its path must contain a dot or a slash.
+    #[arg(value_name = "NAME|DISK")]
+    name: PathBuf,
     /// Also overwrite differing blocks that have no checksum, with those on the board that runs the guest.
     #[arg(long, visible_alias = "mend")]
     repair: bool,
@@ -376,9 +407,17 @@ struct Check {
 
 impl Check {
     fn run(&self) -> Result<Output> {
+        if self.name.to_string_lossy().contains(['.', '/']) {
+            if self.repair {
+                needs_cluster("--repair");
+            }
+            let done = offline::check(&self.name)?;
+            let has_failed = done.found_damage();
+            return Ok(Output::displayed(done).failed_if(has_failed));
+        }
         let wait = self.wait.resolve(Wait::Unlimited);
         let request = CheckRequest {
-            name: self.name.to_string(),
+            name: named(&self.name, None).1.to_string(),
             repair: self.repair,
             wait,
         };

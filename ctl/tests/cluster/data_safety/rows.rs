@@ -725,6 +725,16 @@ pub const ROWS: &[Row] = &[
     },
     // Commands for volumes
     Row {
+        title: "disks are converted",
+        covers: "volume convert",
+        steps: &[
+            Refused("volume convert --yes", 3, "has a local volume on gamma"),
+            Refused("volume convert --board alpha", 3, "cannot be undone"),
+            SAME,
+        ],
+        changes: &[],
+    },
+    Row {
         title: "volumes are removed",
         covers: "volume remove",
         steps: &[

@@ -4,6 +4,7 @@
 //! failed test prints the logs of all its boards.
 
 mod cluster;
+mod conversion;
 mod failover;
 mod hardware;
 mod jobs;

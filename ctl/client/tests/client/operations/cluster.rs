@@ -6,10 +6,13 @@ use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use cluster_proto::service::datasets::ConvertObstacle;
 use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::apply::{plan_apply, plan_replace_board};
 use hearth_client::create::plan_create;
-use hearth_client::upgrade::{Loader, OutdatedBoard, UpgradeHost, UpgradeReason, plan_upgrade};
+use hearth_client::upgrade::{
+    Loader, OutdatedBoard, UpgradeHost, UpgradeReason, plan_convert, plan_upgrade,
+};
 use hearth_client::{Client, Code, LossKind, Plan as _, Result};
 
 use super::rig::*;
@@ -188,6 +191,10 @@ impl UpgradeHost for Host<'_> {
         self.image
     }
 
+    fn reads_pools(&self) -> bool {
+        self.image == 0
+    }
+
     fn pack(&self, board: &str, to: &Path) -> Result<()> {
         pack_board(&self.rig.path("cluster.toml"), board, to)
     }
@@ -294,4 +301,61 @@ fn a_second_upgrade_is_told_of_the_first_and_not_of_its_missing_board() {
     plan.execute(&mut first, &hanging).unwrap();
     let error = receiver.try_recv().unwrap().unwrap_err();
     assert!(error.message.starts_with("somebody else"), "{error}");
+}
+
+#[test]
+fn a_conversion_restarts_a_drained_board_and_ends_the_way_back() {
+    let rig = Arc::new(Rig::start());
+    let client = &mut rig.connect();
+    let request = request!("boards": ["gamma"]);
+    let set_obstacle = |it| {
+        rig.fake.cluster.lock().boards[GAMMA]
+            .disk
+            .as_mut()
+            .unwrap()
+            .convert_obstacle = it
+    };
+    assert_fails(plan_convert(client, request), Code::Conflict);
+    rig.want(FILES, Wanted::Stopped);
+    set_obstacle(Some(ConvertObstacle::NoSpace));
+    assert_fails(plan_convert(client, request), Code::NoSpace);
+    let without_gamma = stored(plan_convert(client, request!()));
+    set_obstacle(None);
+    assert_fails(without_gamma.execute(client), Code::StalePlan);
+    let up_to_date = stored(plan_upgrade(client, request!(), &Host::new(&rig, 0)));
+    assert!(up_to_date.report.next[0].contains("hearth volume convert"));
+
+    for succeeds in [false, true] {
+        let shared = rig.clone();
+        rig.at("gamma is not in the cluster yet", move |_| {
+            let mut cluster = shared.fake.cluster.lock();
+            assert_eq!(
+                cluster.state().boards().filter(|it| it.1.drained).count(),
+                1
+            );
+            let disk = cluster.boards[GAMMA].disk.as_mut().unwrap();
+            assert!(std::mem::take(&mut disk.wants_conversion));
+            disk.pool = succeeds.then(Default::default);
+            cluster.boot(GAMMA);
+        });
+        let report = stored(stored(plan_convert(client, request)).execute(client));
+        assert_eq!(
+            (report.complete, report.converted.len()),
+            (succeeds, succeeds.into()),
+            "{report:?}"
+        );
+        assert!(
+            rig.fake
+                .cluster
+                .lock()
+                .state()
+                .boards()
+                .all(|it| !it.1.drained)
+        );
+    }
+    assert!(stored(plan_convert(client, request)).report.complete);
+    assert_fails(
+        plan_upgrade(client, request!(), &Host::new(&rig, 1)),
+        Code::Unsupported,
+    );
 }

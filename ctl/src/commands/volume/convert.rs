@@ -1,0 +1,85 @@
+//! `hearth volume convert`.
+
+use std::path::{Path, PathBuf};
+
+use hearth_client::upgrade::{ConvertRequest, plan_convert};
+use hearth_client::{Plan as _, Result};
+
+use crate::always_waits::AlwaysWaits;
+use crate::commands::confirm::{Prompt, confirmed, show};
+use crate::commands::execute::{declined, run_plan};
+use crate::commands::output::Output;
+use crate::commands::target::Target;
+use crate::volume::Conversion;
+
+const PROMPT: Prompt = Prompt {
+    question: "Convert?",
+    unattended: "--yes converts, --dry-run only shows the plan",
+};
+
+/// Turn disks with extents into pools, in place. This cannot be undone.
+///
+/// In a running cluster one board after another is drained and restarted, while guests keep running. No data is copied,
+/// and a power cut leaves either the extents or the pool. Exit code 1: a disk still has extents.
+#[derive(clap::Args)]
+pub struct Convert {
+    /// The disk, if its board is off.
+    disk: Option<PathBuf>,
+    /// Only this board; may be given several times.
+    #[arg(
+        long = "board",
+        value_name = "BOARD",
+        value_delimiter = ',',
+        conflicts_with = "disk"
+    )]
+    boards: Vec<String>,
+    /// Only show what would happen.
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask. The plan is printed all the same.
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    wait: AlwaysWaits,
+    #[command(flatten)]
+    target: Target,
+}
+
+impl Convert {
+    pub fn disk(&self) -> Option<&Path> {
+        self.disk.as_deref()
+    }
+
+    pub fn run_in_cluster(&self) -> Result<Output> {
+        let request = ConvertRequest {
+            boards: self.boards.clone(),
+        };
+        self.target.change(|client| {
+            let plan = plan_convert(client, &request)?;
+            if plan.report.complete || !self.accepts(&plan.preview().steps)? {
+                return Ok(Output::of(&plan.report));
+            }
+            let report = run_plan(client, plan)?;
+            Ok(Output::of(&report).failed_if(!report.complete))
+        })
+    }
+
+    pub fn run_offline(&self, disk: &Path) -> Result<Output> {
+        match Conversion::plan(disk)? {
+            None => Ok(Output::message(format!(
+                "{} has a pool already",
+                disk.display()
+            ))),
+            Some(it) if self.accepts(&it.steps())? => it.execute().map(Output::displayed),
+            Some(_) => Ok(declined()),
+        }
+    }
+
+    fn accepts(&self, steps: &[String]) -> Result<bool> {
+        if self.dry_run {
+            show(steps);
+            return Ok(false);
+        }
+        confirmed(steps, PROMPT, self.yes)
+    }
+}

@@ -1,0 +1,352 @@
+//! The offline commands on a disk with a pool.
+
+use std::path::Path;
+
+use cluster_proto::replication::ReplicaMetadata;
+use cluster_proto::replication::lineage::Lineage;
+use el2_hyp::volume::metadata::PAYLOAD_BYTES;
+use el2_hyp::volume::table::UNIT_SECTORS;
+use el2_hyp::volume::{Label, SECTOR_BYTES};
+use hearth_client::{Code, Result, WithCode as _};
+use hearth_pack::disk::Disk;
+use hearth_pack::{DiskFormat, DiskImage, Size, print_notes, secret};
+use storage::dataset_info::{self, IMPORT_POSITION, Metadata, Role};
+use storage::label::PoolLabel;
+use storage::{BLOCK_BYTES, DatasetId, DatasetInfo, Kind, MAX_POOL_BYTES, OpenMode, Reclaimable};
+use takeover::checksum;
+
+use super::answer::{
+    CheckReport, Done, VolumeInfo, VolumeList, VolumeReport, free_bytes, size_of_dataset,
+};
+use super::bytes::{self, OnDamage};
+use super::inputs::{ExportOptions, NewVolume, name_taken, no_volume, open_image_for};
+use super::pool_disk::{PoolDisk, for_each_data_chunk};
+
+/// An import allows for this fraction of its data, and [`MIN_TREE_BYTES`], as tree nodes.
+const DATA_PER_TREE: u64 = 128;
+const MIN_TREE_BYTES: u64 = 512 << 10;
+
+pub fn list(disk: &Disk, label: &PoolLabel) -> Result<VolumeList> {
+    if label.is_blank() {
+        return Ok(VolumeList::of_blank_pool(disk, label));
+    }
+    let open = PoolDisk::open(disk, label, OpenMode::ReadOnly)?;
+    Ok(VolumeList::of_pool(disk, label, open.pool()))
+}
+
+/// Opening a pool for changes repairs its label and tables.
+pub fn repair(disk: &Disk, label: &PoolLabel) -> Result<Done> {
+    let mut open = PoolDisk::open_to_write(disk, label)?;
+    open.settle()?;
+    Ok(Done::List(VolumeList::of_pool(
+        disk,
+        &open.label,
+        open.pool(),
+    )))
+}
+
+fn find<'a>(open: &'a PoolDisk<'_>, name: &Label) -> Result<DatasetInfo<'a>> {
+    open.pool().find(name.as_str()).ok_or_else(|| {
+        let volumes = open
+            .pool()
+            .datasets()
+            .filter(|it| matches!(it.role(), Some(Role::Volume(_))));
+        let names: Vec<_> = volumes.map(|it| it.properties.name.as_str()).collect();
+        no_volume(open.disk.path(), name, &names)
+    })
+}
+
+fn report(open: &PoolDisk<'_>, name: &Label, volume: &DatasetInfo<'_>) -> VolumeReport {
+    VolumeReport::new(
+        open.disk.path(),
+        VolumeInfo::of_dataset(open.pool(), name.as_str(), volume),
+    )
+}
+
+/// A [`Metadata::id`] for contents that no other volume is known to have.
+fn new_contents_id() -> Result<u64> {
+    Ok(secret::random_number().code(Code::Failed)? | 1)
+}
+
+/// Deletes what an interrupted creation of that volume has left.
+fn delete_incomplete(open: &mut PoolDisk<'_>, name: &Label) -> Result<()> {
+    if let Some(id) =
+        dataset_info::find(open.pool(), Role::IncompleteVolume(name.as_str())).map(|it| it.id)
+    {
+        open.call(|pool, _| pool.delete(id))?;
+    }
+    open.settle()
+}
+
+/// The volume gets its name only when it is complete.
+pub fn create(disk: &Disk, label: &PoolLabel, new: &NewVolume<'_>) -> Result<Done> {
+    let (mut image, size) = new.contents()?;
+    if size > MAX_POOL_BYTES {
+        return Err(Code::NoSpace.error(format!("a volume has at most {}", Size(MAX_POOL_BYTES))));
+    }
+    let (name, open) = (new.name, &mut PoolDisk::open_to_write(disk, label)?);
+    if open.pool().find(name.as_str()).is_some() {
+        return Err(name_taken(disk.path(), name));
+    }
+    delete_incomplete(open, name)?;
+    let blocks = (size.next_multiple_of(UNIT_SECTORS * SECTOR_BYTES) / BLOCK_BYTES as u64) as u32;
+    let kind = if new.is_thin {
+        Kind::Thin
+    } else {
+        Kind::Reserved
+    };
+    let incomplete = Role::IncompleteVolume(name.as_str()).properties(kind, blocks, &Metadata::NEW);
+    let created = open.call(|pool, _| match pool.create(incomplete.clone(), None) {
+        Err(storage::Error::Full) => Ok(None),
+        created => created.map(Some),
+    })?;
+    let id = created.ok_or_else(|| {
+        let (disk, free) = (disk.path().display(), Size(free_bytes(open.pool())));
+        Code::NoSpace.error(format!("{disk} has no space for it and its checksums; {free} are free, and --thin reserves none"))
+    })?;
+    let mut metadata = Metadata {
+        is_read_only: new.is_read_only,
+        ..Metadata::NEW
+    };
+    if let Some(image) = &mut image {
+        metadata.id = new_contents_id()?;
+        // If the deletion fails too, the first error says more.
+        open.fill(id, image, IMPORT_POSITION)
+            .inspect_err(|_| _ = delete_incomplete(open, name))?;
+    }
+    let complete = Role::Volume(name.as_str()).properties(kind, blocks, &metadata);
+    open.call(|pool, _| pool.update(id, complete.clone()))?;
+    open.settle()?;
+    Ok(Done::Created(report(open, name, &find(open, name)?)))
+}
+
+pub fn remove(
+    disk: &Disk,
+    label: &PoolLabel,
+    name: &Label,
+    accepts: impl FnOnce(&[String]) -> Result<bool>,
+) -> Result<Option<Done>> {
+    let open = &mut PoolDisk::open_to_write(disk, label)?;
+    let incomplete = dataset_info::find(open.pool(), Role::IncompleteVolume(name.as_str()));
+    let removed = report(
+        open,
+        name,
+        &find(open, name).or_else(|error| incomplete.ok_or(error))?,
+    );
+    let losses: Vec<_> = removed
+        .snapshot_names()
+        .map(|it| format!("snapshot {it} of volume {name} is lost with it"))
+        .collect();
+    if !losses.is_empty() && !accepts(&losses)? {
+        return Ok(None);
+    }
+    // The volume goes last, so that a crash leaves no snapshot for the next volume of that name.
+    let datasets =
+        dataset_info::snapshots(open.pool(), name.as_str()).chain(open.pool().find(name.as_str()));
+    for id in datasets.map(|it| it.id).collect::<Vec<_>>() {
+        open.call(|pool, _| pool.delete(id))?;
+    }
+    delete_incomplete(open, name)?;
+    Ok(Some(Done::Removed(removed)))
+}
+
+/// The volume keeps its snapshots.
+pub fn import(disk: &Disk, label: &PoolLabel, name: &Label, image: &Path) -> Result<Done> {
+    let open = &mut PoolDisk::open_to_write(disk, label)?;
+    let volume = find(open, name)?;
+    let (id, bytes, position) = (
+        volume.id,
+        size_of_dataset(&volume),
+        Lineage::read(&volume.metadata().replication[Lineage::OFFSET..])
+            .outside_stamp(volume.position),
+    );
+    let mut image = open_image_for(image, name, bytes)?;
+    check_import_fits(open, name, &mut image)?;
+    clear_replica_metadata(open, name)?;
+    open.clear(id, bytes, position)?;
+    open.fill(id, &mut image, position)?;
+    open.settle()?;
+    Ok(Done::Imported(report(open, name, &find(open, name)?)))
+}
+
+/// Refuses an import that would run out of space after the old contents are gone.
+fn check_import_fits(open: &mut PoolDisk<'_>, name: &Label, image: &mut DiskImage) -> Result<()> {
+    open.settle()?;
+    let (id, mut count) = (find(open, name)?.id, Reclaimable::default());
+    let own = open.call(|pool, io| {
+        pool.count_reclaimable(io, id, &mut count)?
+            .ok_or(storage::Error::Busy)
+    })?;
+    let (volume, free) = (find(open, name)?, free_bytes(open.pool()));
+    let needs = |data: u64| (data + data / DATA_PER_TREE + MIN_TREE_BYTES).saturating_sub(own);
+    let needed = match volume.properties.kind {
+        Kind::Reserved if own == volume.mapped_bytes => 0,
+        // What stays with a snapshot has to be reserved again.
+        Kind::Reserved => needs(volume.mapped_bytes),
+        _ if needs(image.length()) <= free => 0,
+        _ => {
+            let mut data = 0;
+            for_each_data_chunk(image, "measuring", |_, chunk| {
+                data += chunk.len() as u64;
+                Ok(())
+            })?;
+            needs(data)
+        }
+    };
+    if needed > free {
+        let (disk, needed, free) = (open.disk.path().display(), Size(needed), Size(free));
+        return Err(Code::NoSpace.error(format!("the import needs {needed}, and {disk} has {free} free; remove a volume first. Nothing was changed")));
+    }
+    Ok(())
+}
+
+/// Erases the replica metadata of a volume whose contents are replaced, and of the other volumes of its replica.
+fn clear_replica_metadata(open: &mut PoolDisk<'_>, name: &Label) -> Result<()> {
+    let replica = |it: &DatasetInfo<'_>| {
+        ReplicaMetadata::read(&it.metadata().replication)
+            .map(|it| it.name)
+            .filter(|it| *it != 0)
+    };
+    let volume = find(open, name)?;
+    let is_sibling = |it: &DatasetInfo<'_>| {
+        it.id != volume.id
+            && matches!(it.role(), Some(Role::Volume(_)))
+            && replica(it).is_some()
+            && replica(it) == replica(&volume)
+    };
+    let mut changed: Vec<_> = open
+        .pool()
+        .datasets()
+        .filter(is_sibling)
+        .map(|it| (it.id, it.metadata()))
+        .collect();
+    changed.push((
+        volume.id,
+        Metadata {
+            id: new_contents_id()?,
+            ..volume.metadata()
+        },
+    ));
+    for (id, mut metadata) in changed {
+        metadata.replication[..PAYLOAD_BYTES].fill(0);
+        open.call(|pool, _| pool.set_metadata(id, &metadata.encode()))?;
+    }
+    Ok(())
+}
+
+fn find_snapshot<'a>(
+    open: &'a PoolDisk<'_>,
+    volume: &Label,
+    wanted: &str,
+) -> Result<DatasetInfo<'a>> {
+    let is_wanted = |it: &DatasetInfo<'_>| matches!(it.role(), Some(Role::Snapshot { name, .. }) if name == wanted);
+    dataset_info::snapshots(open.pool(), volume.as_str())
+        .find(is_wanted)
+        .ok_or_else(|| {
+            let disk = open.disk.path().display();
+            Code::NotFound.error(format!(
+                "volume {volume} has no snapshot {wanted}; `hearth volume list {disk}` shows all"
+            ))
+        })
+}
+
+pub fn export(
+    disk: &Disk,
+    label: &PoolLabel,
+    name: &Label,
+    options: &ExportOptions<'_>,
+) -> Result<Done> {
+    if label.is_blank() {
+        return Err(no_volume(disk.path(), name, &[]));
+    }
+    let (mut open, on_damage) = match options.salvage {
+        true => (PoolDisk::open_or_salvage(disk, label)?, OnDamage::Salvage),
+        false => (
+            PoolDisk::open(disk, label, OpenMode::ReadOnly)?,
+            OnDamage::Refuse,
+        ),
+    };
+    let open = &mut open;
+    let dataset = match options.snapshot {
+        Some(snapshot) => find_snapshot(open, name, snapshot)?,
+        None => find(open, name)?,
+    };
+    if open.pool().health().dropped_sync {
+        print_notes([DROPPED_SYNC]);
+    }
+    let (id, exported) = (
+        dataset.id,
+        report(open, name, &dataset).with_problems(losses(open)),
+    );
+    let damaged = bytes::export(&mut open.contents(id)?, name, on_damage, options.file)?;
+    Ok(Done::Exported(exported.with_damage(damaged)))
+}
+
+const DROPPED_SYNC: &str =
+    "the pool's last writes are incomplete and were left out, as is usual after a power cut";
+
+/// What a salvage has had to do without.
+fn losses(open: &PoolDisk<'_>) -> Vec<String> {
+    let (health, mut losses) = (open.pool().health(), Vec::new());
+    if open.mode == OpenMode::Salvage {
+        losses.push("the pool is too damaged for a board to open it".into());
+    }
+    if health.lost_pages > 0 {
+        losses.push(format!(
+            "{} pages of the pool's tables are lost, so volumes may be missing or outdated",
+            health.lost_pages
+        ));
+    }
+    if health.lost_log {
+        losses.push("a part of the pool's log is lost, so recent writes may be missing".into());
+    }
+    losses
+}
+
+pub fn check(disk: &Disk, label: &PoolLabel) -> Result<CheckReport> {
+    let mut report = CheckReport::new(disk, DiskFormat::Pool);
+    if label.is_blank() {
+        return Ok(report);
+    }
+    let open = &mut PoolDisk::open_or_salvage(disk, label)?;
+    if open.pool().health().dropped_sync {
+        print_notes([DROPPED_SYNC]);
+    }
+    report.problems = losses(open);
+    report.unverified_bytes = open.pool().unverified_bytes();
+    let audit = match open.mode {
+        OpenMode::Salvage => Default::default(),
+        _ => open.call(|pool, _| pool.audit(&mut disk.device()))?,
+    };
+    let counts = [
+        (
+            label.bad_copies(&mut disk.device(), checksum) as u32,
+            "bad copies of the label, which the next boot repairs",
+        ),
+        (
+            audit.degraded_nodes,
+            "tree nodes with one bad copy, which the next scrub repairs",
+        ),
+        (audit.damaged_nodes, "tree nodes that are lost"),
+        (
+            audit.conflicts,
+            "references to space that is free or used otherwise",
+        ),
+        (audit.leaked, "chunks and nodes that nothing refers to"),
+    ];
+    report.problems.extend(
+        counts
+            .iter()
+            .filter(|(count, _)| *count > 0)
+            .map(|(count, what)| format!("{what}: {count}")),
+    );
+    let datasets: Vec<(DatasetId, String)> = open
+        .pool()
+        .datasets()
+        .map(|it| (it.id, it.properties.name.to_string()))
+        .collect();
+    for (id, name) in datasets {
+        report.add(&name, bytes::check(&mut open.contents(id)?)?);
+    }
+    Ok(report)
+}

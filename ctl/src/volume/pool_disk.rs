@@ -1,0 +1,263 @@
+//! The open pool of a disk whose board is off, with calls that block.
+
+use std::path::Path;
+
+use el2_hyp::volume::SECTOR_BYTES;
+use hearth_client::{Code, Error, Result};
+use hearth_common::progress::Bar;
+use hearth_pack::disk::{Disk, PoolDevice};
+use hearth_pack::{DiskFormat, DiskImage};
+use storage::label::PoolLabel;
+use storage::requests::{Client, MAX_TRANSFER_BYTES, OnFailure, Requests, Sectors};
+use storage::{BLOCK_BYTES, Changed, DatasetId, Extent, OpenMode, Pool, Queue};
+use takeover::checksum;
+
+use super::bytes::{Contents, is_zero, read_salvaging};
+
+const BLOCK: u64 = BLOCK_BYTES as u64;
+/// The size of each request with which a volume is cleared.
+const DISCARD_BYTES: u64 = 1 << 30;
+
+pub struct PoolDisk<'a> {
+    pub disk: &'a Disk,
+    pub label: PoolLabel,
+    pub mode: OpenMode,
+    device: PoolDevice<'a>,
+    requests: Requests,
+    client: Client,
+}
+
+/// Words an error of the pool on the disk at `path`.
+fn explain(path: &Path, device: &mut PoolDevice<'_>, error: storage::Error) -> Error {
+    let disk = path.display();
+    match error {
+        storage::Error::DiskFailed => device.failure(error).into(),
+        storage::Error::Full | storage::Error::TooManyDatasets => Code::NoSpace.error(format!("{disk}: {error}; remove a volume first")),
+        storage::Error::Unsupported => Code::Unsupported.error(format!("{disk}: {error}; use the `hearth` that made it")),
+        storage::Error::Damaged => Code::Damaged.error(format!(
+            "{disk}: {error}; `hearth volume check {disk}` shows what `hearth volume export --salvage` can still get"
+        )),
+        _ => Code::Failed.error(format!("{disk}: {error}")),
+    }
+}
+
+impl<'a> PoolDisk<'a> {
+    /// Opens a pool whose label is not blank.
+    pub fn open(disk: &'a Disk, label: &PoolLabel, mode: OpenMode) -> Result<Self> {
+        let (mut device, path) = (disk.device(), disk.path());
+        let is_salvage = matches!(mode, OpenMode::Salvage);
+        let pool = label.open_as(&mut device, checksum, mode).map_err(|error| match error {
+            _ if !label.fits(&device) => Code::Damaged.error(format!(
+                "{} is smaller than its pool; the file was cut short; copy it again, whole", path.display()
+            )),
+            storage::Error::Damaged if is_salvage => Code::Damaged.error(format!(
+                "{}: the pool is damaged beyond salvage; use another copy of its volumes, or a backup", path.display()
+            )),
+            _ => explain(path, &mut device, error),
+        })?;
+        let mut requests = Requests::new(pool, checksum);
+        let client = requests
+            .open_client(OnFailure::Continue)
+            .expect("it is the first client");
+        Ok(Self {
+            disk,
+            label: label.clone(),
+            mode,
+            device,
+            requests,
+            client,
+        })
+    }
+
+    /// Opens a pool for reading, or else as much of it as is left.
+    pub fn open_or_salvage(disk: &'a Disk, label: &PoolLabel) -> Result<Self> {
+        Self::open(disk, label, OpenMode::ReadOnly)
+            .or_else(|_| Self::open(disk, label, OpenMode::Salvage))
+    }
+
+    /// Opens a pool for changes, and repairs its label. A new card's pool is formatted first.
+    pub fn open_to_write(disk: &'a Disk, label: &PoolLabel) -> Result<Self> {
+        if label.is_blank() {
+            disk.initialise(DiskFormat::Pool)?;
+        }
+        let label = &disk.pool_label().unwrap_or_else(|| label.clone());
+        let mut open = Self::open(disk, label, OpenMode::ReadWrite)?;
+        label
+            .repair(&mut open.device, checksum)
+            .map_err(|it| open.explain(it))?;
+        Ok(open)
+    }
+
+    pub fn pool(&self) -> &Pool {
+        self.requests.pool()
+    }
+
+    fn explain(&mut self, error: storage::Error) -> Error {
+        explain(self.disk.path(), &mut self.device, error)
+    }
+
+    /// Repeats a call until the pool is not busy.
+    pub fn call<T>(
+        &mut self,
+        mut call: impl FnMut(&mut Pool, &mut dyn Queue) -> storage::Result<T>,
+    ) -> Result<T> {
+        loop {
+            match self.requests.with_pool(&mut call) {
+                Err(storage::Error::Busy) => self.requests.run(&mut self.device),
+                result => return result.map_err(|it| self.explain(it)),
+            }
+        }
+    }
+
+    /// Applies the log, which makes all changes durable and the figures of used space exact.
+    pub fn settle(&mut self) -> Result<()> {
+        self.requests.with_pool(|pool, _| pool.apply(pool.end()));
+        self.requests.run(&mut self.device);
+        self.pool()
+            .health()
+            .failure
+            .map_or(Ok(()), |it| Err(self.explain(it)))
+    }
+
+    /// Writes `data` at a byte offset, or with `None` discards so many `bytes` there.
+    fn update(
+        &mut self,
+        dataset: DatasetId,
+        offset: u64,
+        bytes: u64,
+        data: Option<&[u8]>,
+        position: u64,
+    ) -> Result<()> {
+        let at = Sectors {
+            dataset,
+            first: offset / SECTOR_BYTES,
+            count: (bytes / SECTOR_BYTES) as u32,
+        };
+        let submitted = match data {
+            Some(data) => self.requests.write(self.client, 0, at, position, data),
+            None => self.requests.discard(self.client, 0, at, position),
+        };
+        submitted.expect("the queue is empty");
+        self.requests.run(&mut self.device);
+        let result = self
+            .requests
+            .take_completion(self.client)
+            .map_or(Err(storage::Error::Busy), |it| it.result);
+        result.map_err(|it| self.explain(it))
+    }
+
+    /// Discards a volume's `bytes`, and frees their space.
+    pub fn clear(&mut self, volume: DatasetId, bytes: u64, position: u64) -> Result<()> {
+        for offset in (0..bytes).step_by(DISCARD_BYTES as usize) {
+            self.update(
+                volume,
+                offset,
+                DISCARD_BYTES.min(bytes - offset),
+                None,
+                position,
+            )?;
+        }
+        self.settle()
+    }
+
+    /// Copies an image to an empty volume. Its zeros take no space.
+    pub fn fill(&mut self, volume: DatasetId, image: &mut DiskImage, position: u64) -> Result<()> {
+        for_each_data_chunk(image, "writing", |offset, data| {
+            self.update(volume, offset, data.len() as u64, Some(data), position)
+        })
+    }
+
+    pub fn contents(&mut self, dataset: DatasetId) -> Result<impl Contents> {
+        let blocks = self.call(|pool, _| Ok(pool.get(dataset)?.properties.blocks))?;
+        Ok(DatasetContents {
+            open: self,
+            dataset,
+            blocks,
+        })
+    }
+}
+
+/// Calls `each` with the offset and bytes of every chunk of an image that is not all zeros. The last one is padded.
+pub fn for_each_data_chunk(
+    image: &mut DiskImage,
+    activity: &'static str,
+    mut each: impl FnMut(u64, &[u8]) -> Result<()>,
+) -> Result<()> {
+    let (bar, length) = (Bar::new(activity), image.length());
+    let mut chunk = vec![0; MAX_TRANSFER_BYTES];
+    for offset in (0..length).step_by(MAX_TRANSFER_BYTES) {
+        let (data, padding) =
+            chunk.split_at_mut((length - offset).min(MAX_TRANSFER_BYTES as u64) as usize);
+        image.read_at(data, offset)?;
+        padding.fill(0);
+        if !is_zero(&chunk) {
+            each(offset, &chunk)?;
+        }
+        bar.show_part(offset, length);
+    }
+    Ok(())
+}
+
+/// It reads past the request queue, which withholds the bytes of damaged blocks.
+struct DatasetContents<'a, 'b> {
+    open: &'a mut PoolDisk<'b>,
+    dataset: DatasetId,
+    blocks: u32,
+}
+
+impl Contents for DatasetContents<'_, '_> {
+    fn length(&self) -> u64 {
+        u64::from(self.blocks) * BLOCK
+    }
+
+    fn skip_holes(&mut self, offset: u64) -> Result<u64> {
+        let mut block = (offset / BLOCK) as u32;
+        while block < self.blocks
+            && let Changed::ToZeros(hole) = self
+                .open
+                .call(|pool, io| pool.next_data(io, self.dataset, block))?
+        {
+            block = hole.end;
+        }
+        Ok(u64::from(block) * BLOCK)
+    }
+
+    fn read(&mut self, offset: u64, bytes: &mut [u8]) -> Result<Vec<u64>> {
+        bytes.fill(0);
+        let first = (offset / BLOCK) as u32;
+        let (mut left, mut damaged) = (
+            first..first + (bytes.len() / BLOCK_BYTES) as u32,
+            Vec::new(),
+        );
+        while !left.is_empty() {
+            let offset_of = |index: usize| (u64::from(left.start) + index as u64) * BLOCK;
+            let count = match self
+                .open
+                .call(|pool, io| pool.begin_read(io, self.dataset, left.clone()))?
+            {
+                Extent::Zeros(count) => count,
+                Extent::Lost(count) => {
+                    damaged.extend((0..count as usize).map(offset_of));
+                    count
+                }
+                Extent::Data(read) => {
+                    let count = read.checksums().len();
+                    let part = &mut bytes[(left.start - first) as usize * BLOCK_BYTES..]
+                        [..count * BLOCK_BYTES];
+                    let unreadable = read_salvaging(self.open.disk, read.offset(), part);
+                    for (index, block) in part.chunks(BLOCK_BYTES).enumerate() {
+                        if unreadable.contains(&index) || !read.accepts(index, checksum(block)) {
+                            damaged.push(offset_of(index));
+                        }
+                    }
+                    self.open
+                        .requests
+                        .with_pool(|pool, _| pool.finish_read(read));
+                    count as u32
+                }
+            };
+            left.start += count;
+        }
+        Ok(damaged)
+    }
+}

@@ -1,0 +1,262 @@
+//! The offline commands on a pool, and the conversion to one.
+
+use hearth_pack::disk::{Access, Disk, VolumeRegion};
+use serde_json::json;
+use storage::Snapshot;
+use storage::dataset_info::{Metadata, Role};
+use storage::requests::Requests;
+use takeover::checksum;
+
+use super::*;
+
+/// A folder with `disk.img`, on which volume `data` holds `data.raw`.
+struct Folder(tempfile::TempDir);
+
+impl Folder {
+    fn new(format: &str) -> Self {
+        let folder = Self(tempfile::tempdir().unwrap());
+        assert_eq!(
+            folder.done(&format!("init disk.img --size 64M --format {format}"))["format"],
+            format
+        );
+        assert!(folder.disk().metadata().unwrap().blocks() * 512 <= 96 << 10);
+        folder.put(
+            "data.raw",
+            &[vec![0; MIB as usize], vec![0xab; 4096], pattern(70_001)].concat(),
+        );
+        folder.done("create disk.img data --from data.raw --size 4M");
+        folder
+    }
+
+    fn done(&self, line: &str) -> Value {
+        done(self.0.path(), &Vec::from_iter(line.split(' ')))
+    }
+
+    /// The answer of a command that ends with this exit code.
+    #[track_caller]
+    fn fails(&self, line: &str, code: i32) -> Value {
+        let output = hearth(
+            self.0.path(),
+            &Vec::from_iter(line.split(' ').chain(["--json"])),
+        );
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        serde_json::from_slice(&output.stdout).unwrap()
+    }
+
+    fn put(&self, file: &str, bytes: &[u8]) {
+        fs::write(self.0.path().join(file), bytes).unwrap();
+    }
+
+    fn get(&self, file: &str) -> Vec<u8> {
+        fs::read(self.0.path().join(file)).unwrap()
+    }
+
+    fn disk(&self) -> File {
+        OpenOptions::new()
+            .write(true)
+            .open(self.0.path().join("disk.img"))
+            .unwrap()
+    }
+
+    /// Changes a byte in each block of the disk that `is_meant`.
+    fn rot(&self, is_meant: impl Fn(&[u8]) -> bool) {
+        for (at, _) in (0..)
+            .step_by(4096)
+            .zip(self.get("disk.img").chunks(4096))
+            .filter(|it| is_meant(it.1))
+        {
+            self.disk().write_all_at(&[0x55], at + 100).unwrap();
+        }
+    }
+
+    #[track_caller]
+    fn assert_holds(&self, volume: &str, file: &str) {
+        self.done(&format!("export disk.img {volume} out.raw --force"));
+        let (mut expected, found) = (self.get(file), self.get("out.raw"));
+        expected.extend_from_slice(&vec![0; found.len() - expected.len()]);
+        assert!(found == expected);
+    }
+
+    /// Takes the snapshot `monday`, and leaves it in the log as a board would.
+    fn snapshot(&self, volume: &str) {
+        let disk = Disk::open(
+            &self.0.path().join("disk.img"),
+            Access::Write,
+            VolumeRegion::Found,
+        )
+        .unwrap();
+        let mut pool = disk
+            .pool_label()
+            .unwrap()
+            .open(&mut disk.device(), checksum)
+            .unwrap();
+        let snapshot = Snapshot {
+            volume: pool.find(volume).unwrap().id,
+            name: Role::Snapshot {
+                volume,
+                name: "monday",
+            }
+            .name(),
+            metadata: Metadata {
+                id: 0x1f,
+                time: 5,
+                ..Metadata::NEW
+            }
+            .encode(),
+        };
+        pool.snapshot(&[snapshot]).unwrap();
+        pool.seal(pool.end());
+        Requests::new(pool, checksum).run(&mut disk.device());
+    }
+}
+
+#[test]
+fn volumes_are_reserved_or_thin_and_give_their_space_back() {
+    let folder = Folder::new("pool");
+    folder.assert_holds("data", "data.raw");
+    let before = folder.done("list disk.img");
+    assert_eq!(before["volumes"][0]["used_bytes"], 128 << 10);
+    assert_eq!(
+        folder.fails("create disk.img data --size 1M", 3)["code"],
+        "already_exists"
+    );
+    assert_eq!(
+        folder.fails("create disk.img big --size 1G", 3)["code"],
+        "no_space"
+    );
+    folder.put("large.raw", &vec![1; 40 << 20]);
+    assert_eq!(
+        folder.fails("create disk.img big --thin --from large.raw", 3)["code"],
+        "no_space"
+    );
+    let big = folder.done("create disk.img big --size 1T --thin --read-only --from data.raw");
+    assert!(big["volume"]["thin"] == true && big["volume"]["read_only"] == true);
+    assert_eq!(
+        folder.fails("import disk.img big large.raw", 3)["code"],
+        "no_space"
+    );
+    assert_eq!(
+        folder.done("export disk.img big big.raw")["volume"],
+        big["volume"]
+    );
+    folder.done("remove disk.img big");
+    assert_eq!(folder.done("list disk.img"), before);
+    folder.done("check disk.img");
+}
+
+#[test]
+fn a_snapshot_outlives_an_import_and_is_not_removed_unasked() {
+    let folder = Folder::new("pool");
+    folder.snapshot("data");
+    let listed = json!([{"name": "monday", "id": "000000000000001f", "time": 5, "bytes": 4 * MIB}]);
+    assert_eq!(
+        folder.done("list disk.img")["volumes"][0]["snapshots"],
+        listed
+    );
+    folder.assert_holds("data --snapshot monday", "data.raw");
+    folder.put("new.raw", b"new");
+    folder.done("import disk.img data new.raw");
+    folder.assert_holds("data", "new.raw");
+    assert_eq!(
+        folder.fails("remove disk.img data", 3)["code"],
+        "confirmation_required"
+    );
+    folder.assert_holds("data --snapshot monday", "data.raw");
+    assert_eq!(
+        folder.fails("export disk.img data x --snapshot friday", 3)["code"],
+        "not_found"
+    );
+    folder.done("remove disk.img data --yes");
+    assert_eq!(folder.done("check disk.img")["volumes"], json!([]));
+}
+
+#[test]
+fn a_rotten_block_is_found_and_exported_only_on_request() {
+    let folder = Folder::new("pool");
+    folder.rot(|block| block == [0xab; 4096]);
+    let before = folder.get("disk.img");
+    assert_eq!(
+        folder.fails("check disk.img", 1)["volumes"],
+        json!([{"name": "data", "damaged_blocks": [MIB]}])
+    );
+    assert_eq!(
+        folder.fails("export disk.img data out.raw", 3)["code"],
+        "damaged"
+    );
+    assert_eq!(
+        folder.fails("export disk.img data out.raw --salvage", 1)["damaged_blocks"],
+        json!([MIB])
+    );
+    let mut rotten = folder.get("data.raw");
+    rotten[MIB as usize + 100] = 0x55;
+    assert!(folder.get("out.raw").starts_with(&rotten) && folder.get("disk.img") == before);
+}
+
+#[test]
+fn volumes_are_salvaged_from_a_pool_that_does_not_open() {
+    let folder = Folder::new("pool");
+    // The pages of the allocation bitmap, in which chunk 16 is the first that is used.
+    folder
+        .rot(|block| block[..2] == [0, 0] && block[2] & 3 == 3 && block[128..] == [0; 4096 - 128]);
+    assert_eq!(folder.fails("list disk.img", 3)["code"], "damaged");
+    assert_ne!(folder.fails("check disk.img", 1)["problems"], json!([]));
+    assert!(folder.fails("export disk.img data out.raw --salvage", 1)["problems"].is_array());
+    assert!(folder.get("out.raw").starts_with(&folder.get("data.raw")));
+}
+
+#[test]
+fn a_pool_without_its_first_labels_is_no_empty_disk_unless_it_was_replaced() {
+    let folder = Folder::new("pool");
+    let wipe = || {
+        folder
+            .disk()
+            .write_all_at(&vec![0; MIB as usize], 0)
+            .unwrap()
+    };
+    wipe();
+    assert_eq!(folder.fails("init disk.img", 3)["code"], "already_exists");
+    assert_eq!(folder.done("list disk.img")["whole_copies"], 1);
+    assert_eq!(folder.done("repair-table disk.img")["whole_copies"], 2);
+    folder.assert_holds("data", "data.raw");
+    assert_eq!(
+        folder.done("init disk.img --force --format extents")["format"],
+        "extents"
+    );
+    wipe();
+    assert_eq!(
+        folder.done("init disk.img --format pool")["volumes"],
+        json!([])
+    );
+    assert_eq!(
+        folder.fails("init small.img --size 63M --format pool", 3)["code"],
+        "no_space"
+    );
+    assert!(!folder.0.path().join("small.img").exists());
+}
+
+#[test]
+fn a_disk_is_converted_once_it_has_the_space_and_the_operator_agrees() {
+    let folder = Folder::new("extents");
+    assert_eq!(
+        folder.fails("create disk.img big --size 30M --thin", 3)["code"],
+        "unsupported"
+    );
+    folder.done("create disk.img big --size 30M");
+    assert_eq!(
+        folder.fails("convert disk.img --yes", 3)["code"],
+        "no_space"
+    );
+    folder.done("remove disk.img big");
+    let before = folder.get("disk.img");
+    assert_eq!(folder.done("check disk.img")["unverified_bytes"], 4 * MIB);
+    assert_eq!(
+        folder.fails("convert disk.img", 3)["code"],
+        "confirmation_required"
+    );
+    folder.done("convert disk.img --dry-run --yes");
+    assert!(folder.get("disk.img") == before);
+    assert_eq!(folder.done("convert disk.img --yes")["format"], "pool");
+    folder.done("convert disk.img");
+    assert_eq!(folder.done("check disk.img")["unverified_bytes"], 4 * MIB);
+    folder.assert_holds("data", "data.raw");
+}

@@ -1,0 +1,88 @@
+//! Boards convert their disks from extents to pools.
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::service::datasets::{ConvertObstacle, DiskFormat, DiskReport};
+use cluster_proto::service::jobs::{JobError, JobStatus};
+use cluster_proto::state::types::{Operation, Wanted};
+use storage::label::MIN_DISK_BYTES;
+
+use super::cluster::Cluster;
+use crate::agent::convert_disk;
+use crate::convert;
+use crate::testing::FakeDisk;
+use crate::testing::disk_program::{Drive, Io};
+use crate::testing::package::{disk_guest, local};
+
+fn large_disk() -> Option<FakeDisk> {
+    Some(FakeDisk::with_extents(MIN_DISK_BYTES / 512))
+}
+
+fn ask(cluster: &Cluster, board: usize) -> JobStatus {
+    cluster.boards[board].machine.select();
+    convert_disk(&cluster.boards[board].core)
+}
+
+/// Returns when the board wants to restart.
+fn request(cluster: &mut Cluster, board: usize) {
+    cluster.run_until("it takes the request", |it| {
+        ask(it, board) == JobStatus::Running { done: 0 }
+    });
+    cluster.run_until("it restarts", |it| {
+        it.boards[board].logged("restarts the board") > 0
+    });
+}
+
+fn obstacle(cluster: &Cluster) -> Option<ConvertObstacle> {
+    let mut report = DiskReport::new(DiskFormat::Extents);
+    convert::describe(cluster.boards[0].parts.disk.get().unwrap(), &mut report);
+    report.convert_obstacle
+}
+
+fn want(cluster: &mut Cluster, wanted: Wanted) {
+    cluster.submit(Operation::Want {
+        guest: GuestId(0),
+        wanted,
+    });
+}
+
+#[test]
+fn volumes_and_the_journal_outlive_the_conversion() {
+    let guest = disk_guest("db", &[local("data")]);
+    let drive = Drive::of(&guest, 0);
+    let mut cluster = Cluster::start_with(3, &[guest], large_disk);
+    cluster.io(drive, Io::Write(7, vec![5; 1024])).unwrap();
+    assert_eq!(
+        ask(&cluster, cluster.owner("db").unwrap()),
+        JobError::Busy.into()
+    );
+    want(&mut cluster, Wanted::Stopped);
+    (0..3).for_each(|board| request(&mut cluster, board));
+    (0..3).for_each(|board| cluster.reboot(board));
+    assert!(cluster.boards.iter().all(|it| it.parts.pool.is_present()));
+    assert_eq!(ask(&cluster, 0), JobStatus::Done {});
+    cluster.run_ms(3_000);
+    assert_eq!(cluster.owner("db"), None);
+    want(&mut cluster, Wanted::Running);
+    assert_eq!(cluster.io(drive, Io::Read(7, 1024)), Ok(vec![5; 1024]));
+}
+
+#[test]
+fn a_small_disk_is_refused_with_the_reason() {
+    let cluster = Cluster::start_with(3, &[], || Some(FakeDisk::formatted()));
+    assert_eq!(ask(&cluster, 0), JobError::NoSpace.into());
+    assert_eq!(obstacle(&cluster), Some(ConvertObstacle::TooSmall));
+}
+
+#[test]
+fn a_failed_conversion_leaves_the_extents_and_is_not_repeated_unasked() {
+    let mut cluster = Cluster::start_with(3, &[], large_disk);
+    request(&mut cluster, 0);
+    let medium = cluster.boards[0].disk.clone().unwrap();
+    medium.cut_power();
+    medium.state().worn = 8192..65536;
+    let disk = medium.boot();
+    assert!(disk.conversion_has_failed() && disk.table().is_some() && disk.can_hold_journal());
+    cluster.reboot(0);
+    assert!(!cluster.boards[0].parts.pool.is_present());
+    assert_eq!(obstacle(&cluster), None);
+}

@@ -1,0 +1,88 @@
+//! Any bytes as a pool's label, and any disk with extents: a label is refused or safe to open, and a conversion that
+//! has a plan gives a consistent pool and writes to no volume.
+#![no_main]
+#![expect(
+    dead_code,
+    reason = "the module is that of the pool's tests, which use the rest"
+)]
+
+#[path = "../../../storage/tests/pool/disk.rs"]
+mod disk;
+
+use el2_hyp::volume::metadata::{MetadataTable, PAYLOAD_BYTES};
+use el2_hyp::volume::table::{Table, UNIT_SECTORS};
+use el2_hyp::volume::{Extent, Label, SECTOR_BYTES, Sector};
+use libfuzzer_sys::arbitrary::{self, Arbitrary};
+use libfuzzer_sys::fuzz_target;
+use storage::label::{MIN_DISK_BYTES, PoolLabel};
+use takeover::{Plan, VolumeUses, checksum};
+
+#[derive(Arbitrary, Debug)]
+struct Input {
+    /// Flips bits in the label's ID, place and geometry.
+    label: [u8; 34],
+    first_sector: u16,
+    extra_sectors: u32,
+    volumes: Vec<Volume>,
+}
+
+#[derive(Arbitrary, Debug)]
+struct Volume {
+    mib: u8,
+    is_removed: bool,
+    replica: Option<[u8; PAYLOAD_BYTES]>,
+}
+
+fn forge_label(flips: &[u8]) {
+    let mut disk = disk::Disk::new(MIN_DISK_BYTES, false);
+    let [(offset, mut sector), ..] = PoolLabel::new(disk.bytes, 0, 1)
+        .unwrap()
+        .copies(disk.bytes, |_| 0);
+    sector[20..]
+        .iter_mut()
+        .zip(flips)
+        .for_each(|(byte, flip)| *byte ^= flip);
+    disk.corrupt(offset, &sector);
+    if let Some(label) = PoolLabel::find(&mut disk, |_| 0) {
+        assert!(label.open(&mut disk, checksum).is_err() && label.capacity_bytes() > 0);
+    }
+}
+
+fuzz_target!(|input: Input| {
+    forge_label(&input.label);
+    let sectors =
+        MIN_DISK_BYTES / SECTOR_BYTES + u64::from(input.extra_sectors) % (512 * UNIT_SECTORS);
+    let (mut table, mut replicas) = (Table::new(sectors).unwrap(), MetadataTable::NONE);
+    let names = (0..).map(|number| Label::new(&format!("v{number}")).unwrap());
+    for (name, volume) in names.clone().zip(&input.volumes) {
+        if let Some(payload) = &volume.replica {
+            replicas.write(&name, payload, |_| true);
+        }
+        let _ = table.create(name, u64::from(volume.mib) * UNIT_SECTORS, false);
+    }
+    for (name, _) in names.zip(&input.volumes).filter(|it| it.1.is_removed) {
+        table.remove(&name);
+    }
+    let Ok(plan) = Plan::new(
+        &table,
+        Extent::new(Sector(input.first_sector.into()), sectors).unwrap(),
+    ) else {
+        return;
+    };
+    let disk = &mut disk::Disk::new(sectors * SECTOR_BYTES, false);
+    plan.execute(disk, &replicas, VolumeUses::default(), 1, &mut |_| {})
+        .unwrap();
+    for extent in table.volumes().iter().map(|it| it.extent()) {
+        let mut written = disk
+            .current
+            .0
+            .range(extent.first().0 * SECTOR_BYTES..extent.end().0 * SECTOR_BYTES);
+        assert!(written.next().is_none());
+    }
+    let pool = PoolLabel::find(disk, checksum)
+        .unwrap()
+        .open(disk, checksum)
+        .unwrap();
+    assert_eq!(pool.audit(disk), Ok(Default::default()));
+    assert!(pool.usage().used <= pool.usage().capacity);
+});
