@@ -59,6 +59,7 @@ impl Regions {
     }
 
     /// The regions that a run touches.
+    #[inline]
     fn touched(&self, run: &SectorRange) -> core::ops::RangeInclusive<u64> {
         let first = self.firsts.get(usize::from(run.volume)).copied();
         let at = |sector: u64| first.unwrap_or(0) + sector / self.sectors;
@@ -154,7 +155,10 @@ impl<M: AsRef<[u64]> + AsMut<[u64]>> Changes<M> {
 
     /// Sectors are written.
     pub fn note(&mut self, run: &SectorRange) {
-        for region in self.regions.touched(run) {
+        let (first, last) = self.regions.touched(run).into_inner();
+        // A volume that has grown since shares bits with the next one, and always counts as changed beyond the map.
+        let mapped = self.newer.as_ref().len() as u64 * u64::from(u64::BITS);
+        for region in first..mapped.min(last + 1) {
             set(self.newer.as_mut(), region);
         }
         self.is_clean = false;

@@ -132,6 +132,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// The next sector to be compared with the replica at the end of a stream, for whatever reason, and its volume.
+    #[inline]
     pub(super) fn compared_next(&self, stream: &Stream<R>) -> Option<(u8, u64)> {
         match (stream.progress, &self.comparing) {
             (Progress::Resyncing { volume, next }, _) => Some((volume, next)),

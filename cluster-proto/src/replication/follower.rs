@@ -144,16 +144,16 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
         self.unacked_frames = self.unacked_frames.saturating_add(1);
     }
 
-    /// Whether to answer now: the status is due, a record is complete, a chunk is missing, or enough frames have
-    /// arrived.
+    /// Whether to answer now: the status is due, a record is complete, a chunk is missing, the credit is used
+    /// up, or enough frames have arrived.
     #[must_use]
     pub fn is_ack_due(&self) -> bool {
         let ack = self
             .incoming
             .as_ref()
             .map(|it| it.ack(ReceiverStatus::Going));
-        let has_gap = ack.is_some_and(|ack| ack.beyond != 0);
-        let is_due = !self.replica.is_partial || has_gap || self.unacked_frames >= ACK_EVERY;
+        let is_stuck = ack.is_some_and(|ack| ack.beyond != 0 || ack.next >= self.credit.limit);
+        let is_due = !self.replica.is_partial || is_stuck || self.unacked_frames >= ACK_EVERY;
         self.replica.is_status_due || self.unacked_frames > 0 && is_due
     }
 

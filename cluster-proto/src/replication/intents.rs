@@ -192,6 +192,7 @@ impl WriteIntents {
         intents
     }
 
+    #[inline]
     fn regions_of(&self, run: &SectorRange) -> u64 {
         if self.fallible == 0 {
             return 0;
@@ -210,6 +211,7 @@ impl WriteIntents {
     }
 
     /// Notes a write that has entered the order, so that one record can cover all that wait.
+    #[inline]
     pub(super) fn expect_write(&mut self, run: &SectorRange) {
         self.written |= self.regions_of(run);
     }

@@ -89,16 +89,19 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
     }
 
     /// Whether the stream has to be replaced before its chunk numbers wrap.
+    #[inline]
     pub fn is_exhausted(&self) -> bool {
         self.window.next() >= LAST_CHUNK
     }
 
     /// Whether every record has been sent and acknowledged.
+    #[inline]
     pub fn is_all_acked(&self) -> bool {
         self.window.is_all_acked() && self.sending.is_none()
     }
 
     /// Whether the next record may begin.
+    #[inline]
     pub fn is_free(&self) -> bool {
         self.sending.is_none() && !self.sent.is_full()
     }
@@ -196,6 +199,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
     }
 
     /// Removes and returns the oldest record, if all its chunks have been acknowledged.
+    #[inline]
     pub fn next_acked(&mut self) -> Option<RecordOrigin> {
         let mut records = self.sent.iter();
         let (_, origin) = *records.next()?;

@@ -18,6 +18,16 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let (own, board) = (self.metadata, self.setup.board);
         let (is_first, others) = (set.first == board, set.boards.without(board));
         let heard = self.answering(|_| true);
+        if set.forced && is_first && own.name == 0 {
+            // A restored volume looks like a blank disk until it has metadata, so this waits for nobody.
+            let metadata = ReplicaMetadata {
+                name: self.setup.name,
+                generation: self.newest_generation(set).saturating_add(1),
+                members: BoardSet::of(board),
+            };
+            self.pending_metadata = Some((metadata, false));
+            return;
+        }
         if set.forced && is_first {
             // Other replicas may have a higher generation, and are to be overwritten all the same.
             let may_say = self.peers.iter().filter(|it| it.connect_to.is_some());

@@ -137,11 +137,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         self.queue.fault = fault;
     }
 
+    #[inline]
     pub(super) fn streams(&self) -> impl Iterator<Item = &Stream<R>> {
         self.peers.iter().filter_map(|it| it.stream.as_ref())
     }
 
     /// The index of `board` in `peers`.
+    #[inline]
     pub(super) fn peer_index(&self, board: BoardId) -> Option<usize> {
         self.peers.iter().position(|it| it.board == Some(board))
     }
@@ -241,12 +243,14 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// The followers that get the guest's writes.
+    #[inline]
     pub(super) fn write_recipients(&self) -> BoardSet {
         let streams = self.streams().filter(|it| it.gets_writes());
         streams.map(|it| it.board).collect()
     }
 
     /// A request for all followers that are in sync or being resynced.
+    #[inline]
     fn new_request(&self, part: RequestKind) -> Request {
         Request {
             kind: part,
@@ -293,6 +297,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     ///
     /// Completions are held back while there are fewer replicas than the configured minimum. By the time there are
     /// enough again, the new replica has the data.
+    #[inline]
     pub fn next_done(&mut self) -> Option<(u32, bool)> {
         let is_short = self.membership.lacks_copies;
         if is_short && !self.is_closed {
@@ -357,6 +362,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// The peer index and the incarnation of `to`, if a stream to it has to be opened.
+    #[inline]
     fn wanted_link(&self, to: BoardId) -> Option<(usize, Incarnation)> {
         let at = self.peer_index(to).filter(|_| !self.is_closed)?;
         let peer = &self.peers[at];
@@ -365,6 +371,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 
     /// Whether the caller should [`connect`](Self::connect) to this board.
     #[must_use]
+    #[inline]
     pub fn wants_link(&self, to: BoardId) -> bool {
         self.wanted_link(to).is_some()
     }

@@ -226,11 +226,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
     }
 
     /// Whether the follower's volumes are in a pool.
+    #[inline]
     pub fn has_pool(&self) -> bool {
         matches!(self.extension, Some(Extension { pool: Some(_), .. }))
     }
 
     /// Whether the follower gets the guest's writes and flushes.
+    #[inline]
     pub fn gets_writes(&self) -> bool {
         self.progress != Progress::None
             && self
@@ -240,11 +242,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
     }
 
     /// Whether the follower has applied all of this board's tombstones.
+    #[inline]
     pub fn is_pruned(&self) -> bool {
         !self.is_prune_due && self.prunes_done >= self.prunes_sent
     }
 
     /// Whether a question of the resync is unanswered.
+    #[inline]
     pub fn awaits_answer(&self) -> bool {
         self.pool_resync.as_ref().is_some_and(|it| it.awaits_answer)
     }
@@ -265,11 +269,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
 
     /// Whether the follower has saved its checksums for the barrier with this flush, or is of a release that does not
     /// report that.
+    #[inline]
     pub fn has_saved(&self, flush: u64) -> bool {
         self.extension.is_none_or(|it| it.saved >= flush)
     }
 
     /// Whether the follower still has to answer something other than a comparison or a fetch.
+    #[inline]
     pub fn has_unacked(&self) -> bool {
         self.progress == Progress::None
             || !self.link.is_all_acked()

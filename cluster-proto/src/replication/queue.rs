@@ -36,12 +36,14 @@ impl SectorRange {
 
     /// Its length in bytes.
     #[must_use]
+    #[inline]
     pub fn bytes(&self) -> usize {
         self.sectors as usize * SECTOR
     }
 
     /// Whether the range lies within volumes of these `sizes`, in sectors.
     #[must_use]
+    #[inline]
     pub fn is_within(&self, sizes: &[u64]) -> bool {
         let end = self.first.saturating_add(self.sectors.into());
         let size = sizes.get(usize::from(self.volume));
@@ -49,6 +51,7 @@ impl SectorRange {
     }
 
     /// Whether the range is valid in a record: not empty, at most a [`SEGMENT`], and with a possible volume index.
+    #[inline]
     pub(super) fn is_segment(&self) -> bool {
         (1..=SEGMENT / SECTOR).contains(&(self.sectors as usize))
             && usize::from(self.volume) < MAX_DISKS
@@ -136,6 +139,7 @@ pub(super) struct Stamps {
 
 impl Stamps {
     /// The stamp of the write with that number, if it belongs to the history.
+    #[inline]
     pub fn of(&self, volume: u8, sequence: u64) -> Option<u64> {
         let number = u32::try_from(sequence.checked_sub(self.start)?).ok();
         let base = self.bases.get(usize::from(volume))?;
@@ -182,12 +186,14 @@ pub struct Entry<T> {
 impl<T> Entry<T> {
     /// Whether the disk has finished the request, with or without success.
     #[must_use]
+    #[inline]
     pub fn is_settled(&self) -> bool {
         matches!(self.disk, DiskState::Done | DiskState::Failed)
     }
 
     /// The tag of its disk request, which is unique within the queue.
     #[must_use]
+    #[inline]
     pub fn tag(&self) -> Tag {
         Tag(self.number as u32 & !Tag::OWN.0)
     }
@@ -254,23 +260,27 @@ impl<T> RequestQueue<T> {
 
     /// How many bytes of the ring are in use.
     #[must_use]
+    #[inline]
     pub fn used(&self) -> usize {
         self.used
     }
 
     /// Whether the queue is empty.
     #[must_use]
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
     /// How many more entries there may be.
     #[must_use]
+    #[inline]
     pub fn free_entries(&self) -> usize {
         ENTRIES - self.entries.len()
     }
 
     /// The offset in the ring buffer at which `bytes` more fit, if they do.
+    #[inline]
     fn find_space(&self, bytes: usize) -> Option<usize> {
         let (Some(oldest), Some(newest)) = (self.entries.front(), self.entries.back()) else {
             return (bytes <= RING).then_some(0);
@@ -289,6 +299,7 @@ impl<T> RequestQueue<T> {
 
     /// Whether a request with this much data fits.
     #[must_use]
+    #[inline]
     pub fn has_space(&self, bytes: usize) -> bool {
         !self.entries.is_full() && self.find_space(bytes).is_some()
     }
@@ -299,6 +310,7 @@ impl<T> RequestQueue<T> {
     }
 
     /// Like [`push`](Self::push), for a request that may change the volumes.
+    #[inline]
     pub(super) fn push_action(
         &mut self,
         run: SectorRange,
@@ -336,6 +348,7 @@ impl<T> RequestQueue<T> {
     }
 
     /// The entries from this number on.
+    #[inline]
     pub fn from(&self, number: u64) -> impl Iterator<Item = &Entry<T>> {
         let first = self.oldest();
         // There are few entries.
@@ -349,21 +362,25 @@ impl<T> RequestQueue<T> {
     }
 
     /// The entry with that number.
+    #[inline]
     pub fn get_mut(&mut self, number: u64) -> Option<&mut Entry<T>> {
         let at = usize::try_from(number.checked_sub(self.oldest())?).ok()?;
         self.entries.get_mut(at)
     }
 
+    #[inline]
     pub(super) fn get(&self, number: u64) -> Option<&Entry<T>> {
         self.entries
             .get(usize::try_from(number.checked_sub(self.oldest())?).ok()?)
     }
 
+    #[inline]
     pub(super) fn newest_mut(&mut self) -> Option<&mut Entry<T>> {
         self.entries.back_mut()
     }
 
     /// The number of the oldest entry, or of the next one if the queue is empty.
+    #[inline]
     pub(super) fn oldest(&self) -> u64 {
         self.next - self.entries.len() as u64
     }
@@ -373,11 +390,13 @@ impl<T> RequestQueue<T> {
     }
 
     /// Whether any entry reads or heals sectors. Scans for such entries can be skipped otherwise.
+    #[inline]
     pub(super) fn has_reads(&self) -> bool {
         self.newest_read >= self.oldest()
     }
 
     /// Whether any entry is a flush or a metadata write.
+    #[inline]
     pub(super) fn has_flushes(&self) -> bool {
         self.newest_flush >= self.oldest()
     }

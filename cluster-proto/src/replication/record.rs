@@ -122,6 +122,7 @@ pub enum Record {
 impl Record {
     /// The length of the payload, in bytes.
     #[must_use]
+    #[inline]
     pub fn payload(&self) -> usize {
         match self {
             Self::Hello { volumes, .. } => usize::from(*volumes) * size_of::<u64>(),

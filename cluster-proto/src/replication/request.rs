@@ -48,6 +48,7 @@ pub(super) struct Request {
 
 impl Request {
     /// Whether this is an unfinished comparison.
+    #[inline]
     pub fn is_comparing(&self) -> bool {
         matches!(
             self.kind,
@@ -59,11 +60,13 @@ impl Request {
     }
 
     /// Whether this request reads sectors, and later writes to them have to wait for it.
+    #[inline]
     pub fn holds_sectors(&self) -> bool {
         self.is_comparing() || matches!(self.kind, RequestKind::Read { .. }) && !self.is_completed
     }
 
     /// Whether this is an unfinished comparison with `board`.
+    #[inline]
     pub fn compares_with(&self, board: BoardId) -> bool {
         matches!(self.kind, RequestKind::Compare { with, is_finished: false, .. } if with == board)
     }

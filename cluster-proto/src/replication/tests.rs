@@ -1,5 +1,8 @@
 //! Single rules of both ends. What they do together, with all that may go wrong, is the simulator's to find.
 
+mod model_pool;
+mod pools;
+
 use std::collections::BTreeMap;
 
 use super::changes::{Changes, Regions};

@@ -2,6 +2,8 @@
 //! that owns them.
 #![no_main]
 
+use std::task::Poll;
+
 use cluster_proto::bulk::Chunk;
 use cluster_proto::bulk::frame::{Body, MAX_REPLY, StreamId, StreamKey, StreamSecret};
 use cluster_proto::bulk::{Ack, ReceiverStatus};
@@ -10,10 +12,20 @@ use cluster_proto::ids::{
 };
 use cluster_proto::replication::changes::{Changes, Regions};
 use cluster_proto::replication::follower::Follower;
+use cluster_proto::replication::intents::WriteIntents;
+use cluster_proto::replication::lineage::Lineage;
 use cluster_proto::replication::owner::{ClusterView, Owner, PeerBoard, Setup};
+use cluster_proto::replication::pool::{
+    Dataset, DatasetState, Filter, PoolVolumes, SnapshotInfo, Stretch, Update,
+};
+use cluster_proto::replication::pool_messages::{
+    Answer, DamagedBlock, POOL_RECORD_BYTES, PoolStatus, Reply,
+};
 use cluster_proto::replication::queue::SectorRange;
 use cluster_proto::replication::record::Record;
 use cluster_proto::replication::status::{Extension, FollowerHealth, FollowerStatus, Tail};
+use cluster_proto::replication::tombstones::Tombstones;
+use cluster_proto::replication::volume_change::VolumeChange;
 use cluster_proto::replication::{Board, Operation, Position, RING, ReplicaMetadata, Tag};
 use cluster_proto::state::types::{Replica, Replicas};
 use libfuzzer_sys::arbitrary::{self, Arbitrary, Result, Unstructured};
@@ -28,11 +40,21 @@ struct Disk {
     memory: Vec<u8>,
     in_flight: Vec<Tag>,
     changes: Changes<Vec<u64>>,
+    sizes: [u64; 2],
+    /// Set if the disk has a pool.
+    intents: Option<WriteIntents>,
+    lineage: Lineage,
+    /// The tags of all updates so far.
+    updates: Vec<Tag>,
 }
 
 impl Disk {
-    fn new() -> Self {
+    fn new(has_pool: bool) -> Self {
         Self {
+            sizes: SIZES,
+            intents: has_pool.then(|| WriteIntents::for_pool([])),
+            lineage: Lineage::seeded(2, 0),
+            updates: Vec::new(),
             changes: Changes::new(Regions::of(&SIZES), |words| vec![0; words]),
             memory: vec![0; RING],
             in_flight: Vec::new(),
@@ -45,6 +67,15 @@ impl Disk {
             self.in_flight.push(tag);
         }
         has_room
+    }
+
+    /// Removes an update from those in flight.
+    fn take_update(&mut self) -> Option<Tag> {
+        let at = self
+            .in_flight
+            .iter()
+            .position(|it| self.updates.contains(it))?;
+        Some(self.in_flight.swap_remove(at))
     }
 
     fn answer(&mut self, which: u8) -> Option<Tag> {
@@ -66,7 +97,9 @@ impl Board for Disk {
 
     fn submit(&mut self, tag: Tag, _: Operation, run: SectorRange, at: usize) -> bool {
         let end = run.first + u64::from(run.sectors);
-        assert!(end <= SIZES[usize::from(run.volume)] && at + run.bytes() <= RING);
+        // A read may overtake the growth that it follows, and the pool refuses it then.
+        assert!(end <= self.sizes[usize::from(run.volume)] || self.intents.is_some());
+        assert!(at + run.bytes() <= RING);
         self.begin(tag)
     }
 
@@ -76,6 +109,82 @@ impl Board for Disk {
 
     fn write_mark(&mut self, tag: Tag, _: &ReplicaMetadata) -> bool {
         self.begin(tag)
+    }
+
+    fn intents(&mut self) -> Option<&mut WriteIntents> {
+        self.intents.as_mut()
+    }
+
+    fn pool(&mut self) -> Option<&mut dyn PoolVolumes> {
+        self.intents.is_some().then_some(self)
+    }
+}
+
+fn snapshot(id: u64) -> SnapshotInfo {
+    SnapshotInfo {
+        id,
+        time: 0,
+        name: Default::default(),
+    }
+}
+
+impl PoolVolumes for Disk {
+    fn update(&mut self, tag: Tag, update: Update<'_>) -> bool {
+        match update {
+            Update::Write { run, .. } | Update::Discard { run, .. } | Update::Lose(run) => {
+                assert!(run.sectors > 0 && run.is_within(&self.sizes));
+            }
+            Update::Lineages(all) => self.lineage = all[0].unwrap_or(self.lineage),
+            Update::Snapshot { sizes, .. } => assert!(sizes.len() <= SIZES.len()),
+            Update::Grow { volume, sectors } => {
+                let size = &mut self.sizes[usize::from(volume)];
+                *size = sectors.max(*size);
+            }
+        }
+        self.updates.push(tag);
+        self.begin(tag)
+    }
+
+    fn resume(&mut self) -> bool {
+        true
+    }
+
+    fn read_snapshot(&mut self, tag: Tag, _: u64, run: SectorRange, at: usize) -> bool {
+        self.submit(tag, Operation::Read, run, at)
+    }
+
+    fn heal_snapshot(&mut self, tag: Tag, _: u64, block: SectorRange, at: usize) -> bool {
+        self.submit(tag, Operation::Write, block, at)
+    }
+
+    fn prune(&mut self, volume: u8, _: &Tombstones) -> Poll<()> {
+        assert!(usize::from(volume) < SIZES.len());
+        Poll::Ready(())
+    }
+
+    fn state(&mut self, dataset: Dataset) -> Option<DatasetState> {
+        let state = DatasetState {
+            sectors: *self.sizes.get(usize::from(dataset.volume))?,
+            lineage: self.lineage,
+            ..DatasetState::default()
+        };
+        dataset.snapshot.is_none_or(|id| id == 1).then_some(state)
+    }
+
+    fn snapshot(&mut self, _: u8, index: usize) -> Option<SnapshotInfo> {
+        (index == 0).then(|| snapshot(1))
+    }
+
+    fn begin_walk(&mut self) -> u64 {
+        0
+    }
+
+    fn walk(&mut self, _: u64, _: Dataset, _: Filter, sector: u64) -> Poll<Stretch> {
+        assert!(sector.is_multiple_of(128));
+        Poll::Ready(Stretch {
+            is_selected: sector & 128 != 0,
+            end: sector + 128,
+        })
     }
 }
 
@@ -124,10 +233,29 @@ enum Step<'a> {
         boards: u8,
         are_in: u8,
     },
+    /// A record for a pool, with this payload.
+    PoolRecord(&'a [u8]),
+    /// An update finds the pool full.
+    Full,
+    /// A follower describes a volume.
+    Description {
+        second: bool,
+        number: u8,
+        stamp: u64,
+        lineage: &'a [u8],
+    },
+    /// A follower answers a survey.
+    Stretches {
+        second: bool,
+        number: u8,
+        stretches: [(bool, u16); 2],
+    },
+    Discard(u8),
+    Change(u8),
 }
 
-fn follow(steps: &[Step], key: &StreamKey) {
-    let (mut disk, mut next) = (Disk::new(), 0);
+fn follow(steps: &[Step], key: &StreamKey, has_pool: bool) {
+    let (mut disk, mut next) = (Disk::new(has_pool), 0);
     let mut follower = Follower::new(LIFE, &SIZES, ReplicaMetadata::NONE, Position::UNKNOWN);
     let ring = || vec![Chunk::EMPTY; CHUNKS];
     follower.begin(BoardId(0), ring());
@@ -148,11 +276,21 @@ fn follow(steps: &[Step], key: &StreamKey) {
                 payload,
             } => {
                 let mut chunk = vec![0; 32];
-                (chunk[0], chunk[1], chunk[4]) = (kind % 8, volume % 3, *sectors);
+                (chunk[0], chunk[1], chunk[4]) = (kind % 21, volume % 3, *sectors);
                 chunk[8..10].copy_from_slice(&first.to_le_bytes());
                 chunk.extend(payload.iter().take(1_300));
                 chunks.push(chunk);
             }
+            Step::PoolRecord(payload) => {
+                let head = Record::Pool { position: None }.to_bytes();
+                let mut chunk = [&head, *payload].concat();
+                chunk.resize(head.len() + POOL_RECORD_BYTES, 0);
+                chunks.push(chunk);
+            }
+            Step::Full => disk
+                .take_update()
+                .into_iter()
+                .for_each(|tag| follower.complete_full(tag)),
             Step::Begin => {
                 follower.begin(BoardId(0), ring());
                 next = 0;
@@ -184,8 +322,8 @@ fn follow(steps: &[Step], key: &StreamKey) {
     assert!(follower.is_drained());
 }
 
-fn own(steps: &[Step], key: &StreamKey) {
-    let mut disk = Disk::new();
+fn own(steps: &[Step], key: &StreamKey, has_pool: bool) {
+    let mut disk = Disk::new(has_pool);
     let setup = Setup {
         board: BoardId(0),
         incarnation: LIFE,
@@ -246,7 +384,18 @@ fn own(steps: &[Step], key: &StreamKey) {
                 let extension = (name & 4 != 0).then_some(Extension {
                     barrier_number: u32::from(name >> 3),
                     saved: word.flushed,
-                    pool: None,
+                    pool: has_pool.then(|| PoolStatus {
+                        is_full: *marked == u8::MAX,
+                        pruned: word.marked,
+                        damaged: tail.map(|(sector, number)| DamagedBlock {
+                            number: number.into(),
+                            dataset: Dataset {
+                                volume: number % 3,
+                                snapshot: second.then_some(1),
+                            },
+                            sector: sector.into(),
+                        }),
+                    }),
                 });
                 let room = &mut [0; MAX_REPLY];
                 owner.on_frame(
@@ -308,6 +457,75 @@ fn own(steps: &[Step], key: &StreamKey) {
                 token += 1;
                 owner.flush(token);
             }
+            Step::Full => disk
+                .take_update()
+                .into_iter()
+                .for_each(|tag| owner.complete_full(tag)),
+            Step::Description {
+                second,
+                number,
+                stamp,
+                lineage,
+            } => {
+                let reply = Reply::Description {
+                    wants_source: stamp % 2 == 0,
+                    stamp: *stamp,
+                    lineage: Lineage::read(lineage),
+                };
+                let answer = Answer {
+                    number: (number % 16).into(),
+                    reply,
+                };
+                owner.on_frame(
+                    now,
+                    from(second),
+                    &Body::Word(answer.to_bytes(&mut [0; MAX_REPLY])),
+                );
+            }
+            Step::Stretches {
+                second,
+                number,
+                stretches,
+            } => {
+                let stretches = stretches
+                    .iter()
+                    .map(|&(is_selected, end)| Stretch {
+                        is_selected,
+                        end: end.into(),
+                    })
+                    .collect();
+                let answer = Answer {
+                    number: (number % 16).into(),
+                    reply: Reply::Stretches { stretches },
+                };
+                owner.on_frame(
+                    now,
+                    from(second),
+                    &Body::Word(answer.to_bytes(&mut [0; MAX_REPLY])),
+                );
+            }
+            Step::Discard(sectors) if owner.can_accept() => {
+                let run = SectorRange {
+                    volume: 0,
+                    first: 3,
+                    sectors: u32::from(*sectors) + 1,
+                };
+                assert!((1..=run.sectors).contains(&owner.discard(&mut disk, run, token)));
+            }
+            Step::Change(number) => {
+                let id = u64::from(*number);
+                let change = match number % 3 {
+                    0 => VolumeChange::Snapshot(snapshot(id)),
+                    1 => VolumeChange::DeleteSnapshot { id },
+                    _ => VolumeChange::Grow {
+                        volume: number % 4,
+                        sectors: 8 * id,
+                    },
+                };
+                owner.take_change_result();
+                let result = owner.begin_change(&mut disk, &change);
+                assert!(has_pool || result.is_err());
+            }
             Step::Wait(time) => now.0 += u64::from(*time) * 100,
             Step::ClusterState {
                 generation,
@@ -358,7 +576,9 @@ fuzz_target!(|input: &[u8]| {
             id: MigrationId::of_volumes(1, BoardId(1)),
         };
         let key = StreamSecret::new(&[7; 32], 9).stream(Era::BLANK, name);
-        follow(&steps, &key);
-        own(&steps, &key);
+        for has_pool in [false, true] {
+            follow(&steps, &key, has_pool);
+            own(&steps, &key, has_pool);
+        }
     }
 });

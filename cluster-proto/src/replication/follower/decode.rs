@@ -19,6 +19,7 @@ const MAX_SECTORS: u64 = 1 << 35;
 
 impl ReplicaState {
     /// Whether the queue takes all records that this frame can release from the receive window that `ack` describes.
+    #[inline]
     pub(super) fn has_space_for(&self, body: &Body<'_>, ack: &Ack) -> bool {
         if self.queue.free_entries() > ack.beyond.trailing_ones() as usize
             && self.queue.used() <= MAX_USED
@@ -321,6 +322,7 @@ impl ReplicaState {
         self.push_action(run, bytes, Action::None, part)
     }
 
+    #[inline]
     fn push_action(
         &mut self,
         run: SectorRange,

@@ -1,0 +1,297 @@
+//! Replication between pools: what a resync costs, snapshots, full pools, repairs and credits.
+
+use super::model_pool::{Card, Cluster, SECTORS};
+use super::{OTHER, run};
+use crate::replication::SEGMENT;
+use crate::replication::lineage::Lineage;
+use crate::replication::owner::OwnerError;
+use crate::replication::volume_change::{ChangeError, VolumeChange};
+
+/// Two copies in sync, with data in 40 segments.
+fn written() -> Cluster {
+    let mut cluster = Cluster::boot(1, Card::new(), Card::new());
+    cluster.resync();
+    cluster.write(0..40, 1);
+    cluster
+}
+
+#[track_caller]
+fn compared_segments(cluster: &mut Cluster) -> u64 {
+    cluster.resync().compared / SEGMENT as u64
+}
+
+fn snapshot_ids(card: &Card) -> Vec<u64> {
+    card.snapshots.iter().map(|it| it.0.id).collect()
+}
+
+#[test]
+fn new_volumes_and_clones_get_in_sync_unused_and_without_a_comparison() {
+    let mut clone = Card::new();
+    clone.volume.set(800, Some(1), None);
+    let unrelated = clone.clone();
+    clone.volume.state.lineage = Lineage::seeded(9, clone.volume.state.stamp);
+    for (card, segments) in [(Card::new(), 0), (clone, 0), (unrelated, 1)] {
+        let mut cluster = Cluster::boot(1, card.clone(), card);
+        cluster.set.forced = false;
+        assert_eq!(compared_segments(&mut cluster), segments);
+    }
+}
+
+#[test]
+fn a_restart_compares_only_the_last_write() {
+    let mut cluster = written();
+    for segments in [1, 0] {
+        cluster.restart();
+        assert_eq!(compared_segments(&mut cluster), segments);
+    }
+}
+
+#[test]
+fn an_old_card_is_simply_behind_on_either_board() {
+    for is_owners in [false, true] {
+        let mut cluster = written();
+        let old = cluster.its.card.clone();
+        cluster.write(1_000_000..1_000_003, 2);
+        cluster.restart();
+        cluster.resync();
+        assert_eq!(cluster.discard(run(0, 256)), 256);
+        match is_owners {
+            true => cluster.own.card = old,
+            false => cluster.its.card = old,
+        }
+        cluster.restart();
+        assert_eq!(compared_segments(&mut cluster), 1 + 3 + 2);
+    }
+}
+
+#[test]
+fn offline_changes_on_both_sides_are_found() {
+    let mut cluster = written();
+    cluster.own.card.volume.set(128, Some(2), None);
+    // More stretches than one answer holds, and data beyond the owner's end.
+    (0..30).for_each(|it| {
+        cluster
+            .its
+            .card
+            .volume
+            .set((100 + 2 * it) * 128, Some(3), None)
+    });
+    cluster.its.card.volume.state.sectors += 8;
+    cluster.its.card.volume.set(SECTORS, Some(3), None);
+    cluster.restart();
+    let stats = cluster.resync();
+    assert_eq!(stats.compared, 32 * SEGMENT as u64);
+    assert!(stats.sent < 16 << 10, "no zeros are sent: {stats:?}");
+}
+
+#[test]
+fn a_rollback_starts_from_a_common_snapshot_when_all_histories_are_forgotten() {
+    let mut cluster = written();
+    assert_eq!(cluster.snapshot(1), Ok(()));
+    cluster.write(5..7, 2);
+    for _ in 0..6 {
+        cluster.restart();
+        cluster.resync();
+    }
+    cluster.own.card.volume = cluster.own.card.snapshots[0].1.clone();
+    cluster.restart();
+    assert_eq!(compared_segments(&mut cluster), 2);
+}
+
+#[test]
+fn an_interrupted_resync_resumes() {
+    for has_snapshot in [false, true] {
+        let mut cluster = written();
+        if has_snapshot {
+            assert_eq!(cluster.snapshot(1), Ok(()));
+        }
+        cluster.its.card = Card::new();
+        cluster.restart();
+        cluster.step_us = 250_000;
+        cluster.until(|it| (it.its.card.volume.blocks.len() >= 30).then_some(()));
+        cluster.own.card.volume.set(0, Some(2), None);
+        cluster.restart();
+        let segments = compared_segments(&mut cluster);
+        assert!(segments < 30, "{segments}");
+    }
+}
+
+#[test]
+fn a_returning_copy_gets_new_snapshots_and_loses_only_deleted_ones() {
+    let mut cluster = written();
+    assert_eq!([1, 2].map(|id| cluster.snapshot(id)), [Ok(()); 2]);
+    cluster.is_follower_in = false;
+    assert_eq!(
+        cluster.change(&VolumeChange::DeleteSnapshot { id: 1 }),
+        Ok(())
+    );
+    cluster.own.card.snapshots.clear();
+    for id in [3, 4] {
+        cluster.write(id..id + 2, id as u8);
+        assert_eq!(cluster.snapshot(id), Ok(()));
+    }
+    cluster.write(9..10, 5);
+    assert_eq!(compared_segments(&mut cluster), 1 + 2 + 2 + 1);
+    assert_eq!(snapshot_ids(&cluster.its.card), [2, 3, 4]);
+}
+
+#[test]
+fn a_snapshot_during_a_resync_reaches_the_new_copy() {
+    let mut cluster = written();
+    cluster.its.card = Card::new();
+    cluster.restart();
+    cluster.until(|it| (it.its.card.volume.blocks.len() >= 10).then_some(()));
+    assert_eq!(cluster.snapshot(1), Ok(()));
+    cluster.write(0..20, 2);
+    cluster.resync();
+    assert_eq!(snapshot_ids(&cluster.its.card), [1]);
+}
+
+#[test]
+fn all_copies_grow_and_a_snapshot_keeps_its_size() {
+    let mut cluster = written();
+    let sectors = SECTORS + 2_048;
+    assert_eq!(cluster.snapshot(1), Ok(()));
+    assert_eq!(
+        cluster.change(&VolumeChange::Grow { volume: 0, sectors }),
+        Ok(())
+    );
+    cluster.write(SECTORS / 128..sectors / 128, 2);
+    cluster.assert_equal();
+    assert_eq!(
+        (cluster.set.sizes[0], cluster.set.in_sync.len()),
+        ((320 << 10) + 1, 2)
+    );
+    cluster.its.card.snapshots.clear();
+    cluster.restart();
+    cluster.resync();
+}
+
+#[test]
+fn a_copy_on_extents_gets_zeros_and_prevents_snapshots() {
+    let mut card = Card::new();
+    card.volume.state.sectors = 512;
+    let mut cluster = Cluster::boot(1, card.clone(), card);
+    cluster.its.hides_pool = true;
+    assert_eq!(compared_segments(&mut cluster), 4);
+    cluster.write(1..2, 1);
+    assert_eq!(cluster.discard(run(128, 256)), 128);
+    assert_eq!(
+        [&cluster.own, &cluster.its].map(|it| it.card.volume.blocks.get(&128)),
+        [None, Some(&0)]
+    );
+    assert_eq!(cluster.snapshot(1), Err(ChangeError::NeedsPool));
+}
+
+#[test]
+fn a_full_follower_leaves_deletes_snapshots_and_returns() {
+    let mut cluster = written();
+    assert_eq!(cluster.snapshot(1), Ok(()));
+    cluster.its.is_full = true;
+    cluster.write(0..3, 2);
+    assert!(cluster.follower.is_full() && cluster.set.on(OTHER).is_none());
+    assert_eq!(
+        cluster.change(&VolumeChange::DeleteSnapshot { id: 1 }),
+        Ok(())
+    );
+    cluster.run(20);
+    assert!(cluster.its.card.snapshots.is_empty() && cluster.set.on(OTHER).is_none());
+    cluster.its.is_full = false;
+    cluster.run(2);
+    assert_eq!(
+        cluster.its.card.volume.blocks[&0], 2,
+        "that write was acknowledged"
+    );
+    assert_eq!(compared_segments(&mut cluster), 3);
+}
+
+#[test]
+fn a_full_owner_fails_over_only_to_a_follower_with_space() {
+    for is_follower_full in [false, true] {
+        let mut cluster = written();
+        (cluster.own.is_full, cluster.its.is_full) = (true, is_follower_full);
+        cluster.begin_write(0, 2);
+        cluster.run(3_000);
+        assert!(cluster.owner.is_full() && cluster.owner.next_done().is_none());
+        assert_eq!(
+            cluster.owner.error(),
+            (!is_follower_full).then_some(OwnerError::DiskFailed)
+        );
+        cluster.own.is_full = false;
+        assert_eq!(cluster.until(|it| it.owner.next_done()), (0, true));
+        assert!(!cluster.owner.is_full());
+    }
+}
+
+#[test]
+fn damaged_blocks_of_either_board_come_from_the_other() {
+    let mut cluster = written();
+    assert_eq!(cluster.snapshot(1), Ok(()));
+    cluster.write(0..2, 2);
+    for snapshot in [None, Some(1)] {
+        cluster.own.card.tree(snapshot).unwrap().damaged.insert(0);
+        cluster.its.card.tree(snapshot).unwrap().damaged.insert(128);
+        assert!(cluster.owner.repair_block(run(0, 8), snapshot));
+        assert!(cluster.follower.repair_block(run(128, 8), snapshot));
+        cluster.run(30);
+        for board in [&mut cluster.own, &mut cluster.its] {
+            assert!(board.card.tree(snapshot).unwrap().damaged.is_empty());
+        }
+        cluster.assert_equal();
+    }
+}
+
+#[test]
+fn a_lost_block_of_a_snapshot_is_an_error_on_a_new_copy() {
+    let mut cluster = written();
+    assert_eq!(cluster.snapshot(1), Ok(()));
+    cluster.write(0..1, 2);
+    cluster.own.card.snapshots[0].1.damaged.insert(0);
+    cluster.its.card = Card::new();
+    cluster.restart();
+    cluster.until(|it| it.owner.take_resync_stats());
+    assert!(cluster.its.card.snapshots[0].1.damaged.iter().eq(&[0]));
+    assert!(cluster.its.card.volume.damaged.is_empty());
+}
+
+#[test]
+fn a_slow_follower_causes_no_retransmission() {
+    for sectors in [8, 128] {
+        let (mut cluster, mut pending) = (written(), 0);
+        cluster.its.is_stalled = true;
+        for segment in 0..1_000 {
+            if pending < 8 && cluster.owner.can_accept() {
+                cluster
+                    .owner
+                    .write(&mut cluster.own, run(segment * 128, sectors), 0, |it| {
+                        it.fill(2)
+                    });
+                pending += 1;
+            }
+            cluster.step();
+            pending -= std::iter::from_fn(|| cluster.owner.next_done()).count();
+        }
+        assert_eq!(pending, 8, "the guest is held back");
+        cluster.its.is_stalled = false;
+        cluster.run(100);
+        cluster.assert_equal();
+        assert_eq!(
+            (cluster.retransmissions, cluster.owner.in_flight().0),
+            (0, 0)
+        );
+    }
+}
+
+#[test]
+fn a_restored_copy_stays_the_newest_if_the_cluster_state_is_lost_at_once() {
+    let mut cluster = written();
+    let generation = cluster.set.generation;
+    cluster.own.card = Card::new();
+    cluster.restart();
+    cluster.set.generation = generation;
+    cluster.step();
+    cluster.restart();
+    cluster.set.forced = false;
+    cluster.resync();
+    assert!(cluster.its.card.volume.blocks.is_empty());
+}
