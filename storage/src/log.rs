@@ -201,6 +201,14 @@ impl Log {
         }
     }
 
+    /// Changes the position of records that are not visible yet.
+    pub fn set_position(&mut self, records: Range<u64>, position: u64) {
+        for lsn in records {
+            let at = self.at(lsn);
+            self.ring[at].record.position = position;
+        }
+    }
+
     /// Notes that the operation that ends at `end` has written its data, and makes visible all that no longer waits.
     pub fn written(&mut self, end: u64) {
         let operation = self.pending.iter_mut().find(|it| it.end.lsn == end);

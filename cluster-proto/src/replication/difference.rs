@@ -38,7 +38,6 @@ struct Walks {
 /// One pass over a dataset, in ascending order.
 pub(super) struct Difference {
     source: Dataset,
-    ticket: u64,
     ancestor: Option<Ancestor>,
     /// A closer ancestor that an interrupted resync has left for the sectors below `resumed_below`.
     resumed: Option<Ancestor>,
@@ -60,7 +59,6 @@ impl Difference {
         let shared = shared.map(|snapshot| Filter::DiffersFrom { snapshot });
         let mut difference = Self {
             source,
-            ticket: pool.begin_walk(),
             ancestor: shared.map(|own| Ancestor { own, theirs: own }),
             resumed: None,
             resumed_below: 0,
@@ -114,8 +112,7 @@ impl Difference {
         ] {
             let Some(ancestor) = ancestor else { continue };
             if walks.own.end <= sector {
-                let Poll::Ready(own) = pool.walk(self.ticket, self.source, ancestor.own, sector)
-                else {
+                let Poll::Ready(own) = pool.walk(self.source, ancestor.own, sector) else {
                     return Err(Blocked::Pool);
                 };
                 walks.own = own;

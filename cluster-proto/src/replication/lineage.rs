@@ -5,8 +5,9 @@
 //! history is stamped `base + 2n`, where `base` exceeds all earlier stamps of that copy. Every other change gets an
 //! [odd stamp](Lineage::outside_stamp). A copy's highest stamp therefore shows how far it has come, its *reach*.
 //!
-//! **For each `n` up to its reach, a copy equals the history before write `n`, except in chunks stamped `base + 2n` or
-//! higher.** No write, power cut, rollback or restored card can make that false, so nothing ever has to be invalidated.
+//! **For each `n` up to its reach, a copy equals the history after write `n`, except in chunks stamped higher than
+//! `base + 2n`.** No write, power cut, rollback or restored card can make that false, so nothing ever has to be
+//! invalidated.
 
 use super::SEGMENT_SECTORS;
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
@@ -34,9 +35,9 @@ pub(super) struct History {
 }
 
 impl History {
-    /// The lowest stamp of a chunk that may differ from the history before write `number`.
+    /// The lowest stamp of a chunk that may differ from the history after write `number`.
     pub fn stamp(&self, number: u32) -> u64 {
-        self.base.saturating_add(2 * u64::from(number))
+        self.base.saturating_add(2 * u64::from(number) + 1)
     }
 
     /// The sector from which on the history does not hold, unless it covers the whole volume.
@@ -69,8 +70,7 @@ impl Lineage {
         stamp.max(self.0[0].base) | 1
     }
 
-    /// A number that two copies share only if they have the same bytes, or zero if there is none. This assumes that a
-    /// write which is there only in part has left an odd `stamp`.
+    /// A number that two copies share only if they have the same bytes, or zero if there is none.
     #[must_use]
     pub fn version(&self, stamp: u64) -> u64 {
         let newest = self.0[0];

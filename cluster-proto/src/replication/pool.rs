@@ -93,6 +93,9 @@ record! {
 }
 
 /// A change to the volumes. Without a `stamp`, it gets [`Lineage::outside_stamp`].
+///
+/// The volume reaches a `stamp` only with the whole change: if that is made in parts, the earlier ones get one less.
+/// Blocks that the disk fails to write get an outside stamp.
 #[derive(Clone, Copy, Debug)]
 pub enum Update<'a> {
     /// A write. If it covers only a part of a damaged block, it succeeds and that block becomes lost.
@@ -157,11 +160,7 @@ pub trait PoolVolumes {
     /// The volume's snapshot with this index, oldest first.
     fn snapshot(&mut self, volume: u8, index: usize) -> Option<SnapshotInfo>;
 
-    /// Returns a ticket for walks that have to see all updates that have completed by now.
-    fn begin_walk(&mut self) -> u64;
-
     /// The stretch that starts at `sector`, a multiple of a segment. A dataset is one hole beyond its end, which may
-    /// differ from a larger snapshot. Whatever cannot be determined is selected.
-    fn walk(&mut self, ticket: u64, dataset: Dataset, filter: Filter, sector: u64)
-    -> Poll<Stretch>;
+    /// differ from a larger snapshot. Whatever cannot be determined is selected. All completed updates are seen.
+    fn walk(&mut self, dataset: Dataset, filter: Filter, sector: u64) -> Poll<Stretch>;
 }

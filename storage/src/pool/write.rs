@@ -81,6 +81,16 @@ impl Pool {
         })
     }
 
+    /// Gives a stream's failed write an odd position after all that has been logged. Otherwise the volume would claim
+    /// to have that write, and a resync would not replace its lost blocks.
+    #[cold]
+    pub(crate) fn move_out_of_stream(&mut self, write: &Write) {
+        let volume = &mut self.catalog[self.log.record(write.records.start).slot];
+        volume.position |= 1;
+        self.log
+            .set_position(write.records.clone(), volume.position);
+    }
+
     /// Reports that the disk has completed a write. If it failed, its blocks read as lost. The write takes effect when
     /// [`Self::visible`] reaches the returned LSN.
     #[inline]

@@ -63,6 +63,11 @@ impl Requests {
                     self.complete_read(slot, index, read, result)
                 }
                 Some(Transfer::Write { slot, write }) => {
+                    if result.is_err()
+                        && self.clients.states[self.requests[slot].client].stops_on_failure
+                    {
+                        self.pool.move_out_of_stream(&write);
+                    }
                     self.pool.finish_write(write, result);
                     if result.is_err() {
                         self.fail(slot, Error::DiskFailed);

@@ -178,3 +178,32 @@ fn a_request_that_is_logged_in_part_does_not_reach_its_position() {
         }
     }
 }
+
+#[test]
+fn a_failed_write_of_a_stream_counts_as_changed_after_all_others() {
+    let mut host = Host::new(SMALL, 1, true);
+    let volume = host.create("data", Kind::Thin, 1 << 20).unwrap();
+    let mut queue = Requests::new(host.pool, checksum);
+    let client = queue.open_client(OnFailure::Stop).unwrap();
+    for (blocks, position) in [(0..1, 2), (16..32, 4)] {
+        let data = vec![1; blocks.len() * BLOCK_BYTES];
+        queue
+            .write(
+                client,
+                0,
+                Sectors::of_blocks(volume, blocks),
+                position,
+                &data,
+            )
+            .unwrap();
+    }
+    while queue.poll() {}
+    let first = queue.next_command().unwrap();
+    queue.complete(first.tag, Err(DiskError));
+    queue.run(&mut host.io.disk);
+    assert_eq!(queue.pool().get(volume).unwrap().position, 5);
+    assert_eq!(
+        queue.with_pool(|pool, io| pool.next_change(io, volume, 0, 5)),
+        Ok(ToData(0..1))
+    );
+}

@@ -175,11 +175,7 @@ impl PoolVolumes for Disk {
         (index == 0).then(|| snapshot(1))
     }
 
-    fn begin_walk(&mut self) -> u64 {
-        0
-    }
-
-    fn walk(&mut self, _: u64, _: Dataset, _: Filter, sector: u64) -> Poll<Stretch> {
+    fn walk(&mut self, _: Dataset, _: Filter, sector: u64) -> Poll<Stretch> {
         assert!(sector.is_multiple_of(128));
         Poll::Ready(Stretch {
             is_selected: sector & 128 != 0,

@@ -20,8 +20,6 @@ pub(super) struct PoolTasks {
     /// The unanswered question. It waits for the queue entries before number `after`.
     question: Option<PoolRecord>,
     after: u64,
-    /// The ticket for the walks since the last description.
-    ticket: Option<u64>,
     /// What the current survey has found, and in how many steps.
     stretches: Vec<Stretch, MAX_STRETCHES>,
     steps: u32,
@@ -75,10 +73,7 @@ impl PoolTasks {
 
     fn poll_question(&mut self, pool: &mut dyn PoolVolumes) -> Poll<Answer> {
         let (number, reply) = match self.question {
-            Some(PoolRecord::Describe { number, source, .. }) => {
-                self.ticket = None;
-                (number, describe(pool, source))
-            }
+            Some(PoolRecord::Describe { number, source, .. }) => (number, describe(pool, source)),
             Some(PoolRecord::Survey {
                 number,
                 from,
@@ -99,7 +94,6 @@ impl PoolTasks {
         from: ResumePoint,
         filter: Filter,
     ) -> Poll<()> {
-        let ticket = *self.ticket.get_or_insert_with(|| pool.begin_walk());
         let volume = Dataset::live(from.volume);
         let size = pool.state(volume).map_or(0, |it| it.sectors);
         while self.steps < SURVEY_STEPS && !self.stretches.is_full() {
@@ -107,7 +101,7 @@ impl PoolTasks {
             if sector >= size {
                 break;
             }
-            let next = ready!(pool.walk(ticket, volume, filter, sector - sector % SEGMENT_SECTORS));
+            let next = ready!(pool.walk(volume, filter, sector - sector % SEGMENT_SECTORS));
             self.steps += 1;
             match self.stretches.last_mut() {
                 Some(last) if last.is_selected == next.is_selected => *last = next,

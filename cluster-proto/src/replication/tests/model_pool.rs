@@ -231,11 +231,7 @@ impl PoolVolumes for ModelPool {
         self.card.snapshots.get(index).map(|it| it.0.clone())
     }
 
-    fn begin_walk(&mut self) -> u64 {
-        0
-    }
-
-    fn walk(&mut self, _: u64, dataset: Dataset, filter: Filter, sector: u64) -> Poll<Stretch> {
+    fn walk(&mut self, dataset: Dataset, filter: Filter, sector: u64) -> Poll<Stretch> {
         let mut tree = |snapshot| self.card.tree(snapshot).expect("it exists").clone();
         let Tree { blocks, stamps, .. } = tree(dataset.snapshot);
         let next = match filter {

@@ -38,11 +38,11 @@ fn new_volumes_and_clones_get_in_sync_unused_and_without_a_comparison() {
 }
 
 #[test]
-fn a_restart_compares_only_the_last_write() {
+fn a_restart_compares_nothing() {
     let mut cluster = written();
-    for segments in [1, 0] {
+    for _ in 0..2 {
         cluster.restart();
-        assert_eq!(compared_segments(&mut cluster), segments);
+        assert_eq!(compared_segments(&mut cluster), 0);
     }
 }
 
@@ -60,7 +60,7 @@ fn an_old_card_is_simply_behind_on_either_board() {
             false => cluster.its.card = old,
         }
         cluster.restart();
-        assert_eq!(compared_segments(&mut cluster), 1 + 3 + 2);
+        assert_eq!(compared_segments(&mut cluster), 3 + 2);
     }
 }
 
@@ -80,7 +80,7 @@ fn offline_changes_on_both_sides_are_found() {
     cluster.its.card.volume.set(SECTORS, Some(3), None);
     cluster.restart();
     let stats = cluster.resync();
-    assert_eq!(stats.compared, 32 * SEGMENT as u64);
+    assert_eq!(stats.compared, 31 * SEGMENT as u64);
     assert!(stats.sent < 16 << 10, "no zeros are sent: {stats:?}");
 }
 
@@ -131,7 +131,7 @@ fn a_returning_copy_gets_new_snapshots_and_loses_only_deleted_ones() {
         assert_eq!(cluster.snapshot(id), Ok(()));
     }
     cluster.write(9..10, 5);
-    assert_eq!(compared_segments(&mut cluster), 1 + 2 + 2 + 1);
+    assert_eq!(compared_segments(&mut cluster), 2 + 2 + 1);
     assert_eq!(snapshot_ids(&cluster.its.card), [2, 3, 4]);
 }
 
@@ -202,7 +202,7 @@ fn a_full_follower_leaves_deletes_snapshots_and_returns() {
         cluster.its.card.volume.blocks[&0], 2,
         "that write was acknowledged"
     );
-    assert_eq!(compared_segments(&mut cluster), 3);
+    assert_eq!(compared_segments(&mut cluster), 2);
 }
 
 #[test]

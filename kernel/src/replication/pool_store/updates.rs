@@ -187,13 +187,8 @@ impl<A: PoolAccess> PoolVolumes for PoolStore<A> {
         )
     }
 
-    /// The pool's walks see all completed updates, so they need no ticket.
-    fn begin_walk(&mut self) -> u64 {
-        0
-    }
-
     #[inline(never)]
-    fn walk(&mut self, _: u64, dataset: Dataset, filter: Filter, sector: u64) -> Poll<Stretch> {
+    fn walk(&mut self, dataset: Dataset, filter: Filter, sector: u64) -> Poll<Stretch> {
         let (mut queue, _) = self.access.lock();
         let find = |dataset| {
             catalog::find(queue.pool(), &self.volumes, dataset).map(|it| Tree {
