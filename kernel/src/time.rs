@@ -43,8 +43,9 @@ pub fn now_micros() -> Micros {
 
 /// The first tick at which [`now_micros`] shows `at` or later.
 pub fn ticks_at(at: Micros) -> Ticks {
-    let ticks = (u128::from(at.0) * u128::from(timer::frequency())).div_ceil(1_000_000);
-    u64::try_from(ticks).map_or(Ticks::NEVER, Ticks)
+    // Whole seconds are converted apart, since a 128-bit division is a long library call.
+    let (frequency, seconds, rest) = (timer::frequency(), at.0 / 1_000_000, at.0 % 1_000_000);
+    Ticks(seconds.saturating_mul(frequency)).after(Ticks((rest * frequency).div_ceil(1_000_000)))
 }
 
 /// A time that cores share without a lock.

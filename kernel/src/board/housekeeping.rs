@@ -89,7 +89,7 @@ impl<P: Platform> Core<P> {
             // These two come first: each needs only one entry of the queue, and the guests would take all.
             board.journal.poll();
             board.volumes.poll_job();
-            board.replication.resume();
+            board.replication.resume_in_pass();
             if board.pool.is_present() {
                 self.poll_pool();
             }

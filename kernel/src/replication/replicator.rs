@@ -48,6 +48,8 @@ use reconcile::Reconciler;
 
 /// The bit of [`Replicator::woken`] that asks for a poll without naming a group.
 const NO_GROUP: u64 = 1 << MAX_GROUPS;
+/// The bit of [`Replicator::woken`] that is set once the housekeeping core has been asked to reschedule.
+const RESCHEDULED: u64 = NO_GROUP << 1;
 
 /// A group, with what binds it to this board.
 struct Replica<D: 'static> {
@@ -173,9 +175,16 @@ impl<D: DiskDriver> Replicator<D> {
 
     #[inline]
     fn wake(&self, groups: u64) {
-        if self.woken.fetch_or(groups, Ordering::SeqCst) == 0 {
+        if self.woken.fetch_or(groups | RESCHEDULED, Ordering::SeqCst) & RESCHEDULED == 0 {
             cores::reschedule(HOUSEKEEPING_CORE);
         }
+    }
+
+    /// Like [`wake`](Self::wake), for a device's input. The poll follows in the same housekeeping pass, and a
+    /// reschedule would only add a pass with nothing to do.
+    #[inline]
+    fn wake_in_pass(&self, groups: u64) {
+        self.woken.fetch_or(groups, Ordering::SeqCst);
     }
 
     /// Makes [`poll`](Self::poll) due at once, because something that a group may be waiting for has happened.
@@ -183,12 +192,21 @@ impl<D: DiskDriver> Replicator<D> {
         self.wake(NO_GROUP);
     }
 
-    /// Wakes the groups that may be waiting for space in the disk's queue.
+    /// Wakes the groups that may be waiting for the disk or the pool.
     #[inline]
     pub fn resume(&self) {
         let busy = self.busy.load(Ordering::Relaxed);
-        if busy != 0 {
+        if busy & !self.woken.load(Ordering::Relaxed) != 0 {
             self.wake(busy);
+        }
+    }
+
+    /// Like [`resume`](Self::resume), if [`poll`](Self::poll) follows in the same housekeeping pass.
+    #[inline]
+    pub fn resume_in_pass(&self) {
+        let busy = self.busy.load(Ordering::Relaxed);
+        if busy != 0 {
+            self.wake_in_pass(busy);
         }
     }
 
@@ -210,7 +228,7 @@ impl<D: DiskDriver> Replicator<D> {
                 Some(chunk) => replica.group.receive_chunk(stream, chunk, datagram),
                 None => replica.group.receive_reply(now_micros(), stream, datagram),
             });
-            self.wake(1 << index);
+            self.wake_in_pass(1 << index);
         }
     }
 
@@ -221,7 +239,7 @@ impl<D: DiskDriver> Replicator<D> {
                 store.complete(io, completions);
             }
         });
-        self.wake(1 << group);
+        self.wake_in_pass(1 << group);
     }
 
     /// Takes the result of a read or write of block checksums.
@@ -299,7 +317,7 @@ impl<D: DiskDriver> Replicator<D> {
 
     #[inline(never)]
     fn poll_groups(&self, host: &impl NetHost) {
-        let mut woken = self.woken.swap(0, Ordering::SeqCst);
+        let mut woken = self.woken.swap(0, Ordering::SeqCst) & !RESCHEDULED;
         let Some(parts) = self.parts.get() else {
             return self.due.store(Ticks::NEVER, Ordering::Relaxed);
         };

@@ -4,7 +4,8 @@ use std::cell::Cell;
 use std::task::Poll;
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::manifest::Backing;
+use cluster_proto::limits::BOARD_REPLICAS;
+use cluster_proto::manifest::{Backing, Guest};
 use cluster_proto::service::damage::Outcome;
 use cluster_proto::state::types::{Operation, Protection};
 use storage::requests::{OnFailure, Sectors};
@@ -12,10 +13,11 @@ use storage::{BLOCK_BYTES, Kind};
 
 use super::cluster::Cluster;
 use super::protection::ready_standby;
+use crate::memory::FRAMES_PER_MIB;
 use crate::replication::{ChangeError, VolumeChange};
 use crate::testing::FakeDisk;
 use crate::testing::disk_program::{Drive, Io, MAX_BYTES};
-use crate::testing::package::{disk_guest, local, replicated};
+use crate::testing::package::{archive, disk_guest, local, replicated};
 use crate::time::Ticks;
 
 const DB: GuestId = GuestId(0);
@@ -362,4 +364,45 @@ fn an_idle_follower_has_no_deadline() {
     });
     lab.write(0, 2);
     assert_eq!(lab.first_byte(1, "data"), Some(2));
+}
+
+#[test]
+fn a_board_holds_all_its_replicas_in_little_memory() {
+    let names = Vec::from_iter((0..BOARD_REPLICAS).map(|at| format!("db{at}")));
+    let guest = |name: &String| Guest {
+        allowed: 0b11,
+        starts: Some(name) == names.last(),
+        ..disk_guest(name, &[replicated(name)])
+    };
+    let guests = Vec::from_iter(names.iter().map(guest));
+    let archives = (0..3).map(|board| archive(board, 3, &guests)).collect();
+    let disk = || {
+        Some(names.iter().fold(FakeDisk::with_pool(), |disk, name| {
+            disk.with_volume(name, Kind::Thin, 1)
+        }))
+    };
+    let mut lab = Lab {
+        cluster: Cluster::boot(archives, disk),
+        drive: Drive::of(guests.last().unwrap(), 0),
+    };
+    lab.write(0, 1);
+    lab.cluster.run_ms(500);
+    let follower = 1 - lab.cluster.owner(names.last().unwrap()).unwrap();
+    assert_eq!(lab.first_byte(follower, names.last().unwrap()), Some(1));
+    assert_eq!(
+        lab.cluster.boards[follower]
+            .parts
+            .disk
+            .get()
+            .unwrap()
+            .holders()
+            .replicas(),
+        BOARD_REPLICAS
+    );
+    let [with, without] =
+        [follower, 2].map(|board| lab.cluster.boards[board].free_frames() / FRAMES_PER_MIB);
+    assert!(
+        without - with <= 18,
+        "{without} MiB are free without replicas, and {with} with them"
+    );
 }
