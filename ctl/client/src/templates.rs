@@ -8,14 +8,15 @@ use std::path::PathBuf;
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::service::jobs::{ImportTarget, JobTask};
 use el2_hyp::volume::Label;
-use hearth_pack::{DiskImage, Size};
+use hearth_pack::{DiskImage, NewVolume, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::planned::{Planned, authorize};
+use crate::planned::{Planned, authorize, refusal};
 use crate::replicas::board_names;
 use crate::volumes::disks::{disks, hosts, mib, name_list};
 use crate::volumes::import::content_id;
+use crate::volumes::inventory::size_from_template;
 use crate::volumes::job::{Job, Task};
 use crate::volumes::task::{run_task, wire_name};
 use crate::volumes::{Disk, TemplateInfo, volume_name};
@@ -97,6 +98,10 @@ impl Pools {
             .collect()
     }
 
+    fn require_any(&self) -> Result<()> {
+        match self.disks.is_empty() { true => Err(Code::Unsupported.error("templates need a pool, and no board that answers has one: see `hearth volume convert`")), false => Ok(()) }
+    }
+
     fn without(&self) -> Vec<String> {
         let mut boards = hosts(&self.view);
         boards.retain(|board| self.disks.iter().all(|it| it.0 != *board));
@@ -121,6 +126,13 @@ impl Pools {
 
     /// Checks that a template can be deleted, and returns what that loses.
     fn losses(&self, name: &str) -> Result<Vec<Loss>> {
+        let users = self.view.state.template_users(name);
+        if let Some((_, group)) = self.view.state.groups().find(|it| users.has(it.1.template)) {
+            return Err(Code::Conflict.error(format!(
+                "group {} makes its members' volumes from {name}: give it another `template` first",
+                group.spec.name
+            )));
+        }
         let loss = |Template { info, boards, .. }| {
             let text = format!(
                 "its {} are lost on {}; volumes that were made from it keep their contents",
@@ -160,6 +172,31 @@ pub fn list(client: &mut Client) -> Result<TemplateList> {
         images: pools.templates(),
         without: pools.without(),
     })
+}
+
+/// Checks that all pools have the same templates for a group, since boards create its members' volumes by themselves.
+pub(crate) fn check_for_group(
+    client: &mut Client,
+    group: &str,
+    volumes: &[NewVolume],
+) -> Result<()> {
+    for volume in volumes {
+        let Some(template) = &volume.template else {
+            continue;
+        };
+        let pools = Pools::query(client)?;
+        pools
+            .require_any()
+            .and_then(|()| {
+                size_from_template(
+                    pools.disks.iter().map(|it| &it.1),
+                    &volume_name(template.as_str())?,
+                    volume.size,
+                )
+            })
+            .map_err(|error| refusal(error.code, format!("group {group}: {error}")))?;
+    }
+    Ok(())
 }
 
 /// Plans to add a template.
@@ -235,9 +272,7 @@ impl Upload {
             return Err(Code::File.error(format!("{} is empty", request.file.display())));
         }
         let pools = Pools::query(client)?;
-        if pools.disks.is_empty() {
-            return Err(Code::Unsupported.error("templates need a pool, and no board that answers has one: see `hearth volume convert`"));
-        }
+        pools.require_any()?;
         let to = pools.boards(|it| it.template(&name).is_none());
         if to.len() < pools.disks.len() {
             let (id, bytes) = (

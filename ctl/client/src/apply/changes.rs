@@ -6,7 +6,7 @@ use cluster_proto::state::types::{DeviceSpec, Manager, Protection, ReplicaRules,
 use hearth_pack::{FullClusterState, protect};
 
 use super::groups::GroupChanges;
-use super::machine::Machine;
+use super::machine::{Machine, rule_differences};
 use super::managers::adoption;
 use super::services::{self, KeptGuests};
 use super::step::{Change, Step, difference};
@@ -188,23 +188,7 @@ fn rules_change(
     name: &str,
     rules: ReplicaRules,
 ) -> Option<Change> {
-    let has = now.replicas(guest)?.rules;
-    let seconds = |value: u32| format!("{value}s");
-    let differences = [
-        difference("copies", has.copies, rules.copies),
-        difference("min_copies", has.min_copies, rules.min_copies),
-        difference(
-            "replica_timeout",
-            seconds(has.patience_s.into()),
-            seconds(rules.patience_s.into()),
-        ),
-        difference(
-            "replace_after",
-            seconds(has.replace_after_s),
-            seconds(rules.replace_after_s),
-        ),
-    ];
-    let differences: Vec<_> = differences.into_iter().flatten().collect();
+    let differences = rule_differences(now.replicas(guest)?.rules, rules);
     (!differences.is_empty()).then(|| Change {
         step: Step::SetRules { guest, rules },
         name: name.into(),
@@ -222,6 +206,7 @@ fn live_change(present: &Machine<'_>, configured: &Machine<'_>) -> Option<Change
     let mut differences = Vec::from_iter(adoption(present.state.manager(guest)));
     differences.extend(name);
     differences.extend(present.placement_differences(configured));
+    differences.extend(present.volume_option_differences(configured));
     // A manual start or stop stands until `wanted` changes in the configuration.
     if new.wanted != old.wanted && new.wanted != present.state.guest(guest)?.wanted {
         differences.push(format!("is to be {}", state(new.wanted)));

@@ -9,6 +9,7 @@ use cluster_proto::state::types::{Manager, Operation, ReplicaRules, Wanted};
 use hearth_pack as pack;
 use hearth_pack::FullClusterState;
 
+use super::machine::configured_options;
 use super::step::{Change, Step, not_configured};
 use super::{images, starting};
 use crate::boards::drain::remaining_guests;
@@ -179,7 +180,7 @@ impl Executor<'_> {
     fn revise(&mut self, guest: GuestId, name: &str) -> Result<()> {
         let (slot, configured) =
             find_guest(self.wanted, name).ok_or_else(|| not_configured(name))?;
-        // These two operations shut out boards of earlier releases, so they are sent only when needed.
+        // These operations shut out boards of earlier releases, so they are sent only when needed.
         let now = self.client.view()?.state;
         let (set, manager) = (self.wanted.prefer_apart(slot), Manager::File);
         if now.prefer_apart(guest) != set {
@@ -187,6 +188,9 @@ impl Executor<'_> {
         }
         if now.manager(guest) != manager {
             submit(self.client, Operation::SetManager { guest, manager })?;
+        }
+        if let Some(options) = configured_options(&now, guest, self.wanted, slot) {
+            submit(self.client, Operation::SetVolumeOptions { guest, options })?;
         }
         let stay = self.wanted.is_to_stay(slot);
         let revise = Operation::revise(guest, configured.spec.clone(), stay);

@@ -6,7 +6,7 @@ use cluster_proto::state::types::{DeviceSpec, Group, GroupSpec, Manager, Operati
 use hearth_pack::parse::{GroupSize, Ipv4Range};
 use hearth_pack::{FullClusterState, options_text, protect};
 
-use super::machine::Machine;
+use super::machine::{Machine, rule_differences};
 use super::managers::adoption;
 use super::step::{Change, Step, difference};
 use crate::{Code, Result};
@@ -130,6 +130,10 @@ fn template_differences(
     };
     let mut differences = old.device_differences(&new, &|board| board);
     differences.extend(old.placement_differences(&new));
+    differences.extend(old.volume_option_differences(&new));
+    if let Some((old, new)) = now.member_rules(old.id).zip(goal.member_rules(new.id)) {
+        differences.extend(rule_differences(old, new));
+    }
     differences.extend(protection);
     differences
 }

@@ -2,7 +2,9 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::manifest::MAX_NICS;
-use cluster_proto::state::types::{DeviceSpec, GuestSpec, Volume, VolumeKind};
+use cluster_proto::state::types::{
+    DeviceSpec, GuestSpec, ReplicaRules, Volume, VolumeKind, VolumeOptionList, VolumeOptions,
+};
 use hearth_pack::{FullClusterState, address_text, written};
 
 use super::step::difference;
@@ -53,6 +55,33 @@ impl<'a> Machine<'a> {
             difference("stay", stay(self), stay(wanted)),
         ];
         differences.into_iter().flatten().collect()
+    }
+
+    /// The differences in how boards create its volumes, which leave existing copies as they are.
+    pub fn volume_option_differences(&self, wanted: &Self) -> Vec<String> {
+        let options =
+            configured_options(self.state, self.id, wanted.state, wanted.id).unwrap_or_default();
+        let template = |it: &VolumeOptions| it.template.as_deref().unwrap_or("none").to_string();
+        let mut all = Vec::new();
+        for (volume, new) in self.state.volumes_of(self.id).zip(options) {
+            let old = self
+                .state
+                .volume_options(volume)
+                .cloned()
+                .unwrap_or_default();
+            let differences = [
+                difference("template", template(&old), template(&new)),
+                difference("thin", old.is_thin, new.is_thin),
+                difference("size in MiB", old.size_mib, new.size_mib),
+            ];
+            all.extend(
+                differences
+                    .into_iter()
+                    .flatten()
+                    .map(|it| format!("for new copies of {}, {it}", volume.name)),
+            );
+        }
+        all
     }
 
     /// The differences that need a restart. `home` maps a local volume's configured board to the one that has it now.
@@ -133,6 +162,47 @@ impl<'a> Machine<'a> {
             .map(comparable)
             .collect()
     }
+}
+
+/// The options that the guest at `slot` of `goal` has for the present volumes of `guest`, if any of them differ.
+pub fn configured_options(
+    now: &FullClusterState,
+    guest: GuestId,
+    goal: &FullClusterState,
+    slot: GuestId,
+) -> Option<VolumeOptionList> {
+    let present = |volume| now.volume_options(volume).cloned().unwrap_or_default();
+    let configured = |volume: &Volume| {
+        let same = goal.volumes_of(slot).find(|it| it.name == volume.name)?;
+        Some(goal.volume_options(same).cloned().unwrap_or_default())
+    };
+    let options = || {
+        now.volumes_of(guest)
+            .map(|it| configured(it).unwrap_or_else(|| present(it)))
+    };
+    options()
+        .ne(now.volumes_of(guest).map(present))
+        .then(|| options().collect())
+}
+
+/// How two replication policies differ.
+pub fn rule_differences(old: ReplicaRules, new: ReplicaRules) -> Vec<String> {
+    let seconds = |value: u32| format!("{value}s");
+    let differences = [
+        difference("copies", old.copies, new.copies),
+        difference("min_copies", old.min_copies, new.min_copies),
+        difference(
+            "replica_timeout",
+            seconds(old.patience_s.into()),
+            seconds(new.patience_s.into()),
+        ),
+        difference(
+            "replace_after",
+            seconds(old.replace_after_s),
+            seconds(new.replace_after_s),
+        ),
+    ];
+    differences.into_iter().flatten().collect()
 }
 
 /// Returns " (what a -> b)" for each position at which the two lists differ.

@@ -24,7 +24,7 @@ use crate::planned::{Loss, LossKind};
 use crate::standalone::{find_guest, is_standalone};
 use crate::volumes::disks::is_to_run;
 use crate::volumes::provision::{Compared, Configured, Provision, Scope, create_missing, survey};
-use crate::{Client, ClusterView, Code, Result, WithCode as _};
+use crate::{Client, ClusterView, Code, Result, WithCode as _, templates};
 
 /// Changes that have passed all checks against `view`.
 pub struct Prepared<'a> {
@@ -115,7 +115,7 @@ impl<'a> Prepared<'a> {
         Ok(prepared)
     }
 
-    fn check(&self, client: &Client) -> Result<()> {
+    fn check(&self, client: &mut Client) -> Result<()> {
         let Self {
             view,
             wanted,
@@ -126,6 +126,21 @@ impl<'a> Prepared<'a> {
         check_capacity(view, wanted, changes, self.request.restart)?;
         check_data(view, wanted, changes)?;
         check_removed_boards(view, changes)?;
+        for group in &self.plan.groups {
+            let is_new = |it: &Change| {
+                *it.name == *group.spec.name
+                    && matches!(
+                        it.step,
+                        Step::SetGroup {
+                            new_template: true,
+                            ..
+                        }
+                    )
+            };
+            if changes.iter().any(is_new) {
+                templates::check_for_group(client, &group.spec.name, &group.template.new_volumes)?;
+            }
+        }
         match self.request.restart {
             true => check_volumes(view, changes, &self.volumes.absent),
             false => check_protection(view, changes),

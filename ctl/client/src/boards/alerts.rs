@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::clock::rfc3339;
+use crate::connection::REPORTS_SINCE;
 use crate::{Client, ClusterView, Result};
 
 /// An alert of a board.
@@ -70,7 +71,9 @@ impl fmt::Display for Alert {
 /// The alerts of all boards and witnesses that answer, also those that have ended. Older releases report none.
 pub(crate) fn ask_all(client: &mut Client, view: &ClusterView) -> Result<Vec<Alert>> {
     let boards = view.state.boards().map(|(board, _)| board);
-    let boards: Vec<BoardId> = boards.filter(|it| view.report(*it).is_some()).collect();
+    let boards: Vec<BoardId> = boards
+        .filter(|it| view.supports(*it, REPORTS_SINCE))
+        .collect();
     let mut all = Vec::new();
     for board in boards {
         for index in 0..=u8::MAX {

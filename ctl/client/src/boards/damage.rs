@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::load::reporting_boards;
 use crate::clock::rfc3339;
+use crate::connection::REPORTS_SINCE;
 use crate::ids::identifiers;
 use crate::replicas::names_of;
 use crate::{Client, ClusterView, Result};
@@ -188,6 +189,9 @@ pub(crate) fn ask(
     view: &ClusterView,
     board: BoardId,
 ) -> Result<Option<BoardDamage>> {
+    if !view.supports(board, REPORTS_SINCE) {
+        return Ok(None);
+    }
     let mut damage: Option<BoardDamage> = None;
     let mut from = 0;
     // A board that keeps finding damage must not keep the tool reading.

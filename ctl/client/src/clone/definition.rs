@@ -4,8 +4,8 @@ use std::net::Ipv4Addr;
 
 use cluster_proto::guest_from_state::{GuestDefinition, guest_definition};
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::manifest::{Backing, BoardNumber, Guest, ImageNumber, Name};
-use cluster_proto::state::types::{Digest, Manager, Operation, Protection};
+use cluster_proto::manifest::{Backing, BoardNumber, Disk, Guest, ImageNumber, Name};
+use cluster_proto::state::types::{Digest, Manager, Operation, Protection, VolumeOptions};
 use el2_hyp::volume::Label;
 
 use super::{CloneRequest, addresses};
@@ -93,12 +93,16 @@ impl CloneDefinition {
 
     /// Adds the clone to a cluster state, as a stopped guest.
     pub fn submit(&self, submit: &mut dyn FnMut(Operation) -> Result<u16>) -> Result<GuestId> {
+        let options = |disk: &Disk| VolumeOptions {
+            is_thin: !disk.read_only && !matches!(disk.backing, Backing::Ephemeral { .. }),
+            ..VolumeOptions::default()
+        };
         let entry = GuestEntry {
             guest: &self.guest,
             images: self.images.clone(),
             replica_boards: self.replica_boards,
             manager: Manager::Command,
-            volume_options: Default::default(),
+            volume_options: self.guest.disks.iter().map(options).collect(),
         };
         entry.submit(submit, Purpose::Stopped)
     }

@@ -7,6 +7,8 @@ use crate::{ClusterView, Code, Result};
 
 /// The first protocol version in which boards know the time of day, and answer queries about load, NICs and guests.
 pub const QUERIES_SINCE: u8 = 6;
+/// The first protocol version in which boards report alerts and damage. Asking earlier ones would only time out.
+pub const REPORTS_SINCE: u8 = 7;
 
 /// Checks that no board or witness predates services. `what` is the feature as a plural, such as "groups".
 ///

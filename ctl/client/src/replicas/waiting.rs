@@ -66,6 +66,22 @@ fn for_board(view: &ClusterView, id: GuestId, away: BoardId, here: BoardId) -> S
 fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
     let volumes = view.state.volumes.iter().flatten();
     let kept = volumes.filter(|it| it.guest == id && it.kind != VolumeKind::Ephemeral);
+    if let Some(template) = view
+        .state
+        .volumes_of(id)
+        .find_map(|it| view.state.volume_template(it))
+    {
+        let then = if view.state.group_of(id).is_some() {
+            ""
+        } else {
+            ", and then run `hearth apply`"
+        };
+        return format!(
+            "it waits for its volumes on {}: see `hearth image list`, add the template {template} where it is \
+             missing{then}",
+            names(view, lacking)
+        );
+    }
     let volumes: Vec<_> = kept.map(|it| it.name.to_string()).collect();
     let (which, name) = match &volumes[..] {
         [name] => (format!("volume: {name}"), name.as_str()),

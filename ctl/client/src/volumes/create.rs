@@ -221,18 +221,8 @@ impl VolumeSpec {
         if let Contents::Template(template) = &self.contents {
             size_from_template([disk], template, None)?;
         }
-        if self.is_thin {
-            disk.require_pool("thin volumes")?;
-        }
         let shares = disk.has_pool() && matches!(self.contents, Contents::CopyOf(_));
-        disk.check_creatable(
-            &self.name,
-            if self.is_thin || shares {
-                0
-            } else {
-                mib(self.bytes)?
-            },
-        )
+        disk.check_new_volume(&self.name, self.bytes, self.is_thin || shares)
     }
 
     /// Creates it without further checks, and returns true if the boards finish within `wait`.

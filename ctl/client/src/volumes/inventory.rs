@@ -189,10 +189,16 @@ impl Disk {
             true => original.occupied_bytes() + original.snapshot_bytes.unwrap_or(0),
             false => original.bytes,
         };
-        self.check_creatable(
-            name,
-            u32::try_from(bytes.div_ceil(1 << 20)).unwrap_or(u32::MAX),
-        )
+        self.check_new_volume(name, bytes, false)
+    }
+
+    /// Checks that it can take a new volume. A thin one needs a pool, but no space yet.
+    pub(crate) fn check_new_volume(&self, name: &Label, bytes: u64, is_thin: bool) -> Result<()> {
+        if is_thin {
+            self.require_pool("thin volumes")?;
+        }
+        let mib = u32::try_from(bytes.div_ceil(1 << 20)).unwrap_or(u32::MAX);
+        self.check_creatable(name, if is_thin { 0 } else { mib })
     }
 
     /// Checks that `bytes` are free. `purpose` completes the error's sentence.

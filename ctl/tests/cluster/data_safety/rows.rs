@@ -881,6 +881,28 @@ pub const ROWS: &[Row] = &[
         ],
         changes: &["beta/new: 'base', 4 MiB"],
     },
+    Row {
+        title: "on a pool, a volume that exists gets a template",
+        covers: "guest.disk.template, guest.disk.thin",
+        steps: &[
+            Pools,
+            Edit("image = 'seed.img'\nvolume = 'data'", "name = 'seed'\ntemplate = 'base'\nvolume = 'data'"),
+            Edit("volume = 'store'", "volume = 'store'\nthin = true"),
+            Asks("apply --restart", 0, "for new copies of data, template none -> base"),
+        ],
+        changes: &[],
+    },
+    Row {
+        title: "on a pool, a group names a template that no board has",
+        covers: "group.disk.template, group.disk.thin",
+        steps: &[
+            Pools,
+            GROUP,
+            Edit("# end", "[[group.disk]]\nvolume = 'root'\ntemplate = 'bsae'\nthin = false"),
+            Refused("apply --yes", 3, "alpha has no template bsae"),
+        ],
+        changes: &[],
+    },
     // Commands for files
     Row {
         title: "commands that create files are repeated",

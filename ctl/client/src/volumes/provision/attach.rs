@@ -6,6 +6,7 @@ use cluster_proto::state::types::{Volume, VolumeKind};
 use el2_hyp::volume::Label;
 use hearth_pack::digest;
 
+use super::missing::Origin;
 use super::survey::{Survey, real_guest};
 use super::types::{Compared, Configured};
 use crate::planned::refusal;
@@ -59,7 +60,8 @@ impl<'a> Survey<'a> {
                 ),
             ));
         }
-        let instead = match volume.source.image {
+        let instead = match volume.origin() {
+            Some(Origin::Template(_)) => ", not a new one from its template",
             Some(_) => ", not a new one from its image",
             None => "",
         };

@@ -21,6 +21,8 @@ use crate::{Client, ClusterView, Result};
 pub(super) enum Origin {
     /// An image.
     Image(PathBuf),
+    /// A template that the boards have.
+    Template(Label),
     /// Another board's volume, which no guest has used yet.
     Other(BoardId),
     /// The guest's owner resyncs it.
@@ -49,6 +51,9 @@ impl Missing {
                 "volume {name}: new on {boards}, made of {}",
                 image.display()
             ),
+            Origin::Template(template) => {
+                format!("volume {name}: new on {boards}, a clone of template {template}")
+            }
             Origin::Other(board) => format!(
                 "volume {name}: new on {boards}, a copy of that on {}",
                 view.board_name(*board)
@@ -73,6 +78,7 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
             Origin::Other(board) => {
                 Contents::Image(to_temporary(client, &name, VolumeCopy { board, bytes })?)
             }
+            Origin::Template(template) => Contents::Template(template),
             Origin::Owner => Contents::Zeros,
         };
         create_volume(

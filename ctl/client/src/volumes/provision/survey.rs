@@ -10,8 +10,9 @@ use super::missing::{Growth, Missing, Origin};
 use super::types::{Absent, Configured, Effect, Provision, Scope};
 use crate::planned::{Loss, LossKind, SnapshotName, VolumeSize, refusal};
 use crate::replicas::board_names;
-use crate::volumes::disks::{Disk, disk_of, mib};
+use crate::volumes::disks::{Disk, disk_of};
 use crate::volumes::grow::can_grow_online;
+use crate::volumes::inventory::size_from_template;
 use crate::words::listed;
 use crate::{Client, ClusterView, Code, Result};
 
@@ -217,11 +218,10 @@ impl Survey<'_> {
         }
         let is_lost = present.is_some_and(|it| may_have_run(state, it.guest));
         let holder = holders.iter().next();
-        let origin = match (holder, &volume.source.image) {
-            (Some(_), _) if is_in_use => Some(Origin::Owner),
-            (Some(board), _) => Some(Origin::Other(board)),
-            (None, Some(image)) if !is_lost => Some(Origin::Image(image.clone())),
-            (None, _) => None,
+        let origin = match holder {
+            Some(_) if is_in_use => Some(Origin::Owner),
+            Some(board) => Some(Origin::Other(board)),
+            None => volume.origin().filter(|_| !is_lost),
         };
         if holder.is_none() && (origin.is_none() || !silent.is_empty()) {
             self.note_absent(volume, boards, is_lost && silent.is_empty());
@@ -241,36 +241,70 @@ impl Survey<'_> {
         if missing.is_empty() || self.found.new.iter().any(is_planned) {
             return Ok(());
         }
-        let existing = holder.and_then(|it| self.disk(it)?.volume(name));
-        let disks = || missing.iter().filter_map(|it| self.disk(it));
-        let bytes = existing.map_or(volume.source.bytes, |it| it.bytes);
-        let is_thin = existing.is_some_and(|it| it.thin) && disks().all(Disk::has_pool);
-        for disk in disks() {
-            disk.check_creatable(name, if is_thin { 0 } else { mib(bytes)? })
-                .map_err(|error| refusal(error.code, error))?;
+        match self.check_missing(volume, missing, origin, holder) {
+            Ok(new) => self.found.new.push(new),
+            // A template can be added only once the cluster is up, so its first guests have to wait for it.
+            Err(error) if error.code == Code::NotFound && present.is_some() => {
+                self.found.notes.push(format!(
+                    "volume {name}: {error}, and `hearth apply` then creates the volume"
+                ));
+                self.note_absent(volume, boards, false);
+            }
+            Err(error) => return Err(refusal(error.code, error)),
         }
-        self.found.new.push(Missing {
+        Ok(())
+    }
+
+    /// Checks that `boards` can create a volume. It is like the one on `holder`, if a board has it already.
+    fn check_missing(
+        &self,
+        volume: &Configured,
+        boards: BoardSet,
+        origin: Origin,
+        holder: Option<BoardId>,
+    ) -> Result<Missing> {
+        let name = &volume.name;
+        let existing = holder.and_then(|it| self.disk(it)?.volume(name));
+        let disks = || boards.iter().filter_map(|it| self.disk(it));
+        let bytes = match &origin {
+            Origin::Template(template) => {
+                size_from_template(disks(), template, volume.source.size)?
+            }
+            _ => existing.map_or(volume.source.bytes, |it| it.bytes),
+        };
+        let is_thin = existing.map_or(volume.source.thin, |it| {
+            it.thin && disks().all(Disk::has_pool)
+        });
+        disks().try_for_each(|disk| disk.check_new_volume(name, bytes, is_thin))?;
+        Ok(Missing {
             name: name.clone(),
-            boards: missing,
+            boards,
             bytes,
             is_thin,
             origin,
-        });
-        Ok(())
+        })
     }
 
     fn note_absent(&mut self, volume: &Configured, boards: BoardSet, is_lost: bool) {
         let (name, guest) = (&volume.name, &volume.guest);
-        let image = volume.source.image.as_ref();
-        let is_lost = is_lost && image.is_some();
-        if let Some(image) = image.filter(|_| is_lost) {
+        let source = match volume.origin() {
+            Some(Origin::Image(image)) => Some(format!("--from {}", image.display())),
+            Some(Origin::Template(template)) => Some(format!("--template {template}")),
+            _ => None,
+        };
+        let is_lost = is_lost && source.is_some();
+        if let Some(mut options) = source.filter(|_| is_lost) {
+            if volume.source.bytes > 0 {
+                options += &format!(" --size {}M", volume.source.bytes.div_ceil(1 << 20));
+            }
+            if volume.source.thin {
+                options += " --thin";
+            }
             self.found.notes.push(format!(
                 "volume {name} of guest {guest} is missing on {}. It may have held data, so \
                  it is not made from its image again. Put the disk back, or start over with \
-                 `hearth volume create {name} --from {} --size {}M`",
-                board_names(self.view, boards),
-                image.display(),
-                volume.source.bytes.div_ceil(1 << 20)
+                 `hearth volume create {name} {options}`",
+                board_names(self.view, boards)
             ));
         }
         self.found.absent.push(Absent {

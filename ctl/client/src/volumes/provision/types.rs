@@ -8,7 +8,7 @@ use cluster_proto::state::types::{Volume, VolumeKind};
 use el2_hyp::volume::Label;
 use hearth_pack::{FullClusterState, NewVolume};
 
-use super::missing::{Growth, Missing};
+use super::missing::{Growth, Missing, Origin};
 use crate::planned::Loss;
 
 /// A volume as the configuration has it.
@@ -60,6 +60,18 @@ impl Configured {
             })
         };
         sources.iter().filter_map(configured).collect()
+    }
+
+    /// What the volume is first made of, if the configuration says so.
+    pub(super) fn origin(&self) -> Option<Origin> {
+        let template = self
+            .source
+            .template
+            .as_ref()
+            .and_then(|it| Label::new(it.as_str()));
+        template
+            .map(Origin::Template)
+            .or(self.source.image.clone().map(Origin::Image))
     }
 }
 

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::service::jobs::JobTask;
+use hearth_client::apply::plan_apply;
 use hearth_client::clone::{CloneRequest, Cloned, plan_clone};
 use hearth_client::templates::{self, TemplateChanged};
 use hearth_client::{Client, Code, Plan as _, Result, snapshots, volumes};
@@ -62,6 +63,7 @@ fn a_clone_has_the_data_on_the_same_boards_and_survives_apply() {
     let spec = |id| &state.guest(id).unwrap().spec;
     assert!(rig.runs(id) && spec(id).mac != spec(DB).mac && spec(id).allowed.is_empty());
     assert_eq!(state.in_sync(id), state.in_sync(DB));
+    assert!(state.volumes_of(id).all(|it| state.is_thin(it)));
 }
 
 #[test]
@@ -151,4 +153,62 @@ fn a_template_reaches_a_board_that_was_away_and_its_volumes_outlive_it() {
         .unwrap();
     assert_eq!(templates::list(client).unwrap().images, []);
     assert!(rig.has("alpha/new: root") && rig.has("beta/new: root"));
+}
+
+#[test]
+fn apply_makes_thin_volumes_and_clones_templates_but_never_twice() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    rig.add_guest(
+        "one",
+        "volume = 'root', template = 'base', size = 2, copies = 2",
+    );
+    rig.add_guest(
+        "two",
+        "volume = 'big', image = 'seed.img', size = 70, thin = true",
+    );
+    assert_fails(apply(client, false), Code::NotFound);
+    assert_eq!(rig.volumes(), VOLUMES);
+    add_template(&rig, client, "root").unwrap();
+    apply(client, false).unwrap();
+    assert!(
+        rig.has("alpha/root: root") && rig.has("beta/root: root") && rig.has("alpha/big: seed")
+    );
+    assert!(rig.disk(BETA, |it| it.volumes["root"].is_thin
+        && it.volumes["root"].bytes.len() == 2 * MIB));
+    assert!(apply(client, false).unwrap().changes.is_empty());
+    for board in [ALPHA, BETA] {
+        rig.disk(board, |it| it.volumes.remove("root"));
+    }
+    assert_eq!(apply(client, false).unwrap().lost_volumes, ["root"]);
+}
+
+#[test]
+fn a_group_needs_its_template() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    rig.append("[[group]]\nname = 'app'\nsize = 1\nmemory = 16\nkernel = 'count.elf'\n");
+    rig.append("disk = [{ volume = 'root', template = 'base' }]\n");
+    assert_fails(apply(client, false), Code::NotFound);
+    add_template(&rig, client, "root").unwrap();
+    stored(plan_apply(client, request!("wait": false)))
+        .execute(client)
+        .unwrap();
+    assert_eq!(
+        stored(plan_apply(client, request!())).preview().steps,
+        [""; 0]
+    );
+    rig.edit(
+        "template = 'base'",
+        "template = 'base', size = 2, copies = 2",
+    );
+    let steps = stored(plan_apply(client, request!())).preview().steps;
+    assert!(
+        steps[0].contains("size in MiB 0 -> 2; copies 1 -> 2"),
+        "{steps:?}"
+    );
+    assert_fails(
+        templates::plan_delete(client, request!("name": "base")),
+        Code::Conflict,
+    );
 }
