@@ -5,7 +5,8 @@ use super::host::AgentHost;
 use super::messages::encode_optional;
 use crate::service::ServiceMessage;
 use crate::service::datasets::MAX_BYTES;
-use crate::service::jobs::JobRequest;
+use crate::service::jobs::{JobError, JobRequest, JobTask};
+use crate::state::types::{Phase, VolumeKind};
 use crate::wire::auth::Authenticator;
 use crate::wire::codec::whole;
 use crate::wire::frame::{Party, Recipient};
@@ -37,6 +38,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 page: encode_optional(Some(&host.datasets(from)), &mut buffer),
             },
             ServiceMessage::Job { request } => match whole::<JobRequest>(request) {
+                Ok(request) if self.is_written_elsewhere(&request.task) => ServiceMessage::JobIs {
+                    id: request.id,
+                    status: JobError::Interrupted.into(),
+                },
                 Ok(request) => ServiceMessage::JobIs {
                     id: request.id,
                     status: host.run_job(&request, tool),
@@ -50,5 +55,22 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             _ => return,
         };
         self.send_message(sender, &answer, host);
+    }
+
+    /// True if a task would take a snapshot of this board's replica while another board runs its guest. Outside that
+    /// guest's stream, the snapshot's ID would name other bytes here than there.
+    fn is_written_elsewhere(&self, task: &JobTask) -> bool {
+        let (JobTask::Snapshot { volumes, .. } | JobTask::Rollback { volumes, .. }) = task else {
+            return false;
+        };
+        let (state, here) = (self.node.cluster_state(), self.node.board());
+        state.volumes.iter().flatten().any(|it| {
+            it.kind == VolumeKind::Replicated
+                && volumes.contains(&it.name)
+                && state.boards_of(it).has(here)
+                && state
+                    .guest(it.guest)
+                    .is_some_and(|guest| guest.phase != Phase::Unowned && guest.owner != here)
+        })
     }
 }

@@ -1,7 +1,7 @@
 //! The bulk stream: a reliable, ordered, authenticated stream over UDP (`docs/internals/streams.md`).
 //!
-//! It carries live migrations, checkpoints, saves, restores and images. It does no I/O, reads no clock, allocates
-//! nothing, and does not know what its bytes mean. In reading order:
+//! It carries live migrations, checkpoints, saves, restores, images and volumes. It does no I/O, reads no clock,
+//! allocates nothing, and does not know what its bytes mean. In reading order:
 //!
 //! - [`Source`], [`Sink`] and [`Transport`] are what a user of the stream provides.
 //! - [`Sender`] and [`Receiver`] are its two ends. Credits let a slow sink hold the sender back.

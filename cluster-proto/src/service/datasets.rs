@@ -15,6 +15,10 @@ pub const PAGE_ENTRIES: usize = 6;
 pub const MAX_WAITING: usize = 32;
 /// The longest encoding of a report, a page or a job, in bytes.
 pub const MAX_BYTES: usize = 1_200;
+/// The longest encoding of a [`DatasetEntry`]: two names, and its numbers.
+const ENTRY_BYTES: usize = 2 * (2 + crate::manifest::Name::MAX_BYTES) + 58;
+
+const _: () = assert!(9 + PAGE_ENTRIES * ENTRY_BYTES <= MAX_BYTES && MAX_BYTES <= super::PIECE);
 
 choice! {
     /// How a disk keeps its volumes.
@@ -144,8 +148,7 @@ record! {
         bytes: u64,
         /// The data that it maps, shared or not.
         used_bytes: u64,
-        /// For a volume, what only its snapshots hold; for the others, what deleting them would free. It is as of the
-        /// last [`Measure`](super::jobs::JobTask::Measure).
+        /// For a volume, what only its snapshots hold, as of the last [`Measure`](super::jobs::JobTask::Measure).
         snapshot_bytes: Option<u64>,
         /// No space is reserved for it.
         is_thin: bool,

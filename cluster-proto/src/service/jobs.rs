@@ -101,7 +101,7 @@ tagged! {
             name: Name,
         },
         /// Takes a snapshot of a stopped guest's volumes, and rolls back those that have the snapshot `id`. They keep
-        /// their sizes and snapshots, and count as new replicas.
+        /// their sizes and snapshots.
         4 => Rollback {
             /// The volumes.
             volumes: VolumeNames,
@@ -202,7 +202,7 @@ choice! {
         TooManyDatasets = 11,
         /// A name, a size or the stream is not valid.
         Invalid = 12,
-        /// The guest has stopped or moved meanwhile. The change may have been made or not.
+        /// The guest has started, stopped or moved meanwhile. The change may have been made or not.
         Interrupted = 13,
     }
 }

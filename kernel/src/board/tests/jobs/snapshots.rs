@@ -1,18 +1,19 @@
 //! Snapshots, rollbacks and differences.
 
-use cluster_proto::ids::GuestId;
+use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::manifest::Guest;
 use cluster_proto::service::contents::CHUNK;
-use cluster_proto::service::jobs::{ExportMode, JobError, JobTask, NewSnapshot, Origin};
+use cluster_proto::service::jobs::{ExportMode, JobError, JobStatus, JobTask, NewSnapshot, Origin};
 use cluster_proto::service::volumes::VolumeTask;
 use cluster_proto::state::types::{Operation, Wanted};
 use storage::Kind;
 use storage::dataset_info::MAX_SNAPSHOTS;
 
 use super::tool::{Tool, name, names, new_snapshot, volume};
+use crate::replication::pool_version;
 use crate::testing::FakeDisk;
 use crate::testing::disk_program::{Drive, Io};
-use crate::testing::package::{disk_guest, local};
+use crate::testing::package::{disk_guest, local, replicated};
 
 const CHUNK_SECTORS: u32 = 128;
 
@@ -165,4 +166,78 @@ fn extents_refuse_what_needs_a_pool() {
         }),
         Err(JobError::NeedsPool)
     );
+}
+
+/// Waits until board 1 has the same `a` as board 0, and these datasets.
+#[track_caller]
+fn await_copy(tool: &mut Tool, catalog: &str) {
+    let version = |tool: &Tool, board: usize| {
+        pool_version(
+            &tool.lab.boards[board]
+                .parts
+                .pool
+                .lock()
+                .unwrap()
+                .pool()
+                .find("a")
+                .unwrap(),
+        )
+    };
+    tool.wait_for(|tool| {
+        (tool.catalog(1) == catalog
+            && version(tool, 0) != 0
+            && version(tool, 0) == version(tool, 1))
+        .then_some(())
+    });
+}
+
+#[test]
+fn jobs_on_one_replica_reach_the_other() {
+    let guest = disk_guest("db", &[replicated("a")]);
+    let (drive, mut tool) = (Drive::of(&guest, 0), changed_since_snapshot(guest));
+    let take = |id| JobTask::Snapshot {
+        volumes: names(&["a"]),
+        snapshot: new_snapshot(id),
+    };
+    assert_eq!(tool.run_on(1, take(2)), JobError::Interrupted.into());
+    assert_eq!(tool.run_on(0, take(2)), JobStatus::Done {});
+    assert_eq!(tool.catalog(1), "a a@s1 a@s2 b");
+
+    want(&mut tool, Wanted::Stopped);
+    tool.run(JobTask::DeleteSnapshot {
+        volumes: names(&["a"]),
+        id: 2,
+    })
+    .unwrap();
+    tool.lab.execute(Operation::Force {
+        guest: GuestId(0),
+        board: BoardId(0),
+    });
+    tool.run(JobTask::Rollback {
+        volumes: names(&["a"]),
+        id: 1,
+        keep: new_snapshot(3),
+    })
+    .unwrap();
+    want(&mut tool, Wanted::Running);
+    write(&mut tool, drive, 5, 5);
+    await_copy(&mut tool, "a a@s1 a@s3 b");
+    tool.lab.run_ms(200);
+    tool.lab.boards[0].kill();
+    tool.lab
+        .run_until("it fails over", |lab| lab.owner("db") == Some(1));
+    let bytes = [1, 2, 5, 40].map(|chunk| {
+        tool.lab
+            .io(drive, Io::Read((chunk * CHUNK_SECTORS).into(), 512))
+            .unwrap()[0]
+    });
+    assert_eq!(bytes, [1, 1, 5, 0]);
+}
+
+#[test]
+fn a_board_with_an_empty_pool_makes_its_copy_again() {
+    let mut tool = changed_since_snapshot(disk_guest("db", &[replicated("a")]));
+    tool.lab.boards[1].disk = Some(FakeDisk::with_pool());
+    tool.lab.reboot(1);
+    await_copy(&mut tool, "a a@s1");
 }

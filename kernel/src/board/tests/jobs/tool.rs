@@ -3,9 +3,11 @@
 use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::frame::{StreamKey, StreamSecret};
 use cluster_proto::bulk::{Chunk, MAX_RING, Receiver, ReceiverStatus, Sender};
+use cluster_proto::client::Reply;
 use cluster_proto::ids::{BoardId, Era};
 use cluster_proto::manifest::Guest;
 use cluster_proto::node::FrameKey;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::datasets::DatasetEntry;
 use cluster_proto::service::jobs::{
@@ -14,10 +16,11 @@ use cluster_proto::service::jobs::{
 };
 use cluster_proto::service::volume_stream::{Decoder, Encoder, Record, is_zero, stream_of};
 use cluster_proto::state::types::Name;
+use cluster_proto::wire::codec::{Wire as _, Writer};
 
-use crate::board::tests::cluster::{Cluster, TOOL};
+use crate::board::tests::cluster::{Cluster, TOOL, sender};
 use crate::board::tests::saves::{exchange, transport};
-use crate::net::datagram::BULK_PORT;
+use crate::net::datagram::{self, BULK_PORT, PORT};
 use crate::testing::{FakeDisk, package};
 use crate::time::now_micros;
 use crate::volumes::Volumes;
@@ -144,6 +147,40 @@ impl Tool {
     pub fn run(&mut self, task: JobTask) -> Result<(), JobError> {
         let job = self.begin(task);
         self.finish(&job)
+    }
+
+    /// Runs a job on any board, by service messages.
+    pub fn run_on(&mut self, board: u8, task: JobTask) -> JobStatus {
+        let (id, mut buffers) = (self.new_id(), [[0; 512]; 2]);
+        let [mut request, mut message] = buffers.each_mut().map(|it| Writer::new(it));
+        JobRequest { id, task }.put(&mut request).unwrap();
+        ServiceMessage::Job {
+            request: request.bytes(),
+        }
+        .put(&mut message)
+        .unwrap();
+        let lab = &mut self.lab;
+        for _ in 0..TIMEOUT_MS {
+            lab.tool.send_service_message(
+                BoardId(board),
+                message.bytes(),
+                &mut sender(&mut lab.from_tool),
+            );
+            lab.run_ms(1);
+            while let Some(frame) = lab.to_tool.pop_front() {
+                if let Some((_, bytes)) = datagram::read(&frame, TOOL, PORT)
+                    && let Some(Reply::Parcel(_, reply)) =
+                        lab.tool
+                            .receive(now_micros(), bytes, &mut sender(&mut lab.from_tool))
+                    && let Ok(ServiceMessage::JobIs { id: of, status }) = ServiceMessage::get(reply)
+                    && of == id
+                    && !matches!(status, JobStatus::Running { .. })
+                {
+                    return status;
+                }
+            }
+        }
+        panic!("the job is stuck");
     }
 
     pub fn snapshot(&mut self, volumes: &[&str], id: u64) -> Result<(), JobError> {
