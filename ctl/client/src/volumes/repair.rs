@@ -24,7 +24,7 @@ pub struct Unreadable {
 /// The result of reading volumes, as far as it depends on damage. Other failures are an outer error.
 pub type Attempt<T> = Result<T, Unreadable>;
 
-/// The unrepaired damage that a board reports of these volumes.
+/// The unrepaired damage that a board reports of these volumes and their snapshots.
 pub fn damage_of(
     client: &mut Client,
     view: &ClusterView,
@@ -35,12 +35,15 @@ pub fn damage_of(
         .unwrap_or_default()
         .findings;
     findings.retain(|it| {
-        it.is_unrepaired()
-            && names
-                .iter()
-                .any(|name| it.volume.as_deref() == Some(name.as_str()))
+        let volume = it.volume.as_deref().and_then(volume_of);
+        it.is_unrepaired() && names.iter().any(|name| volume == Some(name.as_str()))
     });
     Ok(findings)
+}
+
+/// A board reports a snapshot's damage as `VOLUME@SNAPSHOT`.
+fn volume_of(dataset: &str) -> Option<&str> {
+    dataset.split('@').next()
 }
 
 /// Separates damage from other errors in the `result` of a job that read these volumes on `board`.
@@ -61,7 +64,9 @@ pub fn diagnose<T>(
         users.any(|guest| view.state.replicas(guest).is_some())
     };
     let replicated = names.iter().find(is_replicated);
-    let damaged = findings.first().and_then(|it| it.volume.as_deref());
+    let damaged = findings
+        .first()
+        .and_then(|it| volume_of(it.volume.as_deref()?));
     // A replica's block may also fail a checksum that a power cut has left stale, which is not reported as damage.
     let Some(name) = damaged.or(replicated.or(names.first()).map(Label::as_str)) else {
         return Err(error);

@@ -19,7 +19,7 @@ pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A stream of which nothing arrives for this long is taken to be blocked.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a job is polled. Most take one flush of the disk.
-pub const STATUS_INTERVAL: Duration = Duration::from_millis(10);
+pub const STATUS_INTERVAL: Duration = Duration::from_millis(3);
 
 /// A random ID that is never zero.
 pub fn new_job_id() -> Result<u64> {

@@ -63,7 +63,7 @@ pub fn task_error(client: &Client, board: BoardId, why: JobError) -> Error {
         ),
         JobError::Interrupted => (
             Code::StalePlan,
-            "the guest has stopped or moved meanwhile: `hearth volume list` shows whether the change was made",
+            "the guest has started, stopped or moved meanwhile: `hearth volume list` shows whether the change was made",
         ),
         JobError::NoDisk
         | JobError::NoSpace

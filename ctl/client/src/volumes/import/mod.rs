@@ -16,6 +16,7 @@ use hearth_pack::{DiskImage, Size};
 
 use super::task::{BoardJob, STATUS_INTERVAL, require_release, wire_name};
 use super::trouble::{stream_blocked, task_error, unresponsive};
+use crate::wait::POLL_INTERVAL;
 use crate::{Client, ClusterView, Code, Error, Result};
 use reader::ImageReader;
 pub use reader::content_id;
@@ -169,6 +170,7 @@ impl Import<'_> {
             }
             if let Some(done @ 1..) = progress.into_iter().min() {
                 meter.show(done / 10, (u64::from(self.mib) << 20) / 1000 * done);
+                client.sleep(POLL_INTERVAL);
             }
             if client.pause(STATUS_INTERVAL) {
                 return Err(cancelled());
