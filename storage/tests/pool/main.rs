@@ -3,6 +3,7 @@
 mod any_requests;
 mod costs;
 mod damage;
+mod dataset_info;
 mod disk;
 mod forgery;
 mod golden;

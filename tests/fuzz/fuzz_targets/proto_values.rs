@@ -3,6 +3,8 @@
 
 use std::cell::RefCell;
 
+use cluster_proto::service::datasets::{DatasetPage, DiskReport};
+use cluster_proto::service::jobs::JobRequest;
 use cluster_proto::service::load::{BoardLoad, Counts, LoadHistories};
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{Entry, Membership};
@@ -44,6 +46,9 @@ fuzz_target!(|data: &[u8]| {
     same::<BoardLoad>(body);
     same::<LoadHistories>(body);
     same::<Counts>(body);
+    same::<JobRequest>(body);
+    same::<DatasetPage>(body);
+    same::<DiskReport>(body);
     read_echoes(body).for_each(drop);
     read_entries(body).for_each(drop);
     CLUSTER_STATE.with_borrow_mut(|state| {

@@ -13,6 +13,7 @@ use cluster_proto::state::types::{Digest, ReplicaObstacle};
 
 use crate::disk::Disk;
 use crate::import::Import;
+use crate::jobs::DiskJobs;
 
 /// A board's copy of a guest. It executes nothing, and only records what the agent did to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +83,8 @@ pub struct FakeBoard {
     pub replica_obstacle: Option<ReplicaObstacle>,
     /// Its disk. Survives a reboot.
     pub disk: Option<Disk>,
+    /// Takes the place of that disk. Survives a reboot.
+    pub jobs: Option<Box<dyn DiskJobs>>,
     pub(crate) import: Option<Import>,
     /// The damage that it has found on its disk. Survives a reboot.
     pub damage: DamageLog,
@@ -94,6 +97,7 @@ impl FakeBoard {
         self.replica_obstacle = old.replica_obstacle;
         self.damage = old.damage;
         self.disk = old.disk;
+        self.jobs = old.jobs;
         if let Some(disk) = &mut self.disk {
             disk.close(None);
         }

@@ -22,7 +22,7 @@ use crate::script::Script;
 use crate::spec::BoardSpec;
 use crate::{FullAgent, FullState};
 
-/// The shortest step of the virtual clock. It lets time pass even for an agent that is always due.
+/// The default of [`Cluster::min_step`].
 const MIN_STEP: Span = Span(250);
 /// How long the cluster may take to start or to answer a command.
 const TIMEOUT: Span = Span::millis(10_000);
@@ -33,6 +33,8 @@ pub(crate) const STACK_BYTES: usize = 64 << 20;
 pub struct Cluster {
     /// The virtual clock, which all boards share.
     pub now: Micros,
+    /// The shortest step of the virtual clock. It lets time pass even for an agent that is always due.
+    pub min_step: Span,
     /// The boards' agents.
     pub agents: Vec<FullAgent>,
     /// The boards' guests, images and disks.
@@ -70,6 +72,7 @@ impl Cluster {
     pub fn new(specs: Vec<BoardSpec>) -> Self {
         let ids = specs.iter().map(|it| it.setup.board).collect();
         let mut cluster = Self {
+            min_step: MIN_STEP,
             now: Micros(1_000),
             agents: new_agents(specs.len()),
             boards: specs.iter().map(|_| FakeBoard::default()).collect(),
@@ -190,7 +193,7 @@ impl Cluster {
             if self.now >= end {
                 return false;
             }
-            self.step(self.deadline().max(self.now.after(MIN_STEP)).min(end));
+            self.step(self.deadline().max(self.now.after(self.min_step)).min(end));
         }
         true
     }
@@ -205,7 +208,11 @@ impl Cluster {
                 self.now
             }
         });
+        let jobs = self
+            .running()
+            .filter_map(|board| Some(self.boards[board].jobs.as_ref()?.deadline()));
         let all = boards
+            .chain(jobs)
             .chain(self.network.deadline())
             .chain(self.operator.deadline());
         all.min().unwrap_or(Micros(u64::MAX))
@@ -235,7 +242,9 @@ impl Cluster {
             }
             Some(board) if datagram.to.port == BULK_PORT => {
                 let (fake, key) = (&mut self.boards[board], &self.specs[board].setup.key);
-                if let (Some(import), Some(disk)) = (&mut fake.import, &mut fake.disk)
+                if let Some(jobs) = &fake.jobs {
+                    jobs.receive(bytes);
+                } else if let (Some(import), Some(disk)) = (&mut fake.import, &mut fake.disk)
                     && let Some(ack) = import.receive(self.now, key, bytes, disk)
                 {
                     self.network
@@ -256,6 +265,15 @@ impl Cluster {
 
     fn poll_board(&mut self, board: usize) {
         let now = self.now;
+        if let Some(jobs) = &self.boards[board].jobs {
+            let from = Endpoint {
+                port: BULK_PORT,
+                ..self.network.endpoints()[board]
+            };
+            jobs.poll(now, &mut |to, frame| {
+                self.network.send(now, from, Destination::One(to), frame)
+            });
+        }
         let (agent, mut host) = self.agent_and_host(board);
         if let Some(lost) = host.script.lost_image_length {
             host.board

@@ -394,6 +394,9 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
     }
 
     fn disk_report(&self, _: &FullState) -> DiskReport {
+        if let Some(jobs) = &self.board.jobs {
+            return jobs.report();
+        }
         self.board
             .disk
             .as_ref()
@@ -401,6 +404,9 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
     }
 
     fn datasets(&self, from: u16) -> DatasetPage {
+        if let Some(jobs) = &self.board.jobs {
+            return jobs.datasets(from);
+        }
         self.board
             .disk
             .as_ref()
@@ -409,6 +415,9 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
     }
 
     fn run_job(&mut self, request: &JobRequest, tool: Destination) -> JobStatus {
+        if let (Some(jobs), Destination::One(tool)) = (&self.board.jobs, tool) {
+            return jobs.run(request, tool);
+        }
         let Some(disk) = &mut self.board.disk else {
             return JobError::NoDisk.into();
         };
@@ -427,6 +436,13 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
             };
         }
         disk.run_job(request)
+    }
+
+    fn cancel_job(&mut self, id: u64) -> JobStatus {
+        self.board
+            .jobs
+            .as_ref()
+            .map_or(JobError::Abandoned.into(), |it| it.cancel(id))
     }
 
     fn change_volume(&mut self, command: &VolumeRequest) -> VolumeState {

@@ -1,6 +1,6 @@
 //! A deterministic network in memory, with latency, loss and partitions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
 
 use cluster_proto::agent::peers::{Destination, Endpoint};
@@ -60,6 +60,8 @@ pub struct Network {
     pub loss_per_mille: u32,
     /// The speed in Mbit/s, which all senders share; `None` is unlimited.
     pub megabits: Option<u64>,
+    /// The speed in Mbit/s of each sender's own Ethernet line to a switch; `None` is unlimited.
+    pub line_megabits: Option<u64>,
     /// The longest IPv4 packet, in bytes. Longer ones are dropped silently.
     pub mtu: usize,
     /// One-way cuts between boards, as (sender, receiver).
@@ -74,6 +76,8 @@ pub struct Network {
     in_flight: Vec<(Micros, Datagram)>,
     /// When the datagrams sent so far have left, at a limited speed.
     busy_until: Micros,
+    /// The same for each sender's line, in nanoseconds.
+    lines_busy_until: BTreeMap<[u8; 4], u64>,
     random: u32,
 }
 
@@ -91,6 +95,8 @@ impl Network {
             boards,
             in_flight: Vec::new(),
             megabits: None,
+            line_megabits: None,
+            lines_busy_until: BTreeMap::new(),
             mtu: 1_500,
             busy_until: Micros(0),
             random: 1,
@@ -124,6 +130,14 @@ impl Network {
                 .max(now)
                 .after(Span(8 * length as u64 / megabits));
             self.busy_until = leaves_at;
+        }
+        if let Some(megabits) = self.line_megabits {
+            /// The preamble, header, checksum and gap of an Ethernet frame, in bytes.
+            const FRAMING: usize = 38;
+            let busy_until = self.lines_busy_until.entry(from.address).or_default();
+            *busy_until = (*busy_until).max(leaves_at.0 * 1_000)
+                + 8_000 * (length + FRAMING) as u64 / megabits;
+            leaves_at = Micros(busy_until.div_ceil(1_000));
         }
         let sender = self.board_at(from);
         let receivers = match to {

@@ -4,3 +4,4 @@ mod answers;
 mod fake;
 mod operations;
 mod plans;
+mod transfers;

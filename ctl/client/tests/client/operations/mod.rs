@@ -4,6 +4,6 @@ mod clones;
 mod cluster;
 mod guests;
 mod pools;
-mod rig;
+pub mod rig;
 mod snapshots;
 mod volumes;
