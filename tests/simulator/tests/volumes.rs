@@ -9,9 +9,9 @@ use cluster_proto::replication::fault::Mutation;
 use simulator::dice::Dice;
 use simulator::stats::Stats;
 use simulator::volumes::scenes::{
-    design, full_pool, given_up, interrupted_resync, late_questions, missed_snapshots, outage,
-    silence, silent_destination, slow_flush, stalled_question, third_unmarked, too_few, uneven,
-    unheard, unmarked,
+    blank_disk_first, brief_takeover, design, full_pool, given_up, interrupted_resync,
+    late_questions, missed_snapshots, outage, restart_after_reboot, silent_destination, slow_flush,
+    stalled_exclusion, stalled_question, third_unmarked, too_few, uneven, unheard, unmarked,
 };
 use simulator::volumes::{Formats, Plan, RARE, Strikes, run, run_seed};
 
@@ -96,7 +96,7 @@ fn anything(dice: &mut Dice) -> Strikes {
 
 #[test]
 fn volumes_write_answered_early_is_seen() {
-    demand(Mutation::WriteAnsweredEarly, 2, anything);
+    demand(Mutation::WriteAnsweredEarly, 2, unheard);
 }
 
 #[test]
@@ -106,12 +106,12 @@ fn volumes_flush_answered_early_is_seen() {
 
 #[test]
 fn volumes_goes_on_unasked_is_seen() {
-    demand(Mutation::GoesOnUnasked, 2, silence);
+    demand(Mutation::GoesOnUnasked, 2, stalled_exclusion);
 }
 
 #[test]
 fn volumes_opens_unasked_is_seen() {
-    demand(Mutation::OpensUnasked, 2, anything);
+    demand(Mutation::OpensUnasked, 2, brief_takeover);
 }
 
 #[test]
@@ -121,12 +121,13 @@ fn volumes_late_question_forgotten_is_seen() {
 
 #[test]
 fn volumes_mark_later_is_seen() {
-    demand(Mutation::MarkLater, 2, unmarked);
+    // A pool's log keeps the metadata ahead of later writes by itself.
+    demand_on(Formats::Extents, Mutation::MarkLater, 2, unmarked);
 }
 
 #[test]
 fn volumes_blank_disk_counts_is_seen() {
-    demand(Mutation::BlankDiskCounts, 2, anything);
+    demand(Mutation::BlankDiskCounts, 2, blank_disk_first);
 }
 
 #[test]
@@ -141,7 +142,7 @@ fn volumes_comparison_holds_nothing_is_seen() {
 
 #[test]
 fn volumes_rebooted_is_sound_is_seen() {
-    demand(Mutation::RebootedIsSound, 2, late_questions);
+    demand(Mutation::RebootedIsSound, 2, restart_after_reboot);
 }
 
 #[test]

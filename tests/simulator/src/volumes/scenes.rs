@@ -191,6 +191,60 @@ pub fn too_few(dice: &mut Dice) -> Strikes {
     ]
 }
 
+/// An owner asks to go on without a silent board, and is lost while the leader is stalled.
+#[must_use]
+pub fn stalled_exclusion(dice: &mut Dice) -> Strikes {
+    let at = dice.pick(2);
+    vec![
+        (1, Strike::Timeout(2)),
+        (50_000, Strike::Stall(true)),
+        (1, Strike::Cut(at, true)),
+        (2_200_000, Strike::Kill(1 - at)),
+        (1, Strike::Fence(1 - at)),
+        (1, Strike::Stall(false)),
+    ]
+}
+
+/// All power is lost, and the first board to return has a new disk.
+#[must_use]
+pub fn blank_disk_first(dice: &mut Dice) -> Strikes {
+    let at = dice.pick(2);
+    vec![
+        (dice.below(100_000), Strike::Outage),
+        (1, Strike::Replace(at)),
+        (1, Strike::Boot(at)),
+        (3_000_000, Strike::Boot(1 - at)),
+    ]
+}
+
+/// A follower that has more than its owner takes over, and is lost before a new set is agreed.
+#[must_use]
+pub fn brief_takeover(dice: &mut Dice) -> Strikes {
+    let at = dice.pick(2);
+    vec![
+        (1, Strike::Late(30_000_000)),
+        (dice.below(50_000), Strike::Cut(at, true)),
+        (20_000, Strike::Fence(1 - at)),
+        (500_000, Strike::Cut(at, false)),
+        (dice.below(3_000_000), Strike::Kill(at)),
+        (1, Strike::Late(20_000)),
+        (3_000_000, Strike::Boot(at)),
+    ]
+}
+
+/// A member reboots, and the guest restarts before the set has changed.
+#[must_use]
+pub fn restart_after_reboot(dice: &mut Dice) -> Strikes {
+    let at = dice.pick(2);
+    vec![
+        (dice.below(50_000), Strike::Stall(true)),
+        (1, Strike::Kill(at)),
+        (1, Strike::Boot(at)),
+        (1, Strike::Restart),
+        (3_000_000, Strike::Stall(false)),
+    ]
+}
+
 /// Snapshots come and go while a board is away, and then the guest is rolled back.
 #[must_use]
 pub fn missed_snapshots(dice: &mut Dice) -> Strikes {
@@ -298,6 +352,12 @@ pub fn design(seed: u64) -> Plan {
     let broken = dice.pick(copies.into());
     let mut strikes = match seed % 4 {
         1 if seed % 16 == 5 => stalled_question(&mut dice),
+        1 if seed % 16 == 9 => [
+            stalled_exclusion,
+            blank_disk_first,
+            brief_takeover,
+            restart_after_reboot,
+        ][dice.pick(4)](&mut dice),
         1 => late_questions(&mut dice),
         2 if seed % 16 == 2 => silence(&mut dice),
         2 if seed % 16 == 10 => silent_destination(&mut dice),

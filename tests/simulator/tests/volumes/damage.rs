@@ -253,3 +253,31 @@ fn a_stale_disk_in_a_members_board_repairs_nothing() {
         stale_disk_in_a_members_board,
     );
 }
+
+#[test]
+fn on_pools_a_bad_block_that_is_passed_on_is_seen() {
+    is_seen_on(
+        Formats::Pools,
+        Mutation::UnreadableIsSent,
+        damage_of_the_only_copy,
+    );
+    is_seen_on(
+        Formats::Pools,
+        Mutation::LostBlockUntold,
+        damage_of_the_only_copy,
+    );
+}
+
+#[test]
+fn on_pools_a_start_on_an_old_disk_is_seen() {
+    is_seen_on(
+        Formats::Pools,
+        Mutation::OwnBarrierIgnored,
+        outage_of_a_disk_that_kept_nothing,
+    );
+    is_seen_on(
+        Formats::Pools,
+        Mutation::StaleMarkCounts,
+        cold_standby_put_back,
+    );
+}
