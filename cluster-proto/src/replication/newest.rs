@@ -18,17 +18,21 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let (own, board) = (self.metadata, self.setup.board);
         let (is_first, others) = (set.first == board, set.boards.without(board));
         let heard = self.answering(|_| true);
-        if set.forced && is_first && own.name == 0 {
-            // A restored volume looks like a blank disk until it has metadata, so this waits for nobody.
-            let metadata = ReplicaMetadata {
-                name: self.setup.name,
-                generation: self.newest_generation(set).saturating_add(1),
+        if set.forced && is_first {
+            // The disk records the operator's choice first, so that it survives the loss of the cluster state.
+            let statuses = self.streams().filter_map(|it| it.status.as_ref());
+            let outdone = statuses
+                .map(|it| it.mark.generation)
+                .fold(set.generation, u32::max);
+            let chosen = ReplicaMetadata {
+                name: self.replica_name(),
+                generation: own.generation.max(outdone.saturating_add(1)),
                 members: BoardSet::of(board),
             };
-            self.pending_metadata = Some((metadata, false));
-            return;
-        }
-        if set.forced && is_first {
+            if chosen != own {
+                self.pending_metadata = Some((chosen, false));
+                return;
+            }
             // Other replicas may have a higher generation, and are to be overwritten all the same.
             let may_say = self.peers.iter().filter(|it| it.connect_to.is_some());
             let may_say: BoardSet = may_say.filter_map(|it| it.board).collect();
@@ -98,17 +102,20 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         those.map(|it| it.board).collect()
     }
 
+    /// The identity that this replica has, or is to get.
+    fn replica_name(&self) -> u32 {
+        match self.metadata.name {
+            0 => self.setup.name,
+            name => name,
+        }
+    }
+
     /// What this board has is what counts. Its replica has a name on its disk before the cluster state knows that.
     fn found(&mut self, set: &Replicas) {
-        let mut metadata = self.metadata;
-        if metadata.name == 0 {
-            metadata.name = self.setup.name;
-        }
-        // Else a power cut just after the agreement would leave the only member stale.
-        let generation = self.newest_generation(set);
-        if set.forced && metadata.is_stale_in(generation.saturating_add(1)) {
-            (metadata.generation, metadata.members) = (generation, BoardSet::of(self.setup.board));
-        }
+        let metadata = ReplicaMetadata {
+            name: self.replica_name(),
+            ..self.metadata
+        };
         match metadata == self.metadata {
             true => self.propose(set, &[]),
             false => self.pending_metadata = Some((metadata, false)),

@@ -55,6 +55,8 @@ pub(super) struct PoolResync {
     pub source: Dataset,
     /// The index of `source` among its volume's snapshots.
     pub snapshot_index: usize,
+    /// Whether the follower's volume had ever been written before its first pass.
+    pub had_data: bool,
     /// For each volume, the last snapshot that was dealt with.
     pub shared: [Option<u64>; MAX_DISKS],
     /// The number of the first queue entry that the follower gets, once it has all snapshots.
@@ -75,6 +77,7 @@ impl PoolResync {
             step: PassStep::Select,
             source: Dataset::live(0),
             snapshot_index: 0,
+            had_data: false,
             shared: [None; MAX_DISKS],
             live_from: None,
             question: 0,

@@ -72,6 +72,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                     lineage,
                 }),
             ) => {
+                if resync.snapshot_index == 0 {
+                    resync.had_data = stamp > 0;
+                }
                 if wants_source || resync.source.snapshot.is_none() {
                     let shared = resync.shared[usize::from(resync.source.volume)];
                     let histories = &mut lineage.histories(stamp);
@@ -202,7 +205,18 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                     MAX_COMPARISONS
                 };
                 let snapshot = resync.source.snapshot;
-                if in_flight >= most || !self.push_compare(at, run) {
+                if in_flight >= most {
+                    return Some(Break(()));
+                }
+                // The snapshot's data may replace the only good copy of a block of the volume itself. So that is
+                // verified here first, and the comparison waits for any repair.
+                if snapshot.is_some() && resync.had_data {
+                    if !self.has_space_to_compare(2) {
+                        return Some(Break(()));
+                    }
+                    self.push_read(run, None, None);
+                }
+                if !self.push_compare(at, run) {
                     return Some(Break(()));
                 }
                 self.queue.newest_mut()?.snapshot = snapshot;

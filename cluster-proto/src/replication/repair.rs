@@ -143,7 +143,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// # Panics
     /// If there is no [room](Self::has_room), or `block` is not a block.
     pub fn read_verified(&mut self, block: SectorRange, token: u32) {
+        assert!(block.is_aligned() && (1..=BLOCK).contains(&block.bytes()));
         self.push_read(block, None, Some(token));
+        self.reads += 1;
     }
 
     /// Repairs a damaged block of a volume or of its `snapshot` from another replica. Returns false if none can be
@@ -152,15 +154,22 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// # Panics
     /// If `block` is not a block.
     pub fn repair_block(&mut self, block: SectorRange, snapshot: Option<u64>) -> bool {
-        let can_ask = self.reads == 0 && !self.write_recipients().is_empty() && self.can_accept();
+        assert!(block.is_aligned() && (1..=BLOCK).contains(&block.bytes()));
+        let can_ask =
+            self.repair.is_none() && !self.write_recipients().is_empty() && self.can_accept();
         if can_ask {
             self.push_read(block, snapshot, None);
         }
         can_ask
     }
 
-    fn push_read(&mut self, block: SectorRange, snapshot: Option<u64>, token: Option<u32>) {
-        assert!(block.is_aligned() && (1..=BLOCK).contains(&block.bytes()));
+    /// Queues a read that repairs what is damaged. Without a `token` it ends by itself.
+    pub(super) fn push_read(
+        &mut self,
+        run: SectorRange,
+        snapshot: Option<u64>,
+        token: Option<u32>,
+    ) {
         let own = Inspection::default();
         let item = Request {
             kind: RequestKind::Read { token, own },
@@ -168,10 +177,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             unsent_to: BoardSet(0),
             acked_by: BoardSet(0),
         };
-        let entry = self.queue.push(block, block.bytes(), item);
+        let entry = self.queue.push(run, run.bytes(), item);
         entry.expect("the caller has checked for space").snapshot = snapshot;
         self.needs_inspection = true;
-        self.reads += 1;
     }
 
     /// Calls `answer` with the token and the outcome of each verified read that has ended.
@@ -183,7 +191,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         while self.reads > 0 {
             let is_stopped = self.is_closed || self.membership.error.is_some();
             let ended = self.queue.iter().find_map(|entry| match entry.part.kind {
-                RequestKind::Read { token, own } if !entry.part.is_completed && own.is_done => {
+                RequestKind::Read {
+                    token: Some(token),
+                    own,
+                } if !entry.part.is_completed && own.is_done => {
                     Some((entry.number, token, own.lost != 0, entry.run))
                 }
                 _ => None,
@@ -202,9 +213,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 true if is_superseded || is_stopped => ReadOutcome::Retry,
                 true => ReadOutcome::Lost,
             };
-            if let Some(token) = token {
-                answer(token, outcome);
-            }
+            answer(token, outcome);
         }
     }
 
@@ -255,6 +264,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 });
                 self.poll_again = true;
             }
+        }
+        for Entry { part, .. } in self.queue.iter_mut() {
+            part.is_completed |=
+                matches!(part.kind, RequestKind::Read { token: None, own } if own.is_done);
         }
     }
 

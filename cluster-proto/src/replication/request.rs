@@ -26,7 +26,7 @@ pub(super) enum RequestKind {
         /// The follower has reported the block as damaged, so it is sent without asking.
         is_rewrite: bool,
     },
-    /// A block that is read, verified and repaired for the guest, or without a `token` for the scrub.
+    /// Blocks that are read, verified and repaired: one for the guest, or without a `token` for their own sake.
     Read { token: Option<u32>, own: Inspection },
     /// Metadata for a follower to write.
     Mark(ReplicaMetadata),

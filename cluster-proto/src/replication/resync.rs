@@ -317,11 +317,19 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
     }
 
+    /// Whether that many more segments may be read, and still leave a part of the queue to the guest.
+    pub(super) fn has_space_to_compare(&self, segments: usize) -> bool {
+        self.queue.free_entries() >= MAX_COMPARISONS + segments
+            && self.queue.used() + (segments - 1) * SEGMENT < RING / 4 * 3
+            && self.queue.has_space(segments * SEGMENT)
+    }
+
     /// Has sectors compared with the replica of the peer in that place; whether there was room.
     pub(super) fn push_compare(&mut self, at: usize, run: SectorRange) -> bool {
-        let has_room =
-            self.queue.free_entries() > MAX_COMPARISONS && self.queue.used() < RING / 4 * 3;
-        let Some(with) = self.peers[at].board.filter(|_| has_room) else {
+        let Some(with) = self.peers[at]
+            .board
+            .filter(|_| self.has_space_to_compare(1))
+        else {
             return false;
         };
         let part = RequestKind::Compare {

@@ -24,12 +24,7 @@ impl ReplicaMetadata {
     /// Whether the cluster state proves that the disk of this member once had a newer mark.
     #[must_use]
     pub fn is_stale(&self, set: &Replicas) -> bool {
-        self.is_stale_in(set.generation)
-    }
-
-    /// Whether it would be stale in a set of that generation.
-    pub(super) fn is_stale_in(&self, generation: u32) -> bool {
-        let confirmed_round = (generation / ROUND).checked_sub(1);
+        let confirmed_round = (set.generation / ROUND).checked_sub(1);
         confirmed_round.is_some_and(|round| self.generation <= round * ROUND)
     }
 }

@@ -159,6 +159,14 @@ impl Board for ModelPool {
         self.end(tag, true)
     }
 
+    fn verify(&mut self, block: SectorRange, at: usize) -> Option<Verified> {
+        let right = u16::from(self.card.volume.blocks.get(&block.first) == Some(&self.memory[at]));
+        Some(Verified {
+            right,
+            wrong: 1 - right,
+        })
+    }
+
     fn intents(&mut self) -> Option<&mut WriteIntents> {
         Some(&mut self.intents)
     }

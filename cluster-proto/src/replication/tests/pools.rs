@@ -283,15 +283,37 @@ fn a_slow_follower_causes_no_retransmission() {
 }
 
 #[test]
-fn a_restored_copy_stays_the_newest_if_the_cluster_state_is_lost_at_once() {
+fn an_older_snapshot_does_not_overwrite_the_only_good_block() {
     let mut cluster = written();
-    let generation = cluster.set.generation;
-    cluster.own.card = Card::new();
+    assert_eq!(cluster.snapshot(1), Ok(()));
+    cluster.write(0..1, 2);
+    cluster.its.card.snapshots.clear();
+    cluster.own.card.volume.damaged.insert(0);
     cluster.restart();
-    cluster.set.generation = generation;
-    cluster.step();
-    cluster.restart();
-    cluster.set.forced = false;
     cluster.resync();
-    assert!(cluster.its.card.volume.blocks.is_empty());
+    assert!(
+        cluster.own.card.volume.damaged.is_empty() && cluster.its.card.volume.damaged.is_empty()
+    );
+}
+
+#[test]
+fn a_forced_copy_stays_the_newest_if_the_cluster_state_is_lost_at_once() {
+    for is_restored in [false, true] {
+        let mut cluster = written();
+        let generation = cluster.set.generation;
+        cluster.own.card.metadata.take_if(|_| is_restored);
+        cluster.restart();
+        cluster.set.generation = generation;
+        cluster.step();
+        assert!(
+            cluster
+                .own
+                .card
+                .metadata
+                .is_some_and(|it| it.generation > generation)
+        );
+        cluster.restart();
+        cluster.set.forced = false;
+        cluster.resync();
+    }
 }
