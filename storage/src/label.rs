@@ -242,6 +242,19 @@ impl PoolLabel {
         outcome
     }
 
+    /// True if an intact table or blank label remains beside this one. It would take over if this one were damaged, so
+    /// the pool must not be changed until it has been [repaired](Self::repair).
+    pub fn has_rival(&self, device: &mut dyn Device, checksum: Checksum) -> bool {
+        let mut table = vec![0; TABLE_BYTES];
+        TABLE_OFFSETS.into_iter().enumerate().any(|(copy, offset)| {
+            let is_other = device.read(offset, &mut table).is_ok()
+                && table != self.encode_as_table(copy, checksum);
+            let stored = Reader(&table[TABLE_CHECKSUM]).u32();
+            table[TABLE_CHECKSUM].fill(0);
+            is_other && checksum(&table) == stored
+        })
+    }
+
     /// False if the disk is smaller than its pool, as a truncated image is.
     pub fn fits(&self, device: &dyn Device) -> bool {
         self.layout.geometry.bytes <= tail_offset(device.bytes())

@@ -1,4 +1,4 @@
-//! Builds a pool around volumes that lie on the disk already, without reading or moving their data.
+//! Builds a pool around volumes that lie on the disk already, without moving their data.
 //!
 //! Everything but the label goes to erase blocks that hold nothing else. Until the label is written the disk is
 //! unchanged for its former owner, and an interrupted takeover can simply be repeated.
@@ -13,7 +13,9 @@ use crate::dataset_info::IMPORT_POSITION;
 use crate::error::{Error, Result, ensure};
 use crate::io::{Checksum, Device};
 use crate::label::{PoolLabel, write_checked};
-use crate::layout::{BLOCK_BYTES, CHUNK_BLOCKS, CHUNK_BYTES, Copies, ERASE_BYTES, SECTOR_BYTES};
+use crate::layout::{
+    BLOCK_BYTES, CHUNK_BLOCKS, CHUNK_BYTES, Copies, ERASE_BYTES, SECTOR_BYTES, offset_of,
+};
 use crate::log::FIRST_LSN;
 use crate::node::{self, Entry, LEVELS, Pointer};
 use crate::pool::Pool;
@@ -80,6 +82,10 @@ pub fn take_over(
         slab: Vec::with_capacity(CHUNK_BYTES),
         slab_copies: [0; 2],
         unverified: 0,
+        first_safe_chunk: label
+            .layout
+            .data
+            .after_erase_block(label.layout.data.start - 1),
     };
     let mut catalog = Catalog::new(&label.layout);
     for (slot, volume) in (0..).zip(volumes) {
@@ -134,7 +140,17 @@ fn copy_journal(device: &mut dyn Device, from: Range<u64>, to: u64) -> Result<()
     let (mut buffer, length) = (vec![0; CHUNK_BYTES], from.end - from.start);
     for at in (0..length).step_by(CHUNK_BYTES) {
         let part = &mut buffer[..CHUNK_BYTES.min((length - at) as usize)];
-        device.read(from.start + at, part)?;
+        if device.read(from.start + at, part).is_err() {
+            for (sector, offset) in part
+                .chunks_mut(SECTOR_BYTES)
+                .zip((from.start + at..).step_by(SECTOR_BYTES))
+            {
+                // An unreadable sector must read as damage. Zeros would end the journal early, and unnoticed.
+                device
+                    .read(offset, sector)
+                    .unwrap_or_else(|_| sector.fill(u8::MAX));
+            }
+        }
         write_checked(device, to + at, part)?;
     }
     // This ends a journal that has filled its old area.
@@ -151,6 +167,8 @@ struct Builder<'a> {
     slab_copies: Copies,
     /// The unverified blocks of the current volume.
     unverified: u32,
+    /// The chunks before this one share an erase block with the first labels.
+    first_safe_chunk: u32,
 }
 
 impl Builder<'_> {
@@ -204,6 +222,7 @@ impl Builder<'_> {
             match self
                 .old
                 .expected(self.device, volume, index * CHUNK_BLOCKS + block)
+                .or_else(|| self.sum_if_at_risk(chunk, block))
             {
                 Some(checksum) => entry.checksums[block as usize] = checksum,
                 None => entry.unverified |= 1 << block,
@@ -211,6 +230,15 @@ impl Builder<'_> {
         }
         self.unverified += entry.unverified.count_ones();
         entry
+    }
+
+    /// Sums a block that a power cut could wreck while a label is written. Left unverified, it would pass for good.
+    fn sum_if_at_risk(&mut self, chunk: u32, block: u32) -> Option<u32> {
+        let mut bytes = (chunk < self.first_safe_chunk).then(|| vec![0; BLOCK_BYTES])?;
+        self.device
+            .read(offset_of(chunk * CHUNK_BLOCKS + block), &mut bytes)
+            .ok()?;
+        Some((self.checksum)(&bytes))
     }
 
     fn write_slab(&mut self) -> Result<()> {

@@ -321,7 +321,7 @@ pub fn check(disk: &Disk, label: &PoolLabel) -> Result<CheckReport> {
     let counts = [
         (
             label.bad_copies(&mut disk.device(), checksum) as u32,
-            "bad copies of the label, which the next boot repairs",
+            "bad copies of the label",
         ),
         (
             audit.degraded_nodes,

@@ -257,6 +257,6 @@ fn a_disk_is_converted_once_it_has_the_space_and_the_operator_agrees() {
     assert!(folder.get("disk.img") == before);
     assert_eq!(folder.done("convert disk.img --yes")["format"], "pool");
     folder.done("convert disk.img");
-    assert_eq!(folder.done("check disk.img")["unverified_bytes"], 4 * MIB);
+    assert_eq!(folder.done("check disk.img")["unverified_bytes"], MIB);
     folder.assert_holds("data", "data.raw");
 }

@@ -108,6 +108,14 @@ pub(super) fn open(
             warn!("disk: a copy of its label was damaged or missing, and is repaired");
             damage.metadata_repaired(Subject::TableCopy);
         }
+        Err(_) if label.has_rival(device, checksum) => {
+            alert!(
+                DiskErrors,
+                "disk: no volumes: its new label cannot be written; replace the disk"
+            );
+            damage.metadata_damaged(Subject::Table);
+            return None;
+        }
         Err(_) => {
             warn!("disk: a copy of its label is damaged, and cannot be repaired");
             damage.metadata_damaged(Subject::TableCopy);
@@ -148,6 +156,19 @@ mod tests {
         let disk = fake.boot();
         assert!(disk.can_hold_journal() && disk.has_large_journal() && disk.table().is_none());
         assert_eq!(fake.read(0, 16), label);
+    }
+
+    #[test]
+    fn a_pool_is_not_used_while_a_copy_of_the_old_table_cannot_be_replaced() {
+        for (second_copy, is_used) in [
+            (FakeDisk::formatted().read(1024, 16), false),
+            (vec![0; 512], true),
+        ] {
+            let fake = FakeDisk::with_pool();
+            fake.write(1024, &second_copy);
+            fake.state().worn = 1024..1040;
+            assert_eq!(fake.boot().can_hold_journal(), is_used);
+        }
     }
 
     #[test]

@@ -245,3 +245,22 @@ fn a_request_lasts_three_boots_or_until_the_table_changes() {
     write_table(&mut disk, &mut table);
     assert_eq!(Request::begin_attempt(&mut disk, &table), None);
 }
+
+#[test]
+fn what_is_lost_with_the_labels_or_in_the_journal_does_not_pass_for_good() {
+    let mut old = OldDisk::new(64, 0);
+    old.create("data", 4, false);
+    old.disk.unreadable.insert((JOURNAL_START[0].0 + 1) * 512);
+    old.convert(5).unwrap();
+    lose_erase_block(&mut old.disk, 0, 0);
+    let mut new = NewDisk::open(old.disk);
+    assert_eq!(
+        [0, 767, 768].map(|it| new.read("data", it)),
+        [None, None, Some(0)]
+    );
+    let mut journal = [1; 1536];
+    new.disk
+        .read(new.label.journal_offsets()[0], &mut journal)
+        .unwrap();
+    assert_eq!([0, 512, 1024].map(|it| journal[it]), [0, 0xff, 0]);
+}
