@@ -99,7 +99,13 @@ impl Pools {
     }
 
     fn require_any(&self) -> Result<()> {
-        match self.disks.is_empty() { true => Err(Code::Unsupported.error("templates need a pool, and no board that answers has one: see `hearth volume convert`")), false => Ok(()) }
+        match self.disks.is_empty() {
+            true => Err(Code::Unsupported.error(
+                "templates need a pool, and no board that answers has one: \
+                 see `hearth volume convert`",
+            )),
+            false => Ok(()),
+        }
     }
 
     fn without(&self) -> Vec<String> {

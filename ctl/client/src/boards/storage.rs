@@ -1,13 +1,12 @@
 //! The space and health of boards' disks.
 
-use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ids::BoardId;
 use cluster_proto::service::datasets::{DiskFormat, DiskReport};
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::FormatId;
-use crate::replicas::boards_of;
 use crate::volumes::catalog::disk_report;
 use crate::volumes::convert::obstacle_text;
 use crate::{Client, ClusterView, Result};
@@ -79,6 +78,14 @@ impl BoardStorage {
         percent(self.bytes.saturating_sub(self.free_bytes), self.bytes)
     }
 
+    /// What the pool of `board` means for a guest with volumes in it.
+    pub(crate) fn guest_notes(&self, board: &str, guest: &str) -> Vec<String> {
+        match self.waiting.iter().any(|it| it == guest) {
+            true => vec![waiting_text(board)],
+            false => self.pool_notes(board),
+        }
+    }
+
     /// What the operator should know about the pool of `board`.
     pub(crate) fn pool_notes(&self, board: &str) -> Vec<String> {
         let full = self.nearly_full.then(|| {
@@ -89,7 +96,11 @@ impl BoardStorage {
             )
         });
         let unverified = (self.unverified_bytes > 0).then(|| {
-            format!("{} on {board} are unverified since its conversion, until it has computed their checksums", Size(self.unverified_bytes))
+            format!(
+                "{} on {board} are unverified since its conversion, \
+                 until it has computed their checksums",
+                Size(self.unverified_bytes)
+            )
         });
         full.into_iter().chain(unverified).collect()
     }
@@ -113,24 +124,4 @@ pub(crate) fn ask(
 ) -> Result<Option<BoardStorage>> {
     let report = disk_report(client, view, board)?.filter(|it| it.format != DiskFormat::None);
     Ok(report.map(|it| BoardStorage::new(view, &it)))
-}
-
-/// The notes on the pools that hold a guest's volumes.
-pub(crate) fn of_guest(
-    client: &mut Client,
-    view: &ClusterView,
-    guest: GuestId,
-) -> Result<Vec<String>> {
-    let mut notes = Vec::new();
-    for board in boards_of(&view.state, guest).iter() {
-        let name = view.board_name(board);
-        match ask(client, view, board)? {
-            Some(storage) if storage.waiting.contains(&view.guest_name(guest)) => {
-                notes.insert(0, waiting_text(&name))
-            }
-            Some(storage) => notes.extend(storage.pool_notes(&name)),
-            None => {}
-        }
-    }
-    Ok(notes)
 }

@@ -1,10 +1,11 @@
 //! Snapshots of all of a guest's volumes at one moment, on all their copies.
 //!
 //! The cluster state knows nothing of snapshots, so each operation starts by listing the boards' pools. `copies`
-//! decides which of them are current; `list`, `take`, `delete` and `rollback` build on that.
+//! decides which of them are current; `list`, `take`, `delete` and `rollback` build on that. `gaps` is for `status`.
 
 pub(crate) mod copies;
 mod delete;
+pub(crate) mod gaps;
 mod list;
 mod rollback;
 pub(crate) mod take;

@@ -272,7 +272,12 @@ impl Rollback {
             )?;
         }
         roll_back(client, primary).map_err(|error| {
-            error.map_message(|why| format!("{why}. {name} is rolled back only if `hearth guest snapshot {name} --list` shows {kept}"))
+            error.map_message(|why| {
+                format!(
+                    "{why}. {name} is rolled back only if \
+                     `hearth guest snapshot {name} --list` shows {kept}"
+                )
+            })
         })?;
         // The resync would do the same for the other copies, but with more to send.
         let mut done_on = BoardSet::of(primary);

@@ -14,8 +14,10 @@ mod types;
 use crate::boards::load;
 use crate::groups::Sources;
 use crate::guests::{overlays, silent};
+use crate::ids::FormatId;
 use crate::protection::checkpoints;
 use crate::services::ServiceReports;
+use crate::snapshots::gaps;
 use crate::{Client, ClusterView, Result, replicas};
 use troubles::clock_note;
 
@@ -31,7 +33,20 @@ pub use types::{BoardStatus, ClusterStatus, GuestList, GuestStatus, Quorum};
 /// # Errors
 /// No board answers.
 pub fn query(client: &mut Client) -> Result<ClusterStatus> {
-    query_with_view(client).map(|(status, _)| status)
+    let (mut status, view) = query_with_view(client)?;
+    let has_pool = |row: &BoardStatus| {
+        row.storage
+            .as_ref()
+            .is_some_and(|it| it.format == FormatId::Pool)
+    };
+    let pools = view
+        .state
+        .boards()
+        .zip(&status.boards)
+        .filter_map(|((id, _), row)| has_pool(row).then_some(id));
+    let gaps = gaps::notes(client, &view, pools.collect(), None)?;
+    status.notes.extend(gaps);
+    Ok(status)
 }
 
 /// Like [`query`], with a note on a key rotation that is in progress. That takes a second round of all boards.
@@ -58,11 +73,11 @@ pub fn query_with_key_rotation(client: &mut Client) -> Result<ClusterStatus> {
 /// No board answers.
 pub fn guests(client: &mut Client) -> Result<GuestList> {
     Ok(GuestList {
-        guests: query(client)?.guests,
+        guests: query_with_view(client)?.0.guests,
     })
 }
 
-/// Like [`query`], and also returns the underlying view.
+/// Like [`query`] without listing the pools' snapshots. It also returns the underlying view.
 pub(crate) fn query_with_view(client: &mut Client) -> Result<(ClusterStatus, ClusterView)> {
     let view = client.view()?;
     let clock = client.cluster_time(view.source)?;

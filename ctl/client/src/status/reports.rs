@@ -104,7 +104,11 @@ impl ClusterStatus {
             }
         }
         if !convertible.is_empty() {
-            self.notes.push(format!("the volumes on {} are extents: `hearth volume convert` makes a pool, for snapshots and clones", listed(&convertible, "and")));
+            self.notes.push(format!(
+                "the volumes on {} are extents: `hearth volume convert` makes a pool, \
+                 for snapshots and clones",
+                listed(&convertible, "and")
+            ));
         }
         Ok(())
     }

@@ -130,7 +130,12 @@ impl Plan for Planned<CheckRequest> {
         let report = match comparer {
             Some(comparer) => comparer.compare(client, &view, wait),
             None => {
-                client.notes(name_list(&view, &unscrubbed).iter().map(|it| format!("the copy on {it} is not checked: that board does not answer, or has no pool")));
+                client.notes(name_list(&view, &unscrubbed).iter().map(|it| {
+                    format!(
+                        "the copy on {it} is not checked: \
+                         that board does not answer, or has no pool"
+                    )
+                }));
                 Ok(CheckReport {
                     guest: attachments(&view, &name)
                         .next()

@@ -169,7 +169,13 @@ fn boards_with_space(
     // A board that already has the name is chosen first, so that the clash is reported.
     disks.retain(|(_, disk)| disk.volume(name).is_some() || spec.check_on(disk).is_ok());
     if disks.len() < copies {
-        return Err(obstacle.unwrap_or_else(|| Code::NoSpace.error(format!("only {} of the boards have space for it: `hearth volume list` shows how much each has", disks.len()))));
+        return Err(obstacle.unwrap_or_else(|| {
+            Code::NoSpace.error(format!(
+                "only {} of the boards have space for it: \
+                 `hearth volume list` shows how much each has",
+                disks.len()
+            ))
+        }));
     }
     // With extents a guest's replicas go to consecutive boards, so those keep their order.
     disks.sort_by_key(|(_, disk)| {

@@ -1,6 +1,6 @@
 //! Makes a volume larger, and keeps its contents.
 
-use cluster_proto::ids::BoardId;
+use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::service::jobs::JobTask;
 use cluster_proto::state::types::Phase;
 use el2_hyp::volume::Label;
@@ -80,19 +80,10 @@ impl Plan for Planned<GrowRequest> {
         let name = volume_name(&request.name)?;
         let mib = mib(request.bytes)?;
         let view = client.view()?;
-        let Targets { boards, owner } = growable_on(client, &view, &name, mib, &request.boards)?;
+        let Targets { boards, running } = growable_on(client, &view, &name, mib, &request.boards)?;
         authorize(client, &self.destroys, &[])?;
-        let is_finished = match owner {
-            Some(owner) => run_task(
-                client,
-                &view,
-                &[owner],
-                JobTask::Grow {
-                    name: wire_name(&name),
-                    mib,
-                },
-            )
-            .map(|()| true)?,
+        let is_finished = match running {
+            Some(guest) => grow_online(client, guest, &name, mib).map(|()| true)?,
             None => Job::new(&name, mib, Task::Grow).start(client, &view, &boards, request.wait)?,
         };
         let mut later = expected_boards(&view.state, name.as_str());
@@ -107,11 +98,35 @@ impl Plan for Planned<GrowRequest> {
     }
 }
 
+/// Has the board that runs `guest` grow a volume, and pass that on to the other copies.
+pub fn grow_online(client: &mut Client, guest: GuestId, name: &Label, mib: u32) -> Result<()> {
+    let before = client.view()?;
+    if let Some(owner) = before.owner(guest) {
+        run_task(
+            client,
+            &before,
+            &[owner],
+            JobTask::Grow {
+                name: wire_name(name),
+                mib,
+            },
+        )?;
+        // A board that the guest had just left has grown only its own copy.
+        if client.view()?.owner(guest) == Some(owner) {
+            return Ok(());
+        }
+    }
+    Err(Code::StalePlan.error(format!(
+        "{} has stopped or moved while {name} was to grow: repeat the command",
+        before.guest_name(guest)
+    )))
+}
+
 /// Where a volume grows.
 struct Targets {
     boards: Vec<BoardId>,
-    /// The board that runs its guest, which passes the change on to the others.
-    owner: Option<BoardId>,
+    /// Its guest, if that keeps running meanwhile.
+    running: Option<GuestId>,
 }
 
 /// True if a guest on `owner` can keep running while a volume on `boards` grows.
@@ -137,23 +152,23 @@ fn growable_on(
         _ => board_ids(client, named)?,
     };
     let mut disks = disks(client, view, &asked)?;
-    let mut owner = None;
+    let mut running = None;
     for volume in attachments(view, name).filter(|it| is_to_run(view, it.guest)) {
         let all = view.state.boards_of(volume);
         if !asked.iter().any(|it| all.has(*it)) {
             continue;
         }
-        let running = view
+        let entry = view
             .state
             .guest(volume.guest)
             .filter(|it| it.phase == Phase::Running);
-        owner = running
-            .map(|it| it.owner)
-            .filter(|it| can_grow_online(&disks, *it, all.iter()));
+        running = entry
+            .is_some_and(|it| can_grow_online(&disks, it.owner, all.iter()))
+            .then_some(volume.guest);
         let guest = view.guest_name(volume.guest);
-        if owner.is_none() {
-            return Err(Code::Conflict.error(format!("{guest} runs with it, or is about to: run `hearth guest stop {guest} --wait` first. Only a volume \
-                 whose copies are all in pools grows under a running guest")));
+        if running.is_none() {
+            return Err(Code::Conflict.error(format!("{guest} runs with it, or is about to: run `hearth guest stop {guest} --wait` first. \
+                 Only a volume whose copies are all in pools grows under a running guest")));
         }
         if all != asked.iter().copied().collect() {
             return Err(Code::InvalidRequest.error(format!(
@@ -188,5 +203,5 @@ fn growable_on(
     if boards.is_empty() {
         return Err(no_volume(name));
     }
-    Ok(Targets { boards, owner })
+    Ok(Targets { boards, running })
 }

@@ -309,7 +309,10 @@ pub(crate) fn size_from_template<'a>(
             ))
         })?;
         if first.get_or_insert(template).id != template.id {
-            return Err(Code::Conflict.error(format!("boards have different templates called {name} (`hearth image list`): delete it and add it again")));
+            return Err(Code::Conflict.error(format!(
+                "boards have different templates called {name} (`hearth image list`): \
+                 delete it and add it again"
+            )));
         }
     }
     let least = first.map_or(0, |it| it.bytes);

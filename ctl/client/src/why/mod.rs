@@ -3,7 +3,7 @@
 mod notes;
 mod services;
 
-use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::placement::{self, Choice, Verdict};
 use cluster_proto::state::types::{EventKind, Phase, Reason, Wanted};
 use schemars::JsonSchema;
@@ -15,11 +15,12 @@ use crate::events::happened_at;
 use crate::guests::addresses::{GuestAddress, LearnedAddressTable};
 use crate::guests::nics::{self, NicStats};
 use crate::guests::{overlays, silent, unstarted};
-use crate::ids::{DesiredState, ManagerId, PhaseId, ReasonId, VerdictId};
+use crate::ids::{DesiredState, FormatId, ManagerId, PhaseId, ReasonId, VerdictId};
 use crate::protection::ProtectionStatus;
 use crate::replicas::{self, ReplicaSetStatus};
 use crate::scheduling::advice;
 use crate::services::ServiceReports;
+use crate::snapshots::gaps;
 use crate::status::out_of_reach;
 use crate::{Client, ClusterView, Result, words};
 use notes::{migration_notes, notes};
@@ -172,9 +173,18 @@ pub fn query(client: &mut Client, name: &str) -> Result<Explanation> {
     explanation
         .notes
         .extend(damage::of_guest(client, &view, id)?);
+    let mut pools = BoardSet(0);
+    for board in replicas::boards_of(&view.state, id).iter() {
+        if let Some(storage) = storage::ask(client, &view, board)? {
+            pools.set(board, storage.format == FormatId::Pool);
+            explanation
+                .notes
+                .extend(storage.guest_notes(&view.board_name(board), name));
+        }
+    }
     explanation
         .notes
-        .extend(storage::of_guest(client, &view, id)?);
+        .extend(gaps::notes(client, &view, pools, Some(id))?);
     let renewing = replicas::ask_resyncs(client, &view, owner)?;
     let renewing = renewing.iter().filter(|it| it.0 == id);
     (explanation.notes)

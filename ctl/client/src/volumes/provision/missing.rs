@@ -3,15 +3,14 @@
 use std::path::PathBuf;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::service::jobs::JobTask;
 use el2_hyp::volume::Label;
 use hearth_pack::{DiskImage, Size};
 
 use crate::replicas::board_names;
 use crate::volumes::create::{Contents, VolumeSpec, create_volume};
 use crate::volumes::disks::{VolumeCopy, mib};
+use crate::volumes::grow::grow_online;
 use crate::volumes::job::{Job, Task, run_when_released};
-use crate::volumes::task::{run_task, wire_name};
 
 use crate::volumes::read::to_temporary;
 use crate::{Client, ClusterView, Result};
@@ -137,20 +136,8 @@ impl Growth {
 /// Grows a volume to its configured `size`. Unless that is done online, its guest must have been stopped.
 pub fn grow_to_size(client: &mut Client, growth: &Growth) -> Result<()> {
     let (view, mib) = (client.view()?, mib(growth.to)?);
-    if let Some(owner) = growth
-        .guest
-        .filter(|_| growth.is_online)
-        .and_then(|it| view.owner(it))
-    {
-        return run_task(
-            client,
-            &view,
-            &[owner],
-            JobTask::Grow {
-                name: wire_name(&growth.name),
-                mib,
-            },
-        );
+    if let Some(guest) = growth.guest.filter(|_| growth.is_online) {
+        return grow_online(client, guest, &growth.name, mib);
     }
     for board in growth.boards.iter() {
         run_when_released(client, &view, board, || {

@@ -144,3 +144,18 @@ fn local_volumes_and_stopped_guests_are_scrubbed() {
     assert!(check("store").unwrap().pending);
     assert_fails(check("none"), Code::NotFound);
 }
+
+#[test]
+fn an_in_sync_copy_without_a_snapshot_is_reported() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    take(client, "db", "old").unwrap();
+    let mut notes = || status::query(client).unwrap().notes.join("\n");
+    assert!(!notes().contains("lacks snapshots"));
+    rig.disk(BETA, |it| {
+        it.volumes.get_mut("data").unwrap().snapshots.clear()
+    });
+    assert!(notes().contains("the copy of db on beta lacks snapshots (old)"));
+    rig.disk(BETA, |it| it.pool = None);
+    assert!(notes().contains("the copy of db on beta lacks snapshots (old)"));
+}
