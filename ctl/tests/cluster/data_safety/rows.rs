@@ -415,7 +415,7 @@ pub const ROWS: &[Row] = &[
         title: "a group is to have a guest's volume",
         covers: "group",
         steps: &[
-            Refused("group db --size 2", 3, "members cannot keep data"),
+            Refused("group db --size 2", 3, "which is not made from a `template`"),
             GROUP,
             Edit("# end", "[[group.disk]]\nimage = 'seed.img'\nvolume = 'store'"),
             Refused("apply --yes --restart", 1, "cannot have `volume`"),
