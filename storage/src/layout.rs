@@ -44,7 +44,8 @@ const MIN_DATASETS: u64 = 288;
 /// The slab table lets nodes take a quarter of the disk.
 const CHUNKS_PER_SLAB: u32 = 8;
 const MAX_SLABS: u32 = 1 << 20;
-const MIN_DATA_CHUNKS: u32 = 3 * ERASE_CHUNKS;
+/// The smallest pool has this many chunks above its [floor](DataChunks::floor).
+const MIN_DATA_CHUNKS: u32 = 60;
 /// The staging ring takes about this fraction of the disk. A large ring lets many random writes share a leaf's update.
 const DISK_PER_LOG: u64 = 128;
 const LOG_BLOCKS_PER_SECTOR: u32 = 4;
@@ -58,7 +59,7 @@ pub type Copies = [u64; 2];
 /// The capacities that are fixed when a pool is formatted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Geometry {
-    /// The pool's size, from 24 MiB to [`MAX_POOL_BYTES`].
+    /// The pool's size, from 20 MiB to [`MAX_POOL_BYTES`].
     pub bytes: u64,
     /// The records in the log, and the blocks in the staging ring: a power of two from 64 to 131,072.
     pub log_blocks: u32,
@@ -119,6 +120,18 @@ impl DataChunks {
 
     pub fn contains(&self, chunk: &u32) -> bool {
         (self.start..self.end).contains(chunk) && !self.gap.contains(chunk)
+    }
+
+    /// The chunks that stay free, so that a new slab always finds two that share no erase block. On an unaligned
+    /// partition a chunk may lie in two.
+    #[inline]
+    pub fn floor(&self) -> u32 {
+        let erase_blocks = if self.skew.is_multiple_of(CHUNK_BYTES as u64) {
+            1
+        } else {
+            2
+        };
+        erase_blocks * ERASE_CHUNKS + 4
     }
 
     /// The first later chunk that shares no erase block with `chunk`.
@@ -189,7 +202,7 @@ impl Layout {
         let last_staged = (layout.staging + geometry.log_blocks) / CHUNK_BLOCKS - 1;
         data.gap = (layout.base / CHUNK_BYTES as u64) as u32..data.after_erase_block(last_staged);
         ensure(
-            data.gap.end <= chunks && data.len() >= MIN_DATA_CHUNKS as usize,
+            data.gap.end <= chunks && data.len() >= (data.floor() + MIN_DATA_CHUNKS) as usize,
             Error::Invalid,
         )?;
         Ok(layout)

@@ -10,12 +10,8 @@ use core::ops::Range;
 use crate::codec::{Reader, Writer};
 use crate::error::{Error, Result, ensure};
 use crate::layout::{
-    CHUNK_BLOCKS, Copies, DataChunks, ERASE_CHUNKS, Layout, PAGE_CHUNKS, PAGE_SLABS, PAGE_WORDS,
-    Page, offset_of,
+    CHUNK_BLOCKS, Copies, DataChunks, Layout, PAGE_CHUNKS, PAGE_SLABS, PAGE_WORDS, Page, offset_of,
 };
-
-/// The chunks that stay free, so that a new slab always finds two erase blocks.
-pub const FLOOR_CHUNKS: u32 = 2 * ERASE_CHUNKS + 4;
 
 /// The state of 32 chunks, a bit each.
 #[derive(Clone, Copy, Default)]
@@ -177,7 +173,7 @@ impl Space {
     /// The debt, in half chunks, that the free chunks and slabs can cover.
     #[inline]
     pub fn credit(&self) -> u64 {
-        let chunks = self.free_chunks.saturating_sub(FLOOR_CHUNKS);
+        let chunks = self.free_chunks.saturating_sub(self.data.floor());
         (2 * u64::from(chunks.min(2 * self.free_slabs.saturating_sub(1))))
             .saturating_sub(self.set_aside)
     }

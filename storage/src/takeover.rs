@@ -51,8 +51,8 @@ pub fn needed_bytes(disk_bytes: u64, volume_bytes: &mut dyn Iterator<Item = u64>
         .div_ceil(CHUNK_BLOCKS.into());
     let chunks =
         (layout.data.gap.len() + layout.data.len()) as u64 - Pool::capacity_of(&layout) + 2 * slabs;
-    // The run may start anywhere in an erase block, and on an unaligned partition the area may take one more.
-    Some(chunks * CHUNK_BYTES as u64 + 2 * ERASE_BYTES)
+    // The run may start anywhere in an erase block, and on an unaligned partition area and floor take one more each.
+    Some(chunks * CHUNK_BYTES as u64 + 3 * ERASE_BYTES)
 }
 
 /// Writes a pool with these volumes, copies the two areas of the cluster's journal, and finally writes the label.

@@ -9,7 +9,6 @@ use crate::journal::{MAX_UNSYNCED, MAX_UNSYNCED_OPERATIONS, SECTOR_RECORDS};
 use crate::layout::{CHUNK_BYTES, Layout};
 use crate::log::{MAX_CHANGES, MAX_DISCARDED_LEAVES, MAX_DISCARDS, MAX_PENDING};
 use crate::record::Operation;
-use crate::space::FLOOR_CHUNKS;
 
 /// This fraction of the chunks, and at least [`MIN_SLACK_CHUNKS`], is never promised. A full pool's debt fits there.
 const CHUNKS_PER_SLACK: u32 = 64;
@@ -61,7 +60,7 @@ impl Pool {
     /// The chunks that a pool with this layout can promise.
     #[inline]
     pub(crate) fn capacity_of(layout: &Layout) -> u64 {
-        layout.data.len() as u64 - u64::from(FLOOR_CHUNKS) - Self::slack_chunks(layout)
+        layout.data.len() as u64 - u64::from(layout.data.floor()) - Self::slack_chunks(layout)
     }
 
     pub(super) fn promised_chunks(&self) -> u64 {

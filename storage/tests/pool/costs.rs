@@ -175,6 +175,7 @@ fn snapshots_do_not_slow_reads() {
                 host.snapshot(volume, &chunk.to_string()).unwrap();
             }
         }
+        assert_eq!(host.pool.datasets().count(), 1 + snapshots as usize);
         host.settle();
         host.restart();
         cost(host, |it| {
@@ -183,4 +184,22 @@ fn snapshots_do_not_slow_reads() {
         .read
     });
     assert_eq!(none, many);
+}
+
+#[test]
+fn a_disk_of_8_gib_holds_60_volumes_with_64_snapshots_each() {
+    let host = Host::new(Geometry::for_disk(8 << 30), 1, true);
+    assert!(host.pool.free_datasets() >= 60 * (1 + dataset_info::MAX_SNAPSHOTS));
+}
+
+#[test]
+fn small_disks_lose_little_space() {
+    for (mib, limit) in [(64, 19), (1024, 45), (8192, 290)] {
+        let host = Host::new(Geometry::for_disk(mib * MIB), 1, true);
+        at_most(
+            &format!("overhead on {mib} MiB"),
+            mib - host.pool.usage().capacity / MIB,
+            limit,
+        );
+    }
 }

@@ -64,6 +64,10 @@ fn the_same_history_writes_the_golden_bytes() {
     let _holds_up_checkpoints = host.hold_read(host.id("applied"), 0);
     history(&mut host, "logged");
     host.seal();
+    // The journal ends with a receipt.
+    host.pool.set_pool_metadata(&[1; _]).unwrap();
+    host.sync();
+    while host.step() {}
     let found = rows(&host.io.disk.current);
     if found != GOLDEN {
         let path = concat!(env!("CARGO_TARGET_TMPDIR"), "/golden.bin");
@@ -81,7 +85,7 @@ fn the_golden_bytes_open() {
     }
     let mut host = Host::open(disk, 1, crc32c).unwrap();
     assert_eq!(host.pool.datasets().count(), 4);
-    assert_eq!(host.pool.pool_metadata(), &[6; _]);
+    assert_eq!(host.pool.pool_metadata(), &[1; _]);
     for name in ["logged", "applied"] {
         let volume = host.pool.find(name).unwrap();
         assert_eq!((volume.properties, volume.position), (&grown(name), 9));

@@ -37,7 +37,7 @@ fn long_histories_survive_restarts_and_leak_nothing() {
         // The first is full most of the time.
         let geometry = [
             Geometry {
-                bytes: 24 << 20,
+                bytes: 20 << 20,
                 ..SMALL
             },
             SMALL,

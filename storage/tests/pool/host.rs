@@ -11,7 +11,7 @@ use crate::disk::{BLOCK, Disk};
 pub type Value = Option<u32>;
 
 pub const SMALL: Geometry = Geometry {
-    bytes: 48 << 20,
+    bytes: 44 << 20,
     log_blocks: 128,
     journal_sectors: 128,
     datasets: 36,
@@ -158,12 +158,11 @@ impl Host {
     }
 
     pub fn open(mut disk: Disk, seed: u64, checksum: Checksum) -> Result<Self> {
-        Ok(Self::with_pool(
-            Pool::open(&mut disk, checksum)?,
-            disk,
-            seed,
-            checksum,
-        ))
+        let pool = match label::PoolLabel::find(&mut disk, checksum) {
+            Some(label) => label.open(&mut disk, checksum)?,
+            None => Pool::open(&mut disk, checksum)?,
+        };
+        Ok(Self::with_pool(pool, disk, seed, checksum))
     }
 
     pub fn with_pool(pool: Pool, disk: Disk, seed: u64, checksum: Checksum) -> Self {

@@ -17,6 +17,7 @@ mod requests;
 mod salvage;
 mod scrub;
 mod space;
+mod unverified;
 mod walks;
 
 /// The seeds of a test: `usual` many, or twenty times that in a long run.

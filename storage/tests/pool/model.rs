@@ -49,7 +49,7 @@ pub struct Model {
     /// The source of values, positions and names.
     counter: u32,
     /// A scrub runs beside everything else, and across restarts.
-    scrub: ScrubCursor,
+    pub scrub: Option<ScrubCursor>,
     /// Whether a read may fail, because the disk has been damaged.
     pub tolerates_errors: bool,
 }
@@ -59,8 +59,30 @@ impl Model {
         Self {
             states: [(host.pool.end(), State::new())].into(),
             counter: 0,
-            scrub: ScrubCursor::default(),
+            scrub: Some(ScrubCursor::default()),
             tolerates_errors: false,
+        }
+    }
+
+    /// The model of a pool whose only volume is full of `value`. It grows the volume, and starts no scrub.
+    pub fn of_volume(host: &mut Host, name: &str, value: u32) -> Self {
+        let old = host.pool.find(name).unwrap();
+        let volume = Dataset {
+            properties: properties(name, Kind::Thin, AREAS[3].end),
+            position: old.position,
+            blocks: Rc::new(
+                (0..old.properties.blocks)
+                    .map(|it| (it, (Some(value), old.position)))
+                    .collect(),
+            ),
+        };
+        host.pool.update(old.id, volume.properties.clone()).unwrap();
+        host.sync();
+        let state = [(volume.properties.name.clone(), volume)].into();
+        Self {
+            states: [(host.pool.end(), state)].into(),
+            scrub: None,
+            ..Self::new(host)
         }
     }
 
@@ -111,8 +133,11 @@ impl Model {
     }
 
     fn scrub(&mut self, host: &mut Host) {
-        match host.pool.scrub(&mut host.io, &mut self.scrub, &|_| true) {
-            Ok(Scrubbed::Finished) => self.scrub = host.pool.start_scrub(ScrubScope::Everything),
+        let Some(cursor) = &mut self.scrub else {
+            return;
+        };
+        match host.pool.scrub(&mut host.io, cursor, &|_| true) {
+            Ok(Scrubbed::Finished) => *cursor = host.pool.start_scrub(ScrubScope::Everything),
             Ok(Scrubbed::Damaged { dataset, blocks }) if !self.tolerates_errors => {
                 let name = &host.pool.get(dataset).unwrap().properties.name;
                 assert!(

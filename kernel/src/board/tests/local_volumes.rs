@@ -18,7 +18,7 @@ pub fn start(boards: u8) -> (Cluster, Drive) {
         Some(
             FakeDisk::with_pool()
                 .with_volume("data", Kind::Thin, 100)
-                .with_volume("ballast", Kind::Reserved, 29),
+                .with_volume("ballast", Kind::Reserved, 33),
         )
     };
     let drive = Drive::of(&guest, 0);

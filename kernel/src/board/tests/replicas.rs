@@ -326,7 +326,7 @@ fn a_full_follower_leaves_and_returns_and_the_last_copy_makes_the_guest_wait() {
     let mut lab = Lab::replicated(|board| {
         FakeDisk::with_pool()
             .with_volume("data", Kind::Thin, 100)
-            .with_volume("ballast", Kind::Reserved, if board == 0 { 27 } else { 29 })
+            .with_volume("ballast", Kind::Reserved, if board == 0 { 31 } else { 33 })
     });
     let waits = |cluster: &Cluster| cluster.boards[0].parts.replication.is_waiting_for_space(DB);
     let (write, sector) = (1..)
