@@ -238,6 +238,7 @@ impl Layout {
     }
 
     /// The disk blocks from where the `staged`th staged block goes to the end of the ring.
+    #[inline]
     pub fn staging_from(&self, staged: u64) -> Range<u32> {
         let blocks = self.geometry.log_blocks;
         self.staging + (staged % u64::from(blocks)) as u32..self.staging + blocks

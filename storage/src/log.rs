@@ -36,6 +36,20 @@ pub struct Mark {
     pub sector: u64,
 }
 
+impl Mark {
+    /// Moves past the next record.
+    #[inline]
+    fn pass(&mut self, record: &Record) {
+        if record.has(Record::FIRST) {
+            self.operations += 1;
+            self.debt += record.operation.debt();
+            self.growth += u64::from(record.has(Record::GROWS));
+        }
+        self.staged += u64::from(record.operation == Operation::Staged);
+        self.lsn += 1;
+    }
+}
+
 #[derive(Clone, Copy, Default)]
 struct Link {
     record: Record,
@@ -44,7 +58,8 @@ struct Link {
 }
 
 struct Pending {
-    end: Mark,
+    /// The operation's LSN.
+    end: u64,
     is_written: bool,
 }
 
@@ -112,6 +127,7 @@ impl Log {
             .filter(move |it| it.slot == slot)
     }
 
+    #[inline]
     pub fn changes(&self) -> impl ExactSizeIterator<Item = &Change> {
         self.changes.iter().map(|it| &it.1)
     }
@@ -130,7 +146,7 @@ impl Log {
         &self.ring[self.at(lsn)].record
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn change(&self, lsn: u64) -> Option<&Change> {
         if self.record(lsn).operation != Operation::Change {
             return None;
@@ -140,7 +156,7 @@ impl Log {
     }
 
     /// Adds a record to the current operation. The caller has checked that there is room.
-    #[inline]
+    #[inline(always)]
     pub fn push(&mut self, record: Record) {
         let at = self.at(self.end.lsn);
         self.ring[at].record = record;
@@ -148,13 +164,7 @@ impl Log {
             self.discarded_leaves += u64::from(record.checksum);
             self.discards.push_back(self.end.lsn);
         }
-        if record.has(Record::FIRST) {
-            self.end.operations += 1;
-            self.end.debt += record.operation.debt();
-            self.end.growth += u64::from(record.has(Record::GROWS));
-        }
-        self.end.staged += u64::from(record.operation == Operation::Staged);
-        self.end.lsn += 1;
+        self.end.pass(&record);
     }
 
     pub fn push_change(&mut self, slot: u16, change: Change) {
@@ -169,7 +179,7 @@ impl Log {
     #[inline]
     pub fn end_write(&mut self) {
         self.pending.push_back(Pending {
-            end: self.end,
+            end: self.end.lsn,
             is_written: false,
         });
     }
@@ -211,17 +221,18 @@ impl Log {
 
     /// Notes that the operation that ends at `end` has written its data, and makes visible all that no longer waits.
     pub fn written(&mut self, end: u64) {
-        let operation = self.pending.iter_mut().find(|it| it.end.lsn == end);
+        let operation = self.pending.iter_mut().find(|it| it.end == end);
         operation.expect("a write is finished once").is_written = true;
         while let Some(next) = self.pending.pop_front_if(|it| it.is_written) {
-            for lsn in self.visible.lsn..next.end.lsn {
-                match self.record(lsn).operation {
+            for lsn in self.visible.lsn..next.end {
+                let record = *self.record(lsn);
+                self.visible.pass(&record);
+                match record.operation {
                     Operation::Change => self.last_change = lsn,
                     Operation::Staged | Operation::Direct => self.index(lsn),
                     Operation::Discard | Operation::Patch => {}
                 }
             }
-            self.visible = next.end;
         }
     }
 

@@ -176,10 +176,7 @@ impl Applier {
         }
         let after_leaf = node::span(0, index).end;
         for index in index..after_leaf.min(end.div_ceil(CHUNK_BLOCKS)) {
-            let (mut entry, first) = (
-                self.editor.open(cx, record.slot, index)?,
-                index * CHUNK_BLOCKS,
-            );
+            let (mut entry, first) = (self.editor.entry(index), index * CHUNK_BLOCKS);
             let blocks = mask(block.saturating_sub(first)..(end - first).min(CHUNK_BLOCKS));
             if (entry.present | entry.lost) & blocks != 0 {
                 entry.clear(blocks);
@@ -226,7 +223,8 @@ impl Applier {
             position,
             ..
         } = self.chunk;
-        self.entry = self.editor.open(cx, slot, index)?;
+        self.editor.open(cx, slot, index)?;
+        self.entry = self.editor.entry(index);
         let (entry, newest) = (&mut self.entry, &mut self.chunk.newest);
         entry.position = entry.position.max(position);
         if let Some(chunk) = direct {

@@ -54,12 +54,18 @@ impl Editor {
         size_of_val(&*self.path)
     }
 
-    /// Opens the path to chunk `index`, and returns its entry. After `Busy` the same call continues.
-    pub fn open(&mut self, cx: &mut Context<'_>, slot: u16, index: u32) -> Result<Entry> {
+    /// Opens the path to chunk `index`. After `Busy` the same call continues.
+    pub fn open(&mut self, cx: &mut Context<'_>, slot: u16, index: u32) -> Result<()> {
         while self.open_to_hole(cx, slot, index)?.is_some() {
             self.open_child(cx, index)?;
         }
-        Ok(self.path[0].node.entry(index))
+        Ok(())
+    }
+
+    /// An entry of the open leaf.
+    #[inline]
+    pub fn entry(&self, index: u32) -> Entry {
+        self.path[0].node.entry(index)
     }
 
     /// As [`Self::open`], but stops at a subtree that is a hole, and returns the first chunk after it.
@@ -115,7 +121,7 @@ impl Editor {
 
     /// Replaces an entry of the open leaf, and frees a chunk that nobody needs any more.
     pub fn set(&mut self, cx: &mut Context<'_>, index: u32, entry: &mut Entry) -> Result<()> {
-        let old = self.path[0].node.entry(index);
+        let old = self.entry(index);
         if entry.present == 0 {
             let chunk = core::mem::take(&mut entry.chunk);
             if chunk != old.chunk {

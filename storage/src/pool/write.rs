@@ -207,11 +207,24 @@ impl Pool {
 
     /// Returns [`Record::GROWS`] if a write to chunk `index` is charged as growth. While there is space every write
     /// is, so that none has to wait for its tree.
+    #[inline]
     fn admit_growth(&mut self, io: &mut dyn Queue, slot: u16, index: u32) -> Result<u8> {
         let has_room = self.can_promise(GROWTH_CHUNKS);
         if has_room && self.log.end.lsn >= self.exact_until {
             return Ok(Record::GROWS);
         }
+        self.admit_exact_growth(io, slot, index, has_room)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn admit_exact_growth(
+        &mut self,
+        io: &mut dyn Queue,
+        slot: u16,
+        index: u32,
+        has_room: bool,
+    ) -> Result<u8> {
         let volume = &self.catalog[slot];
         let is_reserved = volume.properties.kind == Kind::Reserved;
         let is_snapshot =
