@@ -200,6 +200,12 @@ fn a_failed_write_of_a_stream_counts_as_changed_after_all_others() {
     while queue.poll() {}
     let first = queue.next_command().unwrap();
     queue.complete(first.tag, Err(DiskError));
+    while let Some(command) = queue.next_command() {
+        match command == first {
+            true => queue.complete(first.tag, Err(DiskError)),
+            false => queue.execute(command, &mut host.io.disk),
+        }
+    }
     queue.run(&mut host.io.disk);
     assert_eq!(queue.pool().get(volume).unwrap().position, 5);
     assert_eq!(
