@@ -37,11 +37,19 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 from,
                 page: encode_optional(Some(&host.datasets(from)), &mut buffer),
             },
-            ServiceMessage::Job { request } => match whole::<JobRequest>(request) {
-                Ok(request) if self.is_written_elsewhere(&request.task) => ServiceMessage::JobIs {
-                    id: request.id,
-                    status: JobError::Interrupted.into(),
-                },
+            ServiceMessage::Job {
+                incarnation,
+                request,
+            } => match whole::<JobRequest>(request) {
+                Ok(request)
+                    if incarnation.is_some_and(|it| it != self.node.incarnation())
+                        || self.is_written_elsewhere(&request.task) =>
+                {
+                    ServiceMessage::JobIs {
+                        id: request.id,
+                        status: JobError::Interrupted.into(),
+                    }
+                }
                 Ok(request) => ServiceMessage::JobIs {
                     id: request.id,
                     status: host.run_job(&request, tool),

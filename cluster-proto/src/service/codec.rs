@@ -351,8 +351,12 @@ impl<'a> ServiceMessage<'a> {
                 from.put(to)?;
                 to.put(page)
             }
-            Self::Job { request } => {
+            Self::Job {
+                incarnation,
+                request,
+            } => {
                 84u8.put(to)?;
+                incarnation.put(to)?;
                 to.put(request)
             }
             Self::JobIs { id, status } => {
@@ -613,6 +617,7 @@ impl<'a> ServiceMessage<'a> {
                 page: from.rest(),
             },
             84 => Self::Job {
+                incarnation: Wire::get(from)?,
                 request: from.rest(),
             },
             85 => Self::JobIs {

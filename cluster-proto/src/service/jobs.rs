@@ -202,7 +202,7 @@ choice! {
         TooManyDatasets = 11,
         /// A name, a size or the stream is not valid.
         Invalid = 12,
-        /// The guest has started, stopped or moved meanwhile. The change may have been made or not.
+        /// The board has restarted, or the guest has started, stopped or moved. The change may have been made or not.
         Interrupted = 13,
     }
 }

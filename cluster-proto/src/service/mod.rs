@@ -555,6 +555,8 @@ pub enum ServiceMessage<'a> {
     },
     /// From a tool: starts a job on the board's disk. Repeated, it asks for the status.
     Job {
+        /// The only boot of the board that may run it, if that matters. A later one has forgotten its jobs.
+        incarnation: Option<Incarnation>,
         /// A [`JobRequest`](jobs::JobRequest), encoded.
         request: &'a [u8],
     },

@@ -115,7 +115,10 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
             from: 300,
             page: &[1]
         },
-        ServiceMessage::Job { request: &[2] },
+        ServiceMessage::Job {
+            incarnation: Some(crate::ids::Incarnation(3)),
+            request: &[2]
+        },
         ServiceMessage::JobIs {
             id: 7,
             status: super::jobs::JobError::InUse.into()

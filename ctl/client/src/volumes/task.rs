@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_proto::ids::BoardId;
+use cluster_proto::ids::{BoardId, Incarnation};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::datasets::{MAX_BYTES, POOLS_SINCE};
 use cluster_proto::service::jobs::{JobRequest, JobStatus, JobTask};
@@ -47,12 +47,15 @@ pub fn require_release(client: &Client, view: &ClusterView, board: BoardId) -> R
 pub struct BoardJob {
     pub board: BoardId,
     pub request: JobRequest,
+    /// The only boot of the board that may run it.
+    incarnation: Option<Incarnation>,
 }
 
 impl BoardJob {
     pub fn new(board: BoardId, task: JobTask) -> Result<Self> {
         Ok(Self {
             board,
+            incarnation: None,
             request: JobRequest {
                 id: new_job_id()?,
                 task,
@@ -70,6 +73,7 @@ impl BoardJob {
             if let Some(status) = self.ask(
                 client,
                 &ServiceMessage::Job {
+                    incarnation: self.incarnation,
                     request: to.bytes(),
                 },
             )? {
@@ -120,7 +124,12 @@ pub fn run_task(
     let mut jobs = Vec::new();
     for &board in boards {
         require_release(client, view, board)?;
-        jobs.push(BoardJob::new(board, task.clone())?);
+        let mut job = BoardJob::new(board, task.clone())?;
+        // A restart can lose writes. Taken again afterwards, a snapshot would differ from the other copies of its ID.
+        if let JobTask::Snapshot { .. } | JobTask::Rollback { .. } = task {
+            job.incarnation = view.state.board(board).map(|it| it.incarnation);
+        }
+        jobs.push(job);
     }
     let mut first_error = None;
     loop {

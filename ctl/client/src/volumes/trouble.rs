@@ -63,7 +63,8 @@ pub fn task_error(client: &Client, board: BoardId, why: JobError) -> Error {
         ),
         JobError::Interrupted => (
             Code::StalePlan,
-            "the guest has started, stopped or moved meanwhile: `hearth volume list` shows whether the change was made",
+            "it has restarted, or the guest has started, stopped or moved: `hearth volume list` \
+             shows whether the change was made",
         ),
         JobError::NoDisk
         | JobError::NoSpace

@@ -30,6 +30,17 @@ fn with_snapshot() -> (Rig, Client) {
 }
 
 #[test]
+fn a_board_that_has_restarted_does_not_take_the_snapshot() {
+    let rig = Rig::with_pools();
+    let (client, cluster) = (&mut rig.connect(), rig.fake.cluster.clone());
+    rig.want(DB, Wanted::Stopped);
+    rig.write(&[BETA], "data", "torn");
+    rig.at("may differ", move |_| cluster.lock().boot(ALPHA));
+    assert_fails(take(client, "db", "old"), Code::StalePlan);
+    assert!(rig.disk(ALPHA, |it| it.volumes["data"].snapshots.is_empty()));
+}
+
+#[test]
 fn a_rollback_keeps_the_present_state_and_can_be_undone() {
     let (rig, client) = &mut with_snapshot();
     let plan = stored(plan_rollback(

@@ -155,6 +155,7 @@ impl Tool {
         let [mut request, mut message] = buffers.each_mut().map(|it| Writer::new(it));
         JobRequest { id, task }.put(&mut request).unwrap();
         ServiceMessage::Job {
+            incarnation: None,
             request: request.bytes(),
         }
         .put(&mut message)
