@@ -389,11 +389,6 @@ impl<D> BoardDisk<D> {
         }
     }
 
-    /// Counts a block that failed its checksum. Returns the number of errors so far.
-    pub fn count_error(&self) -> u64 {
-        self.counters.errors.fetch_add(1, Ordering::Relaxed) + 1
-    }
-
     /// The I/O of guests and replicas since boot.
     pub fn stats(&self) -> DiskStats {
         let [reads, writes] = &self.counters.directions;

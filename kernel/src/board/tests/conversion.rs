@@ -64,6 +64,20 @@ fn volumes_and_the_journal_outlive_the_conversion() {
     assert_eq!(cluster.owner("db"), None);
     want(&mut cluster, Wanted::Running);
     assert_eq!(cluster.io(drive, Io::Read(7, 1024)), Ok(vec![5; 1024]));
+
+    let owner = cluster.owner("db").unwrap();
+    cluster.run_until("all blocks have checksums", |it| {
+        it.boards[owner]
+            .parts
+            .pool
+            .lock()
+            .unwrap()
+            .pool()
+            .unverified_bytes()
+            == 0
+    });
+    cluster.boards[owner].disk.as_ref().unwrap().rot(5);
+    cluster.io(drive, Io::Read(7, 1024)).unwrap_err();
 }
 
 #[test]

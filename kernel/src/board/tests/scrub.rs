@@ -1,12 +1,15 @@
 //! The scrub of a board's pool.
 
+use cluster_proto::ids::GuestId;
+use cluster_proto::service::damage::Outcome;
 use cluster_proto::service::datasets::ScrubReport;
-use storage::{BLOCK_BYTES, Snapshot};
+use storage::{BLOCK_BYTES, Kind, Snapshot};
 
 use super::cluster::Cluster;
 use super::local_volumes::{change, start, unrepaired};
-use crate::testing::advance_us;
 use crate::testing::disk_program::{Drive, Io, MAX_BYTES};
+use crate::testing::package::{disk_guest, replicated};
+use crate::testing::{FakeDisk, advance_us};
 use crate::time::now_micros;
 
 const MINUTE_US: u64 = 60_000_000;
@@ -127,4 +130,37 @@ fn the_monthly_scrub_is_slower_than_a_check_and_gives_way_to_a_guest() {
         idle > 2 * requested && busy > 2 * idle,
         "{requested} {idle} {busy}"
     );
+}
+
+#[test]
+fn a_check_has_a_run_of_rotten_blocks_repaired_on_either_replica() {
+    const BLOCKS: usize = 40;
+    let guest = disk_guest("db", &[replicated("data")]);
+    let drive = Drive::of(&guest, 0);
+    let mut lab = Cluster::start_with(3, &[guest], || {
+        Some(FakeDisk::with_pool().with_volume("data", Kind::Thin, 1))
+    });
+    lab.run_until("both copies are in sync", |lab| {
+        lab.state(0, |state| {
+            state
+                .replicas(GuestId(0))
+                .is_some_and(|it| it.members().0 == 0b11)
+        })
+    });
+    lab.io(drive, Io::Write(0, vec![MARK; BLOCKS * BLOCK_BYTES]))
+        .unwrap();
+    for board in [1, 0] {
+        let parts = lab.boards[board].parts;
+        lab.boards[board].disk.as_ref().unwrap().rot(MARK);
+        for bad_blocks in [BLOCKS as u64, 0] {
+            parts.pool.start_check(Some("data"));
+            lab.run_until("the check ends", |_| !parts.pool.scrub_status().is_running);
+            assert_eq!(parts.pool.scrub_status().bad_blocks, bad_blocks);
+            lab.run_until("all are repaired", |_| {
+                // A follower's repair is a write of the stream, which supersedes the damage.
+                let findings = parts.damage.page(0).findings;
+                findings.iter().all(|it| it.outcome != Outcome::Unrepaired)
+            });
+        }
+    }
 }
