@@ -142,7 +142,6 @@ impl Cursor<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pool::checksum;
 
     #[test]
     fn a_cursor_gathers_and_scatters_at_any_byte() {
