@@ -4,6 +4,7 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::service::datasets::{ConvertObstacle, DiskFormat, DiskReport};
 use cluster_proto::service::jobs::{JobError, JobStatus};
 use cluster_proto::state::types::{Operation, Wanted};
+use el2_hyp::volume::table::DATA_START;
 use storage::label::MIN_DISK_BYTES;
 
 use super::cluster::Cluster;
@@ -11,7 +12,7 @@ use crate::agent::convert_disk;
 use crate::convert;
 use crate::testing::FakeDisk;
 use crate::testing::disk_program::{Drive, Io};
-use crate::testing::package::{disk_guest, local};
+use crate::testing::package::{disk_guest, local, replicated};
 
 fn large_disk() -> Option<FakeDisk> {
     Some(FakeDisk::with_extents(MIN_DISK_BYTES / 512))
@@ -99,4 +100,28 @@ fn a_failed_conversion_leaves_the_extents_and_is_not_repeated_unasked() {
     cluster.reboot(0);
     assert!(!cluster.boards[0].parts.pool.is_present());
     assert_eq!(obstacle(&cluster), None);
+}
+
+#[test]
+fn converted_replicas_are_still_in_sync_and_repair_earlier_rot() {
+    let guest = disk_guest("db", &[replicated("data")]);
+    let drive = Drive::of(&guest, 0);
+    let mut cluster = Cluster::start_with(3, &[guest], large_disk);
+    cluster.io(drive, Io::Write(8, vec![5; 4096])).unwrap();
+    // Two barriers settle the block's checksum.
+    cluster.run_ms(12_000);
+    let owner = cluster.owner("db").unwrap();
+    want(&mut cluster, Wanted::Stopped);
+    (0..3).for_each(|board| request(&mut cluster, board));
+    cluster.boards[owner]
+        .disk
+        .as_ref()
+        .unwrap()
+        .write(DATA_START.0 + 8, &[6; 512]);
+    (0..3).for_each(|board| cluster.reboot(board));
+    assert!(cluster.boards.iter().all(|it| it.parts.pool.is_present()));
+    cluster.run_ms(3_000);
+    want(&mut cluster, Wanted::Running);
+    assert_eq!(cluster.io(drive, Io::Read(8, 4096)), Ok(vec![5; 4096]));
+    assert_eq!(cluster.owner("db"), Some(owner));
 }
