@@ -13,7 +13,10 @@ use crate::replication::{BLOCK, Board, Damage, Operation, Position, ReplicaMetad
 impl ReplicaState {
     pub(super) fn poll(&mut self, board: &mut impl Board) {
         let has_pool = board.pool().is_some();
-        let is_complete = |entry: &Entry<RequestKind>| !matches!(entry.part, RequestKind::Write { received } if received < entry.run.bytes());
+        let is_complete = |entry: &Entry<RequestKind>| match entry.part {
+            RequestKind::Write { received } => received == entry.run.bytes(),
+            _ => true,
+        };
         let operation = |entry: &Entry<RequestKind>| match entry.part {
             _ if has_pool && entry.action != Action::None => None,
             RequestKind::Write { .. } => is_complete(entry).then_some(Operation::Write),
