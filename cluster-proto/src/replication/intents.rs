@@ -195,7 +195,9 @@ impl WriteIntents {
     #[inline]
     fn regions_of(&self, run: &SectorRange) -> u64 {
         if self.fallible == 0 {
-            return 0;
+            // A pool counts as one region, which is never recorded. Its last write is then followed by two barriers
+            // too, and only a gap of two proves that a disk has gone back in time.
+            return 1;
         }
         let start = self.starts.get(usize::from(run.volume)).copied();
         let first = start.unwrap_or(0).saturating_add(run.first);
@@ -322,7 +324,7 @@ impl WriteIntents {
 
     fn record(&self) -> IntentRecord {
         IntentRecord {
-            regions: self.unsettled | self.written | self.saving | self.lingering,
+            regions: (self.unsettled | self.written | self.saving | self.lingering) & self.fallible,
             barrier_number: self.barrier_number,
             layout: self.layout,
             is_tracked: self.is_tracked,

@@ -10,7 +10,8 @@ use crate::violation::violation;
 
 impl World {
     /// Whether the marks on the disks can say who is in step: an operator has to, where a disk is new, or where the
-    /// owner's copy was given up before another disk called itself a member.
+    /// owner's copy was given up before another disk called itself a member. A reform also forgets which copy a
+    /// rollback has declared current, until the guest has started on it.
     #[must_use]
     pub fn may_reform(&self) -> bool {
         let newest = self.keeping().map(|it| it.metadata().generation).max();
@@ -23,6 +24,7 @@ impl World {
             .boards
             .iter()
             .any(|it| it.metadata() == ReplicaMetadata::NONE)
+            && self.newest().replicas(GUEST).is_some_and(|it| !it.forced)
             && (!has_given_up || self.keeping().any(counts))
     }
 
