@@ -247,11 +247,8 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     }
 
     /// Creates the volumes of [new members](ClusterState::is_new_member) that are to be on this board, and deletes
-    /// [discarded](ClusterState::is_discarded) ones. Returns true if it has more to do, and should be called again
-    /// soon.
-    fn provide_member_volumes(&mut self, _: &ClusterState<B, G, D>, _: BoardId) -> bool {
-        false
-    }
+    /// [discarded](ClusterState::is_discarded) ones. It is called after each log entry and every few seconds.
+    fn provide_member_volumes(&mut self, _: &ClusterState<B, G, D>, _: BoardId) {}
 
     /// Whether this board's disk has a guest's volumes. This is called for every heartbeat, and must not wait for the
     /// disk.

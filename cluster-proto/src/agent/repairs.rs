@@ -31,7 +31,7 @@ pub(super) struct Repairs<const G: usize> {
     polled_at: Micros,
     /// When a vacancy last ended. That has changed the boards' free space, so their turns begin again.
     filled_at: Micros,
-    /// The cluster state for which the host has no more to do about members' volumes until the next look.
+    /// The cluster state for which the host was asked to provide members' volumes since the last look.
     members_provided: Option<Index>,
     /// Since when a copy of each guest's volumes is vacant, and whose.
     vacant: [Option<(Micros, BoardId)>; G],
@@ -67,8 +67,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let has_joined = self.node.lease().holds(self.now);
         if has_joined && state.is_version_7() && self.repairs.members_provided != Some(state.index)
         {
-            let has_more = host.provide_member_volumes(state, board);
-            self.repairs.members_provided = (!has_more).then_some(state.index);
+            host.provide_member_volumes(state, board);
+            self.repairs.members_provided = Some(state.index);
         }
         let mut report = VolumeReport::READY;
         for (id, _, guest) in state.guests() {
@@ -91,9 +91,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// How long this board leaves a guest's vacant copy to boards with more free space.
     fn volunteer_delay(&self, guest: GuestId) -> Span {
         let state = self.node.cluster_state();
-        let free_mib = |board| self.node.disk_of(board).map_or(0, |it| it.free_mib);
+        // A copy on extents would lack the guest's snapshots.
+        let merit = |board| {
+            self.node
+                .disk_of(board)
+                .map(|it| (it.has_pool, it.free_mib))
+        };
         let is_better = |other: &BoardId| {
-            free_mib(*other) > free_mib(self.node.board()) && state.may_volunteer(guest, *other)
+            merit(*other) > merit(self.node.board()) && state.may_volunteer(guest, *other)
         };
         Span(VOLUNTEER_TURN.0 * state.board_set().iter().filter(is_better).count() as u64)
     }

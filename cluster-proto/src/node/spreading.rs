@@ -2,7 +2,7 @@
 
 use super::{Node, Sink};
 use crate::ids::{BoardId, GuestId, Span};
-use crate::placement::{PlacementHints, crowding, less_crowded_board};
+use crate::placement::{PlacementHints, crowding, less_crowded_board, make_way};
 use crate::state::types::{Command, Phase, Reason};
 use crate::wire::auth::Authenticator;
 
@@ -24,7 +24,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             && out.any(|it| is_heard(it.0))
     }
 
-    /// Migrates one guest off a crowded board, if the cluster balances itself and has nothing else to do.
+    /// Migrates one guest off a full or crowded board, if the cluster balances itself and has nothing else to do.
     // Not inlined, so that a log entry is not on the stack of every input.
     #[inline(never)]
     pub(super) fn spread_guests(&mut self, out: &mut dyn Sink) {
@@ -47,17 +47,19 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 .collect(),
             wants: &self.cpu_demand,
         };
-        let next = state.guests().find_map(|(guest, epoch, _)| {
-            let to = less_crowded_board(state, guest, avoid)?;
-            Some(Command::Send {
+        let spread = || {
+            state
+                .guests()
+                .find_map(|it| Some((it.0, less_crowded_board(state, it.0, avoid)?)))
+        };
+        if let Some((guest, to)) = make_way(state, avoid.away).or_else(spread) {
+            let command = Command::Send {
                 guest,
-                epoch,
+                epoch: state.epoch(guest),
                 to,
                 tenure: state.tenure(to),
                 reason: Reason::Placed,
-            })
-        });
-        if let Some(command) = next {
+            };
             self.propose(command, out);
         }
     }

@@ -16,11 +16,13 @@ use crate::state::class::{Class, Incompatibility};
 use crate::state::events::{Event, EventKind};
 use crate::state::records::{Board, Guest, Migration, Phase, Reason, VolumeKind, Wanted};
 
+mod make_way;
 mod memory;
 mod preemption;
 mod spare;
 mod spread;
 mod standbys;
+pub use make_way::make_way;
 pub(crate) use memory::anti_affinity_conflict;
 pub use memory::free_mib;
 use memory::{Accounting, guests_on, used_mib};

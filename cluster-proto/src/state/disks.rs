@@ -97,8 +97,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         G.min(BASE_GUESTS + usize::from(self.extra_guest_slots))
     }
 
-    /// Extends [`Self::guest_slots`] to include `id`.
-    pub(super) fn use_guest_slot(&mut self, id: GuestId) {
+    /// Extends [`Self::guest_slots`] to include `id`. Call it after filling a slot of [`Self::guests`] directly.
+    pub fn use_guest_slot(&mut self, id: GuestId) {
         let extra = id.0.saturating_sub(BASE_GUESTS as u16 - 1);
         self.extra_guest_slots = self.extra_guest_slots.max(extra);
     }

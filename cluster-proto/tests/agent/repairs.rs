@@ -3,7 +3,7 @@
 use cluster_proto::agent::Provision;
 use cluster_proto::ids::{BoardId, BoardSet, Span};
 use cluster_proto::state::types::*;
-use test_kit::Cluster;
+use test_kit::{BoardSpec, Cluster, Disk, Pool, Resync, board_endpoint};
 
 use super::{WEB, new_cluster};
 
@@ -13,7 +13,10 @@ const SOON: Span = Span::millis(6_000);
 /// A guest that runs with a replicated volume which only its owner has; the board that is to have the other copy, and
 /// the third one.
 fn lacking(replace_after_s: u32) -> (Cluster, [usize; 3]) {
-    let mut cluster = new_cluster(&[0, 1, 2]);
+    lacking_in(new_cluster(&[0, 1, 2]), replace_after_s)
+}
+
+fn lacking_in(mut cluster: Cluster, replace_after_s: u32) -> (Cluster, [usize; 3]) {
     cluster.run_until("an owner", SOON, |cluster| cluster.owner(WEB).is_some());
     let guest = WEB;
     cluster.submit(Operation::Want {
@@ -129,5 +132,38 @@ fn nothing_is_replaced_against_the_operator() {
         cluster.turn_off(other);
         cluster.run(Span(2 * AFTER.0));
         assert_eq!(set(&cluster, owner).boards, boards([owner, other]));
+    }
+}
+
+#[test]
+fn a_vacant_copy_goes_to_the_board_with_the_most_room_that_can_take_it() {
+    for (fuller, refuses, taker) in [
+        (2, None, 3),
+        (3, None, 2),
+        (2, Some(ReplicaObstacle::NameTaken), 2),
+    ] {
+        let mut specs = BoardSpec::example(&[0, 1, 2]);
+        specs.extend(BoardSpec::example(&[0, 1, 2]).pop());
+        (specs[3].setup.board, specs[3].endpoint) = (BoardId(3), board_endpoint(3));
+        for spec in &mut specs {
+            spec.initial_state.boards[3] =
+                Some(Board::new("four".try_into().expect("short"), false, false));
+        }
+        let mut cluster = Cluster::new(specs);
+        cluster.script.resync = Resync::Manual;
+        let (mut cluster, [owner, other, _]) = lacking_in(cluster, 20);
+        for board in [2, 3] {
+            let bytes = vec![1; usize::from(board == fuller) << 20];
+            let disk = cluster.boards[board].disk.insert(Disk::default());
+            disk.pool = Some(Pool::default());
+            disk.volumes.entry("ballast".into()).or_default().bytes = bytes;
+        }
+        cluster.run(Span::millis(2_100));
+        cluster.boards[3].replica_obstacle = refuses;
+        cluster.boards[other].replica_obstacle = Some(ReplicaObstacle::NoRoom);
+        cluster.run_until("another copy", AFTER, |it| {
+            set(it, owner).boards != boards([owner, other])
+        });
+        assert_eq!(set(&cluster, owner).boards, boards([owner, taker]));
     }
 }

@@ -2,9 +2,10 @@
 
 mod rack;
 
+use cluster_proto::client::gather;
 use cluster_proto::ids::*;
 use cluster_proto::limits::*;
-use cluster_proto::placement::free_mib;
+use cluster_proto::placement::{Choice, choose, free_mib, make_way};
 use cluster_proto::state::page::Cursor;
 use cluster_proto::state::size::max_encoded_bytes;
 use cluster_proto::state::types::*;
@@ -116,6 +117,23 @@ fn a_cluster_with_a_diskless_board_locks_earlier_releases_out_only_when_it_must(
 }
 
 #[test]
+fn a_tool_reads_a_large_state_that_changes_between_all_pages() {
+    let mut rack = Rack::new(&[POOL; 3]);
+    (0..=BASE_GUESTS).for_each(|guest| _ = create_guest(&mut rack, guest).unwrap());
+    for _ in 0..2 {
+        let (mut read, mut next) = (Box::<FullState>::default(), Some(Cursor::START));
+        let expected = rack.state().checksum();
+        while let Some(from) = next {
+            let (head, page) = rack.page(from);
+            next = gather(&mut read, &head, &page);
+            assert_ne!(next, Some(Cursor::START), "it had to start over");
+            rack.submit(Operation::DisarmAll { on: false }).unwrap();
+        }
+        assert_eq!(read.checksum(), expected);
+    }
+}
+
+#[test]
 fn a_full_cluster_runs_again_after_a_power_cut() {
     let mut rack = Rack::new(&[POOL; BOARDS]);
     for guest in 0..=GUESTS {
@@ -156,6 +174,41 @@ fn a_full_cluster_runs_again_after_a_power_cut() {
         rack.machines
             .iter()
             .all(|it| it.node.cluster_state().volumes == before.volumes)
+    );
+}
+
+#[test]
+fn a_chain_of_migrations_frees_a_slot_beside_a_guests_replicas() {
+    let mut scene = crate::scene::Scene::<40, 1>::without_guests();
+    let mut add = |allowed: u64, board: Option<u8>| {
+        let spec = GuestSpec {
+            allowed: BoardSet(allowed),
+            ..GuestSpec::new(name("guest", scene.0.guests().count()), 8)
+        };
+        let guest = GuestId(scene.0.create_guest(&spec).unwrap());
+        board.inspect(|it| scene.run(guest, BoardId(*it)));
+        guest
+    };
+    let (near, far, waiting) = (add(0b011, Some(0)), add(0b110, Some(1)), add(0b011, None));
+    for board in [0, 1] {
+        (1..BOARD_GUESTS).for_each(|_| _ = add(1 << board, Some(board)));
+    }
+    scene.0.create_volume(&volume(waiting.at(), 0, 0)).unwrap();
+    scene.order(Operation::Force {
+        guest: waiting,
+        board: BoardId(0),
+    });
+    assert_eq!(make_way(&scene.0, BoardSet(0b100)), None);
+    for (guest, to) in [(far, BoardId(2)), (near, BoardId(1))] {
+        assert_eq!(
+            (choose(&scene.0, waiting), make_way(&scene.0, BoardSet(0))),
+            (Choice::Nowhere, Some((guest, to)))
+        );
+        scene.0.guests[guest.at()].guest.as_mut().unwrap().owner = to;
+    }
+    assert_eq!(
+        (choose(&scene.0, waiting), make_way(&scene.0, BoardSet(0))),
+        (Choice::Board(BoardId(0)), None)
     );
 }
 

@@ -2,21 +2,28 @@
 
 use std::collections::VecDeque;
 
-use cluster_proto::ids::{BoardId, Incarnation, Micros, Span};
+use cluster_proto::client::{Client, Question, Reply};
+use cluster_proto::ids::{BoardId, BoardSet, Incarnation, Micros, Span};
 use cluster_proto::journal_area::{
     Area, Found, JournalWriter, LARGE_AREA_BYTES, SECTOR_BYTES, find,
 };
 use cluster_proto::limits::{BOARDS, GUESTS, LOG, VOLUMES};
 use cluster_proto::node::{Effect, FrameKey, Local, Node, Setup, Sink};
+use cluster_proto::state::page::Cursor;
 use cluster_proto::state::types::*;
 use cluster_proto::wire::auth::ClusterKey;
-use cluster_proto::wire::frame::{Party, Recipient};
+use cluster_proto::wire::frame::{NEWEST, Party, Recipient};
+use cluster_proto::wire::message::PageHead;
 use test_kit::FullState;
 
 const OWNER: u64 = 7;
 const VOTERS: usize = 3;
 const STEP: Span = Span::millis(1);
-const TIMEOUT: Span = Span::millis(30_000);
+const TIMEOUT: Span = Span::millis(10_000);
+
+fn key() -> FrameKey {
+    FrameKey::new([9; 32], "rack")
+}
 
 /// Where a node's effects go.
 struct Outputs {
@@ -54,6 +61,7 @@ pub struct Rack {
     disks: Vec<DiskSummary>,
     now: Micros,
     buffer: Vec<u8>,
+    tool: Client<ClusterKey>,
 }
 
 impl Rack {
@@ -64,6 +72,13 @@ impl Rack {
             disks: disks.to_vec(),
             now: Micros(1_000),
             buffer: vec![0; LARGE_AREA_BYTES],
+            tool: Client::new(
+                ClusterKey::new(&key().key),
+                &key().key,
+                key().cluster,
+                BoardSet(1),
+                1,
+            ),
         };
         let garbage = || vec![0xa5; LARGE_AREA_BYTES];
         disks
@@ -79,11 +94,7 @@ impl Rack {
         let setup = Setup {
             capacity: Capacity::new(4_096, 4),
             journal: true,
-            ..Setup::new(
-                board,
-                FrameKey::new([9; 32], "rack"),
-                (Incarnation(seed), seed),
-            )
+            ..Setup::new(board, key(), (Incarnation(seed), seed))
         };
         let mut node = Box::new(const { Node::new() });
         node.boot(&setup, self.now, |state: &mut FullState| {
@@ -123,7 +134,8 @@ impl Rack {
             while let Some(event) = out.events.pop_front() {
                 node.local(self.now, event, out);
             }
-            if node.deadline() <= self.now {
+            // A deadline is never earlier than a microsecond after the last input.
+            if node.deadline() <= self.now.after(Span(1)) {
                 node.tick(self.now, out);
             }
             if let Some(write) = out.journal.next(&mut self.buffer).expect("it fits") {
@@ -149,11 +161,26 @@ impl Rack {
         self.machines[0].node.cluster_state()
     }
 
+    /// How far each board is, and the guests that the first one does not know to run.
+    fn summary(&self) -> String {
+        let indexes = Vec::from_iter(
+            self.machines
+                .iter()
+                .map(|it| it.node.cluster_state().index.0),
+        );
+        let waiting = self
+            .state()
+            .guests()
+            .filter(|it| it.2.phase != Phase::Running);
+        let waiting = Vec::from_iter(waiting.map(|it| (it.0, it.2.phase, it.2.reason)));
+        format!("{indexes:?}, {waiting:?}")
+    }
+
     #[track_caller]
     fn wait(&mut self, is_done: impl Fn(&Self) -> bool) {
         let end = self.now.after(TIMEOUT);
         while !is_done(self) {
-            assert!(self.now < end, "timed out");
+            assert!(self.now < end, "timed out: {}", self.summary());
             self.step();
         }
     }
@@ -166,6 +193,31 @@ impl Rack {
                 .iter()
                 .all(|it| holds(it.node.cluster_state()))
         });
+    }
+
+    /// Reads a page of the first board's cluster state, as a tool does.
+    pub fn page(&mut self, from: Cursor) -> (PageHead, Vec<u8>) {
+        let mut sent = Vec::new();
+        let question = Question::ShowFor {
+            version: NEWEST,
+            from,
+        };
+        self.tool.ask(self.now, question, &mut |_, frame: &[u8]| {
+            sent.push(frame.to_vec())
+        });
+        loop {
+            self.step();
+            let Machine { node, out, .. } = &mut self.machines[0];
+            sent.drain(..)
+                .for_each(|frame| _ = node.receive(self.now, &frame, out));
+            let send = &mut |_, frame: &[u8]| sent.push(frame.to_vec());
+            for (_, frame) in &out.frames {
+                if let Some(Reply::Page(head, page)) = self.tool.receive(self.now, frame, send) {
+                    return (head, page.to_vec());
+                }
+            }
+            self.tool.tick(self.now, send).expect("an answer");
+        }
     }
 
     pub fn submit(&mut self, operation: Operation) -> Result<u16, Denied> {

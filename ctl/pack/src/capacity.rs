@@ -1,6 +1,7 @@
 //! Whether guests fit their boards' memory.
 
-use cluster_proto::limits::SERVICE_MEMORY_MIB;
+use cluster_proto::guest_from_manifest::replica_rules;
+use cluster_proto::limits::{BASE_REPLICAS, REPLICA_MEMORY_MIB, SERVICE_MEMORY_MIB};
 use cluster_proto::manifest::MemoryMib;
 use hearth_common::source::Problem;
 
@@ -11,6 +12,28 @@ use super::keys::Located;
 
 /// What a board keeps of its memory for itself, MiB; the project's own bound on it.
 pub const BOARD_OWN_MIB: u64 = 16;
+/// What the pool of an SD card of 32 GB takes, MiB. The configuration does not say how large the disks are.
+const POOL_MIB: u64 = 16;
+
+/// What each of so many boards takes for its pool and an even share of the replicas, MiB. It is zero if the guests can
+/// do without pools.
+fn storage_mib(guests: &[&ReadGuest], boards: usize) -> u64 {
+    let replicas = guests.iter().filter_map(|it| {
+        Some(it.copies * u64::from(replica_rules(&it.planned.as_ref()?.guest)?.copies))
+    });
+    let extra_replicas = replicas
+        .sum::<u64>()
+        .div_ceil(boards.max(1) as u64)
+        .saturating_sub(BASE_REPLICAS as u64);
+    let mut volumes = guests
+        .iter()
+        .flat_map(|it| &it.planned)
+        .flat_map(|it| &it.new_volumes);
+    match extra_replicas > 0 || volumes.any(|it| it.thin || it.template.is_some()) {
+        true => POOL_MIB + extra_replicas * u64::from(REPLICA_MEMORY_MIB),
+        false => 0,
+    }
+}
 
 /// Notes where guests need more memory than their boards have, as far as both are known. A group counts with its
 /// least size.
@@ -31,11 +54,16 @@ pub fn check_memory(
         ),
         false => (0, String::new()),
     };
+    let storage = storage_mib(guests, boards.len());
+    let for_storage = match storage {
+        0 => String::new(),
+        _ => format!(", {storage} MiB for its pool and replicas"),
+    };
     let keeps = format!(
-        "each board keeps {BOARD_OWN_MIB} MiB for itself{for_services} and {package} MiB for the package"
+        "each board keeps {BOARD_OWN_MIB} MiB for itself{for_services}{for_storage} and {package} MiB for the package"
     );
     let room = |board: &Located<MemoryMib>| {
-        u64::from(board.value.get()).saturating_sub(BOARD_OWN_MIB + services + package)
+        u64::from(board.value.get()).saturating_sub(BOARD_OWN_MIB + services + storage + package)
     };
     let largest = memories.iter().map(|board| room(board)).max().unwrap_or(0);
 

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::ops::Range;
 
 use cluster_proto::ids::{GroupId, GuestId};
+use cluster_proto::limits::SERVICE_BACKENDS;
 use cluster_proto::limits::SERVICE_PORTS;
 use cluster_proto::manifest::{MAX_GUESTS, Name};
 use cluster_proto::state::types::{
@@ -153,6 +154,10 @@ impl ServiceReader<'_> {
         if to.is_empty() {
             let help = format!("name them like this: {EXAMPLE_TO}");
             keys.problem(keys.span.clone(), "this service has no back ends", help);
+        }
+        if to.len() > SERVICE_BACKENDS {
+            let message = format!("a service has at most {SERVICE_BACKENDS} back ends");
+            keys.problem(keys.span.clone(), message, "split it into several services");
         }
         if let [only] = to
             && let Some(name) = only.value.strip_prefix(GROUP_PREFIX)

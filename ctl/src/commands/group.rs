@@ -25,6 +25,11 @@ const DELETE: Prompt = Prompt {
     unattended: "--yes deletes the group and these guests",
 };
 
+const CHANGE: Prompt = Prompt {
+    question: "Change the group?",
+    unattended: "--yes lets the group delete these volumes",
+};
+
 /// List, create, resize, restart and delete groups: copies of a guest, whose number follows their load.
 #[derive(Args)]
 #[command(after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
@@ -102,6 +107,10 @@ fn change(client: &mut Client, name: &str, arguments: &Arguments) -> Result<Outp
         wait: arguments.wait.resolve(default),
     };
     let plan = groups::plan_change(client, &request)?;
+    let losses = plan.preview().destroys;
+    if !losses.is_empty() && !confirmed(&losses, CHANGE, arguments.yes)? {
+        return Ok(Output::message("nothing was changed"));
+    }
     Ok(Output::done(&execute(client, plan, request.wait)?))
 }
 

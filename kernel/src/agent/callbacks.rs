@@ -248,6 +248,10 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
             .provide(cluster, board, guest, provision)
     }
 
+    fn provide_member_volumes(&mut self, cluster: &BoardClusterState, board: BoardId) {
+        self.host.volumes().provide_for_members(cluster, board);
+    }
+
     fn change_volume(&mut self, request: &VolumeRequest) -> VolumeState {
         self.host.volumes().start_job(request)
     }

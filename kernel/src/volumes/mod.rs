@@ -4,7 +4,7 @@
 //! jobs in short steps, and nobody waits for them. In reading order:
 //! - `jobs`: what both formats of disk offer. `pool` and `extents` implement it, the latter with `copy_before_write`.
 //! - `transfers`: the streams of imports and exports.
-//! - `provision`: the replicas that the board makes by itself. `report`: the disk's state.
+//! - `provision`, `members`: the volumes that the board makes by itself. `report`: the disk's state.
 //! - `context`, `board_host`: the rest of the board.
 //!
 //! **Lock order.** The agent, the jobs, replication, the pool, the disk.
@@ -14,6 +14,7 @@ mod context;
 mod copy_before_write;
 mod extents;
 mod jobs;
+mod members;
 mod pool;
 mod provision;
 mod report;
@@ -57,6 +58,8 @@ pub use pool::{JobHost, PoolJobs, PoolRunner, VolumeUser, take_snapshot};
 pub use transfers::{ToolLink, Transfers};
 
 const NO_DISK: VolumeState = VolumeState::refused(VolumeError::NoDisk);
+/// How many jobs for members are started at once, which leaves room for those of tools.
+const MEMBER_JOBS: usize = 4;
 /// The frames that one poll takes from the inbox.
 const RECEIVE_BATCH: usize = 2 * BATCH;
 /// On a board with guests, a poll is followed by a pause of its duration divided by this, in which vCPUs can run.
@@ -214,6 +217,27 @@ impl<D: DiskDriver> Volumes<D> {
             self.start_own_job(task);
         }
         Ok(())
+    }
+
+    /// Starts to clone the volumes of new members, and to delete those of removed ones. `board` is this board.
+    #[cold]
+    pub fn provide_for_members(&self, cluster: &BoardClusterState, board: BoardId) {
+        let Some(Context { pool, .. }) = self.context.get() else {
+            return;
+        };
+        let new = cluster
+            .groups()
+            .flat_map(|it| it.1.members.iter())
+            .filter(|it| cluster.is_new_member(*it));
+        new.flat_map(|it| cluster.volumes_of(it))
+            .filter_map(|volume| members::creation(pool.lock()?.pool(), cluster, board, volume))
+            .take(MEMBER_JOBS)
+            .for_each(|task| self.start_own_job(task));
+        for request in
+            (0..MEMBER_JOBS).map_while(|at| members::removal(pool.lock()?.pool(), cluster, at))
+        {
+            self.start_job(&request);
+        }
     }
 
     /// Starts a job that the board wants by itself. Nobody is told of a refusal, so the caller has to look again later.

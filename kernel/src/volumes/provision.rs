@@ -5,12 +5,12 @@ use alloc::boxed::Box;
 use cluster_proto::agent::Provision;
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::replication::ReplicaMetadata;
-use cluster_proto::service::jobs::JobTask;
+use cluster_proto::service::jobs::{JobTask, Origin};
 use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{ReplicaObstacle, Volume, VolumeKind};
 use el2_hyp::volume::table::Table;
 use el2_hyp::volume::{Label, SECTOR_BYTES};
-use storage::dataset_info::snapshots;
+use storage::dataset_info::{Role, find, snapshots};
 use storage::{CHUNK_BYTES, Kind};
 
 use super::context::Context;
@@ -68,10 +68,7 @@ pub fn readiness(
 ) -> Readiness {
     let mut is_unused = true;
     for volume in state
-        .volumes
-        .iter()
-        .flatten()
-        .filter(|it| it.guest == guest)
+        .volumes_of(guest)
         .filter(|it| it.kind != VolumeKind::Ephemeral)
     {
         let name = Label::new(&volume.name).filter(|it| !is_creating(it.as_str()));
@@ -163,14 +160,14 @@ pub fn next_task(
         };
         let (stored, bytes) = (stored(board, &name), u64::from(mib) << 20);
         let holder = board.disk.holders().of(&name);
-        if state.volumes.iter().flatten().any(is_anothers)
+        if state.volumes.all().any(is_anothers)
             || stored
                 .as_ref()
                 .is_some_and(|it| !may_overwrite(it, holder, provision))
         {
             return Err(ReplicaObstacle::NameTaken);
         }
-        let is_thin = false;
+        let is_thin = board.pool.is_present() && state.is_thin(volume);
         if !space.take(&name, bytes, stored.as_ref(), is_thin) {
             return Err(ReplicaObstacle::NoRoom);
         }
@@ -181,12 +178,24 @@ pub fn next_task(
                 name,
                 mib,
                 is_thin,
-                origin: None,
+                origin: template(board, state, volume, bytes),
             }),
             Some(it) => (it.bytes < bytes).then_some(JobTask::Grow { name, mib }),
         });
     }
     Ok(first)
+}
+
+/// The volume's template, if this pool has it and it fits into `bytes`. A copy that starts from there shares its space.
+fn template(
+    board: &Context<impl DiskDriver>,
+    state: &BoardClusterState,
+    volume: &Volume,
+    bytes: u64,
+) -> Option<Origin> {
+    let name = state.volume_options(volume)?.template.clone()?;
+    let fits = size(find(board.pool.lock()?.pool(), Role::Template(&name))?) <= bytes;
+    fits.then_some(Origin::Template { name })
 }
 
 /// Whether a volume that is no other guest's may become the replica. A new or imported volume has no generation.

@@ -54,11 +54,7 @@ pub fn of_pool(
         dataset.is_some_and(|it| board.pool.waits_for_space(it))
     };
     let waiting = guests.filter(|&guest| {
-        let mut volumes = cluster
-            .volumes
-            .iter()
-            .flatten()
-            .filter(|it| it.guest == guest);
+        let mut volumes = cluster.volumes_of(guest);
         board.replication.is_waiting_for_space(guest)
             || volumes.any(|it| it.kind == VolumeKind::Local && is_full(&it.name))
     });

@@ -1,6 +1,7 @@
 //! Checks that new and restarted guests will find a board, so that none is stopped only to start nowhere.
 
-use cluster_proto::ids::{BoardSet, GuestId};
+use cluster_proto::ids::{BoardSet, GuestId, GuestSet};
+use cluster_proto::limits::{BASE_GUESTS, BASE_REPLICAS, BASE_VOLUMES};
 use cluster_proto::placement::{Choice, choose, verdict};
 use cluster_proto::state::types::{Image, Phase, Wanted};
 use hearth_pack::FullClusterState;
@@ -9,6 +10,29 @@ use super::groups;
 use super::step::{Change, Step};
 use crate::standalone::find_guest;
 use crate::{ClusterView, Code, Result};
+
+/// Refuses a configuration that exceeds the base limits while they apply, and names the boards that are the reason.
+pub fn check_limits(view: &ClusterView, wanted: &FullClusterState) -> Result<()> {
+    if view.state.disks.has_raised_limits || !wanted.disks.has_raised_limits {
+        return Ok(());
+    }
+    let obstacles = view.state.boards().filter_map(|(id, board)| {
+        let why = match view.report(id).map(|it| it.disk()) {
+            None => "does not answer",
+            Some(None) => "runs an earlier release (`hearth upgrade`)",
+            Some(Some(disk)) if disk.has_extents => {
+                "has a disk with extents (`hearth volume convert`)"
+            }
+            Some(Some(_)) => return None,
+        };
+        Some(format!("\n  {} {why}", board.name))
+    });
+    Err(Code::NoSpace.error(format!(
+        "this cluster still holds at most {BASE_GUESTS} guests, {BASE_VOLUMES} disks and {BASE_REPLICAS} replicas a \
+         board, and the configuration has more. Nothing was changed. The limits stay while:{}",
+        obstacles.collect::<String>()
+    )))
+}
 
 /// Refuses changes that would leave a guest without a board. One that is restarted now must fit beside the others; for
 /// any other it is enough that it would fit an empty board.
@@ -32,13 +56,10 @@ pub fn check_capacity(
     let mut starts = Vec::new();
     for Change { step, name, .. } in found {
         match *step {
-            Step::Delete { guest } => remove(&mut all, guest),
+            Step::Delete { guest } => remove(&mut all, GuestSet::of(guest)),
             Step::DeleteGroup { group } => {
                 let members = all.group(group).map(|it| it.members);
-                members
-                    .into_iter()
-                    .flat_map(|it| it.iter())
-                    .for_each(|it| remove(&mut all, it));
+                remove(&mut all, members.unwrap_or_default());
             }
             Step::Create
             | Step::Replace { .. }
@@ -57,7 +78,7 @@ pub fn check_capacity(
         } else {
             let mut alone = all.clone();
             let others = all.guests().map(|it| it.0).filter(|it| *it != guest);
-            others.for_each(|other| remove(&mut alone, other));
+            remove(&mut alone, others.collect());
             // The guest stays where it is until its next start, and a drain may be over by then.
             let boards = alone.boards.iter_mut().flatten();
             boards.for_each(|board| board.drained = false);
@@ -67,10 +88,12 @@ pub fn check_capacity(
     Ok(())
 }
 
-fn remove(state: &mut FullClusterState, guest: GuestId) {
-    state.guests[guest.at()].guest = None;
+fn remove(state: &mut FullClusterState, guests: GuestSet) {
+    guests
+        .iter()
+        .for_each(|it| state.guests[it.at()].guest = None);
     for volume in &mut state.volumes {
-        *volume = volume.take().filter(|it| it.guest != guest);
+        volume.take_if(|it| guests.has(it.guest));
     }
 }
 
@@ -90,7 +113,7 @@ fn reconfigure(
     let (guest, runs) = match *step {
         Step::Replace { guest, .. } => {
             let runs = all.guest(guest)?.wanted == Wanted::Running;
-            remove(all, guest);
+            remove(all, GuestSet::of(guest));
             (guest, runs)
         }
         _ => {
@@ -103,6 +126,7 @@ fn reconfigure(
     // The operator knows a template by its group's name.
     configured.spec.name = name.try_into().ok()?;
     all.guests[guest.at()].guest = Some(configured);
+    all.use_guest_slot(guest);
     let volumes = wanted.volumes.iter().flatten();
     for volume in volumes.filter(|it| it.guest == slot) {
         let free = all.volumes.iter_mut().find(|it| it.is_none())?;
@@ -141,6 +165,9 @@ fn place(view: &ClusterView, state: &mut FullClusterState, id: GuestId) -> Resul
 
 #[cfg(test)]
 mod tests {
+    use cluster_proto::state::types::DiskSummary;
+    use cluster_proto::wire::note::Note;
+
     use super::*;
     use crate::testing::{ALPHA, BETA, GAMMA, Scene, WEB};
 
@@ -173,6 +200,32 @@ mod tests {
         let gamma = "gamma has 2000 MiB of memory left, and the guest and its images need 2100";
         assert!(refused.contains("Nothing was changed"), "{refused}");
         assert!(refused.contains(gamma), "{refused}");
+    }
+
+    #[test]
+    fn a_configuration_beyond_the_base_limits_names_what_keeps_them() {
+        let (mut now, mut goal) = (Scene::new(), Scene::new());
+        goal.0.state.disks.has_raised_limits = true;
+        now.pack([1; 3]);
+        for (board, has_extents) in [(ALPHA, false), (BETA, true)] {
+            let disk = DiskSummary {
+                has_extents,
+                ..DiskSummary::default()
+            };
+            now.0.reports[board.at()]
+                .as_mut()
+                .unwrap()
+                .notes
+                .push(Note::Disk { disk });
+        }
+        let text = check_limits(&now.0, &goal.0.state).unwrap_err().message;
+        assert!(
+            text.contains(":\n  beta has a disk with extents")
+                && text.contains("gamma runs an earlier"),
+            "{text}"
+        );
+        now.0.state.disks.has_raised_limits = true;
+        assert!(check_limits(&now.0, &goal.0.state).is_ok());
     }
 
     #[test]

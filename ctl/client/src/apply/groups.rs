@@ -1,7 +1,7 @@
 //! How the configuration's groups differ from the cluster's.
 
 use cluster_proto::guest_from_manifest::default_device_spec;
-use cluster_proto::ids::{GroupId, GuestId};
+use cluster_proto::ids::{GroupId, GuestId, GuestSet};
 use cluster_proto::state::types::{DeviceSpec, Group, GroupSpec, Manager, Operation, Template};
 use hearth_pack::parse::{GroupSize, Ipv4Range};
 use hearth_pack::{FullClusterState, options_text, protect};
@@ -9,6 +9,7 @@ use hearth_pack::{FullClusterState, options_text, protect};
 use super::machine::{Machine, rule_differences};
 use super::managers::adoption;
 use super::step::{Change, Step, difference};
+use crate::groups::endangered_by_size;
 use crate::{Code, Result};
 
 /// What has to happen to groups.
@@ -87,6 +88,19 @@ impl GroupChanges {
             self.rolls.push(change(Step::Roll { group }, new, text));
         }
     }
+}
+
+/// The members that `changes` may remove.
+pub fn endangered(now: &FullClusterState, goal: &FullClusterState, changes: &[Change]) -> GuestSet {
+    let sets = changes.iter().filter_map(|change| match change.step {
+        Step::Roll { group } | Step::DeleteGroup { group } => Some(now.group(group)?.active()),
+        Step::SetGroup { group, .. } => Some(endangered_by_size(
+            now.group(group?)?,
+            &named(goal, &change.name)?.spec,
+        )),
+        _ => None,
+    });
+    sets.fold(GuestSet::EMPTY, |all, it| all | it)
 }
 
 /// A change whose text is the group's name followed by `rest`.

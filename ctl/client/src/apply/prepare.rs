@@ -9,16 +9,17 @@ use cluster_proto::wire::frame::VERSION_6;
 use hearth_pack as pack;
 use hearth_pack::{FullClusterState, Lock};
 
-use super::capacity::check_capacity;
+use super::capacity::{check_capacity, check_limits};
 use super::changes::{Goal, changes};
 use super::checks::{check_data, check_protection, check_removed_boards, check_volumes};
 use super::executor::Executor;
-use super::images;
 use super::managers::unmanaged;
 use super::rehearsal::rehearsed;
 use super::report::{self, boards_where, manual_steps, misplaced, outdated_packages};
 use super::step::{Change, Step};
 use super::types::{Applied, ApplyRequest};
+use super::{groups, images};
+use crate::groups::member_losses;
 use crate::load::load_configuration;
 use crate::planned::{Loss, LossKind};
 use crate::standalone::{find_guest, is_standalone};
@@ -55,6 +56,7 @@ impl<'a> Prepared<'a> {
         let (mut plan, old_lock) = load_configuration(client)?;
         let view = client.view()?;
         let wanted = plan.first_cluster_state().code(Code::InvalidRequest)?;
+        check_limits(&view, &wanted)?;
         let mut changes = compare(client, &view, &plan, &wanted)?;
         // No board holds a longer lease than the cluster state promises.
         let mut lock = Lock {
@@ -85,6 +87,10 @@ impl<'a> Prepared<'a> {
         if replaced.is_none() {
             changes = rehearsed(&view, &plan, &wanted, changes, request.restart)?;
             changes.splice(..0, images::lost(&view.state, &plan));
+        }
+        let endangered = groups::endangered(&view.state, &wanted, &changes);
+        for loss in member_losses(client, &view, endangered)? {
+            volumes.add_loss(loss, false);
         }
         let lost = volumes.absent.iter().filter(|it| it.is_lost);
         let report = Applied {

@@ -1,8 +1,9 @@
 //! Groups: copies of one guest, whose number follows their load.
 //!
-//! `status` and `roll` describe them, `operations` checks changes, and `follow` waits for those.
+//! `status` and `roll` describe them, `operations` and `losses` check changes, and `follow` waits for those.
 
 mod follow;
+mod losses;
 mod operations;
 mod roll;
 mod status;
@@ -14,10 +15,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::guests::addresses::LearnedAddressTable;
+use crate::planned::{Loss, authorize};
 use crate::submit::Batch;
-use crate::{Client, Done, Plan, Preview, Result, Wait, Waited};
+use crate::{Client, ClusterView, Done, Plan, Preview, Result, Wait, Waited};
 
 pub(crate) use follow::follow_roll;
+pub(crate) use losses::{endangered_by_size, member_losses};
 pub use operations::{GroupRequest, SizeRange};
 pub(crate) use status::Sources;
 pub use status::{GroupState, GroupStatus, MemberState, MemberStatus};
@@ -49,6 +52,7 @@ pub struct GroupPlan {
     request: GroupRequest,
     learned: LearnedAddressTable,
     batch: Batch,
+    losses: Vec<Loss>,
 }
 
 /// Plans to create or change a group. The plan is empty if the group is already as requested.
@@ -62,6 +66,7 @@ pub fn plan_change(client: &mut Client, request: &GroupRequest) -> Result<GroupP
     Ok(GroupPlan {
         request: request.clone(),
         learned,
+        losses: losses_of(client, &view, &batch)?,
         batch,
     })
 }
@@ -82,7 +87,7 @@ impl Plan for GroupPlan {
         };
         Preview {
             steps: self.batch.operations.iter().map(step).collect(),
-            destroys: Vec::new(),
+            destroys: self.losses.iter().map(Loss::to_string).collect(),
         }
     }
 
@@ -90,6 +95,8 @@ impl Plan for GroupPlan {
         // Guests and groups may have changed their numbers since the plan was made.
         let view = client.view()?;
         let batch = operations::plan_change(&client.outline, &view, &self.learned, &self.request)?;
+        let losses = losses_of(client, &view, &batch)?;
+        authorize(client, &self.losses, &losses)?;
         execute_and_wait(client, batch, &self.request.name, self.request.wait)
     }
 }
@@ -110,6 +117,7 @@ pub struct DeleteGroupRequest {
 pub struct DeleteGroupPlan {
     request: DeleteGroupRequest,
     batch: Batch,
+    losses: Vec<Loss>,
 }
 
 /// Plans to delete a group.
@@ -117,9 +125,11 @@ pub struct DeleteGroupPlan {
 /// # Errors
 /// There is no such group, a service uses it, or no board answers.
 pub fn plan_delete(client: &mut Client, request: &DeleteGroupRequest) -> Result<DeleteGroupPlan> {
-    let batch = operations::plan_delete(&client.view()?, &request.name)?;
+    let view = client.view()?;
+    let batch = operations::plan_delete(&view, &request.name)?;
     Ok(DeleteGroupPlan {
         request: request.clone(),
+        losses: losses_of(client, &view, &batch)?,
         batch,
     })
 }
@@ -128,15 +138,27 @@ impl Plan for DeleteGroupPlan {
     type Output = Done;
 
     fn preview(&self) -> Preview {
-        self.batch
-            .preview(format!("delete group {}", self.request.name))
+        let mut preview = self
+            .batch
+            .preview(format!("delete group {}", self.request.name));
+        preview
+            .destroys
+            .extend(self.losses.iter().map(Loss::to_string));
+        preview
     }
 
     fn execute(self, client: &mut Client) -> Result<Done> {
         // Another group may have taken its slot since the plan was made.
-        let batch = operations::plan_delete(&client.view()?, &self.request.name)?;
+        let view = client.view()?;
+        let batch = operations::plan_delete(&view, &self.request.name)?;
+        let losses = losses_of(client, &view, &batch)?;
+        authorize(client, &self.losses, &losses)?;
         execute_and_wait(client, batch, &self.request.name, self.request.wait)
     }
+}
+
+fn losses_of(client: &mut Client, view: &ClusterView, batch: &Batch) -> Result<Vec<Loss>> {
+    member_losses(client, view, losses::endangered_by(view, &batch.operations))
 }
 
 fn execute_and_wait(client: &mut Client, batch: Batch, name: &str, wait: Wait) -> Result<Done> {

@@ -359,7 +359,7 @@ fn are_alike(view: &ClusterView, one: GuestId, other: GuestId) -> bool {
             .unwrap_or_else(|| default_device_spec(volumes()));
         device_spec.cards.clear();
         let disks: Vec<_> = volumes()
-            .map(|it| (it.kind, it.size_mib, it.image))
+            .map(|it| (it.size_mib, it.image, state.volume_options(it)))
             .collect();
         let scheduling = (
             guest.share,
@@ -371,6 +371,7 @@ fn are_alike(view: &ClusterView, one: GuestId, other: GuestId) -> bool {
             spec,
             device_spec,
             disks,
+            state.member_rules(id),
             state.nics(id).count(),
             scheduling,
             state.protection_state(id).wanted,

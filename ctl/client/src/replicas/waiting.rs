@@ -64,6 +64,21 @@ fn for_board(view: &ClusterView, id: GuestId, away: BoardId, here: BoardId) -> S
 }
 
 fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
+    if view.state.is_new_member(id) {
+        let templates = view
+            .state
+            .volumes_of(id)
+            .filter_map(|it| view.state.volume_template(it));
+        return format!(
+            "it waits for {} to clone {}. That needs a pool with free space and the template (`hearth image list`, \
+             `hearth image add`)",
+            names(view, lacking),
+            listed(
+                &templates.map(ToString::to_string).collect::<Vec<_>>(),
+                "and"
+            )
+        );
+    }
     let volumes = view.state.volumes.iter().flatten();
     let kept = volumes.filter(|it| it.guest == id && it.kind != VolumeKind::Ephemeral);
     if let Some(template) = view

@@ -287,17 +287,25 @@ fn mistakes_of_copies_have_their_line() {
 
 #[test]
 fn what_the_ledger_cannot_hold_is_refused() {
-    let disk = "[[guest.disk]]\nimage = 'initrd'\noverlay = 2\nname = ";
-    let guests: String = (0..43)
-        .map(|n| {
-            let disks: String = (0..3).map(|d| format!("{disk}'d{d}'\n")).collect();
-            format!("[[guest]]\nname = 'g{n}'\nmemory = 16\nkernel = 'flat.bin'\n{disks}")
-        })
-        .collect();
-    let found = mistakes(&format!("cluster.name = 'a'\n{guests}"));
+    let board = |n| format!("[[board]]\nname = 'b{n}'\naddress = '10.7.0.{n}/24'\n");
+    let guest = |n| {
+        let disk = format!("disk = [{{ volume = 'v{n}', copies = 2 }}]");
+        format!("[[guest]]\nname = 'g{n}'\nmemory = 16\nkernel = 'flat.bin'\n{disk}\n")
+    };
+    let tables: String = (1..=2).map(board).chain((0..49).map(guest)).collect();
+    let Err(Failure::Mistakes(source, found)) = pack(
+        &folder(),
+        &format!("cluster.name = 'a'\n{tables}"),
+        Some("b1"),
+    ) else {
+        panic!("it was packed")
+    };
     let message =
-        "the cluster state cannot hold this: a disk of guest 42: there is no room for more";
-    assert_eq!(found, [(Some(2 + 42 * 16), message.to_string())]);
+        "the cluster state cannot hold this: a disk of guest 48: there is no room for more";
+    assert_eq!(
+        (source.locate(&found[0]).line(), found[0].message.as_str()),
+        (Some(8 + 48 * 5), message)
+    );
 }
 
 #[test]

@@ -3,6 +3,7 @@
 mod cluster;
 mod devices;
 mod files;
+mod pools;
 mod services;
 mod units;
 
@@ -307,11 +308,11 @@ fn wrong_shapes_are_explained() {
 
 #[test]
 fn limits_of_lists() {
-    let guests: String = (0..65)
+    let guests: String = (0..241)
         .map(|n| format!("[[guest]]\nname = 'g{n}'\nmemory = 64\nkernel = 'flat.bin'\n"))
         .collect();
     let found = mistakes(&format!("cluster.name = 'a'\n{guests}"));
-    assert_eq!(found, [(Some(2 + 64 * 4), "65 guests".to_string())]);
+    assert_eq!(found, [(Some(2 + 240 * 4), "241 guests".to_string())]);
 }
 
 #[test]

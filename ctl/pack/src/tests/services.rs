@@ -259,7 +259,11 @@ fn limits_are_reported() {
     };
     let group = "[[group]]\nname = 'gN'\nsize = 30\nmemory = 8\nkernel = 'flat.bin'\n";
     says(with(8, group), "9 groups");
-    says(with(2, group), "at least 66 guests");
+    let guests = with(
+        206,
+        "[[guest]]\nname = 'nN'\nmemory = 8\nkernel = 'flat.bin'\n",
+    );
+    says(guests + &group.replace('N', "1"), "at least 241 guests");
     says(
         with(
             15,

@@ -9,6 +9,7 @@ mod failover;
 mod hardware;
 mod jobs;
 mod local_volumes;
+mod members;
 mod migration;
 mod packages;
 mod protection;

@@ -74,12 +74,8 @@ impl Survey<'_> {
 
     /// Adds a loss and its line to the plan. `guest` is the one whose next start it waits for.
     fn destroy(&mut self, loss: Loss, guest: Option<GuestId>) {
-        self.found.effects.push(Effect {
-            name: loss.subject.clone(),
-            text: loss.text.clone(),
-            at_next_start: guest.is_some_and(|it| self.view.is_owned(it)),
-        });
-        self.found.losses.push(loss);
+        self.found
+            .add_loss(loss, guest.is_some_and(|it| self.view.is_owned(it)));
     }
 
     /// The snapshots that a volume has on any of `boards`.

@@ -105,6 +105,18 @@ pub struct Provision {
     pub absent: Vec<Absent>,
 }
 
+impl Provision {
+    /// Adds a loss and its line to the plan.
+    pub fn add_loss(&mut self, loss: Loss, at_next_start: bool) {
+        self.effects.push(Effect {
+            name: loss.subject.clone(),
+            text: loss.text.clone(),
+            at_next_start,
+        });
+        self.losses.push(loss);
+    }
+}
+
 /// Copies of a volume that were read in full and found identical.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Compared {

@@ -3,6 +3,7 @@
 mod clones;
 mod cluster;
 mod guests;
+mod members;
 mod pools;
 pub mod rig;
 mod snapshots;

@@ -1,0 +1,54 @@
+//! The volumes of groups' members. Members come and go without the tool, so the board clones and deletes these itself.
+
+use cluster_proto::ids::BoardId;
+use cluster_proto::service::jobs::{JobTask, Origin};
+use cluster_proto::service::volumes::{VolumeRequest, VolumeTask};
+use cluster_proto::state::types::Volume;
+use storage::Pool;
+use storage::dataset_info::{Role, find, snapshots};
+
+use crate::limits::BoardClusterState;
+use crate::random;
+
+/// The task that clones a new member's volume, if `board` is to have it, lacks it, and has its template.
+pub fn creation(
+    pool: &Pool,
+    state: &BoardClusterState,
+    board: BoardId,
+    volume: &Volume,
+) -> Option<JobTask> {
+    if !state.boards_of(volume).has(board) || pool.find(&volume.name).is_some() {
+        return None;
+    }
+    let options = state.volume_options(volume)?;
+    let name = options.template.clone()?;
+    find(pool, Role::Template(&name))?;
+    Some(JobTask::Create {
+        name: volume.name.clone(),
+        mib: options.size_mib,
+        is_thin: options.is_thin,
+        origin: Some(Origin::Template { name }),
+    })
+}
+
+/// The request that deletes a removed member's volume, after skipping so many.
+///
+/// One with a snapshot is kept, since an operator wanted its data.
+pub fn removal(pool: &Pool, state: &BoardClusterState, skipped: usize) -> Option<VolumeRequest> {
+    if state.discarded.is_empty() {
+        return None;
+    }
+    let volumes = pool.datasets().filter_map(|it| match it.role()? {
+        Role::Volume(name) => Some(name),
+        _ => None,
+    });
+    let mut unwanted =
+        volumes.filter(|it| state.is_discarded(it) && snapshots(pool, it).next().is_none());
+    Some(VolumeRequest {
+        name: unwanted.nth(skipped)?.try_into().ok()?,
+        id: u64::from_le_bytes(random::draw()),
+        task: VolumeTask::Remove,
+        mib: 0,
+        others: heapless::Vec::new(),
+    })
+}
