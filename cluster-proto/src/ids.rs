@@ -321,6 +321,9 @@ impl GroupId {
     }
 }
 
+/// Ownership epochs of a history begin at its generation, shifted so far.
+pub(crate) const GENERATION_SHIFT: u32 = 32;
+
 /// The positions of the bits that are set, in ascending order.
 fn set_bits(mut left: u64) -> impl Iterator<Item = u8> {
     core::iter::from_fn(move || {

@@ -5,16 +5,13 @@ use core::cmp::Reverse;
 use super::durable::Announced;
 use super::state::{BootstrapState, Peer};
 use super::{Effect, Node, Sink};
-use crate::ids::{BoardId, BoardSet, Era, Index, StorageId, Term};
+use crate::ids::{BoardId, BoardSet, Era, GENERATION_SHIFT, Index, StorageId, Term};
 use crate::state::types::{EventKind, Membership, Origin, Outcome, Phase, Reason, RequestId};
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::VERSION;
 use crate::wire::message::{
     Bootstrap, BootstrapAck, BootstrapProposal, Message, PROPOSE_SINCE, Role, Status,
 };
-
-/// Ownership epochs of a history begin at its generation, shifted so far.
-const GENERATION_SHIFT: u32 = 32;
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
@@ -312,7 +309,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.cluster_state.seats = membership;
         self.cluster_state.seats_at = self.cluster_state.index;
         // Epochs grow from one history to the next, so that nobody obeys what an older one left behind.
-        for place in &mut self.cluster_state.guests {
+        let slots = self.cluster_state.guest_slots();
+        for place in &mut self.cluster_state.guests[..slots] {
             place.epoch = place.epoch.max(crate::ids::Epoch(
                 u64::from(era.generation) << GENERATION_SHIFT,
             ));

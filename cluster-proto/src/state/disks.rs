@@ -5,7 +5,7 @@
 
 use super::ClusterState;
 use super::records::Denied;
-use crate::ids::{BoardId, BoardSet, GuestId};
+use crate::ids::{BoardId, BoardSet, Epoch, GENERATION_SHIFT, GuestId};
 use crate::limits::{BASE_GUESTS, BASE_REPLICAS, BASE_VOLUMES, BOARD_REPLICAS};
 use crate::wire::codec::record;
 
@@ -100,7 +100,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Extends [`Self::guest_slots`] to include `id`. Call it after filling a slot of [`Self::guests`] directly.
     pub fn use_guest_slot(&mut self, id: GuestId) {
         let extra = id.0.saturating_sub(BASE_GUESTS as u16 - 1);
+        let before = self.guest_slots();
         self.extra_guest_slots = self.extra_guest_slots.max(extra);
+        // Snapshots leave unused slots out, since earlier releases lack them. So they get the era's first epoch now.
+        for at in before..self.guest_slots() {
+            let first = Epoch(self.guests[0].epoch.0 >> GENERATION_SHIFT << GENERATION_SHIFT);
+            self.guests[at].epoch = self.guests[at].epoch.max(first);
+        }
     }
 
     /// What should be recorded, given the boards' `reports`. A board without a report keeps its recorded format.

@@ -164,8 +164,20 @@ fn a_full_cluster_runs_again_after_a_power_cut() {
             .filter(|it| it.2.phase == Phase::Running && it.1 >= epoch);
         running.count() == GUESTS
     };
-    rack.run_until(|it| runs_all(it, Epoch(0)));
+    rack.run_until(|it| {
+        runs_all(it, Epoch(0)) && it.guests().all(|guest| it.in_sync(guest.0).len() == 3)
+    });
     let before = Box::new(rack.state().clone());
+    assert!(
+        before.guests().all(|it| it.1 == before.epoch(GuestId(0))),
+        "every slot starts at the era's first epoch"
+    );
+    let checksum = before.checksum();
+    assert!(
+        rack.machines
+            .iter()
+            .all(|it| it.node.cluster_state().checksum() == checksum)
+    );
     assert_eq!(before.replica_count(BoardId(5)), 3 * GUESTS / BOARDS);
 
     rack.cut_power();

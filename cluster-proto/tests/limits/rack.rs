@@ -1,9 +1,9 @@
-//! Nodes at full capacity with journals on raw areas, on a perfect network. Guests start at once.
+//! Nodes at full capacity with journals on raw areas, on a perfect network. Guests start and migrate at once.
 
 use std::collections::VecDeque;
 
 use cluster_proto::client::{Client, Question, Reply};
-use cluster_proto::ids::{BoardId, BoardSet, Incarnation, Micros, Span};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, Incarnation, Micros, Span};
 use cluster_proto::journal_area::{
     Area, Found, JournalWriter, LARGE_AREA_BYTES, SECTOR_BYTES, find,
 };
@@ -19,7 +19,9 @@ use test_kit::FullState;
 const OWNER: u64 = 7;
 const VOTERS: usize = 3;
 const STEP: Span = Span::millis(1);
-const TIMEOUT: Span = Span::millis(10_000);
+/// How often each board brings one guest's replicas in sync.
+const RESYNC: Span = Span::millis(50);
+const TIMEOUT: Span = Span::millis(60_000);
 
 fn key() -> FrameKey {
     FrameKey::new([9; 32], "rack")
@@ -43,10 +45,44 @@ impl Sink for Outputs {
             Effect::Start { guest, epoch, .. } => {
                 self.events.push_back(Local::Started { guest, epoch })
             }
+            Effect::Move {
+                guest, epoch, id, ..
+            } => self.events.push_back(Local::Ready { guest, epoch, id }),
+            Effect::Destroy { guest, epoch } => self.events.push_back(Local::Gone {
+                guest,
+                epoch,
+                reason: Reason::Operator,
+            }),
             Effect::Answer { outcome, .. } => self.outcome = Some(outcome),
             _ => {}
         }
     }
+}
+
+/// A guest of `owner` with a replica that is not in sync, and the set in which all are.
+fn next_resync(state: &FullState, owner: BoardId) -> Option<(GuestId, SetChange)> {
+    state.owned_by(owner).find_map(|(guest, ..)| {
+        let set = state
+            .replicas(guest)
+            .filter(|it| it.boards != state.in_sync(guest))?;
+        let replica = |board| {
+            Some(Replica {
+                board,
+                incarnation: state.board(board)?.incarnation,
+                name: 1,
+            })
+        };
+        let in_sync = set.boards.iter().filter_map(replica).collect();
+        Some((
+            guest,
+            SetChange {
+                from: set.generation,
+                to: set.generation + 1,
+                in_sync,
+                sizes: Sizes::new(),
+            },
+        ))
+    })
 }
 
 pub struct Machine {
@@ -133,6 +169,16 @@ impl Rack {
             let Machine { node, out, areas } = &mut self.machines[from];
             while let Some(event) = out.events.pop_front() {
                 node.local(self.now, event, out);
+            }
+            if self.now.0.is_multiple_of(RESYNC.0)
+                && let Some((guest, change)) = next_resync(node.cluster_state(), node.board())
+            {
+                node.request_in_sync_set(
+                    self.now,
+                    (guest, node.cluster_state().epoch(guest)),
+                    change,
+                    out,
+                );
             }
             // A deadline is never earlier than a microsecond after the last input.
             if node.deadline() <= self.now.after(Span(1)) {
