@@ -9,10 +9,18 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{env, fs, process};
 
+use serde_json::Value;
 use system::json;
 
 /// QEMU answers within this, of this machine's time.
 const ANSWER: Duration = Duration::from_secs(120);
+
+/// The traffic of an emulated disk.
+pub struct DiskCounts {
+    pub read_bytes: f64,
+    pub written_bytes: f64,
+    pub flushes: f64,
+}
 
 /// Where a board's QEMU is asked: a socket, which goes when this is dropped.
 pub struct Counter(PathBuf);
@@ -35,14 +43,42 @@ impl Counter {
     /// # Panics
     /// If QEMU does not tell.
     pub fn read(&self) -> f64 {
+        self.query("query-replay")["icount"]
+            .as_f64()
+            .expect("a count")
+    }
+
+    /// What the board has asked of its disk since its start.
+    ///
+    /// # Panics
+    /// If QEMU does not tell.
+    pub fn disk(&self) -> DiskCounts {
+        let disks = self.query("query-blockstats");
+        let disks = disks.as_array().expect("a list");
+        let is_virtio = |disk: &&Value| {
+            disk["qdev"]
+                .as_str()
+                .is_some_and(|it| it.contains("peripheral"))
+        };
+        let disk = disks.iter().find(is_virtio).expect("a disk");
+        let count = |key| disk["stats"][key].as_f64().expect(key);
+        DiskCounts {
+            read_bytes: count("rd_bytes"),
+            written_bytes: count("wr_bytes"),
+            flushes: count("flush_operations"),
+        }
+    }
+
+    fn query(&self, command: &str) -> Value {
         let mut qemu = UnixStream::connect(&self.0).expect("QEMU listens");
         qemu.set_read_timeout(Some(ANSWER)).expect("a time limit");
-        let questions = br#"{"execute":"qmp_capabilities"}{"execute":"query-replay"}"#;
-        qemu.write_all(questions).expect("QEMU takes a question");
-        let mut lines = BufReader::new(qemu).lines().map_while(Result::ok);
-        let count = lines
-            .find_map(|line| json::parse::<serde_json::Value>(line)["return"]["icount"].as_f64());
-        count.expect("QEMU tells how many instructions it has counted")
+        let questions =
+            format!(r#"{{"execute":"qmp_capabilities"}}{{"execute":"{command}","id":1}}"#);
+        qemu.write_all(questions.as_bytes())
+            .expect("QEMU takes a question");
+        let lines = BufReader::new(qemu).lines().map_while(Result::ok);
+        let answer = lines.map(json::parse::<Value>).find(|it| it["id"] == 1);
+        answer.expect("QEMU answers")["return"].take()
     }
 }
 

@@ -127,23 +127,43 @@ pub const IO: [Figure; 16] = [
     at_least("blk_rand_write", 0.7),
 ];
 
-/// The figures of `bench volumes`: what EL2 spends on a write of 4 KiB to a volume on two boards, on the guest's and on
-/// the other one; and what is sent to one that was away, by what was written meanwhile. Then what two boards with DRBD
-/// retire for a write or a transaction, by what two with Hearth do.
-pub const VOLUMES: [Figure; 6] = [
-    figure("replicated_write_instructions", 11_000.0, 0),
-    figure("replica_instructions", 11_000.0, 0),
+const MIB: f64 = 1_048_576.0;
+
+/// The figures of `bench volumes`; `docs/reference/figures.md` defines them.
+pub const VOLUMES: [Figure; 22] = [
+    figure("create_bytes", MIB, 0),
+    figure("snapshot_bytes", MIB, 0),
+    figure("clone_bytes", MIB, 0),
+    figure("grow_bytes", MIB, 0),
+    figure("snapshot_pause_ms", 5.0, 2),
+    figure("amplification", 1.1, 3),
+    figure("amplification_random", 2.5, 3),
+    figure("amplification_snapshot", 1.1, 3),
+    // At worst each write goes to the log, and copies a chunk of 16 blocks and both copies of a leaf.
+    figure("amplification_random_snapshot", 19.0, 3),
+    figure("flushes", 1.1, 3),
+    figure("pool_memory_bytes", 16.0 * MIB, 0),
+    figure("pool_memory_bytes_4tb", 64.0 * MIB, 0),
+    figure("open_bytes", 80.0 * MIB, 0),
+    figure("pool_write_instructions", 5_000.0, 0),
+    figure("replicated_write_instructions", 15_000.0, 0),
+    figure("replica_instructions", 12_000.0, 0),
     figure("resync_ratio", 1.05, 3),
-    at_least("drbd_rand_write", 1.0),
-    at_least("drbd_seq_write", 1.0),
-    at_least("drbd_pgbench", 1.0),
+    figure("restart_resync_bytes", MIB, 0),
+    figure("restart_resync_bytes_power_cut", 128.0 * MIB, 0),
+    at_least("drbd_rand_write", 2.0),
+    at_least("drbd_seq_write", 1.3),
+    at_least("drbd_pgbench", 1.25),
 ];
 
-/// Those of [`VOLUMES`] that are Hearth's alone.
-pub const REPLICAS: &[Figure] = VOLUMES.split_at(3).0;
+/// Those of [`VOLUMES`] that concern one board.
+pub const POOL: &[Figure] = VOLUMES.split_at(14).0;
 
-/// Those of [`VOLUMES`] that compare it with DRBD.
-pub const DRBD: &[Figure] = VOLUMES.split_at(3).1;
+/// Those of [`VOLUMES`] that concern replication.
+pub const REPLICAS: &[Figure] = VOLUMES.split_at(POOL.len()).1.split_at(5).0;
+
+/// Those of [`VOLUMES`] that compare Hearth with DRBD.
+pub const DRBD: &[Figure] = VOLUMES.split_at(POOL.len() + REPLICAS.len()).1;
 
 /// The figures of `bench migrate`. The peers' are KVM's with QEMU at its defaults but for an unlimited bandwidth,
 /// counted on the same emulated board: the busy guest's.

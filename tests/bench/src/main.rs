@@ -29,12 +29,12 @@ use std::process::ExitCode;
 
 use figures::{
     ANNOUNCER, BALANCERS, BOOT, CHECKPOINTS, CONNECTIONS, DRBD, FRAMES, Figure, IO, MIGRATE, MOVES,
-    PROTECT, RATIOS, REPLICAS, SERVICES, TRAPS, VOLUMES,
+    POOL, PROTECT, RATIOS, REPLICAS, SERVICES, TRAPS, VOLUMES,
 };
 use io_linux::Clock;
 use measure::{Measured, Value};
 
-const USAGE: &str = "usage: scripts/bench boot|traps|io|frames|migrate|moves|protect|checkpoints|volumes|replicas|drbd|services|connections|announcer|balancers|wall [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
+const USAGE: &str = "usage: scripts/bench boot|traps|io|frames|migrate|moves|protect|checkpoints|volumes|pool|replicas|drbd|services|connections|announcer|balancers|wall [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
 
 /// What can be counted.
 struct Subject {
@@ -43,7 +43,7 @@ struct Subject {
     measure: fn() -> Measured,
 }
 
-const SUBJECTS: [Subject; 16] = [
+const SUBJECTS: [Subject; 17] = [
     Subject {
         command: "boot",
         figures: &BOOT,
@@ -87,12 +87,21 @@ const SUBJECTS: [Subject; 16] = [
     Subject {
         command: "volumes",
         figures: &VOLUMES,
-        measure: || volumes::all().and(drbd::all()),
+        measure: || {
+            volumes::pool::all()
+                .and(volumes::replicas::all())
+                .and(drbd::all())
+        },
+    },
+    Subject {
+        command: "pool",
+        figures: POOL,
+        measure: volumes::pool::all,
     },
     Subject {
         command: "replicas",
         figures: REPLICAS,
-        measure: volumes::all,
+        measure: volumes::replicas::all,
     },
     Subject {
         command: "drbd",

@@ -104,10 +104,30 @@ impl Disk {
         lost
     }
 
+    /// The number of writes and flushes since the board's start, up to its last flush.
+    ///
+    /// # Panics
+    /// If the log cannot be read.
+    pub fn requests(&self) -> u64 {
+        flushed_entries(&File::open(&self.log).expect("a log"))
+    }
+
+    /// Makes the disk of a killed board what it was after its first `requests`, as if the power had failed then.
+    ///
+    /// # Panics
+    /// If its files cannot be read.
+    pub fn rewinds_to(&self, requests: u64) {
+        let log = File::open(&self.log).expect("a log");
+        let disk = OpenOptions::new().write(true).open(&self.before);
+        replay(&log, &disk.expect("a copy"), requests).expect("a whole log");
+        fs::rename(&self.before, &self.image).expect("the same folder");
+        self.is_ready();
+    }
+
     fn undo(&self, seed: u64) -> io::Result<[usize; 2]> {
         let log = File::open(&self.log)?;
         let flushed = OpenOptions::new().write(true).open(&self.before)?;
-        replay(&log, &flushed)?;
+        replay(&log, &flushed, flushed_entries(&log))?;
         drop(flushed);
         let image = OpenOptions::new().write(true).open(&self.image)?;
         let [now, flushed] = [&self.image, &self.before].map(fs::read);
@@ -131,21 +151,27 @@ impl Disk {
     }
 }
 
-/// Writes to `disk` what the log has up to the last flush.
-fn replay(log: &File, disk: &File) -> io::Result<()> {
-    let numbers = |sector: u64| {
-        let mut bytes = [0; 32];
-        log.read_exact_at(&mut bytes, sector * SECTOR)?;
-        let (words, _) = bytes.as_chunks();
-        Ok::<_, io::Error>([0, 1, 2, 3].map(|at| u64::from_le_bytes(words[at])))
-    };
-    // Until the first flush the log has no head.
-    let [MAGIC, _, entries, _] = numbers(0).unwrap_or_default() else {
-        return Ok(());
-    };
+/// The four numbers with which a sector of the log starts.
+fn header(log: &File, sector: u64) -> io::Result<[u64; 4]> {
+    let mut bytes = [0; 32];
+    log.read_exact_at(&mut bytes, sector * SECTOR)?;
+    let (words, _) = bytes.as_chunks();
+    Ok([0, 1, 2, 3].map(|at| u64::from_le_bytes(words[at])))
+}
+
+/// The number of entries up to the last flush. Until the first one the log has no head.
+fn flushed_entries(log: &File) -> u64 {
+    match header(log, 0) {
+        Ok([MAGIC, _, entries, _]) => entries,
+        _ => 0,
+    }
+}
+
+/// Applies the log's first `entries` to `disk`.
+fn replay(log: &File, disk: &File, entries: u64) -> io::Result<()> {
     let mut at = 1;
     for _ in 0..entries {
-        let [sector, count, flags, _] = numbers(at)?;
+        let [sector, count, flags, _] = header(log, at)?;
         at += 1;
         assert!(flags & DISCARDS == 0, "a board discards nothing");
         let mut data = vec![0; (count * SECTOR) as usize];

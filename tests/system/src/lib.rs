@@ -25,6 +25,7 @@ pub mod card;
 pub mod client;
 mod clock;
 pub mod cluster;
+pub mod cluster_disks;
 pub mod console;
 pub mod disk;
 pub mod gdb;

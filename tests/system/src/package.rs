@@ -57,9 +57,14 @@ impl Guest {
 
     /// The same with its root in this file.
     pub fn debian_from(image: &Path, name: &str, run: &str) -> Self {
+        Self::debian_without_root(name, run).image(image)
+    }
+
+    /// The same, with its root on the first disk that it is given.
+    pub fn debian_without_root(name: &str, run: &str) -> Self {
         let mut guest = Self::debian(name, 1, run);
         guest.initrd = Some(paths::material("initramfs-disk.cpio.gz"));
-        guest.image(image)
+        guest
     }
 
     /// Debian with a network card, which serves HTTP on it (see `scripts/lib/web-init`).

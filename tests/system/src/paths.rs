@@ -95,3 +95,14 @@ fn made(path: &str) -> PathBuf {
     );
     path
 }
+
+/// The image of a released commit, which is built if need be.
+///
+/// # Panics
+/// If it cannot be built.
+pub fn release_image(commit: &str) -> PathBuf {
+    let mut script = std::process::Command::new(project().join("scripts/lib/release"));
+    let built = script.arg(commit).output().expect("the script starts");
+    assert!(built.status.success(), "{built:?}");
+    String::from_utf8_lossy(&built.stdout).trim().into()
+}

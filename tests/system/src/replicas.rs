@@ -1,18 +1,15 @@
 //! Clusters whose guest `db` has its volume `data` on several boards, and what such copies have to be.
 
-use std::fs::{self, File};
-use std::os::unix::fs::FileExt as _;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use hearth_client::replicas::SyncState;
-use serde_json::Value;
 
 use crate::cluster::{BOARDS, Cluster};
-use crate::disk::Disk;
-use crate::programs::hearth;
-use crate::{Guest, Package, json, paths};
+use crate::cluster_disks::{Disks, Format};
+use crate::{Guest, Package};
 
 /// The guest of these clusters.
 pub const GUEST: &str = "db";
@@ -21,6 +18,10 @@ pub const WHOLE: Duration = Duration::from_secs(120);
 /// The other board has a write on its disk within this, after it has said that it has it.
 const LAST_WRITE: Duration = Duration::from_secs(1);
 const CHECKED: &str = "hearth-guest: e2fsck calls the disk ";
+
+fn package_of(guest: Guest) -> Package {
+    Package::of([guest.named(GUEST)]).on(&BOARDS)
+}
 
 impl Cluster {
     /// A cluster for a guest `db` that has an empty volume of so many MiB on two boards. It runs. Each board has
@@ -45,13 +46,12 @@ impl Cluster {
         memory: u32,
         volume: u32,
     ) -> Self {
-        let cluster = Self::with_disks(
+        let package = with(package_of(guest.volume_on_two("data")));
+        let cluster = Self::on_disks(
             test,
-            with,
-            guest.volume_on_two("data"),
+            &package,
             memory,
-            volume,
-            (None, None),
+            Disks::holding(volume, Format::of_run()),
         );
         // Its guest waits for the volume, so the cluster knows which two boards are to have it.
         cluster.wait_for_reason("data is not on alpha and beta yet");
@@ -80,24 +80,29 @@ impl Cluster {
     /// # Panics
     /// If it does not come up.
     #[track_caller]
-    pub fn with_replicas_of(test: &str, guest: Guest, memory: u32, image: &Path) -> Self {
+    pub fn with_replicas_of(
+        test: &str,
+        guest: Guest,
+        memory: u32,
+        image: &Path,
+        format: Format,
+    ) -> Self {
         let bytes = fs::metadata(image).expect("an image").len();
-        let volume = bytes.div_ceil(1 << 20) as u32;
-        let cluster = Self::with_disks(
+        let disks = Disks {
+            contents: Some(image),
+            ..Disks::holding(bytes.div_ceil(1 << 20) as u32, format)
+        };
+        let cluster = Self::on_disks(
             test,
-            |package| package,
-            guest.volume_on_two("data"),
+            &package_of(guest.volume_on_two("data")),
             memory,
-            volume,
-            (Some(image), None),
+            disks,
         );
         cluster.settles(GUEST);
         cluster
     }
 
-    /// A cluster for a guest `db` that is described with its volume `data`, which is empty and has so many MiB. It
-    /// runs. Each disk has room for four of them, and that of the second board may have a [`bad`](Disk::arguments)
-    /// sector.
+    /// A running guest `db` whose configuration names the volume `data`, which is created empty with `volume` MiB.
     ///
     /// # Panics
     /// If it does not come up.
@@ -107,16 +112,9 @@ impl Cluster {
         guest: Guest,
         memory: u32,
         volume: u32,
-        bad: Option<u64>,
+        disks: Disks<'_>,
     ) -> Self {
-        let cluster = Self::with_disks(
-            test,
-            |package| package,
-            guest,
-            memory,
-            4 * volume,
-            (None, bad),
-        );
+        let cluster = Self::on_disks(test, &package_of(guest), memory, disks);
         cluster.good(&["drill", "until", GUEST, "--led", "--members", "3"]);
         cluster.good(&["volume", "create", "data", "--size", &format!("{volume}M")]);
         cluster.settles(GUEST);
@@ -137,63 +135,6 @@ impl Cluster {
         assert!(is_told, "no {what:?} in:\n{why}");
     }
 
-    /// A board that is off gets a new disk of so many MiB, which is ready for volumes.
-    ///
-    /// # Panics
-    /// If there is no such board.
-    #[track_caller]
-    pub fn gets_disk(&self, board: &str, mib: u32) {
-        let disk = self.disk(board);
-        // There may be none yet.
-        let _ = fs::remove_file(disk.image());
-        hearth(&[
-            "volume",
-            "init",
-            &disk.image(),
-            "--size",
-            &format!("{mib}M"),
-        ]);
-        disk.is_ready();
-    }
-
-    /// Boards with disks for a volume of so many MiB. Two have it, if there is an image of it.
-    #[track_caller]
-    fn with_disks(
-        test: &str,
-        with: fn(Package) -> Package,
-        guest: Guest,
-        memory: u32,
-        volume: u32,
-        (image, bad): (Option<&Path>, Option<u64>),
-    ) -> Self {
-        let guest = guest.named(GUEST);
-        let cluster = Self::new(test, &with(Package::of([guest]).on(&BOARDS)));
-        let mut lab = String::from("[lab]\ncluster = \"cluster.toml\"\n");
-        for board in BOARDS {
-            let disk = cluster.disk(board);
-            // What a disk needs besides its volume.
-            cluster.gets_disk(board, volume + 16);
-            if let Some(image) = image.filter(|_| board != BOARDS[2]) {
-                let from = image.display().to_string();
-                hearth(&["volume", "create", &disk.image(), "data", "--from", &from]);
-                disk.is_ready();
-            }
-            let arguments = disk.arguments(board, bad.filter(|_| board == BOARDS[1]));
-            lab += &format!("\n[[board]]\nname = {board:?}\nqemu = {arguments:?}\n");
-        }
-        fs::write(cluster.folder().join("lab.toml"), lab).expect("the lab's description");
-        let (image, memory) = (paths::image().display().to_string(), memory.to_string());
-        // `hearth up` would wait for the guest.
-        let up = ["lab", "up", "lab.toml", "--folder=lab", "--smp=1"];
-        let with = ["--image", &image, "--memory", &memory];
-        cluster.good(&[&up[..], &with[..]].concat());
-        cluster
-    }
-
-    fn disk(&self, board: &str) -> Disk {
-        Disk::of(self.folder(), board)
-    }
-
     /// The power of these boards fails: what they have not flushed is lost, or some of it, as `seed` decides. How many
     /// sectors were.
     ///
@@ -211,37 +152,6 @@ impl Cluster {
             all += lost;
         }
         all
-    }
-
-    /// Writes over a block of 4 KiB of the volume on a board's disk, behind the back of the board that runs. Each board
-    /// gets other bytes.
-    ///
-    /// # Panics
-    /// If the disk has no such volume.
-    #[track_caller]
-    pub fn damages(&self, board: &str, block: u64) {
-        self.damages_volume(board, "data", block);
-    }
-
-    /// The same for any volume.
-    ///
-    /// # Panics
-    /// If the disk has no such volume.
-    #[track_caller]
-    pub fn damages_volume(&self, board: &str, volume: &str, block: u64) {
-        let disk = self.disk(board).image();
-        let listed = self.good(&["volume", "list", &disk, "--json"]);
-        let volumes: Vec<Value> = json::field(listed, "/volumes");
-        let found = volumes.iter().find(|it| it["name"] == volume);
-        let first = found
-            .and_then(|it| it["first_sector"].as_u64())
-            .expect("the volume is there");
-        let disk = File::options().write(true).open(disk);
-        let written = disk.and_then(|disk| {
-            disk.write_all_at(&[board.as_bytes()[0]; 4096], first * 512 + block * 4096)?;
-            disk.sync_all()
-        });
-        written.expect("it is written");
     }
 
     /// Waits until all copies of the volume are up to date.

@@ -20,6 +20,8 @@ const GUEST: &str = "db";
 /// Debian's memory, a board's disk and Hearth's volume on it, MiB.
 const MEMORY_MIB: u32 = 256;
 const DISK_MIB: u64 = 160;
+/// Hearth's disks have 32 GB, since a pool's log is sized for its disk. The files are sparse.
+const POOL_MIB: u64 = 30_516;
 const VOLUME_MIB: u64 = 136;
 /// What `/proc/drbd` says on the board that writes while both disks are in step, by protocol C.
 const DRBD_IN_SYNC: &str = "cs:Connected ro:Primary/Secondary ds:UpToDate/UpToDate C ";
@@ -83,8 +85,9 @@ impl Pair {
         let _ = fs::remove_file(&path);
         match self.keeper {
             Keeper::Hearth => {
-                let [disk, volume] = [DISK_MIB, VOLUME_MIB].map(|mib| format!("--size={mib}M"));
-                self.cluster.good(&["volume", "init", &name, &disk]);
+                let [disk, volume] = [POOL_MIB, VOLUME_MIB].map(|mib| format!("--size={mib}M"));
+                self.cluster
+                    .good(&["volume", "init", &name, &disk, "--format=pool"]);
                 self.cluster
                     .good(&["volume", "create", &name, "data", &volume]);
             }

@@ -2,6 +2,8 @@
 
 mod io_card;
 mod io_volume;
+mod pool;
 mod postgres;
 mod replicas;
+mod takeover;
 mod volumes;

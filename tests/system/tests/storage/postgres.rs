@@ -9,6 +9,7 @@ use std::thread;
 
 use system::client::Connection;
 use system::cluster::BOARDS;
+use system::cluster_disks::Format;
 use system::postgres::Session;
 use system::programs::{fsck, hearth};
 use system::replicas::{GUEST, WHOLE};
@@ -141,7 +142,7 @@ fn database() -> PathBuf {
     let [image_name, disk_name] = [&image, &disk].map(|it| it.display().to_string());
     // One of an earlier run is made anew.
     let _ = fs::remove_file(&disk);
-    hearth(&["volume", "init", &disk_name, "--size", "96M"]);
+    hearth(&["volume", "init", &disk_name, "--size", "160M"]);
     hearth(&["volume", "create", &disk_name, "data", "--size", "80M"]);
     let guest = Guest::debian_on("postgres.ext4", GUEST, "postgres-new");
     let guest = guest.quick().volume("data");
@@ -202,10 +203,10 @@ struct Scene {
 }
 
 impl Scene {
-    fn new(test: &str) -> Self {
+    fn new(test: &str, format: Format) -> Self {
         let guest = Guest::debian_on("postgres.ext4", GUEST, "postgres");
         let guest = guest.quick().with("hearth.ip=10.7.0.11/24").nic();
-        let cluster = Cluster::with_replicas_of(test, guest, 768, &database());
+        let cluster = Cluster::with_replicas_of(test, guest, 768, &database(), format);
         let forward = cluster.good(&["lab", "forward", "127.0.0.1:0", "10.7.0.11:5432"]);
         let mut scene = Self {
             forward,
@@ -330,7 +331,7 @@ fn what_postgresql_has_committed_outlives_its_boards() {
     let kills = campaign::kills(1);
     let both = kills / BOTH_EVERY;
     let power_cuts = both.div_ceil(2) as u64;
-    let mut scene = Scene::new(name);
+    let mut scene = Scene::new(name, Format::of_run());
     scene.cluster.is_in_sync();
     for _ in 0..kills {
         scene.outlives(Loss::Owner);
@@ -364,7 +365,7 @@ fn what_postgresql_has_committed_outlives_its_boards() {
 fn the_clients_of_a_protected_postgresql_notice_a_pause_and_no_more() {
     let name = "postgres_protected";
     let kills = campaign(PROTECTED.0, PROTECTED.1);
-    let mut scene = Scene::new(name);
+    let mut scene = Scene::new(name, Format::of_run());
     let mut session = Session::new(scene.connects()).expect("a session");
     let (cluster, client, seed) = (&scene.cluster, &mut scene.client, scene.seed);
     cluster.good(&["protect", GUEST, "--on", "--no-wait"]);
@@ -386,4 +387,54 @@ fn the_clients_of_a_protected_postgresql_notice_a_pause_and_no_more() {
         name,
         "{kills} kills under one session, then a power cut: all {commits} commits are there"
     );
+}
+
+/// A snapshot keeps what PostgreSQL overwrites, and other volumes leave no space for that.
+#[test]
+fn postgresql_waits_on_full_pools_and_loses_nothing() {
+    let mut scene = Scene::new("postgres_full", Format::Pool);
+    let mut session = Session::new(scene.connects()).expect("a session");
+    let (cluster, client) = (&scene.cluster, &mut scene.client);
+    cluster.is_in_sync();
+    assert!(client.commit(&mut session), "the connection broke");
+    cluster.good(&["guest", "snapshot", GUEST, "before"]);
+    for board in &BOARDS[..2] {
+        let free = cluster.listed_disk(board)["free_bytes"]
+            .as_u64()
+            .expect("a number");
+        // The guest goes on writing until the volume is made.
+        let size = format!("--size={}M", (free >> 20) - 3);
+        cluster.good(&[
+            "volume",
+            "create",
+            &format!("ballast-{board}"),
+            &size,
+            "--board",
+            board,
+        ]);
+    }
+    thread::scope(|scope| {
+        let rewrite = scope.spawn(|| {
+            session.ask("update pgbench_accounts set filler = 'x' where aid <= 20000; checkpoint")
+        });
+        let is_waiting = || {
+            String::from_utf8_lossy(&cluster.run(&["status", "--json"]).stdout)
+                .contains("waits_for_space")
+        };
+        assert!(
+            cluster.until(WHOLE, is_waiting),
+            "{}",
+            cluster.good(&["volume", "list"])
+        );
+        cluster.good(&["guest", "snapshot", GUEST, "before", "--delete", "--yes"]);
+        rewrite
+            .join()
+            .expect("no panic")
+            .expect("the update succeeds");
+    });
+    client.finds_all(&mut session);
+    cluster.has_booted(GUEST, 1);
+    cluster.is_in_sync();
+    scene.outlives(Loss::Owner);
+    scene.ends_sound();
 }

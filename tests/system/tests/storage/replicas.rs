@@ -7,6 +7,7 @@ use std::time::Duration;
 use hearth_client::volumes::CheckReport;
 use system::campaign::{campaign, kills, some};
 use system::cluster::BOARDS;
+use system::cluster_disks::{Disks, Format};
 use system::replicas::{GUEST, WHOLE};
 use system::writer::Writer;
 use system::{Cluster, Guest, json, saw, seed};
@@ -15,10 +16,20 @@ use system::{Cluster, Guest, json, saw, seed};
 const VOLUME: u32 = 32;
 const MEMORY: u32 = 640;
 
+/// Disks with space for four volumes.
+fn disks(format: Format) -> Disks<'static> {
+    Disks::holding(4 * VOLUME, format)
+}
+
+/// Disks on which a test knows where each block of a volume lies.
+fn extents() -> Disks<'static> {
+    Disks::holding(16, Format::Extents)
+}
+
 /// Its volume has these keys, too.
-fn writer(name: &str, keys: &str) -> Writer {
+fn writer(name: &str, keys: &str, format: Format) -> Writer {
     let guest = Writer::guest().volume_on_two("data").key_of_device(keys);
-    let cluster = Cluster::with_volume(name, guest, MEMORY, VOLUME, None);
+    let cluster = Cluster::with_volume(name, guest, MEMORY, VOLUME, disks(format));
     let writer = Writer { cluster };
     writer.settles();
     writer
@@ -76,7 +87,7 @@ fn a_volume_on_three_boards_keeps_two_copies_when_its_owner_is_lost() {
     let name = "replicas_three";
     let guest = Writer::guest().volume_on("data", 3);
     let guest = guest.key_of_device("min_copies = 2");
-    let cluster = Cluster::with_volume(name, guest, MEMORY, VOLUME, None);
+    let cluster = Cluster::with_volume(name, guest, MEMORY, VOLUME, disks(Format::of_run()));
     let (writer, kills) = (Writer { cluster }, kills(1));
     let cluster = &writer.cluster;
     let compared = || cluster.printed_by_guest(" KiB that were sent, and ");
@@ -142,7 +153,11 @@ fn a_volume_on_three_boards_keeps_two_copies_when_its_owner_is_lost() {
 /// Nobody gives an order. The guest may not go on with one copy, and waits for the new one.
 #[test]
 fn a_lost_copy_is_made_anew_by_itself() {
-    let writer = writer("replicas_lost", "min_copies = 2\nreplace_after = 8");
+    let writer = writer(
+        "replicas_lost",
+        "min_copies = 2\nreplace_after = 8",
+        Format::of_run(),
+    );
     let [owner, other] = first_two(&writer.cluster);
     writer.bears(|cluster| {
         cluster.good(&["lab", "kill", other]);
@@ -159,14 +174,14 @@ fn a_lost_copy_is_made_anew_by_itself() {
         cluster.good(&["lab", "restart", other]);
         cluster.settles(GUEST);
         cluster.good(&["lab", "kill", "gamma"]);
-        cluster.gets_disk("gamma", VOLUME / 2);
+        cluster.gets_disk("gamma", Disks::holding(0, Format::Extents));
         cluster.good(&["lab", "restart", "gamma"]);
         cluster.wait_for_reason("in sync on alpha and beta");
     });
     // That one's has room, and no volume.
     writer.bears(|cluster| {
         cluster.good(&["lab", "kill", other]);
-        cluster.gets_disk(other, 2 * VOLUME);
+        cluster.gets_disk(other, disks(Format::of_run()));
         cluster.good(&["lab", "restart", other]);
         cluster.wait_for_line(other, "disk: volume data is made");
     });
@@ -182,7 +197,7 @@ fn a_lost_copy_is_made_anew_by_itself() {
 /// board is lost.
 #[test]
 fn a_copy_in_trouble_costs_no_write() {
-    let writer = writer("replicas_trouble", "patience = 2");
+    let writer = writer("replicas_trouble", "patience = 2", Format::of_run());
     let troubles: [fn(&Cluster, &str); 3] = [
         |cluster, other| {
             cluster.good(&["lab", "faults", other, "--from", "--cut"]);
@@ -198,7 +213,7 @@ fn a_copy_in_trouble_costs_no_write() {
         },
         |cluster, other| {
             cluster.good(&["lab", "kill", other]);
-            cluster.gets_disk(other, 2 * VOLUME);
+            cluster.gets_disk(other, disks(Format::of_run()));
             cluster.good(&["lab", "faults", other, "--to", "--rate", "10mbit"]);
             cluster.good(&["lab", "restart", other]);
             cluster.wait_for_reason("% of that are done");
@@ -239,8 +254,19 @@ fn goes_back_to_its_file(writer: &Writer) {
 }
 
 #[test]
+fn a_guest_is_saved_from_its_pools_and_restored_to_them() {
+    let writer = writer("replicas_saved_pool", "", Format::Pool);
+    goes_back_to_its_file(&writer);
+    writer.settles();
+    let [owner, _] = first_two(&writer.cluster);
+    writer.outlives(|it| _ = it.loses_power(&[owner], seed()));
+    writer.cluster.good(&["lab", "restart", owner]);
+    ends(&writer);
+}
+
+#[test]
 fn a_guest_is_saved_with_its_copies_and_they_grow() {
-    let writer = writer("replicas_saved", "");
+    let writer = writer("replicas_saved", "", Format::Extents);
     goes_back_to_its_file(&writer);
     writer.settles();
     let [owner, _] = first_two(&writer.cluster);
@@ -276,7 +302,13 @@ fn a_guest_is_saved_with_its_copies_and_they_grow() {
 #[test]
 fn a_local_volume_moves_with_its_guest_is_saved_and_gets_a_second_copy() {
     let guest = Writer::guest().with_volumes_on("alpha").volume("data");
-    let cluster = Cluster::with_volume("replicas_local", guest, MEMORY, VOLUME, None);
+    let cluster = Cluster::with_volume(
+        "replicas_local",
+        guest,
+        MEMORY,
+        VOLUME,
+        disks(Format::of_run()),
+    );
     let writer = Writer { cluster };
     let cluster = &writer.cluster;
     writer.writes();
@@ -308,7 +340,16 @@ fn what_a_disk_cannot_read_or_has_lost_comes_from_the_other_copy() {
     let guest = Guest::debian_on("root.ext4", GUEST, "shell")
         .quick()
         .volume_on_two("data");
-    let cluster = Cluster::with_volume("replicas_unread", guest, MEMORY, 4, Some(FIRST + SECTOR));
+    let cluster = Cluster::with_volume(
+        "replicas_unread",
+        guest,
+        MEMORY,
+        4,
+        Disks {
+            bad_sector: Some(FIRST + SECTOR),
+            ..extents()
+        },
+    );
     let types = |line: &str, answer: &str| {
         let owner = cluster.owner(GUEST);
         cluster.good(&["lab", "type", owner, &format!(r"\x1dn{line}\n")]);
@@ -386,7 +427,7 @@ fn a_block_that_two_disks_have_lost_comes_from_the_third() {
     let guest = Guest::debian_on("root.ext4", GUEST, "shell")
         .quick()
         .volume_on("data", 3);
-    let cluster = Cluster::with_volume("replicas_third", guest, MEMORY, 4, None);
+    let cluster = Cluster::with_volume("replicas_third", guest, MEMORY, 4, extents());
     cluster.is_in_sync();
     let owner = cluster.owner(GUEST);
     cluster.wait_for_line(owner, "hearth-guest: vdb has");
@@ -417,7 +458,7 @@ fn the_good_copy_wins_after_a_power_cut_and_over_an_old_card() {
     let guest = Guest::debian_on("root.ext4", GUEST, "shell")
         .quick()
         .volume_on_two("data");
-    let cluster = Cluster::with_volume("replicas_good_copy", guest, MEMORY, 4, None);
+    let cluster = Cluster::with_volume("replicas_good_copy", guest, MEMORY, 4, extents());
     let starts = || BOARDS.map(|it| cluster.log(it).matches("hearth-guest: vdb has").count());
     let restarts = |trouble: &dyn Fn()| {
         let before = starts();

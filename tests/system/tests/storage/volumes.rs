@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use system::cluster::BOARDS;
+use system::cluster_disks::{Disks, Format};
 use system::disk::Disk;
 use system::writer::Writer;
 use system::{Cluster, Guest, Package, paths, saw};
@@ -22,6 +23,9 @@ const COUNT: &str = ", count ";
 const FILES: u64 = 8;
 /// Of the volume for data, bytes.
 const DATA: u64 = 32 << 20;
+
+/// The start of a file on the root volume that the guest never writes.
+const UNUSED_FILE: &str = "127.0.0.1 localhost";
 
 /// The guest whose root and data are volumes of two boards, made of images.
 fn database(volume: &str) -> Guest {
@@ -41,8 +45,7 @@ fn volumes_are_made_of_images_and_copied_while_their_guest_writes() {
     let cluster = Cluster::new(name, &Package::of([database("data")]).on(&BOARDS));
     let file = |file: &str| cluster.folder().join(file);
     for board in BOARDS {
-        // One of an earlier run is made anew.
-        let _ = fs::remove_file(file(&format!("{board}.img")));
+        cluster.gets_disk(board, Disks::holding(240, Format::of_run()));
     }
     let data = File::create(file("data.img")).and_then(|data| data.set_len(DATA));
     data.expect("a file of zeros");
@@ -110,12 +113,12 @@ fn volumes_are_made_of_images_and_copied_while_their_guest_writes() {
     assert!(is_whole, "{}", cluster.good(&["why", "db"]));
 
     // The other board's disk forgets a block, which shows while the guest writes.
-    let check = || cluster.run(&["volume", "check", "data"]).status.code();
+    let check = || cluster.run(&["volume", "check", "root"]).status.code();
     assert_eq!(check(), Some(0), "both copies are the same");
     let other = BOARDS
         .iter()
         .find(|it| is_in_sync(&cluster, it) && **it != owner);
-    cluster.damages(other.expect("there are two copies"), DATA / 4096 - 1);
+    cluster.damages_blocks_with(other.expect("there are two copies"), UNUSED_FILE);
     assert_eq!(check(), Some(1), "a block differs");
     assert_eq!(
         check(),
@@ -158,11 +161,16 @@ fn volumes_are_made_of_images_and_copied_while_their_guest_writes() {
 
 #[test]
 fn no_backup_copies_a_damaged_block_without_a_word() {
-    // The copies come in sync only when the guest has looked at its disk.
     let guest = Guest::debian_on("root.ext4", "db", "shell")
         .quick()
         .volume_on_two("data");
-    let cluster = Cluster::with_volume("volumes_damage", guest, 640, 4, None);
+    let cluster = Cluster::with_volume(
+        "volumes_damage",
+        guest,
+        640,
+        4,
+        Disks::holding(16, Format::Extents),
+    );
     cluster.is_in_sync();
     let owner = cluster.owner("db");
     let fails = |words: &str, code, with: &str| {
