@@ -2,8 +2,9 @@
 
 use serde::Serialize;
 
-/// New disks of at least this size get a pool unless told otherwise. `None` means that all get extents.
-const DEFAULT_POOL_FROM_BYTES: Option<u64> = None;
+/// New disks of at least this size get a pool unless told otherwise. A pool's own metadata takes over 30 MiB, which
+/// is too much of a smaller disk.
+const DEFAULT_POOL_FROM_BYTES: u64 = 256 << 20;
 
 /// Where a board's image that reads pools says so, after its header and ID.
 const IMAGE_MARK: std::ops::Range<usize> = 72..76;
@@ -22,9 +23,10 @@ pub enum DiskFormat {
 impl DiskFormat {
     /// The format of a new disk or partition of `bytes` bytes.
     pub fn default_for(bytes: u64) -> Self {
-        match DEFAULT_POOL_FROM_BYTES {
-            Some(least) if bytes >= least.max(Self::Pool.min_bytes()) => Self::Pool,
-            _ => Self::Extents,
+        if bytes >= DEFAULT_POOL_FROM_BYTES {
+            Self::Pool
+        } else {
+            Self::Extents
         }
     }
 
