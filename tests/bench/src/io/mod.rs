@@ -204,7 +204,7 @@ impl Disk {
         let file = File::create(&path).expect("a disk");
         file.set_len(mib << 20).expect("a disk");
         let disk = Self { path };
-        disk.volume(&["init"]);
+        disk.volume(&["init", "--format=extents"]);
         disk.volume(&["create", "data", "--size", &format!("{VOLUME_MIB}M")]);
         disk
     }
