@@ -104,12 +104,19 @@ impl Disk {
         lost
     }
 
-    /// The number of writes and flushes since the board's start, up to its last flush.
+    /// The number of writes and flushes between the board's start and its first write of a sector that begins with
+    /// `magic`.
     ///
     /// # Panics
-    /// If the log cannot be read.
-    pub fn requests(&self) -> u64 {
-        flushed_entries(&File::open(&self.log).expect("a log"))
+    /// If no such write has been flushed.
+    pub fn requests_before(&self, magic: &[u8]) -> u64 {
+        let log = File::open(&self.log).expect("a log");
+        let found = entries(&log, flushed_entries(&log)).position(|entry| {
+            let data = entry.expect("a whole log").data;
+            data.chunks(SECTOR as usize)
+                .any(|sector| sector.starts_with(magic))
+        });
+        found.expect("such a write") as u64
     }
 
     /// Makes the disk of a killed board what it was after its first `requests`, as if the power had failed then.
@@ -167,17 +174,30 @@ fn flushed_entries(log: &File) -> u64 {
     }
 }
 
-/// Applies the log's first `entries` to `disk`.
-fn replay(log: &File, disk: &File, entries: u64) -> io::Result<()> {
+/// A write of the log, or a flush, which has no data.
+struct Entry {
+    sector: u64,
+    data: Vec<u8>,
+}
+
+/// The log's first `count` entries.
+fn entries(log: &File, count: u64) -> impl Iterator<Item = io::Result<Entry>> {
     let mut at = 1;
-    for _ in 0..entries {
-        let [sector, count, flags, _] = header(log, at)?;
-        at += 1;
+    (0..count).map(move |_| {
+        let [sector, sectors, flags, _] = header(log, at)?;
         assert!(flags & DISCARDS == 0, "a board discards nothing");
-        let mut data = vec![0; (count * SECTOR) as usize];
-        log.read_exact_at(&mut data, at * SECTOR)?;
+        let mut data = vec![0; (sectors * SECTOR) as usize];
+        log.read_exact_at(&mut data, (at + 1) * SECTOR)?;
+        at += 1 + sectors;
+        Ok(Entry { sector, data })
+    })
+}
+
+/// Applies the log's first `count` entries to `disk`.
+fn replay(log: &File, disk: &File, count: u64) -> io::Result<()> {
+    for entry in entries(log, count) {
+        let Entry { sector, data } = entry?;
         disk.write_all_at(&data, sector * SECTOR)?;
-        at += count;
     }
     Ok(())
 }

@@ -55,11 +55,18 @@ fn extents_become_pools_though_the_power_fails_half_way() {
     cluster.good(&["drain", "alpha", "--wait", "--timeout=120"]);
     cluster.good(&["volume", "convert", "--board=alpha", "--yes"]);
     cluster.good(&["lab", "kill", "alpha"]);
-    let requests = disk.requests();
-    disk.rewinds_to(requests / 2);
+    // The conversion lies between the board's request to itself and the pool's labels.
+    let [request, labels] = [b"HEARTHCV", b"HEARTHLB"].map(|magic| disk.requests_before(magic));
+    disk.rewinds_to(request.midpoint(labels));
+    assert_eq!(cluster.listed_disk("alpha")["format"], "extents");
     cluster.good(&["lab", "restart", "alpha"]);
     cluster.good(&["undrain", "alpha"]);
     writer.settles();
+    assert_eq!(
+        cluster.listed_disk("alpha")["format"],
+        "pool",
+        "the board tries again by itself"
+    );
 
     writer.bears(|it| _ = it.good(&["volume", "convert", "--yes"]));
     for (index, board) in BOARDS.iter().enumerate() {
@@ -86,5 +93,9 @@ fn extents_become_pools_though_the_power_fails_half_way() {
     });
     writer.settles();
     fs::remove_file(cluster.ends_with_equal_copies()).expect("it was made");
-    saw!(name, "{files} files are on both pools");
+    saw!(
+        name,
+        "the power failed after half of {} requests; {files} files are on both pools",
+        labels - request
+    );
 }
