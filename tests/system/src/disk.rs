@@ -104,8 +104,7 @@ impl Disk {
         lost
     }
 
-    /// The number of writes and flushes between the board's start and its first write of a sector that begins with
-    /// `magic`.
+    /// The number of writes and flushes between the board's start and its first write that contains `magic`.
     ///
     /// # Panics
     /// If no such write has been flushed.
@@ -113,8 +112,7 @@ impl Disk {
         let log = File::open(&self.log).expect("a log");
         let found = entries(&log, flushed_entries(&log)).position(|entry| {
             let data = entry.expect("a whole log").data;
-            data.chunks(SECTOR as usize)
-                .any(|sector| sector.starts_with(magic))
+            data.windows(magic.len()).any(|bytes| bytes == magic)
         });
         found.expect("such a write") as u64
     }

@@ -105,7 +105,10 @@ fn volumes_are_made_of_images_and_copied_while_their_guest_writes() {
     assert!(same.status.success(), "{same:?}");
     let twice = |name| ["volume", "create", name, "--size", "1M", "--copies", "2"];
     let made = cluster.good(&twice("ahead"));
-    assert!(made.contains("on alpha and beta"), "{made}");
+    assert!(
+        made.contains("on gamma and"),
+        "it has the most free space: {made}"
+    );
     let refused = cluster.run(&twice("again"));
     assert_eq!(refused.status.code(), Some(3), "gamma has one: {refused:?}");
 
@@ -173,6 +176,7 @@ fn no_backup_copies_a_damaged_block_without_a_word() {
     );
     cluster.is_in_sync();
     let owner = cluster.owner("db");
+    cluster.wait_for_line(owner, "hearth-guest: vdb has");
     let fails = |words: &str, code, with: &str| {
         let output = cluster.run(&words.split(' ').collect::<Vec<_>>());
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
