@@ -7,7 +7,7 @@
 use core::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_proto::ids::Micros;
-use cluster_proto::service::damage::{DamageLog, DamagePage, Outcome, Subject};
+use cluster_proto::service::damage::{DamageLog, DamagePage, Finding, Outcome, Subject};
 use el2_hyp::lock::Mutex;
 
 use crate::time::now_micros;
@@ -76,11 +76,21 @@ impl DamageReports {
     /// Clears the damage of the volumes that `is_clear` accepts.
     #[cold]
     pub(crate) fn clear_volumes(&self, is_clear: &dyn Fn(&str) -> bool) {
+        self.for_each_unrepaired(&mut |finding| {
+            if is_clear(&finding.volume) {
+                self.volume_removed(&finding.volume);
+            }
+        });
+    }
+
+    /// Visits the unrepaired findings if any block is among them. The log is not locked meanwhile.
+    #[cold]
+    pub(crate) fn for_each_unrepaired(&self, visit: &mut dyn FnMut(&Finding)) {
         let mut from = self.has_damaged_blocks.load(Ordering::Relaxed).then_some(0);
         while let Some(page) = from.map(|from| self.page(from)) {
             for finding in &page.findings {
-                if finding.outcome == Outcome::Unrepaired && is_clear(&finding.volume) {
-                    self.volume_removed(&finding.volume);
+                if finding.outcome == Outcome::Unrepaired {
+                    visit(finding);
                 }
             }
             from = page

@@ -48,7 +48,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Whether a guest is not to start yet, since none of the replicas that are in has been up all the time, and one
-    /// that is out may have been: it may be back in a moment.
+    /// that is out may have been: it may be back in a moment. One that is about to join is waited for in any case,
+    /// since only it can show that another disk has gone back in time.
     pub(super) fn awaits_replica(&mut self, id: GuestId) -> bool {
         let set = self.cluster_state.replicas(id);
         let members = || set.into_iter().flat_map(|set| &set.in_sync);
@@ -57,8 +58,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let peer = self.peers.get(replica.board.at());
             let heard = peer.map_or(0, |peer| peer.incarnation.0);
             let lives = [0, replica.incarnation.0].contains(&heard);
-            entry.is_some_and(|it| it.tenure.0 == 0 && it.incarnation == replica.incarnation)
-                && lives
+            let is_joining = replica.board == self.board
+                || peer.is_some_and(|it| it.detector.is_alive(self.now));
+            entry.is_some_and(|it| {
+                it.tenure.0 == 0 && (is_joining || lives && it.incarnation == replica.incarnation)
+            })
         };
         if members().any(|it| self.cluster_state.is_intact(it)) || !members().any(is_away) {
             self.replica_wait_since[id.at()] = Micros(0);

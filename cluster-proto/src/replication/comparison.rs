@@ -3,9 +3,9 @@
 
 use super::owner::Owner;
 use super::peer::{Progress, Stream};
-use super::repair::Inspection;
 use super::request::RequestKind;
 use super::status::Differing;
+use super::verification::Inspection;
 use crate::bulk::Chunk;
 use crate::ids::{BoardId, BoardSet, Micros};
 use crate::wire::codec::record;

@@ -183,12 +183,14 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
         if let Some(pool) = self.replica.pool_status() {
             pool.damaged = damaged;
         }
-        let extension = self.replica.extension;
         if let Some((ack, status)) = self.take_ack() {
             send(&Body::Seen(ack));
-            if let Some(status) = status {
+            if status.is_some() {
+                let ReplicaState {
+                    status, extension, ..
+                } = &self.replica;
                 send(&Body::Word(
-                    status.to_extended(extension, &mut [0; MAX_REPLY]),
+                    status.to_extended(*extension, &mut [0; MAX_REPLY]),
                 ));
             }
         }

@@ -122,8 +122,8 @@ pub struct WriteIntents {
     lingering: u64,
     barrier_number: u32,
     is_tracked: bool,
-    /// The guest was left to a replica with a later barrier number since the last barrier.
-    has_deferred: bool,
+    /// How often since the last barrier the guest was left to a replica that has come further.
+    deferrals: u8,
     step: Step,
     on_disk: IntentRecord,
     in_flight: Option<IntentRecord>,
@@ -176,7 +176,7 @@ impl WriteIntents {
             lingering: 0,
             barrier_number: on_disk.barrier_number,
             is_tracked: on_disk.is_tracked,
-            has_deferred: false,
+            deferrals: 0,
             step: Step::Done,
             on_disk,
             in_flight: None,
@@ -254,14 +254,20 @@ impl WriteIntents {
 
     /// The guest is left to a replica that has come further.
     pub(super) fn defer(&mut self) {
-        self.has_deferred = true;
+        self.deferrals = self.deferrals.saturating_add(1);
+    }
+
+    /// How often that has happened since the last barrier.
+    pub(super) fn deferrals(&self) -> u8 {
+        self.deferrals
     }
 
     /// The latest barrier number of another member beside which a guest may start here. A power cut during a barrier
     /// leaves good disks one barrier apart, and the later one may be unable to run the guest, so it is preferred only
     /// once.
     pub(super) fn tolerated_barrier_number(&self) -> u32 {
-        self.barrier_number.saturating_add(self.has_deferred.into())
+        self.barrier_number
+            .saturating_add((self.deferrals > 0).into())
     }
 
     /// Whether another barrier would clear bits on the disk.
@@ -318,8 +324,7 @@ impl WriteIntents {
         self.lingering = core::mem::take(&mut self.saving);
         // An owner of an earlier release forgets changes without waiting for their checksums.
         self.is_tracked = barrier_number != 0 && self.unsettled == 0;
-        (self.barrier_number, self.has_deferred, self.step) =
-            (barrier_number, false, Step::RecordDue);
+        (self.barrier_number, self.deferrals, self.step) = (barrier_number, 0, Step::RecordDue);
     }
 
     fn record(&self) -> IntentRecord {

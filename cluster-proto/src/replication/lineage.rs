@@ -13,13 +13,18 @@ use super::SEGMENT_SECTORS;
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
 
 /// How many histories a volume remembers.
-const HISTORIES: usize = 5;
+pub(super) const HISTORIES: usize = 5;
 /// The encoded length of one.
 const HISTORY_BYTES: usize = 24;
 /// The bit of the encoded `segments` that marks a resume point.
 const RESUME_POINT: u32 = 1 << 31;
 /// The `segments` of a history that covers the whole volume.
 const WHOLE: u32 = RESUME_POINT - 1;
+
+/// The identity that history `id` has in one volume. Each gets its own, since two volumes could swap names.
+pub(super) fn volume_history_id(id: u64, volume: u8) -> u64 {
+    id ^ u64::from(volume) << 56
+}
 
 /// One copy's part in a history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

@@ -6,7 +6,7 @@
 //!
 //! A guest's write takes this path:
 //!
-//! 1. [`owner`] copies it into the request [`queue`].
+//! 1. `guest_io` copies it into the [`owner`]'s request [`queue`].
 //! 2. `write_path` sends it to each `peer` as a [`record`], over that peer's `link`.
 //! 3. [`follower`] copies it into its own queue, acknowledges it, and writes it to its disk.
 //! 4. Once all in-sync followers have acknowledged it, the owner writes it to its own disk and completes it.
@@ -15,17 +15,18 @@
 //!
 //! The other modules keep the replicas equal across failures:
 //!
-//! - `membership` decides which followers a write waits for, and `newest` finds the newest replica when the cluster
-//!   state does not know it.
+//! - `membership` decides which followers a write waits for, by what `members` finds out about them. `newest` finds
+//!   the newest replica when the cluster state does not know it.
 //! - [`changes`] is the dirty bitmap. A *barrier*, a periodic flush of all replicas, clears it.
 //! - `resync` brings a replica back in sync, and [`comparison`] verifies replicas on request.
-//! - [`intents`] knows which checksums can be trusted after a power cut. [`repair`] and [`read_repair`] replace damaged
-//!   blocks, and `staleness` recognises a disk that has gone back in time.
+//! - [`intents`] knows which checksums can be trusted after a power cut. [`repair`] and [`read_repair`] replace the
+//!   blocks that fail `verification`, and `staleness` recognises a disk that has gone back in time.
 //! - [`fault`] has the deliberate faults that the simulator has to find.
 //!
 //! A board whose volumes are in a [`pool`] can do more, with the records of [`pool_messages`]:
 //!
 //! - `updates` applies the stream in order, and [`lineage`] records durably how far each volume has come.
+//! - [`summary`] tells which of two replicas has come further.
 //! - `pool_resync` sends snapshots and volumes by their `difference`, and [`tombstones`] carry deletions.
 //! - [`volume_change`] takes snapshots and grows volumes under the running guest. `pool_upkeep` does the rest.
 
@@ -33,9 +34,11 @@ pub mod changes;
 pub mod comparison;
 mod difference;
 pub mod follower;
+mod guest_io;
 pub mod intents;
 pub mod lineage;
 mod link;
+mod members;
 mod membership;
 mod newest;
 pub mod owner;
@@ -53,10 +56,12 @@ mod request;
 mod resync;
 mod staleness;
 pub mod status;
+pub mod summary;
 #[cfg(test)]
 mod tests;
 pub mod tombstones;
 mod updates;
+mod verification;
 pub mod volume_change;
 mod write_path;
 

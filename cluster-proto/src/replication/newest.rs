@@ -5,7 +5,8 @@
 //! disks of all members name it. So a replica has everything if all whom its mark names answer, and none of them knows
 //! a later generation.
 
-use super::membership::{HELLO_TIMEOUT, OwnerError};
+use super::members::HELLO_TIMEOUT;
+use super::membership::OwnerError;
 use super::owner::Owner;
 use super::{Board, ReplicaMetadata};
 use crate::bulk::Chunk;
@@ -53,12 +54,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             true => its.generation > own.generation,
             false => its.generation >= own.generation,
         };
-        // Within a generation only the barrier numbers tell that this disk has gone back in time.
+        // Within a generation only another member can tell that this disk has gone back in time.
         let fellow_is_ahead = self.streams().any(|stream| {
             let its = stream.status.as_ref().map(|status| status.mark);
             let is_member = |its: ReplicaMetadata| its.name != 0 && its.members.has(stream.board);
             its.is_some_and(|its| its.generation == own.generation && is_member(its))
-                && self.has_later_barrier_number(stream)
+                && self.has_come_further(stream, disk)
         });
         if !self.answering(is_newer).is_empty() || fellow_is_ahead {
             return self.defer(disk);

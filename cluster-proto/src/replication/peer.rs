@@ -5,6 +5,7 @@ use super::link::Link;
 use super::pool::{Dataset, Filter};
 use super::pool_messages::{DamagedBlock, Reply};
 use super::status::{Extension, FollowerStatus};
+use super::summary::ReplicaSummary;
 use super::{Position, ReplicaMetadata};
 use crate::bulk::Chunk;
 use crate::bulk::frame::StreamKey;
@@ -232,6 +233,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
     #[inline]
     pub fn has_pool(&self) -> bool {
         matches!(self.extension, Some(Extension { pool: Some(_), .. }))
+    }
+
+    /// The follower's replica when the stream began, if that is in a pool. It may be gone after the first flush.
+    pub fn summary(&self) -> Option<&ReplicaSummary> {
+        self.extension.as_ref()?.pool.as_ref()?.summary.as_ref()
     }
 
     /// Whether the follower gets the guest's writes and flushes.

@@ -5,7 +5,8 @@ use heapless::Vec;
 
 use super::SECTOR;
 use super::lineage::Lineage;
-use super::pool::{Dataset, Filter, SnapshotInfo, Stretch};
+use super::pool::{Dataset, Filter, PoolVolumes, SnapshotInfo, Stretch};
+use super::summary::ReplicaSummary;
 use crate::bulk::frame::MAX_REPLY;
 use crate::manifest::MAX_DISKS;
 use crate::wire::codec::{Reader, Wire, Writer, record, tagged};
@@ -177,5 +178,18 @@ record! {
         pruned: u32,
         /// The block that the follower wants to be sent.
         damaged: Option<DamagedBlock>,
+        /// The replica when the stream began. It is left out from the first flush on.
+        summary: Option<ReplicaSummary>,
+    }
+}
+
+impl PoolStatus {
+    /// The status at the start of a stream.
+    #[cold]
+    pub(super) fn new(pool: &mut dyn PoolVolumes) -> Self {
+        Self {
+            summary: Some(ReplicaSummary::of(pool)),
+            ..Self::default()
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! What the owner keeps with each entry of its request queue.
 
-use super::repair::Inspection;
+use super::verification::Inspection;
 use super::{Position, ReplicaMetadata};
 use crate::ids::{BoardId, BoardSet};
 

@@ -5,11 +5,14 @@
 //! is counted in *rounds* of [`ROUND`]. Changes of the set add one. When the disks of all members have a generation of
 //! the current round, the owner *confirms* that: it asks for the same set under the first generation of the next round.
 //! So a member whose mark is from before the last confirmed round is stale, whichever release applies the log.
+//!
+//! Between pools, the replicas' [summaries](super::summary) also show a disk that lacks a single write.
 
 use super::fault::Mutation;
 use super::owner::{Owner, OwnerError};
 use super::peer::Stream;
 use super::status::FollowerHealth;
+use super::summary::ReplicaSummary;
 use super::{Board, ReplicaMetadata};
 use crate::bulk::Chunk;
 use crate::ids::BoardId;
@@ -19,6 +22,9 @@ use crate::state::types::{Replica, Replicas};
 const ROUND: u32 = 256;
 /// While the guest writes, a round is confirmed after this many barriers: once a minute.
 const BARRIERS_PER_ROUND: u32 = 12;
+/// How often the guest is left to a pool with later writes. After a power cut those may merely be unflushed, and that
+/// board may be unable to run the guest. The leader tries the boards in turn, and that one may defer once itself.
+const MAX_DEFERRALS: u8 = 2;
 
 impl ReplicaMetadata {
     /// Whether the cluster state proves that the disk of this member once had a newer mark.
@@ -66,6 +72,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Notes what the disk says before this owner changes it.
     pub(super) fn note_start(&mut self, board: &mut impl Board) {
         if self.barrier_number_at_start.is_none() {
+            self.summary_at_start = board.pool().map(ReplicaSummary::of).unwrap_or_default();
             let intents = board.intents();
             self.tolerated_barrier_number = intents
                 .as_ref()
@@ -123,9 +130,14 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         })
     }
 
-    /// Whether the member in that place has completed a later barrier than this disk. Then it is the better one to
-    /// start from.
-    pub(super) fn is_behind(&self, at: usize, member: &Replica, set: &Replicas) -> bool {
+    /// Whether the member in that place has come further than this disk. Then it is the better one to start from.
+    pub(super) fn is_behind(
+        &self,
+        at: usize,
+        member: &Replica,
+        set: &Replicas,
+        board: &mut impl Board,
+    ) -> bool {
         let Some(stream) = &self.peers[at].stream else {
             return false;
         };
@@ -136,11 +148,25 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         // Then the cluster state itself has gone back in time.
         let knows_more =
             (stream.status.as_ref()).is_some_and(|it| it.mark.generation > set.generation);
-        knows_more || is_usable && self.has_later_barrier_number(stream)
+        knows_more || is_usable && self.has_come_further(stream, board)
+    }
+
+    /// Whether the replica at the end of a stream has more than this one had at the start.
+    #[cold]
+    pub(super) fn has_come_further(&self, stream: &Stream<R>, board: &mut impl Board) -> bool {
+        let may_defer = !self.membership.is_open
+            && board
+                .intents()
+                .is_some_and(|it| it.deferrals() < MAX_DEFERRALS)
+            && !self.queue.fault.is(Mutation::LaterWritesIgnored)
+            && !self.queue.fault.is(Mutation::OwnBarrierIgnored);
+        let pools = stream.summary().zip(board.pool()).filter(|_| may_defer);
+        self.has_later_barrier_number(stream)
+            || pools.is_some_and(|(theirs, pool)| theirs.is_ahead_of(&self.summary_at_start, pool))
     }
 
     /// Whether the replica at the end of a stream has completed a later barrier than this one had at the start.
-    pub(super) fn has_later_barrier_number(&self, stream: &Stream<R>) -> bool {
+    fn has_later_barrier_number(&self, stream: &Stream<R>) -> bool {
         stream
             .extension
             .is_some_and(|it| it.barrier_number > self.tolerated_barrier_number)

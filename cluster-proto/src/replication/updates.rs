@@ -6,6 +6,7 @@
 use core::task::Poll;
 
 use super::fault::Mutation;
+use super::lineage::volume_history_id;
 use super::pool::{Dataset, PoolVolumes, Update};
 use super::pool_messages::{POOL_RECORD_BYTES, PoolRecord};
 use super::queue::{Action, DiskState, Entry, RequestQueue, Stamps};
@@ -173,8 +174,7 @@ fn begin_history(
                     Some(point) if volume == point.volume => point.sector,
                     _ => u64::MAX,
                 };
-                // Each volume gets its own identity, since two of them could swap names.
-                (id ^ u64::from(volume) << 56, limit, resume_point.is_some())
+                (volume_history_id(id, volume), limit, resume_point.is_some())
             }
             PoolRecord::Reached { snapshot, point } if volume == point.volume => {
                 (snapshot, point.sector, true)

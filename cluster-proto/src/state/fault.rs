@@ -75,6 +75,12 @@ pub enum Mutation {
     TombstonesUntold,
     /// A write for which the pool has no space counts as done.
     FullWriteDropped,
+    /// A guest starts on a restarted pool although another member's has later writes.
+    LaterWritesIgnored,
+    /// A damaged block is replaced by whatever another replica has there.
+    RepairUnverified,
+    /// A follower accepts a stream that is older than the last, or from an earlier epoch.
+    OldStreamFollowed,
 }
 
 /// The fault that is made, if any. Without the feature `mutations` there is none, and whatever depends on one is

@@ -368,10 +368,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     /// After a reform what is known of the sets may be old: what stands on the disks has to say which replicas are the
-    /// newest.
+    /// newest. An operator's choice may be just as old, and would overwrite all that was written since.
     pub(super) fn clear_in_sync_sets(&mut self) {
         for extensions in &mut self.outfits {
             extensions.replicas.in_sync.clear();
+            extensions.replicas.forced = false;
         }
     }
 

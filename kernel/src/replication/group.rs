@@ -12,7 +12,7 @@ use cluster_proto::bulk::Chunk;
 use cluster_proto::bulk::frame::{StreamId, StreamKey};
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, Span};
 use cluster_proto::replication::Position;
-use cluster_proto::replication::fault::Fault;
+use cluster_proto::replication::fault::{Fault, Mutation};
 use cluster_proto::replication::follower::{Follower, may_follow};
 use cluster_proto::replication::owner::{self, Owner, OwnerError};
 use cluster_proto::state::types::SetChange;
@@ -242,14 +242,18 @@ impl<S: Store> ReplicaGroup<S> {
         let Some(sender) = view.owner.filter(|_| !view.is_owned_here()) else {
             return;
         };
-        if name.epoch != view.epoch || !follower.can_accept() {
+        let follows_any = self.fault.is(Mutation::OldStreamFollowed);
+        if name.epoch != view.epoch && !follows_any || !follower.can_accept() {
             return;
         }
         if chunk == 0
             && may_follow(
                 view.local.board,
                 name,
-                self.stream.as_ref().map(|it| it.key.name()),
+                self.stream
+                    .as_ref()
+                    .map(|it| it.key.name())
+                    .filter(|it| !follows_any || *it == name),
             )
         {
             let key = view.local.secret.stream(view.local.era, name);

@@ -53,6 +53,8 @@ pub trait PoolAccess {
     fn checksum(bytes: &[u8]) -> u32;
     /// Reports what has become of a damaged block of the dataset with this name.
     fn report_damage(&mut self, dataset: &str, block: u64, damage: Damage);
+    /// Reports that the blocks among these sectors that are listed as damaged have been repaired.
+    fn note_repaired(&mut self, sectors: Sectors);
     /// Reports that these sectors are being overwritten.
     fn clear_damage(&mut self, range: SectorRange);
 }
@@ -110,10 +112,12 @@ pub struct PoolStore<A> {
     /// The one that has just ended.
     finished_prune: Option<Prune>,
     ring_transfers: Vec<RingTransfer>,
+    /// The request that last rewrote a damaged block. The owner reports that repair itself.
+    last_rewrite: Option<Tag>,
     guest_reads: GuestReads,
     completions: VecDeque<StoreCompletion>,
-    /// After an update has found the pool full: the least unpromised space since, in bytes.
-    space_when_full: Option<i64>,
+    /// After an update has found the pool full: the least headroom since.
+    space_when_full: Option<catalog::Headroom>,
     /// The protocol was told to ask again when the pool has progressed.
     is_awaited: bool,
     /// Volumes that are not replicated, and that the owner's snapshots include.
@@ -165,6 +169,7 @@ impl<A: PoolAccess> PoolStore<A> {
             durable_change: None,
             finished_prune: None,
             ring_transfers: Vec::new(),
+            last_rewrite: None,
             guest_reads: GuestReads::default(),
             completions: VecDeque::with_capacity(MAX_STORE_REQUESTS),
             space_when_full: None,
@@ -251,7 +256,7 @@ impl<A: PoolAccess> Store for PoolStore<A> {
     }
 
     fn begin_role(&mut self, is_owner: bool) {
-        self.is_owner = is_owner;
+        (self.is_owner, self.last_rewrite) = (is_owner, None);
         self.local_volumes.clear();
     }
 
@@ -290,7 +295,7 @@ impl<A: PoolAccess> Store for PoolStore<A> {
                 Ok(()) => Outcome::Done,
                 Err(Error::Full | Error::TooManyDatasets) => {
                     self.space_when_full
-                        .get_or_insert(catalog::unpromised_bytes(queue.pool()));
+                        .get_or_insert(catalog::Headroom::of(queue.pool()));
                     Outcome::Full
                 }
                 Err(_) => Outcome::Failed,

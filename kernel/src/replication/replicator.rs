@@ -8,6 +8,7 @@ mod conversion;
 mod device;
 mod group_host;
 mod reconcile;
+mod repairs;
 mod report;
 
 use alloc::boxed::Box;

@@ -7,7 +7,7 @@ use cluster_proto::replication::Damage;
 use cluster_proto::replication::queue::SectorRange;
 use el2_hyp::volume::table::BLOCK_SECTORS;
 use el2_hyp::volume::{Extent, Label};
-use storage::requests::Requests;
+use storage::requests::{Requests, Sectors};
 
 use super::parts::ReplicaParts;
 use super::pool_store::PoolAccess;
@@ -98,6 +98,28 @@ impl<D: DiskDriver> PoolAccess for GroupDisk<D> {
 
     fn report_damage(&mut self, dataset: &str, block: u64, damage: Damage) {
         self.report_block(dataset, block, damage);
+    }
+
+    fn note_repaired(&mut self, sectors: Sectors) {
+        let first = sectors.first.div_ceil(BLOCK_SECTORS);
+        let end = (sectors.first + u64::from(sectors.count)) / BLOCK_SECTORS;
+        self.parts
+            .disk
+            .damage()
+            .for_each_unrepaired(&mut |finding| {
+                let blocks = first.max(finding.first)..end.min(finding.blocks().end);
+                let is_listed = !blocks.is_empty()
+                    && self.parts.pool.lock().is_some_and(|queue| {
+                        let dataset = queue.pool().get(sectors.dataset);
+                        // A name that was cut short may be another snapshot's.
+                        dataset.is_ok_and(|it| it.properties.name == finding.volume.as_str())
+                    });
+                if is_listed {
+                    blocks.for_each(|block| {
+                        self.report_block(&finding.volume, block, Damage::Repaired)
+                    });
+                }
+            });
     }
 
     fn clear_damage(&mut self, range: SectorRange) {

@@ -120,6 +120,14 @@ impl FakeDisk {
         };
     }
 
+    /// Another disk with what is durable on this one.
+    pub fn image(&self) -> Self {
+        let image = Self::default();
+        image.state().sectors = self.state().sectors;
+        image.state().durable.clone_from(&self.state().durable);
+        image
+    }
+
     pub fn read(&self, first: u64, sectors: u64) -> Vec<u8> {
         (first..first + sectors)
             .flat_map(|at| self.state().sector(at))

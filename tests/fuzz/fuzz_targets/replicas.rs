@@ -383,6 +383,7 @@ fn own(steps: &[Step], key: &StreamKey, has_pool: bool) {
                     pool: has_pool.then(|| PoolStatus {
                         is_full: *marked == u8::MAX,
                         pruned: word.marked,
+                        summary: second.then(Default::default),
                         damaged: tail.map(|(sector, number)| DamagedBlock {
                             number: number.into(),
                             dataset: Dataset {

@@ -10,8 +10,9 @@ use simulator::dice::Dice;
 use simulator::stats::Stats;
 use simulator::volumes::scenes::{
     blank_disk_first, brief_takeover, design, full_pool, given_up, interrupted_resync,
-    late_questions, missed_snapshots, outage, restart_after_reboot, silent_destination, slow_flush,
-    stalled_exclusion, stalled_question, third_unmarked, too_few, uneven, unheard, unmarked,
+    late_questions, missed_snapshots, outage, replayed_stream, restart_after_reboot,
+    silent_destination, slow_flush, stalled_exclusion, stalled_question, third_unmarked, too_few,
+    uneven, unheard, unmarked,
 };
 use simulator::volumes::{Formats, Plan, RARE, Strikes, run, run_seed};
 
@@ -243,4 +244,9 @@ fn volumes_tombstones_untold_is_seen() {
 #[test]
 fn volumes_full_write_dropped_is_seen() {
     demand_on(Formats::Pools, Mutation::FullWriteDropped, 2, full_pool);
+}
+
+#[test]
+fn volumes_old_stream_followed_is_seen() {
+    demand(Mutation::OldStreamFollowed, 2, replayed_stream);
 }

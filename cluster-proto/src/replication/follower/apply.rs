@@ -6,8 +6,8 @@ use super::state::{ReplicaState, RequestKind};
 use crate::bulk::frame::StreamKey;
 use crate::replication::queue::{Action, DiskState, Entry, SectorRange};
 use crate::replication::record::DIGEST;
-use crate::replication::repair::{accept, each_block, is_settled, verify_read};
 use crate::replication::status::{Differing, FollowerHealth};
+use crate::replication::verification::{accept, each_block, is_settled, verify_read};
 use crate::replication::{BLOCK, Board, Damage, Operation, Position, ReplicaMetadata, Tag};
 
 impl ReplicaState {

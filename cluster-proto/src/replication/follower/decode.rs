@@ -61,7 +61,7 @@ impl ReplicaState {
             };
             // Tracking of what the owner's disk may lack starts over with each stream.
             board.changes().follow(self.owner);
-            let pool = board.pool().map(|_| PoolStatus::default());
+            let pool = board.pool().map(PoolStatus::new);
             let intents = board
                 .intents()
                 .filter(|_| Record::extension(head) == EXTENDED);
@@ -101,6 +101,9 @@ impl ReplicaState {
                 )?;
                 if let Some(barrier_number) = barrier_number {
                     self.on_barrier(board, barrier_number);
+                }
+                if let Some(pool) = self.pool_status() {
+                    pool.summary = None;
                 }
                 self.has_tail |= !self.is_resyncing;
                 self.position = position;

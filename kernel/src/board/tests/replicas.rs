@@ -1,5 +1,7 @@
 //! Guests with replicated volumes, on pools, on extents, and on both.
 
+mod recovery;
+
 use std::cell::Cell;
 use std::task::Poll;
 

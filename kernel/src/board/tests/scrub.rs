@@ -157,9 +157,8 @@ fn a_check_has_a_run_of_rotten_blocks_repaired_on_either_replica() {
             lab.run_until("the check ends", |_| !parts.pool.scrub_status().is_running);
             assert_eq!(parts.pool.scrub_status().bad_blocks, bad_blocks);
             lab.run_until("all are repaired", |_| {
-                // A follower's repair is a write of the stream, which supersedes the damage.
                 let findings = parts.damage.page(0).findings;
-                findings.iter().all(|it| it.outcome != Outcome::Unrepaired)
+                findings.iter().all(|it| it.outcome == Outcome::Repaired)
             });
         }
     }

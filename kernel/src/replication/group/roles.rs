@@ -50,13 +50,25 @@ impl<S: Store> ReplicaGroup<S> {
     /// stays, because its replacement would not know of the failure. So does a member of the in-sync set whose
     /// acknowledged writes wait for space.
     pub fn release(&mut self) -> bool {
-        let is_member = self
-            .view
-            .as_ref()
-            .is_some_and(|it| it.replicas.on(it.local.board).is_some());
-        self.is_retired |=
-            !(self.is_attached || self.has_disk_failed() || is_member && self.is_full());
+        self.is_retired |= !(self.is_attached || self.has_disk_failed() || self.is_full_member());
         self.is_retired
+    }
+
+    /// Returns true if this replica is in the in-sync set, and its writes wait for space.
+    pub fn is_full_member(&self) -> bool {
+        let view = self.view.as_ref();
+        self.is_full() && view.is_some_and(|it| it.replicas.on(it.local.board).is_some())
+    }
+
+    /// Returns true if the guest has started or its set has changed by that view, and another copy can be asked.
+    pub fn gains_a_copy(&self, view: &ClusterView) -> bool {
+        let is_same = |it: &ClusterView| {
+            (it.epoch, it.owner) == (view.epoch, view.owner)
+                && it.replicas.members() == view.replicas.members()
+        };
+        view.owner.is_some()
+            && view.replicas.in_sync.len() > 1
+            && !self.view.as_ref().is_some_and(is_same)
     }
 
     /// Returns true if the group is winding down.

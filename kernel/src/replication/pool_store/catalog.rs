@@ -84,10 +84,28 @@ pub(super) fn reload_sizes(pool: &Pool, volumes: &mut [Volume]) -> bool {
     has_changed
 }
 
-/// The space that is neither used nor reserved. It is negative while the pool is overcommitted.
-pub fn unpromised_bytes(pool: &Pool) -> i64 {
-    let usage = pool.usage();
-    usage.capacity as i64 - (usage.used + usage.reserved) as i64
+/// What an update can run out of.
+#[derive(Clone, Copy)]
+pub struct Headroom {
+    /// The space that is neither used nor reserved. It is negative while the pool is overcommitted.
+    bytes: i64,
+    datasets: usize,
+}
+
+impl Headroom {
+    #[cold]
+    pub fn of(pool: &Pool) -> Self {
+        let usage = pool.usage();
+        Self {
+            bytes: usage.capacity as i64 - (usage.used + usage.reserved) as i64,
+            datasets: pool.free_datasets(),
+        }
+    }
+
+    /// Whether there is more of either than `before`.
+    pub fn exceeds(self, before: Self) -> bool {
+        self.bytes > before.bytes || self.datasets > before.datasets
+    }
 }
 
 #[inline(never)]

@@ -19,7 +19,7 @@ pub fn protocol_checksum(checksum: u32) -> u32 {
     checksum.max(NO_CHECKSUM + 1)
 }
 
-/// A read into the ring, or the healing of a snapshot's block from there.
+/// A read into the ring, or the repair of a block from there.
 pub struct RingTransfer {
     pub tag: Tag,
     sectors: Sectors,
@@ -30,6 +30,7 @@ pub struct RingTransfer {
 
 #[derive(Clone, Copy)]
 enum Step {
+    Rewriting,
     Repairing,
     Reading,
     Ended { succeeded: bool, bad_blocks: u32 },
@@ -37,6 +38,11 @@ enum Step {
 
 impl RingTransfer {
     pub fn complete(&mut self, done: &Completion<'_>, ring: &mut [u8]) {
+        if let (Step::Rewriting, Err(Error::Full)) = (self.step, done.result) {
+            // The repair in place needs no space. Reading the block back tells whether it has worked.
+            self.step = Step::Repairing;
+            return;
+        }
         ring[self.at..][..done.data.len()].copy_from_slice(done.data);
         self.step = Step::Ended {
             succeeded: done.result.is_ok(),
@@ -100,19 +106,30 @@ impl<A: PoolAccess> PoolStore<A> {
     #[cold]
     pub(super) fn rewrite(&mut self, tag: Tag, block: SectorRange, at: usize) -> bool {
         let sectors = self.sectors(block);
-        // This is for the snapshots that share the block. If it fails, the next scrub finds them.
-        let _ = self.repair_in_place(sectors, at);
+        // This is for the snapshots that share the block, and for a full pool.
+        if self.repair_in_place(sectors, at) == Err(Error::Busy) {
+            return false;
+        }
         let (mut queue, ring) = self.access.lock();
         let stamp = catalog::outside_stamp(queue.pool(), sectors.dataset);
-        queue
-            .write(
-                self.general_client,
-                Purpose::Protocol.id(tag.0),
+        let (id, data) = (
+            Purpose::RingTransfer.id(tag.0),
+            &ring[at..][..block.bytes()],
+        );
+        let has_started = queue
+            .write(self.general_client, id, sectors, stamp, data)
+            .is_ok();
+        if has_started {
+            self.last_rewrite = Some(tag);
+            self.ring_transfers.push(RingTransfer {
+                tag,
                 sectors,
-                stamp,
-                &ring[at..][..block.bytes()],
-            )
-            .is_ok()
+                at,
+                is_heal: false,
+                step: Step::Rewriting,
+            });
+        }
+        has_started
     }
 
     #[inline(never)]
@@ -156,6 +173,9 @@ impl<A: PoolAccess> PoolStore<A> {
             }
             if is_heal && succeeded {
                 self.report_damage(sectors.dataset, first, Damage::Repaired);
+            } else if succeeded && self.last_rewrite != Some(tag) {
+                // The repair of another dataset may have healed a block that this one shares.
+                self.access.note_repaired(sectors);
             }
             self.complete_early(tag, succeeded);
         }

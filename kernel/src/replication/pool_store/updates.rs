@@ -26,6 +26,8 @@ impl<A: PoolAccess> PoolStore<A> {
     ) -> bool {
         let (sectors, id) = (self.sectors(run), Purpose::Protocol.id(tag.0));
         let (mut queue, ring) = self.access.lock();
+        // What a follower writes outside a history is a copy of the owner's data.
+        let is_repair = stamp.is_none() && !self.is_owner;
         let stamp = stamp.unwrap_or_else(|| catalog::outside_stamp(queue.pool(), sectors.dataset));
         let submitted = match at {
             Some(at) => queue.write(
@@ -39,6 +41,9 @@ impl<A: PoolAccess> PoolStore<A> {
         };
         drop(queue);
         if submitted.is_ok() {
+            if is_repair {
+                self.access.note_repaired(sectors);
+            }
             self.access.clear_damage(run);
         }
         submitted.is_ok()
@@ -105,11 +110,11 @@ impl<A: PoolAccess> PoolVolumes for PoolStore<A> {
     #[cold]
     fn resume(&mut self) -> bool {
         let (mut queue, _) = self.access.lock();
-        let space = catalog::unpromised_bytes(queue.pool());
+        let space = catalog::Headroom::of(queue.pool());
         if self
             .space_when_full
             .take()
-            .is_some_and(|least| space <= least)
+            .is_some_and(|least| !space.exceeds(least))
         {
             self.space_when_full = Some(space);
             return false;

@@ -67,6 +67,11 @@ impl<D: DiskDriver> Replicator<D> {
             if replica.conversion.is_some() && !replica.group.is_changing() {
                 return Poll::Pending;
             }
+            // A full follower can neither close nor become the owner. The job's own deletion gives it the space.
+            let is_deletion = matches!(change, volume_change::VolumeChange::DeleteSnapshot { .. });
+            if is_deletion && replica.group.follower().is_some_and(|it| it.is_full()) {
+                return Poll::Ready(Ok(()));
+            }
             if let (AnyStore::Pool(store), Some(slot), Some(parts)) = (
                 replica.group.store_mut(),
                 replica.guest_slot,
@@ -80,10 +85,13 @@ impl<D: DiskDriver> Replicator<D> {
     }
 
     /// Returns true if a guest runs on this replica, so that its volumes change only through [`change`](Self::change).
+    /// That includes a full member, whose group cannot close for a job.
     #[cold]
     pub fn is_owner_of(&self, volume: &str) -> bool {
         let is_owner = |replica: &mut Replica<D>| {
-            replica.group.owner().is_some() || replica.conversion.is_some()
+            replica.group.owner().is_some()
+                || replica.conversion.is_some()
+                || replica.group.is_full_member()
         };
         self.find_volume(volume)
             .and_then(|it| self.with(it.group, is_owner))

@@ -11,10 +11,12 @@ use cluster_proto::replication::PEERS;
 use cluster_proto::replication::changes::Regions;
 use cluster_proto::replication::fault::Fault;
 use cluster_proto::state::types::{self, VolumeKind};
+use el2_hyp::lock::Mutex;
 use el2_hyp::volume::{Extent, Label, Sector};
 use storage::requests::BLOCK_SECTORS;
 
 use super::device::VolumeAddress;
+use super::repairs::PendingRepairs;
 use super::{
     AnyStore, Conversion, Endpoints, ExtentStore, MAX_GROUPS, PoolStore, Replica, ReplicaParts,
     Replicator, each_bit,
@@ -43,6 +45,7 @@ pub struct Reconciler {
     bitmap_bytes: [AtomicUsize; MAX_GROUPS],
     /// How much the heap has been grown for groups. It cannot shrink.
     heap_bytes: AtomicUsize,
+    repairs: Mutex<Option<Box<PendingRepairs>>>,
 }
 
 impl Reconciler {
@@ -52,6 +55,7 @@ impl Reconciler {
             warned: AtomicU64::new(0),
             bitmap_bytes: [const { AtomicUsize::new(0) }; _],
             heap_bytes: AtomicUsize::new(0),
+            repairs: Mutex::new(None),
         }
     }
 }
@@ -87,6 +91,10 @@ impl<D: DiskDriver> Replicator<D> {
         {
             self.reconciler.reconciled.store(0, Ordering::Relaxed);
         }
+        self.reconciler
+            .repairs
+            .lock()
+            .take_if(|it| self.poll_repairs(it));
     }
 
     /// Makes the next [`reconcile`](Self::reconcile) run in full, for example because a missing volume was created.
@@ -137,16 +145,19 @@ impl<D: DiskDriver> Replicator<D> {
             era: node.era(),
             secret: secret.clone(),
         };
-        let mut is_finished = true;
+        let (mut is_finished, mut may_repair) = (true, false);
         for index in self.existing() {
             let has_ended = self.with(index, |replica| {
-                is_finished &= update_group(replica, agent, &local);
+                is_finished &= update_group(replica, agent, &local, &mut may_repair);
                 replica.group.has_ended()
             });
             if has_ended == Some(true) {
                 self.free_group(index);
             }
             self.wake(1 << index);
+        }
+        if may_repair {
+            *self.reconciler.repairs.lock() = self.list_repairs();
         }
         is_finished
     }
@@ -349,11 +360,13 @@ fn find_volume(
     ))
 }
 
-/// Gives a group its view, or winds it down. Returns false if that has to be repeated.
+/// Gives a group its view, or winds it down. Returns false if that has to be repeated. Sets `may_repair` if the group
+/// has gained a copy to repair from.
 fn update_group<D: DiskDriver>(
     replica: &mut Replica<D>,
     agent: &BoardAgent,
     local: &LocalBoard,
+    may_repair: &mut bool,
 ) -> bool {
     let (state, id) = (agent.node().cluster_state(), replica.group.guest());
     let is_same = replica.has_names(replicated_volumes(state, id));
@@ -382,6 +395,7 @@ fn update_group<D: DiskDriver>(
                     _ => has_all_endpoints &= !other.is_in,
                 }
             }
+            *may_repair |= replica.group.gains_a_copy(&view);
             replica.group.set_view(view);
         }
         (None, _) if is_local && replica.group.declare_sole_copy(state.epoch(id)) => {

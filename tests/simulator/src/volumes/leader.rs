@@ -83,6 +83,11 @@ impl World {
         if self.boards.iter().any(|it| is_away(it.id)) {
             return;
         }
+        // As in a cluster, the boards take turns at a guest that could not start.
+        let failed = state
+            .guest(GUEST)
+            .filter(|it| it.reason == Reason::StartFailed);
+        let first = failed.map_or(first, |it| self.replica_index(it.owner) + 1);
         let choice = (first..first + self.boards.len())
             .map(|at| self.boards[at % self.boards.len()].id)
             .find(|board| state.has_data_on(GUEST, *board) && state.tenure(*board).0 != 0);

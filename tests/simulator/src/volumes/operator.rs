@@ -11,7 +11,7 @@ use crate::violation::violation;
 impl World {
     /// Whether the marks on the disks can say who is in step: an operator has to, where a disk is new, or where the
     /// owner's copy was given up before another disk called itself a member. A reform also forgets which copy a
-    /// rollback has declared current, until the guest has started on it.
+    /// rollback has declared current, so that copy's disk has to show it.
     #[must_use]
     pub fn may_reform(&self) -> bool {
         let newest = self.keeping().map(|it| it.metadata().generation).max();
@@ -24,7 +24,10 @@ impl World {
             .boards
             .iter()
             .any(|it| it.metadata() == ReplicaMetadata::NONE)
-            && self.newest().replicas(GUEST).is_some_and(|it| !it.forced)
+            && self
+                .newest()
+                .replicas(GUEST)
+                .is_some_and(|it| !it.forced || self.operator.was_metadata_current)
             && (!has_given_up || self.keeping().any(counts))
     }
 

@@ -370,5 +370,7 @@ impl PoolAccess for PoolDisk {
 
     fn report_damage(&mut self, _: &str, _: u64, _: Damage) {}
 
+    fn note_repaired(&mut self, _: Sectors) {}
+
     fn clear_damage(&mut self, _: SectorRange) {}
 }

@@ -260,6 +260,29 @@ pub fn missed_snapshots(dice: &mut Dice) -> Strikes {
     ]
 }
 
+/// The cluster state is lost between a rollback and the guest's next start.
+#[must_use]
+pub fn reform_after_rollback(dice: &mut Dice) -> Strikes {
+    vec![
+        (dice.below(100_000), Strike::Snapshot),
+        (200_000, Strike::Stall(true)),
+        (1, Strike::Rollback),
+        (500_000, Strike::Reform),
+        (1, Strike::Stall(false)),
+    ]
+}
+
+/// An earlier owner's stream arrives again, and then a board is lost.
+#[must_use]
+pub fn replayed_stream(dice: &mut Dice) -> Strikes {
+    vec![
+        (dice.below(100_000), Strike::Restart),
+        (200_000, Strike::Restart),
+        (200_000, Strike::Replay),
+        (20_000, Strike::Kill(dice.pick(2))),
+    ]
+}
+
 /// A pool runs full after a snapshot, when every first write needs space.
 #[must_use]
 pub fn full_pool(dice: &mut Dice) -> Strikes {
@@ -371,6 +394,7 @@ pub fn design(seed: u64) -> Plan {
         3 if copies == 3 && seed % 32 == 15 => two_return(&mut dice),
         3 if seed % 20 == 3 => interrupted_resync(&mut dice),
         3 if seed % 20 == 7 => full_pool(&mut dice),
+        3 if seed % 40 == 11 => reform_after_rollback(&mut dice),
         3 if seed % 20 >= 15 => missed_snapshots(&mut dice),
         _ => Strikes::new(),
     };

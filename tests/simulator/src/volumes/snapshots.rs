@@ -39,6 +39,8 @@ pub struct Operator {
     deleted: BTreeSet<u64>,
     /// The snapshot to roll back to. The guest is not started meanwhile.
     pub rollback: Option<u64>,
+    /// The disk that was last rolled back had recorded the in-sync set of that time.
+    pub was_metadata_current: bool,
 }
 
 impl Operator {
@@ -220,6 +222,10 @@ impl World {
                 format!("member {at} lacks snapshot {id}"),
             );
         };
+        let (metadata, set) = (self.boards[at].metadata(), self.newest().replicas(GUEST));
+        self.operator.was_metadata_current = set.is_some_and(|it| {
+            (it.generation, it.members()) == (metadata.generation, metadata.members)
+        });
         let (info, mut disk) = (self.operator.new_snapshot(), self.boards[at].take_disk());
         let kept = NewSnapshot {
             name: info.name.as_str().try_into().expect("short"),

@@ -4,7 +4,7 @@
 use cluster_proto::replication::fault::Mutation;
 use simulator::dice::Dice;
 use simulator::volumes::damage::Decay;
-use simulator::volumes::scenes::design;
+use simulator::volumes::scenes::{design, reform_after_rollback};
 use simulator::volumes::{Formats, Plan, Strike, Strikes, run, run_plan};
 
 use crate::sample::{campaign, seed};
@@ -32,9 +32,20 @@ fn plan(seed: u64, scene: Scene) -> Plan {
 }
 
 fn holds(scene: Scene) {
+    holds_for(|seed| plan(seed, scene));
+}
+
+fn holds_on_pools(scene: Scene) {
+    holds_for(|seed| Plan {
+        formats: Formats::Pools,
+        ..plan(seed, scene)
+    });
+}
+
+fn holds_for(plan: impl Fn(u64) -> Plan) {
     let first = seed();
     for seed in first..first + campaign(SEEDS.0, SEEDS.1) {
-        let failure = run_plan(seed, plan(seed, scene)).1;
+        let failure = run_plan(seed, plan(seed)).1;
         assert!(failure.is_none(), "{failure:#?}");
     }
 }
@@ -142,6 +153,30 @@ fn outage_of_a_disk_that_kept_nothing(dice: &mut Dice, copies: usize) -> Strikes
     strikes.extend(work_and_rest());
     strikes.extend([(QUIET, Strike::Outage), (1, Strike::Idle(false))]);
     strikes.extend(boot_all(copies));
+    strikes
+}
+
+/// The same within one barrier. The disk lacks a few writes, or only a snapshot.
+fn outage_of_a_disk_that_lacks_a_moment(dice: &mut Dice, copies: usize) -> Strikes {
+    let is_idle = dice.below(3) == 0;
+    let mut strikes = vec![
+        (BUSY / 8, Strike::Idle(is_idle)),
+        // This makes all writes durable.
+        (BUSY / 8, Strike::Snapshot),
+        (BUSY / 8, Strike::KeepNothing(dice.pick(copies))),
+    ];
+    strikes.extend(is_idle.then_some((1, Strike::Snapshot)));
+    strikes.push((dice.below(BUSY / 4), Strike::Outage));
+    strikes.extend(boot_all(copies));
+    strikes.extend((dice.below(3) == 0).then_some((1, Strike::Reform)));
+    strikes
+}
+
+/// The only current copy is damaged, and the others return with older data.
+fn damage_beside_old_copies(dice: &mut Dice, copies: usize) -> Strikes {
+    let mut strikes: Strikes = (1..copies).map(|at| (1, Strike::Kill(at))).collect();
+    strikes.push((2 * BUSY, Strike::Idle(true)));
+    strikes.push((QUIET, Strike::Damage(0, any_decay(dice), 2)));
     strikes
 }
 
@@ -280,4 +315,31 @@ fn on_pools_a_start_on_an_old_disk_is_seen() {
         Mutation::StaleMarkCounts,
         cold_standby_put_back,
     );
+}
+
+#[test]
+fn between_pools_the_member_that_has_come_furthest_wins() {
+    holds_on_pools(outage_of_a_disk_that_lacks_a_moment);
+    is_seen_on(
+        Formats::Pools,
+        Mutation::LaterWritesIgnored,
+        outage_of_a_disk_that_lacks_a_moment,
+    );
+}
+
+#[test]
+fn an_old_copy_repairs_only_what_has_not_changed() {
+    holds(damage_beside_old_copies);
+    for formats in [Formats::Extents, Formats::Pools] {
+        is_seen_on(
+            formats,
+            Mutation::RepairUnverified,
+            damage_beside_old_copies,
+        );
+    }
+}
+
+#[test]
+fn a_reform_does_not_undo_a_rollback() {
+    holds_on_pools(|dice, _| reform_after_rollback(dice));
 }
