@@ -126,7 +126,8 @@ impl PoolLabel {
     fn find_tail(device: &mut dyn Device, checksum: Checksum) -> Option<Self> {
         let (offset, mut sector) = (tail_offset(device.bytes()), [0; SECTOR_BYTES]);
         let is_read = device.bytes() >= MIN_DISK_BYTES && device.read(offset, &mut sector).is_ok();
-        is_read.then(|| Self::decode(&sector, offset, checksum))?
+        // A blank label would have the disk formatted. None is written here, except by a guest whose extent lies here.
+        Self::decode(&sector, offset, checksum).filter(|it| is_read && !it.is_blank())
     }
 
     /// Erases the third label, if there is one, from a disk that has or gets extents. Otherwise an old pool would

@@ -150,3 +150,13 @@ fn the_label_has_the_documented_bytes() {
         )
     );
 }
+
+#[test]
+fn a_blank_label_at_the_end_does_not_get_a_disk_formatted() {
+    let mut disk = Disk::new(MIN_DISK_BYTES, true);
+    let [(offset, tail), ..] = PoolLabel::blank(disk.bytes, 0)
+        .unwrap()
+        .copies(disk.bytes, checksum);
+    disk.corrupt(offset, &tail);
+    assert!(PoolLabel::find(&mut disk, checksum).is_none());
+}
