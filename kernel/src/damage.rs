@@ -42,27 +42,34 @@ impl DamageReports {
     }
 
     #[cold]
-    fn update<T>(&self, change: impl FnOnce(&mut DamageLog, Micros) -> T) {
+    fn update<T>(&self, change: impl FnOnce(&mut DamageLog, Micros) -> T) -> T {
         let mut log = self.log.lock();
-        change(&mut log, now_micros());
+        let result = change(&mut log, now_micros());
         self.has_damaged_blocks
             .store(log.has_damaged_blocks(), Ordering::Relaxed);
+        result
     }
 
-    /// Records that a block fails its checksum or cannot be read. Reporting it again changes nothing.
-    pub fn block_damaged(&self, volume: &str, block: u64) {
-        self.update(|log, now| log.block_damaged(now, listed_name(volume), block));
+    /// Returns true if an unrepaired block is listed.
+    #[inline]
+    pub fn has_damaged_blocks(&self) -> bool {
+        self.has_damaged_blocks.load(Ordering::Relaxed)
     }
 
-    /// Records that a block was rewritten from a good copy. It need not have been reported before.
-    pub fn block_repaired(&self, volume: &str, block: u64) {
-        self.update(|log, now| log.block_repaired(now, listed_name(volume), block));
+    /// Records that a block fails its checksum or cannot be read. Returns false if that was known.
+    pub fn block_damaged(&self, volume: &str, block: u64) -> bool {
+        self.update(|log, now| log.block_damaged(now, listed_name(volume), block))
+    }
+
+    /// Records that a block was rewritten from a good copy. Returns false if its damage was known.
+    pub fn block_repaired(&self, volume: &str, block: u64) -> bool {
+        self.update(|log, now| log.block_repaired(now, listed_name(volume), block))
     }
 
     /// Clears the damage of blocks that were overwritten whole, or have been verified.
     #[inline]
     pub fn blocks_written(&self, volume: &str, first_block: u64, count: u64) {
-        if self.has_damaged_blocks.load(Ordering::Relaxed) {
+        if self.has_damaged_blocks() {
             let blocks = first_block..first_block.saturating_add(count);
             self.update(|log, now| log.supersede(now, listed_name(volume), blocks));
         }
@@ -73,20 +80,23 @@ impl DamageReports {
         self.blocks_written(volume, 0, u64::MAX);
     }
 
-    /// Clears the damage of the volumes that `is_clear` accepts.
+    /// Clears the damage of the volumes that `is_clear` accepts. Returns true if they had any.
     #[cold]
-    pub(crate) fn clear_volumes(&self, is_clear: &dyn Fn(&str) -> bool) {
+    pub(crate) fn clear_volumes(&self, is_clear: &dyn Fn(&str) -> bool) -> bool {
+        let mut has_cleared = false;
         self.for_each_unrepaired(&mut |finding| {
             if is_clear(&finding.volume) {
                 self.volume_removed(&finding.volume);
+                has_cleared |= finding.subject == Subject::Blocks;
             }
         });
+        has_cleared
     }
 
     /// Visits the unrepaired findings if any block is among them. The log is not locked meanwhile.
     #[cold]
     pub(crate) fn for_each_unrepaired(&self, visit: &mut dyn FnMut(&Finding)) {
-        let mut from = self.has_damaged_blocks.load(Ordering::Relaxed).then_some(0);
+        let mut from = self.has_damaged_blocks().then_some(0);
         while let Some(page) = from.map(|from| self.page(from)) {
             for finding in &page.findings {
                 if finding.outcome == Outcome::Unrepaired {

@@ -45,6 +45,10 @@ pub enum Kind {
     LostHistory,
     /// The board has no source of random numbers, and therefore no vote.
     Random,
+    /// The pool's last flush before this boot was torn or has rotted, and its writes were dropped.
+    DroppedWrites,
+    /// The pool had damaged blocks before this boot.
+    EarlierDamage,
     /// The board has no memory for the connection tables of services.
     Services,
 }
@@ -65,6 +69,8 @@ impl Kind {
             Self::OldJournal => ("old_journal", false),
             Self::LostHistory => ("lost_history", true),
             Self::Random => ("random", false),
+            Self::DroppedWrites => ("dropped_writes", false),
+            Self::EarlierDamage => ("earlier_damage", false),
             Self::Services => ("services", true),
         }
     }

@@ -137,9 +137,11 @@ impl DamageLog {
         self.damaged(now, Subject::Blocks, volume, block)
     }
 
-    /// Records that a block was repaired, whether or not it was reported as damaged before.
-    pub fn block_repaired(&mut self, now: Micros, volume: &str, block: u64) {
+    /// Records that a block was repaired. Returns false if it was reported as damaged before.
+    pub fn block_repaired(&mut self, now: Micros, volume: &str, block: u64) -> bool {
+        let found = self.totals.found;
         self.repaired(now, Subject::Blocks, volume, block);
+        self.totals.found > found
     }
 
     /// Records damage to the table or the journal, and whether it was repaired.

@@ -49,7 +49,7 @@ fn damage_is_reported_and_fails_the_check_until_it_is_repaired() {
     );
 
     boards.damage("alpha", |log| {
-        blocks().for_each(|block| log.block_repaired(NOW, "data", block));
+        blocks().for_each(|block| _ = log.block_repaired(NOW, "data", block));
     });
     let notes = boards.well()["notes"].to_string();
     assert!(notes.contains("alpha has repaired damage"), "{notes}");

@@ -82,6 +82,15 @@ impl Guest {
         }
     }
 
+    /// The [orphans](Block::orphans) of the disk in virtio slot `slot`. A reset stalls its vCPU until they have ended,
+    /// so one that waits indefinitely should be failed.
+    pub fn orphaned_requests(&self, slot: usize) -> u32 {
+        match self.devices.get(slot) {
+            Some(Device::Block(_, block)) => block.lock().orphans(),
+            _ => 0,
+        }
+    }
+
     /// Fails all requests in flight, because the board's disk is broken.
     pub fn lose_disk<H: Host>(&self, host: &H) {
         for (slot, device) in self.devices.iter().enumerate() {

@@ -18,7 +18,9 @@ pub fn convert_disk(host: &impl MemberHost) -> JobStatus {
         .guests()
         .all()
         .any(|slot| host.guests().is_running(slot.guest.id));
-    if has_guests || !host.volumes().is_idle() || host.upgrade().is_on_trial() {
+    // A pool would inherit stale checksums, and turn good blocks into errors.
+    let is_disk_busy = !host.volumes().is_idle() || host.volumes().has_stale_checksums();
+    if has_guests || is_disk_busy || host.upgrade().is_on_trial() {
         return JobError::Busy.into();
     }
     match host.converter().start(disk) {

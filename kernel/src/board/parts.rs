@@ -2,7 +2,7 @@
 
 use alloc::boxed::Box;
 
-use cluster_proto::manifest::ConsoleMode;
+use cluster_proto::manifest::{ConsoleMode, MAX_DISKS};
 use cluster_proto::package::Package;
 use el2_hyp::guest::Guest;
 use el2_hyp::host::HostInterrupt;
@@ -19,20 +19,25 @@ use crate::disk::{BoardDisk, DiskDriver};
 use crate::guests::Guests;
 use crate::journal::DiskJournal;
 use crate::led::StatusLed;
-use crate::limits::MAX_CORES;
+use crate::limits::{MAX_BOARD_GUESTS, MAX_CORES};
 use crate::migration::Migrations;
 use crate::net::{Network, NicDriver};
 use crate::pool::BoardPool;
 use crate::protection::Protections;
-use crate::replication::{ReplicaParts, ReplicationHooks, Replicator};
+use crate::replication::{MAX_GROUPS, ReplicaParts, ReplicationHooks, Replicator};
 use crate::standalone::Standalone;
 use crate::stream::Streams;
 use crate::tasks::StreamTasks;
 use crate::time::Ticks;
 use crate::upgrade::{BootControl, Upgrade};
-use crate::volumes::{CopyBeforeWrite, Volumes};
+use crate::volumes::{CopyBeforeWrite, MAX_JOBS, Volumes};
 use crate::wall_clock::WallClock;
 use crate::{alert, info, warn};
+
+const _: () = assert!(
+    2 * MAX_GROUPS + MAX_BOARD_GUESTS * MAX_DISKS + MAX_JOBS <= storage::requests::MAX_CLIENTS,
+    "the pool's queue has two clients for each replica, and one for each local volume and job"
+);
 
 /// Where each part of a board lives.
 ///

@@ -33,7 +33,7 @@ pub(super) fn grow_heap(label: &PoolLabel) -> bool {
         mib < memory::free_mib() && heap_blocks(label).all(|it| memory::grow_heap(it).is_some());
     if !has_grown {
         alert!(
-            DiskErrors,
+            Disk,
             "disk: its pool needs {mib} MiB of memory, which this board lacks"
         );
     }

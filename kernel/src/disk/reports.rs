@@ -18,17 +18,20 @@ pub struct BlockReports<'a> {
 }
 
 impl BlockReports<'_> {
-    /// A block fails its checksum or cannot be read.
+    /// A block fails its checksum or cannot be read. It counts once, however many readers meet it.
     #[cold]
     pub fn damaged(&self, volume: &str, block: u64) {
-        self.damage.block_damaged(volume, block);
-        self.log(volume, block, "is not repaired so far");
+        if self.damage.block_damaged(volume, block) {
+            self.errors.fetch_add(1, Ordering::Relaxed);
+            self.log(volume, block, "is not repaired so far");
+        }
     }
 
     /// A block was rewritten from a good copy.
     #[cold]
     pub fn repaired(&self, volume: &str, block: u64) {
-        self.damage.block_repaired(volume, block);
+        let is_new = self.damage.block_repaired(volume, block);
+        self.errors.fetch_add(is_new.into(), Ordering::Relaxed);
         self.log(volume, block, "was repaired from another copy");
     }
 
@@ -43,12 +46,13 @@ impl BlockReports<'_> {
     }
 
     /// No block is bad in the volumes whose [listed names](crate::damage::listed_name) `is_clear` accepts.
-    pub fn clear_volumes(&self, is_clear: &dyn Fn(&str) -> bool) {
-        self.damage.clear_volumes(is_clear);
+    /// Returns true if any was listed.
+    pub fn clear_volumes(&self, is_clear: &dyn Fn(&str) -> bool) -> bool {
+        self.damage.clear_volumes(is_clear)
     }
 
     fn log(&self, volume: &str, block: u64, outcome: &str) {
-        let errors = self.errors.fetch_add(1, Ordering::Relaxed) + 1;
+        let errors = self.errors.load(Ordering::Relaxed);
         if errors <= ERRORS_ALWAYS_LOGGED || errors.is_power_of_two() {
             let byte = block * BLOCK_BYTES as u64;
             warn!(

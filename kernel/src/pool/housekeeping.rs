@@ -10,7 +10,7 @@ use crate::damage::listed_name;
 use crate::disk::{BlockReports, BoardDisk, DiskDriver, Requester};
 use crate::guests::{DeviceAddress, GuestHost};
 use crate::time::{self, AT_ONCE, Ticks};
-use crate::{alert, cores, info, warn};
+use crate::{alert, cores, warn};
 
 /// How often one poll goes round before the core's other duties get their turn.
 const POLL_ROUNDS: usize = 4;
@@ -97,17 +97,19 @@ impl BoardPool {
                 (volume.address, volume.sectors, volume.announced_sectors);
             drop(open);
             let is_running = host.guests().is_running(address.guest);
+            let running = host.guests().find(address.guest).filter(|_| is_running);
+            let unwanted =
+                running.map_or(u32::MAX, |it| it.guest.orphaned_requests(address.device));
             // A frozen guest may be in the middle of being recorded.
-            if let Some(slot) = host.guests().find(address.guest)
+            if let Some(slot) = running
                 && announced != sectors
-                && is_running
                 && !slot.guest.is_frozen()
             {
                 slot.guest.grow_disk(host, address.device, sectors);
                 announced = sectors;
             }
             let mut finished = Finished::new();
-            lock.lock().volumes[at].unpark(is_running, &mut finished);
+            lock.lock().volumes[at].unpark(unwanted, &mut finished);
             if !finished.is_empty() {
                 complete(host, address, &finished);
             }
@@ -174,6 +176,8 @@ impl OpenPool {
 
     /// Reacts to what has changed in the pool, or has stopped changing.
     fn watch(&mut self, now: Ticks, disk: &BoardDisk<impl DiskDriver>) {
+        self.scrubber
+            .note_damage(&mut self.queue, disk.damage().has_damaged_blocks());
         let end = self.queue.pool().end();
         if end != self.seen_end {
             (self.seen_end, self.seal_due) = (end, now.after(time::ticks(SEAL_AFTER_US)));
@@ -193,11 +197,15 @@ impl OpenPool {
     fn follow_catalog(&mut self, reports: &BlockReports<'_>) {
         self.seen_changes = self.queue.changes();
         let pool = self.queue.pool();
-        reports.clear_volumes(&|name| {
+        let is_gone = |name: &str| {
             !pool
                 .datasets()
                 .any(|it| listed_name(&it.properties.name) == name)
-        });
+        };
+        if reports.clear_volumes(&is_gone) {
+            // Other datasets may share those blocks.
+            self.scrubber.search_again();
+        }
         for volume in &mut self.volumes {
             if let Ok(dataset) = pool.get(volume.dataset) {
                 volume.sectors = u64::from(dataset.properties.blocks) * BLOCK_SECTORS;
@@ -220,8 +228,10 @@ impl OpenPool {
             );
         }
         if health.dropped_sync && !seen.dropped_sync {
-            info!(
-                "disk: the last flush before this boot was incomplete or damaged, and its writes are dropped"
+            alert!(
+                DroppedWrites,
+                "disk: the last flush before this boot is torn or damaged, and its writes were dropped. \
+                 A power cut during a flush does that; otherwise the disk has lost them: check its guests' data"
             );
         }
         if seen.damaged_nodes == 0 && health.damaged_nodes > 0 {

@@ -250,18 +250,18 @@ impl LocalVolume {
         self.delayed |= 1 << tag;
     }
 
-    /// Tries the parked requests again, or fails them if their guest has stopped.
+    /// Tries the parked requests again, but fails those with a bit in `unwanted`.
     #[cold]
-    pub fn unpark(&mut self, is_guest_running: bool, finished: &mut Finished) {
+    pub fn unpark(&mut self, unwanted: u32, finished: &mut Finished) {
         while self.parked != 0 {
             let tag = self.parked.trailing_zeros() as usize;
             self.parked &= self.parked - 1;
             let request = &mut self.requests[tag];
             request.submitted = request.full_at.take().unwrap_or(0);
-            request.has_failed = !is_guest_running;
-            match is_guest_running {
-                true => self.defer(tag),
-                false => self.finish(tag, finished),
+            request.has_failed = unwanted >> tag & 1 != 0;
+            match request.has_failed {
+                false => self.defer(tag),
+                true => self.finish(tag, finished),
             }
         }
     }

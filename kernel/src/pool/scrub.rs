@@ -3,6 +3,8 @@
 //! A pass over everything starts each month, and its cursor is kept in the pool. A check of one volume, or the summing
 //! of what a conversion has taken over, interrupts it. After each step a pass rests for a multiple of the time that the
 //! step took, so its share is the same on a slow card as on a fast disk.
+//!
+//! The list of bad blocks is in RAM. The pool only records that there are any, and the next boot searches again.
 
 use core::ops::Range;
 
@@ -13,10 +15,11 @@ use storage::requests::Requests;
 use storage::{Error, Name, POOL_METADATA_BYTES, Properties, ScrubCursor, ScrubScope, Scrubbed};
 
 use crate::time::{self, AT_ONCE, Ticks};
-use crate::{info, warn};
+use crate::{alert, info};
 
 /// The time from the end of one whole pass to the start of the next.
 pub const PERIOD_S: u32 = 30 * 24 * 60 * 60;
+const HOUR_S: u32 = 60 * 60;
 /// How often an idle scrubber looks at the calendar. It is also the time that guests get for themselves after a boot.
 const CALENDAR_US: u64 = 60_000_000;
 /// The progress is saved after this many bytes.
@@ -33,7 +36,7 @@ struct Pace {
 }
 
 const MONTHLY: Pace = Pace { idle: 7, busy: 31 };
-const SUMMING: Pace = Pace { idle: 1, busy: 7 };
+const URGENT: Pace = Pace { idle: 1, busy: 7 };
 const REQUESTED: Pace = Pace { idle: 0, busy: 1 };
 
 /// What a step has found.
@@ -61,17 +64,21 @@ impl Pass {
     }
 }
 
-/// What the pool's metadata holds: `since` 4, whether a pass ended then 1, whether one is running 1, unused 2, and that
-/// pass's checked bytes 8, bad blocks 8 and cursor.
+/// What the pool's metadata holds: `since` 4, whether a pass ended then 1, whether one is running 1, `has_damage` 1,
+/// unused 1, that pass's checked bytes 8, bad blocks 8 and cursor 24, and `uptime_hours` 4.
 struct Saved {
     /// When the last whole pass ended, or the pool was first seen, in seconds since 1970; 0 for a new pool.
     since: u32,
     has_finished: bool,
     whole: Option<Pass>,
+    has_damage: bool,
+    /// The uptime since then. A board without a clock starts at the same date after each boot.
+    uptime_hours: u32,
 }
 
 impl Saved {
     const CURSOR: usize = 24;
+    const UPTIME: usize = Self::CURSOR + ScrubCursor::BYTES;
 
     fn decode(bytes: &[u8; POOL_METADATA_BYTES]) -> Self {
         let word = |at: usize| u64::from_le_bytes(bytes.as_chunks().0[at]);
@@ -81,6 +88,8 @@ impl Saved {
         Self {
             since: word(0) as u32,
             has_finished: bytes[4] != 0,
+            has_damage: bytes[6] != 0,
+            uptime_hours: word(Self::UPTIME / 8) as u32,
             whole: cursor.map(|it| Pass {
                 cursor: ScrubCursor::from_bytes(it),
                 checked_bytes: word(1),
@@ -93,6 +102,8 @@ impl Saved {
         let mut bytes = [0; _];
         bytes[..4].copy_from_slice(&self.since.to_le_bytes());
         bytes[4] = self.has_finished.into();
+        bytes[6] = self.has_damage.into();
+        bytes[Self::UPTIME..][..4].copy_from_slice(&self.uptime_hours.to_le_bytes());
         if let Some(pass) = &self.whole {
             bytes[5] = 1;
             bytes[8..16].copy_from_slice(&pass.checked_bytes.to_le_bytes());
@@ -108,6 +119,14 @@ enum Request {
     Volume(Label, Pass),
 }
 
+/// The search for bad blocks that were listed before this boot, or under a dataset that is gone.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Search {
+    Due,
+    Running,
+    Done,
+}
+
 pub struct Scrubber {
     saved: Saved,
     must_save: bool,
@@ -116,8 +135,9 @@ pub struct Scrubber {
     /// What was unverified when the last summing pass started. Unreadable blocks stay so.
     unverified_before: u64,
     last: ScrubReport,
-    /// A board without a clock starts at the same date after each boot, so its uptime counts too.
-    overdue_at: Ticks,
+    search: Search,
+    /// When the next hour of uptime is complete.
+    next_hour: Ticks,
     due: Ticks,
     /// Set during a step.
     step_started: Option<Ticks>,
@@ -136,20 +156,32 @@ pub fn belongs_to(dataset: &str, volume: &Label) -> bool {
     volume_of(dataset) == Some(volume.as_str())
 }
 
-fn after_period() -> Ticks {
-    time::after_us(u64::from(PERIOD_S) * 1_000_000)
+fn hour() -> Ticks {
+    time::ticks(u64::from(HOUR_S) * 1_000_000)
 }
 
 impl Scrubber {
     pub fn new(pool: &storage::Pool) -> Self {
+        let saved = Saved::decode(pool.pool_metadata());
+        if saved.has_damage {
+            alert!(
+                EarlierDamage,
+                "disk: it had damaged blocks before this boot; a scrub lists those that remain"
+            );
+        }
         Self {
-            saved: Saved::decode(pool.pool_metadata()),
+            search: if saved.has_damage {
+                Search::Due
+            } else {
+                Search::Done
+            },
+            saved,
             must_save: false,
             request: None,
             summing: None,
             unverified_before: u64::MAX,
             last: ScrubReport::default(),
-            overdue_at: after_period(),
+            next_hour: time::now().after(hour()),
             due: if pool.unverified_bytes() > 0 {
                 AT_ONCE
             } else {
@@ -179,11 +211,10 @@ impl Scrubber {
             (Some(Request::Volume(running, _)), Some(volume)) if running == volume => return,
             _ => {}
         }
-        let pass = Pass::start(queue, ScrubScope::Everything);
         self.request = Some(match volume.filter(|_| self.request.is_none()) {
-            Some(volume) => Request::Volume(volume, pass),
+            Some(volume) => Request::Volume(volume, Pass::start(queue, ScrubScope::Everything)),
             None => {
-                (self.saved.whole, self.must_save) = (Some(pass), true);
+                self.start_whole_pass(queue);
                 Request::Everything
             }
         });
@@ -228,10 +259,29 @@ impl Scrubber {
         self.start_due_passes(queue, date);
         let finding = self.advance(queue, date);
         if self.must_save {
-            let saved = queue.with_pool(|pool, _| pool.set_pool_metadata(&self.saved.encode()));
-            self.must_save = saved == Err(Error::Busy);
+            self.save(queue);
         }
         finding
+    }
+
+    /// Has everything scrubbed soon, because bad blocks may be missing from the board's list.
+    pub fn search_again(&mut self) {
+        (self.search, self.due) = (Search::Due, AT_ONCE);
+    }
+
+    /// Records whether the board lists any bad block.
+    #[inline]
+    pub fn note_damage(&mut self, queue: &mut Requests, has_damage: bool) {
+        if has_damage != self.saved.has_damage && self.search == Search::Done {
+            self.saved.has_damage = has_damage;
+            self.save(queue);
+        }
+    }
+
+    #[cold]
+    fn save(&mut self, queue: &mut Requests) {
+        let saved = queue.with_pool(|pool, _| pool.set_pool_metadata(&self.saved.encode()));
+        self.must_save = saved == Err(Error::Busy);
     }
 
     fn start_due_passes(&mut self, queue: &mut Requests, date: u32) {
@@ -257,12 +307,26 @@ impl Scrubber {
             return;
         }
         self.unverified_before = 0;
-        let is_due =
-            date.saturating_sub(self.saved.since) >= PERIOD_S || self.overdue_at <= time::now();
+        if self.search == Search::Due {
+            self.start_whole_pass(queue);
+        }
+        while self.next_hour <= time::now() {
+            self.saved.uptime_hours = self.saved.uptime_hours.saturating_add(1);
+            (self.next_hour, self.must_save) = (self.next_hour.after(hour()), true);
+        }
+        let is_due = date.saturating_sub(self.saved.since) >= PERIOD_S
+            || self.saved.uptime_hours >= PERIOD_S / HOUR_S;
         if is_due && self.saved.whole.is_none() {
             info!("disk: the monthly scrub starts");
-            (self.saved.whole, self.must_save) =
-                (Some(Pass::start(queue, ScrubScope::Everything)), true);
+            self.start_whole_pass(queue);
+        }
+    }
+
+    fn start_whole_pass(&mut self, queue: &mut Requests) {
+        (self.saved.whole, self.must_save) =
+            (Some(Pass::start(queue, ScrubScope::Everything)), true);
+        if self.search == Search::Due {
+            self.search = Search::Running;
         }
     }
 
@@ -270,7 +334,10 @@ impl Scrubber {
         let (pass, volume, pace) = match (&mut self.request, &mut self.summing) {
             (Some(Request::Volume(name, pass)), _) => (pass, Some(&*name), REQUESTED),
             (Some(Request::Everything), _) => (self.saved.whole.as_mut()?, None, REQUESTED),
-            (None, Some(pass)) => (pass, None, SUMMING),
+            (None, Some(pass)) => (pass, None, URGENT),
+            (None, None) if self.search == Search::Running => {
+                (self.saved.whole.as_mut()?, None, URGENT)
+            }
             (None, None) => (self.saved.whole.as_mut()?, None, MONTHLY),
         };
         self.last.is_requested = false;
@@ -330,19 +397,43 @@ impl Scrubber {
         if let Some(error) = error {
             // A report that has checked less than its total shows that the pass is incomplete.
             self.last.total_bytes = self.last.total_bytes.saturating_add(1);
-            warn!("disk: the scrub has stopped: {error}");
+            alert!(DiskErrors, "disk: the scrub has stopped: {error}");
             return None;
         }
         self.last.total_bytes = self.last.checked_bytes;
         if volume.is_none() {
             (self.saved.since, self.saved.has_finished) = (date, true);
-            (self.overdue_at, self.must_save) = (after_period(), true);
+            (self.saved.uptime_hours, self.must_save) = (0, true);
+            if self.search == Search::Running {
+                self.search = Search::Done;
+            }
         }
         info!(
-            "disk: the scrub has checked {} MiB, and found {} bad blocks",
-            self.last.checked_bytes >> 20,
+            "disk: the scrub has checked {} KiB, and found {} bad blocks",
+            self.last.checked_bytes >> 10,
             self.last.bad_blocks
         );
         (self.last.is_requested && self.last.bad_blocks == 0).then_some(Finding::Clean(volume))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pool::BoardPool;
+    use crate::testing::{FakeDisk, advance_us};
+
+    #[test]
+    fn a_board_without_a_clock_adds_up_the_uptime_of_its_boots() {
+        let pool = BoardPool::new();
+        FakeDisk::with_pool().open(&pool);
+        let queue = &mut *pool.lock().unwrap();
+        let has_started = [(); 3].map(|()| {
+            let mut scrubber = Scrubber::new(queue.pool());
+            advance_us(u64::from(PERIOD_S / 3) * 1_000_000);
+            scrubber.step(queue, 1);
+            scrubber.report(queue.pool()).is_running
+        });
+        assert_eq!(has_started, [false, false, true]);
     }
 }

@@ -45,7 +45,7 @@ pub use any_store::AnyStore;
 pub use checksums::ChecksumCache;
 pub use group::ReplicaGroup;
 pub use host::{GroupEvent, GroupHost, RequestId};
-pub use parts::{ReplicaParts, ReplicationHooks};
+pub use parts::{MAX_GROUPS, ReplicaParts, ReplicationHooks};
 pub use pool_store::{PoolAccess, PoolStore, pool_metadata, pool_version};
 pub use replicator::{Mismatch, ReplicatedDevice, Replicator, VolumeChange};
 pub use requests::{GuestRequest, RequestKind};

@@ -4,7 +4,7 @@
 //! never answers those that it has taken. The driver's state is all in the guest's RAM, so it can migrate.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use el2_hyp::arch::enter::Frame;
 use el2_hyp::arch::model::Exit;
@@ -50,6 +50,7 @@ struct Mailbox {
     requests: BTreeMap<Drive, VecDeque<(Ticket, Io)>>,
     answers: BTreeMap<Ticket, Answer>,
     sectors: BTreeMap<Drive, u64>,
+    resets: BTreeSet<Drive>,
 }
 
 thread_local! {
@@ -74,6 +75,11 @@ impl Drive {
                 .push_back((ticket, io));
             ticket
         })
+    }
+
+    /// Has a guest with one disk reset the device and set it up again. Requests in flight get no answer.
+    pub fn reset(self) {
+        MAILBOX.with_borrow_mut(|mailbox| mailbox.resets.insert(self));
     }
 
     /// The capacity that the guest saw last.
@@ -105,6 +111,7 @@ const VALUE: usize = 2;
 const MAC: usize = 3;
 const DISK: usize = 19;
 const DISKS: usize = 20;
+const HAS_YIELDED: usize = 21;
 
 /// One instruction. After a fault it is executed again. Offsets are those of the current device's registers.
 #[derive(Clone, Copy, PartialEq)]
@@ -116,6 +123,8 @@ enum Op {
     ProbeNext,
     Serve,
     ServeNext,
+    Reset,
+    ProbeAgain,
 }
 
 const PROBE: Op = Op::Load(0x08, VALUE);
@@ -141,6 +150,8 @@ const PROGRAM: &[Op] = &[
     // The capacity.
     Op::Load(0x100, VALUE),
     Op::Serve,
+    Op::Reset,
+    Op::ProbeAgain,
 ];
 
 pub fn execute(frame: &mut Frame, entry: u64) -> Result<(), Exit> {
@@ -159,6 +170,15 @@ pub fn execute(frame: &mut Frame, entry: u64) -> Result<(), Exit> {
         }
         Op::CheckDevice => (frame.x[DISKS], frame.pc) = (disk, address_of(READ_MAC)),
         Op::ProbeNext => (frame.x[DISK], frame.pc) = (disk + 1, address_of(PROBE)),
+        // The store is repeated while requests are in flight, and no interrupt would give the test its turn.
+        Op::Reset => {
+            frame.x[HAS_YIELDED] ^= 1;
+            return Err(match frame.x[HAS_YIELDED] {
+                0 => store(frame, device + 0x70, 0),
+                _ => yield_core(frame),
+            });
+        }
+        Op::ProbeAgain => frame.pc = address_of(PROBE),
         Op::ServeNext => {
             frame.pc += 4;
             frame.x[DISK] = disk.checked_sub(1).unwrap_or(frame.x[DISKS] - 1);
@@ -171,6 +191,10 @@ pub fn execute(frame: &mut Frame, entry: u64) -> Result<(), Exit> {
                 mac: frame.x[MAC] as u32,
                 disk,
             };
+            if MAILBOX.with_borrow_mut(|mailbox| mailbox.resets.remove(&drive)) {
+                frame.pc = address_of(Op::Reset);
+                return Ok(());
+            }
             MAILBOX.with_borrow_mut(|mailbox| {
                 mailbox.sectors.insert(drive, frame.x[VALUE]);
                 collect(mailbox, area)?;

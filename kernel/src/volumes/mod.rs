@@ -54,6 +54,7 @@ use context::Context;
 pub(crate) use copy_before_write::CopyBeforeWrite;
 use extents::{ExtentJobs, SumEraser};
 pub use jobs::{Effect, Jobs};
+pub(crate) use pool::MAX_JOBS;
 pub use pool::{JobHost, PoolJobs, PoolRunner, VolumeUser, take_snapshot};
 pub use transfers::{ToolLink, Transfers};
 
@@ -163,6 +164,11 @@ impl<D: DiskDriver> Volumes<D> {
     pub fn is_idle(&self) -> bool {
         self.with_state(|it| it.extents.is_idle() && it.pool.is_idle())
             .unwrap_or(true)
+    }
+
+    /// Returns true while the disk has checksums that a guest's direct writes have made stale.
+    pub fn has_stale_checksums(&self) -> bool {
+        !self.eraser.is_idle()
     }
 
     /// The disk's space and health. `guests` are those that this board owns.

@@ -9,11 +9,28 @@ use super::request::{MAX_OUTSTANDING, Slot};
 use crate::error::Error;
 
 /// The most clients of one queue.
-pub const MAX_CLIENTS: usize = u128::BITS as usize;
+pub const MAX_CLIENTS: usize = 192;
+const _: () = assert!(MAX_CLIENTS <= 1 << u8::BITS);
 /// A client may hold this many times the pages that are free. Busy clients so get equal shares, and leave some over.
 const SHARE_OF_FREE: usize = 2;
 /// With fewer free pages than this, clients that hold none are served in the order in which they were refused.
 const SCARCE_PAGES: usize = CLIENT_PAGES / 4;
+
+/// A set of clients' indices.
+#[derive(Default)]
+pub struct ClientSet([u64; MAX_CLIENTS.div_ceil(Self::WORD)]);
+
+impl ClientSet {
+    const WORD: usize = u64::BITS as usize;
+
+    pub fn insert(&mut self, client: usize) {
+        self.0[client / Self::WORD] |= 1 << (client % Self::WORD);
+    }
+
+    pub fn contains(&self, client: usize) -> bool {
+        self.0[client / Self::WORD] >> (client % Self::WORD) & 1 != 0
+    }
+}
 
 /// A handle to an open client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,6 +5,7 @@
 
 use super::Requests;
 use super::buffers::page_bytes;
+use super::clients::ClientSet;
 use super::commands::Transfer;
 use super::request::{Action, Slot};
 use crate::error::{Error, Result, ensure};
@@ -18,13 +19,13 @@ const MAX_CHANGE_RECORDS: usize = 3 * MAX_GROUP;
 
 impl Requests {
     pub(super) fn log_waiting(&mut self) {
-        let (mut blocked_clients, mut is_log_full, mut kept) = (0u128, false, 0);
+        let (mut blocked_clients, mut is_log_full, mut kept) = (ClientSet::default(), false, 0);
         for at in 0..self.waiting.len() {
             let slot = self.waiting[at];
             let (client, action) = (self.requests[slot].client, self.requests[slot].action);
             // A deletion may be what the others are waiting for.
             let is_blocked = kept > 0
-                && (blocked_clients >> client & 1 != 0
+                && (blocked_clients.contains(client)
                     || is_log_full && !matches!(action, Action::Change | Action::Flush));
             if !is_blocked {
                 if self.try_to_log(slot) {
@@ -37,7 +38,7 @@ impl Requests {
                 };
                 is_log_full |= self.pool.admit(Operation::Staged, records) == Err(Error::Busy);
             }
-            blocked_clients |= 1 << client;
+            blocked_clients.insert(client);
             self.waiting[kept] = slot;
             kept += 1;
         }

@@ -269,6 +269,9 @@ fn a_full_pool_stops_a_stream_until_it_is_resumed() {
 #[test]
 fn a_waiting_client_holds_up_nobody_else_and_can_be_closed() {
     let mut rig = Rig::new(1);
+    for _ in 2..storage::requests::MAX_CLIENTS {
+        rig.queue.open_client(OnFailure::Stop).unwrap();
+    }
     let [stuck, other] = ["a", "b"].map(|it| rig.user(it, 16, OnFailure::Continue));
     rig.queue
         .change(stuck.client, 0, Box::new(|_| Err(Error::Busy)))

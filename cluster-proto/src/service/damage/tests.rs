@@ -53,7 +53,7 @@ fn an_erase_block_is_one_finding_before_and_after_its_repair() {
     let mut log = DamageLog::new();
     (0..1024).for_each(|block| _ = log.block_damaged(NOW, "data", block));
     assert_eq!(findings(&log).len(), 1);
-    (0..1024).for_each(|block| log.block_repaired(NOW, "data", block));
+    (0..1024).for_each(|block| _ = log.block_repaired(NOW, "data", block));
     assert_eq!(findings(&log).len(), 1);
     assert!(!log.has_damaged_blocks());
     assert_eq!(totals(&log), (1024, 1024, 0));

@@ -279,6 +279,14 @@ impl<'a> Block<'a> {
         }
     }
 
+    /// A bit for the tag of each request in flight whose driver has reset the device or stopped the queue since.
+    pub fn orphans(&self) -> u32 {
+        match &self.backend {
+            Backend::Ephemeral(_) => 0,
+            Backend::Local(local) => local.orphans(),
+        }
+    }
+
     /// Returns true if the driver has reset the device, and earlier requests are still in flight.
     pub fn is_draining(&self) -> bool {
         self.draining.is_some()

@@ -4,6 +4,7 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::service::datasets::{ConvertObstacle, DiskFormat, DiskReport};
 use cluster_proto::service::jobs::{JobError, JobStatus};
 use cluster_proto::state::types::{Operation, Wanted};
+use el2_hyp::volume::Label;
 use el2_hyp::volume::table::DATA_START;
 use storage::label::MIN_DISK_BYTES;
 
@@ -79,6 +80,17 @@ fn volumes_and_the_journal_outlive_the_conversion() {
     });
     cluster.boards[owner].disk.as_ref().unwrap().rot(5);
     cluster.io(drive, Io::Read(7, 1024)).unwrap_err();
+}
+
+#[test]
+fn a_conversion_waits_until_stale_checksums_are_erased() {
+    let mut cluster = Cluster::start_with(3, &[], large_disk);
+    cluster.boards[0].machine.select();
+    cluster.boards[0]
+        .parts
+        .note_direct_access(&Label::new("data").unwrap());
+    assert_eq!(ask(&cluster, 0), JobError::Busy.into());
+    request(&mut cluster, 0);
 }
 
 #[test]

@@ -135,6 +135,7 @@ fn a_rotten_block_is_an_error_and_is_reported_until_it_is_overwritten() {
     assert_eq!(lab.io(drive, Io::Discard(3, 135)), Err(IO_ERROR));
     assert_eq!(lab.io(drive, Io::Read(135, 512)), Ok(vec![1; 512]));
     assert_eq!(unrepaired(&lab), ["data 17..18"]);
+    assert_eq!(lab.boards[0].logged("is not repaired so far"), 1);
     lab.io(drive, Io::Write(136, vec![2; BLOCK_BYTES])).unwrap();
     assert_eq!(lab.io(drive, Io::Read(137, 512)), Ok(vec![2; 512]));
     assert!(unrepaired(&lab).is_empty());
@@ -173,6 +174,27 @@ fn a_guest_that_waits_for_space_can_be_destroyed() {
     assert!(!waits_for_space(&lab));
     assert_eq!(lab.io(drive, Io::Read(0, 512)), Ok(pattern(1, 512)));
     assert_eq!(lab.boards[0].free_frames(), free);
+}
+
+#[test]
+fn a_reset_of_the_device_cancels_a_write_that_waits_for_space() {
+    let (mut lab, drive) = start(1);
+    fill(&mut lab, drive, 0);
+    drive.reset();
+    assert_eq!(lab.io(drive, Io::Read(0, 512)), Ok(pattern(1, 512)));
+    assert!(!waits_for_space(&lab));
+}
+
+#[test]
+fn flushed_writes_that_are_dropped_at_boot_raise_an_alert() {
+    let (mut lab, drive) = start(1);
+    lab.io(drive, Io::Write(0, vec![0x77; BLOCK_BYTES]))
+        .unwrap();
+    lab.io(drive, Io::Flush).unwrap();
+    lab.boards[0].disk.as_ref().unwrap().rot(0x77);
+    lab.reboot(0);
+    assert_eq!(lab.io(drive, Io::Read(0, 512)), Ok(vec![0; 512]));
+    assert_eq!(lab.boards[0].logged("alert DroppedWrites"), 1);
 }
 
 #[test]

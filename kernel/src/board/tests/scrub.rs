@@ -90,22 +90,54 @@ fn the_monthly_scrub_starts_by_itself_and_continues_after_a_restart() {
     let (mut lab, _) = written();
     skip(&mut lab, MINUTE_US);
     skip(&mut lab, 29 * DAY_US);
-    lab.run_ms(10);
-    lab.reboot(0);
+    restart(&mut lab);
     lab.boards[0].disk.as_ref().unwrap().rot(MARK);
     skip(&mut lab, MINUTE_US);
     assert!(!status(&lab).is_running);
     skip(&mut lab, DAY_US);
     assert!(status(&lab).is_running);
-    lab.boards[0].command("q");
-    lab.step();
-    lab.reboot(0);
+    restart(&mut lab);
     assert!(status(&lab).is_running);
     skip(&mut lab, MINUTE_US);
     lab.run_until("it ends", |lab| status(lab).finished_at.is_some());
     assert_eq!(unrepaired(&lab), ["data 300..301"]);
     skip(&mut lab, DAY_US);
     assert_eq!(lab.boards[0].logged("the monthly scrub starts"), 0);
+}
+
+#[test]
+fn damage_that_was_listed_under_a_deleted_dataset_is_searched_for_in_the_others() {
+    let (mut lab, _) = written();
+    lab.boards[0].disk.as_ref().unwrap().rot(MARK);
+    lab.boards[0].parts.damage.block_damaged("ballast", 300);
+    change(&mut lab, |pool| {
+        pool.delete(pool.find("ballast").unwrap().id)
+    });
+    lab.run_until("it is found", |lab| unrepaired(lab) == ["data 300..301"]);
+}
+
+fn restart(lab: &mut Cluster) {
+    lab.boards[0].command("q");
+    lab.step();
+    lab.reboot(0);
+}
+
+#[test]
+fn known_damage_is_listed_again_after_each_restart_until_it_is_gone() {
+    let (mut lab, drive) = written();
+    lab.boards[0].disk.as_ref().unwrap().rot(MARK);
+    lab.io(drive, Io::Read(300 * 8, 512)).unwrap_err();
+    for _ in 0..2 {
+        restart(&mut lab);
+        assert_eq!(lab.boards[0].logged("alert EarlierDamage"), 1);
+        lab.run_ms(10);
+    }
+    skip(&mut lab, MINUTE_US);
+    lab.run_until("it ends", |lab| status(lab).finished_at.is_some());
+    assert_eq!(unrepaired(&lab), ["data 300..301"]);
+    lab.io(drive, Io::Discard(300 * 8, 8)).unwrap();
+    restart(&mut lab);
+    assert_eq!(lab.boards[0].logged("alert EarlierDamage"), 0);
 }
 
 #[test]

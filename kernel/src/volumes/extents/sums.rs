@@ -74,6 +74,12 @@ impl SumEraser {
         }
     }
 
+    /// Returns true if no stale checksums wait to be erased.
+    pub fn is_idle(&self) -> bool {
+        let it = self.0.lock();
+        it.taken.is_empty() && it.erasers.is_empty() && it.write_back_until.is_none()
+    }
+
     /// Erases the next slice of checksums, and has the disk read and write their pages. `has_job`: a job may need some.
     /// Returns whether it has to be called again.
     pub fn poll(&self, board: &Context<impl DiskDriver>, has_job: bool) -> bool {

@@ -41,7 +41,7 @@ use measure::SnapshotUse;
 use plan::Planner;
 
 /// The most jobs at a time.
-const MAX_JOBS: usize = 12;
+pub const MAX_JOBS: usize = 12;
 /// The most of those that can take long. The others are kept for snapshots, provisioning and the like.
 const MAX_LONG_JOBS: usize = 6;
 /// How often running jobs are polled while the pool is idle.

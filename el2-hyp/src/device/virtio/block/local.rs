@@ -130,6 +130,12 @@ impl Local {
             .map(Tag)
     }
 
+    /// A bit for the tag of each orphan.
+    pub fn orphans(&self) -> u32 {
+        let orphans = self.tags().filter(|tag| self.slots[tag.0 as usize].orphan);
+        orphans.fold(0, |mask, tag| mask | 1 << tag.0)
+    }
+
     /// The requests that the driver is still waiting for. A checkpoint records them.
     pub fn pending_heads(&self) -> impl Iterator<Item = u16> {
         let slots = self.tags().map(|tag| &self.slots[tag.0 as usize]);
