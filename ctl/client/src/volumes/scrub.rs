@@ -108,6 +108,14 @@ pub fn scrub(
         pending: report.is_running,
     };
     check_not_restarted(client, view, boards)?;
+    for (board, report) in boards.iter().zip(&reports) {
+        if !report.is_running && report.checked_bytes < report.total_bytes {
+            return Err(Code::Damaged.error(format!(
+                "{} could not finish the scrub, because its disk has failed: see `hearth status`",
+                view.board_name(*board)
+            )));
+        }
+    }
     Ok(boards.iter().zip(reports).map(result).collect())
 }
 

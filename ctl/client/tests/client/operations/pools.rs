@@ -140,6 +140,8 @@ fn local_volumes_and_stopped_guests_are_scrubbed() {
     assert!(!local.found_damage() && local.scrubs[0].checked_bytes > 0);
     let stopped = stored(check("data"));
     assert!(stopped.found_damage() && stopped.scrubs[1].bad_blocks == 3);
+    rig.pool(GAMMA, |it| it.report.scrub.total_bytes = 1 << 40);
+    assert_fails(check("store"), Code::Damaged);
     rig.pool(GAMMA, |it| it.report.scrub.is_running = true);
     assert!(check("store").unwrap().pending);
     assert_fails(check("none"), Code::NotFound);
