@@ -4,7 +4,9 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hearth_client::upgrade::{Loader, OutdatedBoard, UpgradeHost, UpgradeRequest, plan_upgrade};
+use hearth_client::upgrade::{
+    Loader, OutdatedBoard, UpgradeHost, UpgradeRequest, Upgraded, plan_upgrade,
+};
 use hearth_client::{Client, Code, Error, Result, WithCode as _};
 use hearth_common::report::EXIT_CODES;
 use hearth_lab as lab;
@@ -13,6 +15,7 @@ use hearth_pack as pack;
 use super::confirm::{Prompt, confirmed};
 use super::output::Output;
 use super::target::Target;
+use super::volume::convert;
 use super::waiting::cancel_on_interrupt;
 use crate::always_waits::AlwaysWaits;
 use crate::flash::{self, Firmware};
@@ -85,16 +88,30 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
             lab: client.network_name(),
         };
         let plan = plan_upgrade(client, &request, &host)?;
-        if plan.report.complete
-            || arguments.dry_run
-            || !confirmed(&plan.report.boards, PROMPT, arguments.yes)?
-        {
+        if plan.report.complete {
+            return conclude(client, arguments, plan.report);
+        }
+        if arguments.dry_run || !confirmed(&plan.report.boards, PROMPT, arguments.yes)? {
             return Ok(Output::of(&plan.report));
         }
         cancel_on_interrupt()?;
         let report = plan.execute(client, &host)?;
-        Ok(Output::of(&report).failed_if(!report.complete))
+        conclude(client, arguments, report)
     })
+}
+
+/// Offers to convert the disks. That cannot be undone, so `--yes` does not answer for it.
+fn conclude(client: &mut Client, arguments: &Arguments, mut report: Upgraded) -> Result<Output> {
+    let mut has_failed = !report.complete;
+    if report.offers_conversion()
+        && !arguments.yes
+        && !arguments.dry_run
+        && let Some(converted) = convert::offer(client)?
+    {
+        has_failed |= !converted.complete;
+        report.add_conversion(&converted);
+    }
+    Ok(Output::of(&report).failed_if(has_failed))
 }
 
 struct Host<'a> {

@@ -230,6 +230,16 @@ pub fn check(disk: &Disk) -> Result<CheckReport> {
     Ok(report)
 }
 
+/// Counts the blocks of a volume that fail their checksums or cannot be read. One without checksums is not read.
+pub fn count_mismatches(disk: &Disk, table: &Table, volume: &Volume) -> Result<usize> {
+    let mut cache = EMPTY_CACHE;
+    let mut contents = ExtentContents::new(disk, table, volume, &mut cache, true)?;
+    match contents.sums {
+        Some(_) => Ok(bytes::check(&mut contents)?.len()),
+        None => Ok(0),
+    }
+}
+
 /// The volume table, if it is known to be current.
 pub fn table(disk: &Disk) -> Result<Table> {
     disk.table().map_err(|it| table_error(disk, it.into()))

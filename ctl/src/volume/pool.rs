@@ -9,7 +9,7 @@ use el2_hyp::volume::table::UNIT_SECTORS;
 use el2_hyp::volume::{Label, SECTOR_BYTES};
 use hearth_client::{Code, Result, WithCode as _};
 use hearth_pack::disk::Disk;
-use hearth_pack::{DiskFormat, DiskImage, Size, print_notes, secret};
+use hearth_pack::{DiskFormat, DiskImage, Size, secret};
 use storage::dataset_info::{self, IMPORT_POSITION, Metadata, Role};
 use storage::label::PoolLabel;
 use storage::{BLOCK_BYTES, DatasetId, DatasetInfo, Kind, MAX_POOL_BYTES, OpenMode, Reclaimable};
@@ -20,7 +20,7 @@ use super::answer::{
 };
 use super::bytes::{self, OnDamage};
 use super::inputs::{ExportOptions, NewVolume, name_taken, no_volume, open_image_for};
-use super::pool_disk::{PoolDisk, for_each_data_chunk};
+use super::pool_disk::{PoolDisk, VerifiedChunks, for_each_data_chunk};
 
 /// An import allows for this fraction of its data, and [`MIN_TREE_BYTES`], as tree nodes.
 const DATA_PER_TREE: u64 = 128;
@@ -169,8 +169,13 @@ pub fn import(disk: &Disk, label: &PoolLabel, name: &Label, image: &Path) -> Res
     Ok(Done::Imported(report(open, name, &find(open, name)?)))
 }
 
-/// Refuses an import that would run out of space after the old contents are gone.
+/// Refuses an import that would run out of space, or find its image unreadable, after the old contents are gone.
 fn check_import_fits(open: &mut PoolDisk<'_>, name: &Label, image: &mut DiskImage) -> Result<()> {
+    let mut data = 0;
+    for_each_data_chunk(image, "measuring", |_, chunk| {
+        data += chunk.len() as u64;
+        Ok(())
+    })?;
     open.settle()?;
     let (id, mut count) = (find(open, name)?.id, Reclaimable::default());
     let own = open.call(|pool, io| {
@@ -183,15 +188,7 @@ fn check_import_fits(open: &mut PoolDisk<'_>, name: &Label, image: &mut DiskImag
         Kind::Reserved if own == volume.mapped_bytes => 0,
         // What stays with a snapshot has to be reserved again.
         Kind::Reserved => needs(volume.mapped_bytes),
-        _ if needs(image.length()) <= free => 0,
-        _ => {
-            let mut data = 0;
-            for_each_data_chunk(image, "measuring", |_, chunk| {
-                data += chunk.len() as u64;
-                Ok(())
-            })?;
-            needs(data)
-        }
+        _ => needs(data),
     };
     if needed > free {
         let (disk, needed, free) = (open.disk.path().display(), Size(needed), Size(free));
@@ -271,9 +268,6 @@ pub fn export(
         Some(snapshot) => find_snapshot(open, name, snapshot)?,
         None => find(open, name)?,
     };
-    if open.pool().health().dropped_sync {
-        print_notes([DROPPED_SYNC]);
-    }
     let (id, exported) = (
         dataset.id,
         report(open, name, &dataset).with_problems(losses(open)),
@@ -281,9 +275,6 @@ pub fn export(
     let damaged = bytes::export(&mut open.contents(id)?, name, on_damage, options.file)?;
     Ok(Done::Exported(exported.with_damage(damaged)))
 }
-
-const DROPPED_SYNC: &str =
-    "the pool's last writes are incomplete and were left out, as is usual after a power cut";
 
 /// What a salvage has had to do without.
 fn losses(open: &PoolDisk<'_>) -> Vec<String> {
@@ -309,9 +300,6 @@ pub fn check(disk: &Disk, label: &PoolLabel) -> Result<CheckReport> {
         return Ok(report);
     }
     let open = &mut PoolDisk::open_or_salvage(disk, label)?;
-    if open.pool().health().dropped_sync {
-        print_notes([DROPPED_SYNC]);
-    }
     report.problems = losses(open);
     report.unverified_bytes = open.pool().unverified_bytes();
     let audit = match open.mode {
@@ -345,8 +333,9 @@ pub fn check(disk: &Disk, label: &PoolLabel) -> Result<CheckReport> {
         .datasets()
         .map(|it| (it.id, it.properties.name.to_string()))
         .collect();
+    let mut verified = VerifiedChunks::default();
     for (id, name) in datasets {
-        report.add(&name, bytes::check(&mut open.contents(id)?)?);
+        report.add(&name, open.check(id, &mut verified)?);
     }
     Ok(report)
 }

@@ -1,22 +1,26 @@
 //! The open pool of a disk whose board is off, with calls that block.
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::Path;
 
 use el2_hyp::volume::SECTOR_BYTES;
 use hearth_client::{Code, Error, Result};
 use hearth_common::progress::Bar;
 use hearth_pack::disk::{Disk, PoolDevice};
-use hearth_pack::{DiskFormat, DiskImage};
+use hearth_pack::{DiskFormat, DiskImage, print_notes};
 use storage::label::PoolLabel;
 use storage::requests::{Client, MAX_TRANSFER_BYTES, OnFailure, Requests, Sectors};
-use storage::{BLOCK_BYTES, Changed, DatasetId, Extent, OpenMode, Pool, Queue};
+use storage::{BLOCK_BYTES, CHUNK_BYTES, Changed, DatasetId, Extent, OpenMode, Pool, Queue, Read};
 use takeover::checksum;
 
-use super::bytes::{Contents, is_zero, read_salvaging};
+use super::bytes::{self, Contents, is_zero, read_salvaging};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 /// The size of each request with which a volume is cleared.
 const DISCARD_BYTES: u64 = 1 << 30;
+
+const DROPPED_SYNC: &str =
+    "the pool's last flush is torn, as by a power cut, or damaged; its writes are left out";
 
 pub struct PoolDisk<'a> {
     pub disk: &'a Disk,
@@ -55,6 +59,7 @@ impl<'a> PoolDisk<'a> {
             )),
             _ => explain(path, &mut device, error),
         })?;
+        print_notes(pool.health().dropped_sync.then_some(DROPPED_SYNC));
         let mut requests = Requests::new(pool, checksum);
         let client = requests
             .open_client(OnFailure::Continue)
@@ -167,12 +172,21 @@ impl<'a> PoolDisk<'a> {
         })
     }
 
-    pub fn contents(&mut self, dataset: DatasetId) -> Result<impl Contents> {
+    /// Returns the offsets of a dataset's damaged blocks. What it shares with those checked before is not read again.
+    pub fn check(&mut self, dataset: DatasetId, verified: &mut VerifiedChunks) -> Result<Vec<u64>> {
+        bytes::check(&mut DatasetContents {
+            verified: Some(verified),
+            ..self.contents(dataset)?
+        })
+    }
+
+    pub fn contents(&mut self, dataset: DatasetId) -> Result<DatasetContents<'_, 'a>> {
         let blocks = self.call(|pool, _| Ok(pool.get(dataset)?.properties.blocks))?;
         Ok(DatasetContents {
             open: self,
             dataset,
             blocks,
+            verified: None,
         })
     }
 }
@@ -198,11 +212,58 @@ pub fn for_each_data_chunk(
     Ok(())
 }
 
+/// For each chunk of the disk, a digest of the last read there that found no damage.
+#[derive(Default)]
+pub struct VerifiedChunks(Vec<u64>);
+
+impl VerifiedChunks {
+    fn digest(read: &Read) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (read.offset(), read.checksums()).hash(&mut hasher);
+        hasher.finish()
+    }
+
+    fn index(read: &Read) -> usize {
+        (read.offset() / CHUNK_BYTES as u64) as usize
+    }
+
+    fn contains(&self, read: &Read) -> bool {
+        self.0.get(Self::index(read)) == Some(&Self::digest(read))
+    }
+
+    fn insert(&mut self, read: &Read) {
+        let index = Self::index(read);
+        self.0.resize(self.0.len().max(index + 1), 0);
+        self.0[index] = Self::digest(read);
+    }
+}
+
 /// It reads past the request queue, which withholds the bytes of damaged blocks.
-struct DatasetContents<'a, 'b> {
+pub struct DatasetContents<'a, 'b> {
     open: &'a mut PoolDisk<'b>,
     dataset: DatasetId,
     blocks: u32,
+    /// What is listed here is skipped, and comes as zeros.
+    verified: Option<&'a mut VerifiedChunks>,
+}
+
+impl DatasetContents<'_, '_> {
+    /// Fills `bytes`, and returns the indices of the damaged blocks.
+    fn read_and_verify(&mut self, read: &Read, bytes: &mut [u8]) -> Vec<usize> {
+        if self.verified.as_ref().is_some_and(|it| it.contains(read)) {
+            return Vec::new();
+        }
+        let mut damaged = read_salvaging(self.open.disk, read.offset(), bytes);
+        for (index, block) in bytes.chunks(BLOCK_BYTES).enumerate() {
+            if !damaged.contains(&index) && !read.accepts(index, checksum(block)) {
+                damaged.push(index);
+            }
+        }
+        if let Some(verified) = self.verified.as_mut().filter(|_| damaged.is_empty()) {
+            verified.insert(read);
+        }
+        damaged
+    }
 }
 
 impl Contents for DatasetContents<'_, '_> {
@@ -244,12 +305,7 @@ impl Contents for DatasetContents<'_, '_> {
                     let count = read.checksums().len();
                     let part = &mut bytes[(left.start - first) as usize * BLOCK_BYTES..]
                         [..count * BLOCK_BYTES];
-                    let unreadable = read_salvaging(self.open.disk, read.offset(), part);
-                    for (index, block) in part.chunks(BLOCK_BYTES).enumerate() {
-                        if unreadable.contains(&index) || !read.accepts(index, checksum(block)) {
-                            damaged.push(offset_of(index));
-                        }
-                    }
+                    damaged.extend(self.read_and_verify(&read, part).into_iter().map(offset_of));
                     self.open
                         .requests
                         .with_pool(|pool, _| pool.finish_read(read));

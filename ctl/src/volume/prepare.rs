@@ -125,18 +125,27 @@ impl Conversion {
         })
     }
 
-    /// What it does, a line each.
-    pub fn steps(&self) -> [String; 2] {
-        let (disk, needed) = (
-            self.disk.path().display(),
-            Size(takeover::needed_bytes(&self.table, self.disk.region())),
-        );
-        [
-            format!(
-                "{disk} gets a pool, which takes up to {needed} of its free space; its volumes stay in place"
-            ),
-            IRREVERSIBLE.into(),
-        ]
+    /// What it does, a line each. This reads the volumes that have checksums: a standalone board writes without
+    /// updating those, and a pool would withhold such blocks from the guest.
+    pub fn steps(&self) -> Result<Vec<String>> {
+        let disk = self.disk.path().display();
+        let needed = Size(takeover::needed_bytes(&self.table, self.disk.region()));
+        let mut steps = vec![format!(
+            "{disk} gets a pool, which takes up to {needed} of its free space; its volumes stay in place"
+        )];
+        for volume in self.table.volumes() {
+            let blocks = extents::count_mismatches(&self.disk, &self.table, volume)?;
+            if blocks > 0 {
+                steps.push(format!(
+                    "{} of volume {} fail their checksums, and may read as I/O errors afterwards. If a standalone \
+                     board wrote them, they are sound: first `export --salvage` and `import` the volume",
+                    Size((blocks * storage::BLOCK_BYTES) as u64),
+                    volume.name()
+                ));
+            }
+        }
+        steps.push(IRREVERSIBLE.into());
+        Ok(steps)
     }
 
     pub fn execute(mut self) -> Result<Done> {

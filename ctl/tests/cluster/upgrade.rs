@@ -1,15 +1,25 @@
 //! What `hearth upgrade` finds before it changes anything.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::process::Stdio;
+
+use cluster_proto::state::types::Class;
+use nix::pty::openpty;
+use test_kit::Disk;
 
 use super::boards::Boards;
 use super::{NAMES, THREE};
 
 /// An image that is named, and does nothing.
 pub fn image(boards: &Boards) -> String {
+    image_with_id(boards, 1)
+}
+
+fn image_with_id(boards: &Boards, id: u8) -> String {
     let mut image = [0; 128];
     image[56..60].copy_from_slice(b"ARM\x64");
-    image[64] = 1;
+    image[64] = id;
     let file = boards.path("other.img");
     fs::write(&file, image).unwrap();
     file.display().to_string()
@@ -43,4 +53,41 @@ fn boards_are_left_alone_until_all_is_well_and_somebody_agrees() {
     boards.eventually(&["status"], |status| status["well"] == false);
     let refused = upgrade(3, &["--yes"]);
     assert!(refused.contains("the cluster is not well"), "{refused}");
+}
+
+#[test]
+fn disks_are_converted_only_if_somebody_at_a_terminal_accepts_the_offer() {
+    let (folder, disks) = (tempfile::tempdir().unwrap(), NAMES.map(|_| Disk::default()));
+    let without_guests = THREE.split("[[guest]]").next().unwrap();
+    let boards = Boards::with_disks(folder, without_guests, &NAMES, disks.into(), Class::NONE);
+    boards.well();
+    let running = image_with_id(&boards, 0);
+    let upgrade = |option, typed: &str| {
+        let terminal = openpty(None, None).unwrap();
+        let mut keyboard = File::from(terminal.master);
+        writeln!(keyboard, "{typed}").unwrap();
+        let mut command = boards.command(&["upgrade", "--image", &running, option]);
+        command
+            .stdin(terminal.slave)
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null());
+        (command.spawn().unwrap(), keyboard)
+    };
+    let is_converting = || {
+        NAMES
+            .iter()
+            .any(|name| boards.disk(name, |it| it.wants_conversion))
+    };
+    for (option, typed) in [("--yes", "y"), ("--dry-run", "y"), ("--json", "n")] {
+        let (tool, _keyboard) = upgrade(option, typed);
+        let answer = String::from_utf8(tool.wait_with_output().unwrap().stdout).unwrap();
+        assert!(
+            answer.contains("hearth volume convert") && !is_converting(),
+            "{answer}"
+        );
+    }
+    let (mut tool, _keyboard) = upgrade("--json", "y");
+    boards.eventually(&["status"], |_| is_converting());
+    tool.kill().unwrap();
+    tool.wait().unwrap();
 }

@@ -27,7 +27,7 @@ fn table(disk: &File) -> Table {
     for (start, bytes) in copies.each_mut() {
         disk.read_exact_at(bytes, start.0 * 512).unwrap();
     }
-    Table::read(&copies, 16 * MIB / 512).unwrap()
+    Table::read(&copies, disk.metadata().unwrap().len() / 512).unwrap()
 }
 
 fn flip(disk: &File, at: u64) {
@@ -100,6 +100,28 @@ fn a_table_that_may_lack_an_earlier_releases_change_is_not_used_unasked() {
     );
     done(folder.path(), &["repair-table", "disk.img"]);
     done(folder.path(), &create);
+}
+
+#[test]
+fn a_conversion_names_the_blocks_that_a_pool_would_withhold() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    done(
+        folder,
+        &["init", "disk.img", "--size=64M", "--format=extents"],
+    );
+    make_snapshot(folder, &pattern(64 << 10));
+    let plan = || refused(folder, &["convert", "disk.img"], 3);
+    assert!(!plan().contains("fail their checksums"));
+    flip(&open(folder), MIB + 8_200);
+    assert!(plan().contains("of volume monday fail their checksums"));
+    hearth(
+        folder,
+        &["export", "disk.img", "monday", "out", "--salvage"],
+    );
+    done(folder, &["import", "disk.img", "monday", "out"]);
+    done(folder, &["convert", "disk.img", "--yes"]);
+    done(folder, &["check", "disk.img"]);
 }
 
 #[test]

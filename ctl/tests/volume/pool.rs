@@ -193,6 +193,17 @@ fn a_rotten_block_is_found_and_exported_only_on_request() {
 }
 
 #[test]
+fn a_check_names_every_dataset_that_shares_a_rotten_block() {
+    let folder = Folder::new("pool");
+    folder.snapshot("data");
+    folder.done("check disk.img");
+    folder.rot(|block| block == [0xab; 4096]);
+    let damaged =
+        ["data", "data@monday"].map(|name| json!({"name": name, "damaged_blocks": [MIB]}));
+    assert_eq!(folder.fails("check disk.img", 1)["volumes"], json!(damaged));
+}
+
+#[test]
 fn volumes_are_salvaged_from_a_pool_that_does_not_open() {
     let folder = Folder::new("pool");
     // The pages of the allocation bitmap, in which chunk 16 is the first that is used.

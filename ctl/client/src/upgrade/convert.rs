@@ -9,6 +9,7 @@ use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::Upgraded;
 use super::claim::{UpgradeClaim, already_claimed, running_image};
 use super::outdated::{OutdatedBoard, check_restartable};
 use super::rollout::{End, Rollout, has_rejoined, unchanged};
@@ -144,6 +145,21 @@ impl Plan for ConvertPlan {
     }
 }
 
+const OFFER_START: &str = "`hearth volume convert` gives";
+
+impl Upgraded {
+    /// True if converting disks to pools is among what is left to do.
+    pub fn offers_conversion(&self) -> bool {
+        self.next.iter().any(|it| it.starts_with(OFFER_START))
+    }
+
+    /// Replaces that offer by its outcome.
+    pub fn add_conversion(&mut self, converted: &Converted) {
+        self.next.retain(|it| !it.starts_with(OFFER_START));
+        self.done = format!("{}; {}", self.done, converted.done);
+    }
+}
+
 /// Suggests a conversion if every board has an image with pools for good, and a disk can be converted.
 pub(super) fn offer(client: &mut Client) -> Option<String> {
     let view = client.view().ok()?;
@@ -155,7 +171,7 @@ pub(super) fn offer(client: &mut Client) -> Option<String> {
         }
     }
     (!names.is_empty() && check_images(client, &view).is_ok()).then(|| {
-        format!("`hearth volume convert` gives {} a pool, for snapshots, thin volumes and checksums; it cannot be undone", names.join(", "))
+        format!("{OFFER_START} {} a pool, for snapshots, thin volumes and checksums; it cannot be undone", names.join(", "))
     })
 }
 

@@ -1,9 +1,11 @@
 //! `hearth volume convert`.
 
+use std::io::{IsTerminal as _, stdin};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use hearth_client::upgrade::{ConvertRequest, plan_convert};
-use hearth_client::{Plan as _, Result};
+use hearth_client::upgrade::{ConvertRequest, Converted, plan_convert};
+use hearth_client::{Client, Plan as _, Result};
 
 use crate::always_waits::AlwaysWaits;
 use crate::commands::confirm::{Prompt, confirmed, show};
@@ -16,6 +18,12 @@ const PROMPT: Prompt = Prompt {
     question: "Convert?",
     unattended: "--yes converts, --dry-run only shows the plan",
 };
+
+const OFFER: Prompt = Prompt {
+    question: "The upgrade is complete. Also convert these disks to pools, for snapshots and checksums?",
+    ..PROMPT
+};
+const ANSWER_POLL: Duration = Duration::from_millis(100);
 
 /// Turn disks with extents into pools, in place. This cannot be undone.
 ///
@@ -45,6 +53,28 @@ pub struct Convert {
     target: Target,
 }
 
+/// Asks an operator at a terminal whether to convert the cluster's disks, if that is possible now, and does it.
+pub fn offer(client: &mut Client) -> Result<Option<Converted>> {
+    if !stdin().is_terminal() {
+        return Ok(None);
+    }
+    // If something is in the way, the command that the upgrade's answer names explains it.
+    let plan = plan_convert(client, &ConvertRequest::default()).ok();
+    let Some(plan) = plan.filter(|it| !it.report.complete) else {
+        return Ok(None);
+    };
+    // Since the upgrade, Ctrl-C only cancels the client, and would not end a prompt on this thread.
+    let steps = plan.preview().steps;
+    let prompt = std::thread::spawn(move || confirmed(&steps, OFFER, false));
+    while !prompt.is_finished() {
+        if client.pause(ANSWER_POLL) {
+            return Ok(None);
+        }
+    }
+    let is_accepted = matches!(prompt.join(), Ok(Ok(true)));
+    is_accepted.then(|| run_plan(client, plan)).transpose()
+}
+
 impl Convert {
     pub fn disk(&self) -> Option<&Path> {
         self.disk.as_deref()
@@ -70,7 +100,7 @@ impl Convert {
                 "{} has a pool already",
                 disk.display()
             ))),
-            Some(it) if self.accepts(&it.steps())? => it.execute().map(Output::displayed),
+            Some(it) if self.accepts(&it.steps()?)? => it.execute().map(Output::displayed),
             Some(_) => Ok(declined()),
         }
     }

@@ -1,7 +1,7 @@
 //! `hearth volume`. Most of its commands work either on a running cluster, through the client library, or on the disk
 //! of a board that is off, through [`crate::volume`].
 
-mod convert;
+pub(super) mod convert;
 mod diff;
 mod replicas;
 
@@ -119,7 +119,7 @@ struct Init {
     /// Create a sparse image file of this size.
     #[arg(long, value_parser = Size::parse)]
     size: Option<u64>,
-    /// How the disk keeps its volumes; by default in a pool, unless it is small.
+    /// How the disk keeps its volumes; by default in a pool, unless it has less than 256 MiB.
     #[arg(long)]
     format: Option<DiskFormat>,
     /// Continue even though the disk is not empty. Its volumes, or whatever begins there, are lost; so are all
