@@ -130,7 +130,7 @@ pub const IO: [Figure; 16] = [
 const MIB: f64 = 1_048_576.0;
 
 /// The figures of `bench volumes`; `docs/reference/figures.md` defines them.
-pub const VOLUMES: [Figure; 22] = [
+pub const VOLUMES: [Figure; 25] = [
     figure("create_bytes", MIB, 0),
     figure("snapshot_bytes", MIB, 0),
     figure("clone_bytes", MIB, 0),
@@ -146,6 +146,10 @@ pub const VOLUMES: [Figure; 22] = [
     figure("pool_memory_bytes_4tb", 64.0 * MIB, 0),
     figure("open_bytes", 80.0 * MIB, 0),
     figure("pool_write_instructions", 5_000.0, 0),
+    // No slower, but for what varies from run to run.
+    figure("snapshot_read_ratio", 1.02, 3),
+    at_least("import_ratio", 0.8),
+    at_least("export_ratio", 0.8),
     figure("replicated_write_instructions", 15_000.0, 0),
     figure("replica_instructions", 12_000.0, 0),
     figure("resync_ratio", 1.05, 3),
@@ -157,7 +161,7 @@ pub const VOLUMES: [Figure; 22] = [
 ];
 
 /// Those of [`VOLUMES`] that concern one board.
-pub const POOL: &[Figure] = VOLUMES.split_at(14).0;
+pub const POOL: &[Figure] = VOLUMES.split_at(17).0;
 
 /// Those of [`VOLUMES`] that concern replication.
 pub const REPLICAS: &[Figure] = VOLUMES.split_at(POOL.len()).1.split_at(5).0;

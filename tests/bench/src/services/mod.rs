@@ -10,7 +10,7 @@ mod cable;
 pub mod connections;
 pub mod failover;
 mod packets;
-mod reading;
+pub mod reading;
 mod rig;
 
 use crate::measure::Measured;

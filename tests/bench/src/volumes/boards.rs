@@ -9,11 +9,19 @@ use system::replicas::GUEST;
 use system::{Cluster, Guest, Package, paths};
 
 use crate::counter::Counter;
+use crate::measure::number;
+use crate::services::reading::Reading;
 
 /// Anything ends within this much of the lab's time. Boards that count are slow.
 pub const LIMIT: Duration = Duration::from_secs(900);
 /// 32 GB for the boards that hold the volume, and 4 TB for the third. The files are sparse.
 const DISK_SIZES: [&str; 3] = ["30516M", "30516M", "3814696M"];
+/// A board has finished its background work when it has not written for this long.
+const QUIET: Duration = Duration::from_secs(1);
+/// The part of the volume that is written, in MiB.
+pub const WRITTEN_MIB: u32 = 256;
+/// The random writes of one measurement: four to a chunk, as when a whole checkpoint falls on 1 GiB.
+pub const RANDOM_WRITES: u32 = 16_384;
 const RETIRED: &str = "core 0 has retired ";
 
 pub struct Boards {
@@ -98,17 +106,66 @@ impl Boards {
         value.expect(name)
     }
 
-    /// The instructions that a board has retired at EL2.
-    pub fn retired(&self, board: &str) -> f64 {
-        let counts = || self.cluster.numbers(board, RETIRED);
-        let known = counts().len();
+    /// What a board prints for `Ctrl-] s`.
+    pub fn status(&self, board: &str) -> String {
+        let known = self.cluster.log(board).trim_end().len();
         self.cluster.good(&["lab", "type", board, "\\x1ds"]);
-        assert!(
-            self.cluster.until(LIMIT, || counts().len() > known),
-            "{board} prints its status"
-        );
-        // Far fewer than 2^53.
-        counts()[known] as f64
+        let mut status = String::new();
+        let is_complete = self.cluster.until(LIMIT, || {
+            status = self.cluster.log(board).split_off(known);
+            status
+                .split_once(RETIRED)
+                .is_some_and(|(_, rest)| rest.contains(" us"))
+        });
+        assert!(is_complete, "{board} prints its status");
+        status
+    }
+
+    /// Has the pools apply their logs, so that no work is put off beyond a measurement. A listing needs that.
+    pub fn checkpoint(&self) {
+        self.cluster.good(&["volume", "list"]);
+        let written = || self.counters.each_ref().map(|it| it.disk().written_bytes);
+        let is_quiet = self.cluster.until(LIMIT, || {
+            let before = written();
+            self.cluster.sleep(QUIET);
+            written() == before
+        });
+        assert!(is_quiet, "the disks come to rest");
+    }
+
+    /// EL2's instructions for a random write and its share of a checkpoint, on the first `N` boards. The cluster's
+    /// agent is left out: it runs by the clock, so its share would measure the speed of the host.
+    pub fn random_write_instructions<const N: usize>(&mut self) -> [f64; N] {
+        let statuses = |boards: &Self| -> [String; N] {
+            boards.checkpoint();
+            std::array::from_fn(|at| boards.status(BOARDS[at]))
+        };
+        // A run of one write is subtracted: it has fio's start, and the questions to the boards.
+        let start = statuses(self);
+        let [short, long] = [1, 1 + RANDOM_WRITES].map(|writes| {
+            self.write_randomly(writes);
+            statuses(self)
+        });
+        std::array::from_fn(|at| {
+            let each = |count: fn(&str) -> f64| {
+                let [start, short, long] = [&start, &short, &long].map(|it| count(&it[at]));
+                ((long - short) - (short - start)) / f64::from(RANDOM_WRITES)
+            };
+            eprintln!(
+                "{}: {:.0} instructions a write with the cluster's agent",
+                BOARDS[at],
+                each(|it| number(it, RETIRED))
+            );
+            each(|it| Reading::of_el2(it).instructions)
+        })
+    }
+
+    /// Writes that many different blocks of 4 KiB.
+    pub fn write_randomly(&mut self, blocks: u32) {
+        self.fio(&format!(
+            "--rw=randwrite --bs=4k --size={WRITTEN_MIB}m --io_size={}k",
+            4 * blocks
+        ));
     }
 }
 

@@ -3,3 +3,4 @@
 mod boards;
 pub mod pool;
 pub mod replicas;
+mod transfers;

@@ -5,18 +5,18 @@ use std::time::Duration;
 use system::cluster::BOARDS;
 use system::replicas::GUEST;
 
-use super::boards::Boards;
+use super::boards::{Boards, RANDOM_WRITES, WRITTEN_MIB};
+use super::transfers;
 use crate::measure::{Measured, Value, number};
+use crate::services::reading::Reading;
 
 const MIB: f64 = 1_048_576.0;
-/// The part of the volume that is written, in MiB.
-const WRITTEN_MIB: u32 = 1024;
-/// What random writes cover in one measurement, in MiB. Each checkpoint of the pool applies half of it.
-const RANDOM_MIB: u32 = 128;
+const BLOCK_BYTES: f64 = 4096.0;
 const FLUSHES: u32 = 1000;
-const SNAPSHOTS: u32 = 8;
-/// A board has finished its background work when it has not written for this long.
-const QUIET: Duration = Duration::from_secs(1);
+/// As many as a volume can have.
+const SNAPSHOTS: u32 = 64;
+/// How long the guest writes before a power cut.
+const LOAD_TIME: Duration = Duration::from_secs(3);
 
 /// Counts everything once.
 ///
@@ -30,21 +30,26 @@ pub fn all() -> Measured {
         ("pool_memory_bytes_4tb", memory(BOARDS[2])),
     ];
     values.extend(writes(boards));
+    values.extend(transfers::all(boards));
+    let without_snapshots = read_instructions(boards);
+    values.push(("snapshot_pause_ms", snapshot_pause_ms(boards)));
+    values.push((
+        "snapshot_read_ratio",
+        read_instructions(boards) / without_snapshots,
+    ));
+    // The next figures need snapshots of their own.
+    (0..4).for_each(|round| delete_snapshot(boards, &format!("pause-{round}")));
     values.push(("flushes", flushes(boards)));
     values.extend(catalog_changes(boards));
-    values.push(("snapshot_pause_ms", snapshot_pause_ms(boards)));
     values.push(("open_bytes", open_bytes(boards)));
     values.into()
 }
 
 /// The bytes that the first board writes for `work`.
 fn written_for(boards: &mut Boards, work: impl FnOnce(&mut Boards)) -> f64 {
-    let at_rest = |boards: &Boards| loop {
-        let before = boards.counters[0].disk().written_bytes;
-        boards.cluster.sleep(QUIET);
-        if boards.counters[0].disk().written_bytes == before {
-            return before;
-        }
+    let at_rest = |boards: &Boards| {
+        boards.checkpoint();
+        boards.counters[0].disk().written_bytes
     };
     let before = at_rest(boards);
     work(boards);
@@ -55,38 +60,48 @@ fn snapshot(boards: &Boards, name: &str) {
     boards.cluster.good(&["guest", "snapshot", GUEST, name]);
 }
 
+fn delete_snapshot(boards: &Boards, name: &str) {
+    boards
+        .cluster
+        .good(&["guest", "snapshot", GUEST, name, "--delete", "--yes"]);
+}
+
 fn writes(boards: &mut Boards) -> [Value; 5] {
-    let amplification = |boards: &mut Boards, pattern: &str, mib: u32| {
-        let options = format!("{pattern} --size={WRITTEN_MIB}m --io_size={mib}m --end_fsync=1");
-        written_for(boards, |it| it.fio(&options)) / (f64::from(mib) * MIB)
+    let sequential = |boards: &mut Boards, mib: u32| {
+        written_for(boards, |it| {
+            it.fio(&format!("--rw=write --bs=128k --size={mib}m"))
+        }) / (f64::from(mib) * MIB)
     };
-    let sequential = |boards: &mut Boards, mib| amplification(boards, "--rw=write --bs=128k", mib);
-    let random = |boards: &mut Boards| amplification(boards, "--rw=randwrite --bs=4k", RANDOM_MIB);
+    let random_bytes = f64::from(RANDOM_WRITES) * BLOCK_BYTES;
     sequential(boards, WRITTEN_MIB);
+    let mut instructions = f64::NAN;
+    let scattered = written_for(boards, |it| [instructions] = it.random_write_instructions());
     let overwritten = sequential(boards, WRITTEN_MIB / 4);
     snapshot(boards, "sequential");
     let sequential_shared = sequential(boards, WRITTEN_MIB / 4);
-    boards.cluster.good(&[
-        "guest",
-        "snapshot",
-        GUEST,
-        "sequential",
-        "--delete",
-        "--yes",
-    ]);
-    // After this the log is as full at the start of a measurement as at its end.
-    random(boards);
-    let before = boards.retired(BOARDS[0]);
-    let scattered = random(boards);
-    let instructions = (boards.retired(BOARDS[0]) - before) / f64::from(RANDOM_MIB << 8);
     snapshot(boards, "random");
+    let scattered_shared = written_for(boards, |it| it.write_randomly(RANDOM_WRITES));
+    delete_snapshot(boards, "sequential");
+    delete_snapshot(boards, "random");
     [
         ("amplification", overwritten),
-        ("amplification_random", scattered),
+        ("amplification_random", scattered / random_bytes),
         ("amplification_snapshot", sequential_shared),
-        ("amplification_random_snapshot", random(boards)),
+        (
+            "amplification_random_snapshot",
+            scattered_shared / random_bytes,
+        ),
         ("pool_write_instructions", instructions),
     ]
+}
+
+/// EL2's instructions for random reads of the blocks that [`snapshot_pause_ms`] rewrites.
+fn read_instructions(boards: &mut Boards) -> f64 {
+    let retired = |boards: &Boards| Reading::of_el2(&boards.status(BOARDS[0])).instructions;
+    boards.checkpoint();
+    let before = retired(boards);
+    boards.fio("--rw=randread --bs=4k --size=16m --iodepth=1");
+    retired(boards) - before
 }
 
 fn flushes(boards: &mut Boards) -> f64 {
@@ -125,7 +140,7 @@ fn catalog_changes(boards: &mut Boards) -> [Value; 4] {
 /// The longest that any write takes while snapshots are taken. It includes the time of the host's own disk.
 fn snapshot_pause_ms(boards: &mut Boards) -> f64 {
     boards.start_fio(
-        "--rw=write --bs=4k --size=1m --iodepth=1 --rate_iops=500 --time_based --runtime=600",
+        "--rw=write --bs=4k --size=16m --iodepth=1 --rate_iops=500 --time_based --runtime=600",
     );
     for round in 0..SNAPSHOTS {
         snapshot(boards, &format!("pause-{round}"));
@@ -138,7 +153,7 @@ fn snapshot_pause_ms(boards: &mut Boards) -> f64 {
 fn open_bytes(boards: &mut Boards) -> f64 {
     boards.start_fio("--rw=write --bs=128k --size=1g --time_based --runtime=600");
     let cluster = &boards.cluster;
-    cluster.sleep(3 * QUIET);
+    cluster.sleep(LOAD_TIME);
     cluster.good(&["lab", "kill", BOARDS[0]]);
     cluster.good(&[
         "drill",

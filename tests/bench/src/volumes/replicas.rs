@@ -1,7 +1,4 @@
 //! What a volume on two boards costs: a write, and the resync after an absence or a restart.
-//!
-//! Debian writes random blocks of 4 KiB as fast as it can. EL2's instructions are read before and after, so they
-//! include heartbeats, interrupts and the pool's checkpoints.
 
 use std::time::Duration;
 
@@ -12,11 +9,9 @@ use system::replicas::GUEST;
 use super::boards::{Boards, LIMIT};
 use crate::measure::{Measured, Value};
 
-/// The writes that are counted: as many as one checkpoint of the pool applies.
-const WRITES: u32 = 16_384;
-const RANDOM: &str = "--rw=randwrite --bs=4k --size=256m";
-/// How long the follower is away, and how long the load lasts before a power cut.
-const WHILE: Duration = Duration::from_secs(15);
+/// The load before a power cut, and how long it lasts.
+const LOAD: &str = "--rw=randwrite --bs=4k --size=256m --time_based --runtime=3600";
+const LOAD_TIME: Duration = Duration::from_secs(15);
 /// The owner prints KiB after these when a resync ends.
 const SENT: &str = " again, for ";
 const COMPARED: &str = " KiB that were sent, and ";
@@ -28,18 +23,14 @@ const COMPARED: &str = " KiB that were sent, and ";
 pub fn all() -> Measured {
     let boards = &mut Boards::start("bench-replicas", 2);
     boards.cluster.is_in_sync();
-    boards.fio(&format!("{RANDOM} --number_ios={}", WRITES / 4));
-    let retired = |boards: &Boards| [BOARDS[0], BOARDS[1]].map(|it| boards.retired(it));
-    let before = retired(boards);
-    boards.fio(&format!("{RANDOM} --number_ios={WRITES}"));
-    let after = retired(boards);
-    let [owner, follower] = [0, 1].map(|it| (after[it] - before[it]) / f64::from(WRITES));
-
-    boards.start_fio(&format!("{RANDOM} --time_based --runtime=3600"));
+    // This loads fio.
+    boards.write_randomly(100);
+    let [owner, follower] = boards.random_write_instructions();
     let resync_ratio = resync_ratio(boards);
-    boards.cluster.sleep(WHILE);
+    boards.start_fio(LOAD);
+    boards.cluster.sleep(LOAD_TIME);
     let after_power_cut = restart(boards);
-    boards.fio(&format!("{RANDOM} --number_ios=1000"));
+    boards.write_randomly(1000);
     boards.cluster.good(&["guest", "stop", GUEST, "--wait"]);
     boards.cluster.sleep(Duration::from_secs(2));
     let values: Vec<Value> = vec![
@@ -58,21 +49,21 @@ fn resynced(boards: &Boards, text: &str) -> f64 {
     (boards.cluster.printed_by_guest(text).iter().sum::<u64>() << 10) as f64
 }
 
-/// What a resync sends to a follower that was away, for each byte that the guest wrote until it was back.
-fn resync_ratio(boards: &Boards) -> f64 {
-    let (cluster, written, sent) = (
-        &boards.cluster,
-        boards.written_bytes(),
-        resynced(boards, SENT),
-    );
-    cluster.good(&["lab", "kill", BOARDS[1]]);
-    cluster.sleep(WHILE);
+/// What a resync sends to a follower that was away, for each byte that the guest wrote meanwhile.
+fn resync_ratio(boards: &mut Boards) -> f64 {
+    const MISSED_BYTES: u32 = 4 << 20;
+    let sent = resynced(boards, SENT);
+    boards.cluster.good(&["lab", "kill", BOARDS[1]]);
+    boards.fio(&format!(
+        "--rw=randwrite --bs=4k --size=32m --io_size={MISSED_BYTES}"
+    ));
+    let cluster = &boards.cluster;
     cluster.good(&["lab", "restart", BOARDS[1]]);
     assert!(
         cluster.until(LIMIT, || resynced(boards, SENT) > sent),
         "the follower is resynced"
     );
-    (resynced(boards, SENT) - sent) / (boards.written_bytes() - written)
+    (resynced(boards, SENT) - sent) / f64::from(MISSED_BYTES)
 }
 
 /// Cuts the power of all boards. Returns what the owner reads and sends until the copies are in sync again.
