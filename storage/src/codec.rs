@@ -69,6 +69,15 @@ impl<'a> Writer<'a> {
         self
     }
 
+    /// Like three calls of [`Self::u64`], but a board does not store them byte by byte.
+    #[inline(always)]
+    pub fn three_words(&mut self, words @ [a, b, c]: [u64; 3]) {
+        let field;
+        (field, self.0) = core::mem::take(&mut self.0).split_at_mut(size_of_val(&words));
+        unaligned::store(field, [a, b]);
+        unaligned::store(&mut field[size_of_val(&a)..], [b, c]);
+    }
+
     /// Fills the rest.
     #[inline(always)]
     pub fn words(self, words: &[u32]) {

@@ -38,7 +38,7 @@ pub struct Mark {
 
 impl Mark {
     /// Moves past the next record.
-    #[inline]
+    #[inline(always)]
     fn pass(&mut self, record: &Record) {
         if record.has(Record::FIRST) {
             self.operations += 1;
@@ -221,9 +221,13 @@ impl Log {
 
     /// Notes that the operation that ends at `end` has written its data, and makes visible all that no longer waits.
     pub fn written(&mut self, end: u64) {
-        let operation = self.pending.iter_mut().find(|it| it.end == end);
-        operation.expect("a write is finished once").is_written = true;
-        while let Some(next) = self.pending.pop_front_if(|it| it.is_written) {
+        let mut oldest = self.pending.pop_front_if(|it| it.end == end);
+        if oldest.is_none() {
+            let operation = self.pending.iter_mut().find(|it| it.end == end);
+            operation.expect("a write is finished once").is_written = true;
+        }
+        while let Some(next) = oldest {
+            oldest = self.pending.pop_front_if(|it| it.is_written);
             for lsn in self.visible.lsn..next.end {
                 let record = *self.record(lsn);
                 self.visible.pass(&record);
@@ -245,7 +249,7 @@ impl Log {
     }
 
     /// Indexes a write, and drops the one that it supersedes, so that a hot block does not make its chain long.
-    #[inline]
+    #[inline(always)]
     fn index(&mut self, lsn: u64) {
         let mut newer = self.at(lsn);
         let Record { slot, block, .. } = self.ring[newer].record;

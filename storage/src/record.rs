@@ -120,11 +120,13 @@ impl Record {
     pub fn encode(&self, change: Option<&Change>, to: &mut Writer<'_>) {
         match change {
             None => {
-                to.u8(self.operation as u8).u8(self.flags).u16(self.slot);
-                to.u32(self.block)
-                    .u32(self.address)
-                    .u32(self.checksum)
-                    .u64(self.position);
+                let head =
+                    self.operation as u64 | u64::from(self.flags) << 8 | u64::from(self.slot) << 16;
+                to.three_words([
+                    head | u64::from(self.block) << 32,
+                    u64::from(self.address) | u64::from(self.checksum) << 32,
+                    self.position,
+                ]);
             }
             Some(Change::Create { origin, properties }) => {
                 properties.encode(to.u8(CREATE).u16(self.slot).u16(origin.unwrap_or(NO_SLOT)))

@@ -171,7 +171,7 @@ impl Space {
     }
 
     /// The debt, in half chunks, that the free chunks and slabs can cover.
-    #[inline]
+    #[inline(always)]
     pub fn credit(&self) -> u64 {
         let chunks = self.free_chunks.saturating_sub(self.data.floor());
         (2 * u64::from(chunks.min(2 * self.free_slabs.saturating_sub(1))))

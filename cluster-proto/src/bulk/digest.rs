@@ -7,7 +7,7 @@
 //! of the secret. A digest leaves the board only through the pseudo-random function, together with the chunk's number
 //! and length, so tags reveal nothing about the secret.
 
-use zerocopy::{FromBytes as _, IntoBytes as _};
+use unaligned::{PAIR_BYTES, copy_and_nh, nh};
 
 use super::CHUNK;
 use crate::wire::auth::digest_words;
@@ -37,45 +37,34 @@ impl Digest {
     /// # Panics
     /// If there are more than [`CHUNK`].
     #[must_use]
+    #[inline(always)]
     pub fn of(&self, bytes: &[u8]) -> u128 {
-        assert!(bytes.len() <= CHUNK, "a chunk is no longer than that");
-        let (pairs, rest) = bytes.split_at(bytes.len() / 16 * 16);
-        let Ok(pairs) = <[[u64; 2]]>::ref_from_bytes(pairs) else {
-            return self.of_copy(bytes);
-        };
-        let mut last = [0_u64; 2];
-        last.as_mut_bytes()[..rest.len()].copy_from_slice(rest);
-        // Unrolled four times, since the loop's overhead is as large as one product.
-        let (fours, rest_of_pairs) = pairs.as_chunks::<4>();
-        let (secrets, _) = self.0.as_chunks::<4>();
-        let mut sum = 0;
-        for ([a, b, c, d], [k, l, m, n]) in fours.iter().zip(secrets) {
-            let (first, second) = (product(a, k).wrapping_add(product(b, l)), product(c, m));
-            sum = first
-                .wrapping_add(second)
-                .wrapping_add(product(d, n))
-                .wrapping_add(sum);
-        }
-        for (pair, secret) in rest_of_pairs.iter().zip(&self.0[4 * fours.len()..]) {
-            sum = product(pair, secret).wrapping_add(sum);
-        }
-        match self.0.get(pairs.len()) {
-            Some(secret) if !rest.is_empty() => sum.wrapping_add(product(&last, secret)),
-            _ => sum,
+        let (pairs, rest) = bytes.as_chunks();
+        let sum = nh(pairs, &self.0);
+        if rest.is_empty() {
+            sum
+        } else {
+            sum.wrapping_add(self.of_rest(pairs.len(), rest))
         }
     }
 
-    /// The slow path, for bytes that are not aligned to a word.
-    #[cold]
-    fn of_copy(&self, bytes: &[u8]) -> u128 {
-        let mut copy = [0_u64; WORDS];
-        let copy = &mut copy.as_mut_bytes()[..bytes.len()];
-        copy.copy_from_slice(bytes);
-        self.of(copy)
+    /// Like [`of`](Self::of), and copies the bytes to the start of `to` in the same pass.
+    #[inline(always)]
+    pub(super) fn copy(&self, to: &mut [u8], bytes: &[u8]) -> u128 {
+        let (pairs, rest) = bytes.as_chunks();
+        let sum = copy_and_nh(to, pairs, &self.0);
+        if rest.is_empty() {
+            return sum;
+        }
+        to[size_of_val(pairs)..bytes.len()].copy_from_slice(rest);
+        sum.wrapping_add(self.of_rest(pairs.len(), rest))
     }
-}
 
-fn product([a, b]: &[u64; 2], [k, l]: &[u64; 2]) -> u128 {
-    let factor = |word: &u64, secret: &u64| u128::from(u64::from_le(*word).wrapping_add(*secret));
-    factor(a, k).wrapping_mul(factor(b, l))
+    /// The term for the bytes after that many whole `pairs`, padded with zeros.
+    #[inline(never)]
+    fn of_rest(&self, pairs: usize, rest: &[u8]) -> u128 {
+        let mut last = [0; PAIR_BYTES];
+        last[..rest.len()].copy_from_slice(rest);
+        nh(&[last], &self.0[pairs..])
+    }
 }

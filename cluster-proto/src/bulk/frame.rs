@@ -18,10 +18,13 @@
 //! stream alone ([`migration_key`]), so frames of other streams and eras are rejected. A [local](StreamKey::local)
 //! stream's tags are zero.
 
+use unaligned::{PAIR_BYTES, load, store};
+
 use super::digest::Digest;
+use super::tag::frame_tag;
 use super::{Ack, CHUNK, ReceiverStatus};
 use crate::ids::{Epoch, Era, GuestId, MigrationId};
-use crate::wire::auth::{IncarnationKey, TAG, is_tag, migration_key, tag};
+use crate::wire::auth::{IncarnationKey, TAG, migration_key, tag};
 
 pub use crate::deprecated::in_bulk_frame::*;
 
@@ -146,24 +149,24 @@ impl core::fmt::Debug for StreamKey {
 /// Reads a header without authenticating it, to route the frame. Returns the stream's id, with the chunk's number if
 /// the frame goes from sender to receiver, or `None` if the bytes are not a stream's frame.
 #[must_use]
+#[inline(always)]
 pub fn peek(frame: &[u8]) -> Option<(StreamId, Option<u32>)> {
-    let (header, _) = frame.split_first_chunk::<HEADER>()?;
-    let [VERSION, kind @ 0..=3, a, b, ..] = *header else {
+    let [start, epoch, id, end] = header_words(frame.first_chunk()?);
+    let [VERSION, kind @ 0..=3, ..] = start.to_le_bytes() else {
         return None;
     };
     let name = StreamId {
-        guest: GuestId(u16::from_le_bytes([a, b])),
-        epoch: Epoch(number(header, 8)),
-        id: MigrationId(number(header, 16)),
+        guest: GuestId((start >> 16) as u16),
+        epoch: Epoch(epoch),
+        id: MigrationId(id),
     };
-    let chunk = || u32::from_le_bytes([header[24], header[25], header[26], header[27]]);
-    Some((name, (kind % 2 == 0).then(chunk)))
+    Some((name, (kind % 2 == 0).then_some(end as u32)))
 }
 
-fn number(header: &[u8; HEADER], at: usize) -> u64 {
-    let mut bytes = [0; 8];
-    bytes.copy_from_slice(&header[at..at + 8]);
-    u64::from_le_bytes(bytes)
+#[inline(always)]
+fn header_words(header: &[u8; HEADER]) -> [u64; 4] {
+    let ([a, b], [c, d]) = (load(header), load(&header[PAIR_BYTES..]));
+    [a, b, c, d]
 }
 
 impl StreamKey {
@@ -209,49 +212,60 @@ impl StreamKey {
     ///
     /// # Panics
     /// If a chunk is longer than [`CHUNK`], or a reply longer than [`MAX_REPLY`].
+    #[inline(never)]
     pub fn write(&self, body: &Body<'_>, to: &mut [u8; MAX_FRAME]) -> usize {
-        let (header, rest) = to.split_first_chunk_mut::<HEADER>().expect("room for one");
-        header[30..].fill(0);
-        let (kind, number, length) = match body {
-            Body::Chunk { number, bytes } => {
-                assert!(bytes.len() <= CHUNK, "a chunk is no longer than that");
-                rest[..bytes.len()].copy_from_slice(bytes);
-                (0, *number, bytes.len())
+        let mut ack_bytes;
+        let (kind, number, part, bytes) = match *body {
+            Body::Chunk { number, bytes } => (0, number, 0, bytes),
+            Body::Seen(ack) => {
+                ack_bytes = [ack.verdict.to_byte(); ACK_BYTES];
+                ack_bytes[..16].copy_from_slice(&ack.beyond.to_le_bytes());
+                (1, ack.next, 0, &ack_bytes[..])
             }
             Body::Part {
                 number,
                 part,
                 bytes,
-            } => {
-                rest[..bytes.len()].copy_from_slice(bytes);
-                header[30..].copy_from_slice(&[part.index, part.count]);
-                (2, *number, bytes.len())
-            }
-            Body::Seen(ack) => {
-                rest[..16].copy_from_slice(&ack.beyond.to_le_bytes());
-                rest[16] = ack.verdict.to_byte();
-                (1, ack.next, ACK_BYTES)
-            }
+            } => (
+                2,
+                number,
+                u16::from_le_bytes([part.index, part.count]),
+                bytes,
+            ),
             Body::Word(bytes) => {
                 assert!(bytes.len() <= MAX_REPLY, "a word is no longer than that");
-                rest[..bytes.len()].copy_from_slice(bytes);
-                (3, 0, bytes.len())
+                (3, 0, 0, bytes)
             }
         };
-        (header[0], header[1]) = (VERSION, kind);
-        header[2..4].copy_from_slice(&self.name.guest.0.to_le_bytes());
-        header[4..8].copy_from_slice(&self.cluster.to_le_bytes());
-        header[8..16].copy_from_slice(&self.name.epoch.0.to_le_bytes());
-        header[16..24].copy_from_slice(&self.name.id.0.to_le_bytes());
-        header[24..28].copy_from_slice(&number.to_le_bytes());
-        // A chunk is far shorter than 65,536 bytes.
-        header[28..30].copy_from_slice(&(length as u16).to_le_bytes());
+        assert!(bytes.len() <= CHUNK, "a chunk is no longer than that");
+        let end = u64::from(number) | (bytes.len() as u64) << 32 | u64::from(part) << 48;
+        let header = [
+            self.first_word(kind),
+            self.name.epoch.0,
+            self.name.id.0,
+            end,
+        ];
+        store(to, [header[0], header[1]]);
+        store(&mut to[PAIR_BYTES..], [header[2], header[3]]);
+        let (body, after) = to[HEADER..].split_at_mut(bytes.len());
         let tag = match &self.secret {
-            Some((key, digest)) => tag(key, &signed(digest, header, &rest[..length])),
-            None => [0; TAG],
+            Some((key, digest)) => frame_tag(key, &header, digest.copy(body, bytes)),
+            None => {
+                body.copy_from_slice(bytes);
+                [0; 2]
+            }
         };
-        rest[length..length + TAG].copy_from_slice(&tag);
-        HEADER + length + TAG
+        store(after, tag);
+        HEADER + bytes.len() + TAG
+    }
+
+    /// A header's version, kind, guest and cluster.
+    #[inline(always)]
+    fn first_word(&self, kind: u8) -> u64 {
+        u64::from(VERSION)
+            | u64::from(kind) << 8
+            | u64::from(self.name.guest.0) << 16
+            | u64::from(self.cluster) << 32
     }
 
     /// Authenticates and decodes a frame. Returns `None` if it is forged, damaged or from another stream.
@@ -259,24 +273,23 @@ impl StreamKey {
     pub fn read<'a>(&self, frame: &'a [u8]) -> Option<Body<'a>> {
         let (covered, its) = frame.split_last_chunk::<TAG>()?;
         let (header, body) = covered.split_first_chunk::<HEADER>()?;
-        let (name, _) = peek(frame)?;
-        let cluster = u32::from_le_bytes([header[4], header[5], header[6], header[7]]);
-        let length = u16::from_le_bytes([header[28], header[29]]);
-        if name != self.name
-            || cluster != self.cluster
-            || body.len() != usize::from(length)
+        let words @ [start, epoch, id, end] = header_words(header);
+        if start != self.first_word(header[1])
+            || (Epoch(epoch), MigrationId(id)) != (self.name.epoch, self.name.id)
+            || body.len() != usize::from((end >> 32) as u16)
             || body.len() > CHUNK
         {
             return None;
         }
-        let is_authentic = match &self.secret {
-            Some((key, digest)) => is_tag(key, &signed(digest, header, body), its),
-            None => *its == [0; TAG],
+        let right = match &self.secret {
+            Some((key, digest)) => frame_tag(key, &words, digest.of(body)),
+            None => [0; 2],
         };
-        if !is_authentic {
+        let (its, number) = (load(its), end as u32);
+        // This takes the same time wherever they differ.
+        if core::hint::black_box((right[0] ^ its[0]) | (right[1] ^ its[1])) != 0 {
             return None;
         }
-        let number = u32::from_le_bytes([header[24], header[25], header[26], header[27]]);
         match (header[1], body) {
             (0, bytes) => Some(Body::Chunk { number, bytes }),
             (3, bytes) if bytes.len() <= MAX_REPLY => Some(Body::Word(bytes)),
@@ -299,12 +312,4 @@ impl StreamKey {
             _ => None,
         }
     }
-}
-
-/// The bytes that a frame's tag covers.
-fn signed(digest: &Digest, header: &[u8; HEADER], body: &[u8]) -> [u8; HEADER + 16] {
-    let mut signed = [0; HEADER + 16];
-    signed[..HEADER].copy_from_slice(header);
-    signed[HEADER..].copy_from_slice(&digest.of(body).to_le_bytes());
-    signed
 }

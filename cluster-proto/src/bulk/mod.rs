@@ -32,6 +32,7 @@ mod receive_window;
 mod receiver;
 mod send_window;
 mod sender;
+mod tag;
 #[cfg(test)]
 mod tests;
 
@@ -106,7 +107,9 @@ impl Chunk {
 
     fn put(&mut self, head: &[u8], rest: &[u8]) {
         let length = head.len() + rest.len();
-        self.bytes[..head.len()].copy_from_slice(head);
+        if !head.is_empty() {
+            self.bytes[..head.len()].copy_from_slice(head);
+        }
         self.bytes[head.len()..length].copy_from_slice(rest);
         // A chunk is far shorter than 65,536 bytes.
         self.length = length as u16;

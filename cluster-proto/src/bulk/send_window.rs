@@ -324,6 +324,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
         }
     }
 
+    #[inline(always)]
     fn timeout(&self) -> Span {
         Span((2 * self.round_trip.0 + GRACE.0) << self.backoff)
     }

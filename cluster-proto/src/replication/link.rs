@@ -1,20 +1,20 @@
 //! The owner's end of the stream to one follower. It cuts [records](super::record) into chunks, and reports each record
 //! when all its chunks have been acknowledged.
 
-use heapless::Deque;
-
-use super::queue::ENTRIES;
+use super::numbered::Numbered;
 use super::record::{DIGEST, EXTENDED, HEAD, Record};
 use super::tombstones::Tombstones;
 use super::{BLOCKS, Board};
 use crate::bulk::credit::Credit;
 use crate::bulk::frame::Body;
-use crate::bulk::{Ack, Chunk, SAFE_CHUNK, SendWindow};
+use crate::bulk::{Ack, Chunk, MAX_RING, SAFE_CHUNK, SendWindow};
 use crate::ids::{Incarnation, Micros, Span};
 use crate::manifest::MAX_DISKS;
 
 /// The most chunks that one poll sends.
-const BATCH: usize = 16;
+const BATCH: usize = 32;
+/// The most records in flight.
+const MAX_UNACKED: usize = MAX_RING.next_power_of_two();
 /// A stream is replaced by a new one at this chunk number.
 const LAST_CHUNK: u32 = 1 << 31;
 /// How often the follower is asked for its status while no chunk is in flight.
@@ -57,7 +57,7 @@ pub(super) struct Link<R> {
     sending: Option<Sending>,
     head: Head,
     /// The unacknowledged records, each with the number of its first chunk.
-    sent: Deque<(u32, RecordOrigin), { ENTRIES + BLOCKS }>,
+    sent: Numbered<(u32, RecordOrigin), MAX_UNACKED>,
     status_requested_at: Micros,
 }
 
@@ -70,7 +70,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
             credit: Credit::UNLIMITED,
             sending: None,
             head: Head([0; _]),
-            sent: Deque::new(),
+            sent: Numbered::new(),
             status_requested_at: now,
         };
         let mut payload = [0; MAX_INLINE];
@@ -103,7 +103,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
     /// Whether the next record may begin.
     #[inline]
     pub fn is_free(&self) -> bool {
-        self.sending.is_none() && !self.sent.is_full()
+        self.sending.is_none() && self.sent.len() < MAX_UNACKED
     }
 
     /// Starts a record. Its payload is either `inline`, or in the ring buffer at offset `at`.
@@ -111,7 +111,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
         debug_assert!(self.is_free());
         let head = &mut self.head.0;
         head[..HEAD].copy_from_slice(&record.to_bytes());
-        head[HEAD..HEAD + inline.len()].copy_from_slice(inline);
+        if !inline.is_empty() {
+            head[HEAD..HEAD + inline.len()].copy_from_slice(inline);
+        }
         self.sending = Some(Sending {
             length: HEAD + inline.len(),
             at,
@@ -153,7 +155,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
                 self.sending = None;
             }
             if first {
-                let room = self.sent.push_back((number, origin)).is_ok();
+                let room = self.sent.push((number, origin)).is_some();
                 assert!(room, "nothing begins without a place for it");
             }
             self.window.frames(number).for_each(|body| send(&body));
@@ -201,9 +203,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
     /// Removes and returns the oldest record, if all its chunks have been acknowledged.
     #[inline]
     pub fn next_acked(&mut self) -> Option<RecordOrigin> {
-        let mut records = self.sent.iter();
-        let (_, origin) = *records.next()?;
-        let end = match records.next() {
+        let oldest = self.sent.numbers().start;
+        let (_, origin) = *self.sent.get(oldest)?;
+        let end = match self.sent.get(oldest + 1) {
             Some((next, _)) => *next,
             None if self.sending.as_ref().is_some_and(|it| it.has_begun) => return None,
             None => self.window.next(),
@@ -211,7 +213,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
         if self.window.first_missing() < end {
             return None;
         }
-        self.sent.pop_front();
+        self.sent.pop();
         Some(origin)
     }
 

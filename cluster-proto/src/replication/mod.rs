@@ -41,6 +41,7 @@ mod link;
 mod members;
 mod membership;
 mod newest;
+mod numbered;
 pub mod owner;
 mod peer;
 pub mod pool;

@@ -3,9 +3,8 @@
 //! A request goes to the disk only when all earlier ones that overlap it have finished. All replicas therefore end up
 //! with the same data, however their disks reorder the rest.
 
-use heapless::Deque;
-
 use super::fault::{Fault, Mutation};
+use super::numbered::Numbered;
 use super::{BLOCK, Board, Operation, RING, SECTOR, SEGMENT, Tag};
 use crate::manifest::MAX_DISKS;
 
@@ -223,8 +222,7 @@ impl<T> Entry<T> {
 
 /// The requests in flight, oldest first.
 pub struct RequestQueue<T> {
-    entries: Deque<Entry<T>, ENTRIES>,
-    next: u64,
+    entries: Numbered<Entry<T>, ENTRIES>,
     /// The number of the newest entry that has sectors and no [`Action`].
     newest_read: u64,
     /// The number of the newest entry that has neither, such as a flush.
@@ -241,8 +239,7 @@ impl<T> RequestQueue<T> {
     #[must_use]
     pub const fn new() -> Self {
         Self {
-            entries: Deque::new(),
-            next: 1,
+            entries: Numbered::new(),
             newest_read: 0,
             newest_flush: 0,
             updates: Updates {
@@ -269,12 +266,12 @@ impl<T> RequestQueue<T> {
     #[must_use]
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.entries.len() == 0
     }
 
     /// How many more entries there may be.
     #[must_use]
-    #[inline]
+    #[inline(always)]
     pub fn free_entries(&self) -> usize {
         ENTRIES - self.entries.len()
     }
@@ -282,7 +279,9 @@ impl<T> RequestQueue<T> {
     /// The offset in the ring buffer at which `bytes` more fit, if they do.
     #[inline]
     fn find_space(&self, bytes: usize) -> Option<usize> {
-        let (Some(oldest), Some(newest)) = (self.entries.front(), self.entries.back()) else {
+        let (Some(oldest), Some(newest)) =
+            (self.get(self.oldest()), self.get(self.next_number() - 1))
+        else {
             return (bytes <= RING).then_some(0);
         };
         let (start, end) = (oldest.at, newest.at + newest.bytes);
@@ -301,7 +300,7 @@ impl<T> RequestQueue<T> {
     #[must_use]
     #[inline]
     pub fn has_space(&self, bytes: usize) -> bool {
-        !self.entries.is_full() && self.find_space(bytes).is_some()
+        self.free_entries() > 0 && self.find_space(bytes).is_some()
     }
 
     /// Appends a request and reserves `bytes` for its data. Returns `None` if it does not fit.
@@ -310,7 +309,7 @@ impl<T> RequestQueue<T> {
     }
 
     /// Like [`push`](Self::push), for a request that may change the volumes.
-    #[inline]
+    #[inline(always)]
     pub(super) fn push_action(
         &mut self,
         run: SectorRange,
@@ -318,9 +317,9 @@ impl<T> RequestQueue<T> {
         action: Action,
         part: T,
     ) -> Option<&mut Entry<T>> {
-        let at = self.find_space(bytes)?;
+        let (at, number) = (self.find_space(bytes)?, self.next_number());
         let entry = Entry {
-            number: self.next,
+            number,
             run,
             at,
             disk: DiskState::Waits,
@@ -329,31 +328,27 @@ impl<T> RequestQueue<T> {
             sequence: 0,
             snapshot: None,
             bytes,
-            clear_from: self.next,
+            clear_from: number,
         };
-        self.entries.push_back(entry).ok()?;
+        let entry = self.entries.push(entry)?;
         match (action, run.sectors) {
-            (Action::None, 0) => self.newest_flush = self.next,
-            (Action::None, _) => self.newest_read = self.next,
+            (Action::None, 0) => self.newest_flush = number,
+            (Action::None, _) => self.newest_read = number,
             _ => {}
         }
-        self.next += 1;
         self.used += bytes;
-        self.entries.back_mut()
+        Some(entry)
     }
 
     /// The entries, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = &Entry<T>> {
-        self.entries.iter()
+        self.entries.from(0)
     }
 
     /// The entries from this number on.
-    #[inline]
+    #[inline(always)]
     pub fn from(&self, number: u64) -> impl Iterator<Item = &Entry<T>> {
-        let first = self.oldest();
-        // There are few entries.
-        let skipped = (number.clamp(first, self.next) - first) as usize;
-        (skipped..self.entries.len()).filter_map(|at| self.entries.get(at))
+        self.entries.from(number)
     }
 
     /// The entries, oldest first.
@@ -362,41 +357,40 @@ impl<T> RequestQueue<T> {
     }
 
     /// The entry with that number.
-    #[inline]
+    #[inline(always)]
     pub fn get_mut(&mut self, number: u64) -> Option<&mut Entry<T>> {
-        let at = usize::try_from(number.checked_sub(self.oldest())?).ok()?;
-        self.entries.get_mut(at)
+        self.entries.get_mut(number)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn get(&self, number: u64) -> Option<&Entry<T>> {
-        self.entries
-            .get(usize::try_from(number.checked_sub(self.oldest())?).ok()?)
+        self.entries.get(number)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn newest_mut(&mut self) -> Option<&mut Entry<T>> {
-        self.entries.back_mut()
+        self.get_mut(self.next_number() - 1)
     }
 
     /// The number of the oldest entry, or of the next one if the queue is empty.
-    #[inline]
+    #[inline(always)]
     pub(super) fn oldest(&self) -> u64 {
-        self.next - self.entries.len() as u64
+        self.entries.numbers().start
     }
 
+    #[inline(always)]
     pub(super) fn next_number(&self) -> u64 {
-        self.next
+        self.entries.numbers().end
     }
 
     /// Whether any entry reads or heals sectors. Scans for such entries can be skipped otherwise.
-    #[inline]
+    #[inline(always)]
     pub(super) fn has_reads(&self) -> bool {
         self.newest_read >= self.oldest()
     }
 
     /// Whether any entry is a flush or a metadata write.
-    #[inline]
+    #[inline(always)]
     pub(super) fn has_flushes(&self) -> bool {
         self.newest_flush >= self.oldest()
     }
@@ -410,7 +404,7 @@ impl<T> RequestQueue<T> {
             self.updates.is_stopped,
             self.updates.is_full,
         ) = (None, true, false);
-        for entry in &mut self.entries {
+        for entry in self.iter_mut() {
             if matches!(entry.action, Action::Record { .. }) && entry.disk == DiskState::Waits {
                 entry.disk = DiskState::Failed;
             }
@@ -420,7 +414,7 @@ impl<T> RequestQueue<T> {
     /// Whether an entry that satisfies the predicate overlaps `run`.
     #[must_use]
     pub fn overlaps(&self, run: &SectorRange, is_in_flight: impl Fn(&Entry<T>) -> bool) -> bool {
-        let mut entries = self.entries.iter();
+        let mut entries = self.entries.from(0);
         entries.any(|entry| entry.run.overlaps(run) && is_in_flight(entry))
     }
 
@@ -436,26 +430,19 @@ impl<T> RequestQueue<T> {
     ) -> bool {
         let oldest = self.oldest();
         let is_free = self.fault.is(Mutation::OrderIgnored);
-        let (front, back) = self.entries.as_mut_slices();
-        for at in 0..front.len() + back.len() {
-            let get = |at: usize| front.get(at).unwrap_or_else(|| &back[at - front.len()]);
-            let entry = get(at);
-            if entry.disk != DiskState::Waits {
+        for number in self.entries.numbers() {
+            let Some(entry) = self.get(number).filter(|it| it.disk == DiskState::Waits) else {
                 continue;
-            }
+            };
             let Some(operation) = operation(entry) else {
                 continue;
             };
             let holds =
                 |it: &Entry<T>| it.run.overlaps(&entry.run) && (!it.is_settled() || keeps(it));
-            // There are few entries.
-            let unseen = entry.clear_from.saturating_sub(oldest) as usize;
-            let holder = (0..unseen).rfind(|at| !is_free && holds(get(*at)));
-            let entry = match at.checked_sub(front.len()) {
-                Some(at) => &mut back[at],
-                None => &mut front[at],
-            };
-            entry.clear_from = holder.map_or(0, |at| oldest + at as u64 + 1);
+            let holder =
+                (oldest..entry.clear_from).rfind(|it| !is_free && self.get(*it).is_some_and(holds));
+            let entry = self.get_mut(number).expect("it was just found");
+            entry.clear_from = holder.map_or(0, |it| it + 1);
             if holder.is_none() && !entry.transfer(board, operation, entry.run, entry.at) {
                 return false;
             }
@@ -465,8 +452,9 @@ impl<T> RequestQueue<T> {
 
     /// Records a disk completion, and returns the entry with this tag if there is one.
     pub fn complete(&mut self, tag: Tag, succeeded: bool) -> Option<&mut Entry<T>> {
-        let at = (tag.0.wrapping_sub(self.oldest() as u32) & !Tag::OWN.0) as usize;
-        let entry = self.entries.get(at);
+        let number =
+            self.oldest() + u64::from(tag.0.wrapping_sub(self.oldest() as u32) & !Tag::OWN.0);
+        let entry = self.get(number);
         let entry = entry.filter(|it| it.tag() == tag && it.disk == DiskState::Underway)?;
         if entry.action != Action::None {
             self.updates.in_flight = self.updates.in_flight.saturating_sub(1);
@@ -475,7 +463,7 @@ impl<T> RequestQueue<T> {
                 self.leave_history();
             }
         }
-        let entry = self.entries.get_mut(at)?;
+        let entry = self.get_mut(number)?;
         entry.disk = if succeeded {
             DiskState::Done
         } else {
@@ -488,7 +476,7 @@ impl<T> RequestQueue<T> {
     pub fn fail(&mut self) {
         self.leave_history();
         self.updates.in_flight = 0;
-        for entry in &mut self.entries {
+        for entry in self.iter_mut() {
             if !entry.is_settled() {
                 entry.disk = DiskState::Failed;
             }
@@ -497,9 +485,9 @@ impl<T> RequestQueue<T> {
 
     /// Removes entries from the front as long as `is_over` holds.
     pub fn release(&mut self, is_over: impl Fn(&Entry<T>) -> bool) {
-        while let Some(entry) = self.entries.front().filter(|it| is_over(it)) {
+        while let Some(entry) = self.get(self.oldest()).filter(|it| is_over(it)) {
             self.used -= entry.bytes;
-            self.entries.pop_front();
+            self.entries.pop();
         }
     }
 }

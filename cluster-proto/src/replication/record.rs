@@ -13,6 +13,8 @@
 //! [extension](Record::extension). An owner sends `Lost` and `Settle` only to a follower that has answered the
 //! extension, and the kinds from 16 on only to one that has reported a pool.
 
+use unaligned::{PAIR_BYTES, load};
+
 use super::pool_messages::POOL_RECORD_BYTES;
 use super::queue::SectorRange;
 use super::tombstones::Tombstones;
@@ -230,20 +232,17 @@ impl Record {
     /// # Errors
     /// [`Malformed`] if it is invalid, or names more than a [`SEGMENT`](super::SEGMENT) or [`MAX_DISKS`] volumes.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Malformed> {
-        let mut from = Reader::new(bytes);
-        let [kind, volume, 0, 0] = from.array()? else {
+        let (head, rest) = bytes.split_at_checked(HEAD).ok_or(Malformed::Short)?;
+        Reader::new(rest).end()?;
+        let ([start, first], [number, epoch]) = (load(head), load(&head[PAIR_BYTES..]));
+        let [kind, volume, 0, 0, ..] = start.to_le_bytes() else {
             return Err(Malformed::Range);
         };
-        let (sectors, first) = (
-            u32::from_le_bytes(from.array()?),
-            u64::from_le_bytes(from.array()?),
-        );
-        let number = u64::from_le_bytes(from.array()?);
+        let sectors = (start >> 32) as u32;
         let position = Position {
-            epoch: Epoch(u64::from_le_bytes(from.array()?)),
+            epoch: Epoch(epoch),
             number,
         };
-        from.end()?;
         let run = SectorRange {
             volume,
             first,

@@ -314,6 +314,18 @@ impl Switch {
         (now.0 / self.hertz) as u16
     }
 
+    /// Returns true if [`send_own`](Self::send_own) would pass a frame for `to` to the uplink alone.
+    pub fn is_remote(&self, to: Mac) -> bool {
+        !to.is_group() && Untagged.find(self, to).is_none()
+    }
+
+    /// Counts a frame for a [remote](Self::is_remote) station that the board has passed to the uplink itself.
+    #[inline]
+    pub fn count_own(&self, bytes: usize) {
+        self.ports[PortId::BOARD.index()].counters.count_from(bytes);
+        self.ports[PortId::UPLINK.index()].counters.count_to(bytes);
+    }
+
     /// Forwards a frame of the board itself.
     pub fn send_own(&self, own: &OwnFrame, ports: &impl Ports) -> Forwarded {
         let routed = self.route_own(own, ports);

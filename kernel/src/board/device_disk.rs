@@ -6,10 +6,16 @@ use el2_hyp::device::virtio::block::disk::{
 use el2_hyp::volume::Sector;
 
 use crate::disk::{DiskDriver, GuestDisk, VolumeRouter};
-use crate::pool::LocalDevice;
+use crate::pool::{LocalDevice, Plug};
 
 /// One device's access to its volume for a batch of requests.
-pub enum DeviceDisk<D: DiskDriver, R: VolumeRouter> {
+pub struct DeviceDisk<D: DiskDriver, R: VolumeRouter> {
+    pub(super) backend: Backend<D, R>,
+    /// `None` on extents, which cannot merge writes.
+    pub(super) plug: Option<Plug<'static>>,
+}
+
+pub enum Backend<D: DiskDriver, R: VolumeRouter> {
     /// A local volume in the pool.
     Pool(LocalDevice<'static, D>),
     /// A replicated volume, or a local extent.
@@ -18,16 +24,19 @@ pub enum DeviceDisk<D: DiskDriver, R: VolumeRouter> {
 
 macro_rules! forward {
     ($disk:ident . $($call:tt)*) => {
-        match $disk {
-            Self::Pool(disk) => disk.$($call)*,
-            Self::Other(disk) => disk.$($call)*,
+        match &mut $disk.backend {
+            Backend::Pool(disk) => disk.$($call)*,
+            Backend::Other(disk) => disk.$($call)*,
         }
     };
 }
 
 impl<D: DiskDriver, R: VolumeRouter> BoardDisk for DeviceDisk<D, R> {
-    #[inline]
+    #[inline(always)]
     fn room(&mut self) -> usize {
+        if self.plug.as_ref().is_some_and(Plug::holds) {
+            return 0;
+        }
         forward!(self.room())
     }
 
@@ -39,14 +48,22 @@ impl<D: DiskDriver, R: VolumeRouter> BoardDisk for DeviceDisk<D, R> {
         first: Sector,
         segments: &[DmaSegment],
     ) -> Result<(), Refused> {
+        if let Some(plug) = &mut self.plug {
+            plug.note(
+                (operation == Operation::Write)
+                    .then(|| segments.iter().map(|it| u64::from(it.bytes)).sum()),
+            );
+        }
         forward!(self.submit(tag, operation, first, segments))
     }
 
     fn discard(&mut self, tag: Tag, first: Sector, sectors: u32) -> Result<(), Refused> {
+        self.plug.iter_mut().for_each(|it| it.note(None));
         forward!(self.discard(tag, first, sectors))
     }
 
     fn flush(&mut self, tag: Tag) -> Result<Flushed, Refused> {
+        self.plug.iter_mut().for_each(|it| it.note(None));
         forward!(self.flush(tag))
     }
 }

@@ -8,6 +8,7 @@ use platform::disk::Failure;
 
 use super::core::Core;
 use super::parts::Platform;
+use crate::cores::{self, HOUSEKEEPING_CORE};
 use crate::disk::{BoardDisk, BoardIo, Completion, Requester};
 use crate::net::Network;
 use crate::time::{self, Ticks};
@@ -24,11 +25,21 @@ impl<P: Platform> Core<P> {
             .min(board.volumes.next_due())
             .min(board.replication.next_due())
             .min(board.pool.next_due())
+            .min(board.pool.plugs.next_due())
             .min(board.guests.next_due())
             .min(self.platform.next_due())
             .min(board.upgrade.next_due())
             .min(board.member.next_due())
             .min(board.console.next_due())
+    }
+
+    /// Makes an earlier deadline take effect, even if this core is about to sleep.
+    #[cold]
+    pub(super) fn update_housekeeping_timer(&self) {
+        match self.is_housekeeper() {
+            true => self.rearm(),
+            false => cores::reschedule(HOUSEKEEPING_CORE),
+        }
     }
 
     #[inline(always)]
@@ -52,6 +63,10 @@ impl<P: Platform> Core<P> {
             net.poll(self);
         }
         board.pool.batch(|| {
+            if board.pool.plugs.release_if_due() {
+                board.replication.expect_requests();
+                self.resume_disks();
+            }
             if board.volumes.is_due() {
                 board.volumes.poll(self);
             }
@@ -93,10 +108,7 @@ impl<P: Platform> Core<P> {
             if board.pool.is_present() {
                 self.poll_pool();
             }
-            board
-                .guests
-                .all()
-                .for_each(|slot| slot.guest.resume_disks(self));
+            self.resume_disks();
         } else {
             board.volumes.complete_job_io(Err(Failure::Medium));
             board.journal.lose_disk();
@@ -106,6 +118,13 @@ impl<P: Platform> Core<P> {
                 .all()
                 .for_each(|slot| slot.guest.lose_disk(self));
             board.replication.lose_disk();
+        }
+    }
+
+    #[inline(never)]
+    fn resume_disks(&self) {
+        for slot in self.board().guests.all() {
+            slot.guest.resume_disks(self);
         }
     }
 

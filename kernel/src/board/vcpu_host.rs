@@ -9,7 +9,7 @@ use el2_hyp::stage2::Fault;
 use el2_hyp::stage2::dirty::FaultOutcome;
 
 use super::core::Core;
-use super::device_disk::DeviceDisk;
+use super::device_disk::{Backend, DeviceDisk};
 use super::parts::Platform;
 use crate::disk::GuestDisk;
 use crate::guests::DeviceAddress;
@@ -61,6 +61,9 @@ impl<P: Platform> Host for Core<P> {
     }
 
     fn rest(&self, meter: &Meter) {
+        if self.board().pool.plugs.note_idle(self.core()) {
+            self.update_housekeeping_timer();
+        }
         let idle = &self.state().idle;
         // Reading the counter starts with a barrier, which also puts a timer that was just set into effect.
         let Ticks(start) = time::now();
@@ -115,21 +118,23 @@ impl<P: Platform> Host for Core<P> {
     #[inline]
     fn disk(&self, guest: usize, slot: usize) -> Self::Disk<'_> {
         let other = GuestDisk::new(self, guest, slot);
-        let board = self.board();
-        if board.pool.is_present()
-            && !other.is_replicated()
-            && let Some(disk) = board.disk.get()
-        {
-            return DeviceDisk::Pool(LocalDevice::new(
-                board.pool,
-                disk,
-                DeviceAddress {
-                    guest,
-                    device: slot,
-                },
-            ));
+        let (board, address) = (
+            self.board(),
+            DeviceAddress {
+                guest,
+                device: slot,
+            },
+        );
+        let has_pool = board.pool.is_present();
+        DeviceDisk {
+            backend: match board.disk.get() {
+                Some(disk) if has_pool && !other.is_replicated() => {
+                    Backend::Pool(LocalDevice::new(board.pool, disk, address))
+                }
+                _ => Backend::Other(other),
+            },
+            plug: has_pool.then(|| board.pool.plugs.of(address, self.core())),
         }
-        DeviceDisk::Other(other)
     }
 }
 

@@ -252,7 +252,7 @@ impl<P: Platform> NetHost for Core<P> {
         Traffic::of(self, guest).buffer_input(to, frame, batch)
     }
 
-    #[inline]
+    #[inline(always)]
     fn receive_stream(&self, from: Endpoint, datagram: &[u8]) {
         match peek(datagram) {
             Some((stream, _)) if stream.is_image() => self

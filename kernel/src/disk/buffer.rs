@@ -34,6 +34,7 @@ impl DmaBuffer {
     }
 
     /// A range that no request in flight uses.
+    #[inline(always)]
     pub fn part(&mut self, offset: usize, length: usize) -> &mut [u8] {
         let start = self.segment(offset, length).address;
         // SAFETY: the range lies in this buffer's frames, and the owner has waited for the requests that used it.
@@ -48,6 +49,7 @@ impl DmaBuffer {
     }
 
     /// A range as the driver takes it.
+    #[inline(always)]
     pub fn segment(&self, offset: usize, length: usize) -> Segment {
         assert!(offset + length <= self.bytes as usize);
         Segment {

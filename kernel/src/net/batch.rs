@@ -11,12 +11,12 @@ use el2_hyp::gate::Permit;
 use el2_hyp::host;
 use el2_hyp::switch::{Delivery, Forwarded, Loss, MAX_GUEST_NICS, OwnFrame, PortId, Ports};
 
-use super::{NetHost, Network, datagram};
+use super::{NetHost, Network, bulk_headers, datagram};
 use crate::guests::GuestSlot;
 use crate::time::now;
 
 /// The doorbell of the NIC behind the switch.
-const UPLINK_DOORBELL: u8 = 1;
+pub(super) const UPLINK_DOORBELL: u8 = 1;
 /// The doorbell of the NIC on the cluster link.
 pub(super) const LINK_DOORBELL: u8 = 2;
 
@@ -44,7 +44,22 @@ impl<'a, H: NetHost> Batch<'a, H> {
         }
     }
 
+    /// A guest's frame may be scattered, and may still need its checksum or its segmentation.
+    #[inline(never)]
+    fn deliver_segments(&self, frame: &Frame) -> Delivery {
+        let mut buffer = [0; MAX_WIRE];
+        let mut segments = frame.finish();
+        let mut delivery = Delivery::Done;
+        while let Some(length) = segments.write_next(&mut buffer) {
+            if self.deliver_to_board(&buffer[..length]) != Delivery::Done {
+                delivery = Delivery::Lost(Loss::NoBuffers);
+            }
+        }
+        delivery
+    }
+
     /// Sorts a frame that is addressed to the board.
+    #[inline(never)]
     fn deliver_to_board(&self, frame: &[u8]) -> Delivery {
         let network = self.network;
         let is_member = network.is_member();
@@ -200,20 +215,19 @@ impl<H: NetHost> Ports for Batch<'_, H> {
         }
     }
 
+    #[inline(never)]
     fn board(&self, frame: &Frame) -> Delivery {
-        if let Some(bytes) = frame.whole() {
-            return self.deliver_to_board(bytes);
+        let Some(bytes) = frame.whole() else {
+            return self.deliver_segments(frame);
+        };
+        if let Some(local) = &self.network.local
+            && let Some((from, payload)) = bulk_headers::read(bytes, local)
+            && self.network.is_member()
+        {
+            self.host.receive_stream(from, payload);
+            return Delivery::Done;
         }
-        // A guest's frame may be scattered, and may still need its checksum or its segmentation.
-        let mut buffer = [0; MAX_WIRE];
-        let mut segments = frame.finish();
-        let mut delivery = Delivery::Done;
-        while let Some(length) = segments.write_next(&mut buffer) {
-            if self.deliver_to_board(&buffer[..length]) != Delivery::Done {
-                delivery = Delivery::Lost(Loss::NoBuffers);
-            }
-        }
-        delivery
+        self.deliver_to_board(bytes)
     }
 
     fn board_own(&self, frame: &OwnFrame) -> Delivery {

@@ -34,7 +34,7 @@ pub const GROUP: Ipv4Address = Ipv4Address::new(239, 72, 69, 65);
 pub const GROUP_MAC: [u8; 6] = [0x01, 0x00, 0x5e, 72, 69, 65];
 const ETHERNET_HEADER_BYTES: usize = 14;
 /// The Ethernet, IPv4 and UDP headers.
-const HEADER_BYTES: usize = ETHERNET_HEADER_BYTES + 20 + 8;
+pub(super) const HEADER_BYTES: usize = ETHERNET_HEADER_BYTES + 20 + 8;
 /// Space for one outgoing frame. The payload is 8-byte aligned, because a stream authenticates it word by word.
 #[repr(C, align(8))]
 pub struct FrameBuffer {
@@ -56,7 +56,7 @@ impl FrameBuffer {
 /// The longest payload.
 pub const MAX_BYTES: usize = FRAME_BYTES - HEADER_BYTES;
 /// The TTL of unicast datagrams. Multicast stays on its subnet.
-const HOP_LIMIT: u8 = 64;
+pub(super) const HOP_LIMIT: u8 = 64;
 
 /// The board's own addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

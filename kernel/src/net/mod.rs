@@ -20,6 +20,7 @@
 
 pub mod addresses;
 mod batch;
+mod bulk_headers;
 pub mod datagram;
 mod frame_queue;
 mod link;
@@ -56,6 +57,7 @@ use crate::time::{self, AT_ONCE, AtomicTicks};
 use crate::wall_clock::{TimeSample, WallClock};
 use crate::{info, random};
 pub use batch::Batch;
+pub use bulk_headers::BulkHeaders;
 use datagram::{FrameBuffer, LocalAddress};
 pub use frame_queue::FrameQueues;
 pub(crate) use frame_queue::StreamInbox;
@@ -130,6 +132,12 @@ pub trait FrameBatch: el2_hyp::host::Network {
 
     /// Builds a bulk stream's frame in `buffer`, authenticates it with `key` and sends it.
     fn send_bulk(&self, to: Endpoint, key: &StreamKey, body: &Body<'_>, buffer: &mut FrameBuffer);
+
+    /// The shortcut to `to` for the rest of this batch, if its frames simply leave by the uplink.
+    fn direct_route(&self, to: Endpoint) -> Option<BulkHeaders>;
+
+    /// Like [`send_bulk`](Self::send_bulk), but builds the frame in the NIC's own buffer.
+    fn send_direct(&self, route: &BulkHeaders, key: &StreamKey, body: &Body<'_>);
 
     /// How many stream frames for `to` fit into the transmit ring now.
     fn stream_capacity(&self, to: Endpoint) -> usize;

@@ -2,16 +2,16 @@
 
 use cluster_proto::agent::peers::{Destination, Endpoint};
 use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamKey};
-use el2_hyp::frame::Frame;
+use el2_hyp::frame::{Frame, Mac};
 use el2_hyp::gate::Cleared;
 use el2_hyp::switch::{Delivery, Forwarded, Loss, OwnFrame, PortId};
 
-use super::batch::{Batch, LINK_DOORBELL};
+use super::batch::{Batch, LINK_DOORBELL, UPLINK_DOORBELL};
 use super::datagram::{self, BULK_PORT, FrameBuffer, LocalAddress, MAX_BYTES, PORT};
 use super::link::{LinkRoute, Payload};
 use super::neighbours::{self, UNKNOWN_MAC};
 use super::nic::Nic;
-use super::{FrameBatch, NetHost};
+use super::{BulkHeaders, FrameBatch, NetHost};
 use crate::time::{now, now_micros};
 
 impl<H: NetHost> FrameBatch for Batch<'_, H> {
@@ -87,6 +87,30 @@ impl<H: NetHost> FrameBatch for Batch<'_, H> {
         if let Some(local) = network.local.or(is_loopback.then_some(network.loopback)) {
             self.send_by_switch(Destination::One(to), BULK_PORT, local, buffer, fill);
         }
+    }
+
+    fn direct_route(&self, to: Endpoint) -> Option<BulkHeaders> {
+        let network = self.network;
+        let local = network.local.filter(|_| network.link.is_none())?;
+        let is_direct = neighbours::next_hop(network.subnet?, to).is_none()
+            && network.switch.is_remote(Mac(to.station));
+        is_direct.then(|| BulkHeaders::new(to, local))
+    }
+
+    #[inline]
+    fn send_direct(&self, route: &BulkHeaders, key: &StreamKey, body: &Body<'_>) {
+        let Some(nic) = &self.network.nic else { return };
+        self.ring_later(UPLINK_DOORBELL);
+        nic.uplink.lock().send_own(
+            #[inline(always)]
+            |slot| {
+                let (headers, payload) = slot.split_first_chunk_mut().expect("a frame fits");
+                let bytes = key.write(body, payload.first_chunk_mut().expect("a frame fits"));
+                route.write(headers, bytes as u16);
+                self.network.switch.count_own(headers.len() + bytes);
+                headers.len() + bytes
+            },
+        );
     }
 
     fn stream_capacity(&self, to: Endpoint) -> usize {

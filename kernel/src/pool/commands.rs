@@ -50,10 +50,11 @@ impl BoardPool {
     /// Takes the completions of [`Requester::Pool`]. Call [`poll`](Self::poll) afterwards.
     pub fn complete(&self, completions: &[Completion]) {
         if let Some(mut open) = self.open() {
-            for done in completions {
-                open.queue
-                    .complete(done.id() as u16, done.result.map_err(|_| DiskError));
-            }
+            open.queue.complete_all(
+                completions
+                    .iter()
+                    .map(|it| (it.id() as u16, it.result.map_err(|_| DiskError))),
+            );
         }
     }
 

@@ -107,7 +107,7 @@ impl Cursor<'_> {
     }
 
     /// Fills `to`, and returns the checksum of what it holds then, even if the guest is changing its memory.
-    #[inline]
+    #[inline(always)]
     pub fn read_and_sum(&mut self, mut to: &mut [u8]) -> u32 {
         let mut sum = u32::MAX;
         while !to.is_empty() {

@@ -1,6 +1,7 @@
 //! The storage pool on the board's disk. Local guests, replicas, volume jobs and the scrub share its request queue.
 //!
 //! In reading order:
+//! - `plugs`: when a guest's small writes wait for one another.
 //! - `device`: where a guest's request for a local volume enters. `local`: how it is carried out.
 //! - `commands`: the way to the disk and back.
 //! - `housekeeping`: completions for guests, timers, and the last sync.
@@ -17,6 +18,7 @@ mod findings;
 mod housekeeping;
 mod local;
 mod memory;
+mod plugs;
 mod scrub;
 
 use alloc::boxed::Box;
@@ -37,6 +39,7 @@ pub use device::LocalDevice;
 use findings::BadRange;
 pub use findings::{Repair, ScrubHost};
 use local::LocalVolume;
+pub use plugs::{Plug, Plugs};
 use scrub::Scrubber;
 pub use scrub::volume_of;
 pub use takeover::checksum;
@@ -48,6 +51,8 @@ pub struct BoardPool {
     /// The housekeeping core is about to check `due`, and need not be woken.
     is_batching: AtomicBool,
     wants_restart: AtomicBool,
+    /// Batches the small writes to its volumes.
+    pub plugs: Plugs,
 }
 
 struct OpenPool {
@@ -84,6 +89,7 @@ impl BoardPool {
             due: AtomicTicks::new(Ticks::NEVER),
             is_batching: AtomicBool::new(false),
             wants_restart: AtomicBool::new(false),
+            plugs: Plugs::new(),
         }
     }
 
@@ -131,10 +137,7 @@ impl BoardPool {
         if let Some((pool, start)) = contents.take_pool()
             && self.install(pool, start).is_err()
         {
-            crate::alert!(
-                DiskErrors,
-                "disk: there is no memory for its pool's buffers"
-            );
+            crate::alert!(Disk, "disk: there is no memory for its pool's buffers");
         }
     }
 

@@ -211,6 +211,14 @@ impl<D: DiskDriver> Replicator<D> {
         }
     }
 
+    /// Announces that [`poll`](Self::poll) follows in this housekeeping pass, so guests' requests need no reschedule.
+    #[inline]
+    pub fn expect_requests(&self) {
+        if self.attached.load(Ordering::Relaxed) != 0 {
+            self.wake_in_pass(RESCHEDULED);
+        }
+    }
+
     /// When [`poll`](Self::poll) has work.
     #[inline]
     pub fn next_due(&self) -> Ticks {
@@ -221,14 +229,17 @@ impl<D: DiskDriver> Replicator<D> {
     }
 
     /// Passes a datagram of a replication stream to its group, which authenticates it.
+    #[inline(always)]
     pub fn receive(&self, datagram: &[u8]) {
         if let Some((stream, chunk)) = peek(datagram)
             && let Some(index) = self.index_of(stream.guest)
         {
-            self.with(index, |replica| match chunk {
-                Some(chunk) => replica.group.receive_chunk(stream, chunk, datagram),
-                None => replica.group.receive_reply(now_micros(), stream, datagram),
-            });
+            if let Some(replica) = self.replicas[index].lock().as_deref_mut() {
+                match chunk {
+                    Some(chunk) => replica.group.receive_chunk(stream, chunk, datagram),
+                    None => replica.group.receive_reply(now_micros(), stream, datagram),
+                }
+            }
             self.wake_in_pass(1 << index);
         }
     }
@@ -365,6 +376,7 @@ impl<D: DiskDriver> Replicator<D> {
                 parts,
                 endpoints: &replica.endpoints,
                 batch: &batch,
+                route: None,
                 frame,
                 last_stream_number: &self.last_stream_number,
                 completions: &mut completions,

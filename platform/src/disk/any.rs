@@ -70,7 +70,7 @@ impl Disk for AnyDisk {
         either!(self, it => it.room())
     }
 
-    #[inline]
+    #[inline(always)]
     unsafe fn submit(
         &mut self,
         tag: Tag,

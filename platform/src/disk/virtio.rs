@@ -125,6 +125,7 @@ fn geometry<R: Registers>(opening: &Opening<R>) -> Result<(Sector, usize), OpenE
 
 impl<R: Registers> VirtioDisk<R> {
     /// Validates `data` and returns its length in sectors.
+    #[inline(always)]
     fn measure(&self, data: &[Segment]) -> Result<u64, SubmitError> {
         if data.is_empty() || data.len() > self.most_segments {
             return Err(SubmitError::Shape);
@@ -145,6 +146,7 @@ impl<R: Registers> VirtioDisk<R> {
     }
 
     /// Builds a request in a free slot and adds it to the available ring.
+    #[inline(always)]
     fn put(
         &mut self,
         tag: Tag,
@@ -226,6 +228,7 @@ impl<R: Registers> Disk for VirtioDisk<R> {
         self.free.len()
     }
 
+    #[inline(always)]
     unsafe fn submit(
         &mut self,
         tag: Tag,

@@ -3,12 +3,11 @@
 //! Changes of the catalog divide the log into segments. In each, discards are applied as they come. Writes are applied
 //! afterwards in the order of their addresses, except for those that a later write or discard has superseded.
 
-use alloc::collections::BinaryHeap;
-use core::cmp::Reverse;
 use core::ops::Range;
 
 use super::editor::{Context, Editor};
 use super::mover::{Mover, mask};
+use super::sorter::{INDEX_BITS, Sorter};
 use crate::catalog::Change;
 use crate::error::{Error, Result, ensure};
 use crate::layout::{CHUNK_BLOCKS, CHUNK_BYTES, LOG_BLOCKS, MAX_DATASETS, PerBlock};
@@ -16,14 +15,14 @@ use crate::log::Log;
 use crate::node::{self, Entry, bits};
 use crate::record::{Operation, Record};
 
-/// A sort key is a dataset's slot, a chunk's index in 32 bits, and in these bits the record's offset in the range.
-const OFFSET_BITS: u32 = 20;
-const _: () = assert!(
-    *LOG_BLOCKS.end() <= 1 << OFFSET_BITS && (MAX_DATASETS as u64) < 1 << (32 - OFFSET_BITS)
-);
+// A sort key is a dataset's slot, and a chunk's index in 32 bits.
+const _: () =
+    assert!(*LOG_BLOCKS.end() < 1 << INDEX_BITS && (MAX_DATASETS as u64) < 1 << (32 - INDEX_BITS));
 
 /// A step scans up to this many records.
 const SCAN_RECORDS: usize = 32;
+/// A step applies up to this many writes.
+const STEP_WRITES: usize = 8;
 
 /// A segment's writes to one chunk.
 #[derive(Default)]
@@ -54,8 +53,8 @@ pub struct Applier {
     range: Range<u64>,
     cursor: u64,
     phase: Phase,
-    /// A heap sorts in small steps.
-    writes: BinaryHeap<Reverse<u64>>,
+    /// The segment's writes, by their offsets in the range.
+    writes: Sorter,
     chunk: ChunkWrites,
     /// The new entry of that chunk.
     entry: Entry,
@@ -69,7 +68,7 @@ impl Applier {
             range: 0..0,
             cursor: 0,
             phase: Phase::Done,
-            writes: BinaryHeap::with_capacity(log_blocks as usize),
+            writes: Sorter::new(log_blocks),
             chunk: ChunkWrites::default(),
             entry: Entry::default(),
             editor: Editor::new(),
@@ -78,7 +77,7 @@ impl Applier {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.writes.capacity() * size_of::<u64>() + self.editor.memory_bytes() + CHUNK_BYTES
+        self.writes.memory_bytes() + self.editor.memory_bytes() + CHUNK_BYTES
     }
 
     pub fn start(&mut self, range: Range<u64>) {
@@ -96,7 +95,7 @@ impl Applier {
 
     /// The records that have yet to be applied.
     pub fn remaining(&self) -> u64 {
-        self.range.end - self.cursor + self.writes.len() as u64
+        self.range.end - self.cursor + self.writes.count() as u64
     }
 
     pub fn step(&mut self, cx: &mut Context<'_>, log: &Log) -> Result<()> {
@@ -113,18 +112,33 @@ impl Applier {
                 Ok(())
             }
             Phase::Discard(block) => self.discard(cx, log.record(self.cursor), block),
-            Phase::Gather if self.writes.is_empty() => self.end_segment(cx, log),
-            Phase::Gather | Phase::Merge | Phase::Move => self.apply_write(cx, log),
+            Phase::Gather if !self.writes.is_sorted() => {
+                self.writes.sort_some();
+                Ok(())
+            }
+            Phase::Gather if self.writes.count() == 0 => self.end_segment(cx, log),
+            Phase::Gather | Phase::Merge | Phase::Move => self.apply_writes(cx, log),
             Phase::Done => Ok(()),
         }
+    }
+
+    /// Applies up to [`STEP_WRITES`]. Only the first can make the step `Busy`, which says that nothing has happened.
+    fn apply_writes(&mut self, cx: &mut Context<'_>, log: &Log) -> Result<()> {
+        for done in 0..STEP_WRITES {
+            match self.apply_write(cx, log) {
+                Err(Error::Busy) if done > 0 => break,
+                result => result?,
+            }
+        }
+        Ok(())
     }
 
     /// Takes the next write as far through the phases as it gets.
     fn apply_write(&mut self, cx: &mut Context<'_>, log: &Log) -> Result<()> {
         if self.phase == Phase::Gather
-            && let Some(Reverse(key)) = self.writes.pop()
+            && let Some((offset, key)) = self.writes.pop()
         {
-            self.gather(cx, log, key)?;
+            self.gather(cx, log, self.range.start + u64::from(offset), key)?;
         }
         if self.phase == Phase::Merge {
             self.merge(cx, log)?;
@@ -153,9 +167,8 @@ impl Applier {
         dataset.position = dataset.position.max(record.position);
         if record.is_write() {
             let chunk = u64::from(record.slot) << 32 | u64::from(record.block / CHUNK_BLOCKS);
-            self.writes.push(Reverse(
-                chunk << OFFSET_BITS | (self.cursor - self.range.start),
-            ));
+            self.writes
+                .push((self.cursor - self.range.start) as u32, chunk);
             self.cursor += 1;
         } else {
             self.phase = Phase::Discard(record.block);
@@ -189,8 +202,7 @@ impl Applier {
     }
 
     /// Adds a write to its chunk's. They come in the log's order.
-    fn gather(&mut self, cx: &mut Context<'_>, log: &Log, key: u64) -> Result<()> {
-        let lsn = self.range.start + key % (1 << OFFSET_BITS);
+    fn gather(&mut self, cx: &mut Context<'_>, log: &Log, lsn: u64, key: u64) -> Result<()> {
         let (record, chunk) = (log.record(lsn), &mut self.chunk);
         (chunk.slot, chunk.index) = (record.slot, record.block / CHUNK_BLOCKS);
         chunk.newest[(record.block % CHUNK_BLOCKS) as usize] = lsn;
@@ -203,11 +215,7 @@ impl Applier {
                 cx.store.space.free(superseded)?;
             }
         }
-        if self
-            .writes
-            .peek()
-            .is_none_or(|next| next.0 >> OFFSET_BITS != key >> OFFSET_BITS)
-        {
+        if self.writes.next_key() != Some(key) {
             self.phase = Phase::Merge;
         }
         Ok(())

@@ -6,6 +6,7 @@ mod apply;
 mod editor;
 mod mover;
 pub mod reap;
+mod sorter;
 pub mod sums;
 
 use alloc::vec;
@@ -114,8 +115,11 @@ impl Checkpoint {
     pub fn log_allowance(&self) -> u64 {
         let capacity = u64::from(self.superblock.layout.geometry.log_blocks);
         let total = self.superblock.start.lsn - self.released.lsn;
+        if total == 0 {
+            return capacity;
+        }
         let paced = (capacity - total) * 3 / 4;
-        capacity - paced * self.applier.remaining() / total.max(1)
+        capacity - paced * self.applier.remaining() / total
     }
 
     pub fn mover(&mut self) -> &mut Mover {

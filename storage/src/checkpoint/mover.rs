@@ -75,8 +75,10 @@ impl Mover {
         (self.chunk, self.to_sum, self.unreadable) = (entry.chunk, blocks & entry.unverified, 0);
         // A disk without a cache, like an SD card, gets neighbours in one write.
         let is_short = |at: usize| self.source_run(blocks >> at << at).len() <= COPY_BLOCKS;
+        // Only a block with that many neighbours after it can start a longer run.
+        let crowded = (0..=COPY_BLOCKS).fold(blocks, |all, shift| all & blocks >> shift);
         let is_scattered =
-            blocks & blocks >> 1 == 0 || store.has_write_cache && bits(blocks).all(is_short);
+            blocks & blocks >> 1 == 0 || store.has_write_cache && bits(crowded).all(is_short);
         if is_scattered && self.to_sum == 0 {
             self.to_copy = blocks;
         } else {

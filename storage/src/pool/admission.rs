@@ -88,7 +88,7 @@ impl Pool {
     }
 
     /// True if `chunks` more can be promised.
-    #[inline]
+    #[inline(always)]
     pub(super) fn can_promise(&self, chunks: u64) -> bool {
         chunks == 0 || self.charged_chunks() + chunks <= self.capacity_chunks()
     }
@@ -146,7 +146,7 @@ impl Pool {
 
     /// The most sectors that the journal needs for the present log. Each change may end a sector early and fill
     /// another, and each pending operation may get a sync and a seal of its own.
-    #[inline]
+    #[inline(always)]
     fn journal_sectors(&self) -> u64 {
         let (log, durable) = (&self.log, &self.journal.durable);
         let unsynced = log.end.lsn - durable.lsn;
@@ -171,7 +171,13 @@ impl Pool {
     }
 
     /// Checks that the log can take an operation of so many records.
+    #[inline(never)]
     pub(crate) fn admit(&mut self, operation: Operation, records: usize) -> Result<()> {
+        self.admit_inline(operation, records)
+    }
+
+    #[inline(always)]
+    pub(super) fn admit_inline(&mut self, operation: Operation, records: usize) -> Result<()> {
         self.failure.map_or(Ok(()), Err)?;
         let log = &self.log;
         let end = log.end.lsn + records as u64;

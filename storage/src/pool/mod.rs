@@ -169,7 +169,7 @@ impl Pool {
         match tag.0 {
             Purpose::Node(slot) => return self.store.complete(io, slot, result.ok()),
             Purpose::Move => return self.checkpoint.mover().complete_read(result.ok()),
-            Purpose::Copy(at) => return self.checkpoint.mover().complete_copy(at, result.is_err()),
+            Purpose::Copy(at) => return self.complete_copy(at, result.is_err()),
             Purpose::Probe => return self.store.probe.complete(result.is_ok()),
             Purpose::Scrub => return self.complete_scrub(result.ok()),
             Purpose::Repair => {
@@ -182,6 +182,11 @@ impl Pool {
             Purpose::Checkpoint => self.store.writes -= 1,
         }
         self.failure = self.failure.or(result.err().map(Error::from));
+    }
+
+    #[inline(always)]
+    pub(crate) fn complete_copy(&mut self, at: u8, has_failed: bool) {
+        self.checkpoint.mover().complete_copy(at, has_failed);
     }
 
     /// The LSN of the newest operation.

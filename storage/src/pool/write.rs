@@ -40,6 +40,7 @@ impl Pool {
     ///
     /// # Errors
     /// `Busy`, `Full`, `NotFound`, the pool's failure, or `Invalid` for a snapshot or a range outside the volume.
+    #[inline(always)]
     pub fn begin_write(
         &mut self,
         io: &mut dyn Queue,
@@ -56,7 +57,7 @@ impl Pool {
             CHUNK_BLOCKS => (Operation::Direct, CHUNK_BLOCKS as usize),
             count => (Operation::Staged, staging.len().min(count as usize)),
         };
-        self.admit(operation, count)?;
+        self.admit_inline(operation, count)?;
         let mut flags = Record::FIRST | self.admit_growth(io, volume.slot, block / CHUNK_BLOCKS)?;
         let address = match operation {
             Operation::Direct => self.store.space.allocate()? * CHUNK_BLOCKS,
@@ -198,7 +199,7 @@ impl Pool {
         )
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn push(&mut self, record: Record) {
         let volume = &mut self.catalog[record.slot];
         volume.position = volume.position.max(record.position);

@@ -63,6 +63,7 @@ impl OwnBuffers {
         }
     }
 
+    #[inline(always)]
     pub fn range(&self, transfer: usize, bytes: usize) -> Range<usize> {
         assert!(bytes <= self.bytes);
         let start = self.offset + (transfer - self.transfers.start) * self.bytes;
@@ -93,18 +94,27 @@ impl Pages {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn allocate(&mut self, count: usize) -> Option<Range<usize>> {
         let run = self
             .find(self.next, count)
             .or_else(|| self.find(0, count))?;
-        self.is_used[run.clone()].fill(true);
+        self.mark(run.clone(), true);
         self.used += count;
         self.next = run.end;
         Some(run)
     }
 
-    #[inline]
+    #[inline(always)]
+    fn mark(&mut self, run: Range<usize>, is_used: bool) {
+        match &mut self.is_used[run] {
+            // This saves a call of `memset`.
+            [only] => *only = is_used,
+            pages => pages.fill(is_used),
+        }
+    }
+
+    #[inline(always)]
     fn find(&self, mut start: usize, count: usize) -> Option<Range<usize>> {
         while let Some(used) = self
             .is_used
@@ -117,10 +127,10 @@ impl Pages {
         Some(start..start + count)
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn free(&mut self, run: Range<usize>) {
         self.used -= run.len();
-        self.is_used[run].fill(false);
+        self.mark(run, false);
         if self.used == 0 {
             self.next = 0;
         }

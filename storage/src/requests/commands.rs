@@ -22,6 +22,8 @@ const MAX_RETRIES: u8 = 2;
 
 /// What a disk is asked to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// With a single byte, a command has padding that a board copies by a call.
+#[repr(u32)]
 pub enum CommandKind {
     /// Fill the buffer.
     Read,
@@ -129,6 +131,7 @@ impl Commands {
         }
     }
 
+    #[inline(always)]
     fn push_copy(&mut self, tag: Tag, from: u64, to: u64, bytes: usize) {
         let Purpose::Copy(number) = tag.0 else {
             unreachable!("only checkpoints copy")

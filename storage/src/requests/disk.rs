@@ -6,7 +6,7 @@ use core::ops::Range;
 use super::Requests;
 use super::commands::{Command, CommandKind, IoWithoutBuffers, MAX_TRANSFERS, Transfer};
 use crate::error::Error;
-use crate::io::{Device, DiskError, Tag};
+use crate::io::{Device, DiskError, MAX_REQUESTS, Purpose, Tag};
 
 impl Requests {
     /// Returns true if [`Self::next_command`] has something.
@@ -23,7 +23,10 @@ impl Requests {
             .commands
             .queued
             .pop_front_if(|_| !self.is_disk_lost)?;
-        self.io.commands.entries[usize::from(command.tag)].command = Some(command.clone());
+        // Only clients' commands are retried.
+        if usize::from(command.tag) >= MAX_REQUESTS {
+            self.io.commands.entries[usize::from(command.tag)].command = Some(command.clone());
+        }
         Some(command)
     }
 
@@ -33,7 +36,23 @@ impl Requests {
     }
 
     /// Takes the completion of a command.
+    #[inline(never)]
     pub fn complete(&mut self, tag: u16, result: Result<(), DiskError>) {
+        self.complete_command(tag, result);
+    }
+
+    /// Like [`Self::complete`], for several commands.
+    pub fn complete_all(
+        &mut self,
+        completions: impl Iterator<Item = (u16, Result<(), DiskError>)>,
+    ) {
+        for (tag, result) in completions {
+            self.complete_command(tag, result);
+        }
+    }
+
+    #[inline(always)]
+    fn complete_command(&mut self, tag: u16, result: Result<(), DiskError>) {
         self.needs_poll = true;
         if result.is_err() && !self.is_disk_lost && self.io.commands.retry(tag) {
             return;
@@ -44,6 +63,10 @@ impl Requests {
             (next, entry.failures) = (entry.next.take(), 0);
             match entry.transfer.take() {
                 None => return,
+                Some(Transfer::Own {
+                    tag: Tag(Purpose::Copy(at)),
+                    ..
+                }) => return self.pool.complete_copy(at, result.is_err()),
                 Some(Transfer::Own { tag, data }) => {
                     return self.complete_own(tag, result.map(|()| data));
                 }

@@ -180,7 +180,7 @@ impl Requests {
     }
 
     /// Hands a request that has no transfer in flight to its client.
-    #[inline]
+    #[inline(always)]
     fn finish(&mut self, slot: Slot) {
         if !self
             .clients
@@ -190,7 +190,7 @@ impl Requests {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn release(&mut self, slot: Slot) {
         let request = &self.requests[slot];
         self.pages.free(request.pages.clone());

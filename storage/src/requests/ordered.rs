@@ -107,6 +107,7 @@ impl Requests {
     }
 
     /// Starts to write a request's pages, up to block `end`.
+    #[inline(always)]
     fn log_data(&mut self, slot: Slot, end: u32, position: u64) -> Result<()> {
         let request = &mut self.requests[slot];
         while request.next < end {

@@ -105,13 +105,14 @@ impl Requests {
 
     /// Like [`Self::write`], for scattered data. `source` fills its argument with the next bytes, at most a block, and
     /// returns the checksum of what it has stored there.
+    #[inline(always)]
     pub fn write_from(
         &mut self,
         client: Client,
         id: u64,
         at: Sectors,
         position: u64,
-        source: &mut dyn FnMut(&mut [u8]) -> u32,
+        source: &mut impl FnMut(&mut [u8]) -> u32,
     ) -> Submitted {
         let Some(span) = Span::of(at).filter(|_| at.bytes() <= MAX_TRANSFER_BYTES) else {
             return self.reject(client, id);
@@ -191,7 +192,7 @@ impl Requests {
     }
 
     /// Takes a client's oldest completion. Until then the request keeps its buffer.
-    #[inline]
+    #[inline(always)]
     pub fn take_completion(&mut self, client: Client) -> Option<Completion<'_>> {
         let slot = self.clients.pop_completion(client.index())?;
         self.release(slot);
@@ -221,7 +222,7 @@ impl Requests {
             .map(drop)
     }
 
-    #[inline]
+    #[inline(always)]
     fn add(
         &mut self,
         client: Client,

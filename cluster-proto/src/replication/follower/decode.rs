@@ -21,9 +21,12 @@ impl ReplicaState {
     /// Whether the queue takes all records that this frame can release from the receive window that `ack` describes.
     #[inline]
     pub(super) fn has_space_for(&self, body: &Body<'_>, ack: &Ack) -> bool {
-        if self.queue.free_entries() > ack.beyond.trailing_ones() as usize
-            && self.queue.used() <= MAX_USED
-        {
+        let released = if ack.beyond & 1 == 0 {
+            0
+        } else {
+            ack.beyond.trailing_ones() as usize
+        };
+        if self.queue.free_entries() > released && self.queue.used() <= MAX_USED {
             return true;
         }
         let Body::Chunk { number, bytes } = *body else {
@@ -339,6 +342,7 @@ impl ReplicaState {
     }
 
     /// Appends data to the newest write.
+    #[inline(always)]
     fn fill(&mut self, board: &mut impl Board, bytes: &[u8]) -> Result<(), Malformed> {
         let entry = self.queue.newest_mut().ok_or(Malformed::Range)?;
         let RequestKind::Write { received } = &mut entry.part else {

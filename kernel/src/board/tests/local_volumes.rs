@@ -107,6 +107,19 @@ fn unaligned_writes_and_discards_survive_a_power_cut_after_a_flush() {
 }
 
 #[test]
+fn plugged_writes_complete() {
+    let (mut lab, drive) = start(1);
+    let writes = Vec::from_iter(
+        (0..60).map(|at| drive.start(Io::Write(8 * at as u64, pattern(at, BLOCK_BYTES)))),
+    );
+    writes
+        .into_iter()
+        .for_each(|write| _ = lab.wait_for(write).unwrap());
+    let all = Vec::from_iter((0..60).flat_map(|at| pattern(at, BLOCK_BYTES)));
+    assert!(lab.io(drive, Io::Read(0, all.len())) == Ok(all));
+}
+
+#[test]
 fn unflushed_writes_survive_a_clean_shutdown_and_an_idle_time() {
     let (mut lab, drive) = start(1);
     for way in 0..3 {

@@ -13,8 +13,8 @@ use el2_hyp::guest::Guest;
 
 use super::report;
 use crate::disk::DiskDriver;
-use crate::net::FrameBatch;
 use crate::net::datagram::FrameBuffer;
+use crate::net::{BulkHeaders, FrameBatch};
 use crate::random;
 use crate::replication::host::{GroupEvent, GroupHost, RequestId};
 use crate::replication::parts::ReplicaParts;
@@ -37,6 +37,8 @@ pub struct BoardHost<'a, D: 'static, B> {
     pub parts: &'a ReplicaParts<D>,
     pub endpoints: &'a Endpoints,
     pub batch: &'a B,
+    /// The shortcut to the board that was last sent to.
+    pub route: Option<(BoardId, BulkHeaders)>,
     pub frame: &'a mut FrameBuffer,
     pub last_stream_number: &'a AtomicU32,
     pub completions: &'a mut Completions,
@@ -48,9 +50,19 @@ impl<D: DiskDriver, B: FrameBatch> GroupHost for BoardHost<'_, D, B> {
         self.endpoints.contains_key(&board)
     }
 
+    #[inline]
     fn send(&mut self, to: BoardId, key: &StreamKey, body: &Body<'_>) {
-        if let Some(endpoint) = self.endpoints.get(&to) {
-            self.batch.send_bulk(*endpoint, key, body, self.frame);
+        if self.route.as_ref().is_none_or(|it| it.0 != to) {
+            let Some(&endpoint) = self.endpoints.get(&to) else {
+                return;
+            };
+            let Some(route) = self.batch.direct_route(endpoint) else {
+                return self.batch.send_bulk(endpoint, key, body, self.frame);
+            };
+            self.route = Some((to, route));
+        }
+        if let Some((_, route)) = &self.route {
+            self.batch.send_direct(route, key, body);
         }
     }
 

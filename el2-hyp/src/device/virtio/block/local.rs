@@ -331,7 +331,7 @@ impl Local {
 }
 
 /// Appends the physical ranges of the guest's `buffers` to `segments`; `None` if there are too many.
-#[inline]
+#[inline(always)]
 fn translate(
     segments: &mut DmaSegments,
     memory: &GuestMemory,

@@ -130,6 +130,7 @@ impl Request {
     }
 }
 
+#[inline(always)]
 fn parse_command(chain: &Chain, memory: &GuestMemory, shape: &Shape) -> Result<Command, Status> {
     let header = read(chain, memory, 0).ok_or(Status::Failed)?;
     // The word between these two is reserved.
