@@ -90,6 +90,8 @@ pub struct Owner<R> {
     pub(super) tolerated_barrier_number: u32,
     /// This replica at the owner's first poll, if it is in a pool.
     pub(super) summary_at_start: ReplicaSummary,
+    /// False if the guest has been left to a pool with later writes too often.
+    pub(super) may_defer: bool,
     pub(super) change: Option<ChangeStep>,
     /// Since when a write has been waiting for space in this board's pool.
     pub(super) full_since: Option<Micros>,
@@ -129,6 +131,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             barrier_number_at_start: None,
             tolerated_barrier_number: 0,
             summary_at_start: ReplicaSummary::default(),
+            may_defer: true,
             change: None,
             full_since: None,
             has_guest_request: false,

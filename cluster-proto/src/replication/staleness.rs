@@ -8,7 +8,7 @@
 //!
 //! Between pools, the replicas' [summaries](super::summary) also show a disk that lacks a single write.
 
-use super::fault::Mutation;
+use super::fault::{Fault, Mutation};
 use super::owner::{Owner, OwnerError};
 use super::peer::Stream;
 use super::status::FollowerHealth;
@@ -74,6 +74,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if self.barrier_number_at_start.is_none() {
             self.summary_at_start = board.pool().map(ReplicaSummary::of).unwrap_or_default();
             let intents = board.intents();
+            self.may_defer = intents
+                .as_ref()
+                .is_some_and(|it| it.deferrals() < MAX_DEFERRALS);
             self.tolerated_barrier_number = intents
                 .as_ref()
                 .map_or(0, |it| it.tolerated_barrier_number());
@@ -154,15 +157,27 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Whether the replica at the end of a stream has more than this one had at the start.
     #[cold]
     pub(super) fn has_come_further(&self, stream: &Stream<R>, board: &mut impl Board) -> bool {
-        let may_defer = !self.membership.is_open
-            && board
-                .intents()
-                .is_some_and(|it| it.deferrals() < MAX_DEFERRALS)
-            && !self.queue.fault.is(Mutation::LaterWritesIgnored)
-            && !self.queue.fault.is(Mutation::OwnBarrierIgnored);
+        // Every deliberate fault turns this safeguard off, since it would make up for several of them.
+        let may_defer =
+            self.may_defer && !self.membership.is_open && self.queue.fault == Fault::NONE;
         let pools = stream.summary().zip(board.pool()).filter(|_| may_defer);
         self.has_later_barrier_number(stream)
             || pools.is_some_and(|(theirs, pool)| theirs.is_ahead_of(&self.summary_at_start, pool))
+    }
+
+    /// While this owner asks for its first set: a board whose later writes it is about to drop, because the guest did
+    /// not start there.
+    #[must_use]
+    #[inline]
+    pub fn overruled_copy(&self) -> Option<BoardId> {
+        if self.membership.is_open || self.may_defer || self.membership.proposed.is_none() {
+            return None;
+        }
+        let is_ahead = |it: &&Stream<R>| {
+            it.summary()
+                .is_some_and(|its| its.has_later_writes(&self.summary_at_start))
+        };
+        self.streams().find(is_ahead).map(|it| it.board)
     }
 
     /// Whether the replica at the end of a stream has completed a later barrier than this one had at the start.

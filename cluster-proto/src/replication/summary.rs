@@ -57,7 +57,8 @@ impl ReplicaSummary {
     }
 
     /// Whether this replica has taken part in the newest history of `other`, and has writes beyond that one's last.
-    fn has_later_writes(&self, other: &Self) -> bool {
+    #[cold]
+    pub(super) fn has_later_writes(&self, other: &Self) -> bool {
         let [last, ..] = other.histories;
         let shared = self.histories.iter().position(|it| it.id == last.id);
         shared.is_some_and(|at| {

@@ -49,6 +49,8 @@ pub enum Kind {
     DroppedWrites,
     /// The pool had damaged blocks before this boot.
     EarlierDamage,
+    /// A guest has started on this board's copy, although another had later writes.
+    OlderCopy,
     /// The board has no memory for the connection tables of services.
     Services,
 }
@@ -71,6 +73,7 @@ impl Kind {
             Self::Random => ("random", false),
             Self::DroppedWrites => ("dropped_writes", false),
             Self::EarlierDamage => ("earlier_damage", false),
+            Self::OlderCopy => ("older_copy", false),
             Self::Services => ("services", true),
         }
     }

@@ -71,6 +71,7 @@ pub struct ReplicaGroup<S> {
     /// The guest is on this board: running, as a standby, or arriving.
     is_attached: bool,
     has_reported_failure: bool,
+    has_reported_overruling: bool,
     /// The view belongs to a newer era than the current role.
     has_era_changed: bool,
     is_retired: bool,
@@ -109,6 +110,7 @@ impl<S: Store> ReplicaGroup<S> {
             orphaned_at: None,
             is_attached: false,
             has_reported_failure: false,
+            has_reported_overruling: false,
             has_era_changed: false,
             is_retired: false,
             has_disk_failed: false,
@@ -376,6 +378,11 @@ impl<S: Store> ReplicaGroup<S> {
         }
         if let Some(comparison) = owner.take_compared() {
             host.report(GroupEvent::Compared(comparison));
+        }
+        if let Some(board) = owner.overruled_copy()
+            && !core::mem::replace(&mut self.has_reported_overruling, true)
+        {
+            host.report(GroupEvent::CopyOverruled(board));
         }
         if let Some(error) = owner.error().filter(|_| !self.has_reported_failure) {
             self.has_reported_failure = true;

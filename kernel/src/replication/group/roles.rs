@@ -210,7 +210,7 @@ impl<S: Store> ReplicaGroup<S> {
             // The attached guest may be an earlier instance that is still stopping. The new epoch is for the next one.
             Some(epoch) if epoch > self.epoch && !host.is_guest_gone() => {
                 let previous = core::mem::replace(&mut self.epoch, epoch);
-                self.has_reported_failure = false;
+                (self.has_reported_failure, self.has_reported_overruling) = (false, false);
                 // It keeps refusing the guest until another replica has had its turn.
                 self.has_yielded &= has_other_member && epoch.0 == previous.0 + 1;
                 let setup = Setup {

@@ -82,6 +82,7 @@ impl<D: DiskDriver, B: FrameBatch> GroupHost for BoardHost<'_, D, B> {
             }
             GroupEvent::Resynced(stats) => report::resync(self.id, &stats),
             GroupEvent::Compared(comparison) => report::comparison(self.id, &comparison),
+            GroupEvent::CopyOverruled(board) => report::overruled_copy(self.id, board),
             GroupEvent::OwnerFailed(error) => {
                 report::failure(self.id, error);
                 *self.must_stop_guest = self.guest.is_some();

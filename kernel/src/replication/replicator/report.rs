@@ -1,6 +1,6 @@
 //! What replica groups tell the operator.
 
-use cluster_proto::ids::GuestId;
+use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::replication::ResyncStats;
 use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::replication::owner::OwnerError;
@@ -9,7 +9,7 @@ use cluster_proto::service::volumes::{ResyncProgress, Resyncs};
 use super::{Replica, Replicator};
 use crate::disk::DiskDriver;
 use crate::time::now_micros;
-use crate::{info, warn};
+use crate::{alert, info, warn};
 
 impl<D: DiskDriver> Replicator<D> {
     /// The progress of the resyncs that this board sends, as many as one message holds.
@@ -95,6 +95,15 @@ pub fn comparison(guest: GuestId, comparison: &Comparison) {
         ),
         _ => {}
     }
+}
+
+/// Tells the operator that the later writes on `board` are dropped.
+pub fn overruled_copy(guest: GuestId, board: BoardId) {
+    alert!(
+        OlderCopy,
+        "guest {guest} could not start on board {board}, whose later writes are dropped. They were unflushed, unless \
+         this board's disk has gone back in time"
+    );
 }
 
 /// Logs why the guest cannot continue on this replica.

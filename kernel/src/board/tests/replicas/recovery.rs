@@ -84,6 +84,7 @@ fn a_guest_that_cannot_run_on_the_further_copy_starts_all_the_same() {
         lab.cluster.boards[0].logged("another board has newer data"),
         2
     );
+    assert_eq!(lab.cluster.boards[0].logged("alert OlderCopy"), 1);
 }
 
 #[test]
