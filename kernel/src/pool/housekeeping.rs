@@ -157,6 +157,8 @@ fn complete(host: &impl GuestHost, address: DeviceAddress, finished: &Finished) 
     if let Some(slot) = host.guests().find(address.guest) {
         slot.guest
             .complete(host, address.device, finished.iter().copied());
+        // Discards and reads of holes end without an interrupt from the disk, which would resume a stalled device.
+        slot.guest.resume_disks(host);
     }
 }
 

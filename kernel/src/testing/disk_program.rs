@@ -28,6 +28,8 @@ pub enum Io {
     Discard(u64, u32),
     WriteZeroes(u64, u32),
     Flush,
+    /// A read of one sector that is made available so many times at once, up to 32, and answered after the last.
+    Burst(u64, u8),
 }
 
 /// The bytes of a read, or a virtio status: 1 for an I/O error, and 2 for "unsupported".
@@ -101,7 +103,8 @@ const AVAILABLE: u64 = 0x200;
 const USED: u64 = 0x300;
 const SEEN: u64 = 0x500;
 const MUST_NOTIFY: u64 = 0x502;
-/// For each request: the virtio header 16, its ticket 8 (0 if free), the bytes to be read 4, and the status 1.
+/// For each request: the virtio header 16, its ticket 8 (0 if free), the bytes to be read 4, the status 1, and
+/// how many of its completions are to be ignored 1.
 const HEADERS: u64 = 0x600;
 /// Data is split here, so that a block spans two descriptors.
 const FIRST_SEGMENT: u64 = 512;
@@ -226,6 +229,11 @@ fn collect(mailbox: &mut Mailbox, area: u64) -> Result<(), Exit> {
             u16::from_le_bytes(read(area + USED + 4 + 8 * u64::from(seen % QUEUE_SIZE))?) / 4,
         );
         let header = area + HEADERS + 32 * slot;
+        if let [repeats @ 1..=u8::MAX] = read(header + 29)? {
+            write(header + 29, &[repeats - 1])?;
+            write(area + SEEN, &seen.wrapping_add(1).to_le_bytes())?;
+            continue;
+        }
         let length = u32::from_le_bytes(read(header + 24)?) as usize;
         let mut data = Vec::new();
         while data.len() < length {
@@ -266,6 +274,7 @@ fn submit(requests: &mut VecDeque<(Ticket, Io)>, area: u64) -> Result<(), Exit> 
         let (kind, sector, sent, wanted) = match io {
             Io::Read(first, bytes) => (0, *first, Vec::new(), *bytes as u64),
             Io::Write(first, bytes) => (1, *first, bytes.clone(), 0),
+            Io::Burst(first, _) => (0, *first, Vec::new(), 512),
             Io::Flush => (4, 0, Vec::new(), 0),
             Io::Discard(first, sectors) => (11, 0, range(first, sectors), 0),
             Io::WriteZeroes(first, sectors) => (13, 0, range(first, sectors), 0),
@@ -284,6 +293,12 @@ fn submit(requests: &mut VecDeque<(Ticket, Io)>, area: u64) -> Result<(), Exit> 
         }
         // All the rest is in one page, so only this write can fault.
         words(header, &[kind, sector, ticket.0, wanted])?;
+        let times = if let Io::Burst(_, times) = io {
+            *times
+        } else {
+            1
+        };
+        write(header + 29, &[times - 1])?;
         let split = length.min(FIRST_SEGMENT);
         let buffers = [
             (header, 16, NEXT),
@@ -299,15 +314,17 @@ fn submit(requests: &mut VecDeque<(Ticket, Io)>, area: u64) -> Result<(), Exit> 
                 &[address, bytes | flags << 32 | (index + 1) << 48],
             )?;
         }
-        let available = u16::from_le_bytes(read(area + AVAILABLE + 2)?);
-        write(
-            area + AVAILABLE + 4 + 2 * u64::from(available % QUEUE_SIZE),
-            &(4 * slot as u16).to_le_bytes(),
-        )?;
-        write(
-            area + AVAILABLE + 2,
-            &available.wrapping_add(1).to_le_bytes(),
-        )?;
+        for _ in 0..times {
+            let available = u16::from_le_bytes(read(area + AVAILABLE + 2)?);
+            write(
+                area + AVAILABLE + 4 + 2 * u64::from(available % QUEUE_SIZE),
+                &(4 * slot as u16).to_le_bytes(),
+            )?;
+            write(
+                area + AVAILABLE + 2,
+                &available.wrapping_add(1).to_le_bytes(),
+            )?;
+        }
         write(area + MUST_NOTIFY, &[1])?;
         requests.pop_front();
     }

@@ -123,10 +123,12 @@ impl TestBoard {
             return Ticks::NEVER;
         }
         self.machine.select();
-        // The fake disk completes a request whenever it is asked.
+        // The fake disk completes a request whenever it is asked. A needless interrupt would hide a lost wake-up.
+        let interrupts = |disk: &FakeDisk| disk.has_completions() || disk.state().is_gone;
         self.parts
             .disk
             .get()
+            .filter(|_| self.disk.as_ref().is_some_and(interrupts))
             .into_iter()
             .for_each(BoardDisk::interrupt);
         self.core.run_once(&mut self.work);

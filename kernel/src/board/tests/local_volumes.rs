@@ -236,6 +236,15 @@ fn a_running_guest_can_use_what_its_volume_has_grown_by() {
 }
 
 #[test]
+fn a_stalled_device_resumes_although_its_requests_never_reach_the_disk() {
+    let (mut lab, drive) = start(1);
+    lab.io(drive, Io::Flush).unwrap();
+    let holes = drive.start(Io::Burst(0, 32));
+    lab.run_ms(20);
+    assert_eq!(holes.answer(), Some(Ok(vec![0; 512])));
+}
+
+#[test]
 fn a_volume_has_one_holder() {
     let guests = ["one", "two"].map(|name| disk_guest(name, &[local("data")]));
     let archive = crate::testing::package::archive(0, 1, &guests);
