@@ -1,6 +1,7 @@
 //! A board of this world: the kernel's replica group on a simulated disk, and an agent that starts and stops the guest.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamKey, StreamSecret, peek};
 use cluster_proto::ids::{BoardId, Epoch, Era, Incarnation, Micros};
@@ -21,6 +22,9 @@ use super::extent_disk::ExtentDisk;
 use super::fixture::{Agreed, GUEST, NAMES};
 use super::pool_disk::PoolDisk;
 use crate::dice::Dice;
+
+/// Derived once, since each new cluster state needs it.
+static SECRET: LazyLock<StreamSecret> = LazyLock::new(|| StreamSecret::new(&[7; 32], 9));
 
 /// A disk that no group is using.
 pub type ClosedDisk = AnyStore<ExtentDisk, PoolDisk>;
@@ -394,7 +398,7 @@ impl Node {
             board: self.id,
             incarnation: self.incarnation,
             era: Era::BLANK,
-            secret: StreamSecret::new(&[7; 32], 9),
+            secret: SECRET.clone(),
         };
         match ClusterView::new(state, &local, GUEST) {
             Some(view) => self.wake_group().set_view(view),
