@@ -42,6 +42,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             self.expect_replicas(volume.guest, volume.board)?;
         }
         self.volumes.insert(at, volume.clone());
+        self.undo_discard(&volume.name);
         // D is a small capacity, far below 65,536.
         Ok(at as u16)
     }

@@ -112,6 +112,15 @@ fn only_the_removal_by_its_group_discards_a_members_volumes() {
         volumes.iter().map(is_used).eq([true, false, false]),
         "no name is reused"
     );
+
+    let guest = cluster.stopped("heir", 64);
+    let volume = Volume {
+        guest,
+        ..volumes[2].clone()
+    };
+    cluster.done(Operation::CreateVolume { volume });
+    cluster.done(Operation::DeleteGuest { guest });
+    assert!(!cluster.0.is_discarded(&volumes[2].name));
 }
 
 #[test]

@@ -239,6 +239,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
+    /// A former member's volume that a guest takes over must outlive that guest, like any other.
+    pub(in crate::state) fn undo_discard(&mut self, name: &str) {
+        let hash = fnv1a(name.as_bytes());
+        for entry in self.discarded.items.iter_mut().filter(|it| **it == hash) {
+            *entry = 0;
+        }
+    }
+
     /// True if the volume `name` belonged to a member that its group has recently removed, and no guest has it now.
     ///
     /// That the state lacks a volume is never a reason to delete it, since a reform may have gone back in time.
