@@ -106,6 +106,12 @@ record! {
     }
 }
 
+impl VolumeRequest {
+    /// As the `mib` of a removal: the volume's snapshots may go with it. Released tools send 0, and are refused if
+    /// there are any, because their plans cannot name them.
+    pub const WITH_SNAPSHOTS: u32 = 1;
+}
+
 choice! {
     /// Why a board does not carry an order out.
     VolumeError {

@@ -11,6 +11,9 @@ use crate::volumes::provision::create_initial;
 use crate::wait::wait_until;
 use crate::{Client, ClusterView, Result, Waited};
 
+/// How long the other guests get to start while one waits for a template, which only the operator can add.
+const TEMPLATE_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Waits until all boards have joined, all wanted guests run and all services are healthy. Volumes that guests have
 /// never had are created on the way. The timeout applies before and after that, separately.
 ///
@@ -29,7 +32,8 @@ pub fn wait_until_up(client: &mut Client, timeout: Option<Duration>) -> Result<W
     if waited != Waited::Complete || !needs_volumes {
         return Ok(waited);
     }
-    create_initial(client)?;
+    let limit = create_initial(client)?.then_some(TEMPLATE_TIMEOUT);
+    let timeout = timeout.into_iter().chain(limit).min();
     wait_until(client, timeout, &mut |view| pending_startup(&cluster, view))
 }
 

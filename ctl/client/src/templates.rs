@@ -1,25 +1,25 @@
 //! Templates: disk images that every pool holds, so that a volume is made from one without copying.
 //!
-//! A template's ID is a digest of its contents. So adding the same file again serves the boards that lack it, and a
+//! A template's ID is a digest of its contents. So a board that lacks it can get it from a file or a board, and a
 //! name that stands for different contents on two boards is noticed.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::service::jobs::{ImportTarget, JobTask};
 use el2_hyp::volume::Label;
-use hearth_pack::{DiskImage, NewVolume, Size};
+use hearth_pack::{DiskImage, FullClusterState, NewVolume, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::planned::{Planned, authorize, refusal};
 use crate::replicas::board_names;
 use crate::volumes::disks::{disks, hosts, mib, name_list};
-use crate::volumes::import::content_id;
-use crate::volumes::inventory::size_from_template;
+use crate::volumes::import::{summarize, thin_bytes};
 use crate::volumes::job::{Job, Task};
 use crate::volumes::task::{run_task, wire_name};
-use crate::volumes::{Disk, TemplateInfo, volume_name};
+use crate::volumes::{Disk, TemplateInfo, template_copy, volume_name};
 use crate::words::listed;
 use crate::{Client, ClusterView, Code, Loss, LossKind, Plan, Preview, Result, SnapshotName};
 
@@ -29,8 +29,8 @@ use crate::{Client, ClusterView, Code, Loss, LossKind, Plan, Preview, Result, Sn
 pub struct AddTemplateRequest {
     /// The template's name.
     pub name: String,
-    /// A raw or qcow2 image.
-    pub file: PathBuf,
+    /// A raw or qcow2 image. Without one, the template is copied from a board that has it.
+    pub file: Option<PathBuf>,
 }
 
 /// Asks to delete a template from all boards. Volumes that were made from it keep their contents.
@@ -180,7 +180,7 @@ pub fn list(client: &mut Client) -> Result<TemplateList> {
     })
 }
 
-/// Checks that all pools have the same templates for a group, since boards create its members' volumes by themselves.
+/// Checks that all pools have or can get a group's templates, since boards create its members' volumes by themselves.
 pub(crate) fn check_for_group(
     client: &mut Client,
     group: &str,
@@ -194,8 +194,9 @@ pub(crate) fn check_for_group(
         pools
             .require_any()
             .and_then(|()| {
-                size_from_template(
-                    pools.disks.iter().map(|it| &it.1),
+                template_copy::check(
+                    &pools.disks,
+                    &pools.boards(|_| true),
                     &volume_name(template.as_str())?,
                     volume.size,
                 )
@@ -205,10 +206,66 @@ pub(crate) fn check_for_group(
     Ok(())
 }
 
+/// The templates that the groups of `state` make their members' volumes from.
+fn of_groups(state: &FullClusterState) -> Vec<Label> {
+    let volumes = state
+        .groups()
+        .flat_map(|it| state.volumes_of(it.1.template));
+    volumes
+        .filter_map(|it| Label::new(state.volume_template(it)?))
+        .collect()
+}
+
+/// The boards that lack a template of the groups in `goal` and can get it from another, by template.
+pub(crate) fn lacking_for_groups(
+    client: &mut Client,
+    goal: &FullClusterState,
+) -> Result<BTreeMap<String, BoardSet>> {
+    let (names, mut lacking) = (of_groups(goal), BTreeMap::new());
+    if names.is_empty() {
+        return Ok(lacking);
+    }
+    let pools = Pools::query(client)?;
+    for name in names {
+        let mut boards = pools.boards(|it| it.template(&name).is_none());
+        boards.retain(|it| template_copy::check(&pools.disks, &[*it], &name, None).is_ok());
+        if !boards.is_empty() {
+            lacking.insert(name.to_string(), boards.into_iter().collect());
+        }
+    }
+    Ok(lacking)
+}
+
+/// A note for each template that some of these `pools` lack, or in which they differ.
+pub(crate) fn notes(pools: &[(BoardId, Disk)]) -> Vec<String> {
+    let ready = pools
+        .iter()
+        .flat_map(|it| &it.1.templates)
+        .filter(|it| it.ready);
+    let names: BTreeSet<_> = ready.map(|it| &it.name).collect();
+    let note = |name: Label| {
+        if let Err(conflict) = template_copy::find(pools, &name) {
+            return Some(conflict.message);
+        }
+        let lacking = pools.iter().filter(|it| it.1.template(&name).is_none());
+        let lacking: Vec<_> = lacking.map(|it| it.1.board.clone()).collect();
+        (!lacking.is_empty()).then(|| {
+            format!(
+                "template {name} is missing on {}: `hearth image add {name}` copies it",
+                listed(&lacking, "and")
+            )
+        })
+    };
+    names
+        .into_iter()
+        .filter_map(|it| note(Label::new(it)?))
+        .collect()
+}
+
 /// Plans to add a template.
 ///
 /// # Errors
-/// The file cannot be read, no board has a pool, or the name stands for other contents.
+/// The file cannot be read, no board has a pool, one has no space, or the name stands for other contents.
 pub fn plan_add(
     client: &mut Client,
     request: &AddTemplateRequest,
@@ -216,15 +273,16 @@ pub fn plan_add(
     let Upload {
         pools,
         name,
-        image,
+        bytes,
         to,
+        ..
     } = Upload::check(client, request)?;
     let boards: BoardSet = to.into_iter().collect();
     let step = match boards.is_empty() {
         true => format!("all pools have template {name} already"),
         false => format!(
             "template {name} ({}) is sent to {}",
-            Size(image.length()),
+            Size(bytes),
             board_names(&pools.view, boards)
         ),
     };
@@ -243,20 +301,28 @@ impl Plan for Planned<AddTemplateRequest> {
             pools,
             name,
             image,
+            bytes,
             to,
         } = Upload::check(client, &self.request)?;
         authorize(client, &self.destroys, &[])?;
-        let mib = mib(image.length())?;
-        if !to.is_empty() {
-            client.notes(image.note());
-            let target = ImportTarget::Template {
-                time: client.unix_ms() / 1000,
-            };
-            Job::new(&name, mib, Task::Import { image, target }).run(client, &pools.view, &to)?;
+        match image {
+            _ if to.is_empty() => {}
+            None => template_copy::provide(client, &pools.view, &name, &to)?,
+            Some(image) => {
+                client.notes(image.note());
+                let target = ImportTarget::Template {
+                    time: client.unix_ms() / 1000,
+                };
+                Job::new(&name, mib(bytes)?, Task::Import { image, target }).run(
+                    client,
+                    &pools.view,
+                    &to,
+                )?;
+            }
         }
         Ok(TemplateChanged {
             image: self.request.name,
-            bytes: Some(u64::from(mib) << 20),
+            bytes: Some(bytes),
             boards: name_list(&pools.view, &pools.boards(|_| true)),
             without: pools.without(),
         })
@@ -266,44 +332,59 @@ impl Plan for Planned<AddTemplateRequest> {
 struct Upload {
     pools: Pools,
     name: Label,
-    image: DiskImage,
+    /// `None` if a board supplies the contents.
+    image: Option<DiskImage>,
+    bytes: u64,
     /// The boards that lack the template.
     to: Vec<BoardId>,
 }
 
 impl Upload {
     fn check(client: &mut Client, request: &AddTemplateRequest) -> Result<Self> {
-        let (name, mut image) = (volume_name(&request.name)?, DiskImage::open(&request.file)?);
-        if image.length() == 0 {
-            return Err(Code::File.error(format!("{} is empty", request.file.display())));
-        }
+        let name = volume_name(&request.name)?;
+        let mut image = request.file.as_deref().map(DiskImage::open).transpose()?;
         let pools = Pools::query(client)?;
         pools.require_any()?;
         let to = pools.boards(|it| it.template(&name).is_none());
-        if to.len() < pools.disks.len() {
-            let (id, bytes) = (
-                content_id(client, &mut image)?,
-                u64::from(mib(image.length())?) << 20,
-            );
-            let differ = pools.boards(|it| {
-                it.template(&name)
-                    .is_some_and(|it| (it.id, it.bytes) != (id, bytes))
-            });
-            if !differ.is_empty() {
-                return Err(Code::AlreadyExists.error(format!(
-                    "there is a template {name} with other contents on {}: choose another name, or delete it first \
-                     (`hearth image delete {name}`)",
-                    board_names(&pools.view, differ.into_iter().collect())
-                )));
-            }
-        }
+        let bytes = match &mut image {
+            Some(image) => check_image(client, &pools, &name, image)?,
+            None => template_copy::check(&pools.disks, &to, &name, None)?,
+        };
         Ok(Self {
             pools,
             name,
             image,
+            bytes,
             to,
         })
     }
+}
+
+/// Checks that each pool has this image as the template `name`, or space for it. Returns the template's size.
+fn check_image(client: &Client, pools: &Pools, name: &Label, image: &mut DiskImage) -> Result<u64> {
+    let disks = || pools.disks.iter().map(|it| &it.1);
+    let data_bytes = if disks().any(|it| it.template(name).is_some()) {
+        let summary = summarize(client, image)?;
+        let differ = pools.boards(|it| it.template(name).is_some_and(|it| it.id != summary.id));
+        if !differ.is_empty() {
+            return Err(Code::AlreadyExists.error(format!(
+                "there is a template {name} with other contents on {}: choose another name, or delete it first \
+                 (`hearth image delete {name}`)",
+                board_names(&pools.view, differ.into_iter().collect())
+            )));
+        }
+        summary.data_bytes
+    } else {
+        thin_bytes(
+            client,
+            image,
+            disks().map(|it| it.free_bytes).min().unwrap_or(0),
+        )?
+    };
+    disks()
+        .try_for_each(|it| it.check_template_space(name, data_bytes))
+        .map_err(|error| refusal(error.code, error))?;
+    Ok(u64::from(mib(image.length())?) << 20)
 }
 
 /// Plans to delete a template.

@@ -46,9 +46,9 @@ const SERIAL_DIGEST_BYTES: usize = 4;
 pub struct NewVolume {
     /// The volume.
     pub name: Name,
-    /// The image's file, raw or qcow2; none: somebody makes the volume.
+    /// The image's file, raw or qcow2, if it has one and that exists.
     pub image: Option<PathBuf>,
-    /// How large it is to be, if it is made.
+    /// How large it is to be, if it is made; 0 if its image's file is missing.
     pub bytes: u64,
     /// Its `size` in bytes, if the configuration gives one. Unlike an image's size, it applies to an existing volume.
     pub size: Option<u64>,
@@ -56,6 +56,13 @@ pub struct NewVolume {
     pub thin: bool,
     /// The template of which it is a clone. `bytes` is then 0 unless it has a `size`.
     pub template: Option<Name>,
+}
+
+impl NewVolume {
+    /// True if it has only a `size`, and so starts as zeros. One whose image's file is missing does not.
+    pub fn starts_empty(&self) -> bool {
+        self.image.is_none() && self.template.is_none() && self.bytes > 0
+    }
 }
 
 /// What the cluster state records about the creation of a guest's `volumes`.
@@ -222,7 +229,6 @@ fn read_disk(
     let copies = keys.number("copies", 1..=REPLICAS as u32, EXAMPLE_COPIES);
     let name = disk_name(keys, given, image.as_ref().or(volume.as_ref()), names);
     let PoolKeys { thin, template } = read_pool_keys(keys);
-    let takes_size = keys.has("image") || keys.has("template");
     let read_only = read_only?.value;
     let mut new_volume = None;
     let backing = match (keys.has("image"), keys.has("volume")) {
@@ -236,16 +242,13 @@ fn read_disk(
             read_image(keys, owner, images, &image?, (size, overlay, read_only))
         }
         (has_image, true) => {
-            let wrong = ["size", "overlay"]
-                .into_iter()
-                .filter(|key| keys.has(key) && !(takes_size && *key == "size"));
-            for key in wrong.collect::<Vec<_>>() {
-                let message = format!("`{key}` is for a disk over an image");
-                let help = match takes_size {
-                    true => "remove it; what is written to a volume takes no memory",
-                    false => "remove it; a volume is as large as `hearth volume` has made it",
-                };
-                keys.problem(keys.span.clone(), message, help);
+            if keys.has("overlay") {
+                let help = "remove it; what is written to a volume takes no memory";
+                keys.problem(
+                    keys.span.clone(),
+                    "`overlay` is for a disk over an image",
+                    help,
+                );
             }
             new_volume = volume.as_ref().and_then(|volume| {
                 let name = Name::new(volume.value).ok()?;

@@ -30,8 +30,8 @@ enum Command {
         /// The template's name: up to 63 lower-case letters, digits and hyphens.
         #[arg(value_parser = volume_name)]
         name: Label,
-        /// The image, raw or qcow2.
-        file: PathBuf,
+        /// The image, raw or qcow2. Without it, the template is copied from a board that has it.
+        file: Option<PathBuf>,
         #[command(flatten)]
         wait: AlwaysWaits,
         #[command(flatten)]

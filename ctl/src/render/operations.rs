@@ -53,6 +53,16 @@ impl Render for Cloned {
         self.ips
             .iter()
             .try_for_each(|it| writeln!(f, "  address {it}"))?;
+        self.macs
+            .iter()
+            .try_for_each(|it| writeln!(f, "  Ethernet address {it}"))?;
+        if !self.volumes.is_empty() {
+            writeln!(
+                f,
+                "change inside the clone what it still shares with the original: host name, \
+                 /etc/machine-id (which DHCP may go by), SSH host keys, and any address that is set there"
+            )?;
+        }
         self.created
             .explanation
             .iter()

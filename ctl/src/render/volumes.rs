@@ -148,7 +148,14 @@ impl Render for Exported {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (volume, board, file) = (&self.volume, &self.board, self.file.display());
         let size = Size(self.bytes);
-        write!(f, "wrote volume {volume} of {board} to {file} ({size})")?;
+        let snapshot = self
+            .snapshot
+            .as_ref()
+            .map_or_else(String::new, |it| format!("snapshot {it} of "));
+        write!(
+            f,
+            "wrote {snapshot}volume {volume} of {board} to {file} ({size})"
+        )?;
         let Some(damage) = &self.damage else {
             return Ok(());
         };

@@ -27,11 +27,16 @@ impl<D: DiskDriver> Context<D> {
         };
         info!("disk: volume {volume} {what}");
         match effect {
-            Effect::Removed | Effect::RolledBack => self.disk.damage().volume_removed(volume),
+            Effect::Removed => self.disk.damage().volume_removed(volume),
+            // The bad blocks are in the kept snapshot now, and perhaps still in the volume.
+            Effect::RolledBack if self.disk.damage().has_damaged_blocks() => {
+                self.disk.damage().volume_removed(volume);
+                self.pool.start_check(Some(volume));
+            }
             Effect::Exchanged { other, kept } => {
                 self.disk.damage().volumes_exchanged(volume, other, kept)
             }
-            Effect::Created | Effect::Grown => {}
+            Effect::Created | Effect::Grown | Effect::RolledBack => {}
         }
     }
 }

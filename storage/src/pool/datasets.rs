@@ -212,6 +212,13 @@ impl Pool {
         self.change_one(id.slot, Change::Delete, 0)
     }
 
+    /// True while deleted datasets are still giving their space back.
+    #[must_use]
+    pub fn is_reclaiming(&self) -> bool {
+        self.failure.is_none()
+            && (self.can_reap || self.log.changes().any(|it| matches!(it, Change::Delete)))
+    }
+
     /// Takes snapshots of 1 to [`MAX_GROUP`] volumes at one instant. No write waits for that.
     ///
     /// # Errors
@@ -300,9 +307,7 @@ impl Pool {
             .nth(skipped);
         match free {
             Some((slot, _)) => Ok(slot),
-            None if self.can_reap || self.log.changes().any(|it| matches!(it, Change::Delete)) => {
-                Err(self.await_checkpoint())
-            }
+            None if self.is_reclaiming() => Err(self.await_checkpoint()),
             None => Err(Error::TooManyDatasets),
         }
     }

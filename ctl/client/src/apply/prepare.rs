@@ -19,12 +19,13 @@ use super::report::{self, boards_where, manual_steps, misplaced, outdated_packag
 use super::step::{Change, Step};
 use super::types::{Applied, ApplyRequest};
 use super::{groups, images};
-use crate::groups::member_losses;
+use crate::groups::{member_losses, scaling_loss};
 use crate::load::load_configuration;
 use crate::planned::{Loss, LossKind};
 use crate::standalone::{find_guest, is_standalone};
 use crate::volumes::disks::is_to_run;
 use crate::volumes::provision::{Compared, Configured, Provision, Scope, create_missing, survey};
+use crate::volumes::{template_copy, volume_name};
 use crate::{Client, ClusterView, Code, Result, WithCode as _, templates};
 
 /// Changes that have passed all checks against `view`.
@@ -87,6 +88,16 @@ impl<'a> Prepared<'a> {
         if replaced.is_none() {
             changes = rehearsed(&view, &plan, &wanted, changes, request.restart)?;
             changes.splice(..0, images::lost(&view.state, &plan));
+            volumes.templates = templates::lacking_for_groups(client, &wanted)?;
+            for (_, group) in wanted.groups() {
+                if let Some(loss) = scaling_loss(
+                    &view.state,
+                    &group.spec,
+                    wanted.member_rules(group.template).is_some(),
+                ) {
+                    volumes.add_loss(loss, false);
+                }
+            }
         }
         let endangered = groups::endangered(&view.state, &wanted, &changes);
         for loss in member_losses(client, &view, endangered)? {
@@ -208,6 +219,14 @@ impl<'a> Prepared<'a> {
         if self.report.changes.is_empty() {
             return Ok(self.report);
         }
+        for (name, boards) in &self.volumes.templates {
+            template_copy::provide(
+                client,
+                &self.view,
+                &volume_name(name)?,
+                &Vec::from_iter(boards.iter()),
+            )?;
+        }
         // Volumes come first, because the steps start the guests that need them.
         create_missing(client, std::mem::take(&mut self.volumes.new))?;
         let ApplyRequest {
@@ -275,9 +294,17 @@ fn postpone_restarts(view: &ClusterView, volumes: &mut Provision, changes: &mut 
     });
     volumes.notes.extend(growing.map(|it| it.advice()));
     for Change { name, .. } in changes.extract_if(.., |it| matches!(it.step, Step::Roll { .. })) {
+        let has_volumes = view
+            .group_named(&name)
+            .is_ok_and(|it| view.state.member_rules(it.1.template).is_some());
+        let cost = if has_volumes {
+            ", and deletes their volumes"
+        } else {
+            ""
+        };
         volumes.notes.push(format!(
             "group {name} has outdated members: `hearth apply --restart` \
-             replaces them, one at a time"
+             replaces them, one at a time{cost}"
         ));
     }
 }

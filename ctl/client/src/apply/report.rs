@@ -9,6 +9,7 @@ use hearth_pack::{FullClusterState, Size};
 
 use super::step::{Change, ObjectKind, Step};
 use super::types::PlannedChange;
+use crate::replicas::board_names;
 use crate::volumes::disks::is_to_run;
 use crate::volumes::provision::Provision;
 use crate::{Client, ClusterView};
@@ -26,7 +27,19 @@ pub fn lines(
         change,
         at_next_start: waits && !restart,
     };
-    let new = (volumes.new.iter()).map(|it| line(it.name(), it.describe(view), false));
+    let templates = volumes.templates.iter().map(|(name, boards)| {
+        line(
+            name,
+            format!("template {name}: copied to {}", board_names(view, *boards)),
+            false,
+        )
+    });
+    let new = templates.chain(
+        volumes
+            .new
+            .iter()
+            .map(|it| line(it.name(), it.describe(view), false)),
+    );
     let grown = volumes.small.iter().map(|it| {
         let (name, from, to) = (it.name.as_str(), Size(it.from), Size(it.to));
         let stopped = it.stops().filter(|guest| is_to_run(view, *guest));

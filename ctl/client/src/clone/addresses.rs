@@ -2,9 +2,11 @@
 
 use std::net::Ipv4Addr;
 
+use cluster_proto::ids::GuestSet;
 use cluster_proto::manifest::{CommandLine, Guest, Mac, NicAddress};
 use hearth_pack::{AddressMap, Claim, secret};
 
+use crate::guests::addresses::LearnedAddressTable;
 use crate::{Client, ClusterView, Code, Result, WithCode as _};
 
 /// The first byte of a unicast, locally administered Ethernet address.
@@ -14,7 +16,7 @@ const DEFAULT_PREFIX: u8 = 24;
 
 /// Replaces the addresses of `guest` with those `wanted`, and then with free ones. Returns its new IPv4 addresses.
 pub fn replace(
-    client: &Client,
+    client: &mut Client,
     view: &ClusterView,
     guest: &mut Guest,
     wanted: &[Ipv4Addr],
@@ -25,6 +27,8 @@ pub fn replace(
         .filter_map(|it| kernel_address(&it.2.spec.command_line));
     let mut allocator = Allocator {
         guest: guest.name.to_string(),
+        view,
+        learned: LearnedAddressTable::ask(client, view)?,
         claims: AddressMap::of(&client.outline.boards, &view.state),
         on_command_lines: on_command_lines.map(|it| it.address.into()).collect(),
         wanted,
@@ -68,6 +72,8 @@ pub fn replace(
 
 struct Allocator<'a> {
     guest: String,
+    view: &'a ClusterView,
+    learned: LearnedAddressTable,
     claims: AddressMap,
     on_command_lines: Vec<Ipv4Addr>,
     wanted: &'a [Ipv4Addr],
@@ -119,6 +125,9 @@ impl Allocator<'_> {
         }
         self.claims
             .check(&Claim::guest(&self.guest, &settings, vlan))
+            .code(Code::AlreadyExists)?;
+        self.learned
+            .check_unused(self.view, new..=new, vlan, GuestSet::EMPTY)
             .code(Code::AlreadyExists)
     }
 }

@@ -33,7 +33,12 @@ impl VolumeClones {
         for name in names {
             // A board that does not answer may have a volume of that name, which a resync would overwrite.
             for board in original.boards.iter() {
-                original.disk(board)?.check_creatable(name, 0)?;
+                let disk = original.disk(board).map_err(|error| {
+                    error.map_message(|why| format!(
+                        "{why}. A clone needs all boards of the original's copies: bring that one back, or \
+                         replace it with `hearth volume move {}`", original.name))
+                })?;
+                disk.check_creatable(name, 0)?;
             }
             if !expected_boards(&original.view.state, name.as_str()).is_empty() {
                 return Err(Code::AlreadyExists.error(format!(

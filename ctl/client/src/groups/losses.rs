@@ -2,8 +2,9 @@
 
 use cluster_proto::ids::GuestSet;
 use cluster_proto::placement::has_disk_volumes;
-use cluster_proto::state::types::{Group, GroupSpec, Operation, VolumeKind};
+use cluster_proto::state::types::{Group, GroupSpec, Operation, Template, VolumeKind};
 use el2_hyp::volume::Label;
+use hearth_pack::FullClusterState;
 
 use crate::planned::{Loss, LossKind, VolumeSize};
 use crate::volumes::disks::disks;
@@ -11,10 +12,51 @@ use crate::{Client, ClusterView, Result};
 
 /// The members that a group may remove because of a new size. Which ones go depends on their health at that time.
 pub(crate) fn endangered_by_size(group: &Group, new: &GroupSpec) -> GuestSet {
-    match new.min < group.spec.min || new.max < group.size {
+    let starts_scaling = scales(new) && !scales(&group.spec);
+    match starts_scaling || new.min < group.spec.min || new.max < group.size {
         true => group.active(),
         false => GuestSet::EMPTY,
     }
+}
+
+fn scales(spec: &GroupSpec) -> bool {
+    spec.min < spec.max
+}
+
+/// A group that shrinks by itself cannot ask then, so the change that first lets it delete volumes does.
+pub(crate) fn scaling_loss(
+    now: &FullClusterState,
+    new: &GroupSpec,
+    has_volumes: bool,
+) -> Option<Loss> {
+    let is_agreed = now.groups().any(|(_, it)| {
+        it.spec.name == new.name && scales(&it.spec) && now.member_rules(it.template).is_some()
+    });
+    (has_volumes && scales(new) && !is_agreed).then(|| {
+        let text = format!(
+            "group {} shrinks by itself when it is idle, and then deletes the volumes of the members that it removes",
+            new.name
+        );
+        Loss::new(LossKind::Volume, &new.name, text)
+    })
+}
+
+/// The [`scaling_loss`] of an operation.
+pub(super) fn scaling_loss_of(now: &FullClusterState, operation: &Operation) -> Option<Loss> {
+    let (spec, model) = match operation {
+        Operation::CreateGroup { spec, template }
+        | Operation::UpdateGroup {
+            spec,
+            template: Some(template),
+            ..
+        } => {
+            let (Template::Adopt { guest } | Template::Copy { guest }) = template;
+            (spec, *guest)
+        }
+        Operation::UpdateGroup { group, spec, .. } => (spec, now.group(*group)?.template),
+        _ => return None,
+    };
+    scaling_loss(now, spec, now.member_rules(model).is_some())
 }
 
 /// The members that these operations may remove.
@@ -60,7 +102,7 @@ pub(crate) fn member_losses(
                 .max();
             let size = [VolumeSize::new(&name, bytes)];
             let text = format!(
-                "volume {} is deleted when the group removes {}, unless it has a snapshot",
+                "volume {} is deleted if the group removes {}, unless it has a snapshot",
                 VolumeSize::list(&size),
                 view.guest_name(volume.guest)
             );

@@ -20,7 +20,7 @@ use crate::submit::Batch;
 use crate::{Client, ClusterView, Done, Plan, Preview, Result, Wait, Waited};
 
 pub(crate) use follow::follow_roll;
-pub(crate) use losses::{endangered_by_size, member_losses};
+pub(crate) use losses::{endangered_by_size, member_losses, scaling_loss};
 pub use operations::{GroupRequest, SizeRange};
 pub(crate) use status::Sources;
 pub use status::{GroupState, GroupStatus, MemberState, MemberStatus};
@@ -158,7 +158,14 @@ impl Plan for DeleteGroupPlan {
 }
 
 fn losses_of(client: &mut Client, view: &ClusterView, batch: &Batch) -> Result<Vec<Loss>> {
-    member_losses(client, view, losses::endangered_by(view, &batch.operations))
+    let mut all = member_losses(client, view, losses::endangered_by(view, &batch.operations))?;
+    all.extend(
+        batch
+            .operations
+            .iter()
+            .filter_map(|it| losses::scaling_loss_of(&view.state, it)),
+    );
+    Ok(all)
 }
 
 fn execute_and_wait(client: &mut Client, batch: Batch, name: &str, wait: Wait) -> Result<Done> {

@@ -91,6 +91,13 @@ impl ReplicaSetStatus {
     }
 }
 
+/// Describes a guest whose replica on `board` has been forced.
+pub(crate) fn only_copy_note(guest: &str, board: &str) -> String {
+    format!(
+        "only the copy on {board} counts for {guest} until it has run again: start it before {board} goes away"
+    )
+}
+
 impl fmt::Display for ReplicaSetStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let current = self.with(SyncState::Current);

@@ -160,7 +160,7 @@ fn prepare<'a>(
     let id = view.guest_named(&request.guest)?;
     let disks = check_matches(client, &view, id, contents, &request.file)?;
     let addresses = addresses::losses(&view, id, &contents.devices.addresses)?;
-    let volumes = VolumeRestore::check(client, &view, id, contents, to)?;
+    let volumes = VolumeRestore::check(client, &view, id, contents, &request.file, to)?;
     check_placeable(&view, id, class(&contents.header), to)?;
     let mut losses = Vec::from_iter(memory_loss(&view, id, request.force)?);
     losses.extend(addresses);
@@ -229,7 +229,7 @@ fn restore(client: &mut Client, start: &Start<'_>, losses: &[Loss]) -> Result<Op
     } = *start;
     let (started, view) = (client.stopwatch(), client.view()?);
     // Its replicas could fall out of sync until it had stopped, so they are checked again.
-    let volumes = VolumeRestore::check(client, &view, id, contents, start.to)?;
+    let volumes = VolumeRestore::check(client, &view, id, contents, path, start.to)?;
     if let Some(volumes) = &volumes {
         authorize(client, losses, &volumes.losses(&view))?;
         volumes.run(client, &view, path)?;

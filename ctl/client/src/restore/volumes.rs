@@ -16,6 +16,7 @@ use crate::saved::volumes::StoredVolume;
 use crate::submit::submit;
 use crate::volumes::cleanup::clean_up;
 use crate::volumes::disks::{CopyState, copy_state, disk, hosts, mib, no_disk};
+use crate::volumes::import::summarize;
 use crate::volumes::job::{Job, Task, run_when_released};
 use crate::{Client, ClusterView, Code, Result};
 
@@ -30,6 +31,7 @@ pub struct VolumeRestore {
 struct RestoredVolume {
     name: Label,
     stored: StoredVolume,
+    is_thin: bool,
     current: Option<CurrentVolume>,
 }
 
@@ -50,6 +52,7 @@ impl VolumeRestore {
         view: &ClusterView,
         guest: GuestId,
         contents: &Contents,
+        path: &Path,
         to: Option<BoardId>,
     ) -> Result<Option<Self>> {
         let (stored, class) = (&contents.volumes, class(&contents.header));
@@ -84,23 +87,39 @@ impl VolumeRestore {
         };
         check_current_data(client, view, guest, board)?;
         let disk = disk(client, view, board)?.ok_or_else(|| no_disk(view, board))?;
-        disk.check_space(
-            stored.iter().map(|it| it.bytes).sum(),
-            "beside the guest's current volumes, which are kept",
-        )?;
-        let mut volumes = Vec::new();
+        let (mut volumes, mut needed) = (Vec::new(), 0);
+        let fits_whole = stored.iter().map(|it| it.bytes).sum::<u64>() <= disk.free_bytes;
         for (name, stored) in names_of(&view.state, guest).into_iter().zip(stored.clone()) {
             let current = disk.volume(&name).map(|it| CurrentVolume {
                 bytes: it.bytes,
                 staged_as: disk.unused_name(&name, "restoring"),
                 kept_as: disk.unused_name(&name, "before"),
             });
+            let is_configured_thin = view
+                .state
+                .volumes_of(guest)
+                .any(|it| it.name == name.as_str() && view.state.is_thin(it));
+            let is_thin = disk
+                .volume(&name)
+                .map_or(disk.has_pool() && is_configured_thin, |it| it.thin);
+            needed += match is_thin && !fits_whole {
+                true => {
+                    summarize(
+                        client,
+                        &mut DiskImage::within(path, stored.from, stored.bytes)?,
+                    )?
+                    .data_bytes
+                }
+                false => stored.bytes,
+            };
             volumes.push(RestoredVolume {
                 name,
                 stored,
+                is_thin,
                 current,
             });
         }
+        disk.check_space(needed, "beside the guest's current volumes, which are kept")?;
         Ok(Some(Self {
             guest,
             board,
@@ -148,7 +167,12 @@ impl VolumeRestore {
                 .map_or(&volume.name, |it| &it.staged_as);
             let image = DiskImage::within(path, volume.stored.from, volume.stored.bytes)?;
             created.push(name.clone());
-            Job::new(name, mib(volume.stored.bytes)?, Task::Fill(image)).run(client, view, &[board])
+            Job::new(
+                name,
+                mib(volume.stored.bytes)?,
+                Task::from_image(image, volume.is_thin),
+            )
+            .run(client, view, &[board])
         });
         let operation = match view.state.replicas(guest) {
             Some(_) => Operation::Force { guest, board },

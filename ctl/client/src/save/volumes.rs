@@ -17,7 +17,7 @@ use crate::volumes::fill::abort;
 use crate::volumes::job::{Job, Task, job_message, poll_job};
 use crate::volumes::read::{Destination, read_volume};
 use crate::volumes::trouble::job_error;
-use crate::{Client, ClusterView, Error, Result};
+use crate::{Client, ClusterView, Code, Error, Result};
 
 /// How often the board is reminded that the snapshot is still wanted.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -106,6 +106,12 @@ impl SaveSnapshot {
     ) -> Result<()> {
         let (board, bytes) = (self.board, self.bytes());
         self.job(mib(bytes)?).run(client, view, &[board])?;
+        // The file would cut such a volume short, and give its end to the next.
+        let disk = disk(client, view, board)?.ok_or_else(|| no_disk(view, board))?;
+        if disk.volume(&self.name).is_some_and(|it| it.bytes != bytes) {
+            return Err(Code::StalePlan
+                .error("a volume has grown meanwhile, so no file was written: try again"));
+        }
         let (file, path) = file.file()?;
         let to = Destination {
             file,

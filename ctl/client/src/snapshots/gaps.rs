@@ -8,37 +8,45 @@ use crate::volumes::disks::{disk, disk_of};
 use crate::words::listed;
 use crate::{Client, ClusterView, Code, Result};
 
-/// A note for each in-sync copy that lacks snapshots, of all guests or `only` one. Only the boards in `pools` are
-/// asked; the others have no snapshots.
-pub(crate) fn notes(
-    client: &mut Client,
-    view: &ClusterView,
-    pools: BoardSet,
-    only: Option<GuestId>,
-) -> Result<Vec<String>> {
-    let guests = view.state.guests().map(|it| it.0);
-    let guests: Vec<_> = guests
-        .filter(|it| view.state.replicas(*it).is_some() && only.is_none_or(|only| only == *it))
-        .collect();
-    let in_sync = guests
-        .iter()
-        .fold(BoardSet(0), |all, it| all | view.state.in_sync(*it));
-    let mut known: BoardSet = in_sync
-        .iter()
-        .filter(|it| view.report(*it).is_some())
-        .collect();
-    let mut disks = Vec::new();
-    for board in (known & pools).iter() {
-        match disk(client, view, board) {
-            Ok(Some(disk)) => disks.push((board, disk)),
-            Err(error) if error.code != Code::Busy => return Err(error),
-            _ => known.set(board, false),
+/// The listings of some pools.
+pub(crate) struct Listings {
+    pub disks: Vec<(BoardId, Disk)>,
+    /// The boards whose snapshots are known: those of `disks`, and those that answer and have no pool.
+    known: BoardSet,
+}
+
+impl Listings {
+    /// Asks the boards in `pools`; the others have no snapshots.
+    pub fn ask(client: &mut Client, view: &ClusterView, pools: BoardSet) -> Result<Self> {
+        let mut known: BoardSet = view
+            .state
+            .board_set()
+            .iter()
+            .filter(|it| view.report(*it).is_some())
+            .collect();
+        let mut disks = Vec::new();
+        for board in (known & pools).iter() {
+            match disk(client, view, board) {
+                Ok(Some(disk)) => disks.push((board, disk)),
+                Err(error) if error.code != Code::Busy => return Err(error),
+                _ => known.set(board, false),
+            }
+        }
+        Ok(Self { disks, known })
+    }
+
+    /// A note for each of a guest's in-sync copies that lacks snapshots.
+    pub fn notes(&self, view: &ClusterView, guest: GuestId) -> Vec<String> {
+        match view.state.replicas(guest) {
+            Some(_) => of_guest(
+                view,
+                guest,
+                view.state.in_sync(guest) & self.known,
+                &self.disks,
+            ),
+            None => Vec::new(),
         }
     }
-    let notes = guests
-        .into_iter()
-        .flat_map(|it| of_guest(view, it, view.state.in_sync(it) & known, &disks));
-    Ok(notes.collect())
 }
 
 fn of_guest(
@@ -64,7 +72,8 @@ fn of_guest(
         (!names.is_empty()).then(|| {
             format!(
                 "the copy of {guest} on {} lacks snapshots ({}), which may not outlive a \
-                 board: see `hearth guest snapshot {guest} --list`",
+                 board: see `hearth guest snapshot {guest} --list`. Between pools, migrating the guest to a board \
+                 that has them copies them",
                 view.board_name(board),
                 listed(&names, "and")
             )

@@ -16,6 +16,7 @@ use super::list::GuestSnapshot;
 use super::take::{change_catalogs, check_not_started, new_snapshot};
 use crate::guests::lifecycle::{RUN_TIMEOUT, wait_running, wait_stopped};
 use crate::planned::{Planned, authorize, refusal};
+use crate::replicas::only_copy_note;
 use crate::submit::submit;
 use crate::volumes::{SnapshotInfo, VolumeInfo, volume_name};
 use crate::{Client, Code, Loss, LossKind, Plan, Preview, Result, VolumeSize, Waited};
@@ -115,6 +116,11 @@ impl Plan for Planned<RollbackRequest> {
             .stop(client)
             .and_then(|()| Rollback::authorized(client, &self)?.run(client));
         if !before.is_wanted_running() || self.request.stopped && result.is_ok() {
+            if let Ok(view) = client.view()
+                && let Some(set) = view.state.replicas(guest).filter(|it| it.forced)
+            {
+                client.note(only_copy_note(name, &view.board_name(set.first)));
+            }
             return result;
         }
         let started = submit(

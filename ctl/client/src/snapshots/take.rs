@@ -4,6 +4,7 @@ use cluster_proto::ids::BoardSet;
 use cluster_proto::service::jobs::{JobTask, NewSnapshot};
 use cluster_proto::state::types::Operation;
 use el2_hyp::volume::Label;
+use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -105,6 +106,7 @@ impl Plan for Planned<TakeSnapshotRequest> {
             ));
         }
         let id = take(client, &guest, current, &name)?;
+        client.notes(space_warnings(&guest));
         let holders = GuestVolumes::query(client, &guest.name).map(|after| after.holders(id));
         Ok(SnapshotChanged::new(
             &guest,
@@ -112,6 +114,23 @@ impl Plan for Planned<TakeSnapshotRequest> {
             holders.unwrap_or_default() | current.targets,
         ))
     }
+}
+
+/// A reservation does not cover overwriting what a snapshot shares.
+fn space_warnings(guest: &GuestVolumes) -> impl Iterator<Item = String> {
+    let shared = |board| guest.on(board).filter_map(|it| it.used_bytes).sum::<u64>();
+    let tight = guest
+        .disks
+        .iter()
+        .filter(move |it| it.1.free_bytes < shared(it.0));
+    tight.map(|(_, disk)| {
+        format!(
+            "the pool of {} is full once {} has overwritten {}: delete the snapshot before that",
+            disk.board,
+            guest.name,
+            Size(disk.free_bytes)
+        )
+    })
 }
 
 struct Prepared {

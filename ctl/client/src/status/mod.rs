@@ -18,7 +18,7 @@ use crate::ids::FormatId;
 use crate::protection::checkpoints;
 use crate::services::ServiceReports;
 use crate::snapshots::gaps;
-use crate::{Client, ClusterView, Result, replicas};
+use crate::{Client, ClusterView, Result, replicas, templates};
 use troubles::clock_note;
 
 pub(crate) use build::quorum;
@@ -44,8 +44,14 @@ pub fn query(client: &mut Client) -> Result<ClusterStatus> {
         .boards()
         .zip(&status.boards)
         .filter_map(|((id, _), row)| has_pool(row).then_some(id));
-    let gaps = gaps::notes(client, &view, pools.collect(), None)?;
-    status.notes.extend(gaps);
+    let listings = gaps::Listings::ask(client, &view, pools.collect())?;
+    let gaps = view
+        .state
+        .guests()
+        .flat_map(|it| listings.notes(&view, it.0));
+    status
+        .notes
+        .extend(gaps.chain(templates::notes(&listings.disks)));
     Ok(status)
 }
 

@@ -8,6 +8,7 @@ use crate::connection::{ClusterTime, QUERIES_SINCE};
 use crate::groups::GroupStatus;
 use crate::guests::trouble::Trouble;
 use crate::ids::{BoardState, TroubleId};
+use crate::replicas::only_copy_note;
 use crate::services::ServiceStatus;
 use crate::{ClusterView, words};
 
@@ -91,7 +92,18 @@ pub fn notes(status: &ClusterStatus) -> Vec<String> {
         spare.map(|board| format!("if {board} is lost, no other board can run all of its guests"));
     let services = status.services.iter().filter_map(|it| it.note());
     let groups = status.groups.iter().filter_map(|it| it.note());
-    drained.chain(spare).chain(services).chain(groups).collect()
+    let forced = status.guests.iter().filter_map(|guest| {
+        Some(only_copy_note(
+            &guest.name,
+            guest.replicas.as_ref()?.forced.as_ref()?,
+        ))
+    });
+    drained
+        .chain(spare)
+        .chain(forced)
+        .chain(services)
+        .chain(groups)
+        .collect()
 }
 
 /// A note if the time with which the cluster dates its events is missing or wrong.

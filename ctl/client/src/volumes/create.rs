@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::limits::REPLICAS;
-use cluster_proto::service::jobs::{ImportTarget, JobTask, Origin};
+use cluster_proto::service::jobs::{JobTask, Origin};
 use cluster_proto::state::types::{Guest, Operation, Phase, Reason, VolumeKind, Wanted};
 use el2_hyp::volume::Label;
 use hearth_pack::{DiskImage, Size};
@@ -13,13 +13,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::disks::{
-    Disk, VolumeCopy, board_ids, disk, disk_of, disks, expected_boards, marked_disks, mib,
-    name_list, no_disk, volume_name,
+    Disk, VolumeCopy, attachments, board_ids, disk, disk_of, disks, expected_boards, marked_disks,
+    mib, name_list, no_disk, volume_name,
 };
-use super::inventory::{VolumeInfo, size_from_template};
+use super::import::thin_bytes;
+use super::inventory::VolumeInfo;
 use super::job::{Job, Task};
 use super::read::to_temporary;
 use super::task::{run_task, wire_name};
+use super::template_copy;
 use crate::planned::{Planned, authorize};
 use crate::submit::submit;
 use crate::words::listed;
@@ -224,8 +226,8 @@ impl VolumeSpec {
     }
 
     fn check_on(&self, disk: &Disk) -> Result<()> {
-        if let Contents::Template(template) = &self.contents {
-            size_from_template([disk], template, None)?;
+        if let Contents::Template(_) = &self.contents {
+            disk.require_pool("templates")?;
         }
         let shares = disk.has_pool() && matches!(self.contents, Contents::CopyOf(_));
         disk.check_new_volume(&self.name, self.bytes, self.is_thin || shares)
@@ -240,6 +242,9 @@ impl VolumeSpec {
         wait: Wait,
     ) -> Result<bool> {
         let (mib, is_thin) = (mib(self.bytes)?, self.is_thin);
+        if let Contents::Template(template) = &self.contents {
+            template_copy::provide(client, view, template, boards)?;
+        }
         let mut create = |origin| {
             run_task(
                 client,
@@ -262,11 +267,7 @@ impl VolumeSpec {
             }
             Contents::Zeros if is_thin => return create(None),
             Contents::Zeros => Task::Create,
-            Contents::Image(image) if is_thin => Task::Import {
-                image,
-                target: ImportTarget::Volume { is_thin },
-            },
-            Contents::Image(image) => Task::Fill(image),
+            Contents::Image(image) => Task::from_image(image, is_thin),
             Contents::CopyOf(volume) => Task::Snapshot(volume),
         };
         Job::new(&self.name, mib, task).start(client, view, boards, wait)
@@ -286,7 +287,13 @@ impl Creation {
     /// Checks a new volume on the `named` boards or, if there are none, wherever a guest is missing it.
     pub fn check(client: &mut Client, mut spec: VolumeSpec, named: &[BoardId]) -> Result<Self> {
         let (name, view) = (&spec.name, client.view()?);
-        let disks = marked_disks(client, &view, named)?;
+        // Any board may supply a template.
+        let asked = if let Contents::Template(_) = spec.contents {
+            &[]
+        } else {
+            named
+        };
+        let disks = marked_disks(client, &view, asked)?;
         let expected = expected_boards(&view.state, name.as_str());
         let boards = match named {
             [] => missing_on(&view, name, &disks, &expected)?,
@@ -302,13 +309,30 @@ impl Creation {
                 view.board_name(other)
             )));
         }
+        let has_pools = boards
+            .iter()
+            .all(|it| disk_of(&disks, *it).is_some_and(Disk::has_pool));
+        spec.is_thin |= has_pools && attachments(&view, name).any(|it| view.state.is_thin(it));
         for &board in &boards {
             spec.check_on(disk_of(&disks, board).ok_or_else(|| no_disk(&view, board))?)?;
         }
-        if let Contents::Template(template) = &spec.contents {
-            let chosen = boards.iter().filter_map(|it| disk_of(&disks, *it));
-            spec.bytes =
-                size_from_template(chosen, template, Some(spec.bytes).filter(|it| *it > 0))?;
+        match &mut spec.contents {
+            Contents::Template(template) => {
+                spec.bytes = template_copy::check(
+                    &disks,
+                    &boards,
+                    template,
+                    Some(spec.bytes).filter(|it| *it > 0),
+                )?;
+            }
+            // An upload that fills the pool would pause its guests before it fails.
+            Contents::Image(image) if spec.is_thin => {
+                let chosen = || boards.iter().filter_map(|it| disk_of(&disks, *it));
+                let least_free = chosen().map(|it| it.free_bytes).min().unwrap_or(0);
+                let bytes = thin_bytes(client, image, least_free)?;
+                chosen().try_for_each(|it| it.check_new_volume(name, bytes, false))?;
+            }
+            _ => {}
         }
         let mib = mib(spec.bytes)?;
         spec.bytes = u64::from(mib) << 20;

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::disks::{VolumeCopy, board_ids, disks, volume_name};
-use super::download::{ChangedRange, Destination, Download};
+use super::download::{ChangedRange, Dataset, Destination, Download};
 use super::repair::first_sound;
 use super::source::choose_snapshot;
 use crate::ids::hex;
@@ -146,7 +146,7 @@ impl Diff {
         let download = |mode| Download {
             name: &self.name,
             copy,
-            snapshot: Some(self.to_id),
+            dataset: Dataset::Snapshot(self.to_id),
             base: Some(self.from_id),
             mode,
         };

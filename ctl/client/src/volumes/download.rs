@@ -67,13 +67,21 @@ pub struct ChangedRange {
     pub zero: bool,
 }
 
+/// What the name of a [`Download`] refers to.
+#[derive(Clone, Copy)]
+pub enum Dataset {
+    Volume,
+    /// The volume's snapshot with this ID.
+    Snapshot(u64),
+    Template,
+}
+
 /// What to read.
 pub struct Download<'a> {
     pub name: &'a Label,
     /// The board, and the size of what is read.
     pub copy: VolumeCopy,
-    /// The ID of a snapshot, or `None` for the volume itself.
-    pub snapshot: Option<u64>,
+    pub dataset: Dataset,
     /// The ID of the snapshot to compare with.
     pub base: Option<u64>,
     pub mode: ExportMode,
@@ -96,9 +104,10 @@ impl Download<'_> {
         to: Option<&Destination<'_>>,
     ) -> Result<Result<Vec<ChangedRange>>> {
         let (board, name) = (self.copy.board, wire_name(self.name));
-        let origin = match self.snapshot {
-            Some(id) => Origin::Snapshot { volume: name, id },
-            None => Origin::Volume { name },
+        let origin = match self.dataset {
+            Dataset::Snapshot(id) => Origin::Snapshot { volume: name, id },
+            Dataset::Volume => Origin::Volume { name },
+            Dataset::Template => Origin::Template { name },
         };
         to.map_or(Ok(()), |to| to.extend(self.copy.bytes))?;
         let job = BoardJob::new(

@@ -1,6 +1,6 @@
 //! Writes a volume's contents to a file.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use cluster_proto::ids::Epoch;
 use cluster_proto::state::types::Wanted;
@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::disks::{VolumeCopy, board_ids, disks, is_to_run, volume_name};
-use super::download::Download;
+use super::download::{Dataset, Download};
 use super::job::Task;
 use super::read::{Destination, read_volume};
 use super::repair::{damage_of, first_sound};
@@ -47,6 +47,9 @@ pub struct ExportRequest {
 pub struct Exported {
     /// The volume's name.
     pub volume: String,
+    /// Its snapshot, if one was read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<String>,
     /// Its size.
     pub bytes: u64,
     /// The board whose copy was read.
@@ -85,16 +88,16 @@ impl Plan for Planned<ExportRequest> {
     }
 
     fn execute(self, client: &mut Client) -> Result<Exported> {
-        let (export, file) = (Export::check(client, &self.request)?, &self.request.file);
+        let (export, request) = (Export::check(client, &self.request)?, &self.request);
         authorize(client, &self.destroys, &export.losses)?;
         client.notes(&export.warning);
-        let write = |client: &mut Client, copy| export.write(client, copy, Task::Read, file);
+        let write = |client: &mut Client, copy| export.write(client, copy, Task::Read, request);
         match first_sound(client, &export.name, &export.copies, write)? {
             Ok(exported) => Ok(exported),
             Err(unreadable) if !self.request.salvage => Err(unreadable.error),
             Err(_) => {
                 let (copy, names) = (export.copies[0], std::slice::from_ref(&export.name));
-                let mut exported = export.write(client, copy, Task::Salvage, file)?;
+                let mut exported = export.write(client, copy, Task::Salvage, request)?;
                 exported.damage = Some(damage_of(client, &export.view, copy.board, names)?);
                 Ok(exported)
             }
@@ -182,9 +185,9 @@ impl Export {
         client: &mut Client,
         copy: VolumeCopy,
         task: Task,
-        path: &Path,
+        request: &ExportRequest,
     ) -> Result<Exported> {
-        let mut partial = PartialFile::create(path, Access::Default)?;
+        let mut partial = PartialFile::create(&request.file, Access::Default)?;
         let (file, temporary) = partial.file()?;
         let to = Destination {
             file,
@@ -193,11 +196,11 @@ impl Export {
         };
         match self.snapshot {
             None => read_volume(client, &self.name, copy, task, to)?,
-            snapshot => {
+            Some(id) => {
                 let download = Download {
                     name: &self.name,
                     copy,
-                    snapshot,
+                    dataset: Dataset::Snapshot(id),
                     base: None,
                     mode: task.export_mode(),
                 };
@@ -215,7 +218,8 @@ impl Export {
             volume: self.name.to_string(),
             bytes: copy.bytes,
             board: self.view.board_name(copy.board),
-            file: path.into(),
+            file: request.file.clone(),
+            snapshot: request.snapshot.clone(),
             damage: None,
         })
     }

@@ -150,12 +150,16 @@ impl Disk {
             .find(|it| it.name == name.as_str())
     }
 
+    /// The space that a new volume takes over from its interrupted import.
+    pub(crate) fn reusable_bytes(&self, name: &Label) -> u64 {
+        self.volume_or_remains(name)
+            .map_or(0, VolumeInfo::occupied_bytes)
+    }
+
     /// Checks that the name is free and that `mib` MiB fit.
     pub(crate) fn check_creatable(&self, name: &Label, mib: u32) -> Result<()> {
         let (board, bytes) = (&self.board, u64::from(mib) << 20);
-        let reused = self
-            .volume_or_remains(name)
-            .map_or(0, VolumeInfo::occupied_bytes);
+        let reused = self.reusable_bytes(name);
         Err(match self.volume(name) {
             Some(it) if !it.ready => Code::Busy.error(format!(
                 "{board} is creating the volume {name}: wait for that"
@@ -180,11 +184,17 @@ impl Disk {
         })
     }
 
+    /// Checks that its format can hold the snapshots of another board's volume.
+    pub(crate) fn check_keeps_snapshots(&self, original: &VolumeInfo) -> Result<()> {
+        match original.snapshots.is_empty() {
+            true => Ok(()),
+            false => self.require_pool(&format!("the snapshots of {}", original.name)),
+        }
+    }
+
     /// Checks that it can take a copy of another board's volume, with all its snapshots.
     pub(crate) fn check_copy(&self, name: &Label, original: &VolumeInfo) -> Result<()> {
-        if !original.snapshots.is_empty() {
-            self.require_pool(&format!("the snapshots of {name}"))?;
-        }
+        self.check_keeps_snapshots(original)?;
         let bytes = match self.has_pool() {
             true => original.occupied_bytes() + original.snapshot_bytes.unwrap_or(0),
             false => original.bytes,
@@ -214,6 +224,16 @@ impl Disk {
         )))
     }
 
+    /// Checks that it has a template, or space for what an interrupted upload has not brought of its `data_bytes`.
+    pub(crate) fn check_template_space(&self, name: &Label, data_bytes: u64) -> Result<()> {
+        let present = self.templates.iter().find(|it| it.name == name.as_str());
+        let present = present.map_or(0, |it| if it.ready { data_bytes } else { it.used_bytes });
+        self.check_space(
+            data_bytes.saturating_sub(present),
+            &format!("for template {name}"),
+        )
+    }
+
     /// The first of `NAME-SUFFIX-1`, `NAME-SUFFIX-2` and so on that the disk does not have.
     pub(crate) fn unused_name(&self, name: &Label, suffix: &str) -> Label {
         /// Longer names are cut, to leave space for the suffix.
@@ -230,9 +250,12 @@ impl Disk {
         let board = &self.board;
         match self.volume_or_remains(name) {
             None => Err(Code::NotFound.error(format!("{board} has no volume {name}"))),
+            Some(it) if it.used && !it.ready => Err(Code::Busy.error(format!(
+                "{board} is still creating the volume {name}: if that command has ended, try again in a few seconds"
+            ))),
             Some(it) if it.used => Err(Code::Conflict.error(format!(
                 "the volume {name} of {board} belongs to a guest: run `hearth apply` without \
-                 that guest or disk first"
+                 that guest or disk first, or `hearth guest delete` for a clone"
             ))),
             Some(it) => Ok(it),
         }
@@ -289,39 +312,5 @@ impl From<&DiskVolume> for VolumeInfo {
             replica: volume.replica,
             ..Self::default()
         }
-    }
-}
-
-/// Checks that all these disks have the same template, and returns the size of a volume made from it: `wanted`, or else
-/// the template's.
-pub(crate) fn size_from_template<'a>(
-    disks: impl IntoIterator<Item = &'a Disk>,
-    name: &Label,
-    wanted: Option<u64>,
-) -> Result<u64> {
-    let mut first: Option<&TemplateInfo> = None;
-    for disk in disks {
-        disk.require_pool("templates")?;
-        let template = disk.template(name).ok_or_else(|| {
-            Code::NotFound.error(format!(
-                "{} has no template {name}: `hearth image add {name} FILE` adds it",
-                disk.board
-            ))
-        })?;
-        if first.get_or_insert(template).id != template.id {
-            return Err(Code::Conflict.error(format!(
-                "boards have different templates called {name} (`hearth image list`): \
-                 delete it and add it again"
-            )));
-        }
-    }
-    let least = first.map_or(0, |it| it.bytes);
-    match wanted {
-        Some(bytes) if bytes < least => Err(Code::InvalidRequest.error(format!(
-            "template {name} has {}, more than the {} of the volume: give a larger size, or none",
-            Size(least),
-            Size(bytes)
-        ))),
-        _ => Ok(wanted.unwrap_or(least)),
     }
 }

@@ -60,6 +60,17 @@ pub enum Task {
 }
 
 impl Task {
+    /// Creates a volume from an image.
+    pub fn from_image(image: DiskImage, is_thin: bool) -> Self {
+        match is_thin {
+            true => Self::Import {
+                image,
+                target: ImportTarget::Volume { is_thin },
+            },
+            false => Self::Fill(image),
+        }
+    }
+
     /// What a stream sends for a task that reads.
     pub fn export_mode(&self) -> ExportMode {
         match self {
@@ -116,7 +127,10 @@ impl<'a> Job<'a> {
             id,
             task,
             name: wire_name(self.name),
-            mib: self.mib,
+            mib: match self.task {
+                Task::Remove => VolumeRequest::WITH_SNAPSHOTS,
+                _ => self.mib,
+            },
             others: others.into_iter().map(wire_name).collect(),
         })
     }

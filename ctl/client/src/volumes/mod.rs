@@ -3,6 +3,7 @@
 //! The building blocks, in reading order: `disks` and `catalog` ask for the `inventory` of boards, `job` runs one task
 //! on them (`trouble` has its errors), and `task` one that only pools know. `import` and `download` stream a volume's
 //! contents; `fill` and `read` send them in fragments, for earlier releases. `cleanup` frees what is no longer needed.
+//! `template_copy` brings a template to the boards that need it.
 //!
 //! `create`, `remove` (with import), `grow`, `snapshot`, `export` and `diff` work on one volume. The last three choose
 //! a copy with `source`, and handle damaged blocks with `repair`. `check` (with `scrub`), `copies`, `relocate` and
@@ -34,6 +35,7 @@ mod scrub;
 mod snapshot;
 pub(crate) mod source;
 pub(crate) mod task;
+pub(crate) mod template_copy;
 pub(crate) mod trouble;
 
 pub use check::{CheckReport, CheckRequest, plan_check};

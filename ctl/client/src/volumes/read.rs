@@ -12,7 +12,7 @@ use hearth_pack::DiskImage;
 
 use super::disks::VolumeCopy;
 pub use super::download::Destination;
-use super::download::Download;
+use super::download::{Dataset, Download};
 use super::job::{Job, Task, job_message};
 use super::trouble::job_error;
 use crate::{Client, Code, Error, Result};
@@ -43,7 +43,7 @@ pub fn read_volume(
     let download = Download {
         name,
         copy,
-        snapshot: None,
+        dataset: Dataset::Volume,
         base: None,
         mode: task.export_mode(),
     };
@@ -80,17 +80,27 @@ pub fn read_volume(
 
 /// Reads a volume into a private temporary file, which is gone once the image is dropped or the process ends.
 pub fn to_temporary(client: &mut Client, name: &Label, copy: VolumeCopy) -> Result<DiskImage> {
+    fill_temporary(copy.bytes, |to| {
+        read_volume(client, name, copy, Task::Read, to)
+    })
+}
+
+/// Has `fill` write such a file of this size.
+pub fn fill_temporary(
+    bytes: u64,
+    fill: impl FnOnce(Destination<'_>) -> Result<()>,
+) -> Result<DiskImage> {
     let folder = std::env::temp_dir();
     let named =
         tempfile::NamedTempFile::new().map_err(|error| Error::file("write to", &folder, error))?;
     // The contents are raw even if they begin like a qcow2 file.
-    let image = DiskImage::within(named.path(), 0, copy.bytes)?;
+    let image = DiskImage::within(named.path(), 0, bytes)?;
     let to = Destination {
         file: &named.into_file(),
         path: &image.path,
         offset: 0,
     };
-    read_volume(client, name, copy, Task::Read, to)?;
+    fill(to)?;
     Ok(image)
 }
 

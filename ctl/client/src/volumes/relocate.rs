@@ -173,9 +173,12 @@ impl NewReplica {
                 )));
             }
             match &mut existing {
-                Some(existing) => existing
-                    .snapshots
-                    .retain(|it| original.snapshot(it.id).is_none()),
+                Some(existing) => {
+                    disk.check_keeps_snapshots(&original)?;
+                    existing
+                        .snapshots
+                        .retain(|it| original.snapshot(it.id).is_none());
+                }
                 None => disk.check_copy(&name, &original)?,
             }
             volumes.push(ReplicaVolume {

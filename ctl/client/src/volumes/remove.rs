@@ -13,8 +13,10 @@ use super::disks::{
     VolumeInfo, board_ids, disk_of, expected_boards, marked_disks, name_list, no_disk, no_volume,
     volume_name,
 };
+use super::import::thin_bytes;
 use super::job::{Job, Task};
 use crate::planned::{Loss, Planned, authorize};
+use crate::words::listed;
 use crate::{Client, ClusterView, Code, Plan, Preview, Result};
 
 /// Asks to remove a volume that no guest has.
@@ -100,28 +102,40 @@ impl Plan for Planned<ImportRequest> {
         let all = self.request.prepare(client)?;
         authorize(client, &self.destroys, &all.losses())?;
         let (name, image) = (&all.name, &self.request.image);
-        for (index, &UnusedCopy { board, ref volume }) in all.copies.iter().enumerate() {
-            let board_name = all.view.board_name(board);
-            if index > 0 && client.is_cancelled() {
-                return Err(Code::Cancelled.error(format!(
-                    "cancelled: only the copies before that on {board_name} were replaced"
-                )));
-            }
+        // All old copies go first, so that an interruption cannot leave old and new contents under one name. What an
+        // interrupted import has left stays, to be continued.
+        let old = Vec::from_iter(
+            all.copies
+                .iter()
+                .filter(|it| it.volume.ready)
+                .map(|it| it.board),
+        );
+        if !old.is_empty() {
+            let removal = Removal::check(client, name.clone(), &old)?;
+            client.uncancellable(|client| removal.run(client, &self.destroys))?;
+        }
+        let mut missing = &all.copies[..];
+        for copies in all.copies.chunk_by(UnusedCopy::can_share_import) {
+            let VolumeInfo { bytes, thin, .. } = copies[0].volume;
             let spec = VolumeSpec {
                 name: name.clone(),
-                bytes: volume.bytes,
-                is_thin: volume.thin,
+                bytes,
+                is_thin: thin,
                 contents: Contents::Image(DiskImage::open(image)?),
             };
-            // Filling the previous copy may have taken long, so each one is checked again.
-            Removal::check(client, name.clone(), &[board])?.run(client, &self.destroys)?;
+            let lacking = name_list(&all.view, &boards_of(missing));
             let advice = format!(
-                "There is no volume {name} now: `hearth volume create {name} --from {} \
-                 --board {board_name}` creates it",
-                image.display()
+                "There is no volume {name} now on {}: `hearth volume create {name} --from {} --board {} --size \
+                 {}M{}` creates it",
+                listed(&lacking, "and"),
+                image.display(),
+                lacking.join(","),
+                bytes >> 20,
+                if thin { " --thin" } else { "" }
             );
-            create_volume(client, spec, &[board])
+            create_volume(client, spec, &boards_of(copies))
                 .map_err(|error| error.map_message(|why| format!("{why}. {advice}")))?;
+            missing = &missing[copies.len()..];
         }
         Ok(all.answer(all.copies.iter().map(|it| it.volume.bytes).min()))
     }
@@ -132,8 +146,9 @@ impl ImportRequest {
         let (name, view) = (volume_name(&self.name)?, client.view()?);
         let named = board_ids(client, &self.boards)?;
         let mut copies = Vec::new();
-        for (board, disk) in marked_disks(client, &view, &named)? {
-            if disk.volume(&name).is_some() {
+        let disks = marked_disks(client, &view, &named)?;
+        for &(board, ref disk) in &disks {
+            if disk.volume_or_remains(&name).is_some() {
                 copies.push(UnusedCopy {
                     board,
                     volume: disk.check_removable(&name)?.clone(),
@@ -145,7 +160,8 @@ impl ImportRequest {
             .map(|it| it.volume.bytes)
             .min()
             .ok_or_else(|| no_volume(&name))?;
-        let length = DiskImage::open(&self.image)?.length();
+        let mut image = DiskImage::open(&self.image)?;
+        let length = image.length();
         if length > smallest {
             return Err(Code::NoSpace.error(format!(
                 "the image has {}, and the volume {}: create a larger one (`hearth volume \
@@ -155,6 +171,13 @@ impl ImportRequest {
                 self.image.display()
             )));
         }
+        for (_, disk) in &disks {
+            if let Some(volume) = disk.volume(&name).filter(|it| it.thin) {
+                let freed = volume.occupied_bytes() + volume.snapshot_bytes.unwrap_or(0);
+                let bytes = thin_bytes(client, &mut image, disk.free_bytes + freed)?;
+                disk.check_space(bytes.saturating_sub(freed), "for that image")?;
+            }
+        }
         Ok(Removal { view, name, copies })
     }
 }
@@ -162,6 +185,17 @@ impl ImportRequest {
 struct UnusedCopy {
     board: BoardId,
     volume: VolumeInfo,
+}
+
+fn boards_of(copies: &[UnusedCopy]) -> Vec<BoardId> {
+    copies.iter().map(|it| it.board).collect()
+}
+
+impl UnusedCopy {
+    /// True if both are of one size and kind, so that one transfer can fill them.
+    fn can_share_import(&self, other: &Self) -> bool {
+        (self.volume.bytes, self.volume.thin) == (other.volume.bytes, other.volume.thin)
+    }
 }
 
 /// Copies of a volume that no guest has according to `view`.
@@ -183,6 +217,11 @@ impl Removal {
             [] => holders.map(|it| it.0).collect(),
             _ => named.to_vec(),
         };
+        if boards.is_empty() && disks.iter().any(|it| it.1.template(&name).is_some()) {
+            return Err(Code::NotFound.error(format!(
+                "{name} is a template: `hearth image delete {name}` deletes it"
+            )));
+        }
         if boards.is_empty() {
             return Err(Code::NotFound.error(format!(
                 "no board has a volume {name}: see `hearth volume list`"
@@ -199,10 +238,6 @@ impl Removal {
         Ok(Self { view, name, copies })
     }
 
-    fn boards(&self) -> Vec<BoardId> {
-        self.copies.iter().map(|it| it.board).collect()
-    }
-
     fn losses(&self) -> Vec<Loss> {
         let loss = |it: &UnusedCopy| it.volume.loss(&self.name, &self.view.board_name(it.board));
         self.copies.iter().map(loss).collect()
@@ -215,14 +250,14 @@ impl Removal {
             return Err(Code::StalePlan.error("a guest has the volume by now"));
         }
         authorize(client, planned, &self.losses())?;
-        Job::new(&self.name, 0, Task::Remove).run(client, &self.view, &self.boards())
+        Job::new(&self.name, 0, Task::Remove).run(client, &self.view, &boards_of(&self.copies))
     }
 
     fn answer(&self, bytes: Option<u64>) -> VolumeChanged {
         VolumeChanged {
             volume: self.name.to_string(),
             bytes,
-            boards: name_list(&self.view, &self.boards()),
+            boards: name_list(&self.view, &boards_of(&self.copies)),
             pending: false,
         }
     }

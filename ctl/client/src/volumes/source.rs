@@ -100,8 +100,16 @@ pub fn choose_snapshot(
     named: &[BoardId],
 ) -> Result<SnapshotCopies> {
     let boards = match named {
-        [] => choose(view, name, disks, named, drop)?
-            .iter()
+        [] => choose(view, name, disks, named, drop).map_err(|error| {
+            let has_it = |disk: &&Disk| disk.snapshots(std::slice::from_ref(name)).any(|it| it.name == snapshot);
+            match disks.iter().map(|it| &it.1).find(has_it) {
+                Some(Disk { board, .. }) if error.code == Code::Conflict => Code::Conflict.error(format!(
+                    "no copy of {name} that is in sync answers. `--board {board}` reads the snapshot {snapshot} \
+                     there; check its date first, if you have used that name more than once"
+                )),
+                _ => error,
+            }
+        })?.iter()
             .map(|it| it.board)
             .collect(),
         _ => named.to_vec(),

@@ -184,7 +184,7 @@ pub fn query(client: &mut Client, name: &str) -> Result<Explanation> {
     }
     explanation
         .notes
-        .extend(gaps::notes(client, &view, pools, Some(id))?);
+        .extend(gaps::Listings::ask(client, &view, pools)?.notes(&view, id));
     let renewing = replicas::ask_resyncs(client, &view, owner)?;
     let renewing = renewing.iter().filter(|it| it.0 == id);
     (explanation.notes)

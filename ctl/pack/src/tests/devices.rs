@@ -139,11 +139,6 @@ fn mistakes_of_devices_have_their_line() {
         ("image = 'empty'", 7, "is empty"),
         ("volume = 'A'", 7, "\"A\" cannot be a volume's name"),
         (
-            "volume = 'a'\nsize = 5",
-            6,
-            "`size` is for a disk over an image",
-        ),
-        (
             "volume = 'a'\noverlay = 4",
             6,
             "`overlay` is for a disk over an image",

@@ -899,7 +899,7 @@ pub const ROWS: &[Row] = &[
             Pools,
             GROUP,
             Edit("# end", "[[group.disk]]\nvolume = 'root'\ntemplate = 'bsae'\nthin = false"),
-            Refused("apply --yes", 3, "alpha has no template bsae"),
+            Refused("apply --yes", 3, "no board that answers has a template bsae"),
         ],
         changes: &[],
     },

@@ -39,6 +39,8 @@ pub struct Job {
     pub effect: Option<Effect>,
     /// The work starts when the guest is paused by the save that has the job's ID.
     pub awaits_save: bool,
+    /// It ends only when what it deletes counts as free, since a tool's next check may rely on that.
+    pub frees_space: bool,
     pub fragments: Option<Fragments>,
     pub heard_at: Micros,
     /// Why it fails. It still has to undo an import.
@@ -55,6 +57,7 @@ impl Job {
             volumes: VolumeNames::new(),
             effect: None,
             awaits_save: false,
+            frees_space: false,
             fragments: None,
             heard_at: now,
             failure: None,
@@ -136,7 +139,15 @@ impl Job {
         let client = self.client;
         match &mut self.work {
             Work::Edit(_) if self.awaits_save || host.is_waiting(self.id) => Poll::Pending,
-            Work::Edit(commit) => commit.poll(host.queue(), client),
+            Work::Edit(commit) => {
+                ready!(commit.poll(host.queue(), client))?;
+                self.work = Work::Nothing;
+                if self.frees_space {
+                    Poll::Pending
+                } else {
+                    Poll::Ready(Ok(()))
+                }
+            }
             Work::Import(import) => {
                 if let Some(fragments) = &mut self.fragments {
                     fragments.feed(import, host.queue(), client)?;
@@ -153,6 +164,9 @@ impl Job {
                 Poll::Pending
             }
             Work::Measure(measure) => measure.poll(host.queue()).map(Ok),
+            Work::Nothing if self.frees_space && host.queue().pool().is_reclaiming() => {
+                Poll::Pending
+            }
             Work::Nothing => Poll::Ready(Ok(())),
         }
     }

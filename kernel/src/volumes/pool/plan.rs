@@ -102,8 +102,14 @@ impl Planner<'_> {
                     JobError::NotFound,
                 )?;
                 ensure(self.host.user(&name).is_none(), JobError::InUse)?;
+                ensure(
+                    mib == VolumeRequest::WITH_SNAPSHOTS
+                        || snapshots(self.pool(), &name).next().is_none(),
+                    JobError::InUse,
+                )?;
                 self.claim(&name)?;
                 self.reports(&name, Effect::Removed);
+                self.job.frees_space = true;
                 edit(move |pool| edits::remove(pool, &name))
             }
             (VolumeTask::Exchange, [other, kept]) => {
@@ -156,6 +162,7 @@ impl Planner<'_> {
             JobTask::Rollback { volumes, id, keep } => self.rollback(volumes, id, keep),
             JobTask::DeleteTemplate { name } => {
                 self.check_unfilled(Role::IncompleteTemplate(&name))?;
+                self.job.frees_space = true;
                 edit(move |pool| {
                     edits::delete(pool, Role::IncompleteTemplate(&name))?;
                     edits::delete(pool, Role::Template(&name))

@@ -19,7 +19,7 @@ use super::trouble::{stream_blocked, task_error, unresponsive};
 use crate::wait::POLL_INTERVAL;
 use crate::{Client, ClusterView, Code, Error, Result};
 use reader::ImageReader;
-pub use reader::content_id;
+pub use reader::{summarize, thin_bytes};
 use streams::Outcome;
 
 /// How often an import is started before the command gives up.

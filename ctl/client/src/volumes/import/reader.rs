@@ -27,7 +27,7 @@ impl<'a> ImageReader<'a> {
         Self {
             image,
             point,
-            data: Vec::new(),
+            data: vec![0; CHUNK],
             chunks_to_resume_point: 0,
         }
     }
@@ -43,9 +43,11 @@ impl<'a> ImageReader<'a> {
     /// Reads the next chunk, and returns false if it is all zeros.
     pub fn read_chunk(&mut self) -> Result<bool> {
         let offset = self.point.offset;
-        self.data
-            .resize((self.length() - offset).min(CHUNK as u64) as usize, 0);
-        self.image.read_at(&mut self.data, offset)?;
+        let (inside, beyond) = self
+            .data
+            .split_at_mut((self.image.length() - offset).min(CHUNK as u64) as usize);
+        self.image.read_at(inside, offset)?;
+        beyond.fill(0);
         self.point.offset += CHUNK as u64;
         let has_data = !is_zero(&self.data);
         if has_data {
@@ -73,8 +75,9 @@ impl<'a> ImageReader<'a> {
         })
     }
 
+    /// It covers the image as a board stores it, padded to whole MiB, so a copy from a board has the same.
     fn final_digest(&self) -> Digest {
-        self.chain(self.length(), &[])
+        self.chain(self.length().next_multiple_of(1 << 20), &[])
     }
 
     fn chain(&self, offset: u64, data: &[u8]) -> Digest {
@@ -87,16 +90,36 @@ impl<'a> ImageReader<'a> {
     }
 }
 
-/// The ID that a template of this image gets. It reads the whole image.
-pub fn content_id(client: &Client, image: &mut DiskImage) -> Result<u64> {
+/// What an image is in a pool.
+pub struct Summary {
+    /// The ID that it has as a template.
+    pub id: u64,
+    /// The size of its chunks that are not all zeros.
+    pub data_bytes: u64,
+}
+
+/// An upper bound of what an image takes as a thin volume. It is read only if its length exceeds `free_bytes`.
+pub fn thin_bytes(client: &Client, image: &mut DiskImage, free_bytes: u64) -> Result<u64> {
+    match image.length() <= free_bytes {
+        true => Ok(image.length()),
+        false => Ok(summarize(client, image)?.data_bytes),
+    }
+}
+
+/// Reads a whole image.
+pub fn summarize(client: &Client, image: &mut DiskImage) -> Result<Summary> {
+    let mut data_bytes = 0;
     let meter = client.meter(format!("reading {}", image.path.display()));
     let mut reader = ImageReader::new(image, ResumePoint::default());
     while !reader.is_at_end() {
-        reader.read_chunk()?;
+        data_bytes += u64::from(reader.read_chunk()?) * CHUNK as u64;
         meter.show_part(reader.point.offset, reader.length());
         if client.is_cancelled() {
             return Err(Code::Cancelled.error("cancelled: nothing was changed"));
         }
     }
-    Ok(volume_stream::content_id(&reader.final_digest()))
+    Ok(Summary {
+        id: volume_stream::content_id(&reader.final_digest()),
+        data_bytes,
+    })
 }

@@ -62,6 +62,7 @@ impl<'a> Survey<'a> {
         }
         let instead = match volume.origin() {
             Some(Origin::Template(_)) => ", not a new one from its template",
+            Some(Origin::Zeros) => ", not an empty one",
             Some(_) => ", not a new one from its image",
             None => "",
         };

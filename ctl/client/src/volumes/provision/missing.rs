@@ -18,9 +18,11 @@ use crate::{Client, ClusterView, Result};
 /// Where a new volume's data come from.
 #[derive(PartialEq)]
 pub(super) enum Origin {
+    /// It is empty.
+    Zeros,
     /// An image.
     Image(PathBuf),
-    /// A template that the boards have.
+    /// A template that some board has.
     Template(Label),
     /// Another board's volume, which no guest has used yet.
     Other(BoardId),
@@ -46,6 +48,10 @@ impl Missing {
     pub fn describe(&self, view: &ClusterView) -> String {
         let (name, boards) = (&self.name, board_names(view, self.boards));
         match &self.origin {
+            Origin::Zeros => format!(
+                "volume {name}: new on {boards}, empty ({})",
+                Size(self.bytes)
+            ),
             Origin::Image(image) => format!(
                 "volume {name}: new on {boards}, made of {}",
                 image.display()
@@ -78,7 +84,7 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
                 Contents::Image(to_temporary(client, &name, VolumeCopy { board, bytes })?)
             }
             Origin::Template(template) => Contents::Template(template),
-            Origin::Owner => Contents::Zeros,
+            Origin::Owner | Origin::Zeros => Contents::Zeros,
         };
         create_volume(
             client,

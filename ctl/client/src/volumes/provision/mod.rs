@@ -62,10 +62,11 @@ pub fn survey(
 
 /// Creates the volumes that the guests of a newly started cluster have never had. The cluster state says which and
 /// where. The configuration only supplies their images, since changing the cluster is left to [`apply`](crate::apply).
+/// Returns true if a guest has to wait for a template.
 ///
 /// # Errors
 /// The configuration cannot be read, it is unclear which copy of a volume is meant, or a board cannot create one.
-pub fn create_initial(client: &mut Client) -> Result<()> {
+pub fn create_initial(client: &mut Client) -> Result<bool> {
     let (plan, _) = load_configuration(client)?;
     client.notes(plan.images.notes());
     let view = client.view()?;
@@ -84,5 +85,5 @@ pub fn create_initial(client: &mut Client) -> Result<()> {
     let volumes = survey(client, &view, &configured, Scope::Listed, &[])?;
     client.notes(volumes.notes);
     client.notes(volumes.small.iter().map(Growth::advice));
-    create_missing(client, volumes.new)
+    create_missing(client, volumes.new).map(|()| volumes.awaits_template)
 }

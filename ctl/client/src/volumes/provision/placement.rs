@@ -5,10 +5,8 @@ use std::cmp::Reverse;
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::state::types::VolumeKind;
 
-use super::missing::Origin;
 use super::survey::Survey;
 use super::types::Configured;
-use crate::volumes::Disk;
 
 impl Survey<'_> {
     /// The boards for a volume of a new guest; `None` leaves the choice to the cluster. All its volumes get the same.
@@ -54,14 +52,10 @@ impl Survey<'_> {
         };
         let is_open =
             |board| board == volume.home || state.board(board).is_some_and(|it| !it.drained);
-        let can_create = |disk: &Disk| match volume.origin() {
-            Some(Origin::Template(name)) => disk.template(&name).is_some(),
-            _ => disk.has_pool(),
-        };
         let pools = self
             .disks
             .iter()
-            .filter(|it| can_create(&it.1))
+            .filter(|it| it.1.has_pool())
             .map(|it| it.0);
         let mut boards: Vec<_> = pools
             .filter(|it| is_allowed(*it) && is_open(*it) && has_slot(*it))

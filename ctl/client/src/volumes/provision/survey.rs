@@ -12,7 +12,7 @@ use crate::planned::{Loss, LossKind, SnapshotName, VolumeSize, refusal};
 use crate::replicas::board_names;
 use crate::volumes::disks::{Disk, disk_of};
 use crate::volumes::grow::can_grow_online;
-use crate::volumes::inventory::size_from_template;
+use crate::volumes::template_copy;
 use crate::words::listed;
 use crate::{Client, ClusterView, Code, Result};
 
@@ -245,6 +245,7 @@ impl Survey<'_> {
                     "volume {name}: {error}, and `hearth apply` then creates the volume"
                 ));
                 self.note_absent(volume, boards, false);
+                self.found.awaits_template = true;
             }
             Err(error) => return Err(refusal(error.code, error)),
         }
@@ -263,15 +264,35 @@ impl Survey<'_> {
         let existing = holder.and_then(|it| self.disk(it)?.volume(name));
         let disks = || boards.iter().filter_map(|it| self.disk(it));
         let bytes = match &origin {
-            Origin::Template(template) => {
-                size_from_template(disks(), template, volume.source.size)?
-            }
+            Origin::Template(template) => template_copy::check(
+                &self.disks,
+                &Vec::from_iter(boards.iter()),
+                template,
+                volume.source.size,
+            )?,
             _ => existing.map_or(volume.source.bytes, |it| it.bytes),
         };
         let is_thin = existing.map_or(volume.source.thin, |it| {
             it.thin && disks().all(Disk::has_pool)
         });
         disks().try_for_each(|disk| disk.check_new_volume(name, bytes, is_thin))?;
+        // The free space of extents is only their largest gap, so several volumes may fit where their sum does not.
+        for (board, disk) in self
+            .disks
+            .iter()
+            .filter(|it| boards.has(it.0) && it.1.has_pool() && !is_thin)
+        {
+            let earlier = self
+                .found
+                .new
+                .iter()
+                .filter(|it| it.boards.has(*board) && !it.is_thin);
+            let all = earlier
+                .map(|it| (&it.name, it.bytes))
+                .chain([(name, bytes)]);
+            let needed = all.map(|(name, bytes)| bytes.saturating_sub(disk.reusable_bytes(name)));
+            disk.check_space(needed.sum(), "for the new volumes")?;
+        }
         Ok(Missing {
             name: name.clone(),
             boards,
@@ -284,12 +305,18 @@ impl Survey<'_> {
     fn note_absent(&mut self, volume: &Configured, boards: BoardSet, is_lost: bool) {
         let (name, guest) = (&volume.name, &volume.guest);
         let source = match volume.origin() {
-            Some(Origin::Image(image)) => Some(format!("--from {}", image.display())),
-            Some(Origin::Template(template)) => Some(format!("--template {template}")),
+            Some(Origin::Image(image)) => Some(format!(" --from {}", image.display())),
+            Some(Origin::Template(template)) => Some(format!(" --template {template}")),
+            Some(Origin::Zeros) => Some(String::new()),
             _ => None,
         };
         let is_lost = is_lost && source.is_some();
         if let Some(mut options) = source.filter(|_| is_lost) {
+            let how = if options.is_empty() {
+                ""
+            } else {
+                "from its image "
+            };
             if volume.source.bytes > 0 {
                 options += &format!(" --size {}M", volume.source.bytes.div_ceil(1 << 20));
             }
@@ -298,8 +325,8 @@ impl Survey<'_> {
             }
             self.found.notes.push(format!(
                 "volume {name} of guest {guest} is missing on {}. It may have held data, so \
-                 it is not made from its image again. Put the disk back, or start over with \
-                 `hearth volume create {name} {options}`",
+                 it is not made {how}again. Put the disk back, or start over with \
+                 `hearth volume create {name}{options}`",
                 board_names(self.view, boards)
             ));
         }

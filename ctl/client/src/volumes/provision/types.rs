@@ -72,6 +72,7 @@ impl Configured {
         template
             .map(Origin::Template)
             .or(self.source.image.clone().map(Origin::Image))
+            .or(self.source.starts_empty().then_some(Origin::Zeros))
     }
 }
 
@@ -89,6 +90,8 @@ pub enum Scope {
 pub struct Provision {
     /// Volumes to create.
     pub new: Vec<Missing>,
+    /// The boards that lack a template which a group needs, by template.
+    pub templates: BTreeMap<String, BoardSet>,
     /// The boards for the replicas of new guests, by guest.
     pub placements: BTreeMap<String, BoardSet>,
     /// Volumes that are smaller than their `size`.
@@ -101,6 +104,8 @@ pub struct Provision {
     pub compared: Vec<Compared>,
     /// Differences that the tool leaves as they are, and what to do about them.
     pub notes: Vec<String>,
+    /// True if a guest waits for a template that no board has.
+    pub awaits_template: bool,
     /// Volumes without which their guests cannot start.
     pub absent: Vec<Absent>,
 }

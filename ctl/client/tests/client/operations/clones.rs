@@ -8,7 +8,7 @@ use cluster_proto::service::jobs::JobTask;
 use hearth_client::apply::plan_apply;
 use hearth_client::clone::{CloneRequest, Cloned, plan_clone};
 use hearth_client::templates::{self, TemplateChanged};
-use hearth_client::{Client, Code, Plan as _, Result, snapshots, volumes};
+use hearth_client::{Client, Code, Plan as _, Result, snapshots, status, volumes};
 
 use super::rig::*;
 use super::snapshots::take;
@@ -86,8 +86,16 @@ fn a_clone_never_has_the_originals_ip_addresses() {
             .command_line,
         "quiet ip=10.8.0.7::10.8.0.6:255.255.0.0"
     );
+    rig.fake
+        .cluster
+        .lock()
+        .script
+        .switches
+        .addresses
+        .insert("db", [10, 7, 0, 77].into());
     for (addresses, code) in [
-        (&["10.7.0.254"][..], Code::AlreadyExists),
+        (&["10.7.0.77"][..], Code::AlreadyExists),
+        (&["10.7.0.254"], Code::AlreadyExists),
         (&["10.7.0.9", "10.8.0.7"], Code::AlreadyExists),
         (&["10.7.0.255"], Code::InvalidRequest),
         (&["10.7.0.9", "10.8.0.9", "10.9.0.9"], Code::InvalidRequest),
@@ -139,7 +147,13 @@ fn a_template_reaches_a_board_that_was_away_and_its_volumes_outlive_it() {
     let client = &mut rig.connect();
     assert_eq!(stored(templates::list(client)).images[0].missing, ["beta"]);
     let request = request!("name": "new", "template": "base", "boards": ["alpha", "beta"]);
-    assert_fails(volumes::plan_create(client, request), Code::NotFound);
+    let notes = status::query(client).unwrap().notes;
+    assert!(
+        notes
+            .iter()
+            .any(|it| it.starts_with("template base is missing on beta")),
+        "{notes:?}"
+    );
     assert_fails(add_template(&rig, client, "else"), Code::AlreadyExists);
     assert_eq!(add_template(&rig, client, "root").unwrap().boards.len(), 3);
 
@@ -198,6 +212,12 @@ fn a_group_needs_its_template() {
         stored(plan_apply(client, request!())).preview().steps,
         [""; 0]
     );
+    rig.pool(BETA, |it| it.templates.clear());
+    assert_eq!(
+        stored(plan_apply(client, request!())).preview().steps,
+        ["template base: copied to beta"]
+    );
+    add_template(&rig, client, "root").unwrap();
     rig.edit(
         "template = 'base'",
         "template = 'base', size = 2, copies = 2",

@@ -132,3 +132,26 @@ fn an_image_is_uploaded_over_a_lossy_path_as_a_stream_or_by_pieces() {
         assert!(held.any(|it| it.is_complete && it.bytes == image));
     }
 }
+
+#[test]
+fn a_thin_volume_is_restored_as_one() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    rig.disk(ALPHA, |it| {
+        it.volumes.get_mut("data").unwrap().is_thin = true
+    });
+    let plan = plan_restore(
+        client,
+        request!("guest": "db", "file": rig.path("db.hearth"), "force": true),
+    )
+    .unwrap();
+    let cluster = rig.fake.cluster.clone();
+    rig.at("are those of the file", move |cancel| {
+        assert!(cluster.lock().boards[ALPHA].disk.as_ref().unwrap().volumes["data"].is_thin);
+        cancel.cancel();
+    });
+    assert!(matches!(
+        plan.execute(client),
+        Ok(Cancellable::Cancelled(_))
+    ));
+}

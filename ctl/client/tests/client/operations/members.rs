@@ -56,12 +56,35 @@ fn plans_name_the_volumes_that_go_with_members() {
         request!("name": "web", "size": { "min": 0, "max": 1 }),
     )
     .unwrap();
+    let scale = groups::plan_change(
+        client,
+        request!("name": "web", "size": { "min": 1, "max": 3 }),
+    )
+    .unwrap();
+    rig.append(
+        &GROUP
+            .replace("'web'", "'app'")
+            .replace("size = 1", "size = '1..2'"),
+    );
+    for preview in [
+        scale.preview(),
+        plan_apply(client, request!()).unwrap().preview(),
+    ] {
+        assert!(
+            preview
+                .destroys
+                .iter()
+                .any(|it| it.contains("shrinks by itself")),
+            "{preview:?}"
+        );
+    }
     let delete = groups::plan_delete(client, request!("name": "web")).unwrap();
     std::fs::write(rig.path("cluster.toml"), without_group).unwrap();
     let remove = plan_apply(client, request!()).unwrap();
     for preview in [
         restart.preview(),
         shrink.preview(),
+        scale.preview(),
         delete.preview(),
         remove.preview(),
     ] {

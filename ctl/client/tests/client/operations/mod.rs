@@ -4,6 +4,7 @@ mod clones;
 mod cluster;
 mod guests;
 mod members;
+mod new_volumes;
 mod pools;
 pub mod rig;
 mod snapshots;

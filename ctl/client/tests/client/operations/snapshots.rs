@@ -3,7 +3,7 @@
 use cluster_proto::service::jobs::JobTask;
 use cluster_proto::state::types::Wanted;
 use hearth_client::snapshots::*;
-use hearth_client::{Client, Code, LossKind, Plan as _, Result, migrate, volumes};
+use hearth_client::{Client, Code, LossKind, Plan as _, Result, migrate, status, volumes};
 use storage::dataset_info::MAX_SNAPSHOTS;
 use test_kit::Snapshot;
 
@@ -269,5 +269,23 @@ fn snapshots_are_neither_taken_on_extents_nor_moved_there() {
     assert_eq!(
         list(client, "files").unwrap().snapshots[0].boards,
         ["alpha"]
+    );
+}
+
+#[test]
+fn status_says_when_only_one_copy_counts() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    take(client, "db", "old").unwrap();
+    let request = request!("guest": "db", "snapshot": "old", "stopped": true);
+    stored(plan_rollback(client, request))
+        .execute(client)
+        .unwrap();
+    let notes = status::query(client).unwrap().notes;
+    assert!(
+        notes
+            .iter()
+            .any(|it| it.starts_with("only the copy on alpha counts for db")),
+        "{notes:?}"
     );
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use cluster_proto::ids::Span;
 use cluster_proto::service::jobs::NewSnapshot;
 use hearth_client::volumes::{plan_create, plan_diff, plan_export};
-use hearth_client::{CancelToken, Client, Code, Plan as _, Progress, Result};
+use hearth_client::{CancelToken, Client, Code, Plan as _, Progress, Result, templates};
 use storage::requests::Sectors;
 
 use crate::fake::Fake;
@@ -228,4 +228,31 @@ fn a_difference_turns_one_snapshot_into_the_other() {
     }
     assert!(lab.export("one", Some("tuesday")).unwrap() == backup);
     assert_fails(lab.export("one", Some("sunday")), Code::NotFound);
+}
+
+#[test]
+fn a_board_that_lacks_a_template_gets_it_from_another() {
+    let (mut lab, mut image) = (Lab::start(), image(MIB + 5_000));
+    fs::write(lab.path(), &image).unwrap();
+    let add = |lab: &mut Lab, file: Option<PathBuf>| {
+        templates::plan_add(&mut lab.client, request!("name": "base", "file": file))?
+            .execute(&mut lab.client)
+    };
+    let replace_disk = |lab: &Lab, board: usize| {
+        lab.fake.cluster.lock().boards[board].jobs = Some(Box::new(Board::new()))
+    };
+    assert_fails(add(&mut lab, None), Code::NotFound);
+    let file = Some(lab.path());
+    add(&mut lab, file.clone()).unwrap();
+    replace_disk(&lab, 0);
+    add(&mut lab, None).unwrap();
+    replace_disk(&lab, 1);
+    let request = request!("name": "data", "template": "base", "boards": ["two"]);
+    plan_create(&mut lab.client, request)
+        .unwrap()
+        .execute(&mut lab.client)
+        .unwrap();
+    add(&mut lab, file).expect("the copies have the file's ID");
+    image.resize(2 * MIB, 0);
+    assert!(lab.export("two", None).unwrap() == image);
 }

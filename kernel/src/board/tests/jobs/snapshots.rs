@@ -4,7 +4,7 @@ use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::manifest::Guest;
 use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::jobs::{ExportMode, JobError, JobStatus, JobTask, NewSnapshot, Origin};
-use cluster_proto::service::volumes::VolumeTask;
+use cluster_proto::service::volumes::{VolumeError, VolumeRequest, VolumeTask};
 use cluster_proto::state::types::{Operation, Wanted};
 use storage::Kind;
 use storage::dataset_info::MAX_SNAPSHOTS;
@@ -149,7 +149,12 @@ fn snapshots_are_limited_unique_and_go_with_their_volume() {
         Err(JobError::Exists)
     );
     tool.snapshot(&["b", "a"], 100).unwrap();
-    tool.order(VolumeTask::Remove, &["a"], 0);
+    assert_eq!(
+        tool.order(VolumeTask::Remove, &["a"], 0),
+        VolumeError::Taken,
+        "a released tool has not named the snapshots"
+    );
+    tool.order(VolumeTask::Remove, &["a"], VolumeRequest::WITH_SNAPSHOTS);
     assert_eq!(tool.catalog(0), "b b@s100");
 }
 

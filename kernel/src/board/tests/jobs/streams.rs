@@ -5,8 +5,9 @@ use cluster_proto::service::jobs::{
     ExportMode, ImportTarget, JobError, JobStatus, JobTask, Origin, ResumePoint,
 };
 use cluster_proto::service::volume_stream::Record;
+use cluster_proto::service::volumes::VolumeTask;
 
-use super::tool::{END, START, Tool, VOLUME, data, name, volume};
+use super::tool::{END, START, Tool, VOLUME, data, name, names, new_snapshot, volume};
 use crate::board::tests::local_volumes::unrepaired;
 use crate::testing::advance_us;
 
@@ -145,6 +146,26 @@ fn damage_ends_an_export_unless_it_salvages() {
     assert_eq!(tool.contents(volume("a")), "Damaged");
     assert_eq!(unrepaired(&tool.lab), ["a 49..50"]);
     assert_eq!(tool.export(volume("a"), None, ExportMode::Salvage), "3=90");
+
+    tool.snapshot(&["a"], 1).unwrap();
+    tool.run(JobTask::Rollback {
+        volumes: names(&["a"]),
+        id: 1,
+        keep: new_snapshot(2),
+    })
+    .unwrap();
+    tool.wait_for(|it| unrepaired(&it.lab).into_iter().find(|it| it == "a 49..50"));
+}
+
+#[test]
+fn a_removed_volumes_space_is_free_when_its_job_ends() {
+    let mut tool = Tool::on_pool();
+    let free_mib = |tool: &Tool| tool.volumes().list(0).unwrap().free_mib;
+    let before = free_mib(&tool);
+    tool.order(VolumeTask::Make, &["a"], before - 2);
+    assert!(free_mib(&tool) <= 2);
+    tool.order(VolumeTask::Remove, &["a"], 0);
+    assert_eq!(free_mib(&tool), before);
 }
 
 #[test]

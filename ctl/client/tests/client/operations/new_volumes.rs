@@ -1,0 +1,86 @@
+//! Creating and filling volumes in pools.
+
+use std::fs;
+
+use hearth_client::apply::plan_apply;
+use hearth_client::{Code, Plan as _, templates, volumes};
+
+use super::rig::*;
+
+#[test]
+fn what_would_fill_a_pool_is_refused_before_anything_changes() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    rig.put(ALPHA, "ballast", "full", 60);
+    rig.put(ALPHA, "old", "mine", 8);
+    rig.disk(ALPHA, |it| {
+        it.volumes.get_mut("old").unwrap().is_thin = true
+    });
+    let (before, file, mut image) = (rig.volumes(), rig.path("big.img"), vec![1; 4 * MIB]);
+    for expected in [Some(Code::NoSpace), None] {
+        fs::write(&file, &image).unwrap();
+        let errors = [
+            templates::plan_add(client, request!("name": "big", "file": file)).err(),
+            volumes::plan_create(
+                client,
+                request!("name": "big", "image": file, "thin": true, "boards": ["alpha"]),
+            )
+            .err(),
+            volumes::plan_import(client, request!("name": "old", "image": file)).err(),
+        ];
+        assert_eq!(errors.map(|it| Some(it?.code)), [expected; 3]);
+        image[MIB..].fill(0);
+    }
+    for name in ["one", "two"] {
+        rig.add_guest(
+            name,
+            &format!("volume = '{name}', image = 'seed.img', size = 2"),
+        );
+    }
+    assert_fails(apply(client, false), Code::NoSpace);
+    assert_eq!(rig.volumes(), before);
+}
+
+#[test]
+fn a_size_alone_makes_an_empty_volume_but_never_replaces_a_lost_one() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    let size = |name| rig.disk(ALPHA, |it| Some(it.volumes.get(name)?.bytes.len()));
+    rig.add_guest("nas", "volume = 'blank', size = 2, thin = true");
+    apply(client, false).unwrap();
+    assert!(rig.has("alpha/blank: \0\0\0\0"));
+    rig.edit("size = 2", "size = 3");
+    apply(client, false).unwrap();
+    assert_eq!(size("blank"), Some(3 * MIB));
+    rig.disk(ALPHA, |it| it.volumes.remove("blank"));
+    assert_eq!(apply(client, false).unwrap().lost_volumes, ["blank"]);
+    stored(volumes::plan_create(
+        client,
+        request!("name": "blank", "bytes": 3 * MIB),
+    ))
+    .execute(client)
+    .unwrap();
+    assert!(rig.disk(ALPHA, |it| it.volumes["blank"].is_thin));
+
+    rig.add_guest("web", "volume = 'root', size = 2, image = 'gone.img'");
+    stored(plan_apply(client, request!("wait": false)))
+        .execute(client)
+        .unwrap();
+    assert_eq!(size("root"), None);
+}
+
+#[test]
+fn a_cancelled_import_leaves_no_copy_with_the_old_contents() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    rig.put(ALPHA, "old", "mine", 1);
+    rig.put(BETA, "old", "mine", 2);
+    let plan = stored(volumes::plan_import(
+        client,
+        request!("name": "old", "image": rig.path("seed.img")),
+    ));
+    rig.cancel_at("seed.img");
+    let error = plan.execute(client).unwrap_err();
+    assert!(error.message.contains("beta --size"), "{error}");
+    assert!(rig.volumes().iter().all(|it| !it.ends_with("mine")));
+}
