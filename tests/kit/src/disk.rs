@@ -204,9 +204,17 @@ impl Disk {
             Remove => _ = self.volumes.remove(&name),
             Exchange => {
                 let former = contents(&name)?;
-                self.volumes.remove(request.others[0].as_str());
+                let replacement = self.volumes.remove(request.others[0].as_str());
+                let is_thin = replacement.is_some_and(|it| it.is_thin);
                 self.put(&request.others[1], former);
-                self.put(&name, bytes);
+                self.volumes.insert(
+                    name,
+                    Volume {
+                        bytes,
+                        is_thin,
+                        ..Volume::default()
+                    },
+                );
             }
             _ => {
                 bytes.resize(length.max(bytes.len()), 0);

@@ -13,8 +13,7 @@ use crate::{Client, ClusterView, Result};
 
 /// A pool is reported as nearly full when this share of it is used or reserved.
 const NEARLY_FULL_PERCENT: u8 = 80;
-const FREE_SPACE_ADVICE: &str =
-    "delete snapshots or volumes (`hearth volume list`), or run `fstrim` in its guests";
+const FREE_SPACE_ADVICE: &str = "delete snapshots or volumes (`hearth volume list`)";
 
 /// The state of a board's disk.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -90,7 +89,8 @@ impl BoardStorage {
     pub(crate) fn pool_notes(&self, board: &str) -> Vec<String> {
         let full = self.nearly_full.then(|| {
             format!(
-                "the pool of {board} is {} % full, with {} left for thin volumes and snapshots: {FREE_SPACE_ADVICE}",
+                "the pool of {board} is {} % full, with {} left for thin volumes and snapshots: {FREE_SPACE_ADVICE}, \
+                 or run `fstrim` in its guests",
                 self.full_percent(),
                 Size(self.free_bytes)
             )

@@ -12,6 +12,7 @@ use super::copies::{CurrentCopies, GuestVolumes};
 use crate::planned::{Planned, authorize};
 use crate::replicas::board_names;
 use crate::submit::submit;
+use crate::volumes::catalog::check_not_paused;
 use crate::volumes::job::{RELEASE_TIMEOUT, new_job_id};
 use crate::volumes::task::{run_task, wire_name};
 use crate::volumes::volume_name;
@@ -160,6 +161,7 @@ pub(crate) fn take(
     current: CurrentCopies,
     name: &Label,
 ) -> Result<u64> {
+    check_not_paused(client, &guest.view, guest.guest)?;
     let snapshot = new_snapshot(client, name)?;
     let (id, volumes) = (snapshot.id, guest.wire_names());
     change_catalogs(

@@ -1,6 +1,6 @@
 //! Reads a board's report on its disk, and the catalog of its pool.
 
-use cluster_proto::ids::BoardId;
+use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::datasets::{
     DatasetEntry, DatasetKind, DatasetPage, DiskReport, POOLS_SINCE,
@@ -26,6 +26,20 @@ pub fn disk_report(
         ServiceMessage::Disk { report } => whole(report).ok(),
         _ => None,
     })
+}
+
+/// Checks that a guest is not paused by a full pool. A change to its volumes would wait behind its write, and hold up
+/// the deletions that free space.
+pub fn check_not_paused(client: &mut Client, view: &ClusterView, guest: GuestId) -> Result<()> {
+    if let Some(owner) = view.owner(guest)
+        && disk_report(client, view, owner)?.is_some_and(|it| it.waiting.contains(&guest))
+    {
+        return Err(Code::NoSpace.error(format!(
+            "{} is paused, because the pool of {} is full: delete a snapshot or a volume there first",
+            view.guest_name(guest), view.board_name(owner)
+        )));
+    }
+    Ok(())
 }
 
 /// Lists the pool that `report` describes. Returns `None` if the board stops answering.

@@ -8,6 +8,7 @@ use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::catalog::check_not_paused;
 use super::disks::{
     Disk, attachments, board_ids, disk_of, disks, expected_boards, is_to_run, mib, name_list,
     no_volume, volume_name,
@@ -101,6 +102,7 @@ impl Plan for Planned<GrowRequest> {
 /// Has the board that runs `guest` grow a volume, and pass that on to the other copies.
 pub fn grow_online(client: &mut Client, guest: GuestId, name: &Label, mib: u32) -> Result<()> {
     let before = client.view()?;
+    check_not_paused(client, &before, guest)?;
     if let Some(owner) = before.owner(guest) {
         run_task(
             client,

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::create::{Contents, VolumeChanged, VolumeSpec, create_volume};
 use super::disks::{
-    VolumeInfo, board_ids, disk_of, expected_boards, marked_disks, name_list, no_disk, no_volume,
-    volume_name,
+    VolumeInfo, board_ids, disk_of, expected_boards, hosts, marked_disks, name_list, no_disk,
+    no_volume, volume_name,
 };
 use super::import::thin_bytes;
 use super::job::{Job, Task};
@@ -66,6 +66,7 @@ impl Plan for Planned<RemoveRequest> {
     fn execute(self, client: &mut Client) -> Result<VolumeChanged> {
         let removal = self.request.prepare(client)?;
         removal.run(client, &self.destroys)?;
+        client.notes(removal.absent_note(&self.request.boards));
         Ok(removal.answer(None))
     }
 }
@@ -101,6 +102,7 @@ impl Plan for Planned<ImportRequest> {
     fn execute(self, client: &mut Client) -> Result<VolumeChanged> {
         let all = self.request.prepare(client)?;
         authorize(client, &self.destroys, &all.losses())?;
+        client.notes(all.absent_note(&self.request.boards));
         let (name, image) = (&all.name, &self.request.image);
         // All old copies go first, so that an interruption cannot leave old and new contents under one name. What an
         // interrupted import has left stays, to be continued.
@@ -236,6 +238,16 @@ impl Removal {
             });
         }
         Ok(Self { view, name, copies })
+    }
+
+    /// Warns that boards which are away keep their copies, unless the user has `named` the boards.
+    fn absent_note(&self, named: &[String]) -> Option<String> {
+        let mut absent = hosts(&self.view);
+        absent.retain(|it| named.is_empty() && self.view.report(*it).is_none());
+        (!absent.is_empty()).then(|| format!(
+            "no answer from {}: a volume {} there keeps its old contents, so repeat this command later",
+            listed(&name_list(&self.view, &absent), "and"), self.name
+        ))
     }
 
     fn losses(&self) -> Vec<Loss> {

@@ -16,6 +16,8 @@ use crate::{Client, ClusterView, Code, Result, WithCode as _};
 
 /// How long a board may be silent while it works on a job.
 pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a change of snapshots may take. Its callers cannot be cancelled meanwhile.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A stream of which nothing arrives for this long is taken to be blocked.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a job is polled. Most take one flush of the disk.
@@ -131,7 +133,11 @@ pub fn run_task(
         }
         jobs.push(job);
     }
-    let mut first_error = None;
+    let is_limited = matches!(
+        task,
+        JobTask::Snapshot { .. } | JobTask::DeleteSnapshot { .. }
+    );
+    let (deadline, mut first_error) = (client.deadline(SNAPSHOT_TIMEOUT), None);
     loop {
         jobs.retain(|job| {
             let error = match job.poll(client) {
@@ -144,6 +150,12 @@ pub fn run_task(
         });
         if jobs.is_empty() {
             return first_error.map_or(Ok(()), Err);
+        }
+        if is_limited && deadline.has_passed() {
+            return Err(Code::Timeout.error(format!(
+                "{} has not finished, and may do so later: `hearth status` shows whether the guest's writes wait",
+                view.board_name(jobs[0].board)
+            )));
         }
         if client.pause(STATUS_INTERVAL) {
             return Err(stopped_waiting());

@@ -289,3 +289,23 @@ fn status_says_when_only_one_copy_counts() {
         "{notes:?}"
     );
 }
+
+#[test]
+fn a_guest_that_a_full_pool_has_paused_can_only_delete_snapshots() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    take(client, "db", "old").unwrap();
+    rig.pool(ALPHA, |it| it.report.waiting.push(DB).unwrap());
+    assert_fails(take(client, "db", "new"), Code::NoSpace);
+    let grow = stored(volumes::plan_grow(
+        client,
+        request!("name": "data", "bytes": 2 * MIB),
+    ));
+    assert_fails(grow.execute(client), Code::NoSpace);
+    stored(plan_delete(
+        client,
+        request!("guest": "db", "snapshot": "old"),
+    ))
+    .execute(client)
+    .unwrap();
+}
