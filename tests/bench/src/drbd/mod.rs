@@ -65,7 +65,7 @@ const SESSIONS: [Session; 2] = [
 pub fn all() -> Measured {
     let mut measured = Measured::from(Vec::new());
     for session in &SESSIONS {
-        let [drbd, hearth] = [Keeper::Drbd, Keeper::Hearth].map(|keeper| session.count(keeper));
+        let [hearth, drbd] = [Keeper::Hearth, Keeper::Drbd].map(|keeper| session.count(keeper));
         for ((load, drbd), hearth) in session.loads.iter().zip(drbd).zip(hearth) {
             let [figure, beside] = load.keys;
             let both = |cost: Cost| cost.instructions.iter().sum::<f64>();
@@ -97,10 +97,14 @@ impl Load {
     fn count(&self, pair: &Pair) -> Cost {
         let run = |n: u32| pair.cost(&self.order.replace('N', &n.to_string()), n);
         let [few, many] = self.runs;
+        run(few);
         let before = pair.in_sync();
-        let [_, short, long] = [few, few, many].map(run);
-        let has_stayed = before.is_some() && pair.in_sync() == before;
-        assert!(has_stayed, "the disks were not in step all the time");
+        let [short, long] = [few, many].map(run);
+        let after = pair.in_sync();
+        assert!(
+            before.is_some() && after == before,
+            "the disks did not stay in sync: {before:?}, then {after:?}"
+        );
         each(short, long, many - few)
     }
 }

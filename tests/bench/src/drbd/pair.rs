@@ -135,8 +135,12 @@ impl Pair {
                         .iter()
                         .any(|it| it.board == *board && it.standing == SyncState::Current)
                 };
-                (PAIR.iter().all(is_current) && why.board? == PAIR[0])
-                    .then_some(set.generation.into())
+                (PAIR.iter().all(is_current) && why.board? == PAIR[0]).then(|| {
+                    self.cluster
+                        .log(PAIR[0])
+                        .matches(" is in sync again")
+                        .count() as u64
+                })
             }
             Keeper::Drbd => {
                 let said = self.order("drbd");
@@ -170,7 +174,14 @@ impl Pair {
     /// # Panics
     /// If not all of them are done.
     pub fn cost(&self, what: &str, operations: u32) -> Cost {
-        let (cost, said) = self.watch(|| self.order(what));
+        let (cost, said) = self.watch(|| {
+            let said = self.order(what);
+            if self.keeper == Keeper::Hearth {
+                // A listing waits for a checkpoint of the pools, which belongs to the cost of the writes.
+                self.cluster.good(&["volume", "list"]);
+            }
+            said
+        });
         let done = format!("has done {operations}");
         let is_done = said.lines().any(|line| line.trim_end().ends_with(&done));
         let keeper = self.keeper;
