@@ -58,7 +58,8 @@ fn extents_become_pools_though_the_power_fails_half_way() {
     // The conversion lies between the board's request to itself and the pool's labels.
     let [request, labels] = [b"HEARTHCV", b"HEARTHLB"].map(|magic| disk.requests_before(magic));
     disk.rewinds_to(request.midpoint(labels));
-    assert_eq!(cluster.listed_disk("alpha")["format"], "extents");
+    let offline = cluster.good(&["volume", "list", &disk.image(), "--json"]);
+    assert_eq!(json::field::<String>(offline, "/format"), "extents");
     cluster.good(&["lab", "restart", "alpha"]);
     cluster.good(&["undrain", "alpha"]);
     writer.settles();
