@@ -9,6 +9,8 @@
 //! Each barrier also leaves its number on the disk. A disk that was put back from an image, or that has kept
 //! none of its writes, gives itself away by an old barrier number.
 
+mod record;
+
 use core::task::Poll;
 
 use heapless::Vec;
@@ -16,70 +18,12 @@ use heapless::Vec;
 use super::queue::SectorRange;
 use super::{SECTOR, SEGMENT};
 use crate::manifest::MAX_DISKS;
+pub use record::IntentRecord;
 
 /// The number of regions into which all volumes of a replica are divided together.
 pub const REGIONS: u64 = u64::BITS as u64;
 /// The size of the smallest region, in sectors.
 const MIN_REGION_SECTORS: u64 = (SEGMENT / SECTOR) as u64;
-/// The bits of a record that identify the volumes' layout.
-const LAYOUT_MASK: u32 = (1 << 24) - 1;
-/// Set in every record. A board of an earlier release leaves zeros in its place.
-const PRESENT: u32 = 1 << 24;
-/// See [`IntentRecord::is_tracked`].
-const TRACKED: u32 = 1 << 25;
-
-/// What is stored behind a replica's [`Mark`](super::Mark).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct IntentRecord {
-    /// The regions whose checksums may be stale, one bit each.
-    regions: u64,
-    /// The number of the last barrier that the disk has completed, or 0 if that is not known.
-    barrier_number: u32,
-    /// Identifies the places and sizes of the volumes for which `regions` was computed.
-    layout: u32,
-    /// Every stale checksum belongs to a write that the other members still have in their maps of changes.
-    is_tracked: bool,
-}
-
-impl IntentRecord {
-    /// The size of a record on the disk.
-    pub const BYTES: usize = 16;
-
-    /// Encodes the record for the disk.
-    #[must_use]
-    pub fn to_bytes(&self) -> [u8; Self::BYTES] {
-        let head = self.layout | PRESENT | if self.is_tracked { TRACKED } else { 0 };
-        let mut bytes = [0; Self::BYTES];
-        bytes[..4].copy_from_slice(&head.to_le_bytes());
-        bytes[4..8].copy_from_slice(&self.barrier_number.to_le_bytes());
-        bytes[8..].copy_from_slice(&self.regions.to_le_bytes());
-        bytes
-    }
-
-    /// Decodes the record at the start of `bytes`. Returns `None` if the mark was written without one.
-    #[must_use]
-    pub fn read(bytes: &[u8]) -> Option<Self> {
-        let (head, rest) = bytes.split_first_chunk()?;
-        let (barrier_number, rest) = rest.split_first_chunk()?;
-        let head = u32::from_le_bytes(*head);
-        (head & PRESENT != 0).then_some(Self {
-            regions: u64::from_le_bytes(*rest.first_chunk()?),
-            barrier_number: u32::from_le_bytes(*barrier_number),
-            layout: head & LAYOUT_MASK,
-            is_tracked: head & TRACKED != 0,
-        })
-    }
-
-    /// Combines the records of two volumes of one replica, which differ if power failed between their writes.
-    fn merge(self, other: Self) -> Self {
-        Self {
-            regions: self.regions | other.regions,
-            barrier_number: self.barrier_number.min(other.barrier_number),
-            layout: self.layout,
-            is_tracked: self.is_tracked && other.is_tracked,
-        }
-    }
-}
 
 /// How far the current barrier is on this disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -373,143 +317,4 @@ impl WriteIntents {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const EXTENTS: [(u64, u64); 2] = [(2048, 4096), (8192, 4096)];
-
-    fn block(volume: u8, first: u64) -> SectorRange {
-        SectorRange {
-            volume,
-            first,
-            sectors: 8,
-        }
-    }
-
-    fn write_record(intents: &mut WriteIntents) -> IntentRecord {
-        assert!(intents.is_due());
-        let record = intents.begin_record();
-        intents.end_record(true);
-        IntentRecord::read(&record.to_bytes()).expect("it was just encoded")
-    }
-
-    fn barrier(intents: &mut WriteIntents, barrier_number: u32) -> IntentRecord {
-        intents.begin_barrier();
-        intents.flushed(barrier_number);
-        assert!(intents.take_save_request());
-        intents.checksums_written(true);
-        assert!(!intents.is_barrier_done());
-        write_record(intents)
-    }
-
-    fn restart(record: IntentRecord) -> WriteIntents {
-        WriteIntents::new(&EXTENTS, [Some(record); 2])
-    }
-
-    /// A replica that was compared as a whole and has been idle since, with its record.
-    fn idle() -> (WriteIntents, IntentRecord) {
-        let mut intents = WriteIntents::new(&EXTENTS, [None; 2]);
-        intents.settle(true);
-        barrier(&mut intents, 1);
-        let record = barrier(&mut intents, 2);
-        (intents, record)
-    }
-
-    #[test]
-    fn only_regions_written_in_the_last_turns_are_unsettled_after_a_restart() {
-        let (mut intents, _) = idle();
-        let (written, idle) = (block(1, 128), block(0, 128));
-        assert!(intents.may_write(&written).is_pending());
-        let restarted = restart(write_record(&mut intents));
-        assert_eq!(intents.may_write(&written), Poll::Ready(true));
-        assert!(intents.is_settled(&written));
-        assert!(!restarted.is_settled(&written) && restarted.is_settled(&idle));
-        assert!(!restart(barrier(&mut intents, 3)).is_settled(&written));
-        assert!(intents.wants_barrier());
-        let restarted = restart(barrier(&mut intents, 4));
-        assert!(restarted.is_settled(&written) && !intents.wants_barrier());
-        assert_eq!(restarted.barrier_number(), 4);
-    }
-
-    #[test]
-    fn a_write_waits_while_its_bit_is_being_cleared() {
-        let (mut intents, _) = idle();
-        assert!(intents.may_write(&block(0, 0)).is_pending());
-        barrier(&mut intents, 3);
-        intents.begin_barrier();
-        intents.flushed(4);
-        assert!(intents.take_save_request());
-        intents.checksums_written(true);
-        intents.begin_record();
-        assert!(intents.may_write(&block(0, 0)).is_pending());
-        intents.end_record(true);
-        write_record(&mut intents);
-        assert_eq!(intents.may_write(&block(0, 0)), Poll::Ready(true));
-    }
-
-    #[test]
-    fn a_write_fails_if_its_record_does() {
-        let (mut intents, _) = idle();
-        assert!(intents.may_write(&block(0, 0)).is_pending());
-        intents.begin_record();
-        intents.end_record(false);
-        assert!(!intents.is_due(), "a dead disk is not tried in a loop");
-        assert_eq!(intents.may_write(&block(0, 0)), Poll::Ready(false));
-        assert!(intents.may_write(&block(0, 0)).is_pending() && intents.is_due());
-    }
-
-    #[test]
-    fn a_turn_fails_if_its_record_does() {
-        let (mut intents, _) = idle();
-        intents.begin_barrier();
-        intents.flushed(3);
-        assert!(intents.take_save_request());
-        intents.checksums_written(true);
-        intents.begin_record();
-        intents.end_record(false);
-        assert!(intents.has_barrier_failed() && !intents.is_barrier_done());
-        barrier(&mut intents, 4);
-        assert!(intents.is_barrier_done());
-    }
-
-    #[test]
-    fn other_volumes_or_an_earlier_release_leave_everything_unsettled() {
-        let (_, record) = idle();
-        assert_eq!(IntentRecord::read(&[0; IntentRecord::BYTES]), None);
-        let grown = [EXTENTS[0], (8192, 6144)];
-        for mut intents in [
-            WriteIntents::new(&EXTENTS, [Some(record), None]),
-            WriteIntents::new(&grown, [Some(record); 2]),
-        ] {
-            intents.settle(false);
-            assert!(!intents.is_settled(&block(0, 0)));
-            intents.settle(true);
-            assert!(intents.is_settled(&block(0, 0)));
-        }
-    }
-
-    #[test]
-    fn a_partial_resync_settles_only_what_the_owner_has_tracked() {
-        for (barrier_number, is_settled) in [(3, true), (0, false)] {
-            let (mut intents, _) = idle();
-            assert!(intents.may_write(&block(0, 0)).is_pending());
-            let mut restarted = restart(barrier(&mut intents, barrier_number));
-            restarted.settle(false);
-            assert_eq!(restarted.is_settled(&block(0, 0)), is_settled);
-        }
-    }
-
-    #[test]
-    fn a_record_has_these_bytes() {
-        let record = IntentRecord {
-            regions: 1 << 63 | 5,
-            barrier_number: 0x0102,
-            layout: 0x00ab_cdef,
-            is_tracked: true,
-        };
-        let bytes = [0xef, 0xcd, 0xab, 3, 2, 1, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0x80];
-        assert_eq!(record.to_bytes(), bytes);
-        assert_eq!(IntentRecord::read(&bytes), Some(record));
-        assert_eq!(idle().1.layout, 0x10_7828, "the hash is part of the format");
-    }
-}
+mod tests;
