@@ -1,6 +1,10 @@
-//! Copies are compared while they are in sync, because somebody wants to know: disks forget, and nobody reads another
-//! copy before it is needed. The owner's is compared with one after another.
+//! Compares the in-sync copies on request, since nothing else reads a follower's copy before it is needed. The owner's
+//! copy is compared with one follower's after another.
+//!
+//! A result covers every block of every member, as read after the request. So a request that arrives during a
+//! comparison waits for one of its own.
 
+use super::fault::Mutation;
 use super::owner::Owner;
 use super::peer::{Progress, Stream};
 use super::request::RequestKind;
@@ -39,19 +43,35 @@ impl Comparison {
     /// All of it.
     pub const DONE: u16 = 1000;
 
+    const NOT_STARTED: Self = Self {
+        done: 0,
+        differing: 0,
+        right: 0,
+        wrong: 0,
+        differing_on: BoardSet(0),
+        unreadable: 0,
+        is_broken: false,
+    };
+
     fn is_in_flight(&self) -> bool {
         self.done < Self::DONE && !self.is_broken
     }
 }
 
-/// The last one that was asked for.
+/// A request for a comparison.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ComparisonRequest {
+    id: u64,
+    /// Differing blocks without a checksum are overwritten with the owner's.
+    repairs: bool,
+}
+
+/// A comparison that is running or has ended.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Comparing {
-    id: u64,
-    /// Another number for which somebody asked meanwhile.
+    request: ComparisonRequest,
+    /// The ID of an equal request that arrived before anything was read.
     joined: u64,
-    /// What differs is mended.
-    repairs: bool,
     /// The boards whose copies are yet to be compared, of so many.
     left: BoardSet,
     copies: usize,
@@ -81,6 +101,11 @@ impl Comparing {
         }
     }
 
+    /// Whether it covers exactly these boards, and has read nothing yet.
+    fn is_about_to_compare(&self, boards: BoardSet) -> bool {
+        self.report == Comparison::NOT_STARTED && self.left == boards && self.cursor == (0, 0)
+    }
+
     /// Whether it is that board's turn.
     fn is_at(&self, board: BoardId) -> bool {
         self.report.is_in_flight() && self.left.iter().next() == Some(board)
@@ -88,39 +113,69 @@ impl Comparing {
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
-    /// Has all copies that are in sync compared while the guest writes, and what differs mended where a checksum shows
-    /// this copy to be right; also where there is none, if that is wanted. How far that is. Who asks again gives the
-    /// same number. Of two who ask at the same time both hear of the first one's. None: no other copy is in sync.
+    /// Requests a comparison of all in-sync copies while the guest writes, and returns its progress. Ask again with the
+    /// same `id` to follow it. Differing blocks are repaired where a checksum shows which copy is right, and with
+    /// `repairs` also where there is none. Returns `None` if no other copy is in sync, or a member does not answer.
+    #[cold]
     pub fn compare(&mut self, id: u64, repairs: bool) -> Option<Comparison> {
-        if let Some(view) = &mut self.comparing {
-            if view.report.is_in_flight() && view.id != id {
-                view.joined = id;
-            }
-            if [view.id, view.joined].contains(&id) {
-                return Some(view.report);
-            }
+        let current = self
+            .comparing
+            .filter(|it| it.request.id == id || it.joined == id);
+        if let Some(it) = current.or(self.previous_comparison.filter(|it| it.request.id == id)) {
+            return Some(it.report);
         }
-        let left = self.in_sync();
-        self.comparing = (!left.is_empty()).then_some(Comparing {
+        let boards = self.boards_to_compare()?;
+        if let Some(it) = &mut self.comparing
+            && it.is_about_to_compare(boards)
+            && it.request.repairs == repairs
+            && self.next_comparison.is_none()
+        {
+            it.joined = id;
+            return Some(it.report);
+        }
+        // One request waits here, and others when they ask again. The one that does more is kept, in case none does.
+        if self.next_comparison.is_none_or(|it| repairs && !it.repairs) {
+            self.next_comparison = Some(ComparisonRequest { id, repairs });
+        }
+        self.begin_next_comparison();
+        Some(Comparison::NOT_STARTED)
+    }
+
+    /// The followers that a comparison has to cover; `None` if that is not possible now.
+    fn boards_to_compare(&self) -> Option<BoardSet> {
+        let in_sync = Some(self.in_sync()).filter(|it| !it.is_empty())?;
+        if self.queue.fault.is(Mutation::CheckSkipsJoiningCopy) {
+            return Some(in_sync);
+        }
+        // The caller may have seen a replica join the set before this board does. Its turn waits for that.
+        let boards = in_sync | self.peers_where(|it| matches!(it, Progress::Flushing { .. }));
+        boards.covers(self.membership.required).then_some(boards)
+    }
+
+    /// Starts the comparison that waits, once the last one is over.
+    #[cold]
+    pub(super) fn begin_next_comparison(&mut self) {
+        let in_sync = self.in_sync();
+        // The last segments of a broken comparison must not count for the next.
+        let is_busy = |board| self.queue.iter().any(|it| it.part.compares_with(board));
+        if self.comparing.is_some_and(|it| it.report.is_in_flight()) || in_sync.iter().any(is_busy)
+        {
+            return;
+        }
+        let Some((request, left)) = self.next_comparison.take().zip(self.boards_to_compare())
+        else {
+            return;
+        };
+        self.previous_comparison = self.comparing.replace(Comparing {
+            request,
+            joined: request.id,
             left,
             copies: left.len(),
-            id,
-            joined: id,
-            repairs,
             cursor: (0, 0),
             wrong: 0,
-            report: Comparison {
-                done: 0,
-                differing: 0,
-                right: 0,
-                wrong: 0,
-                differing_on: BoardSet(0),
-                unreadable: 0,
-                is_broken: false,
-            },
+            report: Comparison::NOT_STARTED,
             is_known: false,
         });
-        self.comparing.map(|it| it.report)
     }
 
     /// Once, when one has ended: what it found.
@@ -185,7 +240,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let mut sent = compared.blocks & blocks & !own.lost;
         if let (Progress::InSync, Some(comparing)) = (stream.progress, &mut self.comparing) {
             comparing.count(stream.board, sent, self.setup.board, *own);
-            sent &= match (self.membership.error, comparing.repairs) {
+            sent &= match (self.membership.error, comparing.request.repairs) {
                 (Some(_), _) => 0,
                 (None, true) => u16::MAX,
                 (None, false) => own.right,

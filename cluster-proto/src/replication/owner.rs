@@ -6,7 +6,7 @@
 
 use heapless::{Deque, Vec};
 
-use super::comparison::Comparing;
+use super::comparison::{Comparing, ComparisonRequest};
 use super::fault::Fault;
 use super::link::Link;
 use super::membership::SetMembership;
@@ -76,6 +76,9 @@ pub struct Owner<R> {
     pub(super) done: Deque<(u32, bool), ENTRIES>,
     pub(super) is_closed: bool,
     pub(super) comparing: Option<Comparing>,
+    /// The one before, whose result may not have been fetched yet.
+    pub(super) previous_comparison: Option<Comparing>,
+    pub(super) next_comparison: Option<ComparisonRequest>,
     /// The block that is being fetched from a follower for a repair. `fetches` numbers these requests.
     pub(super) fetch: Option<Fetch>,
     pub(super) fetches: u64,
@@ -123,6 +126,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             done: Deque::new(),
             is_closed: false,
             comparing: None,
+            previous_comparison: None,
+            next_comparison: None,
             fetch: None,
             fetches: 0,
             repair: None,
@@ -295,6 +300,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
         if self.needs_inspection {
             self.inspect(board);
+        }
+        if self.next_comparison.is_some() {
+            self.begin_next_comparison();
         }
         let has_pool = board.pool().is_some();
         if has_pool {

@@ -354,6 +354,34 @@ fn a_comparison_finds_what_differs() {
 }
 
 #[test]
+fn a_check_does_not_share_a_comparison_that_repairs_less() {
+    let mut pair = Pair::new();
+    let both = pair.joins();
+    pair.its.volume[0] = 1;
+    pair.owner.compare(1, false);
+    pair.owner.compare(2, true);
+    pair.live(200_000, 2, &both);
+    assert!(pair.own.volume == pair.its.volume);
+    for (id, repairs) in [(1, false), (2, true)] {
+        let found = pair.owner.compare(id, repairs).expect("both are in sync");
+        assert_eq!((found.done, found.differing), (Comparison::DONE, 1));
+    }
+}
+
+#[test]
+fn a_check_does_not_share_a_comparison_that_has_passed_a_block() {
+    let mut pair = Pair::new();
+    let both = pair.joins();
+    pair.owner.compare(1, false);
+    pair.owner.compare_from(0, 0, (BLOCK / SECTOR) as u64);
+    pair.its.volume[0] = 1;
+    pair.owner.compare(2, false);
+    pair.live(200_000, 2, &both);
+    let found = [1, 2].map(|id| pair.owner.compare(id, false).map(|it| it.differing));
+    assert_eq!(found, [Some(0), Some(1)]);
+}
+
+#[test]
 fn what_cannot_be_read_is_written_anew_as_the_other_replica_has_it() {
     let mut pair = Pair::new();
     pair.own

@@ -17,7 +17,7 @@ pub enum Mutation {
     MarkLater,
     /// A disk without the replica's name counts as the replica.
     BlankDiskCounts,
-    /// Overlapping writes reach the disk in any order.
+    /// Overlapping requests reach the disk in any order.
     OrderIgnored,
     /// Writes do not wait for a comparison of their sectors to end.
     ComparisonHoldsNothing,
@@ -81,6 +81,8 @@ pub enum Mutation {
     RepairUnverified,
     /// A follower accepts a stream that is older than the last, or from an earlier epoch.
     OldStreamFollowed,
+    /// A check leaves out a member whose admission the owner has not seen yet.
+    CheckSkipsJoiningCopy,
 }
 
 /// The fault that is made, if any. Without the feature `mutations` there is none, and whatever depends on one is

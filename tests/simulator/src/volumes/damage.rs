@@ -53,6 +53,7 @@ impl World {
     /// A property that does not hold meanwhile, or `wholeness` if the check does not end.
     pub(super) fn check_volumes(&mut self) -> Result<(), Violation> {
         let (end, mut id) = (Micros(self.now.0 + CHECK_TIME), None);
+        self.log("check".into());
         while self.now < end {
             let owner = self
                 .boards

@@ -65,6 +65,14 @@ impl Formats {
         }
     }
 
+    /// The deliberate fault of a board. In a mixture only pools make it, so that a violation is theirs.
+    fn fault_on(self, board: u8, fault: Fault) -> Fault {
+        match self == Self::Extents || self.has_pool(board) {
+            true => fault,
+            false => Fault::NONE,
+        }
+    }
+
     fn has_pool(self, board: u8) -> bool {
         match self {
             Self::Extents => false,

@@ -168,6 +168,24 @@ pub fn unmarked(dice: &mut Dice) -> Strikes {
     ]
 }
 
+/// The owner has done a flush that its lost follower has not. It is lost while its slow disk records that it goes on
+/// alone, and then the cluster state is lost, too.
+#[must_use]
+pub fn unmarked_after_flush(dice: &mut Dice) -> Strikes {
+    vec![
+        (50_000 + dice.below(20_000), Strike::Stall(true)),
+        (1, Strike::Kill(1)),
+        (1, Strike::Fence(1)),
+        (200_000, Strike::Slow(0, 2_000_000)),
+        (1, Strike::Stall(false)),
+        (100_000, Strike::Kill(0)),
+        (1, Strike::Slow(0, 500)),
+        (1, Strike::Boot(1)),
+        (1, Strike::Reform),
+        (300_000, Strike::Boot(0)),
+    ]
+}
+
 /// A board is lost, and the other one given up that has gone on alone.
 #[must_use]
 pub fn given_up(dice: &mut Dice) -> Strikes {

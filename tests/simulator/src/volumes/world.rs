@@ -130,7 +130,7 @@ impl World {
                         BoardId(at),
                         new_disk(plan.formats.has_pool(at), &SIZES, seed),
                         seed,
-                        fault,
+                        plan.formats.fault_on(at, fault),
                     )
                 })
                 .collect(),

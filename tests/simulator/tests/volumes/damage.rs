@@ -61,10 +61,14 @@ fn is_seen_on(formats: Formats, mutation: Mutation, scene: Scene) {
             ..plan(seed, scene)
         };
         let violation = run(seed, &plan, Some(mutation)).1.err()?;
-        (violation.property != "wholeness").then_some((seed, violation))
+        (violation.property != "wholeness").then(|| {
+            let faultless = run(seed, &plan, None).1;
+            assert!(faultless.is_ok(), "without the fault: {faultless:?}");
+            (seed, violation)
+        })
     });
-    println!("{mutation:?}: {seen:?}");
-    assert!(seen.is_some(), "{mutation:?} was not seen");
+    println!("on {formats:?}, {mutation:?}: {seen:?}");
+    assert!(seen.is_some(), "on {formats:?}, {mutation:?} was not seen");
 }
 
 fn any_decay(dice: &mut Dice) -> Decay {
@@ -228,6 +232,48 @@ fn stale_disk_in_a_members_board(dice: &mut Dice, copies: usize) -> Strikes {
     strikes
 }
 
+/// A damaged follower restarts, so that the final check comes just as it joins the set again.
+fn damage_of_a_returning_copy(_: &mut Dice, _: usize) -> Strikes {
+    vec![
+        (BUSY / 8, Strike::Idle(true)),
+        (BUSY / 8, Strike::Damage(1, Decay::Rot, 1)),
+        (1, Strike::ExpectRepair),
+        (1, Strike::Kill(1)),
+    ]
+}
+
+/// A copy is made from a damaged one, so it has lost blocks. After an outage it meets a third with older data there.
+fn lost_blocks_beside_an_old_copy(dice: &mut Dice, copies: usize) -> Strikes {
+    let mut strikes = damage_beside_old_copies(dice, copies);
+    strikes.extend([(1, Strike::Boot(1)), (QUIET, Strike::Outage)]);
+    strikes.extend(boot_all(copies).skip(1));
+    strikes.push((QUIET, Strike::Boot(0)));
+    strikes
+}
+
+#[test]
+fn a_check_covers_a_copy_that_has_just_joined() {
+    const SEED: u64 = 436_882_278;
+    let failure = run_plan(SEED, plan(SEED, damage_and_outage)).1;
+    assert!(failure.is_none(), "{failure:#?}");
+    holds_on_pools(damage_of_a_returning_copy);
+    is_seen_on(
+        Formats::Pools,
+        Mutation::CheckSkipsJoiningCopy,
+        damage_of_a_returning_copy,
+    );
+}
+
+#[test]
+fn an_old_copy_does_not_replace_a_lost_block() {
+    holds_on_pools(lost_blocks_beside_an_old_copy);
+    is_seen_on(
+        Formats::Pools,
+        Mutation::RepairFromAnyCopy,
+        lost_blocks_beside_an_old_copy,
+    );
+}
+
 #[test]
 fn damage_is_repaired_after_an_outage() {
     holds(damage_and_outage);
@@ -245,6 +291,7 @@ fn damage_of_the_only_copy_is_an_error_on_every_later_copy() {
 #[test]
 fn stale_checksums_cause_neither_errors_nor_a_rollback() {
     holds(outage_of_the_only_copy);
+    // A pool writes each checksum with its block, so it has no stale ones.
     is_seen(Mutation::StaleChecksumFails, outage_of_the_only_copy);
     is_seen(Mutation::RepairFromAnyCopy, outage_of_the_only_copy);
 }
@@ -283,6 +330,8 @@ fn disks_that_change_boards_lose_nothing() {
 #[test]
 fn a_stale_disk_in_a_members_board_repairs_nothing() {
     holds(stale_disk_in_a_members_board);
+    // A pool's checksum refutes the stale bytes. A block that a resync has marked as lost has none, but that resync's
+    // barriers give the stale disk away.
     is_seen(
         Mutation::RepairFromSwappedDisk,
         stale_disk_in_a_members_board,
@@ -291,16 +340,9 @@ fn a_stale_disk_in_a_members_board_repairs_nothing() {
 
 #[test]
 fn on_pools_a_bad_block_that_is_passed_on_is_seen() {
-    is_seen_on(
-        Formats::Pools,
-        Mutation::UnreadableIsSent,
-        damage_of_the_only_copy,
-    );
-    is_seen_on(
-        Formats::Pools,
-        Mutation::LostBlockUntold,
-        damage_of_the_only_copy,
-    );
+    for mutation in [Mutation::UnreadableIsSent, Mutation::LostBlockUntold] {
+        is_seen_on(Formats::Pools, mutation, damage_of_the_only_copy);
+    }
 }
 
 #[test]
