@@ -128,6 +128,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             } => self.update_group(*group, spec, *template),
             Operation::RollGroup { group, all } => self.roll_group(*group, *all),
             Operation::DeleteGroup { group } => self.delete_group(*group),
+            Operation::PlaceReplicas { guest, boards } => self.place_replicas(*guest, *boards),
             Operation::SetVolumeOptions { guest, options } => {
                 self.set_volume_options(*guest, options)
             }

@@ -316,6 +316,13 @@ tagged! {
             /// By disk index.
             options: VolumeOptionList,
         },
+        /// Chooses the boards for replicated volumes that their guest has not used in this cluster. It moves no data.
+        41 => PlaceReplicas {
+            /// The guest.
+            guest: GuestId,
+            /// As many boards as before, including the one with the first copy.
+            boards: BoardSet,
+        },
     }
 }
 
@@ -365,7 +372,8 @@ impl Operation {
             | Self::UpdateGroup { .. }
             | Self::RollGroup { .. }
             | Self::DeleteGroup { .. }
-            | Self::SetVolumeOptions { .. } => SERVICES_SINCE,
+            | Self::SetVolumeOptions { .. }
+            | Self::PlaceReplicas { .. } => SERVICES_SINCE,
             _ => VERSION,
         }
     }

@@ -145,6 +145,37 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(())
     }
 
+    /// Replaces the boards that [`expect_replicas`](Self::expect_replicas) chose without knowing their disks. No copy
+    /// becomes current by that: the disks still decide at the guest's first start.
+    ///
+    /// # Errors
+    /// `InUse` once a copy has been used or forced, `Running` if the guest's owner would lose its copy, `NoBoard` for
+    /// unsuitable boards, `Capacity` if one has as many replicas as it can.
+    pub(super) fn place_replicas(&mut self, id: GuestId, boards: BoardSet) -> Result<u16, Denied> {
+        let guest = self.guest(id).ok_or(Denied::Unknown)?;
+        let known = self.replicas(id).ok_or(Denied::Invalid)?;
+        if known.generation != 0 || known.forced {
+            return Err(Denied::InUse);
+        }
+        if guest.phase != Phase::Unowned && !boards.has(guest.owner) {
+            return Err(Denied::Running);
+        }
+        if boards.len() != known.boards.len() || !boards.has(known.first) {
+            return Err(Denied::NoBoard);
+        }
+        for board in (boards - known.boards).iter() {
+            if !self.may_host(id, board, known.first) {
+                return Err(Denied::NoBoard);
+            }
+            if !self.has_replica_slot(board) {
+                return Err(Denied::Capacity);
+            }
+        }
+        self.require_version_7();
+        self.outfits[id.at()].replicas.boards = boards;
+        Ok(id.0)
+    }
+
     /// So many boards for a guest's replicated volumes: `home`, and the next by number that may run the guest. Those of
     /// `has` have them already, and come first.
     ///

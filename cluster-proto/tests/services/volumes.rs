@@ -165,3 +165,30 @@ fn members_that_have_not_started_leave_boards_without_a_pool() {
     assert_eq!(cluster.0.group_obstacle(WEB), Some(GroupObstacle::NoPool));
     assert_eq!(cluster.member_volumes(), volumes);
 }
+
+#[test]
+fn replicas_can_be_placed_until_a_copy_counts() {
+    let mut cluster = Cluster::without_guests();
+    let guest = cluster.model(VolumeKind::Replicated, "debian");
+    let place = |bits| Operation::PlaceReplicas {
+        guest,
+        boards: BoardSet(bits),
+    };
+    for bits in [0b110, 0b001, 0b111, 1 | 1 << 15] {
+        cluster.refuses(place(bits), Denied::NoBoard);
+    }
+    cluster.done(place(0b101));
+    let set = cluster.0.replicas(guest).unwrap();
+    assert_eq!(
+        (set.boards, set.generation, set.in_sync.len()),
+        (BoardSet(0b101), 0, 0)
+    );
+    cluster.0.outfits[guest.at()].replicas.generation = 1;
+    cluster.refuses(place(0b011), Denied::InUse);
+    cluster.0.outfits[guest.at()].replicas.generation = 0;
+    cluster.done(Operation::Force {
+        guest,
+        board: BOARDS[2],
+    });
+    cluster.refuses(place(0b011), Denied::InUse);
+}
