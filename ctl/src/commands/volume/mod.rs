@@ -3,17 +3,19 @@
 
 pub(super) mod convert;
 mod diff;
+mod operands;
 mod replicas;
+mod transfer;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use cluster_proto::limits::REPLICAS;
 use el2_hyp::volume::Label;
 use hearth_client::volumes::{
-    CheckRequest, CreateVolumeRequest, ExportRequest, GrowRequest, ImportRequest, RemoveRequest,
-    SnapshotRequest, plan_check, plan_export, plan_import, plan_remove, volume_name,
+    CheckRequest, CreateVolumeRequest, GrowRequest, RemoveRequest, SnapshotRequest, plan_check,
+    plan_remove, volume_name,
 };
-use hearth_client::{Code, Planned, Result, Wait};
+use hearth_client::{Planned, Result, Wait};
 use hearth_common::report::EXIT_CODES;
 use hearth_pack::disk::VolumeRegion;
 use hearth_pack::{DiskFormat, Size};
@@ -23,8 +25,8 @@ use super::execute::{confirm_and_run, declined, run_plan};
 use super::output::Output;
 use super::target::Target;
 use super::waiting::WaitOptions;
-use crate::always_waits::AlwaysWaits;
 use crate::volume as offline;
+use operands::{OnBoards, existing_disk, named, needs_cluster, offline_output, usage_error};
 
 const ABOUT: &str = "\
 A guest of cluster.toml gets a volume as a disk by
@@ -61,8 +63,8 @@ enum Command {
     },
     #[command(visible_alias = "delete")]
     Remove(Remove),
-    Import(Import),
-    Export(Export),
+    Import(transfer::Import),
+    Export(transfer::Export),
     Snapshot(Snapshot),
     Diff(diff::Diff),
     Check(Check),
@@ -261,100 +263,6 @@ impl Remove {
     }
 }
 
-/// Replace a volume's contents with an image followed by zeros.
-#[derive(clap::Args)]
-struct Import {
-    /// The disk, if its board is off; or else the volume, which no guest may have.
-    #[arg(value_name = "DISK|NAME")]
-    first: PathBuf,
-    /// The volume on that disk; or else the image, raw or qcow2.
-    #[arg(value_name = "NAME|IMAGE")]
-    second: PathBuf,
-    /// The image, after a disk and a volume.
-    image: Option<PathBuf>,
-    /// Do not ask. The command asks in a running cluster, whose volumes may belong to several people.
-    #[arg(long)]
-    yes: bool,
-    #[command(flatten)]
-    wait: AlwaysWaits,
-    #[command(flatten)]
-    on: OnBoards,
-}
-
-impl Import {
-    fn run(&self) -> Result<Output> {
-        let (disk, name, image) = named_file(&self.first, &self.second, self.image.as_deref());
-        if let Some(disk) = self.on.offline(disk) {
-            return offline_output(offline::import(disk, &name, image));
-        }
-        let request = ImportRequest {
-            name: name.to_string(),
-            image: image.into(),
-            boards: self.on.boards.clone(),
-        };
-        self.on.target.change(|client| {
-            let plan = plan_import(client, &request)?;
-            confirm_and_run(client, plan, "Replace its contents?", self.yes, Output::of)
-        })
-    }
-}
-
-/// Copy a volume to a new image file.
-#[derive(clap::Args)]
-struct Export {
-    /// The disk, if its board is off; or else the volume, to which no guest may write meanwhile.
-    #[arg(value_name = "DISK|NAME")]
-    first: PathBuf,
-    /// The volume on that disk; or else the file to write.
-    #[arg(value_name = "NAME|IMAGE")]
-    second: PathBuf,
-    /// The file to write, after a disk and a volume.
-    image: Option<PathBuf>,
-    /// Export this snapshot of the volume (`hearth guest snapshot`). Its guest may be running.
-    #[arg(long, value_name = "NAME", value_parser = volume_name)]
-    snapshot: Option<Label>,
-    /// Replace the file if it exists.
-    #[arg(long)]
-    force: bool,
-    /// Write the file even if blocks are damaged, and list them. Exit code 1: there are some.
-    #[arg(long)]
-    salvage: bool,
-    #[command(flatten)]
-    wait: AlwaysWaits,
-    #[command(flatten)]
-    on: OnBoards,
-}
-
-impl Export {
-    fn run(&self) -> Result<Output> {
-        let (disk, name, file) = named_file(&self.first, &self.second, self.image.as_deref());
-        if let Some(disk) = self.on.offline(disk) {
-            let options = offline::ExportOptions {
-                file,
-                snapshot: self.snapshot.as_ref().map(Label::as_str),
-                overwrite: self.force,
-                salvage: self.salvage,
-            };
-            let done = offline::export(disk, &name, &options)?;
-            let has_failed = self.salvage && done.found_damage();
-            return Ok(Output::displayed(done).failed_if(has_failed));
-        }
-        let request = ExportRequest {
-            name: name.to_string(),
-            file: file.into(),
-            overwrite: self.force,
-            snapshot: self.snapshot.as_ref().map(Label::to_string),
-            salvage: self.salvage,
-            boards: self.on.boards.clone(),
-        };
-        self.on.target.change(|client| {
-            let plan = plan_export(client, &request)?;
-            let exported = run_plan(client, plan)?;
-            Ok(Output::of(&exported).failed_if(exported.damage.is_some()))
-        })
-    }
-}
-
 /// Copy a volume as it is now to a new volume on the same disk, while its guest keeps writing.
 #[derive(clap::Args)]
 struct Snapshot {
@@ -461,81 +369,5 @@ impl Grow {
             let grown = run_plan(client, Planned::lossless(request))?;
             Ok(Output::of(&grown).failed_if(grown.pending && wait.waits()))
         })
-    }
-}
-
-#[derive(clap::Args)]
-struct OnBoards {
-    /// The board whose disk is meant; may be given several times. Otherwise the boards of the volume's guest.
-    #[arg(long = "board", value_name = "BOARD", value_delimiter = ',')]
-    boards: Vec<String>,
-    #[command(flatten)]
-    target: Target,
-}
-
-impl OnBoards {
-    /// Passes `disk` through, unless boards were named as well.
-    fn offline<'a>(&self, disk: Option<&'a Path>) -> Option<&'a Path> {
-        if disk.is_some() && !self.boards.is_empty() {
-            needs_cluster("--board");
-        }
-        disk
-    }
-}
-
-fn offline_output(result: Result<offline::Done>) -> Result<Output> {
-    result.map(Output::displayed)
-}
-
-fn needs_cluster(option: &str) -> ! {
-    usage_error(&format!(
-        "{option} is for the boards of a running cluster: leave out the disk"
-    ))
-}
-
-/// Interprets the arguments `[DISK] NAME`.
-fn named<'a>(first: &'a Path, name: Option<&Label>) -> (Option<&'a Path>, Label) {
-    if let Some(name) = name {
-        return (Some(first), name.clone());
-    }
-    let text = first.to_str().unwrap_or_default();
-    let name = volume_name(text).unwrap_or_else(|why| {
-        usage_error(&format!(
-            "{text:?} is no name for a volume of a running cluster: {why}. On a disk \
-             whose board is off, the name comes after the disk"
-        ))
-    });
-    (None, name)
-}
-
-/// Interprets the arguments `[DISK] NAME FILE`.
-fn named_file<'a>(
-    first: &'a Path,
-    second: &'a Path,
-    third: Option<&'a Path>,
-) -> (Option<&'a Path>, Label, &'a Path) {
-    let Some(file) = third else {
-        return (None, named(first, None).1, second);
-    };
-    let name = volume_name(second.to_str().unwrap_or_default());
-    let name =
-        name.unwrap_or_else(|why| usage_error(&format!("{second:?} is no volume's name: {why}")));
-    (Some(first), name, file)
-}
-
-/// Exits as clap does for an invalid command line.
-fn usage_error(why: &str) -> ! {
-    clap::Error::raw(clap::error::ErrorKind::ValueValidation, format!("{why}\n")).exit()
-}
-
-/// Catches a board's name in the place of a disk, which means that the running cluster was intended.
-fn existing_disk(disk: &Path) -> Result<&Path> {
-    let name = disk.to_str().and_then(Label::new);
-    match name.filter(|_| !disk.exists()) {
-        Some(name) => Err(Code::NotFound.error(format!(
-            "there is no disk {name}; on a board of that name, in a running cluster: \
-             `hearth volume list`, and `--board {name}` for the other commands"
-        ))),
-        None => Ok(disk),
     }
 }

@@ -1,0 +1,107 @@
+//! `hearth volume import` and `export`.
+
+use std::path::PathBuf;
+
+use el2_hyp::volume::Label;
+use hearth_client::Result;
+use hearth_client::volumes::{ExportRequest, ImportRequest, plan_export, plan_import, volume_name};
+
+use super::operands::{OnBoards, named_file, offline_output};
+use crate::always_waits::AlwaysWaits;
+use crate::commands::execute::{confirm_and_run, run_plan};
+use crate::commands::output::Output;
+use crate::volume as offline;
+
+/// Replace a volume's contents with an image followed by zeros.
+#[derive(clap::Args)]
+pub struct Import {
+    /// The disk, if its board is off; or else the volume, which no guest may have.
+    #[arg(value_name = "DISK|NAME")]
+    first: PathBuf,
+    /// The volume on that disk; or else the image, raw or qcow2.
+    #[arg(value_name = "NAME|IMAGE")]
+    second: PathBuf,
+    /// The image, after a disk and a volume.
+    image: Option<PathBuf>,
+    /// Do not ask. The command asks in a running cluster, whose volumes may belong to several people.
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    wait: AlwaysWaits,
+    #[command(flatten)]
+    on: OnBoards,
+}
+
+impl Import {
+    pub fn run(&self) -> Result<Output> {
+        let (disk, name, image) = named_file(&self.first, &self.second, self.image.as_deref());
+        if let Some(disk) = self.on.offline(disk) {
+            return offline_output(offline::import(disk, &name, image));
+        }
+        let request = ImportRequest {
+            name: name.to_string(),
+            image: image.into(),
+            boards: self.on.boards.clone(),
+        };
+        self.on.target.change(|client| {
+            let plan = plan_import(client, &request)?;
+            confirm_and_run(client, plan, "Replace its contents?", self.yes, Output::of)
+        })
+    }
+}
+
+/// Copy a volume to a new image file.
+#[derive(clap::Args)]
+pub struct Export {
+    /// The disk, if its board is off; or else the volume, to which no guest may write meanwhile.
+    #[arg(value_name = "DISK|NAME")]
+    first: PathBuf,
+    /// The volume on that disk; or else the file to write.
+    #[arg(value_name = "NAME|IMAGE")]
+    second: PathBuf,
+    /// The file to write, after a disk and a volume.
+    image: Option<PathBuf>,
+    /// Export this snapshot of the volume (`hearth guest snapshot`). Its guest may be running.
+    #[arg(long, value_name = "NAME", value_parser = volume_name)]
+    snapshot: Option<Label>,
+    /// Replace the file if it exists.
+    #[arg(long)]
+    force: bool,
+    /// Write the file even if blocks are damaged, and list them. Exit code 1: there are some.
+    #[arg(long)]
+    salvage: bool,
+    #[command(flatten)]
+    wait: AlwaysWaits,
+    #[command(flatten)]
+    on: OnBoards,
+}
+
+impl Export {
+    pub fn run(&self) -> Result<Output> {
+        let (disk, name, file) = named_file(&self.first, &self.second, self.image.as_deref());
+        if let Some(disk) = self.on.offline(disk) {
+            let options = offline::ExportOptions {
+                file,
+                snapshot: self.snapshot.as_ref().map(Label::as_str),
+                overwrite: self.force,
+                salvage: self.salvage,
+            };
+            let done = offline::export(disk, &name, &options)?;
+            let has_failed = self.salvage && done.found_damage();
+            return Ok(Output::displayed(done).failed_if(has_failed));
+        }
+        let request = ExportRequest {
+            name: name.to_string(),
+            file: file.into(),
+            overwrite: self.force,
+            snapshot: self.snapshot.as_ref().map(Label::to_string),
+            salvage: self.salvage,
+            boards: self.on.boards.clone(),
+        };
+        self.on.target.change(|client| {
+            let plan = plan_export(client, &request)?;
+            let exported = run_plan(client, plan)?;
+            Ok(Output::of(&exported).failed_if(exported.damage.is_some()))
+        })
+    }
+}
