@@ -13,6 +13,7 @@ use hearth_common::report::Failure;
 use hearth_common::whole::write_atomically;
 use hearth_pack::DiskImage;
 use hearth_pack::disk::Disk;
+use storage::requests::MAX_TRANSFER_BYTES;
 
 /// How much is copied at a time.
 const CHUNK: usize = 1 << 20;
@@ -164,4 +165,25 @@ pub fn is_zero(bytes: &[u8]) -> bool {
     bytes
         .chunks(CHUNK)
         .all(|chunk| chunk == &ZEROS[..chunk.len()])
+}
+
+/// Calls `each` with the offset and bytes of every chunk of an image that is not all zeros. The last one is padded.
+pub fn for_each_data_chunk(
+    image: &mut DiskImage,
+    activity: &'static str,
+    mut each: impl FnMut(u64, &[u8]) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let (bar, length) = (Bar::new(activity), image.length());
+    let mut chunk = vec![0; MAX_TRANSFER_BYTES];
+    for offset in (0..length).step_by(MAX_TRANSFER_BYTES) {
+        let (data, padding) =
+            chunk.split_at_mut((length - offset).min(MAX_TRANSFER_BYTES as u64) as usize);
+        image.read_at(data, offset)?;
+        padding.fill(0);
+        if !is_zero(&chunk) {
+            each(offset, &chunk)?;
+        }
+        bar.show_part(offset, length);
+    }
+    Ok(())
 }

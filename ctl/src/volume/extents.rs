@@ -132,6 +132,8 @@ pub fn import(disk: &Disk, name: &Label, image: &Path) -> Result<Done> {
     let table = table(disk)?;
     let volume = find(path, &table, name)?;
     let mut image = open_image_for(image, name, length(volume.extent()))?;
+    // An image that cannot be read to its end must fail while the old contents still exist.
+    bytes::for_each_data_chunk(&mut image, "checking", |_, _| Ok(()))?;
     clear_replica_metadata(disk, &table, name)?;
     checksums::erase(disk, &table, volume)?;
     bytes::fill(disk, volume.extent(), Some(&mut image))?;

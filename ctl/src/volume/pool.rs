@@ -18,9 +18,9 @@ use takeover::checksum;
 use super::answer::{
     CheckReport, Done, VolumeInfo, VolumeList, VolumeReport, free_bytes, size_of_dataset,
 };
-use super::bytes::{self, OnDamage};
+use super::bytes::{self, OnDamage, for_each_data_chunk};
 use super::inputs::{ExportOptions, NewVolume, name_taken, no_volume, open_image_for};
-use super::pool_disk::{PoolDisk, VerifiedChunks, for_each_data_chunk};
+use super::pool_disk::{PoolDisk, VerifiedChunks};
 
 /// An import allows for this fraction of its data, and [`MIN_TREE_BYTES`], as tree nodes.
 const DATA_PER_TREE: u64 = 128;

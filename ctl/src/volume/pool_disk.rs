@@ -5,15 +5,14 @@ use std::path::Path;
 
 use el2_hyp::volume::SECTOR_BYTES;
 use hearth_client::{Code, Error, Result};
-use hearth_common::progress::Bar;
 use hearth_pack::disk::{Disk, PoolDevice};
 use hearth_pack::{DiskFormat, DiskImage, print_notes};
 use storage::label::PoolLabel;
-use storage::requests::{Client, MAX_TRANSFER_BYTES, OnFailure, Requests, Sectors};
+use storage::requests::{Client, OnFailure, Requests, Sectors};
 use storage::{BLOCK_BYTES, CHUNK_BYTES, Changed, DatasetId, Extent, OpenMode, Pool, Queue, Read};
 use takeover::checksum;
 
-use super::bytes::{self, Contents, is_zero, read_salvaging};
+use super::bytes::{self, Contents, for_each_data_chunk, read_salvaging};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 /// The size of each request with which a volume is cleared.
@@ -189,27 +188,6 @@ impl<'a> PoolDisk<'a> {
             verified: None,
         })
     }
-}
-
-/// Calls `each` with the offset and bytes of every chunk of an image that is not all zeros. The last one is padded.
-pub fn for_each_data_chunk(
-    image: &mut DiskImage,
-    activity: &'static str,
-    mut each: impl FnMut(u64, &[u8]) -> Result<()>,
-) -> Result<()> {
-    let (bar, length) = (Bar::new(activity), image.length());
-    let mut chunk = vec![0; MAX_TRANSFER_BYTES];
-    for offset in (0..length).step_by(MAX_TRANSFER_BYTES) {
-        let (data, padding) =
-            chunk.split_at_mut((length - offset).min(MAX_TRANSFER_BYTES as u64) as usize);
-        image.read_at(data, offset)?;
-        padding.fill(0);
-        if !is_zero(&chunk) {
-            each(offset, &chunk)?;
-        }
-        bar.show_part(offset, length);
-    }
-    Ok(())
 }
 
 /// For each chunk of the disk, a digest of the last read there that found no damage.

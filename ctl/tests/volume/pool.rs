@@ -271,3 +271,14 @@ fn a_disk_is_converted_once_it_has_the_space_and_the_operator_agrees() {
     assert_eq!(folder.done("check disk.img")["unverified_bytes"], MIB);
     folder.assert_holds("data", "data.raw");
 }
+
+#[test]
+fn an_unreadable_image_leaves_the_volume_as_it_was() {
+    for format in ["pool", "extents"] {
+        let folder = Folder::new(format);
+        // Only the second half is unreadable, so an import that began would overwrite the first.
+        folder.put("cut.qcow2", &test_kit::truncated_qcow2());
+        folder.fails("import disk.img data cut.qcow2", 3);
+        folder.assert_holds("data", "data.raw");
+    }
+}

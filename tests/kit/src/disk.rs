@@ -90,7 +90,7 @@ pub struct Disk {
     pub wants_conversion: bool,
     /// The volumes that the board's running guests have open.
     pub(crate) open: BTreeMap<GuestId, Vec<String>>,
-    /// While this is set, a volume that is to be filled never gets ready, so that a test can interrupt the tool.
+    /// While this is set, no volume gets ready to be filled and no job of a pool ends, so the tool has to wait.
     pub stalls: bool,
     transfer: Option<Transfer>,
     /// Commands are repeated on the wire, and carried out once.
@@ -186,7 +186,12 @@ impl Disk {
         let mut bytes = match request.task {
             Make | Fill | Copy if contents(&name).is_ok() => return Err(VolumeError::Exists),
             Remove | Grow | Exchange if self.is_open(&name) => return Err(VolumeError::Taken),
-            CopyWhenSaved => return Err(VolumeError::Busy),
+            CopyWhenSaved if self.pool.is_none() => return Err(VolumeError::Busy),
+            CopyWhenSaved => {
+                let parts: Result<Vec<_>, _> =
+                    request.others.iter().map(|it| contents(it)).collect();
+                parts?.concat()
+            }
             Make | Fill => vec![0; length],
             Copy | Exchange => contents(&request.others[0])?,
             Remove | Grow | Read | Salvage => contents(&name)?,

@@ -138,6 +138,9 @@ impl Disk {
         if self.finished.contains(&request.id) {
             return JobStatus::Done {};
         }
+        if self.stalls {
+            return JobStatus::Running { done: 0 };
+        }
         if let Err(error) = self.apply(&request.task) {
             return error.into();
         }
