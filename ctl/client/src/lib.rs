@@ -50,6 +50,10 @@
 //! | load balancing | [`services`], [`groups`] |
 //! | vocabulary | [`ids`], [`words`] |
 
+// The integration tests share `fake`, so it calls this crate by its name.
+#[cfg(test)]
+extern crate self as hearth_client;
+
 pub mod apply;
 pub mod boards;
 mod bulk;
@@ -61,6 +65,9 @@ pub mod create;
 mod environment;
 mod error;
 pub mod events;
+#[cfg(test)]
+#[path = "../tests/client/fake.rs"]
+mod fake;
 pub mod groups;
 pub mod guests;
 pub mod ids;

@@ -187,7 +187,7 @@ pub(crate) fn check_for_group(
     volumes: &[NewVolume],
 ) -> Result<()> {
     for volume in volumes {
-        let Some(template) = &volume.template else {
+        let Some(template) = volume.template() else {
             continue;
         };
         let pools = Pools::query(client)?;
@@ -307,7 +307,7 @@ impl Plan for Planned<AddTemplateRequest> {
         authorize(client, &self.destroys, &[])?;
         match image {
             _ if to.is_empty() => {}
-            None => template_copy::provide(client, &pools.view, &name, &to)?,
+            None => template_copy::provide(client, &pools.view, &pools.disks, &name, &to)?,
             Some(image) => {
                 client.notes(image.note());
                 let target = ImportTarget::Template {

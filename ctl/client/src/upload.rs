@@ -24,8 +24,8 @@ const TIMEOUT: Span = Span::millis(10_000);
 /// How long to wait for a board that is busy with another upload.
 const BUSY_TIMEOUT: Span = Span::millis(120_000);
 
-/// Uploads an image, and returns once `board` has verified its digest.
-pub fn upload(client: &mut Client, board: BoardId, found: &FoundImage) -> Result<()> {
+/// Uploads an image, and returns once `board` has verified its digest. The result is false if it had the image already.
+pub fn upload(client: &mut Client, board: BoardId, found: &FoundImage) -> Result<bool> {
     let (path, now) = (found.path.as_path(), client.now());
     let content = found.open().map_err(|why| why.into_failure(path))?;
     let mut upload = Upload {
@@ -41,7 +41,7 @@ pub fn upload(client: &mut Client, board: BoardId, found: &FoundImage) -> Result
         heard_at: now,
         offer_at: now,
     };
-    upload.run()
+    upload.run().map(|()| upload.sent > 0)
 }
 
 struct ImageFile<'a> {

@@ -25,7 +25,10 @@ impl fmt::Display for Size {
         match self.0 {
             bytes @ 0..10_000 => write!(f, "{bytes} bytes"),
             bytes @ 10_000..10_000_000 => write!(f, "{:.1} KiB", bytes as f64 / 1024.0),
-            bytes => write!(f, "{:.1} MiB", bytes as f64 / 1_048_576.0),
+            bytes @ 10_000_000..10_000_000_000 => {
+                write!(f, "{:.1} MiB", bytes as f64 / 1_048_576.0)
+            }
+            bytes => write!(f, "{:.1} GiB", bytes as f64 / 1_073_741_824.0),
         }
     }
 }

@@ -29,7 +29,7 @@ fn storage_mib(guests: &[&ReadGuest], boards: usize) -> u64 {
         .iter()
         .flat_map(|it| &it.planned)
         .flat_map(|it| &it.new_volumes);
-    match extra_replicas > 0 || volumes.any(|it| it.thin || it.template.is_some()) {
+    match extra_replicas > 0 || volumes.any(|it| it.thin || it.template().is_some()) {
         true => POOL_MIB + extra_replicas * u64::from(REPLICA_MEMORY_MIB),
         false => 0,
     }

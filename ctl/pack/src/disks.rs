@@ -5,21 +5,21 @@ use std::path::{Path, PathBuf};
 
 use cluster_proto::limits::REPLICAS;
 use cluster_proto::manifest::{
-    Backing, BoardNumber, Disk, DiskSize, Guest, MAX_DISKS, MemoryMib, Name, ReplicaRules, Serial,
+    Backing, BoardNumber, Disk, DiskSize, MAX_DISKS, MemoryMib, Name, ReplicaRules,
 };
-use cluster_proto::state::types::{VolumeOptionList, VolumeOptions};
 use hearth_common::source::{Problem, resolve};
 use hearth_common::units::Unit;
-use sha2::{Digest as _, Sha256};
 use toml::de::DeTable;
 
 use super::content::Use;
+use super::disk_names::{disk_name, serial};
 use super::images::{Images, disk_length};
 use super::keys::{Keys, Located};
+use super::new_volume::{NewVolume, VolumeOrigin};
 use super::replica_rules::DeclaredRules;
 use super::role::Role;
 use super::values::{limit, read_memory};
-use super::volume_options::{PoolKeys, read_pool_keys};
+use super::volume_options::{PoolKeys, check_disposable, read_pool_keys};
 
 const EXAMPLE_IMAGE: &str = "image = \"root.ext4\"";
 const EXAMPLE_VOLUME: &str = "volume = \"web-data\"";
@@ -37,61 +37,6 @@ const VOLUME_KEYS: [&str; 6] = [
 ];
 /// The largest `size`, MiB: below 2 TiB.
 const MAX_SIZE_MIB: u32 = (1 << 21) - 1;
-/// How much of a serial that is too long stays readable before a part of its digest.
-const SERIAL_KEPT_BYTES: usize = Serial::MAX_BYTES - 1 - 2 * SERIAL_DIGEST_BYTES;
-const SERIAL_DIGEST_BYTES: usize = 4;
-
-/// A volume of a guest, and what it is made of where there is none yet.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NewVolume {
-    /// The volume.
-    pub name: Name,
-    /// The image's file, raw or qcow2, if it has one and that exists.
-    pub image: Option<PathBuf>,
-    /// How large it is to be, if it is made; 0 if its image's file is missing.
-    pub bytes: u64,
-    /// Its `size` in bytes, if the configuration gives one. Unlike an image's size, it applies to an existing volume.
-    pub size: Option<u64>,
-    /// No space is reserved for it.
-    pub thin: bool,
-    /// The template of which it is a clone. `bytes` is then 0 unless it has a `size`.
-    pub template: Option<Name>,
-}
-
-impl NewVolume {
-    /// True if it has only a `size`, and so starts as zeros. One whose image's file is missing does not.
-    pub fn starts_empty(&self) -> bool {
-        self.image.is_none() && self.template.is_none() && self.bytes > 0
-    }
-}
-
-/// What the cluster state records about the creation of a guest's `volumes`.
-pub fn volume_options(guest: &Guest, volumes: &[NewVolume]) -> VolumeOptionList {
-    let of_disk = |disk: &Disk| {
-        let (Backing::Local { volume } | Backing::Replicated { volume, .. }) = &disk.backing else {
-            return None;
-        };
-        let new = volumes.iter().find(|it| it.name == *volume)?;
-        let size = new.size.filter(|_| new.template.is_some()).unwrap_or(0);
-        Some(VolumeOptions {
-            is_thin: new.thin,
-            template: new
-                .template
-                .as_ref()
-                .and_then(|it| it.as_str().try_into().ok()),
-            size_mib: u32::try_from(size >> 20).ok()?,
-        })
-    };
-    let mut all: VolumeOptionList = guest
-        .disks
-        .iter()
-        .map(|it| of_disk(it).unwrap_or_default())
-        .collect();
-    while all.last() == Some(&VolumeOptions::default()) {
-        all.pop();
-    }
-    all
-}
 
 /// A disk that can be packed, and the file that its image came from.
 #[derive(Debug)]
@@ -146,7 +91,7 @@ pub fn read_disks(
     } else {
         &mut Volumes::new()
     };
-    let (mut disks, mut said) = (Vec::new(), DeclaredRules::default());
+    let (mut disks, mut declared) = (Vec::new(), DeclaredRules::default());
     for table in tables.iter().take(MAX_DISKS) {
         let mut keys = Keys::new(
             table.value,
@@ -164,16 +109,19 @@ pub fn read_disks(
                 );
             }
         }
+        if let Role::Template { scales, .. } = owner.role {
+            check_disposable(&mut keys, scales);
+        }
         let disk = read_disk(&mut keys, owner, images, volumes, &mut names);
-        // Of a disk that is not sound that is not known.
+        // An invalid disk counts as fully replicated, so that its rules cause no further errors.
         let copies = disk.as_ref().map_or(Some(REPLICAS as u8), copies_of);
-        said.read(&mut keys, copies.unwrap_or(1));
+        declared.read(&mut keys, copies.unwrap_or(1));
         keys.finish();
         disks.extend(disk);
     }
     for planned in &mut disks {
         if let Backing::Replicated { rules, .. } = &mut planned.disk.backing {
-            *rules = said.rules(rules.copies);
+            *rules = declared.rules(rules.copies);
         }
     }
     let all = (disks.len() == tables.len()).then_some(disks)?;
@@ -253,13 +201,19 @@ fn read_disk(
             new_volume = volume.as_ref().and_then(|volume| {
                 let name = Name::new(volume.value).ok()?;
                 let size = size.as_ref().map(|it| u64::from(it.value) << 20);
+                let origin = match template {
+                    Some(template) => VolumeOrigin::Template(template),
+                    None if has_image => VolumeOrigin::Image,
+                    None if size.is_some() => VolumeOrigin::Zeros,
+                    None => VolumeOrigin::Manual,
+                };
                 Some(NewVolume {
                     name,
+                    origin,
                     image: None,
-                    bytes: size.filter(|_| !has_image).unwrap_or(0),
+                    bytes: size.unwrap_or(0),
                     size,
                     thin,
-                    template,
                 })
             });
             if has_image {
@@ -332,64 +286,6 @@ fn holding(keys: &mut Keys<'_, '_, '_>, length: u64, size: &Located<u32>) -> Opt
         return None;
     }
     Some(bytes)
-}
-
-/// What the disk is called in its guest: as given, else as its file or volume, made a label.
-fn disk_name(
-    keys: &mut Keys<'_, '_, '_>,
-    given: Option<Located<&str>>,
-    source: Option<&Located<&str>>,
-    names: &mut HashSet<String>,
-) -> Option<String> {
-    let name = match &given {
-        Some(given) => Name::new(given.value)
-            .map_err(|rule| {
-                let message = format!("\"{}\" cannot be a name", given.value);
-                keys.problem(given.span.clone(), message, rule.to_string());
-            })
-            .ok()?
-            .to_string(),
-        None if keys.has("name") => return None,
-        None => label(source?.value),
-    };
-    let span = given.map_or(keys.span.clone(), |given| given.span);
-    if names.insert(name.clone()) {
-        return Some(name);
-    }
-    let message = format!("this guest has another disk called \"{name}\"");
-    keys.problem(span, message, "give each of its disks a `name` of its own");
-    None
-}
-
-/// A path's last part up to its first dot, in letters, digits and hyphens.
-fn label(path: &str) -> String {
-    let file = Path::new(path).file_name().unwrap_or_default();
-    let file = file.to_string_lossy().to_lowercase();
-    let stem = file.split('.').find(|part| !part.is_empty());
-    let plain = |letter: char| {
-        if letter.is_ascii_alphanumeric() {
-            letter
-        } else {
-            '-'
-        }
-    };
-    stem.unwrap_or("disk").chars().map(plain).collect()
-}
-
-/// `GUEST-DISK`, or as much of it as leaves room for a hyphen and eight digits of its SHA-256.
-fn serial(guest: &Name, disk: &str) -> Option<Serial> {
-    let whole = format!("{guest}-{disk}");
-    if whole.len() <= Serial::MAX_BYTES {
-        return Serial::new(&whole).ok();
-    }
-    let hash = Sha256::digest(&whole);
-    let digits: String = hash[..SERIAL_DIGEST_BYTES]
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
-    // All of it is ASCII: the guest's name is, and the disk's was made so.
-    let kept = whole.get(..SERIAL_KEPT_BYTES)?;
-    Serial::new(&format!("{kept}-{digits}")).ok()
 }
 
 fn read_image(
@@ -513,30 +409,4 @@ fn not_replicated(
         },
         "copies are on boards that may run the guest: add a board, or the guest's `allowed` another one, or ask for fewer `copies`",
     ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn serials_are_short_and_tell_disks_apart() {
-        let of = |guest, disk| {
-            let guest = Name::new(guest).unwrap();
-            serial(&guest, disk).unwrap().as_str().to_string()
-        };
-        assert_eq!(of("web", "root"), "web-root");
-        let long = [
-            of("a-rather-long-name", "root"),
-            of("a-rather-long-name", "data"),
-        ];
-        assert!(
-            long.iter()
-                .all(|serial| serial.len() == 20 && serial.starts_with("a-rather-lo-"))
-        );
-        assert_ne!(long[0], long[1]);
-        assert_eq!(label("../images/Root FS.ext4.img"), "root-fs");
-        assert_eq!(label("web-data"), "web-data");
-        assert_eq!(label(".."), "disk");
-    }
 }

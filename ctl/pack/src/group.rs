@@ -113,6 +113,7 @@ fn read_group(
     );
     keys.refuse("wanted", "remove it; `size` says how many members run");
     let role = Role::Template {
+        scales: size.is_some_and(|it| it.min < it.max),
         has_range: keys.has("addresses"),
         range: range.as_ref().map(|it| it.value),
     };

@@ -65,7 +65,7 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   thin = true                # no space is reserved for the volume; default only with a template; needs a pool
   copies = 2                 # on how many boards the volume is kept: 1 to 3; default 1
   replica_timeout = "10s"    # how long a copy may hold up a write before it leaves the in-sync set
-  size = 1024                # MiB, with an image or template; default its size
+  size = 1024                # MiB; default that of the image or template; a volume with neither starts empty
   overlay = 256              # MiB that can be written over an image; default all of it
   read_only = true           # default false
   name = "root"              # default from the file or volume; makes the serial web-root
@@ -73,6 +73,7 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   [[group]]                  # up to 8: copies of one guest, called app-1, app-2 and so on
   name = "app"               # and a guest's other keys, [[group.nic]], and [[group.disk]] with an image or template
   size = "2..5"              # it grows and shrinks with its load; or a fixed 3; up to 32
+                             # shrinking deletes members' volumes, so with a range their disks need disposable = true
   busy = 70                  # the load at which it grows, percent of the members' vCPUs; default 70
   addresses = "10.7.0.21-10.7.0.29/24"   # optional: for the members' first NICs
 

@@ -67,7 +67,9 @@ pub fn read_settings(
             keys.parsed("address", EXAMPLE_ADDRESS, parse::cidr),
             (!keys.has("address")).then_some("give the NIC an `address`, or remove it"),
         ),
-        Role::Template { has_range, range } => {
+        Role::Template {
+            has_range, range, ..
+        } => {
             keys.refuse(
                 "address",
                 "each member needs its own; give the [[group]] a range of `addresses`",

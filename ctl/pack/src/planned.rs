@@ -6,10 +6,10 @@ use cluster_proto::manifest::{Backing, Board, Guest, Image, ImageNumber, Summary
 use cluster_proto::package::Settings;
 use cluster_proto::state::types::{ServiceSpec, VolumeOptionList};
 
-use super::disks::{NewVolume, volume_options};
 use super::group::PlannedGroup;
 use super::guest::PlannedGuest;
 use super::images::{FoundImage, Images};
+use super::new_volume::{NewVolume, volume_options};
 
 /// What a package will hold.
 #[derive(Debug)]

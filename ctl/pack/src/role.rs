@@ -14,6 +14,8 @@ pub enum Role {
         /// Whether the group has `addresses`, valid or not.
         has_range: bool,
         range: Option<Ipv4Range>,
+        /// Whether its `size` follows its load.
+        scales: bool,
     },
 }
 

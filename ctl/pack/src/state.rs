@@ -16,10 +16,10 @@ use cluster_proto::timing::Timing;
 use hearth_common::report::Failure;
 use hearth_common::source::Problem;
 
-use super::disks::volume_options;
 use super::full_state::FullClusterState;
 use super::images::digest;
 use super::lock::Lock;
+use super::new_volume::volume_options;
 use super::planned::Plan;
 
 impl Plan {

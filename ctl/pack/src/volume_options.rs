@@ -1,4 +1,4 @@
-//! The keys of a disk that need a pool: `thin` and `template`.
+//! The keys of a disk that need a pool: `thin`, `template` and `disposable`.
 
 use cluster_proto::manifest::Name;
 
@@ -12,7 +12,7 @@ pub struct PoolKeys {
     pub template: Option<Name>,
 }
 
-/// Reads both keys, and notes their mistakes.
+/// Reads `thin` and `template`, and notes their mistakes.
 pub fn read_pool_keys(keys: &mut Keys<'_, '_, '_>) -> PoolKeys {
     let thin = keys.truth("thin", keys.has("template"));
     let text = keys.text("template", EXAMPLE_TEMPLATE);
@@ -43,5 +43,18 @@ pub fn read_pool_keys(keys: &mut Keys<'_, '_, '_>) -> PoolKeys {
     PoolKeys {
         thin: thin.is_some_and(|it| it.value),
         template,
+    }
+}
+
+/// Reads `disposable` of a group's disk. A group that `scales` deletes volumes when nobody is there to ask, and a boot
+/// package creates it without a plan, so the configuration has to give the consent.
+pub fn check_disposable(keys: &mut Keys<'_, '_, '_>, scales: bool) {
+    let is_kept = keys.truth("disposable", false).is_some_and(|it| !it.value);
+    if scales && is_kept && keys.has("template") {
+        keys.problem(
+            keys.span.clone(),
+            "this group shrinks by itself, and would delete the volumes of the members that it removes",
+            "allow that with `disposable = true` on this disk, or give the group a fixed `size`",
+        );
     }
 }

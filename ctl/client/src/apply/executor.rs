@@ -18,8 +18,9 @@ use crate::create::entry::Purpose;
 use crate::create::images::upload_and_create;
 use crate::standalone::find_guest;
 use crate::submit::submit;
+use crate::volumes::drop_replica::DroppedReplica;
 use crate::volumes::provision::{Growth, grow_to_size};
-use crate::volumes::relocate::{DroppedReplica, NewReplica};
+use crate::volumes::relocate::NewReplica;
 use crate::wait::wait_for;
 use crate::{Client, ClusterView, Code, Error, Result, Wait, Waited};
 
@@ -83,7 +84,7 @@ impl Executor<'_> {
             Step::Create => {
                 let guest = self.create(self.configured_slot(name)?, Purpose::Stopped)?;
                 // This records the configured desired state, which starts the guest.
-                self.revise(guest, name)
+                self.revise_spec(guest, name)
             }
             Step::Revise { guest } => self.revise(guest, name),
             Step::Protect { guest, wanted } => {
@@ -178,8 +179,7 @@ impl Executor<'_> {
     }
 
     fn revise(&mut self, guest: GuestId, name: &str) -> Result<()> {
-        let (slot, configured) =
-            find_guest(self.wanted, name).ok_or_else(|| not_configured(name))?;
+        let slot = self.configured_slot(name)?;
         // These operations shut out boards of earlier releases, so they are sent only when needed.
         let now = self.client.view()?.state;
         let (set, manager) = (self.wanted.prefer_apart(slot), Manager::File);
@@ -192,6 +192,13 @@ impl Executor<'_> {
         if let Some(options) = configured_options(&now, guest, self.wanted, slot) {
             submit(self.client, Operation::SetVolumeOptions { guest, options })?;
         }
+        self.revise_spec(guest, name)
+    }
+
+    /// Sets a guest's name, placement rules and desired state as configured.
+    fn revise_spec(&mut self, guest: GuestId, name: &str) -> Result<()> {
+        let (slot, configured) =
+            find_guest(self.wanted, name).ok_or_else(|| not_configured(name))?;
         let stay = self.wanted.is_to_stay(slot);
         let revise = Operation::revise(guest, configured.spec.clone(), stay);
         submit(self.client, revise).map(|_| ())

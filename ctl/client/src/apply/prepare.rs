@@ -24,8 +24,10 @@ use crate::load::load_configuration;
 use crate::planned::{Loss, LossKind};
 use crate::standalone::{find_guest, is_standalone};
 use crate::volumes::disks::is_to_run;
-use crate::volumes::provision::{Compared, Configured, Provision, Scope, create_missing, survey};
-use crate::volumes::{template_copy, volume_name};
+use crate::volumes::provision::{
+    Compared, Configured, Provision, Scope, create_missing, place_replicas, survey,
+};
+use crate::volumes::template_copy;
 use crate::{Client, ClusterView, Code, Result, WithCode as _, templates};
 
 /// Changes that have passed all checks against `view`.
@@ -219,14 +221,8 @@ impl<'a> Prepared<'a> {
         if self.report.changes.is_empty() {
             return Ok(self.report);
         }
-        for (name, boards) in &self.volumes.templates {
-            template_copy::provide(
-                client,
-                &self.view,
-                &volume_name(name)?,
-                &Vec::from_iter(boards.iter()),
-            )?;
-        }
+        template_copy::provide_all(client, &self.view, &self.volumes.templates)?;
+        place_replicas(client, &self.volumes.founding)?;
         // Volumes come first, because the steps start the guests that need them.
         create_missing(client, std::mem::take(&mut self.volumes.new))?;
         let ApplyRequest {

@@ -34,7 +34,11 @@ pub fn lines(
             false,
         )
     });
-    let new = templates.chain(
+    let placed = volumes.founding.iter().map(|it| PlannedChange {
+        kind: ObjectKind::Guest,
+        ..line(&it.name, it.describe(view), false)
+    });
+    let new = templates.chain(placed).chain(
         volumes
             .new
             .iter()

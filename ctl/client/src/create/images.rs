@@ -43,8 +43,10 @@ pub fn upload_images(
     let board = upload_target(view, &spec_of(files)?, images)?;
     for found in images {
         // A board that already has the image says so at once, and keeps it for the coming guest.
-        upload(client, board, found)?;
-        wait_recorded(client, &found.image, board)?;
+        let was_sent = upload(client, board, found)?;
+        if was_sent || !is_recorded(view, &found.image, board) {
+            wait_recorded(client, &found.image, board)?;
+        }
     }
     Ok(())
 }
@@ -62,8 +64,7 @@ pub fn upload_target(
     let needs = |board: BoardId| {
         let missing = images.iter().map(|found| {
             let (digest, size) = (found.image.digest.0, found.image.length.into());
-            let mut known = view.state.images.iter();
-            let has = known.any(|it| it.digest == digest && it.held.has(board));
+            let has = is_recorded(view, &found.image, board);
             let held = BoardSet(0);
             let image = types::Image { digest, size, held };
             if has { 0 } else { image.memory_mib(board) }
@@ -93,13 +94,16 @@ pub fn upload_target(
     Ok(board)
 }
 
+fn is_recorded(view: &ClusterView, image: &Image, board: BoardId) -> bool {
+    let mut images = view.state.images.iter();
+    images.any(|it| it.digest == image.digest.0 && it.held.has(board))
+}
+
 /// Waits until the cluster knows that `board` has `image`.
 fn wait_recorded(client: &mut Client, image: &Image, board: BoardId) -> Result<()> {
     let started = client.stopwatch();
     while started.elapsed() < RECORD_TIMEOUT {
-        let view = client.view()?;
-        let mut images = view.state.images.iter();
-        if images.any(|it| it.digest == image.digest.0 && it.held.has(board)) {
+        if is_recorded(&client.view()?, image, board) {
             return Ok(());
         }
         client.sleep(POLL_INTERVAL);

@@ -140,3 +140,34 @@ impl SaveSnapshot {
         clean_up(client, view, &[self.name], self.board);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use test_kit::{Disk, Pool};
+
+    use super::*;
+    use crate::fake::Fake;
+    use crate::partial_file::Access;
+
+    #[test]
+    fn a_volume_that_has_grown_since_the_request_fails_the_save() {
+        for (mib, expected) in [(1, None), (2, Some(Code::StalePlan))] {
+            let (fake, mut disk) = (Fake::example(), Disk::default());
+            disk.pool = Some(Pool::default());
+            disk.put("data", vec![0; mib << 20]);
+            fake.cluster.lock().boards[0].disk = Some(disk);
+            let client = &mut fake.connect();
+            let snapshot = SaveSnapshot {
+                board: BoardId(0),
+                name: Label::new("saving").unwrap(),
+                id: 1,
+                volumes: vec![(Label::new("data").unwrap(), 1 << 20)],
+                last_sent: client.stopwatch(),
+            };
+            let (view, path) = (client.view().unwrap(), fake.folder.path().join("saved"));
+            let mut file = PartialFile::create(&path, Access::Owner).unwrap();
+            let result = snapshot.append_to(client, &view, &mut file, 0);
+            assert_eq!(result.err().map(|it| it.code), expected);
+        }
+    }
+}

@@ -15,7 +15,8 @@ use super::disks::{
     Disk, VolumeInfo, attachments, disk_of, disks, hosts, no_disk, optional_board, snapshots_on,
     volume_name,
 };
-use super::relocate::{DroppedReplica, NewReplica, replica_loss};
+use super::drop_replica::{DroppedReplica, replica_loss};
+use super::relocate::NewReplica;
 use crate::planned::{Loss, Planned, authorize};
 use crate::replicas::{self, board_names, boards_of, names_of};
 use crate::submit::{accepted, submit, would_accept};
@@ -251,7 +252,8 @@ impl SecondCopy {
             let clash = names
                 .iter()
                 .zip(&originals)
-                .find_map(|(name, original)| disk.check_copy(name, original).err());
+                .find_map(|(name, original)| disk.check_copy(name, original).err())
+                .or_else(|| disk.check_total(originals.iter()).err());
             veto(board).or(clash.map(|it| it.message)).or_else(|| {
                 let why = would_accept(view, &Operation::Replicate { guest, to: board }).err()?;
                 Some(format!("{name}: {why}"))

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use cluster_proto::ids::BoardId;
 use cluster_proto::limits::REPLICAS;
 use cluster_proto::service::jobs::{JobTask, Origin};
-use cluster_proto::state::types::{Guest, Operation, Phase, Reason, VolumeKind, Wanted};
+use cluster_proto::state::types::{Guest, Operation, Phase, Reason, Volume, VolumeKind, Wanted};
 use el2_hyp::volume::Label;
 use hearth_pack::{DiskImage, Size};
 use schemars::JsonSchema;
@@ -233,7 +233,8 @@ impl VolumeSpec {
         disk.check_new_volume(&self.name, self.bytes, self.is_thin || shares)
     }
 
-    /// Creates it without further checks, and returns true if the boards finish within `wait`.
+    /// Creates it without further checks, and returns true if the boards finish within `wait`. They must have its
+    /// template already.
     pub fn start(
         self,
         client: &mut Client,
@@ -242,9 +243,6 @@ impl VolumeSpec {
         wait: Wait,
     ) -> Result<bool> {
         let (mib, is_thin) = (mib(self.bytes)?, self.is_thin);
-        if let Contents::Template(template) = &self.contents {
-            template_copy::provide(client, view, template, boards)?;
-        }
         let mut create = |origin| {
             run_task(
                 client,
@@ -277,6 +275,7 @@ impl VolumeSpec {
 /// A new volume that has passed all checks.
 pub struct Creation {
     view: ClusterView,
+    disks: Vec<(BoardId, Disk)>,
     spec: VolumeSpec,
     boards: Vec<BoardId>,
     /// A board whose copy the new ones must start from, instead of being empty.
@@ -345,6 +344,7 @@ impl Creation {
         };
         Ok(Self {
             view,
+            disks,
             spec,
             boards,
             seed,
@@ -358,9 +358,12 @@ impl Creation {
             self.spec.contents =
                 Contents::Image(to_temporary(client, name, VolumeCopy { board, bytes })?);
         }
+        if let Contents::Template(template) = &self.spec.contents {
+            template_copy::provide(client, &self.view, &self.disks, template, &self.boards)?;
+        }
         let is_finished = self.spec.start(client, &self.view, &self.boards, wait)?;
         if is_finished {
-            retry_waiting_guests(client, name)?;
+            retry_waiting_guests(client, |it| it.name == name.as_str())?;
         }
         Ok(VolumeChanged {
             volume: name.to_string(),
@@ -441,14 +444,20 @@ fn is_settled(view: &ClusterView, name: &Label) -> bool {
 /// frame version 5 records only that the start failed.
 fn may_lack_volume(guest: &Guest) -> bool {
     (guest.phase, guest.wanted) == (Phase::Unowned, Wanted::Running)
-        && matches!(guest.reason, Reason::NoVolume | Reason::StartFailed)
+        && matches!(
+            guest.reason,
+            Reason::NoVolume | Reason::OldVolumes | Reason::StartFailed
+        )
 }
 
-/// Retries at once the guests that could not start without this volume.
-fn retry_waiting_guests(client: &mut Client, name: &Label) -> Result<()> {
+/// Retries at once the guests that could not start without a volume that `is_provided` now.
+pub fn retry_waiting_guests(
+    client: &mut Client,
+    is_provided: impl Fn(&Volume) -> bool,
+) -> Result<()> {
     let view = client.view()?;
     let volumes = view.state.volumes.iter().flatten();
-    for volume in volumes.filter(|it| it.name == name.as_str()) {
+    for volume in volumes.filter(|it| is_provided(it)) {
         let (guest, wanted) = (volume.guest, Wanted::Running);
         let known = view.state.guest(guest);
         if known.is_some_and(may_lack_volume) {

@@ -196,10 +196,25 @@ impl Disk {
     pub(crate) fn check_copy(&self, name: &Label, original: &VolumeInfo) -> Result<()> {
         self.check_keeps_snapshots(original)?;
         let bytes = match self.has_pool() {
-            true => original.occupied_bytes() + original.snapshot_bytes.unwrap_or(0),
+            true => original.total_bytes(),
             false => original.bytes,
         };
         self.check_new_volume(name, bytes, false)
+    }
+
+    /// Checks that a pool has space for copies of all these volumes together. With extents only the largest gap is
+    /// known, so several volumes may fit where their sum does not.
+    pub(crate) fn check_total<'a>(
+        &self,
+        originals: impl Iterator<Item = &'a VolumeInfo>,
+    ) -> Result<()> {
+        match self.has_pool() {
+            true => self.check_space(
+                originals.map(VolumeInfo::total_bytes).sum(),
+                "for the guest's volumes",
+            ),
+            false => Ok(()),
+        }
     }
 
     /// Checks that it can take a new volume. A thin one needs a pool, but no space yet.
@@ -279,6 +294,11 @@ impl VolumeInfo {
     /// What it uses and reserves, without its snapshots.
     pub(crate) fn occupied_bytes(&self) -> u64 {
         self.used_bytes.filter(|_| self.thin).unwrap_or(self.bytes)
+    }
+
+    /// What it uses and reserves, with its snapshots.
+    pub(crate) fn total_bytes(&self) -> u64 {
+        self.occupied_bytes() + self.snapshot_bytes.unwrap_or(0)
     }
 
     /// The loss of this unused volume of `board`, with its snapshots.

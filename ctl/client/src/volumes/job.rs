@@ -18,7 +18,7 @@ use super::disks::name_list;
 use super::fill::{abort, fill};
 use super::import::Import;
 pub use super::task::new_job_id;
-use super::task::{SILENCE_TIMEOUT, wire_name};
+use super::task::{SILENCE_TIMEOUT, status_interval, wire_name};
 use super::trouble::{job_error, unresponsive};
 use crate::clock::Stopwatch;
 use crate::wait::POLL_INTERVAL;
@@ -195,7 +195,7 @@ impl<'a> Job<'a> {
             }
             let done = slowest.unwrap_or(0);
             meter.show(done / 10, (u64::from(self.mib) << 20) / 1000 * done);
-            if client.pause(POLL_INTERVAL) {
+            if client.pause(status_interval(&started)) {
                 if needs_client {
                     abort(client, request.id, &ids(&workers))?;
                     return Err(Code::Cancelled.error("cancelled: no volume was created"));

@@ -6,8 +6,8 @@
 //! `template_copy` brings a template to the boards that need it.
 //!
 //! `create`, `remove` (with import), `grow`, `snapshot`, `export` and `diff` work on one volume. The last three choose
-//! a copy with `source`, and handle damaged blocks with `repair`. `check` (with `scrub`), `copies`, `relocate` and
-//! `force` work on all replicas of a guest. `provision` works out which volumes a configuration needs.
+//! a copy with `source`, and handle damaged blocks with `repair`. `check` (with `scrub`), `copies`, `relocate`,
+//! `drop_replica` and `force` work on all replicas of a guest. `provision` finds the volumes a configuration needs.
 
 pub(crate) mod catalog;
 mod check;
@@ -18,6 +18,7 @@ mod create;
 mod diff;
 pub(crate) mod disks;
 mod download;
+pub(crate) mod drop_replica;
 mod export;
 pub(crate) mod fill;
 mod force;
@@ -49,7 +50,6 @@ pub use force::{ForceRequest, plan_force};
 pub use grow::{GrowRequest, Grown, plan_grow};
 pub use inventory::{Disk, SnapshotInfo, TemplateInfo, VolumeInfo};
 pub use list::{VolumeList, list};
-
 pub use relocate::{MoveRequest, plan_move};
 pub use remove::{ImportRequest, RemoveRequest, plan_import, plan_remove};
 pub use scrub::ScrubResult;

@@ -13,7 +13,7 @@ use super::disks::{
     VolumeInfo, board_ids, disk_of, expected_boards, hosts, marked_disks, name_list, no_disk,
     no_volume, volume_name,
 };
-use super::import::thin_bytes;
+use super::import::{summarize, thin_bytes};
 use super::job::{Job, Task};
 use crate::planned::{Loss, Planned, authorize};
 use crate::words::listed;
@@ -100,6 +100,8 @@ impl Plan for Planned<ImportRequest> {
     }
 
     fn execute(self, client: &mut Client) -> Result<VolumeChanged> {
+        // An image that cannot be read to its end must fail while the old contents still exist.
+        summarize(client, &mut DiskImage::open(&self.request.image)?)?;
         let all = self.request.prepare(client)?;
         authorize(client, &self.destroys, &all.losses())?;
         client.notes(all.absent_note(&self.request.boards));
@@ -149,6 +151,9 @@ impl ImportRequest {
         let named = board_ids(client, &self.boards)?;
         let mut copies = Vec::new();
         let disks = marked_disks(client, &view, &named)?;
+        if let Some(&silent) = named.iter().find(|it| disk_of(&disks, **it).is_none()) {
+            return Err(no_disk(&view, silent));
+        }
         for &(board, ref disk) in &disks {
             if disk.volume_or_remains(&name).is_some() {
                 copies.push(UnusedCopy {
@@ -175,7 +180,7 @@ impl ImportRequest {
         }
         for (_, disk) in &disks {
             if let Some(volume) = disk.volume(&name).filter(|it| it.thin) {
-                let freed = volume.occupied_bytes() + volume.snapshot_bytes.unwrap_or(0);
+                let freed = volume.total_bytes();
                 let bytes = thin_bytes(client, &mut image, disk.free_bytes + freed)?;
                 disk.check_space(bytes.saturating_sub(freed), "for that image")?;
             }

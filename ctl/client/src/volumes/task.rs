@@ -12,6 +12,8 @@ use el2_hyp::volume::Label;
 use hearth_pack::secret;
 
 use super::trouble::{task_error, unresponsive};
+use crate::clock::Stopwatch;
+use crate::wait::POLL_INTERVAL;
 use crate::{Client, ClusterView, Code, Result, WithCode as _};
 
 /// How long a board may be silent while it works on a job.
@@ -20,8 +22,13 @@ pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A stream of which nothing arrives for this long is taken to be blocked.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often a job is polled. Most take one flush of the disk.
+/// How often a job is polled at first. Most take one flush of the disk.
 pub const STATUS_INTERVAL: Duration = Duration::from_millis(3);
+
+/// How long to wait before polling a job again. Some take minutes, so this grows with the time since it `started`.
+pub fn status_interval(started: &Stopwatch) -> Duration {
+    (started.elapsed() / 4).clamp(STATUS_INTERVAL, POLL_INTERVAL)
+}
 
 /// A random ID that is never zero.
 pub fn new_job_id() -> Result<u64> {
@@ -137,7 +144,7 @@ pub fn run_task(
         task,
         JobTask::Snapshot { .. } | JobTask::DeleteSnapshot { .. }
     );
-    let (deadline, mut first_error) = (client.deadline(SNAPSHOT_TIMEOUT), None);
+    let (started, mut first_error) = (client.stopwatch(), None);
     loop {
         jobs.retain(|job| {
             let error = match job.poll(client) {
@@ -151,13 +158,13 @@ pub fn run_task(
         if jobs.is_empty() {
             return first_error.map_or(Ok(()), Err);
         }
-        if is_limited && deadline.has_passed() {
+        if is_limited && started.elapsed() > SNAPSHOT_TIMEOUT {
             return Err(Code::Timeout.error(format!(
                 "{} has not finished, and may do so later: `hearth status` shows whether the guest's writes wait",
                 view.board_name(jobs[0].board)
             )));
         }
-        if client.pause(STATUS_INTERVAL) {
+        if client.pause(status_interval(&started)) {
             return Err(stopped_waiting());
         }
     }

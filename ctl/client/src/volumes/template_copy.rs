@@ -1,11 +1,13 @@
 //! Finds a template on the boards, and copies it to those that lack it by way of this machine.
 
-use cluster_proto::ids::BoardId;
+use std::collections::BTreeMap;
+
+use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::service::jobs::{ExportMode, ImportTarget};
 use el2_hyp::volume::Label;
 use hearth_pack::{DiskImage, Size};
 
-use super::disks::{Disk, VolumeCopy, disk_of, disks, mib, name_list, no_disk};
+use super::disks::{Disk, VolumeCopy, disk_of, disks, mib, name_list, no_disk, volume_name};
 use super::download::{Dataset, Download};
 use super::import::summarize;
 use super::inventory::TemplateInfo;
@@ -52,22 +54,44 @@ pub fn check(
     }
 }
 
-/// Copies a template to those of `boards` that lack it.
+/// Copies each of these templates to those of its boards that lack it.
+pub fn provide_all(
+    client: &mut Client,
+    view: &ClusterView,
+    templates: &BTreeMap<String, BoardSet>,
+) -> Result<()> {
+    if templates.is_empty() {
+        return Ok(());
+    }
+    let disks = disks(client, view, &[])?;
+    templates.iter().try_for_each(|(name, boards)| {
+        provide(
+            client,
+            view,
+            &disks,
+            &volume_name(name)?,
+            &Vec::from_iter(boards.iter()),
+        )
+    })
+}
+
+/// Copies a template from one of `disks` to those of `boards` that lack it.
 pub fn provide(
     client: &mut Client,
     view: &ClusterView,
+    disks: &[(BoardId, Disk)],
     name: &Label,
     boards: &[BoardId],
 ) -> Result<()> {
-    let (disks, mut lacking) = (disks(client, view, &[])?, Vec::new());
+    let mut lacking = Vec::new();
     for &board in boards {
-        let disk = disk_of(&disks, board).ok_or_else(|| no_disk(view, board))?;
+        let disk = disk_of(disks, board).ok_or_else(|| no_disk(view, board))?;
         lacking.extend(disk.template(name).is_none().then_some(board));
     }
     if lacking.is_empty() {
         return Ok(());
     }
-    let template = find(&disks, name)?;
+    let template = find(disks, name)?;
     client.note(format!(
         "copying template {name} to {}",
         listed(&name_list(view, &lacking), "and")

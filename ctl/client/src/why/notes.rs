@@ -43,10 +43,7 @@ match explanation.failures { 1 => "once".into(), count => format!("{count} times
             }
             (Some(to), None) => format!("it is about to go to {to}"),
             (Some(to), Some(other)) => format!("it waits for {other} to leave {to}"),
-            (None, _) => format!(
-                "no board can run it: `hearth why {}` lists each one's reason",
-                explanation.guest
-            ),
+            (None, _) => "no board can run it; each one's reason follows".into(),
         });
     }
     if owner.is_some() && view.leader.is_none() {

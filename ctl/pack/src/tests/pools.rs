@@ -93,3 +93,19 @@ fn the_pool_takes_memory_from_guests() {
         "{found:?}"
     );
 }
+
+#[test]
+fn a_group_that_shrinks_by_itself_needs_consent_to_delete_volumes() {
+    let scaling = CLUSTER.replace("size = 2\n", "size = '2..3'\n");
+    let with = |value| scaling.replace("template =", &format!("disposable = {value}, template ="));
+    for text in [&scaling, &with(false)] {
+        let found = mistakes(text);
+        assert!(
+            found
+                .iter()
+                .any(|it| it.1.contains("would delete the volumes")),
+            "{found:?}"
+        );
+    }
+    pack(&folder(), &with(true), Some("alpha")).unwrap();
+}

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::Step;
 use super::rig::{CLUSTER, write_files};
-use super::rows::{NO_ROW, ROWS};
+use super::rows::{self, NO_ROW};
 use crate::boards::hearth;
 
 /// The tables of `cluster.toml`: the prefix of their keys, a line of the configuration, and what replaces it to put an
@@ -98,17 +98,17 @@ fn every_command_key_and_file_has_a_row() {
     write_files(folder);
     let all = [commands(folder, &[]), keys(folder), files(folder)].concat();
     let all: BTreeSet<_> = all.into_iter().collect();
-    let covered = ROWS.iter().flat_map(|row| listed(row.covers));
+    let covered = rows::all().flat_map(|row| listed(row.covers));
     let covered: BTreeSet<_> = covered.chain(exempt()).collect();
     let missing: Vec<_> = all.difference(&covered).collect();
-    assert!(missing.is_empty(), "add a row to rows.rs for {missing:?}");
+    assert!(missing.is_empty(), "add a row in rows/ for {missing:?}");
     let unknown: Vec<_> = covered.difference(&all).collect();
     assert!(unknown.is_empty(), "the tool has no {unknown:?}");
 }
 
 #[test]
 fn a_row_touches_what_it_claims_to_cover() {
-    for row in ROWS {
+    for row in rows::all() {
         let texts = row.steps.iter().map(|step| match *step {
             Step::Edit(old, new) => format!("cluster.toml {old} {new}"),
             Step::Write(file, _) | Step::Copy(_, file) | Step::Lose(file) => file.into(),

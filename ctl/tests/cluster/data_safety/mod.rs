@@ -66,7 +66,7 @@ pub enum Step {
 #[test]
 fn no_command_costs_data_unasked() {
     let only = std::env::var("HEARTH_ROW").unwrap_or_default();
-    let rows = Mutex::new(rows::ROWS.iter().filter(|row| row.title.contains(&only)));
+    let rows = Mutex::new(rows::all().filter(|row| row.title.contains(&only)));
     let next = || rows.lock().unwrap().next();
     let failed = Mutex::new(Vec::new());
     thread::scope(|scope| {

@@ -166,7 +166,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Whether the volumes of that name on these boards hold the same bytes.
-    fn are_identical(&mut self, boards: BoardSet, name: &Label) -> Result<bool> {
+    pub(super) fn are_identical(&mut self, boards: BoardSet, name: &Label) -> Result<bool> {
         let sized = |board| Some((board, self.size_on(board, name)?));
         let copies: Vec<_> = boards.iter().filter_map(sized).collect();
         if copies.iter().any(|it| it.1 != copies[0].1) {

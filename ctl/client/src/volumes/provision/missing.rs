@@ -1,19 +1,22 @@
-//! Creates the volumes that a survey has found missing, and grows those that are too small.
+//! Carries out a survey: places and creates the volumes that are missing, and grows those that are too small.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::state::types::Operation;
 use el2_hyp::volume::Label;
 use hearth_pack::{DiskImage, Size};
 
 use crate::replicas::board_names;
-use crate::volumes::create::{Contents, VolumeSpec, create_volume};
+use crate::submit::submit;
+use crate::volumes::create::{Contents, VolumeSpec, create_volume, retry_waiting_guests};
 use crate::volumes::disks::{VolumeCopy, mib};
 use crate::volumes::grow::grow_online;
 use crate::volumes::job::{Job, Task, run_when_released};
-
 use crate::volumes::read::to_temporary;
-use crate::{Client, ClusterView, Result};
+use crate::volumes::template_copy;
+use crate::{Client, ClusterView, Code, Result, Wait};
 
 /// Where a new volume's data come from.
 #[derive(PartialEq)]
@@ -68,8 +71,52 @@ impl Missing {
     }
 }
 
-/// Creates the volumes, one after another.
+/// The boards for replicas that their guest has not used yet.
+pub struct Placement {
+    pub(super) guest: GuestId,
+    /// The guest's name.
+    pub name: String,
+    pub(super) boards: BoardSet,
+}
+
+impl Placement {
+    /// The plan's line for it.
+    pub fn describe(&self, view: &ClusterView) -> String {
+        format!(
+            "guest {} keeps its volumes on {}",
+            self.name,
+            board_names(view, self.boards)
+        )
+    }
+}
+
+/// Records the placements in the cluster state.
+pub fn place_replicas(client: &mut Client, placements: &[Placement]) -> Result<()> {
+    if placements.is_empty() {
+        return Ok(());
+    }
+    for &Placement { guest, boards, .. } in placements {
+        submit(client, Operation::PlaceReplicas { guest, boards })?;
+    }
+    retry_waiting_guests(client, |volume| {
+        placements.iter().any(|it| it.guest == volume.guest)
+    })
+}
+
+/// Creates the volumes of a survey that has just been made, one after another.
 pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> {
+    if volumes.is_empty() {
+        return Ok(());
+    }
+    let (view, mut templates) = (client.view()?, BTreeMap::new());
+    for volume in &volumes {
+        if let Origin::Template(name) = &volume.origin {
+            let boards = templates.entry(name.to_string()).or_insert(BoardSet(0));
+            *boards = *boards | volume.boards;
+        }
+    }
+    template_copy::provide_all(client, &view, &templates)?;
+    let mut created = Vec::new();
     for Missing {
         name,
         boards,
@@ -78,6 +125,13 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
         origin,
     } in volumes
     {
+        if client.is_cancelled() {
+            return Err(
+                Code::Cancelled.error(format!("cancelled before volume {name} was created"))
+            );
+        }
+        // Another check would read the cluster state and the disks, which takes far longer than creating these.
+        let is_checked = matches!(origin, Origin::Zeros | Origin::Template(_));
         let contents = match origin {
             Origin::Image(image) => Contents::Image(DiskImage::open(&image)?),
             Origin::Other(board) => {
@@ -86,18 +140,25 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
             Origin::Template(template) => Contents::Template(template),
             Origin::Owner | Origin::Zeros => Contents::Zeros,
         };
-        create_volume(
-            client,
+        let (spec, boards) = (
             VolumeSpec {
                 name,
                 bytes,
                 is_thin,
                 contents,
             },
-            &boards.iter().collect::<Vec<_>>(),
-        )?;
+            Vec::from_iter(boards.iter()),
+        );
+        if is_checked {
+            created.push(spec.name.clone());
+            spec.start(client, &view, &boards, Wait::Unlimited)?;
+        } else {
+            create_volume(client, spec, &boards)?;
+        }
     }
-    Ok(())
+    retry_waiting_guests(client, |volume| {
+        created.iter().any(|it| volume.name == it.as_str())
+    })
 }
 
 /// A volume that has to grow.

@@ -19,7 +19,7 @@ use crate::{Client, ClusterView, Result};
 use survey::Survey;
 use types::volume_of;
 
-pub use missing::{Growth, create_missing, grow_to_size};
+pub use missing::{Growth, create_missing, grow_to_size, place_replicas};
 pub use types::{Absent, Compared, Configured, Provision, Scope};
 
 /// Works out what it takes to give the guests these volumes. The copies in `compared` are not read again.
@@ -50,18 +50,22 @@ pub fn survey(
     for volume in configured {
         let present = (volume.id).and_then(|id| volume_of(&view.state, id, &volume.name));
         let boards = match present {
-            Some(present) => survey.keep(volume, present)?,
+            Some(present) => match survey.place_founding(volume, present.guest)? {
+                Some(boards) => boards,
+                None => survey.keep(volume, present)?,
+            },
             None => survey.attach(volume)?,
         };
         survey.complete(volume, boards, present)?;
         survey.check_size(volume, boards, present)?;
     }
+    survey.check_total_space()?;
     survey.note_released();
     Ok(survey.found)
 }
 
-/// Creates the volumes that the guests of a newly started cluster have never had. The cluster state says which and
-/// where. The configuration only supplies their images, since changing the cluster is left to [`apply`](crate::apply).
+/// Creates the volumes that the guests of a newly started cluster have never had. The cluster state says which.
+/// The configuration only supplies their images, since changing the guests is left to [`apply`](crate::apply).
 /// Returns true if a guest has to wait for a template.
 ///
 /// # Errors
@@ -85,5 +89,7 @@ pub fn create_initial(client: &mut Client) -> Result<bool> {
     let volumes = survey(client, &view, &configured, Scope::Listed, &[])?;
     client.notes(volumes.notes);
     client.notes(volumes.small.iter().map(Growth::advice));
+    client.notes(volumes.founding.iter().map(|it| it.describe(&view)));
+    place_replicas(client, &volumes.founding)?;
     create_missing(client, volumes.new).map(|()| volumes.awaits_template)
 }

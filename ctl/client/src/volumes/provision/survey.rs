@@ -276,23 +276,6 @@ impl Survey<'_> {
             it.thin && disks().all(Disk::has_pool)
         });
         disks().try_for_each(|disk| disk.check_new_volume(name, bytes, is_thin))?;
-        // The free space of extents is only their largest gap, so several volumes may fit where their sum does not.
-        for (board, disk) in self
-            .disks
-            .iter()
-            .filter(|it| boards.has(it.0) && it.1.has_pool() && !is_thin)
-        {
-            let earlier = self
-                .found
-                .new
-                .iter()
-                .filter(|it| it.boards.has(*board) && !it.is_thin);
-            let all = earlier
-                .map(|it| (&it.name, it.bytes))
-                .chain([(name, bytes)]);
-            let needed = all.map(|(name, bytes)| bytes.saturating_sub(disk.reusable_bytes(name)));
-            disk.check_space(needed.sum(), "for the new volumes")?;
-        }
         Ok(Missing {
             name: name.clone(),
             boards,
@@ -300,6 +283,24 @@ impl Survey<'_> {
             is_thin,
             origin,
         })
+    }
+
+    /// Checks that each pool has space for all new and growing volumes together. With extents only the largest gap is
+    /// known, so several volumes may fit where their sum does not.
+    pub fn check_total_space(&self) -> Result<()> {
+        for (board, disk) in self.disks.iter().filter(|it| it.1.has_pool()) {
+            let new = self
+                .found
+                .new
+                .iter()
+                .filter(|it| it.boards.has(*board) && !it.is_thin);
+            let new = new.map(|it| it.bytes.saturating_sub(disk.reusable_bytes(&it.name)));
+            let small = self.found.small.iter().filter(|it| it.boards.has(*board));
+            let growth = small.filter_map(|it| Some(disk.volume(&it.name)?.growth_bytes(it.to)));
+            disk.check_space(new.chain(growth).sum(), "for the new and larger volumes")
+                .map_err(|error| refusal(error.code, error))?;
+        }
+        Ok(())
     }
 
     fn note_absent(&mut self, volume: &Configured, boards: BoardSet, is_lost: bool) {
@@ -418,7 +419,7 @@ pub(super) fn real_guest(state: &FullClusterState, id: GuestId) -> GuestId {
 }
 
 /// False only if the cluster state proves that a guest has never run, and so has never written to its volumes.
-fn may_have_run(state: &FullClusterState, guest: GuestId) -> bool {
+pub(super) fn may_have_run(state: &FullClusterState, guest: GuestId) -> bool {
     if state.replicas(guest).is_some_and(|it| it.generation != 0) {
         return true;
     }

@@ -6,9 +6,9 @@ use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::manifest::{self, Backing};
 use cluster_proto::state::types::{Volume, VolumeKind};
 use el2_hyp::volume::Label;
-use hearth_pack::{FullClusterState, NewVolume};
+use hearth_pack::{FullClusterState, NewVolume, VolumeOrigin};
 
-use super::missing::{Growth, Missing, Origin};
+use super::missing::{Growth, Missing, Origin, Placement};
 use crate::planned::Loss;
 
 /// A volume as the configuration has it.
@@ -64,15 +64,12 @@ impl Configured {
 
     /// What the volume is first made of, if the configuration says so.
     pub(super) fn origin(&self) -> Option<Origin> {
-        let template = self
-            .source
-            .template
-            .as_ref()
-            .and_then(|it| Label::new(it.as_str()));
-        template
-            .map(Origin::Template)
-            .or(self.source.image.clone().map(Origin::Image))
-            .or(self.source.starts_empty().then_some(Origin::Zeros))
+        match &self.source.origin {
+            VolumeOrigin::Manual => None,
+            VolumeOrigin::Zeros => Some(Origin::Zeros),
+            VolumeOrigin::Image => self.source.image.clone().map(Origin::Image),
+            VolumeOrigin::Template(name) => Label::new(name.as_str()).map(Origin::Template),
+        }
     }
 }
 
@@ -94,6 +91,8 @@ pub struct Provision {
     pub templates: BTreeMap<String, BoardSet>,
     /// The boards for the replicas of new guests, by guest.
     pub placements: BTreeMap<String, BoardSet>,
+    /// The guests from the boot package whose replicas get other boards than the cluster chose.
+    pub founding: Vec<Placement>,
     /// Volumes that are smaller than their `size`.
     pub small: Vec<Growth>,
     /// What the change does to data that exist.

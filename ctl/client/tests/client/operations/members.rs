@@ -64,7 +64,8 @@ fn plans_name_the_volumes_that_go_with_members() {
     rig.append(
         &GROUP
             .replace("'web'", "'app'")
-            .replace("size = 1", "size = '1..2'"),
+            .replace("size = 1", "size = '1..2'")
+            .replace("template", "disposable = true, template"),
     );
     for preview in [
         scale.preview(),

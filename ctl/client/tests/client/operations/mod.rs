@@ -2,6 +2,7 @@
 
 mod clones;
 mod cluster;
+mod founding;
 mod guests;
 mod members;
 mod new_volumes;

@@ -79,8 +79,36 @@ fn a_cancelled_import_leaves_no_copy_with_the_old_contents() {
         client,
         request!("name": "old", "image": rig.path("seed.img")),
     ));
-    rig.cancel_at("seed.img");
+    // The upload is labelled with the bare path, unlike the reading before it.
+    rig.cancel_at("label: \"/");
     let error = plan.execute(client).unwrap_err();
     assert!(error.message.contains("beta --size"), "{error}");
     assert!(rig.volumes().iter().all(|it| !it.ends_with("mine")));
+}
+
+#[test]
+fn an_import_that_cannot_finish_keeps_the_old_contents() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    rig.put(ALPHA, "old", "mine", 4);
+    let image = rig.path("cut.qcow2");
+    fs::write(&image, test_kit::truncated_qcow2()).unwrap();
+    let plan = stored(volumes::plan_import(
+        client,
+        request!("name": "old", "image": image),
+    ));
+    plan.execute(client).unwrap_err();
+    assert!(rig.has("alpha/old: mine"));
+    rig.power(BETA, false);
+    let both = request!("name": "old", "image": rig.path("seed.img"), "boards": ["alpha", "beta"]);
+    assert_fails(volumes::plan_import(client, both), Code::Unreachable);
+}
+
+#[test]
+fn growth_and_new_volumes_must_fit_together() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    rig.edit("copies = 2", "copies = 2, size = 40");
+    rig.add_guest("nas", "volume = 'blank', size = 40");
+    assert_fails(plan_apply(client, request!()), Code::NoSpace);
 }

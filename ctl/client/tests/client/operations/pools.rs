@@ -161,3 +161,41 @@ fn an_in_sync_copy_without_a_snapshot_is_reported() {
     rig.disk(BETA, |it| it.pool = None);
     assert!(notes().contains("the copy of db on beta lacks snapshots (old)"));
 }
+
+#[test]
+fn a_snapshot_that_never_finishes_times_out() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    rig.disk(GAMMA, |it| it.stalls = true);
+    assert_fails(take(client, "files", "old"), Code::Timeout);
+}
+
+#[test]
+fn a_copy_with_snapshots_does_not_move_onto_extents() {
+    let rig = Rig::with_pools();
+    rig.disk(GAMMA, |it| it.pool = None);
+    let client = &mut rig.connect();
+    let request = request!("guest": "db", "to": "gamma");
+    plan_move(client, request).unwrap();
+    take(client, "db", "old").unwrap();
+    assert_fails(plan_move(client, request), Code::Unsupported);
+    rig.put(GAMMA, "data", "left", 1);
+    assert_fails(plan_move(client, request), Code::Unsupported);
+}
+
+#[test]
+fn a_move_is_refused_if_the_volumes_fit_only_one_by_one() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    rig.put(GAMMA, "ballast", "lead", 58);
+    rig.add_guest(
+        "two",
+        "volume = 'a', size = 4, copies = 2 }, { volume = 'b', size = 4, copies = 2",
+    );
+    apply(client, false).unwrap();
+    assert!(rig.has("beta/b: \0\0\0\0"));
+    assert_fails(
+        plan_move(client, request!("guest": "two", "to": "gamma")),
+        Code::NoSpace,
+    );
+}

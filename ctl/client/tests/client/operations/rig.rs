@@ -77,6 +77,13 @@ pub fn apply(client: &mut Client, restart: bool) -> Result<Applied> {
     plan_apply(client, request!("restart": restart))?.execute(client)
 }
 
+/// The configuration of a guest with one disk.
+pub fn guest_table(name: &str, disk: &str) -> String {
+    format!(
+        "[[guest]]\nname = '{name}'\nmemory = 16\nkernel = 'count.elf'\ndisk = [{{ {disk} }}]\n"
+    )
+}
+
 pub struct Rig {
     pub fake: Fake,
     trigger: Arc<Mutex<Option<Trigger>>>,
@@ -91,8 +98,12 @@ struct Trigger {
 impl Rig {
     /// Boots the boards.
     pub fn start() -> Self {
+        Self::boot("")
+    }
+
+    fn boot(tables: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let class = write_files(folder.path());
+        let class = write_files(folder.path(), tables);
         let (path, package) = (
             folder.path().join("cluster.toml"),
             folder.path().join("boot.cpio"),
@@ -124,7 +135,12 @@ impl Rig {
 
     /// Boots boards whose disks have pools.
     pub fn with_pools() -> Self {
-        let rig = Self::start();
+        Self::founded_with("")
+    }
+
+    /// Like [`Self::with_pools`], with further tables in the boot packages.
+    pub fn founded_with(tables: &str) -> Self {
+        let rig = Self::boot(tables);
         for board in [ALPHA, BETA, GAMMA] {
             rig.disk(board, |it| it.pool = Some(Pool::default()));
         }
@@ -165,9 +181,7 @@ impl Rig {
 
     /// Adds a guest with one disk to the configuration.
     pub fn add_guest(&self, name: &str, disk: &str) {
-        self.append(&format!(
-            "[[guest]]\nname = '{name}'\nmemory = 16\nkernel = 'count.elf'\ndisk = [{{ {disk} }}]\n"
-        ));
+        self.append(&guest_table(name, disk));
     }
 
     pub fn append(&self, tables: &str) {
@@ -177,15 +191,19 @@ impl Rig {
 
     /// Connects, and waits until the cluster is well.
     pub fn connect(&self) -> Client {
-        let source = ConfigSource::new(self.path("cluster.toml"));
-        let mut client =
-            Client::connect(ClusterConfig::load(&source).unwrap(), self.environment()).unwrap();
+        let mut client = self.client();
         assert_eq!(
             startup::wait_until_up(&mut client, Some(Duration::from_secs(60))).unwrap(),
             Waited::Complete
         );
         self.settle();
         client
+    }
+
+    /// Connects without waiting.
+    pub fn client(&self) -> Client {
+        let source = ConfigSource::new(self.path("cluster.toml"));
+        Client::connect(ClusterConfig::load(&source).unwrap(), self.environment()).unwrap()
     }
 
     fn environment(&self) -> Environment {
@@ -287,9 +305,9 @@ impl Rig {
 }
 
 /// Writes the configuration, its images and a saved `db`. Returns the class of the board that saved it.
-fn write_files(folder: &Path) -> Class {
+fn write_files(folder: &Path, tables: &str) -> Class {
     let release = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/releases/d9584c5");
-    fs::write(folder.join("cluster.toml"), CLUSTER).unwrap();
+    fs::write(folder.join("cluster.toml"), [CLUSTER, tables].concat()).unwrap();
     fs::write(folder.join("seed.img"), "seed").unwrap();
     fs::copy(release.join("count.elf"), folder.join("count.elf")).unwrap();
     let saved = Command::new("xz")

@@ -1,0 +1,71 @@
+//! How a configured volume is created if no board has it yet.
+
+use std::path::PathBuf;
+
+use cluster_proto::manifest::{Backing, Disk, Guest, Name};
+use cluster_proto::state::types::{VolumeOptionList, VolumeOptions};
+
+/// A volume of a guest, and how it is created.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewVolume {
+    /// Its name.
+    pub name: Name,
+    /// What it holds at first.
+    pub origin: VolumeOrigin,
+    /// The raw or qcow2 file of [`VolumeOrigin::Image`], unless that is missing.
+    pub image: Option<PathBuf>,
+    /// The size that it is created with: its `size`, or else its image's; 0 if neither is known.
+    pub bytes: u64,
+    /// Its `size` in bytes, if the configuration gives one. Unlike an image's size, it applies to an existing volume.
+    pub size: Option<u64>,
+    /// No space is reserved for it.
+    pub thin: bool,
+}
+
+/// Where the first contents of a configured volume come from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum VolumeOrigin {
+    /// It has only a name, so the operator creates it.
+    Manual,
+    /// It has only a `size`, and starts empty.
+    Zeros,
+    /// It has an `image`, and cannot be created while that file is missing.
+    Image,
+    /// It is a clone of this template.
+    Template(Name),
+}
+
+impl NewVolume {
+    /// The template of which it is a clone.
+    pub fn template(&self) -> Option<&Name> {
+        match &self.origin {
+            VolumeOrigin::Template(name) => Some(name),
+            _ => None,
+        }
+    }
+}
+
+/// What the cluster state records about the creation of a guest's `volumes`.
+pub fn volume_options(guest: &Guest, volumes: &[NewVolume]) -> VolumeOptionList {
+    let of_disk = |disk: &Disk| {
+        let (Backing::Local { volume } | Backing::Replicated { volume, .. }) = &disk.backing else {
+            return None;
+        };
+        let new = volumes.iter().find(|it| it.name == *volume)?;
+        let size = new.size.filter(|_| new.template().is_some()).unwrap_or(0);
+        Some(VolumeOptions {
+            is_thin: new.thin,
+            template: new.template().and_then(|it| it.as_str().try_into().ok()),
+            size_mib: u32::try_from(size >> 20).ok()?,
+        })
+    };
+    let mut all: VolumeOptionList = guest
+        .disks
+        .iter()
+        .map(|it| of_disk(it).unwrap_or_default())
+        .collect();
+    while all.last() == Some(&VolumeOptions::default()) {
+        all.pop();
+    }
+    all
+}

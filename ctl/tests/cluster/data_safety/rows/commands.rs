@@ -1,0 +1,137 @@
+//! Rows for the commands for guests and boards.
+
+use super::*;
+
+#[rustfmt::skip]
+pub const ROWS: &[Row] = &[
+    // Commands for guests
+    Row {
+        title: "a guest is created with another guest's volume",
+        covers: "guest create",
+        steps: &[
+            Run("guest stop db --wait", "stopped"),
+            Write("late.toml",
+                  "[[guest]]\nname='copy'\nmemory=16\nkernel='kernel'\ndisk=[{image='seed.img', volume='data'}]"),
+            Refused("guest create late.toml", 3, "belongs to guest db"),
+        ],
+        changes: &["db: stopped, address 1, data"],
+    },
+    Row {
+        title: "creating a guest is interrupted, and repeated twice",
+        covers: "guest create",
+        steps: &[
+            Write("late.toml",
+                  "[[guest]]\nname='copy'\nmemory=16\nkernel='kernel'\ndisk=[{image='seed.img', volume='store'}]"),
+            Interrupted("guest create late.toml"),
+            Run("guest create late.toml", "is created"),
+            Refused("guest create late.toml", 3, "there is a guest copy already"),
+            Refused("apply --restart", 3, "guest copy gives it up; it is kept (4096.0 KiB on alpha)"),
+        ],
+        changes: &["alpha/store: 'seed', 4 MiB", "copy: runs, store"],
+    },
+    Row {
+        title: "a guest is deleted",
+        covers: "guest delete, guest stop",
+        steps: &[
+            Refused("guest delete db", 3, "the cluster refuses"),
+            Run("guest stop db --wait", "stopped"),
+            Run("guest delete db", "deleted guest db; kept its volume data on alpha and beta"),
+        ],
+        changes: &["db: gone"],
+    },
+    Row {
+        title: "a guest is stopped, started, restarted and tuned",
+        covers: "guest start, guest restart, guest wake, scale, protect, balance, disarm, arm",
+        steps: &[
+            Run("guest stop db --wait", "stopped"),
+            Run("guest start db --wait", "runs"),
+            Run("guest start db --wait", "runs"),
+            Run("guest restart files --wait", "runs"),
+            Run("guest wake files", ""),
+            Run("scale files --weight 200", ""),
+            Well,
+            Run("protect db --on", ""),
+            Run("balance --now", ""),
+            Run("disarm", "off"),
+            Run("arm", "on"),
+        ],
+        changes: &[],
+    },
+    Row {
+        title: "a guest is saved over an earlier file",
+        covers: "guest save",
+        steps: &[Refused("guest save db", 3, "--force replaces it")],
+        changes: &[],
+    },
+    Row {
+        title: "a file is restored to a guest that has changed",
+        covers: "guest restore",
+        steps: &[
+            Refused("guest restore files --from db.hearth --force --yes", 3,
+                    "`memory` is 16.0 MiB in the file and 32.0 MiB now"),
+            Edit("memory = 16", "memory = 16\nentropy = false"),
+            Asks("apply", 0, "when it starts next"),
+            Refused("guest restore db --from db.hearth --force --yes", 3,
+                    "`entropy` is true in the file and false now"),
+        ],
+        changes: &[],
+    },
+    Row {
+        title: "a restore is interrupted",
+        covers: "guest restore",
+        steps: &[
+            Run("guest stop db --wait", "stopped"),
+            Interrupted("guest restore db --from db.hearth --force --yes"),
+        ],
+        changes: &["db: stopped, address 1, data"],
+    },
+    Row {
+        title: "the board does not take a restored guest",
+        covers: "guest restore",
+        steps: &[
+            Asks("guest restore db --from db.hearth --force", 3,
+                 "what it holds now (4096.0 KiB) is kept on alpha as data-before-1"),
+            Run("guest start db --wait", "runs"),
+            SAME,
+        ],
+        changes: &[],
+    },
+    // Commands for boards
+    Row {
+        title: "boards are drained",
+        covers: "drain, undrain",
+        steps: &[
+            Run("drain alpha --wait", "is drained"),
+            Run("undrain alpha", "again"),
+            Refused("drain gamma --timeout 1", 1, "its local volume is on gamma"),
+        ],
+        changes: &[],
+    },
+    Row {
+        title: "a board is drained whose guest has not used its volumes",
+        covers: "drain",
+        steps: &[
+            Idle,
+            Edit("volume = 'data'", "volume = 'new'"),
+            Asks("apply --restart", 0, "new on alpha and beta"),
+            Refused("drain alpha --timeout 2", 1, "it has not used its volumes yet"),
+        ],
+        changes: &["alpha/new: 'seed', 4 MiB", "beta/new: 'seed', 4 MiB", "db: runs, address 1, new"],
+    },
+    Row {
+        title: "a cluster that is well is reformed",
+        covers: "reform",
+        steps: &[Refused("reform alpha --lost beta gamma", 3, "the cluster refuses")],
+        changes: &[],
+    },
+    Row {
+        title: "boards are upgraded",
+        covers: "upgrade",
+        steps: &[
+            Refused("upgrade --yes --image hearth.img", 3, "has a local volume on gamma"),
+            Run("guest stop files --wait", "stopped"),
+            Asks("upgrade --image hearth.img", 3, "alpha: has another image"),
+        ],
+        changes: &["files: stopped, address 2, store"],
+    },
+];
