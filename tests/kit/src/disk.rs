@@ -198,9 +198,13 @@ impl Disk {
         };
         match request.task {
             Fill | Read | Salvage => {
-                let (request, gathered) = (request.clone(), ChunkProgress::NONE);
+                // To a reader `NONE` means the volume's end, which a late reply to the request must not announce.
+                let gathered = ChunkProgress {
+                    has_room: request.task == Fill,
+                    ..ChunkProgress::NONE
+                };
                 self.transfer = Some(Transfer {
-                    request,
+                    request: request.clone(),
                     bytes,
                     gathered,
                 });

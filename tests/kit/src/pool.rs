@@ -138,7 +138,7 @@ impl Disk {
         if self.finished.contains(&request.id) {
             return JobStatus::Done {};
         }
-        if self.stalls {
+        if self.stalls && self.pool.is_some() {
             return JobStatus::Running { done: 0 };
         }
         if let Err(error) = self.apply(&request.task) {
