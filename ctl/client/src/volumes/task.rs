@@ -13,7 +13,6 @@ use hearth_pack::secret;
 
 use super::trouble::{task_error, unresponsive};
 use crate::clock::Stopwatch;
-use crate::wait::POLL_INTERVAL;
 use crate::{Client, ClusterView, Code, Result, WithCode as _};
 
 /// How long a board may be silent while it works on a job.
@@ -23,11 +22,13 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A stream of which nothing arrives for this long is taken to be blocked.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a job is polled at first. Most take one flush of the disk.
-pub const STATUS_INTERVAL: Duration = Duration::from_millis(3);
+const STATUS_INTERVAL: Duration = Duration::from_millis(3);
+/// How often a long job is polled.
+const MAX_STATUS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long to wait before polling a job again. Some take minutes, so this grows with the time since it `started`.
 pub fn status_interval(started: &Stopwatch) -> Duration {
-    (started.elapsed() / 4).clamp(STATUS_INTERVAL, POLL_INTERVAL)
+    (started.elapsed() / 4).clamp(STATUS_INTERVAL, MAX_STATUS_INTERVAL)
 }
 
 /// A random ID that is never zero.

@@ -14,7 +14,7 @@ use cluster_proto::service::jobs::{ImportTarget, JobError, JobStatus, JobTask, R
 use el2_hyp::volume::Label;
 use hearth_pack::{DiskImage, Size};
 
-use super::task::{BoardJob, STATUS_INTERVAL, require_release, wire_name};
+use super::task::{BoardJob, require_release, status_interval, wire_name};
 use super::trouble::{stream_blocked, task_error, unresponsive};
 use crate::wait::POLL_INTERVAL;
 use crate::{Client, ClusterView, Code, Error, Result};
@@ -138,9 +138,9 @@ impl Import<'_> {
 
     /// Waits until all boards are receiving, and returns their resume points. Extents have to be cleared first.
     fn open(&self, client: &mut Client, jobs: &mut [BoardJob]) -> Result<Result<Vec<ResumePoint>>> {
-        let (meter, takeover) = (
+        let (meter, started) = (
             client.meter(format!("clearing {}", self.name)),
-            client.deadline(TAKEOVER_TIMEOUT),
+            client.stopwatch(),
         );
         loop {
             let (mut points, mut progress) = (Vec::new(), Vec::new());
@@ -150,7 +150,7 @@ impl Import<'_> {
                     JobStatus::Running { done } => progress.push(u64::from(done)),
                     JobStatus::Failed {
                         error: JobError::InUse,
-                    } if !takeover.has_passed() => {
+                    } if started.elapsed() < TAKEOVER_TIMEOUT => {
                         client.sleep(KEEPALIVE_INTERVAL);
                         *job = self.job(client, job.board)?;
                     }
@@ -172,7 +172,7 @@ impl Import<'_> {
                 meter.show(done / 10, (u64::from(self.mib) << 20) / 1000 * done);
                 client.sleep(POLL_INTERVAL);
             }
-            if client.pause(STATUS_INTERVAL) {
+            if client.pause(status_interval(&started)) {
                 return Err(cancelled());
             }
         }
@@ -219,11 +219,11 @@ fn finish(
     jobs: &mut Vec<BoardJob>,
     mut broken: Option<BoardId>,
 ) -> Result<Attempt> {
-    let mut index = 0;
+    let (mut index, started) = (0, client.stopwatch());
     while let Some(job) = jobs.get(index) {
         match job.poll(client)? {
             JobStatus::Done {} => drop(jobs.remove(index)),
-            JobStatus::Running { .. } if client.pause(STATUS_INTERVAL) => {
+            JobStatus::Running { .. } if client.pause(status_interval(&started)) => {
                 return Err(Code::Cancelled
                     .error("cancelled at the very end: `hearth volume list` shows the result"));
             }
