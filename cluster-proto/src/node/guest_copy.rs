@@ -116,6 +116,7 @@ pub(super) fn is_board_failure(reason: Reason) -> bool {
             | Reason::Reformed
             | Reason::Drained
             | Reason::Displaced
+            | Reason::PoolFull
     )
 }
 

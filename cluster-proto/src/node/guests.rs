@@ -227,6 +227,24 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.report(id, epoch, seen.into(), out);
     }
 
+    /// Whether all boards know [`Reason::PoolFull`]. Without it, a guest that leaves a full pool loses its standby.
+    #[must_use]
+    pub fn can_report_full_pool(&self) -> bool {
+        self.all_understand(Reason::POOL_FULL_SINCE)
+    }
+
+    /// Replaces a reason that some board could not decode.
+    pub(super) fn known_to_all(&self, mut seen: Observation) -> Observation {
+        if let Observation::Gone {
+            reason: reason @ Reason::PoolFull,
+        } = &mut seen
+            && !self.can_report_full_pool()
+        {
+            *reason = Reason::StartFailed;
+        }
+        seen
+    }
+
     /// Sends one report to the leader, if there is a leader.
     pub(super) fn report(
         &mut self,
@@ -239,7 +257,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             era: self.era,
             guest,
             epoch,
-            seen,
+            seen: self.known_to_all(seen),
         };
         match self.report_to() {
             Some(leader) => self.send_board(leader, &Message::Report(report), out),

@@ -235,7 +235,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let command = Command::Observe {
             guest: report.guest,
             epoch: report.epoch,
-            seen: report.seen.clone(),
+            seen: self.known_to_all(report.seen.clone()),
         };
         if !self.is_pending(&command) {
             self.propose(command, out);

@@ -338,7 +338,8 @@ pub fn choose_except<const B: usize, const G: usize, const D: usize>(
             Reason::StartFailed | Reason::NoImage | Reason::OldVolumes | Reason::NoVolume
         );
         // An operator's command or update resets `failures`, and so ends the rotation.
-        could_not && guest.phase == Phase::Unowned && guest.failures > 0
+        guest.phase == Phase::Unowned
+            && (could_not && guest.failures > 0 || guest.reason == Reason::PoolFull)
     };
     let failed = state.guest(id).filter(failed).map(|guest| guest.owner);
     if let Some(board) = best_board(state, id, verdicts, hints, failed, Accounting::All) {

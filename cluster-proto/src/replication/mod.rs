@@ -28,12 +28,14 @@
 //! - `updates` applies the stream in order, and [`lineage`] records durably how far each volume has come.
 //! - [`summary`] tells which of two replicas has come further.
 //! - `pool_resync` sends snapshots and volumes by their `difference`, and [`tombstones`] carry deletions.
+//! - [`full_pool`] keeps a write that waits for space from holding up the owner's queue.
 //! - [`volume_change`] takes snapshots and grows volumes under the running guest. `pool_upkeep` does the rest.
 
 pub mod changes;
 pub mod comparison;
 mod difference;
 pub mod follower;
+pub mod full_pool;
 mod guest_io;
 pub mod intents;
 pub mod lineage;

@@ -8,6 +8,7 @@ use heapless::{Deque, Vec};
 
 use super::comparison::{Comparing, ComparisonRequest};
 use super::fault::Fault;
+use super::full_pool::FullPool;
 use super::link::Link;
 use super::membership::SetMembership;
 use super::peer::{Peer, Progress, Stream};
@@ -96,8 +97,7 @@ pub struct Owner<R> {
     /// False if the guest has been left to a pool with later writes too often.
     pub(super) may_defer: bool,
     pub(super) change: Option<ChangeStep>,
-    /// Since when a write has been waiting for space in this board's pool.
-    pub(super) full_since: Option<Micros>,
+    pub(super) full: FullPool,
     /// True if the guest has made a request since a resync last looked. The resync then `yields_until` a later time.
     pub(super) has_guest_request: bool,
     pub(super) yields_until: Micros,
@@ -138,7 +138,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             summary_at_start: ReplicaSummary::default(),
             may_defer: true,
             change: None,
-            full_since: None,
+            full: FullPool::default(),
             has_guest_request: false,
             yields_until: now,
             may_complete: false,
@@ -211,12 +211,6 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     pub fn complete_full(&mut self, tag: Tag) {
         self.may_complete = true;
         self.queue.complete_full(tag);
-    }
-
-    /// Whether a write waits for space in this board's pool.
-    #[must_use]
-    pub fn is_full(&self) -> bool {
-        self.queue.is_full()
     }
 
     /// Handles the loss of this board's disk: all its requests fail.
@@ -306,7 +300,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
         let has_pool = board.pool().is_some();
         if has_pool {
-            self.poll_pool(now, board);
+            self.poll_pool(board);
         }
         for at in 0..PEERS {
             let Some(stream) = &self.peers[at].stream else {
@@ -399,6 +393,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if has_gap {
             self.queue.leave_history();
         }
+        self.full.release();
         self.fail_change();
         (self.is_closed, self.reads) = (true, 0);
         (0..PEERS).for_each(|at| self.disconnect(at));

@@ -141,8 +141,11 @@ pub trait PoolVolumes {
     /// up no other kind of request.
     fn update(&mut self, tag: Tag, update: Update<'_>) -> bool;
 
-    /// Accepts updates again; none is in flight. Returns false while the pool that refused one has gained no space.
-    fn resume(&mut self) -> bool;
+    /// Accepts updates again; none is in flight.
+    fn resume(&mut self);
+
+    /// Whether the update that last found the pool full is worth another try.
+    fn has_gained_space(&mut self) -> bool;
 
     /// Starts reading from a snapshot to offset `at` of the ring buffer. Sectors beyond its end read as zeros.
     fn read_snapshot(&mut self, tag: Tag, snapshot: u64, run: SectorRange, at: usize) -> bool;

@@ -1,7 +1,7 @@
-//! What an owner does for pools beside writes and resyncs: it starts [histories](super::lineage), reacts to a full
-//! pool, and sends a follower the blocks that its scrub has found damaged.
+//! What an owner does for pools beside writes and resyncs: it starts [histories](super::lineage), and sends a
+//! follower the blocks that its scrub has found damaged.
 
-use super::owner::{Owner, OwnerError};
+use super::owner::Owner;
 use super::peer::{Progress, Stream};
 use super::pool_messages::{POOL_RECORD_BYTES, POOL_RECORD_SPACE, PoolRecord, ResumePoint};
 use super::queue::{Action, DiskState, Entry, SectorRange};
@@ -9,26 +9,14 @@ use super::record::HEAD;
 use super::request::{Request, RequestKind};
 use super::{BLOCK, Board, MAX_COMPARISONS, SEGMENT_SECTORS};
 use crate::bulk::Chunk;
-use crate::ids::{BoardSet, Micros, Span};
-
-/// How long the guest waits for space in the owner's pool before it fails over. By then a follower whose pool is just
-/// as full has left the set.
-const FULL_TIMEOUT: Span = Span::millis(2_000);
+use crate::ids::BoardSet;
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// The part of a poll that only an owner with a pool needs.
-    pub(super) fn poll_pool(&mut self, now: Micros, board: &mut impl Board) {
-        self.full_since = self.queue.is_full().then(|| self.full_since.unwrap_or(now));
-        if let Some(since) = self.full_since {
-            if self.is_closed {
-                self.queue.drop_updates();
-                self.position = super::Position::UNKNOWN;
-            } else if now.since(since) >= FULL_TIMEOUT
-                && self.membership.can_fail_over
-                && !self.in_sync().is_empty()
-            {
-                self.membership.error = Some(OwnerError::DiskFailed);
-            }
+    pub(super) fn poll_pool(&mut self, board: &mut impl Board) {
+        if self.is_closed && self.queue.is_full() {
+            self.queue.drop_updates();
+            self.position = super::Position::UNKNOWN;
         }
         let is_new =
             |it: &Stream<R>| !it.is_in_history && it.progress == Progress::InSync && it.has_pool();

@@ -2,6 +2,7 @@
 //! stamps that the volumes' [lineages](super::lineage) rely on.
 //!
 //! An update that finds the pool full stays in the queue and is submitted again, since it may have been acknowledged.
+//! Only an owner can [take it back](super::full_pool).
 
 use core::task::Poll;
 
@@ -44,10 +45,10 @@ impl<T> RequestQueue<T> {
     fn start_update(&mut self, board: &mut impl Board) -> Option<()> {
         let is_idle = self.updates.in_flight == 0;
         if self.updates.is_stopped {
-            is_idle.then_some(())?;
-            self.updates.is_stopped = !board.pool()?.resume();
-            self.updates.is_full |= self.updates.is_stopped;
-            (!self.updates.is_stopped).then_some(())?;
+            let pool = board.pool().filter(|_| is_idle)?;
+            (!self.updates.is_full || pool.has_gained_space()).then_some(())?;
+            pool.resume();
+            self.updates.is_stopped = false;
         }
         let entry = self.get(self.updates.next)?;
         let (tag, run, at, action) = (entry.tag(), entry.run, entry.at, entry.action);

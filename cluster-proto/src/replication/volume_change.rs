@@ -38,6 +38,8 @@ pub enum ChangeError {
     Busy,
     /// This board or an in-sync follower has no pool.
     NeedsPool,
+    /// This board's pool ran full before it got to the change. Followers may have made it.
+    Full,
     /// The disk has failed, the guest has stopped, or there is no such volume. Some copies may have made the change.
     Failed,
 }
@@ -205,7 +207,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         (self.change, self.poll_again) = (Some(step), true);
     }
 
-    fn disconnect_where(&mut self, predicate: fn(&Stream<R>) -> bool) {
+    pub(super) fn disconnect_where(&mut self, predicate: fn(&Stream<R>) -> bool) {
         for at in 0..PEERS {
             if self.peers[at].stream.as_ref().is_some_and(predicate) {
                 self.disconnect(at);

@@ -216,6 +216,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Applies an owner's report about its copy of a guest.
     fn apply_observation(&mut self, id: GuestId, epoch: Epoch, seen: &Observation) {
+        if matches!(
+            seen,
+            Observation::Gone {
+                reason: Reason::PoolFull
+            }
+        ) {
+            self.terms.version = self.terms.version.max(Reason::POOL_FULL_SINCE);
+        }
         let Some(slot) = self.guests.get_mut(id.at()) else {
             return;
         };
@@ -245,6 +253,18 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 guest.phase = Phase::Unowned;
                 self.record_event(EventKind::Unbacked, Reason::StartFailed, owner, Some(id));
                 self.record_event(EventKind::Left, *reason, owner, Some(id));
+            }
+            // The guest has not failed, so it may resume from its last checkpoint.
+            &Observation::Gone {
+                reason: reason @ Reason::PoolFull,
+            } if guest.phase == Phase::Running => {
+                guest.moving = None;
+                self.record_event(EventKind::Left, reason, owner, Some(id));
+                if !self.fail_over_to_standby(id, reason)
+                    && let Some(guest) = self.guest_mut(id)
+                {
+                    (guest.phase, guest.reason) = (Phase::Unowned, reason);
+                }
             }
             Observation::Gone { reason } => {
                 let asked = guest.phase == Phase::Leaving;

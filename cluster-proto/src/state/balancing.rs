@@ -8,9 +8,9 @@ use crate::ids::{Epoch, GuestId};
 use crate::wire::frame::VERSION_6;
 
 impl Guest {
-    /// Whether it says of its place or its move what came with version 6.
-    pub(super) fn has_balancing_state(&self) -> bool {
-        let is_new = |reason: Reason| reason != reason.for_version(0);
+    /// Whether the reason for its placement or its migration is unknown to that version.
+    pub(super) fn has_newer_reason(&self, version: u8) -> bool {
+        let is_new = |reason: Reason| reason != reason.for_version(version);
         is_new(self.reason) || self.moving.as_ref().is_some_and(|it| is_new(it.reason))
     }
 

@@ -117,7 +117,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 }
                 place.epoch.put(to)?;
                 match &place.guest {
-                    Some(guest) if version < 6 && guest.has_balancing_state() => {
+                    Some(guest) if guest.has_newer_reason(version) => {
                         Some(guest.for_version(version)).put(to)
                     }
                     guest => guest.put(to),
@@ -133,7 +133,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             5 => {
                 let event = self.events.iter().nth(item).ok_or(Full)?;
                 match event.what.is_known(version) {
-                    true if version < 6 => event.for_version(version).put(to),
+                    true if version < 7 => event.for_version(version).put(to),
                     true => event.put(to),
                     false => Ok(()),
                 }

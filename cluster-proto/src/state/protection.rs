@@ -99,7 +99,7 @@ impl Guest {
             && matches!(self.origin, Origin::Arrived { .. })
             && matches!(
                 self.reason,
-                Reason::Silent | Reason::Leaseless | Reason::Rebooted
+                Reason::Silent | Reason::Leaseless | Reason::Rebooted | Reason::PoolFull
             )
     }
 }
@@ -241,7 +241,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// Makes the standby the owner of a guest whose board was fenced. Returns false if no standby can take over.
+    /// Makes the standby the owner of a guest that its board no longer runs. Returns false if none can take over.
     pub(super) fn fail_over_to_standby(&mut self, id: GuestId, reason: Reason) -> bool {
         let standby = self.protection_state(id).backup.filter(|it| it.ready);
         let standby = standby.filter(|it| self.tenure(it.board) == it.tenure);

@@ -350,13 +350,19 @@ choice! {
         OldVolumes = 22,
         /// The board's disk has no volume of that name for it.
         NoVolume = 23,
+        /// The board's pool had no space for its write, and another copy had. Known since version 7.
+        PoolFull = 24,
     }
 }
 
 impl Reason {
+    /// The first protocol version that knows [`Self::PoolFull`].
+    pub(crate) const POOL_FULL_SINCE: u8 = 7;
+
     /// What boards and tools of that version are told.
     pub(super) fn for_version(self, version: u8) -> Self {
         match self {
+            Self::PoolFull if version < Self::POOL_FULL_SINCE => Self::StartFailed,
             Self::Balanced | Self::Needed | Self::OldVolumes | Self::NoVolume if version < 6 => {
                 Self::Operator
             }

@@ -78,6 +78,29 @@ fn older_tools_see_members_as_plain_guests() {
 }
 
 #[test]
+fn older_tools_see_a_full_pool_as_a_failed_start() {
+    let mut cluster = Cluster::without_guests();
+    let guest = cluster.running("db", 64, BOARDS[0]);
+    cluster.apply(Command::Observe {
+        guest,
+        epoch: cluster.epoch(),
+        seen: Observation::Gone {
+            reason: Reason::PoolFull,
+        },
+    });
+    assert_eq!(cluster.0.terms.version, 7);
+    for (version, reason) in [
+        (5, Reason::StartFailed),
+        (6, Reason::StartFailed),
+        (7, Reason::PoolFull),
+    ] {
+        let seen = read::<16>(&pages(&cluster, version)).unwrap();
+        assert_eq!(seen.guest(guest).unwrap().reason, reason);
+        assert_eq!(seen.events.iter().last().unwrap().reason, reason);
+    }
+}
+
+#[test]
 fn a_cluster_that_uses_nothing_new_stays_at_version_6() {
     let mut cluster = Cluster::without_guests();
     let guest = cluster.running("db", 64, BOARDS[0]);

@@ -144,6 +144,7 @@ identifiers! {
         Needed = "cpu_demand",
         OldVolumes = "stale_volumes",
         NoVolume = "no_volume",
+        PoolFull = "pool_full",
         NotRestored = "restore_failed",
         Busy = "busy",
     }

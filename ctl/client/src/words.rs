@@ -72,6 +72,9 @@ pub fn reason(reason: Reason) -> &'static str {
             "the board's copy of its volumes is not known to be the newest, or another disk is in its place"
         }
         Reason::NoVolume => "its board's disk does not have its volume",
+        Reason::PoolFull => {
+            "the pool of the board that it left was full; delete snapshots or volumes there (`hearth volume list`)"
+        }
         Reason::NotRestored => "what was to come from a file did not come whole, or was not taken",
         Reason::Busy => {
             "its board could not move it just then: it was frozen or being copied for something else, its volumes \

@@ -12,7 +12,6 @@ use cluster_proto::node::Path;
 use cluster_proto::package::Package;
 use cluster_proto::service::datasets::POOLS_SINCE;
 use cluster_proto::service::time::Source;
-use cluster_proto::state::types::Reason;
 use el2_hyp::host::Network as _;
 use el2_hyp::lock::Mutex;
 use el2_hyp::machine::Version;
@@ -293,7 +292,7 @@ fn reconcile_volumes(agent: &mut BoardAgent, turn: &mut Turn<'_, impl MemberHost
     replication.proposals(|guest, epoch, change| {
         agent.request_in_sync_set(now_micros(), (guest, epoch), change, turn)
     });
-    while let Some(slot) = replication.take_failed_guest() {
-        turn.fail_guest(slot, Reason::OldVolumes);
+    while let Some((slot, reason)) = replication.take_failed_guest() {
+        turn.fail_guest(slot, reason);
     }
 }

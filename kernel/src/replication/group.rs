@@ -77,8 +77,6 @@ pub struct ReplicaGroup<S> {
     is_retired: bool,
     /// A write to the disk has failed, so the replica is incomplete until it is resynced.
     has_disk_failed: bool,
-    /// The last owner has left the guest to another replica because the pool was full.
-    has_yielded: bool,
     last_change: Option<LastChange>,
     /// What was last reported about the pool.
     was_full: bool,
@@ -114,7 +112,6 @@ impl<S: Store> ReplicaGroup<S> {
             has_era_changed: false,
             is_retired: false,
             has_disk_failed: false,
-            has_yielded: false,
             last_change: None,
             was_full: false,
             fault,
@@ -365,6 +362,11 @@ impl<S: Store> ReplicaGroup<S> {
             replicas: &view.replicas,
             others: &view.others,
         };
+        if owner.is_full() {
+            owner.poll_full(now, view.failover_targets, &mut self.store, &mut |write| {
+                self.requests.take_back(write, host)
+            });
+        }
         self.requests.start(owner, &mut self.store, host);
         let due = owner.poll(now, &members, &mut self.store, &mut |to, key, body| {
             host.send(to, key, body)
@@ -386,9 +388,8 @@ impl<S: Store> ReplicaGroup<S> {
         }
         if let Some(error) = owner.error().filter(|_| !self.has_reported_failure) {
             self.has_reported_failure = true;
-            self.has_yielded |= error == OwnerError::DiskFailed && owner.is_full();
-            self.has_disk_failed |= error == OwnerError::DiskFailed && !self.has_yielded;
-            host.report(if self.has_yielded {
+            self.has_disk_failed |= error == OwnerError::DiskFailed && !owner.has_yielded();
+            host.report(if owner.has_yielded() {
                 GroupEvent::OwnerFull
             } else {
                 GroupEvent::OwnerFailed(error)

@@ -294,8 +294,9 @@ impl<A: PoolAccess> Store for PoolStore<A> {
             let outcome = match result {
                 Ok(()) => Outcome::Done,
                 Err(Error::Full | Error::TooManyDatasets) => {
-                    self.space_when_full
-                        .get_or_insert(catalog::Headroom::of(queue.pool()));
+                    let space = catalog::Headroom::of(queue.pool());
+                    self.space_when_full =
+                        Some(self.space_when_full.map_or(space, |it| it.least(space)));
                     Outcome::Full
                 }
                 Err(_) => Outcome::Failed,

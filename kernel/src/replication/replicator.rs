@@ -19,7 +19,7 @@ use cluster_proto::bulk::frame::peek;
 use cluster_proto::ids::{Epoch, GuestId, Micros};
 use cluster_proto::limits::GUESTS;
 use cluster_proto::replication::comparison::Comparison;
-use cluster_proto::state::types::SetChange;
+use cluster_proto::state::types::{Reason, SetChange};
 use el2_hyp::host::Network as _;
 use el2_hyp::lock::Mutex;
 use el2_hyp::machine::VIRTIO_SLOTS;
@@ -62,7 +62,7 @@ struct Replica<D: 'static> {
     endpoints: Endpoints,
     /// Set while the running guest's volumes change between local and replicated.
     conversion: Option<Conversion>,
-    must_stop_guest: bool,
+    stop_reason: Option<Reason>,
     /// The guest's devices may have smaller sizes than their volumes.
     must_announce_sizes: bool,
 }
@@ -282,12 +282,9 @@ impl<D: DiskDriver> Replicator<D> {
         }
     }
 
-    /// Takes the slot of a guest that must be stopped, because its replica here is stale or has failed.
-    pub fn take_failed_guest(&self) -> Option<usize> {
-        let take = |it: &mut Replica<D>| {
-            it.guest_slot
-                .filter(|_| core::mem::take(&mut it.must_stop_guest))
-        };
+    /// Takes the slot of a guest that must be stopped because of its replica here, and the reason.
+    pub fn take_failed_guest(&self) -> Option<(usize, Reason)> {
+        let take = |it: &mut Replica<D>| Some((it.guest_slot?, it.stop_reason.take()?));
         self.attached().find_map(|index| self.with(index, take)?)
     }
 
@@ -380,7 +377,7 @@ impl<D: DiskDriver> Replicator<D> {
                 frame,
                 last_stream_number: &self.last_stream_number,
                 completions: &mut completions,
-                must_stop_guest: &mut replica.must_stop_guest,
+                stop_reason: &mut replica.stop_reason,
             };
             deadline = replica.group.poll(now, &mut group_host);
         }

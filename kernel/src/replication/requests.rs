@@ -12,6 +12,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use cluster_proto::bulk::Chunk;
+use cluster_proto::replication::full_pool::ReturnedWrite;
 use cluster_proto::replication::owner::Owner;
 use cluster_proto::replication::queue::SectorRange;
 use cluster_proto::replication::{BLOCK, SECTOR, SEGMENT};
@@ -192,6 +193,7 @@ impl Requests {
     ///   it covers only completed writes.
     /// - A read waits for overlapping writes, and a write for overlapping reads. So the guest never sees data that the
     ///   other replicas lack.
+    /// - While the pool is full, writes wait here and the other requests pass them.
     #[inline(never)]
     fn start_waiting(
         &mut self,
@@ -226,6 +228,11 @@ impl Requests {
                     owner.flush(slot.into());
                     true
                 }
+                _ if owner.is_full()
+                    && !(owner.takes_discards() && self.is_free_discard(index, kept)) =>
+                {
+                    false
+                }
                 RequestKind::Write | RequestKind::Discard => {
                     host.clearance_for(checkpoint).is_some_and(|cleared| {
                         is_blocked = each_bit(self.reads)
@@ -243,6 +250,32 @@ impl Requests {
         }
         self.waiting.drain(kept..at);
         owner.in_flight() != queued_before
+    }
+
+    /// Whether `slot` has a discard that overlaps none of the first `earlier` waiting requests.
+    #[cold]
+    fn is_free_discard(&self, slot: usize, earlier: usize) -> bool {
+        let Request { kind, range, .. } = &self.slots[slot];
+        let overlaps = |other: &u8| self.slots[usize::from(*other)].range.overlaps(range);
+        *kind == RequestKind::Discard && !self.waiting[..earlier].iter().any(overlaps)
+    }
+
+    /// Takes back the last submitted part of a write or discard, which then waits ahead of all other requests.
+    #[cold]
+    pub fn take_back(&mut self, part: ReturnedWrite, host: &mut impl GroupHost) {
+        let slot = part.token as u8;
+        let request = &mut self.slots[usize::from(slot)];
+        if request.has_failed {
+            return self.complete_part(slot.into(), false, host);
+        }
+        request.sectors_submitted -= part.sectors;
+        // The part's count becomes the one for waiting, unless the request has that already.
+        if let Some(at) = self.waiting.iter().position(|it| *it == slot) {
+            self.waiting.remove(at);
+            request.open_parts -= 1;
+        }
+        let inserted = self.waiting.insert(0, slot);
+        assert!(inserted.is_ok(), "the list has a place for each slot");
     }
 
     /// Takes the owner's results, and completes the finished requests.

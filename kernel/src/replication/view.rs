@@ -4,7 +4,8 @@
 //! different eras cannot be compared.
 
 use cluster_proto::bulk::frame::StreamSecret;
-use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Incarnation};
+use cluster_proto::ids::{BoardId, BoardSet, Epoch, Era, GuestId, Incarnation};
+use cluster_proto::placement::{Verdict, verdict};
 use cluster_proto::replication::owner::{PeerBoard, PeerBoards};
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{Phase, Replicas};
@@ -29,6 +30,8 @@ pub struct ClusterView {
     pub(super) others: PeerBoards,
     pub(super) epoch: Epoch,
     pub(super) owner: Option<BoardId>,
+    /// Where the guest could go if this board's pool is full. It is empty unless the guest is here.
+    pub(super) failover_targets: BoardSet,
 }
 
 impl ClusterView {
@@ -48,10 +51,39 @@ impl ClusterView {
             others: PeerBoard::all(state, replicas, local.board),
             epoch: state.epoch(id),
             owner: (guest.phase != Phase::Unowned).then_some(guest.owner),
+            failover_targets: match (guest.phase, guest.owner) == (Phase::Running, local.board) {
+                true => failover_targets(state, id, replicas, local.board),
+                false => BoardSet(0),
+            },
         })
     }
 
     pub(super) fn is_owned_here(&self) -> bool {
         self.owner == Some(self.local.board)
     }
+}
+
+/// The members on which the guest could write without the copy on `owner`, and without losing protected memory.
+#[cold]
+fn failover_targets<const B: usize, const G: usize, const V: usize>(
+    state: &ClusterState<B, G, V>,
+    id: GuestId,
+    replicas: &Replicas,
+    owner: BoardId,
+) -> BoardSet {
+    let is_disarmed = state.disarmed || state.board(owner).is_some_and(|it| it.disarmed);
+    if is_disarmed || replicas.in_sync.len() <= replicas.rules.min_copies.into() {
+        return BoardSet(0);
+    }
+    let standby = state.protection_state(id).backup.filter(|it| it.ready);
+    let can_take_over = |board: &BoardId| match state.is_protected(id) {
+        true => standby.is_some_and(|it| it.board == *board),
+        false => matches!(verdict(state, id, *board), Verdict::Fits { .. }),
+    };
+    replicas
+        .members()
+        .without(owner)
+        .iter()
+        .filter(can_take_over)
+        .collect()
 }

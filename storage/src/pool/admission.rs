@@ -115,6 +115,13 @@ impl Pool {
         Err(self.refuse(self.promised_chunks() <= limit))
     }
 
+    /// Asks for a checkpoint if the log has discards, whose space counts as [used](Self::usage) until then.
+    pub fn apply_discards(&mut self) {
+        if self.log.discards() > 0 {
+            self.apply(self.end());
+        }
+    }
+
     /// Asks for a checkpoint, and returns `Busy`.
     pub(super) fn await_checkpoint(&mut self) -> Error {
         self.apply(self.end());
@@ -130,11 +137,9 @@ impl Pool {
         if fits_without_log || self.can_reap || self.last_release >= self.log.start.lsn {
             return self.await_checkpoint();
         }
-        if self.log.discards() > 0 {
-            self.apply(self.end());
-            if !self.discards_were_futile {
-                return Error::Busy;
-            }
+        self.apply_discards();
+        if self.log.discards() > 0 && !self.discards_were_futile {
+            return Error::Busy;
         }
         Error::Full
     }

@@ -145,7 +145,9 @@ impl PoolVolumes for Disk {
         self.begin(tag)
     }
 
-    fn resume(&mut self) -> bool {
+    fn resume(&mut self) {}
+
+    fn has_gained_space(&mut self) -> bool {
         true
     }
 
@@ -449,6 +451,11 @@ fn own(steps: &[Step], key: &StreamKey, has_pool: bool) {
                     },
                     token,
                 );
+            }
+            Step::Full if owner.is_full() && token % 2 == 0 => {
+                owner.poll_full(now, BoardSet::ALL, &mut disk, &mut |write| {
+                    assert!(write.token <= token)
+                });
             }
             Step::Flush if owner.can_accept() => {
                 token += 1;

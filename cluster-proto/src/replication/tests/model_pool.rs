@@ -209,7 +209,9 @@ impl PoolVolumes for ModelPool {
         self.end(tag, true)
     }
 
-    fn resume(&mut self) -> bool {
+    fn resume(&mut self) {}
+
+    fn has_gained_space(&mut self) -> bool {
         !self.is_full
     }
 
@@ -277,7 +279,7 @@ pub struct Cluster {
     pub step_us: u64,
     pub retransmissions: u32,
     next_chunk: u32,
-    now: Micros,
+    pub now: Micros,
     boots: u64,
 }
 

@@ -2,7 +2,9 @@
 
 use super::model_pool::{Card, Cluster, SECTORS};
 use super::{OTHER, run};
+use crate::ids::BoardSet;
 use crate::replication::SEGMENT;
+use crate::replication::full_pool::ReturnedWrite;
 use crate::replication::lineage::Lineage;
 use crate::replication::owner::OwnerError;
 use crate::replication::volume_change::{ChangeError, VolumeChange};
@@ -211,13 +213,25 @@ fn a_full_owner_fails_over_only_to_a_follower_with_space() {
         let mut cluster = written();
         (cluster.own.is_full, cluster.its.is_full) = (true, is_follower_full);
         cluster.begin_write(0, 2);
-        cluster.run(3_000);
+        let mut returned = Vec::new();
+        let mut step = |it: &mut Cluster| {
+            let take_back = &mut |write: ReturnedWrite| returned.push(write.sectors);
+            it.owner
+                .poll_full(it.now, BoardSet::of(OTHER), &mut it.own, take_back);
+            it.step();
+        };
+        (0..3_000).for_each(|_| step(&mut cluster));
         assert!(cluster.owner.is_full() && cluster.owner.next_done().is_none());
         assert_eq!(
             cluster.owner.error(),
             (!is_follower_full).then_some(OwnerError::DiskFailed)
         );
         cluster.own.is_full = false;
+        step(&mut cluster);
+        if is_follower_full {
+            assert_eq!(returned, [8]);
+            cluster.begin_write(0, 2);
+        }
         assert_eq!(cluster.until(|it| it.owner.next_done()), (0, true));
         assert!(!cluster.owner.is_full());
     }

@@ -13,7 +13,7 @@ use crate::{Client, ClusterView, Result};
 
 /// A pool is reported as nearly full when this share of it is used or reserved.
 const NEARLY_FULL_PERCENT: u8 = 80;
-const FREE_SPACE_ADVICE: &str = "delete snapshots or volumes (`hearth volume list`)";
+pub(crate) const FREE_SPACE_ADVICE: &str = "delete snapshots or volumes (`hearth volume list`)";
 
 /// The state of a board's disk.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

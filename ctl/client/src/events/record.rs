@@ -172,6 +172,12 @@ pub(super) fn text(event: &Event, board: Option<&str>, guest: Option<&str>) -> S
             Reason::Reformed => format!("{what} again around {board}"),
             _ => format!("{what} by {board}{because}"),
         },
+        (EventKind::Continued, Some(guest), Some(board)) if event.reason == Reason::PoolFull => {
+            format!(
+                "{guest} resumes from its standby on {board} (epoch {})",
+                event.epoch
+            )
+        }
         (EventKind::Unbacked, Some(guest), Some(board)) if event.reason == Reason::StartFailed => {
             format!(
                 "{guest} has lost its memory, and reboots: it could not resume from its standby on {board} (epoch {})",

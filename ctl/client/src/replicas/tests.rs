@@ -135,3 +135,22 @@ fn a_copy_that_its_board_does_not_take_for_the_newest_is_named() {
      for good, `hearth volume force web --board alpha`";
     assert!(text.starts_with(needs), "{text}");
 }
+
+#[test]
+fn a_full_pool_is_not_blamed_on_the_guest_or_the_disk() {
+    let mut scene = Scene::new();
+    scene.replicate();
+    scene.in_sync(&[ALPHA, BETA]);
+    let reason = Reason::PoolFull;
+    scene.observe(WEB, Observation::Gone { reason });
+    let why = explanations(&mut scene).0;
+    assert!(
+        why.contains("it left alpha because the pool there was full"),
+        "{why}"
+    );
+    assert!(why.contains("about to go to beta"), "{why}");
+    assert!(
+        !why.contains("failed") && !why.contains("another disk"),
+        "{why}"
+    );
+}

@@ -2,9 +2,10 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::placement::{self, Verdict};
-use cluster_proto::state::types::Guest;
+use cluster_proto::state::types::{EventKind, Guest, Reason};
 
 use super::GuestExplanation;
+use crate::boards::storage::FREE_SPACE_ADVICE;
 use crate::guests::lost_images;
 use crate::ids::{DesiredState, PhaseId};
 use crate::migrate::stage;
@@ -12,6 +13,18 @@ use crate::replicas::{self, ReplicaSetStatus};
 use crate::scheduling::shares::shortfall;
 use crate::status::{blocked_return, quorum};
 use crate::{ClusterView, words};
+
+/// A note if a full pool has caused the guest's last change of boards.
+fn left_full_pool(view: &ClusterView, id: GuestId) -> Option<String> {
+    let event = view.state.events.iter().find(|it| {
+        (it.what, it.reason, it.guest) == (EventKind::Left, Reason::PoolFull, Some(id))
+            && it.epoch.0 + 1 >= view.state.epoch(id).0
+    })?;
+    let board = view.board_name(event.board?);
+    Some(format!(
+        "it left {board} because the pool there was full. If that copy stays out of sync, {FREE_SPACE_ADVICE}"
+    ))
+}
 
 /// Notes on what a guest waits for, what the loss of its board would mean, and its share of the cores.
 pub(super) fn notes(
@@ -29,6 +42,7 @@ pub(super) fn notes(
         ));
     }
     notes.extend(replicas::why_waiting(view, id));
+    notes.extend(left_full_pool(view, id));
     if explanation.failures > 0 {
         notes.push(format!(
             "it failed {} recently; it is tried again after a pause that grows with each failure, up to 20 s",

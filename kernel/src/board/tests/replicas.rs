@@ -1,5 +1,6 @@
 //! Guests with replicated volumes, on pools, on extents, and on both.
 
+mod full_pools;
 mod recovery;
 
 use std::cell::Cell;
@@ -110,12 +111,17 @@ impl Lab {
 
     /// The first byte of a dataset in a board's pool; `None` if it is missing or damaged.
     fn first_byte(&mut self, board: usize, dataset: &str) -> Option<u8> {
+        self.byte_of(board, dataset, 0)
+    }
+
+    /// The same for any of its blocks.
+    fn byte_of(&mut self, board: usize, dataset: &str, block: u32) -> Option<u8> {
         let pool = self.cluster.boards[board].parts.pool;
         let queue = || pool.lock().unwrap();
         let dataset = queue().pool().find(dataset)?.id;
         let client = queue().open_client(OnFailure::Continue).unwrap();
         queue()
-            .read(client, 0, Sectors::of_blocks(dataset, 0..1))
+            .read(client, 0, Sectors::of_blocks(dataset, block..block + 1))
             .unwrap();
         self.cluster
             .run_until("the read ends", |_| queue().has_completion(client));

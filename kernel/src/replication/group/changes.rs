@@ -22,6 +22,7 @@ impl From<volume_change::ChangeError> for ChangeError {
         match error {
             volume_change::ChangeError::Busy => Self::Busy,
             volume_change::ChangeError::NeedsPool => Self::NeedsPool,
+            volume_change::ChangeError::Full => Self::Full,
             volume_change::ChangeError::Failed => Self::Failed,
         }
     }

@@ -172,7 +172,6 @@ impl<S: Store> ReplicaGroup<S> {
                 self.position = follower.position();
                 // A resync has rewritten whatever an earlier failure lost.
                 self.has_disk_failed &= !follower.was_resynced();
-                self.has_yielded &= !follower.was_resynced();
                 self.has_disk_failed |= follower.has_failed();
             }
             Role::None => {}
@@ -197,22 +196,13 @@ impl<S: Store> ReplicaGroup<S> {
             return;
         };
         let (board, incarnation) = (view.local.board, view.local.incarnation);
-        let has_other_member = view.others.iter().any(|it| {
-            it.is_in
-                && view
-                    .replicas
-                    .on(it.board)
-                    .is_some_and(|its| its.incarnation == it.incarnation)
-        });
         let (sizes, metadata) = (self.store.sizes(), self.store.metadata());
         self.store.begin_role(self.owned_epoch().is_some());
         match self.owned_epoch() {
             // The attached guest may be an earlier instance that is still stopping. The new epoch is for the next one.
             Some(epoch) if epoch > self.epoch && !host.is_guest_gone() => {
-                let previous = core::mem::replace(&mut self.epoch, epoch);
+                self.epoch = epoch;
                 (self.has_reported_failure, self.has_reported_overruling) = (false, false);
-                // It keeps refusing the guest until another replica has had its turn.
-                self.has_yielded &= has_other_member && epoch.0 == previous.0 + 1;
                 let setup = Setup {
                     board,
                     incarnation,
@@ -220,7 +210,7 @@ impl<S: Store> ReplicaGroup<S> {
                     mark: metadata,
                     position: self.position,
                     name: random_replica_id(host),
-                    has_failed: self.has_disk_failed || self.has_yielded,
+                    has_failed: self.has_disk_failed,
                 };
                 let mut owner = Box::new(Owner::new(setup, &sizes, now));
                 owner.mutate(self.fault);

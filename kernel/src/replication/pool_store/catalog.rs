@@ -102,6 +102,14 @@ impl Headroom {
         }
     }
 
+    /// The lesser of each.
+    pub fn least(self, other: Self) -> Self {
+        Self {
+            bytes: self.bytes.min(other.bytes),
+            datasets: self.datasets.min(other.datasets),
+        }
+    }
+
     /// Whether there is more of either than `before`.
     pub fn exceeds(self, before: Self) -> bool {
         self.bytes > before.bytes || self.datasets > before.datasets

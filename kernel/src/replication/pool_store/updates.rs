@@ -108,19 +108,20 @@ impl<A: PoolAccess> PoolVolumes for PoolStore<A> {
     }
 
     #[cold]
-    fn resume(&mut self) -> bool {
+    fn resume(&mut self) {
+        self.access.lock().0.resume(self.update_client);
+    }
+
+    #[cold]
+    fn has_gained_space(&mut self) -> bool {
         let (mut queue, _) = self.access.lock();
+        queue.with_pool(|pool, _| pool.apply_discards());
         let space = catalog::Headroom::of(queue.pool());
-        if self
+        let has_gained = self
             .space_when_full
-            .take()
-            .is_some_and(|least| !space.exceeds(least))
-        {
-            self.space_when_full = Some(space);
-            return false;
-        }
-        queue.resume(self.update_client);
-        true
+            .is_none_or(|least| space.exceeds(least));
+        self.space_when_full = (!has_gained).then_some(space);
+        has_gained
     }
 
     #[cold]

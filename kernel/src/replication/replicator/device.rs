@@ -132,7 +132,7 @@ impl<D: DiskDriver> Replicator<D> {
         for index in self.attached() {
             self.with(index, |replica| {
                 if replica.guest_slot.take_if(|it| *it == slot).is_some() {
-                    replica.must_stop_guest = false;
+                    replica.stop_reason = None;
                     replica.group.detach();
                     self.attached.fetch_and(!(1 << index), Ordering::Relaxed);
                     self.wake(1 << index);

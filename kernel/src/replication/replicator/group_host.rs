@@ -7,6 +7,7 @@ use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::frame::{Body, StreamKey};
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::replication::PEERS;
+use cluster_proto::state::types::Reason;
 use el2_hyp::device::virtio::block::disk::DmaSegment;
 use el2_hyp::gate::Cleared;
 use el2_hyp::guest::Guest;
@@ -42,7 +43,7 @@ pub struct BoardHost<'a, D: 'static, B> {
     pub frame: &'a mut FrameBuffer,
     pub last_stream_number: &'a AtomicU32,
     pub completions: &'a mut Completions,
-    pub must_stop_guest: &'a mut bool,
+    pub stop_reason: &'a mut Option<Reason>,
 }
 
 impl<D: DiskDriver, B: FrameBatch> GroupHost for BoardHost<'_, D, B> {
@@ -85,7 +86,7 @@ impl<D: DiskDriver, B: FrameBatch> GroupHost for BoardHost<'_, D, B> {
             GroupEvent::CopyOverruled(board) => report::overruled_copy(self.id, board),
             GroupEvent::OwnerFailed(error) => {
                 report::failure(self.id, error);
-                *self.must_stop_guest = self.guest.is_some();
+                *self.stop_reason = self.guest.map(|_| Reason::OldVolumes);
             }
             GroupEvent::PoolFull(true) => crate::warn!(
                 "guest {}: this board's pool is full, and the copy of its volumes here waits for space",
@@ -97,10 +98,10 @@ impl<D: DiskDriver, B: FrameBatch> GroupHost for BoardHost<'_, D, B> {
             ),
             GroupEvent::OwnerFull => {
                 crate::warn!(
-                    "guest {}: this board's pool is full, so it restarts on another copy",
+                    "guest {}: this board's pool is full, so it fails over to another copy",
                     self.id
                 );
-                *self.must_stop_guest = self.guest.is_some();
+                *self.stop_reason = self.guest.map(|_| Reason::PoolFull);
             }
             GroupEvent::FollowerFailed => self.parts.disk.note_failure(),
             GroupEvent::FrameLost(board) => {

@@ -6,7 +6,7 @@ use core::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use cluster_proto::agent::peers::{Destination, Endpoint};
 use cluster_proto::bulk::frame::StreamSecret;
-use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::replication::PEERS;
 use cluster_proto::replication::changes::Regions;
 use cluster_proto::replication::fault::Fault;
@@ -231,7 +231,7 @@ impl<D: DiskDriver> Replicator<D> {
             guest_slot: None,
             endpoints: Endpoints::new(),
             conversion: guest.map(|_| Conversion::ToReplicated),
-            must_stop_guest: false,
+            stop_reason: None,
             must_announce_sizes: false,
         });
         if let Some(guest) = guest
@@ -379,7 +379,10 @@ fn update_group<D: DiskDriver>(
         // A conversion runs to its end whatever the state is now, and then reconciles again.
         (_, Some(Conversion::RecordingSoleCopy | Conversion::ToLocal)) => {}
         (None, Some(Conversion::ToReplicated)) if is_local => {}
-        (Some(view), _) => {
+        (Some(mut view), _) => {
+            if state.is_protected(id) && !agent.node().can_report_full_pool() {
+                view.failover_targets = BoardSet(0);
+            }
             replica.endpoints.clear();
             for other in &view.others {
                 match agent.find(other.board) {

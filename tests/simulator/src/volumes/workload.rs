@@ -87,7 +87,7 @@ impl World {
                 }
                 self.boards[at].stop_guest(Reason::StartFailed);
             }
-            GroupEvent::OwnerFull => self.boards[at].stop_guest(Reason::StartFailed),
+            GroupEvent::OwnerFull => self.boards[at].stop_guest(Reason::PoolFull),
             GroupEvent::PoolFull(true) => self.stats.see("pool_full"),
             _ => {}
         }

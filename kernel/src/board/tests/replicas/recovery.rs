@@ -13,14 +13,14 @@ impl Lab {
         self.cluster.boards[board].disk.as_ref().unwrap()
     }
 
-    fn want(&mut self, wanted: Wanted, phase: Phase) {
+    pub(super) fn want(&mut self, wanted: Wanted, phase: Phase) {
         self.cluster.execute(Operation::Want { guest: DB, wanted });
         self.cluster.run_until("the guest obeys", |it| {
             it.state(2, |state| state.guest(DB).unwrap().phase == phase)
         });
     }
 
-    fn edit<T>(
+    pub(super) fn edit<T>(
         &mut self,
         board: usize,
         edit: impl Fn(&mut Pool) -> storage::Result<T>,
@@ -36,7 +36,7 @@ impl Lab {
     }
 
     /// Reserves all free space of a board's pool.
-    fn fill(&mut self, board: usize) {
+    pub(super) fn fill(&mut self, board: usize) {
         for bit in (0..12).rev() {
             let name = format!("ballast{bit}");
             let ballast =
