@@ -222,7 +222,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 reason: Reason::PoolFull
             }
         ) {
-            self.terms.version = self.terms.version.max(Reason::POOL_FULL_SINCE);
+            self.require_version_7();
         }
         let Some(slot) = self.guests.get_mut(id.at()) else {
             return;

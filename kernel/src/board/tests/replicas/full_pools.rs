@@ -147,7 +147,11 @@ fn a_waiting_guest_can_be_stopped_and_deleted() {
 
 #[test]
 fn a_board_of_an_unknown_release_is_not_locked_out_by_the_reason() {
-    let mut lab = Lab::with_ballast(&[replicated("data")]);
+    // A cluster with nothing but pools needs version 7 anyway.
+    let mut lab = Lab::replicated(|board| match board {
+        2 => FakeDisk::formatted(),
+        _ => pool(),
+    });
     lab.cluster.execute(Operation::Admit {
         board: BoardId(3),
         name: "off".try_into().unwrap(),
@@ -157,6 +161,7 @@ fn a_board_of_an_unknown_release_is_not_locked_out_by_the_reason() {
     let _ = lab.overfill(&[0]);
     lab.cluster
         .run_until("the follower has the guest", |it| it.owner("db") == Some(1));
+    lab.cluster.run_ms(200);
     assert_eq!(lab.departures(), [Reason::StartFailed]);
     assert!(lab.cluster.state(2, |state| state.terms.version < 7));
 }
