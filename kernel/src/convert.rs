@@ -2,7 +2,7 @@
 //!
 //! The next boot does the work, while nothing else uses the disk. This runs on the housekeeping core.
 //!
-//! **Lock order.** The agent, the converter, the disk.
+//! **Lock order.** The agent, the converter, a replica group, the disk.
 
 use cluster_proto::service::datasets::{ConvertObstacle, DiskReport};
 use cluster_proto::service::jobs::JobError;
@@ -13,7 +13,7 @@ use platform::disk::{Flush, Operation};
 use storage::label::tail_offset;
 use takeover::{Plan, Request, VolumeUses};
 
-use crate::disk::{BoardDisk, BoardIo, DiskDriver, DmaBuffer, Holder, IoResult, pool_heap_mib};
+use crate::disk::{BoardDisk, BoardIo, DiskDriver, DmaBuffer, IoResult, pool_heap_mib};
 use crate::memory;
 
 /// A pool may take at most this fraction of a board's memory.
@@ -43,7 +43,11 @@ impl Converter {
     /// `Busy` if the disk's queue is full; otherwise the [report](describe) has the reason.
     #[cold]
     #[inline(never)]
-    pub fn start(&self, disk: &BoardDisk<impl DiskDriver>) -> Result<(), JobError> {
+    pub fn start(
+        &self,
+        disk: &BoardDisk<impl DiskDriver>,
+        is_replicated: &dyn Fn(&str) -> bool,
+    ) -> Result<(), JobError> {
         let mut step = self.0.lock();
         if !matches!(*step, Step::Idle) {
             return Ok(());
@@ -57,8 +61,7 @@ impl Converter {
         }
         let mut uses = VolumeUses::default();
         for (entry, volume) in table.volumes().iter().enumerate() {
-            let is_replicated = matches!(disk.holders().of(volume.name()), Some(Holder::Group(_)));
-            uses.replicated |= u64::from(is_replicated) << entry;
+            uses.replicated |= u64::from(is_replicated(volume.name().as_str())) << entry;
         }
         let sector = Request::new(uses).encode(&table);
         let mut buffer = DmaBuffer::new(sector.len() as u32).ok_or(JobError::Busy)?;

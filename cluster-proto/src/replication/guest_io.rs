@@ -69,7 +69,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let request = self.new_request(RequestKind::Write { token });
         let entry = self.queue.push_action(run, bytes, action, request);
         let entry = entry.expect("the caller has checked for space");
-        entry.sequence = entry.number;
+        (entry.sequence, self.writes.queued) = (entry.number, entry.number);
         board.changes().note(&run);
         if let Some(intents) = board.intents() {
             intents.expect_write(&run);
@@ -110,7 +110,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 
     pub(super) fn push_flush(&mut self, token: Option<u32>) -> Option<u64> {
         let position = self.position;
-        let item = self.new_request(RequestKind::Flush { token, position });
+        let item = self.new_request(RequestKind::Flush {
+            token,
+            position,
+            last_write: self.writes.queued,
+        });
         Some(self.queue.push(SectorRange::NONE, 0, item)?.number)
     }
 

@@ -18,8 +18,13 @@ pub(super) const HISTORIES: usize = 5;
 const HISTORY_BYTES: usize = 24;
 /// The bit of the encoded `segments` that marks a resume point.
 const RESUME_POINT: u32 = 1 << 31;
+/// The one that marks a superseded history.
+const SUPERSEDED: u32 = 1 << 30;
+/// The one that marks the history with the last flushed write. That write's number is encoded in place of the newest
+/// history's reach, which follows from the stamp.
+const FLUSHED: u32 = 1 << 29;
 /// The `segments` of a history that covers the whole volume.
-const WHOLE: u32 = RESUME_POINT - 1;
+const WHOLE: u32 = FLUSHED - 1;
 
 /// The identity that history `id` has in one volume. Each gets its own, since two volumes could swap names.
 pub(super) fn volume_history_id(id: u64, volume: u8) -> u64 {
@@ -36,7 +41,11 @@ pub(super) struct History {
     /// The number of segments at the volume's start for which the history holds.
     segments: u32,
     /// It only records how far a resync has come, and is forgotten first.
-    is_resume_point: bool,
+    pub is_resume_point: bool,
+    /// The copy has been resynced or rolled back since, so its reach no longer says which writes it lacks.
+    pub is_superseded: bool,
+    /// The last write that all members are known to have flushed. It is zero in all histories but one.
+    pub flushed: u32,
 }
 
 impl History {
@@ -111,8 +120,24 @@ impl Lineage {
             reach: 0,
             segments: (limit / SEGMENT_SECTORS).min(WHOLE.into()) as u32,
             is_resume_point,
+            ..History::default()
         };
         base
+    }
+
+    /// Records that all members have flushed write `number` of the newest history. Zero changes nothing.
+    pub fn note_flushed(&mut self, number: u32) {
+        if number > 0 {
+            self.0.iter_mut().for_each(|it| it.flushed = 0);
+            self.0[0].flushed = number;
+        }
+    }
+
+    /// Records that the volume's contents are replaced by a resync or a rollback.
+    pub fn supersede(&mut self) {
+        for it in self.0.iter_mut().filter(|it| it.base != 0) {
+            (it.is_superseded, it.flushed) = (true, 0);
+        }
     }
 
     /// Decodes the lineage at the start of `bytes`. It is empty if they are zeros, or too few.
@@ -133,20 +158,29 @@ impl Lineage {
 
 impl Wire for Lineage {
     fn put(&self, to: &mut Writer<'_>) -> Result<(), Full> {
-        self.0.iter().try_for_each(|it| {
+        let flushed = self.0.iter().fold(0, |last, it| it.flushed.max(last));
+        let flag = |is_set, bit| if is_set { bit } else { 0 };
+        self.0.iter().enumerate().try_for_each(|(at, it)| {
             it.base.put(to)?;
             it.id.put(to)?;
-            it.reach.put(to)?;
-            (it.segments | if it.is_resume_point { RESUME_POINT } else { 0 }).put(to)
+            (if at == 0 { flushed } else { it.reach }).put(to)?;
+            let flags = flag(it.is_resume_point, RESUME_POINT)
+                | flag(it.is_superseded, SUPERSEDED)
+                | flag(it.flushed > 0, FLUSHED);
+            (it.segments | flags).put(to)
         })
     }
 
     fn get(from: &mut Reader<'_>) -> Result<Self, Malformed> {
         let mut lineage = Self::default();
+        let mut flushed = None;
         for it in &mut lineage.0 {
             (it.base, it.id, it.reach) = (Wire::get(from)?, Wire::get(from)?, Wire::get(from)?);
             let segments = u32::get(from)?;
             (it.segments, it.is_resume_point) = (segments & WHOLE, segments & RESUME_POINT != 0);
+            it.is_superseded = segments & SUPERSEDED != 0;
+            let flushed = *flushed.get_or_insert_with(|| core::mem::take(&mut it.reach));
+            it.flushed = if segments & FLUSHED != 0 { flushed } else { 0 };
         }
         Ok(lineage)
     }
@@ -173,6 +207,7 @@ mod tests {
     #[test]
     fn resume_points_do_not_push_out_other_histories() {
         let mut lineage = Lineage::seeded(1, 0);
+        lineage.note_flushed(2);
         lineage.begin(2, 8, u64::MAX, true);
         for id in 3..20 {
             lineage.begin(id, 8, id * SEGMENT_SECTORS, true);
@@ -185,7 +220,7 @@ mod tests {
     #[test]
     fn the_encoding_starts_with_the_newest_base() {
         let bytes = Lineage::seeded(9, 5).to_bytes();
-        let words = [6, 9, 0x7fff_ffff << 32].map(u64::to_le_bytes);
+        let words = [6, 9, 0x1fff_ffff << 32].map(u64::to_le_bytes);
         assert_eq!(&bytes[..HISTORY_BYTES], words.as_flattened());
     }
 }

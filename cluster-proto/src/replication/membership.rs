@@ -406,7 +406,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 };
                 stream.pool_resync =
                     (stream.has_pool() && board.pool().is_some()).then(PoolResync::new);
-                self.begin_resync(at, metadata.generation);
+                if self.keep_diverged_copy(at, board) {
+                    self.begin_resync(at, metadata.generation);
+                }
             }
             // It was left out, and has everything all the same.
             Progress::InSync => self.end_resync(at),

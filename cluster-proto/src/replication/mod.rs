@@ -34,6 +34,7 @@
 pub mod changes;
 pub mod comparison;
 mod difference;
+mod divergence;
 pub mod follower;
 pub mod full_pool;
 mod guest_io;

@@ -7,6 +7,7 @@
 use heapless::{Deque, Vec};
 
 use super::comparison::{Comparing, ComparisonRequest};
+use super::divergence::FlushedWrites;
 use super::fault::Fault;
 use super::full_pool::FullPool;
 use super::link::Link;
@@ -67,6 +68,9 @@ pub struct Owner<R> {
     pub(super) membership: SetMembership,
     /// The number of the newest flush that all required replicas have completed.
     pub(super) confirmed: u64,
+    pub(super) writes: FlushedWrites,
+    /// A follower whose [divergence](super::divergence) has yet to be reported.
+    pub(super) diverged: Option<BoardId>,
     /// The [barrier](super::changes) in flight.
     pub(super) barrier: Option<Barrier>,
     pub(super) barrier_started_at: Micros,
@@ -119,6 +123,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             pending_metadata: None,
             membership: SetMembership::new(now, setup.has_failed),
             confirmed: 0,
+            writes: FlushedWrites::default(),
+            diverged: None,
             barrier: None,
             barrier_started_at: now,
             poll_again: false,
@@ -300,7 +306,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
         let has_pool = board.pool().is_some();
         if has_pool {
-            self.poll_pool(board);
+            self.poll_pool(now, board);
         }
         for at in 0..PEERS {
             let Some(stream) = &self.peers[at].stream else {

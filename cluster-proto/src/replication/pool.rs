@@ -16,13 +16,17 @@ use crate::wire::codec::{record, tagged};
 pub const MAX_SNAPSHOT_NAME: usize = 63;
 /// The most snapshots of one volume.
 pub const MAX_SNAPSHOTS: usize = 64;
+/// How the name of a snapshot starts that keeps flushed writes from being overwritten by an older copy.
+pub const DIVERGED_PREFIX: &str = "diverged-";
+/// As a snapshot's size: whatever size the volume has.
+pub const WHOLE_VOLUME: u64 = u64::MAX;
 
 record! {
     /// What all copies of a snapshot have in common.
     SnapshotInfo {
         /// Its random identity, which is never zero.
         id: u64,
-        /// When it was taken, in seconds since 1970.
+        /// When it was taken, in seconds since 1970. Zero leaves that to the board that takes it.
         time: u64,
         /// The operator's name for it.
         name: heapless::String<MAX_SNAPSHOT_NAME>,
@@ -118,6 +122,8 @@ pub enum Update<'a> {
     Lose(SectorRange),
     /// Replaces the lineages of the volumes, by index. It need not be atomic.
     Lineages(&'a [Option<Lineage>; MAX_DISKS]),
+    /// Passes this number to [`Lineage::note_flushed`] of the first volume.
+    Flushed(u32),
     /// Takes a snapshot of several volumes at one instant. A volume that has it already is skipped.
     Snapshot {
         /// The snapshot.

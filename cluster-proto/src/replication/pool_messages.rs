@@ -87,6 +87,11 @@ tagged! {
             /// The report's number.
             number: u32,
         },
+        /// All members have flushed a write, and those before it.
+        7 => Flushed {
+            /// Its number in the owner's queue.
+            write: u64,
+        },
     }
 }
 

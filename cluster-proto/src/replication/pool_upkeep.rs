@@ -9,11 +9,11 @@ use super::record::HEAD;
 use super::request::{Request, RequestKind};
 use super::{BLOCK, Board, MAX_COMPARISONS, SEGMENT_SECTORS};
 use crate::bulk::Chunk;
-use crate::ids::BoardSet;
+use crate::ids::{BoardSet, Micros};
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// The part of a poll that only an owner with a pool needs.
-    pub(super) fn poll_pool(&mut self, board: &mut impl Board) {
+    pub(super) fn poll_pool(&mut self, now: Micros, board: &mut impl Board) {
         if self.is_closed && self.queue.is_full() {
             self.queue.drop_updates();
             self.position = super::Position::UNKNOWN;
@@ -25,6 +25,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             && self.has_space_for_records()
         {
             self.begin_history(BoardSet(0), None, board);
+        }
+        if self.writes.is_record_due(now) {
+            self.record_flushed_write(now, board);
         }
     }
 
@@ -46,8 +49,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     ) {
         let (number, mut to, mut id) = (self.queue.next_number(), resyncing, 0);
         for stream in self.peers.iter_mut().filter_map(|it| it.stream.as_mut()) {
-            if stream.progress == Progress::InSync && stream.has_pool() {
-                stream.is_in_history = true;
+            stream.is_in_history = stream.progress == Progress::InSync && stream.has_pool();
+            if stream.is_in_history {
                 to.set(stream.board, true);
             }
             let random = u64::from(self.setup.name) << 32 | u64::from(stream.name);

@@ -103,6 +103,11 @@ impl<T> RequestQueue<T> {
             PoolRecord::Grow { volume, sectors } => {
                 pool.update(tag, Update::Grow { volume, sectors })
             }
+            PoolRecord::Flushed { write } => {
+                let stamps = self.updates.stamps.as_ref();
+                let number = stamps.and_then(|it| write.checked_sub(it.start)?.try_into().ok());
+                pool.update(tag, Update::Flushed(number.unwrap_or(0)))
+            }
             // A new base has to exceed the stamps of all earlier updates.
             _ if self.updates.in_flight > 0 => false,
             _ => {

@@ -51,6 +51,8 @@ pub enum Kind {
     EarlierDamage,
     /// A guest has started on this board's copy, although another had later writes.
     OlderCopy,
+    /// Another copy had flushed writes that this board's lacks, and keeps them as a snapshot.
+    DivergedCopy,
     /// The board has no memory for the connection tables of services.
     Services,
 }
@@ -74,6 +76,7 @@ impl Kind {
             Self::DroppedWrites => ("dropped_writes", false),
             Self::EarlierDamage => ("earlier_damage", false),
             Self::OlderCopy => ("older_copy", false),
+            Self::DivergedCopy => ("diverged_copy", false),
             Self::Services => ("services", true),
         }
     }

@@ -6,6 +6,7 @@
 use heapless::Vec;
 
 use super::volumes::VolumeError;
+use crate::ids::BoardId;
 use crate::manifest::MAX_DISKS;
 use crate::state::records::Name;
 use crate::state::types::Digest;
@@ -13,6 +14,17 @@ use crate::wire::codec::{choice, record, tagged};
 
 /// The volumes of one guest.
 pub type VolumeNames = Vec<Name, MAX_DISKS>;
+
+record! {
+    /// What a copy needs to outrank the others after a reform. Its disk may have missed the last change of the set.
+    #[derive(Copy, Default)]
+    ReplicaRank {
+        /// The copy's board.
+        board: BoardId,
+        /// The generation of the in-sync set in the cluster state.
+        generation: u32,
+    }
+}
 
 record! {
     /// A snapshot that is to be taken.
@@ -109,6 +121,8 @@ tagged! {
             id: u64,
             /// The snapshot that keeps the present state.
             keep: NewSnapshot,
+            /// The rank that replicated volumes get.
+            rank: ReplicaRank,
         },
         /// Grows a volume, also under a running guest.
         5 => Grow {

@@ -23,7 +23,10 @@ pub fn convert_disk(host: &impl MemberHost) -> JobStatus {
     if has_guests || is_disk_busy || host.upgrade().is_on_trial() {
         return JobError::Busy.into();
     }
-    match host.converter().start(disk) {
+    match host
+        .converter()
+        .start(disk, &|it| host.replication().is_established(it))
+    {
         Ok(()) => JobStatus::Running { done: 0 },
         Err(error) => error.into(),
     }

@@ -108,6 +108,7 @@ impl<P: Platform> Board<P> {
             disk,
             pool: self.pool,
             guests: self.guests,
+            wall_clock: self.wall_clock,
             hooks,
         });
         self.volumes.connect(disk, self.pool, self.replication);

@@ -68,6 +68,14 @@ pub(super) fn convert_on_request(
         return false;
     };
     info!("disk: converting it to a pool");
+    if let Some(volume) = plan.find_doubtful_volume(device, replicas, request.uses) {
+        alert!(
+            DiskErrors,
+            "disk: not converted: volume {volume} fails its checksums. It is damaged, or a standalone board wrote to it. \
+             Use `hearth volume export --salvage`, and import or remove it"
+        );
+        return true;
+    }
     let mut log_progress = |bytes: u64| {
         if bytes.is_multiple_of(PROGRESS_GIB << 30) {
             info!("disk: {} GiB converted", bytes >> 30);

@@ -381,6 +381,9 @@ impl<S: Store> ReplicaGroup<S> {
         if let Some(comparison) = owner.take_compared() {
             host.report(GroupEvent::Compared(comparison));
         }
+        if let Some(board) = owner.take_diverged_copy() {
+            host.report(GroupEvent::CopyDiverged(board));
+        }
         if let Some(board) = owner.overruled_copy()
             && !core::mem::replace(&mut self.has_reported_overruling, true)
         {

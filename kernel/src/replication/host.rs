@@ -28,8 +28,10 @@ pub enum GroupEvent {
     Compared(Comparison),
     /// The guest cannot continue on this replica, and has to be stopped. It is reported once for each epoch.
     OwnerFailed(OwnerError),
-    /// The guest starts here, and the later writes on that board are dropped. It is reported once for each epoch.
+    /// The guest starts here, although that board has later writes. It is reported once for each epoch.
     CopyOverruled(BoardId),
+    /// That board has flushed writes that this one lacks, and keeps them as a snapshot before it is resynced.
+    CopyDiverged(BoardId),
     /// A write has found the pool full, or has got its space.
     PoolFull(bool),
     /// The guest has to be stopped because the pool is full, and another replica is in sync.

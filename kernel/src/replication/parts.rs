@@ -5,6 +5,7 @@ use el2_hyp::volume::Sector;
 use crate::disk::BoardDisk;
 use crate::guests::Guests;
 use crate::pool::BoardPool;
+use crate::wall_clock::WallClock;
 
 /// The most replica groups on one board.
 pub const MAX_GROUPS: usize = 48;
@@ -18,6 +19,8 @@ pub struct ReplicaParts<D: 'static> {
     pub pool: &'static BoardPool,
     /// The guests whose requests they serve.
     pub guests: &'static Guests,
+    /// Dates the snapshots that replicas take by themselves.
+    pub wall_clock: &'static WallClock,
     /// The parts in higher layers.
     pub hooks: &'static dyn ReplicationHooks,
 }

@@ -51,6 +51,10 @@ pub trait PoolAccess {
     fn release_ring(&mut self);
     /// The function that the pool was opened with.
     fn checksum(bytes: &[u8]) -> u32;
+    /// Seconds since 1970, or zero without a clock.
+    fn date(&self) -> u32 {
+        0
+    }
     /// Reports what has become of a damaged block of the dataset with this name.
     fn report_damage(&mut self, dataset: &str, block: u64, damage: Damage);
     /// Reports that the blocks among these sectors that are listed as damaged have been repaired.

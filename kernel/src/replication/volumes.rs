@@ -72,6 +72,10 @@ impl<D: DiskDriver> GroupDisk<D> {
 }
 
 impl<D: DiskDriver> PoolAccess for GroupDisk<D> {
+    fn date(&self) -> u32 {
+        self.parts.wall_clock.seconds()
+    }
+
     #[inline]
     fn lock(&mut self) -> (impl DerefMut<Target = Requests>, &mut [u8]) {
         (

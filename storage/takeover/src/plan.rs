@@ -7,7 +7,7 @@ use core::ops::Range;
 use cluster_proto::service::datasets::ConvertObstacle;
 use el2_hyp::volume::metadata::{MetadataTable, PAYLOAD_BYTES};
 use el2_hyp::volume::table::{DATA_START, JOURNAL_SECTORS, JOURNAL_START, Table, UNIT_SECTORS};
-use el2_hyp::volume::{Extent, SECTOR_BYTES, checksums};
+use el2_hyp::volume::{Extent, Label, SECTOR_BYTES, checksums};
 use storage::dataset_info::{Metadata, Role};
 use storage::label::{MIN_DISK_BYTES, PoolLabel, tail_offset};
 use storage::takeover::{self, OldVolume};
@@ -107,6 +107,23 @@ impl<'a> Plan<'a> {
     #[must_use]
     pub fn label(&self) -> &PoolLabel {
         &self.label
+    }
+
+    /// The first volume that is not replicated now, and has a block that fails a checksum which the pool would inherit.
+    /// That block is either damaged or was written by a standalone board, and only the operator can know which.
+    #[cold]
+    pub fn find_doubtful_volume(
+        &self,
+        device: &mut dyn Device,
+        replicas: &MetadataTable,
+        uses: VolumeUses,
+    ) -> Option<&'a Label> {
+        let (mut page, ignore_progress) = (vec![[0; BLOCK_BYTES]], &mut |_| {});
+        let mut old = TrustedChecksums::new(self.table, replicas, uses, &mut page, ignore_progress);
+        let mut volumes = self.table.volumes().iter().enumerate();
+        let found = volumes
+            .find(|&(entry, _)| !uses.is_replicated(entry) && old.has_mismatch(device, entry));
+        found.map(|(_, volume)| volume.name())
     }
 
     /// Converts the disk, on which both copies of the table must be intact. `on_progress` is called with the bytes of

@@ -16,8 +16,8 @@ use el2_hyp::volume::checksums::{self, BLOCK_BYTES, Block, Checksums};
 use el2_hyp::volume::metadata::MetadataTable;
 use el2_hyp::volume::table::{BLOCK_SECTORS, MAX_VOLUMES, Table, Volume};
 use el2_hyp::volume::{SECTOR_BYTES, Sector, verify};
-use storage::Device;
 use storage::takeover::OldChecksums;
+use storage::{CHUNK_BLOCKS, CHUNK_BYTES, Device};
 
 /// Progress is reported after so many bytes of volumes.
 const PROGRESS_BYTES: u64 = 64 << 20;
@@ -32,6 +32,12 @@ pub struct VolumeUses {
     /// A bit for each entry of the table whose volume is replicated. On the disk, a replica that is the only member of
     /// its in-sync set looks like one that has become a local volume.
     pub replicated: u64,
+}
+
+impl VolumeUses {
+    pub(crate) fn is_replicated(self, entry: usize) -> bool {
+        self.replicated >> entry & 1 != 0
+    }
 }
 
 /// Which checksums of a volume count.
@@ -122,6 +128,27 @@ impl<'a> TrustedChecksums<'a> {
         }
     }
 
+    /// Whether a readable block of this entry's volume fails its trusted checksum. Only chunks with such are read.
+    #[cold]
+    pub fn has_mismatch(&mut self, device: &mut dyn Device, entry: usize) -> bool {
+        let extent = self.table.volumes()[entry].extent();
+        let offset =
+            |block| extent.first().0 * SECTOR_BYTES + u64::from(block) * BLOCK_BYTES as u64;
+        let (mut chunk, mut loaded, mut is_whole) = (vec![0; CHUNK_BYTES], None, false);
+        (0..(extent.sectors() / BLOCK_SECTORS) as u32).any(|block| {
+            let Some(expected) = self.expected(device, entry, block) else {
+                return false;
+            };
+            let first = block - block % CHUNK_BLOCKS;
+            if loaded.replace(first) != Some(first) {
+                is_whole = device.read(offset(first), &mut chunk).is_ok();
+            }
+            let bytes = &mut chunk[(block - first) as usize * BLOCK_BYTES..][..BLOCK_BYTES];
+            (is_whole || device.read(offset(block), bytes).is_ok())
+                && crate::checksum(bytes) != expected
+        })
+    }
+
     /// Asks until the page with the answer has been read. A page that cannot be read holds no checksums.
     fn look_up<T>(
         &mut self,
@@ -154,7 +181,7 @@ impl<'a> TrustedChecksums<'a> {
                 .then_some(Trust::All);
         }
         let own = Member::of(volume, self.replicas)?;
-        if own.replica.members.iter().count() < 2 && self.uses.replicated >> entry & 1 == 0 {
+        if own.replica.members.iter().count() < 2 && !self.uses.is_replicated(entry) {
             return None;
         }
         let members = volumes

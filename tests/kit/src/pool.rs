@@ -193,7 +193,9 @@ impl Disk {
                 change(volumes, &mut |it| it.snapshots.retain(|it| it.id != *id))?
             }
             JobTask::Rollback { .. } if is_in_use => return Err(JobError::InUse),
-            JobTask::Rollback { volumes, id, keep } => change(volumes, &mut |volume| {
+            JobTask::Rollback {
+                volumes, id, keep, ..
+            } => change(volumes, &mut |volume| {
                 volume.take_snapshot(keep);
                 if let Some(snapshot) = volume.snapshot(*id) {
                     (volume.bytes, volume.is_replica) =

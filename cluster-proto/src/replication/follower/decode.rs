@@ -4,7 +4,7 @@ use super::state::{ReplicaState, RequestKind};
 use crate::bulk::Ack;
 use crate::bulk::frame::Body;
 use crate::ids::Incarnation;
-use crate::replication::pool::Dataset;
+use crate::replication::pool::{Dataset, WHOLE_VOLUME};
 use crate::replication::pool_messages::{POOL_RECORD_SPACE, PoolRecord, PoolStatus};
 use crate::replication::queue::{Action, Entry, SectorRange};
 use crate::replication::record::{EXTENDED, HEAD, Record};
@@ -238,10 +238,11 @@ impl ReplicaState {
         match record {
             PoolRecord::History { .. } => self.is_in_history = !is_resyncing,
             PoolRecord::Reached { .. } => self.is_in_history = false,
+            PoolRecord::Flushed { .. } => {}
             PoolRecord::Snapshot { ref sizes, .. } => {
                 for (volume, size) in (0..).zip(sizes) {
                     size_of(volume)?
-                        .checked_sub(*size)
+                        .checked_sub(if *size == WHOLE_VOLUME { 0 } else { *size })
                         .ok_or(Malformed::Range)?;
                 }
             }

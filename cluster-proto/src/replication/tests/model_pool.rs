@@ -199,6 +199,8 @@ impl PoolVolumes for ModelPool {
                 volume.damaged.insert(block.first);
             }
             Update::Lineages(all) => volume.state.lineage = all[0].expect("there is one volume"),
+            // This pool supersedes no histories, so it must not claim flushed writes either.
+            Update::Flushed(_) => {}
             Update::Snapshot { info, sizes } => {
                 let mut tree = volume.clone();
                 tree.state.sectors = sizes[0];

@@ -94,7 +94,8 @@ impl ReplicaSetStatus {
 /// Describes a guest whose replica on `board` has been forced.
 pub(crate) fn only_copy_note(guest: &str, board: &str) -> String {
     format!(
-        "only the copy on {board} counts for {guest} until it has run again: start it before {board} goes away"
+        "only the copy on {board} counts for {guest} until it has run again: start it before {board} goes away. If \
+         {board} is lost, choose another copy with `hearth volume force`, and then repeat any rollback or restore"
     )
 }
 

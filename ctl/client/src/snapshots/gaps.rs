@@ -1,6 +1,10 @@
-//! Finds snapshots that would not outlive a board, although their guest's copies are in sync.
+//! Finds snapshots that would not outlive a board, although their guest's copies are in sync, and those that
+//! boards have taken of diverged copies.
+
+use std::collections::BTreeMap;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::replication::pool::DIVERGED_PREFIX;
 
 use crate::replicas::names_of;
 use crate::volumes::Disk;
@@ -35,7 +39,7 @@ impl Listings {
         Ok(Self { disks, known })
     }
 
-    /// A note for each of a guest's in-sync copies that lacks snapshots.
+    /// A note for each of a guest's in-sync copies that lacks snapshots, and for each snapshot of a diverged copy.
     pub fn notes(&self, view: &ClusterView, guest: GuestId) -> Vec<String> {
         match view.state.replicas(guest) {
             Some(_) => of_guest(
@@ -65,6 +69,7 @@ fn of_guest(
         let missing = boards
             .iter()
             .flat_map(on)
+            .filter(|it| !it.name.starts_with(DIVERGED_PREFIX))
             .filter(|it| on(board).all(|own| own.id != it.id));
         let mut names: Vec<_> = missing.map(|it| it.name.clone()).collect();
         names.sort();
@@ -79,5 +84,21 @@ fn of_guest(
             )
         })
     };
-    boards.iter().filter_map(note).collect()
+    let mut diverged = BTreeMap::new();
+    for (board, disk) in disks {
+        let kept = on(*board).filter(|it| it.name.starts_with(DIVERGED_PREFIX));
+        diverged.extend(kept.map(|it| (&it.name, &disk.board)));
+    }
+    let volume = match &volumes[..] {
+        [only] => only.as_str(),
+        _ => "VOLUME",
+    };
+    let diverged = diverged.iter().map(|(name, board)| {
+        format!(
+            "{guest} went on from an older copy, and snapshot {name} on {board} has the flushed writes that it lacks: \
+             read it (`hearth volume export {volume} FILE --snapshot {name} --board {board}`) or return to it (`hearth \
+             guest rollback {guest} {name}`), and then delete it (`hearth guest snapshot {guest} {name} --delete`)"
+        )
+    });
+    diverged.chain(boards.iter().filter_map(note)).collect()
 }

@@ -4,7 +4,7 @@
 //! So wherever the operation is interrupted, the guest next starts with either all of the old state or all of the new.
 
 use cluster_proto::ids::{BoardId, BoardSet};
-use cluster_proto::service::jobs::JobTask;
+use cluster_proto::service::jobs::{JobTask, ReplicaRank};
 use cluster_proto::state::types::{Operation, Wanted};
 use el2_hyp::volume::Label;
 use hearth_pack::Size;
@@ -256,12 +256,15 @@ impl Rollback {
             ..
         } = &self.guest;
         let (primary, kept) = (self.current.primary, &self.keep_as);
-        let task = JobTask::Rollback {
-            volumes: self.guest.wire_names(),
-            id: self.snapshot.id,
-            keep: new_snapshot(client, kept)?,
-        };
+        let keep = new_snapshot(client, kept)?;
+        let generation = view.state.replicas(*guest).map_or(0, |it| it.generation);
         let roll_back = |client: &mut Client, board: BoardId| {
+            let task = JobTask::Rollback {
+                volumes: self.guest.wire_names(),
+                id: self.snapshot.id,
+                keep: keep.clone(),
+                rank: ReplicaRank { board, generation },
+            };
             check_not_started(client, &self.guest)?;
             change_catalogs(client, view, BoardSet::of(board), &task)
         };

@@ -25,9 +25,10 @@ use crate::{Client, ClusterView, Code, Plan, Preview, Result, Waited};
 /// How long a drained board may stay busy, and how often it is asked meanwhile.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
 const BUSY_INTERVAL: Duration = Duration::from_millis(200);
-/// How long a board may be away: for its restart, and for each GiB of volumes on a slow SD card.
+/// How long a board may be away: for its restart, and for each GiB of volumes that it may have to read from a slow
+/// SD card.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(180);
-const TIMEOUT_PER_GIB: Duration = Duration::from_secs(10);
+const TIMEOUT_PER_GIB: Duration = Duration::from_secs(120);
 
 /// Asks to convert disks with extents to pools.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

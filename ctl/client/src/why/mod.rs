@@ -173,6 +173,12 @@ pub fn query(client: &mut Client, name: &str) -> Result<Explanation> {
     explanation
         .notes
         .extend(damage::of_guest(client, &view, id)?);
+    if let Some(set) = view.state.replicas(id).filter(|it| it.forced) {
+        let board = view.board_name(set.first);
+        explanation
+            .notes
+            .push(replicas::only_copy_note(name, &board));
+    }
     let mut pools = BoardSet(0);
     for board in replicas::boards_of(&view.state, id).iter() {
         if let Some(storage) = storage::ask(client, &view, board)? {

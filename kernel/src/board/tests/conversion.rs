@@ -1,6 +1,6 @@
 //! Boards convert their disks from extents to pools.
 
-use cluster_proto::ids::GuestId;
+use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::service::datasets::{ConvertObstacle, DiskFormat, DiskReport};
 use cluster_proto::service::jobs::{JobError, JobStatus};
 use cluster_proto::state::types::{Operation, Wanted};
@@ -136,4 +136,34 @@ fn converted_replicas_are_still_in_sync_and_repair_earlier_rot() {
     want(&mut cluster, Wanted::Running);
     assert_eq!(cluster.io(drive, Io::Read(8, 4096)), Ok(vec![5; 4096]));
     assert_eq!(cluster.owner("db"), Some(owner));
+}
+
+#[test]
+fn a_forced_copy_with_a_standalone_boards_writes_keeps_its_extents_until_it_has_run() {
+    let guest = disk_guest("db", &[replicated("data")]);
+    let drive = Drive::of(&guest, 0);
+    let mut cluster = Cluster::start_with(3, &[guest], large_disk);
+    cluster.io(drive, Io::Write(8, vec![5; 4096])).unwrap();
+    cluster.run_ms(12_000);
+    want(&mut cluster, Wanted::Stopped);
+    cluster.run_ms(1_000);
+    // No copy is left that matches the checksum.
+    for (board, byte) in [(0, 6), (1, 7)] {
+        let disk = cluster.boards[board].disk.as_ref().unwrap();
+        disk.write(DATA_START.0 + 8, &[byte; 4096]);
+    }
+    cluster.execute(Operation::Force {
+        guest: GuestId(0),
+        board: BoardId(0),
+    });
+    for is_converted in [false, true] {
+        want(&mut cluster, Wanted::Stopped);
+        cluster.run_ms(100);
+        request(&mut cluster, 0);
+        cluster.reboot(0);
+        assert_eq!(cluster.boards[0].parts.pool.is_present(), is_converted);
+        want(&mut cluster, Wanted::Running);
+        assert_eq!(cluster.io(drive, Io::Read(8, 4096)), Ok(vec![6; 4096]));
+        cluster.run_ms(1_000);
+    }
 }

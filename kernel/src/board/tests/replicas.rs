@@ -1,5 +1,6 @@
 //! Guests with replicated volumes, on pools, on extents, and on both.
 
+mod divergence;
 mod full_pools;
 mod recovery;
 
@@ -30,7 +31,7 @@ fn pool() -> FakeDisk {
     FakeDisk::with_pool().with_volume("data", Kind::Thin, 1)
 }
 
-/// Three boards with one guest.
+/// Some boards, usually three, with one guest.
 struct Lab {
     cluster: Cluster,
     drive: Drive,
@@ -38,10 +39,15 @@ struct Lab {
 
 impl Lab {
     fn boot(volumes: &[Backing], disk: impl Fn(usize) -> FakeDisk) -> Self {
+        Self::with_boards(3, volumes, disk)
+    }
+
+    fn with_boards(boards: u8, volumes: &[Backing], disk: impl Fn(usize) -> FakeDisk) -> Self {
         let (guest, board) = (disk_guest("db", volumes), Cell::new(0));
         let drive = Drive::of(&guest, 0);
-        let cluster =
-            Cluster::start_with(3, &[guest], || Some(disk(board.replace(board.get() + 1))));
+        let cluster = Cluster::start_with(boards, &[guest], || {
+            Some(disk(board.replace(board.get() + 1)))
+        });
         let mut lab = Self { cluster, drive };
         lab.write(0, 1);
         lab

@@ -162,6 +162,13 @@ fn patch(pool: &mut Pool, dataset: DatasetId, offset: usize, bytes: &[u8]) -> Re
     pool.set_metadata(dataset, &metadata.encode())
 }
 
+#[cold]
+pub fn edit_lineage(pool: &mut Pool, volume: DatasetId, edit: &dyn Fn(&mut Lineage)) -> Result<()> {
+    let mut lineage = state_of(&pool.get(volume)?).lineage;
+    edit(&mut lineage);
+    patch(pool, volume, Lineage::OFFSET, &lineage.to_bytes())
+}
+
 pub fn set_metadata(
     pool: &mut Pool,
     volumes: &[DatasetId],
@@ -169,9 +176,15 @@ pub fn set_metadata(
     record: &IntentRecord,
 ) -> Result<()> {
     let bytes = [metadata.to_bytes(), record.to_bytes()];
-    volumes
-        .iter()
-        .try_for_each(|it| patch(pool, *it, 0, bytes.as_flattened()))
+    for &volume in volumes {
+        // A replica loses its identity when a resync begins, and gets one when that ends.
+        let before = pool_metadata(&pool.get(volume)?.metadata().replication);
+        if metadata.name == 0 || before.is_none_or(|it| it.name == 0) {
+            edit_lineage(pool, volume, &Lineage::supersede)?;
+        }
+        patch(pool, volume, 0, bytes.as_flattened())?;
+    }
+    Ok(())
 }
 
 pub fn set_lineages(

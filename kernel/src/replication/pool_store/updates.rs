@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use core::task::Poll;
 
 use cluster_proto::replication::pool::{
-    Dataset, DatasetState, Filter, PoolVolumes, SnapshotInfo, Stretch, Update,
+    Dataset, DatasetState, Filter, PoolVolumes, SnapshotInfo, Stretch, Update, WHOLE_VOLUME,
 };
 use cluster_proto::replication::queue::SectorRange;
 use cluster_proto::replication::tombstones::Tombstones;
@@ -87,11 +87,21 @@ impl<A: PoolAccess> PoolVolumes for PoolStore<A> {
                     Box::new(move |pool| catalog::set_lineages(pool, &volumes, &lineages)),
                 )
             }
+            Update::Flushed(number) => {
+                let first = self.volumes[0].dataset;
+                let note = move |pool: &mut Pool| {
+                    catalog::edit_lineage(pool, first, &|it| it.note_flushed(number))
+                };
+                self.update_catalog(id, Box::new(note))
+            }
             Update::Snapshot { info, sizes } => {
-                let (volumes, info) = (self.all_volumes(), info.clone());
+                let (volumes, mut info) = (self.all_volumes(), info.clone());
+                if info.time == 0 {
+                    info.time = self.access.date().into();
+                }
                 let mut sizes = sizes.to_vec();
                 sizes.resize(self.volumes.len(), 0);
-                sizes.resize(volumes.len(), u64::MAX);
+                sizes.resize(volumes.len(), WHOLE_VOLUME);
                 self.update_catalog(
                     id,
                     Box::new(move |pool| catalog::take_snapshot(pool, &volumes, &sizes, &info)),

@@ -98,6 +98,14 @@ impl<D: DiskDriver> Replicator<D> {
             == Some(true)
     }
 
+    /// Returns true if this volume belongs to a replica whose guest has run since it was created or forced.
+    #[cold]
+    pub fn is_established(&self, volume: &str) -> bool {
+        self.find_volume(volume)
+            .and_then(|it| self.with(it.group, |replica| replica.group.is_established()))
+            == Some(true)
+    }
+
     /// Has a damaged block rewritten from another copy. `dataset` is the name in the pool of a replicated volume, or of
     /// one of its snapshots. Returns false if that is not possible now. The outcome goes to the damage reports.
     #[cold]

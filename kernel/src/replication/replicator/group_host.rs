@@ -84,6 +84,7 @@ impl<D: DiskDriver, B: FrameBatch> GroupHost for BoardHost<'_, D, B> {
             GroupEvent::Resynced(stats) => report::resync(self.id, &stats),
             GroupEvent::Compared(comparison) => report::comparison(self.id, &comparison),
             GroupEvent::CopyOverruled(board) => report::overruled_copy(self.id, board),
+            GroupEvent::CopyDiverged(board) => report::diverged_copy(self.id, board),
             GroupEvent::OwnerFailed(error) => {
                 report::failure(self.id, error);
                 *self.stop_reason = self.guest.map(|_| Reason::OldVolumes);

@@ -97,12 +97,21 @@ pub fn comparison(guest: GuestId, comparison: &Comparison) {
     }
 }
 
-/// Tells the operator that the later writes on `board` are dropped.
+/// Tells the operator that the guest starts without the later writes on `board`.
 pub fn overruled_copy(guest: GuestId, board: BoardId) {
     alert!(
         OlderCopy,
-        "guest {guest} could not start on board {board}, whose later writes are dropped. They were unflushed, unless \
+        "guest {guest} could not start on board {board}, and lacks its later writes. They were unflushed, unless \
          this board's disk has gone back in time"
+    );
+}
+
+/// Tells the operator that `board` keeps flushed writes which the guest no longer has.
+pub fn diverged_copy(guest: GuestId, board: BoardId) {
+    alert!(
+        DivergedCopy,
+        "guest {guest} runs from a copy that is old or was forced, and lacks writes that it had flushed. Board {board} \
+         keeps them as a snapshot: see `hearth status`"
     );
 }
 

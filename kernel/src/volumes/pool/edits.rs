@@ -5,7 +5,7 @@
 use alloc::vec::Vec;
 
 use cluster_proto::manifest::MAX_DISKS;
-use cluster_proto::service::jobs::{NewSnapshot, Origin};
+use cluster_proto::service::jobs::{NewSnapshot, Origin, ReplicaRank};
 use cluster_proto::state::types::Name;
 use storage::dataset_info::{MAX_SNAPSHOTS, Metadata, Role, find, find_snapshot, snapshots};
 use storage::{DatasetInfo, Error, Kind, Pool, Properties, Result, Rollback, Snapshot, Update};
@@ -209,6 +209,15 @@ pub fn plan_snapshot(pool: &Pool, of: &str, new: &NewSnapshot) -> Result<Option<
     }
 }
 
+/// Where a rollback leads.
+#[derive(Clone, Copy)]
+pub struct RollbackTarget {
+    /// The snapshot's ID.
+    pub id: u64,
+    /// The rank that replicated volumes get.
+    pub rank: ReplicaRank,
+}
+
 /// Takes a snapshot of `volumes`, and rolls back those that have the snapshot `roll_back_to`.
 ///
 /// # Errors
@@ -217,7 +226,7 @@ pub fn take_snapshot(
     pool: &mut Pool,
     volumes: &[Name],
     new: &NewSnapshot,
-    roll_back_to: Option<u64>,
+    roll_back_to: Option<RollbackTarget>,
 ) -> Result<()> {
     let (mut snapshots, mut rollbacks) = (Vec::new(), Vec::new());
     for name in volumes {
@@ -225,13 +234,13 @@ pub fn take_snapshot(
             continue;
         };
         let present = pool.get(keep.volume)?;
-        match roll_back_to.and_then(|id| find_snapshot(pool, name, id)) {
+        match roll_back_to.and_then(|it| Some((find_snapshot(pool, name, it.id)?, it.rank))) {
             None => snapshots.push(keep),
-            Some(target) => rollbacks.push(Rollback {
+            Some((target, rank)) => rollbacks.push(Rollback {
                 keep,
                 target: target.id,
                 blocks: present.properties.blocks,
-                metadata: replica_state::rolled_back(&present.metadata(), &target.metadata())
+                metadata: replica_state::rolled_back(&present.metadata(), &target.metadata(), rank)
                     .encode(),
             }),
         }

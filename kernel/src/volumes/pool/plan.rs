@@ -159,7 +159,12 @@ impl Planner<'_> {
                 self.share(core::slice::from_ref(&name), task)?;
                 edit(move |pool| edits::grow(pool, &name, blocks))
             }
-            JobTask::Rollback { volumes, id, keep } => self.rollback(volumes, id, keep),
+            JobTask::Rollback {
+                volumes,
+                id,
+                keep,
+                rank,
+            } => self.rollback(volumes, edits::RollbackTarget { id, rank }, keep),
             JobTask::DeleteTemplate { name } => {
                 self.check_unfilled(Role::IncompleteTemplate(&name))?;
                 self.job.frees_space = true;
@@ -222,17 +227,22 @@ impl Planner<'_> {
         edit(move |pool| edits::exchange(pool, &name, &other, &kept))
     }
 
-    fn rollback(&mut self, volumes: VolumeNames, id: u64, keep: NewSnapshot) -> Result {
+    fn rollback(
+        &mut self,
+        volumes: VolumeNames,
+        target: edits::RollbackTarget,
+        keep: NewSnapshot,
+    ) -> Result {
         self.check_snapshot(&volumes, &keep)?;
         self.job.volumes = volumes
             .iter()
-            .filter(|it| find_snapshot(self.pool(), it, id).is_some())
+            .filter(|it| find_snapshot(self.pool(), it, target.id).is_some())
             .cloned()
             .collect();
         self.job.effect = Some(Effect::RolledBack);
         ensure(!self.job.volumes.is_empty(), JobError::NotFound)?;
         volumes.iter().try_for_each(|it| self.claim(it))?;
-        edit(move |pool| edits::take_snapshot(pool, &volumes, &keep, Some(id)))
+        edit(move |pool| edits::take_snapshot(pool, &volumes, &keep, Some(target)))
     }
 
     fn check_snapshot(&mut self, volumes: &[Name], snapshot: &NewSnapshot) -> Result<()> {

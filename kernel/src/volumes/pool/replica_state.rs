@@ -8,6 +8,7 @@ use core::ops::Range;
 use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::replication::lineage::Lineage;
 use cluster_proto::replication::tombstones::Tombstones;
+use cluster_proto::service::jobs::ReplicaRank;
 use storage::dataset_info::Metadata;
 
 const LINEAGE: Range<usize> = Lineage::OFFSET..Lineage::OFFSET + Lineage::BYTES;
@@ -38,14 +39,17 @@ pub fn replaced(volume: &Metadata, contents: &Metadata) -> Metadata {
 /// For a rollback. The volume stays the replica that it was, and its lineage shows a resync what differs.
 ///
 /// Its generation grows, so that it outranks the copies that are not rolled back even if the cluster state is lost.
-pub fn rolled_back(volume: &Metadata, snapshot: &Metadata) -> Metadata {
+pub fn rolled_back(volume: &Metadata, snapshot: &Metadata, rank: ReplicaRank) -> Metadata {
     let mut metadata = *volume;
     if let Some(mut replica) = ReplicaMetadata::read(&volume.replication).filter(|it| it.name != 0)
     {
-        replica.generation = replica.generation.saturating_add(1);
+        replica.generation = replica.generation.max(rank.generation).saturating_add(1);
+        replica.members.set(rank.board, true);
         metadata.replication[..ReplicaMetadata::BYTES].copy_from_slice(&replica.to_bytes());
     }
-    metadata.replication[LINEAGE].copy_from_slice(&snapshot.replication[LINEAGE]);
+    let mut lineage = Lineage::read(&snapshot.replication[LINEAGE]);
+    lineage.supersede();
+    metadata.replication[LINEAGE].copy_from_slice(&lineage.to_bytes());
     metadata
 }
 

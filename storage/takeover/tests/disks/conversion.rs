@@ -192,6 +192,32 @@ fn the_only_member_of_a_set_keeps_its_checksums_if_its_board_knows_it_as_a_repli
 }
 
 #[test]
+fn a_mismatch_is_doubtful_unless_its_volume_is_replicated_now() {
+    let doubtful = |old: &mut OldDisk| {
+        let plan = Plan::new(&old.table, old.partition).unwrap();
+        plan.find_doubtful_volume(&mut old.disk, &old.replicas, old.uses)
+            .map(ToString::to_string)
+    };
+    let mut old = used_disk(0);
+    let volumes = old.table.volumes().to_vec();
+    let entry = |name| {
+        volumes
+            .iter()
+            .position(|it| it.name().as_str() == name)
+            .unwrap()
+    };
+    for name in ["logs", "data"] {
+        assert_eq!(doubtful(&mut old).as_deref(), Some(name));
+        old.uses.replicated |= 1 << entry(name);
+    }
+    for block in [0, 200] {
+        assert_eq!(doubtful(&mut old).as_deref(), Some("snapshot"));
+        old.write(&volumes[entry("snapshot")], block, 0xee, 0xee);
+    }
+    assert_eq!(doubtful(&mut old), None);
+}
+
+#[test]
 fn the_stated_space_is_enough_and_no_data_is_copied() {
     for (mib, first_sector) in [(64, 0), (70, 63), (257, 2048), (1500, 8191)] {
         let with_volume = |size| {

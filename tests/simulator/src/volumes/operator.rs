@@ -27,7 +27,7 @@ impl World {
             && self
                 .newest()
                 .replicas(GUEST)
-                .is_some_and(|it| !it.forced || self.operator.was_metadata_current)
+                .is_some_and(|it| !it.forced || self.operator.has_rolled_back)
             && (!has_given_up || self.keeping().any(counts))
     }
 

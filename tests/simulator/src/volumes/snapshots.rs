@@ -6,10 +6,10 @@ use std::task::Poll;
 use cluster_proto::replication::pool::SnapshotInfo;
 use cluster_proto::replication::queue::SectorRange;
 use cluster_proto::replication::volume_change::VolumeChange;
-use cluster_proto::service::jobs::NewSnapshot;
+use cluster_proto::service::jobs::{NewSnapshot, ReplicaRank};
 use cluster_proto::state::types::{Operation, Phase};
 use kernel::replication::{AnyStore, Store as _};
-use kernel::volumes::take_snapshot;
+use kernel::volumes::{RollbackTarget, take_snapshot};
 
 use super::disk::Contents;
 use super::fixture::NAMES;
@@ -39,8 +39,8 @@ pub struct Operator {
     deleted: BTreeSet<u64>,
     /// The snapshot to roll back to. The guest is not started meanwhile.
     pub rollback: Option<u64>,
-    /// The disk that was last rolled back had recorded the in-sync set of that time.
-    pub was_metadata_current: bool,
+    /// A copy has been rolled back, and so outranks the others without the cluster state.
+    pub has_rolled_back: bool,
 }
 
 impl Operator {
@@ -222,10 +222,15 @@ impl World {
                 format!("member {at} lacks snapshot {id}"),
             );
         };
-        let (metadata, set) = (self.boards[at].metadata(), self.newest().replicas(GUEST));
-        self.operator.was_metadata_current = set.is_some_and(|it| {
-            (it.generation, it.members()) == (metadata.generation, metadata.members)
-        });
+        self.operator.has_rolled_back = true;
+        let rank = ReplicaRank {
+            board: self.boards[at].id,
+            generation: self
+                .newest()
+                .replicas(GUEST)
+                .expect("it has some")
+                .generation,
+        };
         let (info, mut disk) = (self.operator.new_snapshot(), self.boards[at].take_disk());
         let kept = NewSnapshot {
             name: info.name.as_str().try_into().expect("short"),
@@ -234,8 +239,10 @@ impl World {
         };
         let volumes = NAMES.map(|it| it.try_into().expect("short"));
         if let AnyStore::Pool(disk) = &mut disk {
-            disk.run_job(|pool, _| take_snapshot(pool, &volumes, &kept, Some(id)))
-                .expect("a working pool can always roll back");
+            disk.run_job(|pool, _| {
+                take_snapshot(pool, &volumes, &kept, Some(RollbackTarget { id, rank }))
+            })
+            .expect("a working pool can always roll back");
         }
         self.boards[at].insert_disk(disk);
         self.submit(Operation::Force {

@@ -88,6 +88,12 @@ impl World {
                 self.boards[at].stop_guest(Reason::StartFailed);
             }
             GroupEvent::OwnerFull => self.boards[at].stop_guest(Reason::PoolFull),
+            GroupEvent::CopyDiverged(board) if !self.has_seen_damage() => {
+                return violation(
+                    "only an old disk diverges",
+                    format!("board {at} from board {board}"),
+                );
+            }
             GroupEvent::PoolFull(true) => self.stats.see("pool_full"),
             _ => {}
         }

@@ -148,6 +148,27 @@ fn local_volumes_and_stopped_guests_are_scrubbed() {
 }
 
 #[test]
+fn the_snapshot_of_a_diverged_copy_is_reported_and_can_be_returned_to() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    take(client, "db", "diverged-1f").unwrap();
+    rig.disk(ALPHA, |it| {
+        it.volumes.get_mut("data").unwrap().snapshots.clear()
+    });
+    let notes = status::query(client).unwrap().notes.join("\n");
+    assert!(
+        notes.contains("export data FILE --snapshot diverged-1f --board beta"),
+        "{notes}"
+    );
+    assert!(!notes.contains("lacks snapshots"));
+    let plan = hearth_client::snapshots::plan_rollback(
+        client,
+        request!("guest": "db", "snapshot": "diverged-1f", "stopped": true),
+    );
+    assert_eq!(plan.unwrap().execute(client).unwrap().boards, ["beta"]);
+}
+
+#[test]
 fn an_in_sync_copy_without_a_snapshot_is_reported() {
     let rig = Rig::with_pools();
     let client = &mut rig.connect();

@@ -3,7 +3,9 @@
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::manifest::Guest;
 use cluster_proto::service::contents::CHUNK;
-use cluster_proto::service::jobs::{ExportMode, JobError, JobStatus, JobTask, NewSnapshot, Origin};
+use cluster_proto::service::jobs::{
+    ExportMode, JobError, JobStatus, JobTask, NewSnapshot, Origin, ReplicaRank,
+};
 use cluster_proto::service::volumes::{VolumeError, VolumeRequest, VolumeTask};
 use cluster_proto::state::types::{Operation, Wanted};
 use storage::Kind;
@@ -102,6 +104,7 @@ fn a_rollback_keeps_the_present_and_the_size() {
         volumes: names(&["a", "b"]),
         id,
         keep: new_snapshot(2),
+        rank: ReplicaRank::default(),
     };
     assert_eq!(tool.run(rollback(1)), Err(JobError::InUse));
     want(&mut tool, Wanted::Stopped);
@@ -222,6 +225,7 @@ fn jobs_on_one_replica_reach_the_other() {
         volumes: names(&["a"]),
         id: 1,
         keep: new_snapshot(3),
+        rank: ReplicaRank::default(),
     })
     .unwrap();
     want(&mut tool, Wanted::Running);

@@ -2,7 +2,7 @@
 
 use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::jobs::{
-    ExportMode, ImportTarget, JobError, JobStatus, JobTask, Origin, ResumePoint,
+    ExportMode, ImportTarget, JobError, JobStatus, JobTask, Origin, ReplicaRank, ResumePoint,
 };
 use cluster_proto::service::volume_stream::Record;
 use cluster_proto::service::volumes::VolumeTask;
@@ -152,6 +152,7 @@ fn damage_ends_an_export_unless_it_salvages() {
         volumes: names(&["a"]),
         id: 1,
         keep: new_snapshot(2),
+        rank: ReplicaRank::default(),
     })
     .unwrap();
     tool.wait_for(|it| unrepaired(&it.lab).into_iter().find(|it| it == "a 49..50"));

@@ -9,7 +9,7 @@ use storage::{BLOCK_BYTES, CHUNK_BLOCKS, Error, Kind, Pool};
 use super::{DB, FakeDisk, Io, Lab, VolumeChange, local, pool, replicated};
 
 impl Lab {
-    fn disk(&self, board: usize) -> &FakeDisk {
+    pub(super) fn disk(&self, board: usize) -> &FakeDisk {
         self.cluster.boards[board].disk.as_ref().unwrap()
     }
 

@@ -1,0 +1,217 @@
+//! Which copy wins after an old card or a rollback, and what is kept of the other.
+
+use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::replication::ReplicaMetadata;
+use cluster_proto::service::jobs::{NewSnapshot, ReplicaRank};
+use cluster_proto::state::types::{Operation, Phase, Wanted};
+use storage::label::PoolLabel;
+use storage::{CHUNK_BYTES, Kind};
+
+use super::{DB, Io, Lab, VolumeChange, local, pool, replicated};
+use crate::volumes::{RollbackTarget, take_snapshot};
+
+/// By then the idle pools have made everything durable, and no barrier has begun yet.
+const IDLE_SYNC_MS: u64 = 3_200;
+
+impl Lab {
+    /// The three boards without a copy are a majority, since a board with an old card loses its vote.
+    fn of_five() -> Self {
+        let mut lab = Self::with_boards(5, &[replicated("data")], |_| pool());
+        lab.wait_for_members(&[0, 1]);
+        lab
+    }
+
+    /// The dataset names and IDs of the snapshots that a board has taken by itself.
+    fn diverged(&self, board: usize) -> Vec<(String, u64)> {
+        let queue = self.cluster.boards[board].parts.pool.lock().unwrap();
+        let all = queue
+            .pool()
+            .datasets()
+            .map(|it| (it.properties.name.to_string(), it.metadata().id));
+        all.filter(|it| it.0.contains("@diverged-")).collect()
+    }
+
+    /// Cuts both copies' power. Board `loser` returns without the last write, a 2.
+    fn lose_last_write(&mut self, loser: usize, is_flushed: bool) {
+        self.cluster.io(self.drive, Io::Flush).unwrap();
+        let old = self.disk(loser).image();
+        self.write(0, 2);
+        if is_flushed {
+            self.cluster.io(self.drive, Io::Flush).unwrap();
+        }
+        self.cluster.run_ms(IDLE_SYNC_MS);
+        self.cluster.boards[1 - loser].kill();
+        self.cluster.boards[loser].disk = Some(old);
+        self.cluster.reboot(loser);
+    }
+
+    fn force(&mut self, board: u8) {
+        self.cluster.execute(Operation::Force {
+            guest: DB,
+            board: BoardId(board),
+        });
+    }
+
+    /// A stopped guest that has flushed a 2 since snapshot 1.
+    fn stopped_after_snapshot() -> Self {
+        let mut lab = Self::of_five();
+        lab.snapshot(1, "one").unwrap();
+        lab.write(0, 2);
+        lab.cluster.io(lab.drive, Io::Flush).unwrap();
+        lab.cluster.run_ms(IDLE_SYNC_MS);
+        lab.want(Wanted::Stopped, Phase::Unowned);
+        lab
+    }
+
+    /// Rolls one copy back to snapshot 1, and restarts its board.
+    fn roll_back(&mut self, board: u8) {
+        self.force(board);
+        let rank = ReplicaRank {
+            board: BoardId(board),
+            generation: self
+                .cluster
+                .state(2, |it| it.replicas(DB).unwrap().generation),
+        };
+        let keep = NewSnapshot {
+            name: "before".try_into().unwrap(),
+            id: 10 + u64::from(board),
+            time: 0,
+        };
+        let (volumes, target) = (["data".try_into().unwrap()], RollbackTarget { id: 1, rank });
+        self.edit(board.into(), |pool| {
+            take_snapshot(pool, &volumes, &keep, Some(target))
+        })
+        .unwrap();
+        self.cluster.run_ms(IDLE_SYNC_MS);
+        self.cluster.reboot(board.into());
+        self.cluster.run_ms(1_500);
+    }
+}
+
+#[test]
+fn an_absent_board_keeps_the_flushed_write_that_an_old_card_lacks() {
+    for (old, further) in [(0, 1), (1, 0)] {
+        let mut lab = Lab::of_five();
+        lab.lose_last_write(old, true);
+        lab.expect(0, 1);
+        lab.write(0, 3);
+        lab.cluster.io(lab.drive, Io::Flush).unwrap();
+        // Nothing that is needed may be in RAM only.
+        lab.cluster.reboot(old);
+        lab.expect(0, 3);
+        lab.cluster.reboot(further);
+        lab.wait_for_members(&[0, 1]);
+        let [(name, id)] = lab.diverged(further).try_into().unwrap();
+        assert_eq!(
+            [&name, "data"].map(|it| lab.first_byte(further, it)),
+            [Some(2), Some(3)]
+        );
+        assert_eq!(lab.cluster.boards[old].logged("alert DivergedCopy"), 1);
+
+        lab.change(&VolumeChange::DeleteSnapshot { id }).unwrap();
+        lab.cluster.reboot(further);
+        lab.cluster.run_until("it is resynced again", |it| {
+            it.boards[old].logged("is in sync again") == 2
+        });
+        assert_eq!(lab.diverged(further), []);
+    }
+}
+
+#[test]
+fn a_board_that_cannot_run_the_guest_keeps_its_flushed_write() {
+    let mut lab = Lab::boot(&[replicated("data"), local("log")], |_| {
+        pool().with_volume("log", Kind::Thin, 1)
+    });
+    lab.wait_for_members(&[0, 1]);
+    lab.lose_last_write(0, true);
+    lab.cluster.reboot(1);
+    lab.cluster.run_until("it is resynced", |it| {
+        it.boards[0].logged("is in sync again") == 1
+    });
+    let [(name, _)] = lab.diverged(1).try_into().unwrap();
+    assert_eq!(
+        [&name, "data"].map(|it| lab.first_byte(1, it)),
+        [Some(2), Some(1)]
+    );
+}
+
+#[test]
+fn an_unflushed_write_is_dropped_without_a_trace() {
+    let mut lab = Lab::of_five();
+    lab.lose_last_write(0, false);
+    lab.expect(0, 1);
+    lab.cluster.reboot(1);
+    assert_eq!(lab.first_byte(1, "data"), Some(2));
+    lab.wait_for_members(&[0, 1]);
+    assert_eq!(
+        (lab.first_byte(1, "data"), lab.diverged(1)),
+        (Some(1), vec![])
+    );
+    assert_eq!(lab.cluster.boards[0].logged("alert DivergedCopy"), 0);
+}
+
+#[test]
+fn a_guest_waits_for_a_member_whose_board_is_about_to_join() {
+    let mut lab = Lab::of_five();
+    lab.lose_last_write(0, true);
+    lab.cluster.reboot(1);
+    // The others hear its new incarnation, but it cannot join.
+    lab.cluster.drops = Box::new(|hop| hop.to == Some(1));
+    lab.cluster.run_ms(3_000);
+    let is_in = [0, 1].map(|board| lab.cluster.state(2, |it| it.tenure(BoardId(board)).0 != 0));
+    assert_eq!((is_in, lab.cluster.owner("db")), ([true, false], None));
+    lab.cluster.heal();
+    lab.cluster
+        .run_until("it has the guest", |it| it.owner("db") == Some(1));
+    lab.expect(0, 2);
+}
+
+#[test]
+fn a_rollback_outlives_the_cluster_state_although_its_disk_missed_its_admission() {
+    let mut lab = Lab::stopped_after_snapshot();
+    lab.edit(1, |pool| {
+        let volume = pool.find("data").unwrap();
+        let (id, mut metadata) = (volume.id, volume.metadata());
+        let mut replica = ReplicaMetadata::read(&metadata.replication).unwrap();
+        (replica.generation, replica.members) = (replica.generation - 1, BoardSet::of(BoardId(0)));
+        metadata.replication[..ReplicaMetadata::BYTES].copy_from_slice(&replica.to_bytes());
+        pool.set_metadata(id, &metadata.encode())
+    })
+    .unwrap();
+    lab.roll_back(1);
+    for board in 0..5 {
+        let mut disk = lab.disk(board).image();
+        for offset in PoolLabel::find(&mut disk, takeover::checksum)
+            .unwrap()
+            .journal_offsets()
+        {
+            disk.write(offset / 512, &vec![0; 8 * CHUNK_BYTES]);
+        }
+        lab.cluster.boards[board].disk = Some(disk);
+        lab.cluster.reboot(board);
+    }
+    lab.wait_for_members(&[0, 1]);
+    lab.expect(0, 1);
+    assert_eq!(
+        (lab.first_byte(0, "data@before"), lab.diverged(0)),
+        (Some(2), vec![])
+    );
+}
+
+#[test]
+fn a_rollback_is_repeated_on_another_copy_if_its_board_is_lost() {
+    let mut lab = Lab::stopped_after_snapshot();
+    lab.roll_back(0);
+    lab.cluster.boards[0].kill();
+    lab.cluster.run_ms(1_000);
+    lab.roll_back(1);
+    lab.want(Wanted::Running, Phase::Running);
+    lab.expect(0, 1);
+    lab.write(0, 3);
+    lab.cluster.reboot(0);
+    lab.wait_for_members(&[0, 1]);
+    assert_eq!(
+        (lab.first_byte(0, "data"), lab.diverged(0)),
+        (Some(3), vec![])
+    );
+}
