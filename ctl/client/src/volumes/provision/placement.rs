@@ -10,6 +10,7 @@ use super::missing::{Origin, Placement};
 use super::survey::{Survey, may_have_run};
 use super::types::Configured;
 use crate::Result;
+use crate::volumes::disks::hosts;
 use crate::volumes::template_copy;
 
 impl Survey<'_> {
@@ -99,8 +100,20 @@ impl Survey<'_> {
         (are_known && is_unchanged && all.iter().all(is_unique)).then_some(set.boards)
     }
 
+    /// The boards that do not answer, and may have got a copy before the cluster was founded again.
+    pub(super) fn absent_candidates(&self, volume: &Configured) -> BoardSet {
+        let is_placed = self.disk(volume.home).is_some_and(|it| it.has_pool());
+        let allowed = hosts(self.view)
+            .into_iter()
+            .filter(|it| volume.allowed.is_empty() || volume.allowed.has(*it));
+        allowed
+            .filter(|it| is_placed && self.view.report(*it).is_none())
+            .collect()
+    }
+
     fn can_create(&self, volume: &Configured) -> bool {
         match volume.origin() {
+            _ if !self.absent_candidates(volume).is_empty() => false,
             Some(Origin::Template(name)) => template_copy::find(&self.disks, &name).is_ok(),
             origin => origin.is_some(),
         }

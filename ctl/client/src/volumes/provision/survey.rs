@@ -204,9 +204,12 @@ impl Survey<'_> {
         present: Option<&Volume>,
     ) -> Result<()> {
         let (state, name) = (&self.view.state, &volume.name);
-        let (holders, silent) = (self.holders(boards, name), self.silent(boards));
+        let (holders, mut silent) = (self.holders(boards, name), self.silent(boards));
         let missing = boards - holders - silent;
         let set = present.and_then(|it| state.replicas(it.guest));
+        if holders.is_empty() && set.is_some_and(|it| it.generation == 0) {
+            silent = silent | self.absent_candidates(volume);
+        }
         let is_in_use = set.is_some_and(|it| !it.in_sync.is_empty());
         // If the cluster state is older than a move of the volume, it names the board that the volume has left.
         if present.is_some() && !missing.is_empty() && (holders.is_empty() || !is_in_use) {

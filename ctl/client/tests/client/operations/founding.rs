@@ -81,3 +81,19 @@ fn a_missing_template_does_not_use_up_the_timeout() {
     );
     assert!(rig.runs(DB) && rig.fake.cluster.now() < Duration::from_secs(30));
 }
+
+#[test]
+fn nothing_is_created_while_an_absent_board_may_have_the_only_copy() {
+    let rig = Rig::founded_with(&guest("one", EMPTY));
+    rig.put(GAMMA, "one", "mine", 4);
+    rig.fake.cluster.sleep(Duration::from_secs(10));
+    rig.power(GAMMA, false);
+    let notes = apply(&mut rig.client(), false).unwrap().next;
+    assert!(
+        notes
+            .iter()
+            .any(|it| it.starts_with("volume one: gamma does not answer")),
+        "{notes:?}"
+    );
+    assert_eq!(holders(&rig, "one"), [GAMMA]);
+}
