@@ -12,7 +12,7 @@ use simulator::volumes::scenes::{
     blank_disk_first, brief_takeover, design, full_pool, given_up, interrupted_resync,
     late_questions, missed_snapshots, outage, replayed_stream, restart_after_reboot,
     silent_destination, slow_flush, stalled_exclusion, stalled_question, third_unmarked, too_few,
-    uneven, unheard, unmarked,
+    uneven, unheard, unheard_after_rest, unmarked, unmarked_after_flush,
 };
 use simulator::volumes::{Formats, Plan, RARE, Strikes, run, run_seed};
 
@@ -88,6 +88,13 @@ fn demand(mutation: Mutation, copies: u8, scene: fn(&mut Dice) -> Strikes) {
     demand_on(Formats::Pools, mutation, copies, scene);
 }
 
+/// The same for a fault that spoils the bitmap of recent writes. A pool uses that only with a copy on extents: between
+/// pools the stamps on the disks say what differs.
+fn demand_with_bitmaps(mutation: Mutation, copies: u8, scene: fn(&mut Dice) -> Strikes) {
+    demand_on(Formats::Extents, mutation, copies, scene);
+    demand_on(Formats::ExtentsOn(1), mutation, copies, scene);
+}
+
 /// Anything may happen.
 fn anything(dice: &mut Dice) -> Strikes {
     let plans = std::iter::repeat_with(|| design(dice.roll()));
@@ -122,8 +129,9 @@ fn volumes_late_question_forgotten_is_seen() {
 
 #[test]
 fn volumes_mark_later_is_seen() {
-    // A pool's log keeps the metadata ahead of later writes by itself.
     demand_on(Formats::Extents, Mutation::MarkLater, 2, unmarked);
+    // A pool's log keeps the metadata ahead of later writes, so only an earlier flush can be answered too soon.
+    demand_on(Formats::Pools, Mutation::MarkLater, 2, unmarked_after_flush);
 }
 
 #[test]
@@ -133,7 +141,7 @@ fn volumes_blank_disk_counts_is_seen() {
 
 #[test]
 fn volumes_order_ignored_is_seen() {
-    demand_on(Formats::Extents, Mutation::OrderIgnored, 2, anything);
+    demand(Mutation::OrderIgnored, 2, anything);
 }
 
 #[test]
@@ -163,12 +171,14 @@ fn volumes_handed_to_any_is_seen() {
 
 #[test]
 fn volumes_own_disk_first_is_seen() {
-    demand_on(Formats::Extents, Mutation::OwnDiskFirst, 2, unheard);
+    demand_with_bitmaps(Mutation::OwnDiskFirst, 2, |dice| {
+        unheard_after_rest(dice, 1)
+    });
 }
 
 #[test]
 fn volumes_turn_ends_at_once_is_seen() {
-    demand_on(Formats::Extents, Mutation::TurnEndsAtOnce, 2, slow_flush);
+    demand_with_bitmaps(Mutation::TurnEndsAtOnce, 2, slow_flush);
 }
 
 #[test]
@@ -188,7 +198,7 @@ fn volumes_members_unmarked_is_seen() {
 
 #[test]
 fn volumes_tail_ignored_is_seen() {
-    demand_on(Formats::Extents, Mutation::TailIgnored, 3, uneven);
+    demand_with_bitmaps(Mutation::TailIgnored, 3, |dice| unheard_after_rest(dice, 2));
 }
 
 #[test]

@@ -153,6 +153,22 @@ pub fn unheard(dice: &mut Dice) -> Strikes {
     ]
 }
 
+/// The first writes after a rest, which has emptied the bitmaps, do not reach the `deaf` board. The owner is lost, and
+/// the guest leaves those sectors alone until the copies have been resynced.
+#[must_use]
+pub fn unheard_after_rest(dice: &mut Dice, deaf: usize) -> Strikes {
+    vec![
+        (1, Strike::Idle(true)),
+        (12_000_000, Strike::Deaf(deaf, true)),
+        (1, Strike::Idle(false)),
+        (10_000 + dice.below(20_000), Strike::Kill(0)),
+        (1, Strike::Idle(true)),
+        (1, Strike::Deaf(deaf, false)),
+        (1_000_000, Strike::Boot(0)),
+        (2_000_000, Strike::Idle(false)),
+    ]
+}
+
 /// A board goes on alone, and is lost while its disk has yet to say so; then the cluster state is lost, too.
 #[must_use]
 pub fn unmarked(dice: &mut Dice) -> Strikes {

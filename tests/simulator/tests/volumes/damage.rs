@@ -305,6 +305,12 @@ fn damage_never_reaches_the_guest_whatever_else_happens() {
 fn a_disk_that_has_gone_back_is_compared_as_a_whole() {
     holds(one_board_goes_back);
     is_seen(Mutation::ReturningBarrierIgnored, one_board_goes_back);
+    // Between pools the old disk's own stamps say what it lacks.
+    is_seen_on(
+        Formats::ExtentsOn(1),
+        Mutation::ReturningBarrierIgnored,
+        one_board_goes_back,
+    );
 }
 
 #[test]
@@ -340,7 +346,12 @@ fn a_stale_disk_in_a_members_board_repairs_nothing() {
 
 #[test]
 fn on_pools_a_bad_block_that_is_passed_on_is_seen() {
-    for mutation in [Mutation::UnreadableIsSent, Mutation::LostBlockUntold] {
+    for mutation in [
+        Mutation::UnreadableIsSent,
+        Mutation::LostBlockUntold,
+        Mutation::ResyncUnverified,
+        Mutation::LoneCopyTrusted,
+    ] {
         is_seen_on(Formats::Pools, mutation, damage_of_the_only_copy);
     }
 }
