@@ -8,11 +8,12 @@
 //! - `group`: one replica, which switches between the protocol's two roles as its `view` of the cluster changes.
 //! - `requests`: the guest's queue in front of the owner.
 //! - `host` and `store`: the traits through which a group reaches its board and its disk.
-//! - `pool_store`: a store in a storage pool. `any_store`: a store of either format.
+//! - `pool_store`: a store in a storage pool. `extent_store`: one on contiguous extents, through `extent_access`.
+//! - `any_store`: a store of either format.
 //!
 //! These bind them to a board:
 //! - `replicator`: all groups of the board, and which of them have work.
-//! - `extent_store`: a store on contiguous extents, with the cache of their `checksums`.
+//! - `board_extents`: the disk under extents, with the cache of their `checksums`.
 //! - `rings`: the buffers that busy groups borrow. `volumes`: what both stores share.
 //!
 //! A guest's write takes these steps:
@@ -28,7 +29,9 @@
 
 mod any_store;
 mod bits;
+mod board_extents;
 mod checksums;
+mod extent_access;
 mod extent_store;
 mod group;
 mod host;
@@ -43,6 +46,8 @@ mod volumes;
 
 pub use any_store::AnyStore;
 pub use checksums::ChecksumCache;
+pub use extent_access::{ExtentAccess, MetadataPayload};
+pub use extent_store::ExtentStore;
 pub use group::ReplicaGroup;
 pub use host::{GroupEvent, GroupHost, RequestId};
 pub use parts::{MAX_GROUPS, ReplicaParts, ReplicationHooks};
@@ -51,5 +56,6 @@ pub use replicator::{Mismatch, ReplicatedDevice, Replicator, VolumeChange};
 pub use requests::{GuestRequest, RequestKind};
 pub use store::{
     ChangeError, DeliverRead, Outcome, Store, StoreCompletion, StoreRequest, VolumeSizes,
+    newest_metadata,
 };
 pub use view::{ClusterView, LocalBoard};

@@ -28,6 +28,7 @@ use spin::Once;
 
 use super::any_store::AnyStore;
 use super::bits::each_bit;
+use super::board_extents::BoardExtents;
 use super::checksums::ChecksumCache;
 use super::extent_store::ExtentStore;
 use super::group::ReplicaGroup;
@@ -52,9 +53,11 @@ const NO_GROUP: u64 = 1 << MAX_GROUPS;
 /// The bit of [`Replicator::woken`] that is set once the housekeeping core has been asked to reschedule.
 const RESCHEDULED: u64 = NO_GROUP << 1;
 
+type BoardStore<D> = AnyStore<ExtentStore<BoardExtents<D>>, PoolStore<GroupDisk<D>>>;
+
 /// A group, with what binds it to this board.
 struct Replica<D: 'static> {
-    group: ReplicaGroup<AnyStore<ExtentStore<D>, PoolStore<GroupDisk<D>>>>,
+    group: ReplicaGroup<BoardStore<D>>,
     /// The volumes as the guest's devices address them.
     volumes: Vec<Volume>,
     /// The guest's slot, if the guest is on this board.
@@ -248,7 +251,9 @@ impl<D: DiskDriver> Replicator<D> {
     pub fn complete(&self, group: usize, io: ReplicaIo, completions: &[Completion]) {
         self.with(group, |replica| {
             if let AnyStore::Extents(store) = replica.group.store_mut() {
-                store.complete(io, completions);
+                for done in completions {
+                    store.complete(io, done.id(), done.result.is_ok());
+                }
             }
         });
         self.wake_in_pass(1 << group);

@@ -12,7 +12,7 @@ use simulator::volumes::scenes::{
     blank_disk_first, brief_takeover, design, full_pool, given_up, interrupted_resync,
     late_questions, missed_snapshots, outage, replayed_stream, restart_after_reboot,
     silent_destination, slow_flush, stalled_exclusion, stalled_question, third_unmarked, too_few,
-    uneven, unheard, unheard_after_rest, unmarked, unmarked_after_flush,
+    uneven, unheard, unheard_after_rest, unmarked_after_flush,
 };
 use simulator::volumes::{Formats, Plan, RARE, Strikes, run, run_seed};
 
@@ -129,9 +129,7 @@ fn volumes_late_question_forgotten_is_seen() {
 
 #[test]
 fn volumes_mark_later_is_seen() {
-    demand_on(Formats::Extents, Mutation::MarkLater, 2, unmarked);
-    // A pool's log keeps the metadata ahead of later writes, so only an earlier flush can be answered too soon.
-    demand_on(Formats::Pools, Mutation::MarkLater, 2, unmarked_after_flush);
+    demand(Mutation::MarkLater, 2, unmarked_after_flush);
 }
 
 #[test]

@@ -18,7 +18,7 @@ use storage::requests::BLOCK_SECTORS;
 use super::device::VolumeAddress;
 use super::repairs::PendingRepairs;
 use super::{
-    AnyStore, Conversion, Endpoints, ExtentStore, MAX_GROUPS, PoolStore, Replica, ReplicaParts,
+    AnyStore, BoardExtents, Conversion, Endpoints, MAX_GROUPS, PoolStore, Replica, ReplicaParts,
     Replicator, each_bit,
 };
 use crate::disk::{DiskDriver, Holder, VolumeError};
@@ -65,8 +65,9 @@ impl<D: DiskDriver> Replica<D> {
     fn close(self) {
         let mut store = self.group.into_store();
         store.release_ring();
-        if let AnyStore::Pool(store) = store {
-            store.close();
+        match store {
+            AnyStore::Extents(store) => BoardExtents::close_store(store),
+            AnyStore::Pool(store) => _ = store.close(),
         }
     }
 
@@ -223,7 +224,11 @@ impl<D: DiskDriver> Replicator<D> {
                 let names: Vec<_> = replicated_volumes(state, id).collect();
                 AnyStore::Pool(PoolStore::open(disk, &names).ok_or(VolumeError::TooManyReplicas)?)
             }
-            false => AnyStore::Extents(ExtentStore::new(disk, &self.checksums, guest.is_some())?),
+            false => AnyStore::Extents(BoardExtents::open_store(
+                disk,
+                &self.checksums,
+                guest.is_some(),
+            )?),
         };
         let mut replica = Box::new(Replica {
             group: ReplicaGroup::new(id, store, Fault::NONE),

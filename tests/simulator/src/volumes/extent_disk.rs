@@ -1,40 +1,57 @@
-//! A model of a disk with extents, with its checksums and write intents.
+//! The disk under the kernel's extent store: sectors, metadata and checksums, each behind a write cache.
 
-use std::collections::{BTreeSet, VecDeque};
-use std::task::Poll;
+mod access;
+
+use std::collections::BTreeSet;
 
 use cluster_proto::ids::Micros;
-use cluster_proto::replication::changes::{Changes, Regions};
-use cluster_proto::replication::intents::{IntentRecord, WriteIntents};
+use cluster_proto::replication::intents::WriteIntents;
 use cluster_proto::replication::queue::SectorRange;
-use cluster_proto::replication::{
-    BLOCK, Board, NO_CHECKSUM, Operation, RING, ReplicaMetadata, SECTOR, Tag, Verified,
-};
+use cluster_proto::replication::{BLOCK, NO_CHECKSUM, Operation, RING, ReplicaMetadata, SECTOR};
 use el2_hyp::device::virtio::block::disk::DmaSegment;
-use kernel::replication::{DeliverRead, Store, StoreCompletion, StoreRequest, VolumeSizes};
+use kernel::disk::ReplicaIo;
+use kernel::replication::{MetadataPayload, newest_metadata};
 
-use super::checksums::{
-    BLOCK_SECTORS, BlockId, Checksums, Table, blocks_of, checksum, checksum_of_bytes,
-};
-use super::disk::{Contents, Decay, Disk, Drive, GARBAGE, QUEUE_DEPTH, fill, number};
+use super::checksums::{BLOCK_SECTORS, BlockId, Checksums, Table, blocks_of, checksum};
+use super::disk::{Contents, Decay, Disk, Drive, GARBAGE, fill, number};
 use crate::violation::Violation;
-
-/// The tags of what the board does for its write intents.
-const SAVE: Tag = Tag(u32::MAX);
-const RECORD: Tag = Tag(u32::MAX - 1);
-/// The tag of the guest's read in slot 0.
-const FIRST_GUEST_READ: u32 = 3 << 30;
 
 enum Request {
     Transfer(Operation, SectorRange, usize),
-    GuestRead(u8, SectorRange),
+    GuestRead(DmaSegment, SectorRange),
     /// Its number, and what the disk had when it began.
     Flush(u64, Vec<Vec<u64>>),
-    Mark(ReplicaMetadata, IntentRecord),
+    /// A write of the metadata of the volume with this index.
+    Metadata(usize, MetadataPayload),
+    /// It covers only metadata and checksums, and no other flush does. A real disk is kinder.
+    MetadataFlush,
     /// The checksums as they were when it began.
     Save(Table),
-    /// A write whose intent could not be recorded.
-    Refused,
+}
+
+/// How the store has named a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RequestName {
+    /// What it is for.
+    pub io: ReplicaIo,
+    /// Which of those it is.
+    pub id: u32,
+}
+
+struct InFlight {
+    /// A save of the checksums has none.
+    name: Option<RequestName>,
+    due: Micros,
+    request: Request,
+}
+
+/// The metadata of one volume.
+#[derive(Clone, Copy, Default)]
+struct MetadataSector {
+    /// What the board has in memory, what was written last, and what a power cut leaves at least.
+    current: Option<MetadataPayload>,
+    written: Option<MetadataPayload>,
+    durable: Option<MetadataPayload>,
 }
 
 /// What a disk held at one time.
@@ -42,8 +59,7 @@ enum Request {
 struct Image {
     sectors: Vec<Vec<u64>>,
     checksums: Table,
-    mark: ReplicaMetadata,
-    record: Option<IntentRecord>,
+    metadata: Vec<MetadataSector>,
 }
 
 /// A disk with the volumes of one guest. Every sector is filled with one number.
@@ -53,22 +69,20 @@ pub struct ExtentDisk {
     safe: Vec<Vec<u64>>,
     /// How many flushes have begun, and the newest that has ended.
     flushes: (u64, u64),
-    /// What it says of its replica.
-    mark: ReplicaMetadata,
-    record: Option<IntentRecord>,
-    intents: WriteIntents,
+    metadata: Vec<MetadataSector>,
+    /// A copy of the store's write intents. It only tells the oracles which damage may go unnoticed.
+    pub intents: Option<WriteIntents>,
+    has_save_failed: bool,
     checksums: Checksums,
     /// Blocks that were damaged or declared lost, and not written as a whole since.
     damaged: BTreeSet<BlockId>,
     unreadable: BTreeSet<BlockId>,
     image: Option<Image>,
     restores_image: bool,
-    completions: VecDeque<StoreCompletion>,
-    in_flight: Vec<(Tag, Micros, Request)>,
+    in_flight: Vec<InFlight>,
     memory: Vec<u8>,
     has_ring: bool,
     drive: Drive,
-    changes: Changes<Box<[u64]>>,
 }
 
 impl ExtentDisk {
@@ -79,28 +93,29 @@ impl ExtentDisk {
             now: all.clone(),
             safe: all,
             flushes: (0, 0),
-            mark: ReplicaMetadata::NONE,
-            record: None,
-            intents: intents(sizes.iter().copied(), None),
+            metadata: vec![MetadataSector::default(); sizes.len()],
+            intents: None,
+            has_save_failed: false,
             checksums: Checksums::new(sizes),
             damaged: BTreeSet::new(),
             unreadable: BTreeSet::new(),
             image: None,
             restores_image: false,
-            completions: VecDeque::new(),
             in_flight: Vec::new(),
             memory: vec![0; RING],
             has_ring: false,
             drive: Drive::new(seed),
-            changes: Changes::new(Regions::of(sizes), |words| vec![0; words].into()),
         }
     }
 
-    /// The disk as a new group finds it.
-    pub fn reopened(mut self) -> Self {
-        self.changes.forget();
-        self.intents = intents(self.sizes().into_iter(), self.record);
-        self
+    /// What the disk is certain to say about its replica after a power cut.
+    pub fn durable_metadata(&self) -> ReplicaMetadata {
+        let sectors = self.metadata.iter();
+        newest_metadata(sectors.filter_map(|it| ReplicaMetadata::read(&it.durable?)))
+    }
+
+    fn is_settled(&self, run: &SectorRange) -> bool {
+        self.intents.as_ref().is_some_and(|it| it.is_settled(run))
     }
 
     fn blocks(&self) -> impl Iterator<Item = BlockId> + use<> {
@@ -167,7 +182,7 @@ impl ExtentDisk {
             // An unreadable block comes from another replica, where an unsettled checksum cannot tell of damage.
             let is_unverified = is_whole
                 && self.unreadable.contains(&id)
-                && !self.intents.is_settled(run)
+                && !self.is_settled(run)
                 && (self.memory[at..at + run.bytes()].chunks(SECTOR))
                     .any(|it| [GARBAGE, 0].contains(&number(it)));
             if is_unverified || !is_whole && self.damaged.contains(&id) {
@@ -211,12 +226,25 @@ impl ExtentDisk {
         bytes
     }
 
-    /// Whether a mark is being written.
-    pub fn is_marking(&self) -> bool {
-        let is_mark = |request: &Request| matches!(request, Request::Mark(..));
-        self.in_flight
-            .iter()
-            .any(|it| it.0 != RECORD && is_mark(&it.2))
+    /// Carries out a request of the store that is due, and returns it with whether it has succeeded. `deliver` gets the
+    /// data for a guest's buffer.
+    pub fn next_completion(
+        &mut self,
+        mut deliver: impl FnMut(DmaSegment, &[u8]),
+    ) -> Option<(RequestName, bool)> {
+        loop {
+            let now = self.drive.clock;
+            let at = self.in_flight.iter().position(|it| it.due <= now)?;
+            let InFlight { name, request, .. } = self.in_flight.swap_remove(at);
+            if let Request::GuestRead(buffer, run) = request {
+                deliver(buffer, &self.read(&run));
+            }
+            let succeeded = self.carry_out(request);
+            match name {
+                Some(name) => return Some((name, succeeded)),
+                None => self.has_save_failed = !succeeded,
+            }
+        }
     }
 
     /// Returns whether the request succeeds.
@@ -255,139 +283,16 @@ impl ExtentDisk {
                     self.damaged = damaged.filter(|it| !self.is_durably_sound(*it)).collect();
                 }
             }
-            Request::Mark(mark, record) => {
-                (self.mark, self.record) = (mark, Some(record));
+            Request::Metadata(volume, payload) => self.metadata[volume].written = Some(payload),
+            Request::MetadataFlush => {
+                for sector in &mut self.metadata {
+                    sector.durable = sector.written;
+                }
                 self.checksums.durable.clone_from(&self.checksums.written);
             }
             Request::Save(checksums) => self.checksums.written = checksums,
-            Request::Refused => return false,
         }
         true
-    }
-
-    fn begin(&mut self, tag: Tag, request: Request) -> bool {
-        if self.in_flight.iter().any(|it| it.0 == tag) {
-            self.drive.violation.get_or_insert(Violation {
-                property: "tags",
-                detail: format!("{tag:?} is under way already"),
-            });
-        }
-        if self.in_flight.len() == QUEUE_DEPTH {
-            return false;
-        }
-        // A mark is written for each volume, and flushed then.
-        let parts = if matches!(request, Request::Mark(..)) {
-            4
-        } else {
-            1
-        };
-        let due = Micros(self.drive.clock.0 + self.drive.dice.below(self.drive.slowness * parts));
-        self.in_flight.push((tag, due, request));
-        true
-    }
-}
-
-/// The write intents of volumes with so many sectors, each of which has this record.
-fn intents(sizes: impl Iterator<Item = u64>, record: Option<IntentRecord>) -> WriteIntents {
-    let extents: Vec<_> = sizes.map(|sectors| (0, sectors)).collect();
-    WriteIntents::new(&extents, [record])
-}
-
-impl Board for ExtentDisk {
-    type Map = Box<[u64]>;
-
-    fn changes(&mut self) -> &mut Changes<Self::Map> {
-        &mut self.changes
-    }
-
-    fn memory(&mut self, at: usize, bytes: usize) -> &mut [u8] {
-        assert!(self.has_ring, "the ring was given back");
-        let is_lent = |request: &Request| match request {
-            Request::Transfer(Operation::Read, run, its) => {
-                *its < at + bytes && at < its + run.bytes()
-            }
-            _ => false,
-        };
-        if self.in_flight.iter().any(|it| is_lent(&it.2)) {
-            self.drive.violation.get_or_insert(Violation {
-                property: "memory",
-                detail: format!("{bytes} bytes at {at} are used, and the disk reads there"),
-            });
-        }
-        &mut self.memory[at..at + bytes]
-    }
-
-    fn submit(&mut self, tag: Tag, operation: Operation, run: SectorRange, at: usize) -> bool {
-        if operation == Operation::Read {
-            return self.begin(tag, Request::Transfer(operation, run, at));
-        }
-        match self.intents.may_write(&run) {
-            Poll::Pending => false,
-            Poll::Ready(false) => self.begin(tag, Request::Refused),
-            Poll::Ready(true) => {
-                let is_begun = self.begin(tag, Request::Transfer(operation, run, at));
-                if is_begun {
-                    self.note(&run, at);
-                }
-                is_begun
-            }
-        }
-    }
-
-    fn flush(&mut self, tag: Tag) -> bool {
-        self.flushes.0 += 1;
-        let then = self.now.clone();
-        self.begin(tag, Request::Flush(self.flushes.0, then))
-    }
-
-    fn write_mark(&mut self, tag: Tag, mark: &ReplicaMetadata) -> bool {
-        let is_marking = self
-            .in_flight
-            .iter()
-            .any(|it| matches!(it.2, Request::Mark(..)));
-        if is_marking || self.in_flight.len() == QUEUE_DEPTH {
-            return false;
-        }
-        let record = self.intents.begin_record();
-        self.begin(tag, Request::Mark(*mark, record))
-    }
-
-    fn accept(&mut self, run: SectorRange, at: usize) -> bool {
-        self.note(&run, at);
-        true
-    }
-
-    fn verify(&mut self, run: SectorRange, at: usize) -> Option<Verified> {
-        let mut verified = Verified::default();
-        for (index, (volume, block)) in blocks_of(&run).take(run.bytes() / BLOCK).enumerate() {
-            match self.checksums.current[volume][block] {
-                NO_CHECKSUM => {}
-                it if it == self.checksum_at(at + index * BLOCK) => verified.right |= 1 << index,
-                _ => verified.wrong |= 1 << index,
-            }
-        }
-        Some(verified)
-    }
-
-    fn checksum(&mut self, run: SectorRange) -> Poll<u32> {
-        Poll::Ready(
-            self.checksums.current[usize::from(run.volume)][run.first as usize / BLOCK_SECTORS],
-        )
-    }
-
-    fn set_checksum(&mut self, run: SectorRange, checksum: u32) -> bool {
-        let id @ (volume, block) = (usize::from(run.volume), run.first as usize / BLOCK_SECTORS);
-        self.checksums.current[volume][block] = checksum;
-        if checksum != NO_CHECKSUM {
-            self.damaged.insert(id);
-        } else if self.damaged.contains(&id) && !self.intents.is_settled(&run) {
-            self.drive.unguarded.push(id);
-        }
-        true
-    }
-
-    fn intents(&mut self) -> Option<&mut WriteIntents> {
-        Some(&mut self.intents)
     }
 }
 
@@ -397,7 +302,7 @@ impl Disk for ExtentDisk {
     }
 
     fn due(&self) -> Option<Micros> {
-        self.in_flight.iter().map(|it| it.1).min()
+        self.in_flight.iter().map(|it| it.due).min()
     }
 
     fn contents(&mut self) -> Contents {
@@ -417,8 +322,7 @@ impl Disk for ExtentDisk {
         self.image = Some(Image {
             sectors: self.safe.clone(),
             checksums: self.checksums.durable.clone(),
-            mark: self.mark,
-            record: self.record,
+            metadata: self.metadata.clone(),
         });
     }
 
@@ -427,13 +331,16 @@ impl Disk for ExtentDisk {
     }
 
     fn lose_power(&mut self) {
-        for (_, _, request) in std::mem::take(&mut self.in_flight) {
+        for InFlight { request, .. } in std::mem::take(&mut self.in_flight) {
             match request {
                 Request::Transfer(Operation::Write, run, at) => self.write(&run, at, 2),
-                Request::Mark(mark, record) if self.drive.dice.below(2) == 0 => {
-                    (self.mark, self.record) = (mark, Some(record));
-                }
+                Request::Metadata(volume, payload) => self.metadata[volume].written = Some(payload),
                 _ => {}
+            }
+        }
+        for sector in &mut self.metadata {
+            if self.drive.dice.below(2) == 0 {
+                sector.durable = sector.written;
             }
         }
         for (now, safe) in self.now.iter_mut().zip(&mut self.safe) {
@@ -449,10 +356,13 @@ impl Disk for ExtentDisk {
             && let Some(image) = self.image.take()
         {
             (self.now, self.safe) = (image.sectors.clone(), image.sectors);
-            (self.mark, self.record) = (image.mark, image.record);
+            self.metadata = image.metadata;
             self.checksums.current.clone_from(&image.checksums);
             self.checksums.written.clone_from(&image.checksums);
             self.checksums.durable = image.checksums;
+        }
+        for sector in &mut self.metadata {
+            (sector.current, sector.written) = (sector.durable, sector.durable);
         }
         // A block that was declared lost in the last seconds may have its former checksum again.
         let forgotten = self.damaged.iter().filter(|it| !self.is_suspect(**it));
@@ -472,7 +382,7 @@ impl Disk for ExtentDisk {
             if !self.checksums.is_durable(id)
                 || spared.contains(&id)
                 || self.now[volume][sectors.clone()] != self.safe[volume][sectors.clone()]
-                || self.in_flight.iter().any(|it| is_busy(&it.2, id))
+                || self.in_flight.iter().any(|it| is_busy(&it.request, id))
                 || self.drive.dice.below(of) != 0
             {
                 continue;
@@ -491,100 +401,5 @@ impl Disk for ExtentDisk {
                 self.damaged.insert(id);
             }
         }
-    }
-}
-
-impl Store for ExtentDisk {
-    fn sizes(&self) -> VolumeSizes {
-        self.now.iter().map(|it| it.len() as u64).collect()
-    }
-
-    fn metadata(&self) -> ReplicaMetadata {
-        self.mark
-    }
-
-    fn acquire_ring(&mut self) -> bool {
-        self.has_ring = true;
-        true
-    }
-
-    fn release_ring(&mut self) {
-        assert!(
-            !self
-                .in_flight
-                .iter()
-                .any(|it| matches!(it.2, Request::Transfer(..))),
-            "the disk uses the ring"
-        );
-        self.has_ring = false;
-    }
-
-    fn read_for_guest(&mut self, slot: u8, range: SectorRange, _: &[DmaSegment]) -> bool {
-        self.begin(
-            Tag(FIRST_GUEST_READ + u32::from(slot)),
-            Request::GuestRead(slot, range),
-        )
-    }
-
-    fn checksum_of(&self, block: &[u8; BLOCK]) -> u32 {
-        checksum_of_bytes(block)
-    }
-
-    fn collect(&mut self, deliver: &mut DeliverRead<'_>) {
-        while let Some(at) = self
-            .in_flight
-            .iter()
-            .position(|it| it.1 <= self.drive.clock)
-        {
-            let (tag, _, request) = self.in_flight.swap_remove(at);
-            let (is_mark, mut name) = (
-                matches!(request, Request::Mark(..)),
-                StoreRequest::Protocol(tag),
-            );
-            if let Request::GuestRead(slot, run) = request {
-                name = StoreRequest::GuestRead(slot);
-                deliver(slot, 0, &self.read(&run));
-            }
-            let succeeded = self.carry_out(request);
-            if is_mark {
-                self.intents.end_record(succeeded);
-            }
-            match tag {
-                SAVE => self.intents.checksums_written(succeeded),
-                RECORD => {}
-                _ => self.completions.push_back(StoreCompletion {
-                    request: name,
-                    outcome: succeeded.into(),
-                }),
-            }
-        }
-    }
-
-    /// Does what a board does for its write intents.
-    fn poll(&mut self) -> bool {
-        let is_saving = self.in_flight.iter().any(|it| it.0 == SAVE);
-        if !is_saving && self.in_flight.len() < QUEUE_DEPTH && self.intents.take_save_request() {
-            self.begin(SAVE, Request::Save(self.checksums.current.clone()));
-        }
-        if self.intents.is_due() {
-            let mark = self.mark;
-            self.write_mark(RECORD, &mark);
-        }
-        false
-    }
-
-    fn next_completion(&mut self) -> Option<StoreCompletion> {
-        self.completions.pop_front()
-    }
-
-    fn is_idle(&self) -> bool {
-        !self
-            .in_flight
-            .iter()
-            .any(|it| [SAVE, RECORD].contains(&it.0))
-    }
-
-    fn lose_disk(&mut self) {
-        self.in_flight.clear();
     }
 }

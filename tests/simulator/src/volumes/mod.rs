@@ -3,8 +3,8 @@
 //! (`docs/concepts/replication.md`).
 //!
 //! - [`world`] has the time, the network and the cluster state. [`leader`] decides where the guest runs.
-//! - [`node`] is a board. It runs the kernel's replica group on a [`disk`]: a real pool ([`pool_disk`], on a
-//!   [`medium`]), or a model of extents ([`extent_disk`], with its [`checksums`]).
+//! - [`node`] is a board. It runs the kernel's replica group and stores on a [`disk`]: a pool ([`pool_disk`], on a
+//!   [`medium`]), or extents ([`extent_disk`], with its [`checksums`]).
 //! - `workload` makes the guest's requests, and [`guest`] remembers what it was told.
 //! - [`operator`] moves copies, `snapshots` changes volumes, and [`damage`] rots disks. [`scenes`] combines those.
 //!

@@ -7,13 +7,13 @@ use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamKey, StreamSecret, peek}
 use cluster_proto::ids::{BoardId, Epoch, Era, Incarnation, Micros};
 use cluster_proto::replication::fault::Fault;
 use cluster_proto::replication::queue::SectorRange;
-use cluster_proto::replication::{ReplicaMetadata, SECTOR};
+use cluster_proto::replication::{Board as _, ReplicaMetadata, SECTOR};
 use cluster_proto::state::types::{Phase, Reason};
 use el2_hyp::addr::Pa;
 use el2_hyp::device::virtio::block::disk::{DmaSegment, Tag};
 use el2_hyp::gate::{Cleared, Gate};
 use kernel::replication::{
-    AnyStore, ClusterView, GroupEvent, GroupHost, GuestRequest, LocalBoard, PoolStore,
+    AnyStore, ClusterView, ExtentStore, GroupEvent, GroupHost, GuestRequest, LocalBoard, PoolStore,
     ReplicaGroup, RequestId, RequestKind, Store as _,
 };
 
@@ -28,7 +28,7 @@ static SECRET: LazyLock<StreamSecret> = LazyLock::new(|| StreamSecret::new(&[7; 
 
 /// A disk that no group is using.
 pub type ClosedDisk = AnyStore<ExtentDisk, PoolDisk>;
-type Group = ReplicaGroup<AnyStore<ExtentDisk, PoolStore<PoolDisk>>>;
+type Group = ReplicaGroup<AnyStore<ExtentStore<ExtentDisk>, PoolStore<PoolDisk>>>;
 
 /// Frames, each with the board that it is for.
 pub type Frames = Vec<(BoardId, Vec<u8>)>;
@@ -216,7 +216,7 @@ impl Node {
     /// Drops the group, with all that it has in memory.
     pub fn take_disk(&mut self) -> ClosedDisk {
         match self.group.take().expect("it has a disk").into_store() {
-            AnyStore::Extents(disk) => AnyStore::Extents(disk),
+            AnyStore::Extents(store) => AnyStore::Extents(store.close()),
             AnyStore::Pool(store) => AnyStore::Pool(store.close()),
         }
     }
@@ -224,7 +224,7 @@ impl Node {
     /// Creates a new group on a disk.
     pub fn insert_disk(&mut self, disk: ClosedDisk) {
         let store = match disk {
-            AnyStore::Extents(disk) => AnyStore::Extents(disk.reopened()),
+            AnyStore::Extents(disk) => AnyStore::Extents(ExtentStore::open(disk)),
             AnyStore::Pool(disk) => {
                 AnyStore::Pool(PoolStore::open(disk, &NAMES).expect("the volumes exist"))
             }
@@ -253,7 +253,7 @@ impl Node {
     /// Its disk.
     pub fn disk(&mut self) -> &mut dyn Disk {
         match self.group_mut().store_mut() {
-            AnyStore::Extents(disk) => disk,
+            AnyStore::Extents(store) => store.access_mut(),
             AnyStore::Pool(store) => store.access(),
         }
     }
@@ -261,7 +261,7 @@ impl Node {
     /// Its disk, if that has extents.
     pub fn extents(&self) -> Option<&ExtentDisk> {
         match self.group().store() {
-            AnyStore::Extents(disk) => Some(disk),
+            AnyStore::Extents(store) => Some(store.access()),
             AnyStore::Pool(_) => None,
         }
     }
@@ -276,13 +276,16 @@ impl Node {
 
     /// What its disk says about the replica.
     pub fn metadata(&self) -> ReplicaMetadata {
-        self.group().store().metadata()
+        match self.group().store() {
+            AnyStore::Extents(store) => store.access().durable_metadata(),
+            AnyStore::Pool(store) => store.metadata(),
+        }
     }
 
     /// Whether that is being written.
     pub fn is_writing_metadata(&self) -> bool {
         match self.group().store() {
-            AnyStore::Extents(disk) => disk.is_marking(),
+            AnyStore::Extents(store) => store.is_writing_metadata(),
             AnyStore::Pool(store) => store.is_writing_metadata(),
         }
     }
@@ -377,6 +380,13 @@ impl Node {
         };
         if must_wake {
             self.wake_group();
+        }
+        if let Some(AnyStore::Extents(store)) = self.group.as_mut().map(|it| it.store_mut()) {
+            store.access_mut().intents = store.intents().cloned();
+            let mut deliver = |buffer, data: &[u8]| self.host.copy_to_guest(&[buffer], 0, data);
+            while let Some((name, succeeded)) = store.access_mut().next_completion(&mut deliver) {
+                store.complete(name.io, name.id, succeeded);
+            }
         }
     }
 

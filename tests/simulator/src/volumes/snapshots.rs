@@ -115,7 +115,7 @@ impl World {
 
     pub(super) fn request_growth(&mut self, volume: u8, by: u64) -> bool {
         self.operator.has_grown = true;
-        // The model of extents has no job that grows them.
+        // The job that grows extents is not simulated.
         self.has_only_pools()
             && self.request(VolumeChange::Grow {
                 volume,
