@@ -178,7 +178,9 @@ impl Board for ModelPool {
 
 impl PoolVolumes for ModelPool {
     fn update(&mut self, tag: Tag, update: Update<'_>) -> bool {
-        if self.is_full {
+        // A record of a flush needs no space, and fails only behind an update that does.
+        let is_stopped = self.ended.iter().any(|it| it.1.is_none());
+        if self.is_full && (is_stopped || !matches!(update, Update::Flushed(_))) {
             self.ended.push((tag, None));
             return true;
         }

@@ -206,15 +206,14 @@ fn a_mismatch_is_doubtful_unless_its_volume_is_replicated_now() {
             .position(|it| it.name().as_str() == name)
             .unwrap()
     };
-    for name in ["logs", "data"] {
-        assert_eq!(doubtful(&mut old).as_deref(), Some(name));
-        old.uses.replicated |= 1 << entry(name);
-    }
+    old.uses.replicated = 1 << entry("logs") | 1 << entry("data");
     for block in [0, 200] {
         assert_eq!(doubtful(&mut old).as_deref(), Some("snapshot"));
         old.write(&volumes[entry("snapshot")], block, 0xee, 0xee);
     }
     assert_eq!(doubtful(&mut old), None);
+    old.uses.replicated = 1 << entry("logs");
+    assert_eq!(doubtful(&mut old).as_deref(), Some("data"));
 }
 
 #[test]

@@ -153,11 +153,21 @@ fn an_unflushed_write_is_dropped_without_a_trace() {
 #[test]
 fn a_guest_waits_for_a_member_whose_board_is_about_to_join() {
     let mut lab = Lab::of_five();
-    lab.lose_last_write(0, true);
-    lab.cluster.reboot(1);
-    // The others hear its new incarnation, but it cannot join.
-    lab.cluster.drops = Box::new(|hop| hop.to == Some(1));
+    lab.cluster.io(lab.drive, Io::Flush).unwrap();
+    let old = lab.disk(0).image();
+    lab.write(0, 2);
+    lab.cluster.io(lab.drive, Io::Flush).unwrap();
+    lab.want(Wanted::Stopped, Phase::Unowned);
+    lab.cluster.boards[0].disk = Some(old);
+    (0..2).for_each(|board| lab.cluster.reboot(board));
     lab.cluster.run_ms(3_000);
+    // The others know that it has restarted, and still hear it, but it cannot join again.
+    lab.cluster.drops = Box::new(|hop| hop.to == Some(1));
+    lab.cluster.run_until("it is out", |it| {
+        it.state(2, |state| state.tenure(BoardId(1)).0 == 0)
+    });
+    lab.want(Wanted::Running, Phase::Unowned);
+    lab.cluster.run_ms(1_000);
     let is_in = [0, 1].map(|board| lab.cluster.state(2, |it| it.tenure(BoardId(board)).0 != 0));
     assert_eq!((is_in, lab.cluster.owner("db")), ([true, false], None));
     lab.cluster.heal();
