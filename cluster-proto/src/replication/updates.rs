@@ -69,7 +69,8 @@ impl<T> RequestQueue<T> {
                 Poll::Pending => false,
                 // This copy is either right, or known to be damaged already.
                 Poll::Ready(own) if own == checksum => {
-                    state = DiskState::Done;
+                    // No completion follows that would end a wait for space.
+                    (state, self.updates.is_full) = (DiskState::Done, false);
                     true
                 }
                 Poll::Ready(_) => board.pool()?.update(tag, Update::Lose(run)),

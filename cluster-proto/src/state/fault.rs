@@ -83,6 +83,8 @@ pub enum Mutation {
     OldStreamFollowed,
     /// A check leaves out a member whose admission the owner has not seen yet.
     CheckSkipsJoiningCopy,
+    /// A comparison gives up on a lost block because a write to it waits, although the follower has a good copy.
+    HeldWriteBlocksRepair,
 }
 
 /// The fault that is made, if any. Without the feature `mutations` there is none, and whatever depends on one is

@@ -8,6 +8,7 @@ use crate::ids::BoardId;
 use crate::replication::fault::Mutation;
 use crate::replication::owner::Owner;
 use crate::replication::peer::Progress;
+use crate::replication::queue::SectorRange;
 use crate::replication::read_repair::Fetch;
 use crate::replication::status::FollowerHealth;
 use crate::replication::verification::{is_settled, is_void, verify};
@@ -56,7 +57,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Decides whether the bytes that came from a replica are the right ones. If so, the entry has them.
     fn judge(&mut self, repair: &mut Repair, from: BoardId, board: &mut impl Board) -> Poll<bool> {
         let (block, at) = repair.current();
-        let is_superseded = self.is_written_after(repair.number, &block);
+        let is_superseded = self.has_later_write(from, repair.number, &block);
         let is_in_sync = self.in_sync().has(from);
         // Such a replica has every write that was flushed before this board started.
         let is_recent = is_in_sync
@@ -96,6 +97,15 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             repair.block.dissenting.set(from, own != theirs);
         }
         Poll::Ready(is_right)
+    }
+
+    /// Whether a replica may have been sent a write to `block` that follows the entry of that number. A comparison
+    /// holds such writes back, so its replica still has the bytes that the entry needs.
+    fn has_later_write(&self, board: BoardId, number: u64, block: &SectorRange) -> bool {
+        let entry = self.queue.get(number);
+        let is_held_back = entry.is_some_and(|it| it.part.compares_with(board))
+            && !self.queue.fault.is(Mutation::HeldWriteBlocksRepair);
+        !is_held_back && self.is_written_after(number, block)
     }
 
     /// No replica has bytes that pass the checksum: either that is stale, or the block is lost.

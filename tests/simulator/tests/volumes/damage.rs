@@ -251,6 +251,21 @@ fn lost_blocks_beside_an_old_copy(dice: &mut Dice, copies: usize) -> Strikes {
     strikes
 }
 
+/// The owner's copy rots under the guest. A pool loses each rotten block that is then written in part.
+fn damage_of_the_owner_under_load(dice: &mut Dice, _: usize) -> Strikes {
+    vec![
+        (BUSY / 16, Strike::Damage(0, Decay::Rot, 1)),
+        (dice.below(3_000), Strike::ExpectRepair),
+    ]
+}
+
+#[test]
+fn a_check_under_load_keeps_the_good_copy_of_a_lost_block() {
+    let scene = damage_of_the_owner_under_load;
+    is_seen_on(Formats::Pools, Mutation::HeldWriteBlocksRepair, scene);
+    holds_on_pools(scene);
+}
+
 #[test]
 fn a_check_covers_a_copy_that_has_just_joined() {
     const SEED: u64 = 436_882_278;
