@@ -10,7 +10,7 @@ use el2_hyp::machine::VIRTIO_SLOTS;
 
 use crate::cores::{self, HOUSEKEEPING_CORE};
 use crate::guests::DeviceAddress;
-use crate::limits::MAX_BOARD_GUESTS;
+use crate::limits::{MAX_BOARD_GUESTS, MAX_CORES};
 use crate::time::{self, AT_ONCE, AtomicTicks, Ticks};
 
 /// The longest delay of a request. Linux submits about a dozen in this time, and an SD card writes one.
@@ -21,6 +21,7 @@ const MAX_SMALL_BYTES: u64 = 16 << 10;
 const PLUG_SCORE: u8 = 32;
 const MAX_SCORE: u8 = 3 * PLUG_SCORE;
 const NOT_PLUGGED: Ticks = Ticks(0);
+const _: () = assert!(MAX_CORES <= u8::BITS as usize);
 
 /// Changed only under the device's lock.
 struct DeviceState {
@@ -32,8 +33,8 @@ struct DeviceState {
 /// The plugs of all devices. They share one deadline.
 pub struct Plugs {
     due: AtomicTicks,
-    /// The core that last plugged a device.
-    core: AtomicU8,
+    /// A bit for each core that has plugged a device since the last release.
+    cores: AtomicU8,
     devices: [[DeviceState; VIRTIO_SLOTS as usize]; MAX_BOARD_GUESTS],
 }
 
@@ -47,7 +48,7 @@ impl Plugs {
         }
         Self {
             due: AtomicTicks::new(Ticks::NEVER),
-            core: AtomicU8::new(0),
+            cores: AtomicU8::new(0),
             devices: [const { [const { unused() }; _] }; _],
         }
     }
@@ -74,7 +75,7 @@ impl Plugs {
     #[inline(always)]
     pub fn note_idle(&self, core: u8) -> bool {
         self.next_due() != Ticks::NEVER
-            && self.core.load(Ordering::Relaxed) == core
+            && self.cores.load(Ordering::Relaxed) >> core & 1 != 0
             && self.due.swap(AT_ONCE, Ordering::SeqCst) != AT_ONCE
     }
 
@@ -84,6 +85,7 @@ impl Plugs {
         let due = self.next_due();
         let is_due = due != Ticks::NEVER && due <= time::now();
         if is_due {
+            self.cores.store(0, Ordering::Relaxed);
             self.due.swap(Ticks::NEVER, Ordering::SeqCst);
         }
         is_due
@@ -119,7 +121,7 @@ impl Plug<'_> {
         if earlier == Ticks::NEVER {
             cores::reschedule(HOUSEKEEPING_CORE);
         }
-        self.plugs.core.store(self.core, Ordering::Relaxed);
+        self.plugs.cores.fetch_or(1 << self.core, Ordering::Relaxed);
         self.state
             .until
             .store(earlier.min(latest), Ordering::Relaxed);
@@ -195,6 +197,16 @@ mod tests {
         assert!(plugs.release_if_due() && submit(&plugs, &[SMALL; 8]));
         assert!(!plugs.note_idle(1) && !submit(&plugs, &[SMALL]));
         assert!(plugs.note_idle(1) && plugs.release_if_due() && submit(&plugs, &[SMALL; 2]));
+    }
+
+    #[test]
+    fn any_core_that_has_plugged_a_device_releases_it_by_going_idle() {
+        for idle in [1, 2] {
+            let (plugs, other) = (plugged(), DeviceAddress { guest: 0, ..DEVICE });
+            (0..PLUG_SCORE).for_each(|_| plugs.of(other, 2).note(SMALL));
+            assert!(plugs.of(other, 2).holds());
+            assert!(plugs.note_idle(idle) && plugs.release_if_due());
+        }
     }
 
     #[test]
