@@ -31,6 +31,7 @@
 //! and restores the device.
 
 pub mod config;
+mod counters;
 pub mod disk;
 mod ephemeral;
 mod local;
@@ -41,12 +42,13 @@ mod tests;
 
 pub use config::Serial;
 use config::{Shape, feature};
+pub use counters::Counters;
 use disk::{BoardDisk, Limits, NoDisk, Tag};
 use ephemeral::Ephemeral;
 pub use ephemeral::STEP_BYTES;
 pub use local::IN_FLIGHT;
 use local::Local;
-use request::{Command, Status};
+use request::Status;
 
 use super::queue::{Queue, QueueError};
 use super::signals::Signals;
@@ -66,62 +68,6 @@ pub enum Written {
     Notified,
     /// The driver has reset the device. Stall its vCPU while [`Block::is_draining`].
     Reset,
-}
-
-/// A device's statistics since it was created.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counters {
-    /// Reads that succeeded.
-    pub reads: u64,
-    /// Sectors that they read.
-    pub sectors_read: u64,
-    /// Writes that succeeded.
-    pub writes: u64,
-    /// Sectors that they wrote.
-    pub sectors_written: u64,
-    /// Flushes that succeeded.
-    pub flushes: u64,
-    /// Requests that completed with VIRTIO_BLK_S_IOERR.
-    pub failed: u64,
-    /// Requests that completed with VIRTIO_BLK_S_UNSUPP.
-    pub unsupported: u64,
-    /// Descriptor chains without a status byte. They are returned to the driver untouched.
-    pub malformed: u64,
-    /// Requests that failed because the overlay was out of memory, since the guest last booted. `failed` includes them.
-    pub overlay_full: u64,
-}
-
-impl Counters {
-    /// Adds another device's counters.
-    pub fn add(&mut self, other: &Self) {
-        self.reads += other.reads;
-        self.sectors_read += other.sectors_read;
-        self.writes += other.writes;
-        self.sectors_written += other.sectors_written;
-        self.flushes += other.flushes;
-        self.failed += other.failed;
-        self.unsupported += other.unsupported;
-        self.malformed += other.malformed;
-        self.overlay_full += other.overlay_full;
-    }
-
-    #[inline]
-    fn count(&mut self, command: &Command, status: Status) {
-        match (status, command) {
-            (Status::Failed, _) => self.failed += 1,
-            (Status::Unsupported, _) => self.unsupported += 1,
-            (Status::Ok, Command::Read(range)) => {
-                self.reads += 1;
-                self.sectors_read += range.sectors;
-            }
-            (Status::Ok, Command::Write(range)) => {
-                self.writes += 1;
-                self.sectors_written += range.sectors;
-            }
-            (Status::Ok, Command::Flush) => self.flushes += 1,
-            (Status::Ok, _) => {}
-        }
-    }
 }
 
 /// The usage of an ephemeral disk whose overlay is full or nearly full.
