@@ -165,6 +165,8 @@ impl Dataset {
 #[derive(Clone)]
 pub struct Catalog {
     pub slots: Vec<Option<Dataset>>,
+    /// No slot from this one on has had a dataset, so searches end here.
+    end: usize,
     /// The pool's own metadata, which starts the first page.
     pub metadata: [u8; POOL_METADATA_BYTES],
     /// For each table page, whether a dataset in it has been borrowed mutably.
@@ -194,6 +196,7 @@ impl Catalog {
     pub fn new(layout: &Layout) -> Self {
         Self {
             slots: vec![None; layout.geometry.datasets.into()],
+            end: 0,
             metadata: [0; _],
             dirty: vec![false; layout.catalog_pages],
         }
@@ -243,10 +246,10 @@ impl Catalog {
         self.iter_from(0)
     }
 
-    /// Those from slot `first` on, which is at most the number of slots.
+    /// Those from slot `first` on.
     pub fn iter_from(&self, first: u16) -> impl Iterator<Item = (u16, &Dataset)> {
         (first..)
-            .zip(&self.slots[first.into()..])
+            .zip(&self.slots[self.end.min(first.into())..self.end])
             .filter_map(|(slot, it)| Some((slot, it.as_ref()?)))
     }
 
@@ -319,6 +322,7 @@ impl Catalog {
     pub fn apply(&mut self, slot: u16, change: &Change, lsn: u64) {
         match change {
             Change::Create { origin, properties } => {
+                self.end = self.end.max(usize::from(slot) + 1);
                 let source = origin.map(|it| &self[it]);
                 *self.slot_mut(slot) = Some(Dataset {
                     properties: properties.clone(),
@@ -381,12 +385,11 @@ impl Catalog {
         if page == 0 {
             self.metadata = from.array();
         }
-        for slot in self.slots[page * PAGE_DATASETS..]
-            .iter_mut()
-            .take(PAGE_DATASETS)
-        {
+        let slots = self.slots.iter_mut().enumerate();
+        for (at, slot) in slots.skip(page * PAGE_DATASETS).take(PAGE_DATASETS) {
             let state = from.u8();
             if state != 0 {
+                self.end = self.end.max(at + 1);
                 *slot = Some(Dataset {
                     properties: Properties::decode(from).ok_or(Error::Damaged)?,
                     created: from.u64(),

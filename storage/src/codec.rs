@@ -1,6 +1,7 @@
 //! Little-endian fields in fixed buffers, and buffers that start with their own checksum.
 
-use crate::io::Checksum;
+/// Computes a CRC-32C. The host supplies it, since a board has instructions for that.
+pub type Checksum = fn(&[u8]) -> u32;
 
 const CHECKSUM_BYTES: usize = 4;
 

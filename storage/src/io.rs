@@ -1,10 +1,8 @@
 //! What the pool needs from its host. Offsets are bytes from the pool's start; they and lengths are multiples of 512.
 
+pub use crate::codec::Checksum;
 use crate::error::Error;
 use crate::layout::SECTOR_BYTES;
-
-/// Computes a CRC-32C. The host supplies it, since a board has instructions for that.
-pub type Checksum = fn(&[u8]) -> u32;
 
 /// The most requests that the checkpoint's writer and the node cache each have in flight.
 pub(crate) const DEPTH: usize = 8;
