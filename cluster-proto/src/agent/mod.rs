@@ -22,6 +22,7 @@ pub mod images;
 mod load;
 mod messages;
 pub mod peers;
+mod readiness;
 mod repairs;
 mod services;
 #[cfg(test)]

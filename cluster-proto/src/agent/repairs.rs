@@ -3,10 +3,11 @@
 //! Only a board knows what its disk has room for. So each speaks for itself: the one that is to have a copy makes its
 //! volumes or declines, and others volunteer for a copy that is vacant, in the order of their free space.
 
+use super::readiness::ReadinessCache;
 use super::{Agent, AgentHost};
 use crate::ids::{BoardId, GuestId, Index, Micros, Span};
 use crate::service::datasets::DiskFormat;
-use crate::state::readiness::{VolumeReport, keeps_volumes};
+use crate::state::readiness::keeps_volumes;
 use crate::state::types::{DiskSummary, Operation, Phase};
 use crate::wire::auth::Authenticator;
 
@@ -35,6 +36,7 @@ pub(super) struct Repairs<const G: usize> {
     members_provided: Option<Index>,
     /// Since when a copy of each guest's volumes is vacant, and whose.
     vacant: [Option<(Micros, BoardId)>; G],
+    readiness: ReadinessCache,
 }
 
 impl<const G: usize> Repairs<G> {
@@ -43,6 +45,7 @@ impl<const G: usize> Repairs<G> {
         filled_at: Micros(0),
         members_provided: None,
         vacant: [None; G],
+        readiness: ReadinessCache::EMPTY,
     };
 
     /// Makes it [`Self::NONE`] in place.
@@ -50,6 +53,7 @@ impl<const G: usize> Repairs<G> {
         (self.polled_at, self.filled_at) = (Micros(0), Micros(0));
         self.members_provided = None;
         self.vacant.fill(None);
+        self.readiness = ReadinessCache::EMPTY;
     }
 }
 
@@ -70,12 +74,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             host.provide_member_volumes(state, board);
             self.repairs.members_provided = Some(state.index);
         }
-        let mut report = VolumeReport::READY;
-        for (id, _, guest) in state.guests() {
-            if guest.phase == Phase::Unowned && keeps_volumes(state, id, board) {
-                report.add(id, host.volume_readiness(state, id));
-            }
-        }
+        let waiting = state.guests().filter_map(|(id, _, guest)| {
+            (guest.phase == Phase::Unowned && keeps_volumes(state, id, board)).then_some(id)
+        });
+        let look_up = &mut |id| host.volume_readiness(state, id);
+        let report = self.repairs.readiness.report(waiting.collect(), look_up);
         self.node.report_volumes(report);
     }
 

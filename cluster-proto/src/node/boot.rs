@@ -105,7 +105,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             froze_at: Micros(0),
             confirmed: Micros(0),
             copies: [const { GuestCopy::NONE }; G],
-            extra_copy_slots: 0,
+            copy_slots: 0,
             replica_wait_since: [const { Micros(0) }; G],
             volumes: OwnVolumes::NONE,
             disk: None,

@@ -8,7 +8,7 @@
 use super::guest_copy::{CopyReport, GuestCopy};
 use super::{CopyState, Effect, Node, Sink};
 use crate::ids::{BoardId, Epoch, GuestId, MigrationId, Tenure};
-use crate::limits::{BASE_GUESTS, REPORT_GAP, STEADY};
+use crate::limits::{REPORT_GAP, STEADY};
 use crate::state::types::{Guest, Migration, Observation, Origin, Phase, ProtectionState, Reason};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{JoinRequest, Message, Report, Role};
@@ -18,7 +18,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 {
     /// This board has no copy of a guest from this slot on.
     pub(crate) fn copy_slots(&self) -> usize {
-        G.min(BASE_GUESTS + usize::from(self.extra_copy_slots))
+        G.min(self.copy_slots.into())
     }
 
     pub(super) fn any_copy_runs(&self) -> bool {
@@ -52,9 +52,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Starts, resumes and destroys copies as the cluster state demands, and sends the reports that are due.
     pub(super) fn reconcile_copies(&mut self, out: &mut dyn Sink) {
-        self.extra_copy_slots = self
-            .extra_copy_slots
-            .max(self.cluster_state.extra_guest_slots);
+        for (id, ..) in self.cluster_state.guests() {
+            self.copy_slots = self.copy_slots.max(id.0 + 1);
+        }
         let holds = self.lease.holds(self.now);
         let confirmed = holds && self.confirmed > self.froze_at;
         let tenure = self.own_tenure();

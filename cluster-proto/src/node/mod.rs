@@ -210,8 +210,8 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     /// later than `froze_at`.
     confirmed: Micros,
     copies: [GuestCopy; G],
-    /// The most slots beyond the base limit that any cluster state here has used. Copies can outlive their state.
-    extra_copy_slots: u16,
+    /// One more than the highest slot that any cluster state here has used. Copies can outlive their state.
+    copy_slots: u16,
     /// Since when each guest has waited for an absent replica that may be newer than the available ones.
     replica_wait_since: [Micros; G],
     volumes: OwnVolumes,
