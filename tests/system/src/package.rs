@@ -160,6 +160,11 @@ impl Guest {
         self.key(&format!("protect = {kind:?}"))
     }
 
+    /// Configured, but not started.
+    pub fn stopped(self) -> Self {
+        self.key("wanted = \"stopped\"")
+    }
+
     /// On this board and no other.
     pub fn only_on(self, board: &str) -> Self {
         self.key(&format!("allowed = [{board:?}]"))

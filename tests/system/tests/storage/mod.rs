@@ -2,6 +2,7 @@
 
 mod io_card;
 mod io_volume;
+mod limits;
 mod pool;
 mod postgres;
 mod replicas;
