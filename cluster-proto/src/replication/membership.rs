@@ -50,6 +50,8 @@ pub(super) struct SetMembership {
     pub is_wanted: bool,
     /// It may use them.
     pub is_open: bool,
+    /// An operator has chosen this copy, which may have been written outside the cluster.
+    pub was_forced: bool,
     /// The boards for which writes wait.
     pub required: BoardSet,
     /// The set has fewer members than the guest may go on with: it is answered nothing, and nothing more is taken.
@@ -82,6 +84,7 @@ impl SetMembership {
         Self {
             is_wanted: false,
             is_open: false,
+            was_forced: false,
             // A former owner may have asked to go on without anybody.
             required: BoardSet::ALL,
             lacks_copies: false,
@@ -131,6 +134,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         standing.timeout = set.rules.timeout();
         // An operator waits for the other copies, also if the guest does not use its volumes.
         standing.is_wanted |= set.forced;
+        standing.was_forced |= set.forced;
         if standing.is_wanted && standing.since.is_none() {
             standing.since = Some(now);
         }

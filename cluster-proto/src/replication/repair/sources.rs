@@ -84,7 +84,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         };
         let is_right = if verified.right != 0 || self.queue.fault.is(Mutation::RepairUnverified) {
             // A stale checksum is that of bytes which were overwritten since, and an old replica still has those.
-            is_settled || is_recent
+            // Beside a forced copy any other may be old, since a standalone board's writes leave no trace.
+            let may_be_newer =
+                self.membership.was_forced && repair.block.is_readable && !is_in_sync;
+            is_settled || is_recent && !may_be_newer
         } else {
             let is_refuted = verified.wrong != 0 && is_settled && !is_void;
             let is_current = is_in_sync || is_recent && is_untouched;

@@ -147,11 +147,9 @@ fn a_forced_copy_with_a_standalone_boards_writes_keeps_its_extents_until_it_has_
     cluster.run_ms(12_000);
     want(&mut cluster, Wanted::Stopped);
     cluster.run_ms(1_000);
-    // No copy is left that matches the checksum.
-    for (board, byte) in [(0, 6), (1, 7)] {
-        let disk = cluster.boards[board].disk.as_ref().unwrap();
-        disk.write(DATA_START.0 + 8, &[byte; 4096]);
-    }
+    // The other copy still matches the checksum, and must not repair this one.
+    let disk = cluster.boards[0].disk.as_ref().unwrap();
+    disk.write(DATA_START.0 + 8, &[6; 4096]);
     cluster.execute(Operation::Force {
         guest: GuestId(0),
         board: BoardId(0),
