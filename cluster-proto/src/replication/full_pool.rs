@@ -8,7 +8,6 @@ use super::owner::{Owner, OwnerError};
 use super::peer::{Progress, Stream};
 use super::queue::{Action, DiskState};
 use super::request::RequestKind;
-use super::volume_change::{ChangeError, ChangeStep};
 use super::{Board, Position};
 use crate::bulk::Chunk;
 use crate::ids::{BoardSet, Micros, Span};
@@ -106,14 +105,16 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Members have the waiting writes. Either one of them gets the guest, or they have to leave the set.
     fn poll_stall(&mut self, now: Micros, can_yield: bool) {
         let entry = self.queue.updates.next;
-        let stall = match self.full.stall {
+        let mut stall = match self.full.stall {
             Some(stall) if stall.entry == entry => stall,
             _ => Stall {
                 entry,
                 since: now,
-                flush: self.push_flush(None),
+                flush: None,
             },
         };
+        // The queue may have had no entry left for it.
+        stall.flush = stall.flush.or_else(|| self.push_flush(None));
         self.full.stall = Some(stall);
         let due = stall.since.after(FULL_TIMEOUT);
         if now < due {
@@ -151,7 +152,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 self.full.holds_writes |= number == refused;
                 self.full.holds_discards |= number == refused && entry.action == Action::Discard;
             } else {
-                self.change = Some(ChangeStep::Ended(Err(ChangeError::Full)));
+                self.withdraw_change();
             }
         }
         self.queue.drop_updates();

@@ -38,7 +38,7 @@ pub enum ChangeError {
     Busy,
     /// This board or an in-sync follower has no pool.
     NeedsPool,
-    /// This board's pool ran full before it got to the change. Followers may have made it.
+    /// This board's pool ran full before it got to the change. Followers may have grown, but delete a snapshot again.
     Full,
     /// The disk has failed, the guest has stopped, or there is no such volume. Some copies may have made the change.
     Failed,
@@ -51,14 +51,16 @@ pub(super) enum ChangeStep {
     Flushing {
         flush: u64,
         grown: Option<(u8, u64)>,
+        snapshot: Option<u64>,
     },
-    /// The snapshot is being deleted from this volume on this board.
+    /// The snapshot is being deleted from this volume on this board. The change then ends with `result`.
     Deleting {
         id: u64,
         volume: u8,
+        result: Result<(), ChangeError>,
     },
     /// The followers are deleting it.
-    Pruning,
+    Pruning(Result<(), ChangeError>),
     Ended(Result<(), ChangeError>),
 }
 
@@ -82,11 +84,20 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             return Err(ChangeError::Busy);
         }
         let step = match *change {
-            VolumeChange::DeleteSnapshot { id } => ChangeStep::Deleting { id, volume: 0 },
+            VolumeChange::DeleteSnapshot { id } => ChangeStep::Deleting {
+                id,
+                volume: 0,
+                result: Ok(()),
+            },
             VolumeChange::Snapshot(ref info) => {
+                let snapshot = Some(info.id);
                 let (info, sizes) = (info.clone(), self.sizes.clone());
                 let flush = self.push_change(&PoolRecord::Snapshot { info, sizes }, board)?;
-                ChangeStep::Flushing { flush, grown: None }
+                ChangeStep::Flushing {
+                    flush,
+                    grown: None,
+                    snapshot,
+                }
             }
             VolumeChange::Grow { volume, sectors } => {
                 let size = self.sizes.get(usize::from(volume));
@@ -95,6 +106,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 ChangeStep::Flushing {
                     flush,
                     grown: Some((volume, sectors)),
+                    snapshot: None,
                 }
             }
         };
@@ -125,6 +137,22 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if self.is_changing() {
             self.change = Some(ChangeStep::Ended(Err(ChangeError::Failed)));
         }
+    }
+
+    /// Fails the change whose record a full pool never got to. Followers may have taken a snapshot, with writes that
+    /// are now undone, so that gets a tombstone.
+    pub(super) fn withdraw_change(&mut self) {
+        let result = Err(ChangeError::Full);
+        self.change = Some(match self.change {
+            Some(ChangeStep::Flushing {
+                snapshot: Some(id), ..
+            }) => ChangeStep::Deleting {
+                id,
+                volume: 0,
+                result,
+            },
+            _ => ChangeStep::Ended(result),
+        });
     }
 
     /// Queues a record for all copies that have all data, and a flush. Returns the number of that.
@@ -164,7 +192,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             return self.fail_change();
         }
         let step = match self.change {
-            Some(ChangeStep::Flushing { flush, grown }) if self.confirmed >= flush => {
+            Some(ChangeStep::Flushing { flush, grown, .. }) if self.confirmed >= flush => {
                 if let Some((volume, sectors)) = grown {
                     self.sizes[usize::from(volume)] = sectors;
                     self.membership.stable_in = None;
@@ -173,7 +201,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 }
                 ChangeStep::Ended(Ok(()))
             }
-            Some(ChangeStep::Deleting { id, volume }) if usize::from(volume) < self.sizes.len() => {
+            Some(ChangeStep::Deleting { id, volume, result })
+                if usize::from(volume) < self.sizes.len() =>
+            {
                 let mut deleted = Tombstones::default();
                 deleted.add(id);
                 if board
@@ -185,22 +215,23 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 ChangeStep::Deleting {
                     id,
                     volume: volume + 1,
+                    result,
                 }
             }
-            Some(ChangeStep::Deleting { .. }) => {
+            Some(ChangeStep::Deleting { result, .. }) => {
                 for peer in &mut self.peers {
                     // A follower whose pool is full may have been waiting for this.
                     peer.retry_at = crate::ids::Micros(0);
                     peer.stream.iter_mut().for_each(|it| it.is_prune_due = true);
                 }
-                ChangeStep::Pruning
+                ChangeStep::Pruning(result)
             }
-            Some(ChangeStep::Pruning)
+            Some(ChangeStep::Pruning(result))
                 if self
                     .streams()
                     .all(|it| it.progress == Progress::None || it.is_pruned()) =>
             {
-                ChangeStep::Ended(Ok(()))
+                ChangeStep::Ended(result)
             }
             _ => return,
         };

@@ -136,6 +136,30 @@ fn a_board_that_cannot_run_the_guest_keeps_its_flushed_write() {
 }
 
 #[test]
+fn a_copy_is_not_overwritten_while_it_has_no_slot_for_its_snapshot() {
+    let mut lab = Lab::of_five();
+    lab.fill_catalog(1);
+    lab.lose_last_write(0, true);
+    lab.write(0, 3);
+    for _ in 0..2 {
+        lab.cluster.reboot(1);
+        lab.cluster.run_ms(3_000);
+        assert_eq!(
+            (lab.first_byte(1, "data"), lab.diverged(1)),
+            (Some(2), vec![])
+        );
+    }
+    lab.edit(1, |pool| pool.delete(pool.find("empty0").unwrap().id))
+        .unwrap();
+    lab.wait_for_members(&[0, 1]);
+    let [(name, _)] = lab.diverged(1).try_into().unwrap();
+    assert_eq!(
+        [&name, "data"].map(|it| lab.first_byte(1, it)),
+        [Some(2), Some(3)]
+    );
+}
+
+#[test]
 fn an_unflushed_write_is_dropped_without_a_trace() {
     let mut lab = Lab::of_five();
     lab.lose_last_write(0, false);

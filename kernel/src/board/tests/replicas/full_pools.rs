@@ -18,6 +18,18 @@ impl Lab {
         lab
     }
 
+    /// Leaves a board no slot for a dataset. The first volume that it makes is `empty0`.
+    pub(super) fn fill_catalog(&mut self, board: usize) {
+        for number in 0.. {
+            let name = format!("empty{number}");
+            let empty = Role::Volume(&name).properties(Kind::Thin, 1, &Metadata::NEW);
+            if let Err(error) = self.edit(board, |pool| pool.create(empty.clone(), None)) {
+                assert_eq!(error, storage::Error::TooManyDatasets);
+                break;
+            }
+        }
+    }
+
     fn is_waiting(&self) -> bool {
         self.cluster.boards[0]
             .parts
@@ -84,6 +96,38 @@ fn a_snapshot_behind_a_waiting_write_fails_and_lets_others_be_deleted() {
     assert_eq!(lab.snapshot(2, "two"), Err(ChangeError::Full));
     lab.change(&VolumeChange::DeleteSnapshot { id: 1 }).unwrap();
     finish(&mut lab);
+}
+
+#[test]
+fn a_refused_snapshot_leaves_its_name_free_on_the_follower() {
+    let mut lab = Lab::with_ballast(&[replicated("data"), local("log")]);
+    let finish = lab.overfill(&[0]);
+    assert_eq!(lab.snapshot(1, "one"), Err(ChangeError::Full));
+    lab.delete_ballast(0);
+    finish(&mut lab);
+    lab.wait_for_members(&[0, 1]);
+    lab.write(0, 2);
+    lab.snapshot(2, "one").unwrap();
+    assert_eq!(lab.first_byte(1, "data@one"), Some(2));
+}
+
+#[test]
+fn returned_writes_are_no_divergence_whenever_the_power_fails() {
+    // Before the follower leaves the set, and after it has joined again.
+    for ms in [1_500, 4_000] {
+        let mut lab = Lab::with_ballast(&[replicated("data"), local("log")]);
+        let _ = lab.overfill(&[0]);
+        lab.drive.start(Io::Flush);
+        lab.cluster.run_ms(ms);
+        (0..3).for_each(|board| lab.cluster.reboot(board));
+        lab.cluster.run_until("it is resynced", |it| {
+            it.boards[0].logged("is in sync again") == 1
+        });
+        assert_eq!(lab.cluster.boards[0].logged("alert DivergedCopy"), 0);
+        for block in [0, 9, 40] {
+            assert_eq!(lab.byte_of(0, "data", block), lab.byte_of(1, "data", block));
+        }
+    }
 }
 
 #[test]
@@ -186,14 +230,7 @@ fn a_protected_guest_resumes_on_its_standby() {
 #[test]
 fn a_follower_without_a_slot_for_a_snapshot_returns_when_one_is_freed() {
     let mut lab = Lab::replicated(|_| pool());
-    for number in 0.. {
-        let name = format!("empty{number}");
-        let empty = Role::Volume(&name).properties(Kind::Thin, 1, &Metadata::NEW);
-        if let Err(error) = lab.edit(1, |pool| pool.create(empty.clone(), None)) {
-            assert_eq!(error, storage::Error::TooManyDatasets);
-            break;
-        }
-    }
+    lab.fill_catalog(1);
     lab.snapshot(1, "one").unwrap();
     lab.wait_for_members(&[0]);
     lab.edit(1, |pool| pool.delete(pool.find("empty0").unwrap().id))
