@@ -156,10 +156,14 @@ impl Disk {
     }
 
     pub(crate) fn change(&mut self, request: &VolumeRequest) -> VolumeState {
-        if self.state(request.id).trouble == VolumeError::Unknown
-            && let Err(why) = self.begin(request)
-        {
-            return VolumeState::refused(why);
+        if self.state(request.id).trouble == VolumeError::Unknown {
+            if let Err(why) = self.begin(request) {
+                return VolumeState::refused(why);
+            }
+            // A real board has to flush first, so the tool can be interrupted between two exchanges.
+            if request.task == VolumeTask::Exchange {
+                return VolumeState { done: 0, ..DONE };
+            }
         }
         self.state(request.id)
     }

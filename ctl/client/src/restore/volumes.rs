@@ -185,11 +185,17 @@ impl VolumeRestore {
         filled
             .and_then(|()| submit(client, operation))
             .inspect_err(|_| clean_up(client, view, &created, board))?;
+        self.exchange_all(client, view)
+    }
+
+    /// Puts the restored volumes in place. A cancellation takes effect afterwards, or it would leave old and new mixed.
+    fn exchange_all(&self, client: &mut Client, view: &ClusterView) -> Result<()> {
         let warning = "Only some of its volumes may be rolled back now: do not start the guest \
             before it is restored";
         for (name, current) in self.replaced() {
-            exchange(name, &current.staged_as, &current.kept_as)
-                .run(client, view, &[board])
+            let job = exchange(name, &current.staged_as, &current.kept_as);
+            client
+                .uncancellable(|client| job.run(client, view, &[self.board]))
                 .map_err(|error| error.map_message(|why| format!("{why}. {warning}")))?;
         }
         Ok(())
@@ -204,8 +210,10 @@ impl VolumeRestore {
             },
         ) in self.replaced()
         {
-            run_when_released(client, view, self.board, || {
-                exchange(name, kept_as, staged_as)
+            client.uncancellable(|client| {
+                run_when_released(client, view, self.board, || {
+                    exchange(name, kept_as, staged_as)
+                })
             })?;
             clean_up(client, view, std::slice::from_ref(staged_as), self.board);
         }
@@ -262,4 +270,55 @@ fn check_current_data(
          kept: start {name} once, or name its other board by --to, or choose a copy \
          by `hearth volume force`"
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use test_kit::Disk;
+
+    use super::*;
+    use crate::fake::Fake;
+
+    #[test]
+    fn a_cancellation_does_not_mix_old_and_restored_volumes() {
+        const NAMES: [&str; 2] = ["data", "logs"];
+        let (fake, mut disk, bytes) = (Fake::example(), Disk::default(), 1 << 20);
+        let volumes = NAMES.map(|name| {
+            let label = |suffix| Label::new(&format!("{name}{suffix}")).unwrap();
+            let (staged_as, kept_as) = (label("-restoring"), label("-before"));
+            disk.put(name, vec![1; bytes as usize]);
+            disk.put(staged_as.as_str(), vec![2; bytes as usize]);
+            RestoredVolume {
+                name: label(""),
+                stored: StoredVolume {
+                    name: name.into(),
+                    from: 0,
+                    bytes,
+                },
+                is_thin: false,
+                current: Some(CurrentVolume {
+                    bytes,
+                    staged_as,
+                    kept_as,
+                }),
+            }
+        });
+        fake.cluster.lock().boards[0].disk = Some(disk);
+        let first_byte = |name: &str| {
+            fake.cluster.lock().boards[0].disk.as_ref().unwrap().volumes[name].bytes[0]
+        };
+        let restore = VolumeRestore {
+            guest: GuestId(0),
+            board: BoardId(0),
+            volumes: volumes.into(),
+        };
+        let client = &mut fake.connect();
+        let view = client.view().unwrap();
+        client.cancel_token().cancel();
+        restore.exchange_all(client, &view).unwrap();
+        assert_eq!(NAMES.map(first_byte), [2, 2]);
+        assert!(client.is_cancelled());
+        restore.undo(client, &view).unwrap();
+        assert_eq!(NAMES.map(first_byte), [1, 1]);
+    }
 }

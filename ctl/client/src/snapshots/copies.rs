@@ -1,6 +1,7 @@
 //! A guest's volumes on the boards' disks, and which of their copies are current.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::replication::pool::DIVERGED_PREFIX;
 use cluster_proto::service::jobs::VolumeNames;
 use cluster_proto::state::types::{Phase, VolumeKind};
 use el2_hyp::volume::Label;
@@ -170,6 +171,11 @@ impl GuestVolumes {
     /// Checks that the copy on `board` can get a snapshot of that name, and that no other copy has one.
     pub fn check_new_snapshot(&self, board: BoardId, name: &Label) -> Result<()> {
         let guest = &self.name;
+        if name.as_str().starts_with(DIVERGED_PREFIX) {
+            return Err(Code::InvalidRequest.error(format!(
+                "only boards name snapshots `{DIVERGED_PREFIX}…`, to report lost writes: choose another name"
+            )));
+        }
         if self.snapshots().any(|it| it.name == name.as_str()) {
             return Err(Code::AlreadyExists.error(format!(
                 "{guest} has a snapshot {name} already: choose another name, or delete it first (`hearth guest \

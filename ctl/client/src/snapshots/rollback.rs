@@ -4,6 +4,7 @@
 //! So wherever the operation is interrupted, the guest next starts with either all of the old state or all of the new.
 
 use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::placement::{Verdict, verdict};
 use cluster_proto::service::jobs::{JobTask, ReplicaRank};
 use cluster_proto::state::types::{Operation, Wanted};
 use el2_hyp::volume::Label;
@@ -59,7 +60,7 @@ pub struct RolledBack {
 /// Plans a rollback.
 ///
 /// # Errors
-/// The current copy is unknown or lacks the snapshot, or the present state cannot be kept.
+/// The current copy is unknown or lacks the snapshot, the present state cannot be kept, or the guest could not boot.
 pub fn plan_rollback(
     client: &mut Client,
     request: &RollbackRequest,
@@ -145,6 +146,23 @@ impl Plan for Planned<RollbackRequest> {
     }
 }
 
+/// Checks that a running guest can boot on `board`, which is its only choice after a rollback there.
+fn check_can_boot(guest: &GuestVolumes, board: BoardId) -> Result<()> {
+    let GuestVolumes {
+        view, guest, name, ..
+    } = guest;
+    let verdict = verdict(&view.state, *guest, board);
+    if !view.is_owned(*guest) || matches!(verdict, Verdict::Fits { .. }) {
+        return Ok(());
+    }
+    let why = format!(
+        "{name} would have to boot on {}, but {}: change that first, or add --stopped",
+        view.board_name(board),
+        view.verdict_text(board, &verdict)
+    );
+    Err(refusal(Code::Refused, why))
+}
+
 struct Rollback {
     guest: GuestVolumes,
     current: CurrentCopies,
@@ -180,6 +198,9 @@ impl Rollback {
         let keep_as = keep_as.unwrap_or_else(|| guest.unused_name("before-rollback"));
         guest.check_new_snapshot(current.primary, &keep_as)?;
         guest.check_forceable(current)?;
+        if !request.stopped {
+            check_can_boot(&guest, current.primary)?;
+        }
         Ok(Self {
             guest,
             current,

@@ -57,7 +57,11 @@ match explanation.failures { 1 => "once".into(), count => format!("{count} times
             }
             (Some(to), None) => format!("it is about to go to {to}"),
             (Some(to), Some(other)) => format!("it waits for {other} to leave {to}"),
-            (None, _) => "no board can run it; each one's reason follows".into(),
+            // Commands that wait show this note without the boards' verdicts.
+            (None, _) => format!(
+                "no board can run it: `hearth why {}` lists each one's reason",
+                explanation.guest
+            ),
         });
     }
     if owner.is_some() && view.leader.is_none() {
@@ -180,4 +184,24 @@ fn shared_cores_note(view: &ClusterView, id: GuestId, owner: BoardId) -> Option<
 fn has_one_copy(view: &ClusterView, id: GuestId) -> bool {
     let is_replicated = view.state.replicas(id).is_some();
     is_replicated && view.state.in_sync(id).len() <= 1
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::{ALPHA, BETA, GAMMA, Scene, WEB};
+
+    #[test]
+    fn the_short_form_says_where_the_verdicts_are() {
+        let mut scene = Scene::new();
+        scene.fence(ALPHA);
+        scene.0.leader = Some(BETA);
+        for board in [BETA, GAMMA] {
+            scene.board(board).drained = true;
+        }
+        let short = crate::why::explain(&scene.0, WEB).unwrap().in_short();
+        assert!(
+            short.contains("no board can run it: `hearth why web`"),
+            "{short}"
+        );
+    }
 }

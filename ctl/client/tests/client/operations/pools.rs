@@ -151,7 +151,11 @@ fn local_volumes_and_stopped_guests_are_scrubbed() {
 fn the_snapshot_of_a_diverged_copy_is_reported_and_can_be_returned_to() {
     let rig = Rig::with_pools();
     let client = &mut rig.connect();
-    take(client, "db", "diverged-1f").unwrap();
+    assert_fails(take(client, "db", "diverged-1f"), Code::InvalidRequest);
+    take(client, "db", "kept").unwrap();
+    rig.disk(BETA, |it| {
+        it.volumes.get_mut("data").unwrap().snapshots[0].name = "diverged-1f".into()
+    });
     rig.disk(ALPHA, |it| {
         it.volumes.get_mut("data").unwrap().snapshots.clear()
     });

@@ -1,7 +1,8 @@
 //! Snapshots and rollbacks of guests.
 
+use cluster_proto::ids::BoardId;
 use cluster_proto::service::jobs::JobTask;
-use cluster_proto::state::types::Wanted;
+use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::snapshots::*;
 use hearth_client::{Client, Code, LossKind, Plan as _, Result, migrate, status, volumes};
 use storage::dataset_info::MAX_SNAPSHOTS;
@@ -307,5 +308,30 @@ fn a_guest_that_a_full_pool_has_paused_can_only_delete_snapshots() {
         request!("guest": "db", "snapshot": "old"),
     ))
     .execute(client)
+    .unwrap();
+}
+
+#[test]
+fn a_rollback_after_which_the_guest_could_not_boot_is_refused_before_it_stops() {
+    let (rig, client) = &mut with_snapshot();
+    rig.disk(ALPHA, |it| {
+        it.volumes.get_mut("data").unwrap().snapshots.clear()
+    });
+    let plan = stored(plan_rollback(
+        client,
+        request!("guest": "db", "snapshot": "old"),
+    ));
+    rig.fake.cluster.lock().submit(Operation::Drain {
+        board: BoardId(BETA as _),
+        on: true,
+        downtime: None,
+    });
+    assert!(rig.has("beta/data: news"));
+    assert_fails(plan.execute(client), Code::Refused);
+    assert!(rig.has("beta/data: news") && rig.runs(DB));
+    plan_rollback(
+        client,
+        request!("guest": "db", "snapshot": "old", "stopped": true),
+    )
     .unwrap();
 }
