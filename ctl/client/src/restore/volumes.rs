@@ -89,12 +89,19 @@ impl VolumeRestore {
         let disk = disk(client, view, board)?.ok_or_else(|| no_disk(view, board))?;
         let (mut volumes, mut needed) = (Vec::new(), 0);
         let fits_whole = stored.iter().map(|it| it.bytes).sum::<u64>() <= disk.free_bytes;
-        for (name, stored) in names_of(&view.state, guest).into_iter().zip(stored.clone()) {
+        // Long names are cut, so two volumes could otherwise get the same one.
+        let mut taken = names_of(&view.state, guest);
+        for (name, stored) in taken.clone().into_iter().zip(stored.clone()) {
             let current = disk.volume(&name).map(|it| CurrentVolume {
                 bytes: it.bytes,
-                staged_as: disk.unused_name(&name, "restoring"),
-                kept_as: disk.unused_name(&name, "before"),
+                staged_as: disk.unused_name(&name, "restoring", &taken),
+                kept_as: disk.unused_name(&name, "before", &taken),
             });
+            taken.extend(
+                current
+                    .iter()
+                    .flat_map(|it| [it.staged_as.clone(), it.kept_as.clone()]),
+            );
             let is_configured_thin = view
                 .state
                 .volumes_of(guest)

@@ -49,7 +49,7 @@ impl SaveSnapshot {
         let sized = |name: &Label| (name.clone(), disk.volume(name).map_or(0, |it| it.bytes));
         let snapshot = Self {
             board,
-            name: disk.unused_name(first, "saving"),
+            name: disk.unused_name(first, "saving", &[]),
             id: stream.id.0,
             volumes: names.iter().map(sized).collect(),
             last_sent: client.stopwatch(),
@@ -159,7 +159,7 @@ mod tests {
             let client = &mut fake.connect();
             let snapshot = SaveSnapshot {
                 board: BoardId(0),
-                name: Label::new("saving").unwrap(),
+                name: Label::new("saving", &[]).unwrap(),
                 id: 1,
                 volumes: vec![(Label::new("data").unwrap(), 1 << 20)],
                 last_sent: client.stopwatch(),

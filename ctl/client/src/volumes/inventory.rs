@@ -249,14 +249,14 @@ impl Disk {
         )
     }
 
-    /// The first of `NAME-SUFFIX-1`, `NAME-SUFFIX-2` and so on that the disk does not have.
-    pub(crate) fn unused_name(&self, name: &Label, suffix: &str) -> Label {
+    /// The first of `NAME-SUFFIX-1`, `NAME-SUFFIX-2` and so on that is neither on the disk nor `taken`.
+    pub(crate) fn unused_name(&self, name: &Label, suffix: &str, taken: &[Label]) -> Label {
         /// Longer names are cut, to leave space for the suffix.
         const STEM_BYTES: usize = 48;
         let stem = name.as_str().get(..STEM_BYTES).unwrap_or(name.as_str());
         let mut names = (1..).filter_map(|number| Label::new(&format!("{stem}-{suffix}-{number}")));
         names
-            .find(|it| self.volume(it).is_none())
+            .find(|it| self.volume(it).is_none() && !taken.contains(it))
             .expect("a disk has few volumes")
     }
 
@@ -332,5 +332,22 @@ impl From<&DiskVolume> for VolumeInfo {
             replica: volume.replica,
             ..Self::default()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_names_with_the_same_start_get_different_unused_names() {
+        let stem = "v".repeat(48);
+        let label = |end| Label::new(&format!("{stem}-{end}")).unwrap();
+        let first = Disk::default().unused_name(&label("data"), "before", &[]);
+        assert_eq!(first, label("before-1"));
+        assert_eq!(
+            Disk::default().unused_name(&label("logs"), "before", &[first]),
+            label("before-2")
+        );
     }
 }
