@@ -69,6 +69,7 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
                 owner: BoardId(0),
                 sizes: sizes.iter().take(MAX_DISKS).copied().collect(),
                 has_hello: false,
+                takes_only_prunes: false,
                 is_partial: false,
                 next_position: None,
                 position,

@@ -308,7 +308,14 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             if owes == Some(false) {
                 stream.progress_at = now;
             }
-            let takes = (stream.status.as_ref()).is_none_or(|it| it.standing == Takes::Ready);
+            let health = (stream.status.as_ref()).map_or(Takes::Ready, |it| it.standing);
+            // A copy that has missed a growth may lack the space for it, so it counts as full.
+            let must_grow = health == Takes::NoVolumes
+                && stream.has_pool()
+                && self.membership.is_open
+                && !self.membership.required.has(stream.board);
+            stream.is_full |= must_grow;
+            let takes = health == Takes::Ready || must_grow;
             // A full follower first learns which snapshots to delete, since that may give it space.
             let has_told_all =
                 stream.progress != Progress::None || stream.is_pruned() && self.membership.is_open;

@@ -178,7 +178,7 @@ pub(super) struct Stream<R> {
     pub pool_resync: Option<PoolResync>,
     /// True once the follower stamps the writes as this board does.
     pub is_in_history: bool,
-    /// True once the follower has reported a full pool.
+    /// True once the follower has reported a full pool, or that its volumes there have yet to grow.
     pub is_full: bool,
     /// True if the follower may lack some of this board's tombstones.
     pub is_prune_due: bool,

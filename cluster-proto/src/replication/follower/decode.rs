@@ -47,7 +47,12 @@ impl ReplicaState {
         chunk: &[u8],
     ) -> Result<(), Malformed> {
         if self.status.standing != FollowerHealth::Ready {
-            return Ok(());
+            // After any other record, a chunk may be a guest's data that only looks like a header.
+            let record = chunk.get(..HEAD).map(Record::from_bytes);
+            self.takes_only_prunes &= matches!(record, Some(Ok(Record::Prune { .. })));
+            if !self.takes_only_prunes {
+                return Ok(());
+            }
         }
         if self.is_partial {
             return self.fill(board, chunk);
@@ -315,6 +320,8 @@ impl ReplicaState {
             && (its.iter().zip(&self.sizes)).all(|(its, own)| u64::from_le_bytes(*its) <= *own);
         if !fits {
             self.status.standing = FollowerHealth::NoVolumes;
+            // The volumes may have no space to grow until a snapshot is deleted.
+            self.takes_only_prunes = its.len() == self.sizes.len() && self.pool_status().is_some();
         }
         self.has_hello = true;
         Ok(())

@@ -44,6 +44,8 @@ pub(super) struct ReplicaState {
     /// The size of each volume, in sectors.
     pub sizes: Vec<u64, MAX_DISKS>,
     pub has_hello: bool,
+    /// True if the volumes are too small for this stream, and nothing but `Prune` records has followed its `Hello`.
+    pub takes_only_prunes: bool,
     /// True while the newest write lacks some of its data. Once it is complete, the replica is at `next_position`.
     pub is_partial: bool,
     pub next_position: Option<Position>,
@@ -82,6 +84,7 @@ impl ReplicaState {
         self.has_tail &= !self.is_resyncing;
         (self.has_hello, self.is_resyncing, self.fetched) = (false, false, None);
         (self.extension, self.last_barrier_number, self.saving) = (None, 0, None);
+        self.takes_only_prunes = false;
         (self.is_in_history, self.tasks) = (false, PoolTasks::default());
         if core::mem::take(&mut self.is_partial)
             && let Some(entry) = self.queue.newest_mut()

@@ -110,8 +110,8 @@ pub fn overruled_copy(guest: GuestId, board: BoardId) {
 pub fn diverged_copy(guest: GuestId, board: BoardId) {
     alert!(
         DivergedCopy,
-        "guest {guest} runs from a copy that is old or was forced, and lacks writes that it had flushed. Board {board} \
-         keeps them as a snapshot: see `hearth status`"
+        "guest {guest} started from an old or forced copy, without writes that it had flushed. `hearth status` names \
+         their snapshot on board {board} until it is deleted"
     );
 }
 

@@ -238,3 +238,33 @@ fn a_follower_without_a_slot_for_a_snapshot_returns_when_one_is_freed() {
     lab.wait_for_members(&[0, 1]);
     assert_eq!(lab.first_byte(1, "data@one"), Some(1));
 }
+
+#[test]
+fn a_deletion_frees_a_full_copy_even_if_that_has_missed_a_growth() {
+    for grows in [false, true] {
+        let mut lab = Lab::with_ballast(&[replicated("data")]);
+        // The third board cannot take the copy over.
+        lab.fill(2);
+        let (first, sectors) = (8 * MIB_SECTORS, 6 * MIB_SECTORS);
+        (first..first + sectors)
+            .step_by(128)
+            .for_each(|at| lab.write(at, 3));
+        lab.snapshot(1, "one").unwrap();
+        let discard = Io::Discard(first, sectors as u32);
+        lab.cluster.io(lab.drive, discard).unwrap();
+        let _ = lab.overfill(&[0]);
+        lab.wait_for_failover();
+        lab.write_mib();
+        lab.wait_for_members(&[1]);
+        if grows {
+            let sectors = 18 * MIB_SECTORS;
+            lab.change(&VolumeChange::Grow { sectors }).unwrap();
+        }
+        lab.cluster.run_ms(2_000);
+        assert_eq!(lab.first_byte(0, "data@one"), Some(1));
+        lab.change(&VolumeChange::DeleteSnapshot { id: 1 }).unwrap();
+        lab.cluster.run_ms(1_000);
+        assert_eq!(lab.first_byte(0, "data@one"), None, "grows: {grows}");
+        lab.wait_for_members(&[0, 1]);
+    }
+}
