@@ -56,6 +56,12 @@ fn what_was_acknowledged_outlives_whatever_happens() {
     );
 }
 
+#[test]
+fn a_copy_rejoins_whose_disk_failed_at_the_last_moment() {
+    const SEED: u64 = 821_120;
+    run(SEED, &design(SEED), None).1.expect("it rejoins");
+}
+
 /// Something is lost, or differs, with a fault, where the worst happens to so many copies to which `scene` leads.
 /// Replicas that never come in step do not count: that alone could be slowness.
 fn demand_on(formats: Formats, mutation: Mutation, copies: u8, scene: fn(&mut Dice) -> Strikes) {

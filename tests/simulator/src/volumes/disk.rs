@@ -36,6 +36,8 @@ pub struct Drive {
     pub failures: u64,
     /// One of those was a read or a write, so blocks may not match their checksums.
     pub has_failed_a_transfer: bool,
+    /// One of those since the board was switched on was a write or a flush.
+    pub has_failed_to_store: bool,
     /// Damaged blocks that have lost their checksums in one of the ways that the limits allow.
     pub unguarded: Vec<BlockId>,
     /// What the replication has done that no disk allows.
@@ -51,6 +53,7 @@ impl Drive {
             slowness: 500,
             failures: 0,
             has_failed_a_transfer: false,
+            has_failed_to_store: false,
             unguarded: Vec::new(),
             violation: None,
         }

@@ -250,6 +250,10 @@ impl ExtentDisk {
     /// Returns whether the request succeeds.
     fn carry_out(&mut self, request: Request) -> bool {
         if self.drive.dice.below(100) < self.drive.failures {
+            self.drive.has_failed_to_store |= !matches!(
+                request,
+                Request::Transfer(Operation::Read, ..) | Request::GuestRead(..)
+            );
             self.drive.has_failed_a_transfer |=
                 matches!(request, Request::Transfer(..) | Request::Save(_));
             if let Request::Transfer(Operation::Write, run, at) = request {

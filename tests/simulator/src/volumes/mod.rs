@@ -241,6 +241,16 @@ impl World {
         }
     }
 
+    /// A replica may learn of a failed write only after its disk works again, and then needs its restart all the same.
+    /// One that gives up without such a cause gets none.
+    fn repair_late_failures(&mut self) {
+        for at in 0..self.boards.len() {
+            if self.boards[at].disk().drive().has_failed_to_store {
+                self.repair(at);
+            }
+        }
+    }
+
     /// Something goes wrong.
     fn strike(&mut self, strike: Strike) {
         self.log(format!("{strike:?}"));
@@ -437,6 +447,7 @@ fn settle(world: &mut World) -> Result<(), Violation> {
     let end = Micros(world.now.0 + HEAL);
     while world.now < end {
         world.step()?;
+        world.repair_late_failures();
         if world.are_in_sync() && world.is_quiet() {
             world.check_all_snapshots()?;
             let all = world.contents();

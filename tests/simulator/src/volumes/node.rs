@@ -298,6 +298,7 @@ impl Node {
             AnyStore::Pool(disk) => disk.lose_power(),
         }
         self.insert_disk(disk);
+        self.disk().drive().has_failed_to_store = false;
         self.host.read_buffers.clear();
         (self.is_up, self.instance, self.host.streams) = (false, None, 0);
     }

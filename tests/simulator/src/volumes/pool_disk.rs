@@ -103,6 +103,7 @@ impl PoolDisk {
         while let Some(at) = self.in_flight.iter().position(|it| it.due <= now) {
             let request = self.in_flight.swap_remove(at);
             let fails = self.drive.dice.below(100) < self.drive.failures;
+            self.drive.has_failed_to_store |= fails && request.command.kind != CommandKind::Read;
             self.carry_out(request, fails);
         }
         if now.since(self.last_command_at) >= SEAL_AFTER {
