@@ -15,6 +15,14 @@ const WITHOUT_POOL: &str = "no answer, or no pool";
 
 impl Render for SnapshotChanged {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.deleted && self.boards.is_empty() {
+            writeln!(
+                f,
+                "snapshot {} of {} is marked for deletion",
+                self.snapshot, self.guest
+            )?;
+            return write_boards(f, LATER, &self.later);
+        }
         let verb = if self.deleted { "deleted" } else { "took" };
         let (volumes, boards) = (self.volumes.join(", "), listed(&self.boards, "and"));
         writeln!(

@@ -54,6 +54,7 @@ impl Plan for Planned<DeleteSnapshotRequest> {
         authorize(client, &self.destroys, &deletion.losses(client))?;
         let Deletion {
             guest,
+            holders,
             targets,
             snapshots,
         } = deletion;
@@ -73,6 +74,7 @@ impl Plan for Planned<DeleteSnapshotRequest> {
         });
         Ok(SnapshotChanged {
             deleted: true,
+            boards: guest.board_list(done_on & holders),
             ..SnapshotChanged::new(&guest, &self.request.snapshot, done_on)
         })
     }
@@ -80,6 +82,8 @@ impl Plan for Planned<DeleteSnapshotRequest> {
 
 struct Deletion {
     guest: GuestVolumes,
+    /// The boards that have the snapshot.
+    holders: BoardSet,
     targets: BoardSet,
     /// There are several if a copy that is out of sync has an older one of the same name.
     snapshots: Vec<GuestSnapshot>,
@@ -107,6 +111,7 @@ impl Deletion {
         snapshots.retain(|it| it.name == *name);
         Ok(Self {
             guest,
+            holders,
             targets: owner.map_or(holders, BoardSet::of),
             snapshots,
         })

@@ -64,8 +64,11 @@ match explanation.failures { 1 => "once".into(), count => format!("{count} times
             ),
         });
     }
-    if owner.is_some() && view.leader.is_none() {
-        notes.push("there is no leader: this is how it was when there was one".into());
+    if view.leader.is_none() {
+        notes.push(
+            "there is no leader: this is how it was when there was one, and may be out of date"
+                .into(),
+        );
     }
     notes.extend(blocked_return(view));
     if let (Some(owner), true) = (owner, explanation.phase_id == PhaseId::Running) {
@@ -189,6 +192,15 @@ fn has_one_copy(view: &ClusterView, id: GuestId) -> bool {
 #[cfg(test)]
 mod tests {
     use crate::testing::{ALPHA, BETA, GAMMA, Scene, WEB};
+
+    #[test]
+    fn without_a_leader_a_guest_that_has_no_board_gets_a_warning() {
+        let mut scene = Scene::new();
+        scene.fence(ALPHA);
+        scene.0.leader = None;
+        let why = crate::why::explain(&scene.0, WEB).unwrap();
+        assert!(why.board.is_none() && why.sentences().contains("may be out of date"));
+    }
 
     #[test]
     fn the_short_form_says_where_the_verdicts_are() {
