@@ -159,7 +159,7 @@ mod tests {
             let client = &mut fake.connect();
             let snapshot = SaveSnapshot {
                 board: BoardId(0),
-                name: Label::new("saving", &[]).unwrap(),
+                name: Label::new("saving").unwrap(),
                 id: 1,
                 volumes: vec![(Label::new("data").unwrap(), 1 << 20)],
                 last_sent: client.stopwatch(),
