@@ -121,6 +121,18 @@ impl Cluster {
         cluster
     }
 
+    /// Reserves all but 3 MiB of a board's free space. A guest may go on writing meanwhile.
+    ///
+    /// # Panics
+    /// If less is free.
+    #[track_caller]
+    pub fn nearly_fills_pool(&self, board: &str) {
+        let free = self.listed_disk(board)["free_bytes"].as_u64();
+        let size = format!("--size={}M", (free.expect("a number") >> 20) - 3);
+        let name = format!("ballast-{board}");
+        self.good(&["volume", "create", &name, &size, "--board", board]);
+    }
+
     /// Waits until `hearth why` says that of the guest.
     ///
     /// # Panics

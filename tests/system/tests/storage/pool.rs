@@ -192,6 +192,33 @@ fn a_guest_boots_from_a_template_and_its_clone_goes_its_own_way() {
     assert!(cluster.until(WHOLE, || cluster.in_sync_boards("test").len() == 2));
 }
 
+#[test]
+fn a_guest_leaves_its_full_pool_and_deleting_a_snapshot_brings_that_copy_back() {
+    const FILL: &str = "dd if=/dev/urandom of=/dev/vdb bs=1M seek=4 count=16 conv=fsync";
+    let (cluster, mut shell) = start("pool_full_owner", 2);
+    let cluster = &cluster;
+    shell.run(cluster, &format!("{} && {FILL}", write(1)));
+    cluster.good(&["guest", "snapshot", GUEST, "large"]);
+    let owner = cluster.owner(GUEST);
+    cluster.nearly_fills_pool(owner);
+    let mut shell = Console::after_boot(cluster, GUEST, move || {
+        shell.types(FILL);
+        cluster.wait_for_line(owner, "fails over to another copy");
+    });
+    assert_ne!(cluster.owner(GUEST), owner);
+    let events = cluster.good(&["events", "--json"]);
+    assert!(events.contains("pool_full"), "{events}");
+    shell.run(cluster, &format!("{} && {FILL}", verify(1)));
+    // The full board cannot follow this until it has deleted the snapshot.
+    cluster.good(&["volume", "grow", "data", "--size", "36M"]);
+    cluster.wait_for_reason("no free space");
+
+    cluster.good(&["guest", "snapshot", GUEST, "large", "--delete", "--yes"]);
+    cluster.is_in_sync();
+    assert_eq!(boards_with_snapshot(cluster, "large"), 0);
+    fs::remove_file(cluster.ends_with_equal_copies()).expect("it was made");
+}
+
 fn write_block(block: u32, text: &str) -> String {
     format!("echo {text} | dd of=/dev/vdb bs=4096 seek={block} conv=sync,fsync")
 }

@@ -399,19 +399,7 @@ fn postgresql_waits_on_full_pools_and_loses_nothing() {
     assert!(client.commit(&mut session), "the connection broke");
     cluster.good(&["guest", "snapshot", GUEST, "before"]);
     for board in &BOARDS[..2] {
-        let free = cluster.listed_disk(board)["free_bytes"]
-            .as_u64()
-            .expect("a number");
-        // The guest goes on writing until the volume is made.
-        let size = format!("--size={}M", (free >> 20) - 3);
-        cluster.good(&[
-            "volume",
-            "create",
-            &format!("ballast-{board}"),
-            &size,
-            "--board",
-            board,
-        ]);
+        cluster.nearly_fills_pool(board);
     }
     thread::scope(|scope| {
         let rewrite = scope.spawn(|| {
