@@ -3,11 +3,12 @@
 use super::model_pool::{Card, Cluster, SECTORS};
 use super::{OTHER, run};
 use crate::ids::BoardSet;
-use crate::replication::SEGMENT;
 use crate::replication::full_pool::ReturnedWrite;
 use crate::replication::lineage::Lineage;
 use crate::replication::owner::OwnerError;
+use crate::replication::queue::{Action, RequestQueue};
 use crate::replication::volume_change::{ChangeError, VolumeChange};
+use crate::replication::{NO_CHECKSUM, SEGMENT};
 
 /// Two copies in sync, with data in 40 segments.
 fn written() -> Cluster {
@@ -205,6 +206,23 @@ fn a_full_follower_leaves_deletes_snapshots_and_returns() {
         "that write was acknowledged"
     );
     assert_eq!(compared_segments(&mut cluster), 2);
+}
+
+#[test]
+fn a_wait_for_space_ends_at_a_lost_block_that_needs_no_change() {
+    let mut board = Cluster::boot(1, Card::new(), Card::new()).its;
+    let mut queue = RequestQueue::new();
+    let lose = |checksum| Action::Lose { checksum };
+    let tag = queue.push_action(run(0, 8), 0, lose(7), ()).unwrap().tag();
+    board.is_full = true;
+    queue.submit_updates(&mut board, |_| true, |_| false);
+    queue.complete_full(tag);
+    assert!(queue.is_full());
+    // The model keeps no checksums, so this is how the two come to agree.
+    queue.newest_mut().unwrap().action = lose(NO_CHECKSUM);
+    board.is_full = false;
+    queue.submit_updates(&mut board, |_| true, |_| false);
+    assert!(!queue.is_full());
 }
 
 #[test]

@@ -267,13 +267,6 @@ fn a_check_under_load_keeps_the_good_copy_of_a_lost_block() {
 }
 
 #[test]
-fn a_full_follower_resumes_at_a_block_that_is_lost_already() {
-    const SEED: u64 = 329_139_578;
-    let failure = run_plan(SEED, plan(SEED, damage_among_anything)).1;
-    assert!(failure.is_none(), "{failure:#?}");
-}
-
-#[test]
 fn a_check_covers_a_copy_that_has_just_joined() {
     const SEED: u64 = 436_882_278;
     let failure = run_plan(SEED, plan(SEED, damage_and_outage)).1;
