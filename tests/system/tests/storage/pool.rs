@@ -201,6 +201,8 @@ fn a_guest_leaves_its_full_pool_and_deleting_a_snapshot_brings_that_copy_back() 
     cluster.good(&["guest", "snapshot", GUEST, "large"]);
     let owner = cluster.owner(GUEST);
     cluster.nearly_fills_pool(owner);
+    // Otherwise this board would take the copy over.
+    cluster.nearly_fills_pool("gamma");
     let mut shell = Console::after_boot(cluster, GUEST, move || {
         shell.types(FILL);
         cluster.wait_for_line(owner, "fails over to another copy");
