@@ -197,8 +197,12 @@ fn a_guest_leaves_its_full_pool_and_deleting_a_snapshot_brings_that_copy_back() 
     const FILL: &str = "dd if=/dev/urandom of=/dev/vdb bs=1M seek=4 count=16 conv=fsync";
     let (cluster, mut shell) = start("pool_full_owner", 2);
     let cluster = &cluster;
-    shell.run(cluster, &format!("{} && {FILL}", write(1)));
-    cluster.good(&["guest", "snapshot", GUEST, "large"]);
+    shell.run(cluster, &write(1));
+    // The first snapshot holds space of its own, and the second makes overwriting need more.
+    for name in ["large", "shared"] {
+        shell.run(cluster, FILL);
+        cluster.good(&["guest", "snapshot", GUEST, name]);
+    }
     let owner = cluster.owner(GUEST);
     cluster.nearly_fills_pool(owner);
     // Otherwise this board would take the copy over.
@@ -215,7 +219,9 @@ fn a_guest_leaves_its_full_pool_and_deleting_a_snapshot_brings_that_copy_back() 
     cluster.good(&["volume", "grow", "data", "--size", "36M"]);
     cluster.wait_for_reason("no free space");
 
-    cluster.good(&["guest", "snapshot", GUEST, "large", "--delete", "--yes"]);
+    for name in ["shared", "large"] {
+        cluster.good(&["guest", "snapshot", GUEST, name, "--delete", "--yes"]);
+    }
     cluster.is_in_sync();
     assert_eq!(boards_with_snapshot(cluster, "large"), 0);
     fs::remove_file(cluster.ends_with_equal_copies()).expect("it was made");
