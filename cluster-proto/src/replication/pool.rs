@@ -160,8 +160,8 @@ pub trait PoolVolumes {
     fn heal_snapshot(&mut self, tag: Tag, snapshot: u64, block: SectorRange, at: usize) -> bool;
 
     /// Deletes the volume's snapshots that `deleted` contains, and [merges](Tombstones::merge) it into the volume's
-    /// tombstones. It is called again until that is durable, or the disk has failed.
-    fn prune(&mut self, volume: u8, deleted: &Tombstones) -> Poll<()>;
+    /// tombstones. It is called again until that is durable, which gives true, or the disk has failed.
+    fn prune(&mut self, volume: u8, deleted: &Tombstones) -> Poll<bool>;
 
     /// The state of a dataset, if it exists.
     fn state(&mut self, dataset: Dataset) -> Option<DatasetState>;

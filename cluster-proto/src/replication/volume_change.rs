@@ -4,6 +4,8 @@
 //! the queue, which may be waiting for the space that it frees. A resync is interrupted by each of them, and resumes
 //! with the new snapshots and sizes.
 
+use core::task::Poll;
+
 use super::owner::Owner;
 use super::peer::{Progress, Stream};
 use super::pool::SnapshotInfo;
@@ -206,12 +208,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             {
                 let mut deleted = Tombstones::default();
                 deleted.add(id);
-                if board
-                    .pool()
-                    .is_some_and(|it| it.prune(volume, &deleted).is_pending())
-                {
-                    return;
-                }
+                let result = match board.pool().map(|it| it.prune(volume, &deleted)) {
+                    Some(Poll::Pending) => return,
+                    Some(Poll::Ready(true)) => result,
+                    Some(Poll::Ready(false)) | None => result.and(Err(ChangeError::Failed)),
+                };
                 ChangeStep::Deleting {
                     id,
                     volume: volume + 1,

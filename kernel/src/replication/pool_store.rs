@@ -113,8 +113,8 @@ pub struct PoolStore<A> {
     /// They keep only the barrier number.
     intents: WriteIntents,
     durable_change: Option<DurableChange>,
-    /// The one that has just ended.
-    finished_prune: Option<Prune>,
+    /// The deletion that has just ended, and whether it succeeded.
+    finished_prune: Option<(Prune, bool)>,
     ring_transfers: Vec<RingTransfer>,
     /// The request that last rewrote a damaged block. The owner reports that repair itself.
     last_rewrite: Option<Tag>,

@@ -160,9 +160,9 @@ impl PoolVolumes for Disk {
         self.submit(tag, Operation::Write, block, at)
     }
 
-    fn prune(&mut self, volume: u8, _: &Tombstones) -> Poll<()> {
+    fn prune(&mut self, volume: u8, _: &Tombstones) -> Poll<bool> {
         assert!(usize::from(volume) < SIZES.len());
-        Poll::Ready(())
+        Poll::Ready(true)
     }
 
     fn state(&mut self, dataset: Dataset) -> Option<DatasetState> {

@@ -62,6 +62,14 @@ fn a_copy_rejoins_whose_disk_failed_at_the_last_moment() {
     run(SEED, &design(SEED), None).1.expect("it rejoins");
 }
 
+#[test]
+fn a_deletion_on_a_failing_disk_is_not_reported_as_done() {
+    const SEED: u64 = 24_816;
+    run(SEED, &design(SEED), None)
+        .1
+        .expect("no deleted snapshot returns");
+}
+
 /// Something is lost, or differs, with a fault, where the worst happens to so many copies to which `scene` leads.
 /// Replicas that never come in step do not count: that alone could be slowness.
 fn demand_on(formats: Formats, mutation: Mutation, copies: u8, scene: fn(&mut Dice) -> Strikes) {

@@ -2,6 +2,7 @@
 
 use heapless::Vec;
 
+use super::pool_tasks::Pruned;
 use super::state::{ReplicaState, RequestKind};
 use crate::bulk::frame::StreamKey;
 use crate::replication::queue::{Action, DiskState, Entry, SectorRange};
@@ -57,9 +58,12 @@ impl ReplicaState {
             && let Some(pruned) = board
                 .pool()
                 .and_then(|it| self.tasks.poll(it, self.queue.oldest()))
-            && let Some(status) = self.pool_status()
         {
-            status.pruned = pruned;
+            match (pruned, self.pool_status()) {
+                (Pruned::Durable(count), Some(status)) => status.pruned = count,
+                (Pruned::Durable(_), None) => {}
+                (Pruned::Failed, _) => self.fail(),
+            }
             self.is_status_due = true;
         }
         let is_saved = |_: &mut u64| board.intents().is_some_and(|it| it.is_barrier_done());

@@ -31,6 +31,13 @@ pub(super) struct PoolTasks {
     prunes: u32,
 }
 
+/// How the deletion of snapshots has ended.
+pub(super) enum Pruned {
+    /// So many `Prune` records of this stream are durable.
+    Durable(u32),
+    Failed,
+}
+
 impl PoolTasks {
     pub fn is_idle(&self) -> bool {
         self.question.is_none() && self.tombstones.is_empty()
@@ -50,10 +57,10 @@ impl PoolTasks {
         self.prunes = self.prunes.saturating_add(1);
     }
 
-    /// Continues the tasks. `oldest` is the number of the first entry that is still queued. Returns the number of
-    /// `Prune` records when the last has just become durable.
+    /// Continues the tasks. `oldest` is the number of the first entry that is still queued. Returns the outcome of the
+    /// `Prune` records when the last has just ended.
     #[cold]
-    pub fn poll(&mut self, pool: &mut dyn PoolVolumes, oldest: u64) -> Option<u32> {
+    pub fn poll(&mut self, pool: &mut dyn PoolVolumes, oldest: u64) -> Option<Pruned> {
         if oldest >= self.after
             && let Poll::Ready(answer) = self.poll_question(pool)
         {
@@ -61,12 +68,16 @@ impl PoolTasks {
         }
         loop {
             let (last, others) = self.tombstones.split_last()?;
-            pool.prune(others.len() as u8, last)
-                .is_ready()
-                .then_some(())?;
+            let Poll::Ready(succeeded) = pool.prune(others.len() as u8, last) else {
+                return None;
+            };
+            if !succeeded {
+                self.tombstones.clear();
+                return Some(Pruned::Failed);
+            }
             self.tombstones.pop();
             if self.tombstones.is_empty() {
-                return Some(self.prunes);
+                return Some(Pruned::Durable(self.prunes));
             }
         }
     }

@@ -230,10 +230,10 @@ impl PoolVolumes for ModelPool {
         self.end(tag, is_healed)
     }
 
-    fn prune(&mut self, _: u8, deleted: &Tombstones) -> Poll<()> {
+    fn prune(&mut self, _: u8, deleted: &Tombstones) -> Poll<bool> {
         self.card.snapshots.retain(|it| !deleted.contains(it.0.id));
         self.card.volume.state.tombstones.merge(deleted);
-        Poll::Ready(())
+        Poll::Ready(true)
     }
 
     fn state(&mut self, dataset: Dataset) -> Option<DatasetState> {

@@ -112,8 +112,8 @@ impl<A: PoolAccess> PoolStore<A> {
                 }
             }
             (Step::Changing | Step::Flushing, _) => {}
-            (Step::Ended { .. }, Task::Prune(prune)) => {
-                (self.durable_change, self.finished_prune) = (None, Some(prune))
+            (Step::Ended { succeeded }, Task::Prune(prune)) => {
+                (self.durable_change, self.finished_prune) = (None, Some((prune, succeeded)))
             }
             (Step::Ended { succeeded }, Task::Metadata { tag, metadata, .. }) => {
                 self.durable_change = None;

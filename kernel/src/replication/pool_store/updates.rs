@@ -168,20 +168,21 @@ impl<A: PoolAccess> PoolVolumes for PoolStore<A> {
     }
 
     #[cold]
-    fn prune(&mut self, volume: u8, deleted: &Tombstones) -> Poll<()> {
+    fn prune(&mut self, volume: u8, deleted: &Tombstones) -> Poll<bool> {
         let Some(volume) = self.volumes.get(usize::from(volume)).map(|it| it.dataset) else {
-            return Poll::Ready(());
+            return Poll::Ready(true);
         };
         let prune = Prune {
             volume,
             deleted: *deleted,
         };
-        if self.finished_prune.take_if(|it| *it == prune).is_some() {
-            return Poll::Ready(());
+        if let Some((_, succeeded)) = self.finished_prune.take_if(|it| it.0 == prune) {
+            return Poll::Ready(succeeded);
         }
         if self.durable_change.is_none() {
             if !catalog::needs_prune(self.access.lock().0.pool(), volume, deleted) {
-                return Poll::Ready(());
+                // A pool that has failed may show deletions that never became durable.
+                return Poll::Ready(self.access.lock().0.pool().health().failure.is_none());
             }
             self.begin_prune(prune);
         }
