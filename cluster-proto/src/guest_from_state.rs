@@ -118,6 +118,7 @@ pub fn guest_definition<const B: usize, const G: usize, const D: usize>(
         stay: state.is_to_stay(id),
         protect: state.protection_state(id).wanted,
         prefer_apart: state.prefer_apart(id),
+        machine: state.machine_options(id),
     };
     Ok(GuestDefinition {
         guest,
@@ -314,6 +315,7 @@ mod tests {
             stay: false,
             protect: crate::manifest::Protection::None,
             prefer_apart: 0,
+            machine: Default::default(),
         };
         let is_packed = |spec: &GuestSpec, volumes: &[Volume]| {
             super::is_packed(&packed, &digest, &cluster_state(spec, volumes), GuestId(0))

@@ -59,6 +59,7 @@ fn guest(text: &str, disks: &[Disk]) -> Guest {
         stay: false,
         protect: cluster_proto::manifest::Protection::None,
         prefer_apart: 0,
+        machine: Default::default(),
     }
 }
 

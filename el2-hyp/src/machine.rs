@@ -12,6 +12,8 @@ pub enum Version {
     V2 = 2,
     /// The core's own debug registers, a clock, and a VM generation ID.
     V3 = 3,
+    /// A power button, the clock's alarm, and the optional parts that a [`Profile`] names.
+    V4 = 4,
 }
 
 impl Version {
@@ -23,10 +25,29 @@ impl Version {
         match number {
             2 => Some(Self::V2),
             3 => Some(Self::V3),
+            4 => Some(Self::V4),
             _ => None,
         }
     }
 }
+
+/// The optional parts of a guest's machine. All of them need [`Version::V4`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Profile {
+    /// It starts from flash, and has a variable bank and fw_cfg.
+    pub has_firmware: bool,
+    /// Its firmware gets ACPI tables, and its power button is ACPI's.
+    pub has_acpi: bool,
+    /// Its virtio devices are on PCI Express, and the virtio-mmio slots are empty.
+    pub has_pci: bool,
+}
+
+/// The flash bank with the firmware, where a guest with firmware starts.
+pub const FIRMWARE_BASE: u64 = 0;
+/// The flash bank with the UEFI variables.
+pub const VARIABLES_BASE: u64 = 0x0400_0000;
+/// The size of that bank: three erase blocks.
+pub const VARIABLES_BYTES: u64 = 768 << 10;
 
 /// Start of memory. Aligned to 1 GiB.
 pub const RAM_BASE: u64 = 0x4000_0000;
@@ -57,6 +78,14 @@ pub const UART_CLOCK_HZ: u32 = 24_000_000;
 pub const CLOCK_BASE: u64 = 0x0901_0000;
 /// Bytes of the clock's registers.
 pub const CLOCK_BYTES: u64 = 0x1000;
+
+/// The shared interrupt of the clock's alarm. Since [`Version::V4`].
+pub const CLOCK_SPI: u32 = 4;
+
+/// The firmware configuration device.
+pub const FW_CFG_BASE: u64 = 0x0902_0000;
+/// The shared interrupt of ACPI's power button.
+pub const POWER_BUTTON_SPI: u32 = 5;
 
 /// The watchdog's refresh frame.
 pub const WATCHDOG_REFRESH_BASE: u64 = 0x0905_0000;
@@ -91,6 +120,19 @@ pub const VIRTIO_SLOTS: u8 = 32;
 /// The first slot's shared interrupt; slot n has this plus n.
 pub const VIRTIO_SPI: u32 = 16;
 
+/// The window for the registers of PCI devices.
+pub const PCI_MEMORY_BASE: u64 = 0x1000_0000;
+/// The size of that window.
+pub const PCI_MEMORY_BYTES: u64 = 0x1000_0000;
+/// The window for PCI I/O ports. No device has any, but firmware expects it.
+pub const PCI_IO_BASE: u64 = 0x3eff_0000;
+/// The size of that window.
+pub const PCI_IO_BYTES: u64 = 0x1_0000;
+/// The PCI configuration space.
+pub const PCI_ECAM_BASE: u64 = 0x3f00_0000;
+/// The size of the configuration space: one bus.
+pub const PCI_ECAM_BYTES: u64 = 1 << 20;
+
 /// The generic timer's private interrupts: secure, physical, virtual, EL2's.
 pub const TIMER_PPIS: [u32; 4] = [13, 14, 11, 10];
 
@@ -104,7 +146,8 @@ pub const fn virtio_base(slot: u8) -> u64 {
 
 // Nothing overlaps: each device ends before the next begins, and all of them before memory.
 const _: () = assert!(
-    GICD_BASE + GICD_BYTES <= GICC_BASE
+    VARIABLES_BASE + VARIABLES_BYTES <= GICD_BASE
+        && GICD_BASE + GICD_BYTES <= GICC_BASE
         && GICC_BASE + GICC_BYTES <= GICR_BASE
         && GICR_BASE + GICR_BYTES * MAX_VCPUS as u64 <= UART_BASE
         && UART_BASE + UART_BYTES <= CLOCK_BASE
@@ -113,5 +156,8 @@ const _: () = assert!(
         && WATCHDOG_CONTROL_BASE + WATCHDOG_BYTES <= PANIC_BASE
         && PANIC_BASE + PANIC_BYTES <= GENERATION_BASE
         && GENERATION_BASE + crate::addr::PAGE_SIZE <= VIRTIO_BASE
-        && virtio_base(VIRTIO_SLOTS) <= RAM_BASE
+        && virtio_base(VIRTIO_SLOTS) <= PCI_MEMORY_BASE
+        && PCI_MEMORY_BASE + PCI_MEMORY_BYTES <= PCI_IO_BASE
+        && PCI_IO_BASE + PCI_IO_BYTES <= PCI_ECAM_BASE
+        && PCI_ECAM_BASE + PCI_ECAM_BYTES <= RAM_BASE
 );

@@ -3,7 +3,7 @@
 //! These go into the cluster state as they are, so they have its encoding: one [`GuestExtension`] for each guest, a
 //! count (u8) and so many [`Group`]s, then a count and so many [`ServiceSpec`]s.
 
-use super::{Guest, NicAddress, addresses_of};
+use super::{Guest, MachineOptions, NicAddress, addresses_of};
 use crate::ids::GuestId;
 use crate::limits::{BASE_GUESTS, GROUPS, SERVICES};
 use crate::state::types::{
@@ -40,6 +40,8 @@ record! {
         protect: Protection,
         /// See [`Workload::volume_options`].
         volumes: VolumeOptionList,
+        /// See [`Guest::machine`].
+        machine: MachineOptions,
     }
 }
 
@@ -59,7 +61,11 @@ pub struct Workload<'a> {
 impl Workload<'_> {
     /// Whether an earlier version of the manifest cannot hold it.
     pub(super) fn needs_extension(&self) -> bool {
-        let is_extended = |it: &Guest| it.prefer_apart != 0 || !addresses_of(&it.nics).is_empty();
+        let is_extended = |it: &Guest| {
+            it.prefer_apart != 0
+                || it.machine != MachineOptions::KERNEL
+                || !addresses_of(&it.nics).is_empty()
+        };
         !self.groups.is_empty()
             || !self.services.is_empty()
             || self.guests.iter().any(is_extended)
@@ -75,6 +81,7 @@ impl Workload<'_> {
                 stay: guest.stay,
                 protect: guest.protect,
                 volumes: self.volume_options.get(at).cloned().unwrap_or_default(),
+                machine: guest.machine,
             };
             extension.put(to)?;
         }
@@ -151,6 +158,7 @@ pub(super) fn decode<T: Wire>(bytes: &[u8]) -> impl Iterator<Item = T> {
 pub(super) fn extend(guest: &mut Guest, from: &mut Reader<'_>) {
     if let Ok(extension) = GuestExtension::get(from) {
         guest.prefer_apart = extension.prefer_apart;
+        guest.machine = extension.machine;
         (guest.stay, guest.protect) = (extension.stay, extension.protect);
         for (nic, address) in guest.nics.iter_mut().zip(extension.addresses) {
             nic.address = address;

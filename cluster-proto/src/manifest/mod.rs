@@ -24,7 +24,7 @@ use heapless::Vec;
 use serde::{Deserialize, Serialize};
 
 pub use crate::state::nic_rules::NicRules;
-pub use crate::state::types::{NicAddress, Protection, ReplicaRules};
+pub use crate::state::types::{MachineOptions, NicAddress, Protection, ReplicaRules};
 pub use crate::values::devices::{
     DiskSize, Ipv4Cidr, MAX_DISKS, MAX_NIC_MACS, MAX_NIC_RULES, MAX_NICS, MULTICAST_MAX,
     MULTICAST_MIN, Mac, Serial, VLAN_MAX, is_station_address, octets_of,
@@ -185,6 +185,9 @@ pub struct Guest {
     /// Guests with the same number, other than 0, run on different boards where they can. Stored since version 8.
     #[serde(skip)]
     pub prefer_apart: u8,
+    /// How it boots, and the optional parts of its machine. Stored since version 8.
+    #[serde(skip)]
+    pub machine: MachineOptions,
 }
 
 fn unprotected() -> Protection {

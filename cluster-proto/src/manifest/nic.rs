@@ -114,6 +114,7 @@ mod tests {
             stay: false,
             protect: crate::manifest::Protection::None,
             prefer_apart: 0,
+            machine: Default::default(),
         };
         let mut buffer = vec![0; MAX_MANIFEST_BYTES];
         let bytes = encode(summary, &[board], &[], &[guest], &mut buffer);

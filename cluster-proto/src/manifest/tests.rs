@@ -56,6 +56,7 @@ fn plain_guest(name: &str) -> Guest {
         stay: false,
         protect: Protection::None,
         prefer_apart: 0,
+        machine: Default::default(),
     }
 }
 
@@ -153,6 +154,7 @@ prop_compose! {
             stay,
             protect,
             prefer_apart: prefer_apart.unwrap_or(0),
+            machine: Default::default(),
         }
     }
 }
@@ -255,6 +257,7 @@ fn the_largest_cluster_fits() {
         stay: true,
         protect: Protection::Memory,
         prefer_apart: 0,
+        machine: Default::default(),
     };
     let image = Image {
         digest: Digest([255; 32]),

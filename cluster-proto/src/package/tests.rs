@@ -65,6 +65,7 @@ fn guest(name: &str, kernel: u16, initrd: Option<u16>) -> Guest {
         stay: false,
         protect: crate::manifest::Protection::None,
         prefer_apart: 0,
+        machine: Default::default(),
     }
 }
 

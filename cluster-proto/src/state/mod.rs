@@ -24,6 +24,7 @@ pub mod fault;
 mod fence;
 mod groups;
 pub(crate) mod images;
+mod machine_options;
 mod membership;
 mod migration;
 pub(crate) mod nic_rules;

@@ -2,6 +2,7 @@
 
 use super::ClusterState;
 use super::addresses::NicAddresses;
+use super::machine_options::MachineOptions;
 use super::records::Denied;
 use super::volume_options::VolumeOptionList;
 use crate::ids::GuestId;
@@ -35,6 +36,8 @@ record! {
         manager: Manager,
         /// How its volumes are created.
         volumes: VolumeOptionList,
+        /// How it boots, and the optional parts of its machine.
+        machine: MachineOptions,
     }
 }
 
@@ -45,6 +48,7 @@ impl GuestOptions {
         prefer_apart: 0,
         manager: Manager::File,
         volumes: VolumeOptionList::new(),
+        machine: MachineOptions::KERNEL,
     };
 }
 
@@ -61,6 +65,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     #[must_use]
     pub fn prefer_apart(&self, id: GuestId) -> u8 {
         self.options.get(id.at()).map_or(0, |it| it.prefer_apart)
+    }
+
+    /// How a guest boots, and the optional parts of its machine.
+    #[must_use]
+    pub fn machine_options(&self, id: GuestId) -> MachineOptions {
+        self.options
+            .get(id.at())
+            .map_or(MachineOptions::KERNEL, |it| it.machine)
     }
 
     /// Puts a guest in a soft anti-affinity set, or with zero in none.

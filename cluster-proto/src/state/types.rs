@@ -9,6 +9,10 @@ pub use super::disks::{BoardDisks, DiskSummary};
 pub use super::events::{Event, EventKind};
 pub use super::groups::{Group, GroupObstacle, GroupSpec, Template};
 pub use super::images::{Image, fetched_marker};
+pub use super::machine_options::{
+    BootMethod, MachineOptions, PowerOffAction, SEED_SERIAL, VARIABLES_MIB, VARIABLES_SERIAL,
+    VirtioBus,
+};
 pub use super::membership::Membership;
 pub use super::operation::Operation;
 pub use super::options::{GuestOptions, Manager};

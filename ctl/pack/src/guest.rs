@@ -250,6 +250,7 @@ pub fn read_machine(
             allowed: allowed?,
             apart,
             prefer_apart,
+            machine: Default::default(),
             starts: starts? && role == Role::Guest,
             disks: disks.into_iter().collect(),
             nics: nics?.into_iter().collect(),

@@ -162,6 +162,7 @@ pub struct Guest {
     hardware: Hardware,
     /// The version of the guest machine that it was started with.
     machine: AtomicU16,
+    profile: machine::Profile,
     /// What a guest machine of version 2 shows of the processor, and one of version 3.
     id_registers: Box<[IdRegisters; 2]>,
     /// VTTBR_EL2: the VMID and the root of its stage 2.
@@ -216,6 +217,7 @@ impl Guest {
             name: name.into(),
             vcpus: (0..vcpus).map(|_| Vcpu::new()).collect(),
             machine: AtomicU16::new(machine::Version::LATEST as u16),
+            profile: machine::Profile::default(),
             id_registers: Box::new(
                 [machine::Version::V2, machine::Version::V3].map(|it| hardware.identity(it).id),
             ),
@@ -278,6 +280,16 @@ impl Guest {
         machine::Version::from_number(number).expect("only versions are stored")
     }
 
+    /// The optional parts of its machine.
+    pub fn profile(&self) -> machine::Profile {
+        self.profile
+    }
+
+    /// Gives a new guest the optional parts of its machine.
+    pub fn set_profile(&mut self, profile: machine::Profile) {
+        self.profile = profile;
+    }
+
     /// Sets the version of the guest machine, before a boot or a restore.
     pub fn set_machine(&self, version: machine::Version) {
         self.machine.store(version as u16, Ordering::Relaxed);
@@ -301,7 +313,7 @@ impl Guest {
     fn id_registers_of(&self, machine: machine::Version) -> &IdRegisters {
         match machine {
             machine::Version::V2 => &self.id_registers[0],
-            machine::Version::V3 => &self.id_registers[1],
+            machine::Version::V3 | machine::Version::V4 => &self.id_registers[1],
         }
     }
 

@@ -277,7 +277,9 @@ impl RecordReader {
                     let count = from.u64()?;
                     let (clock, generation) = match machine {
                         machine::Version::V2 => (Pl031::new(), Generation::default()),
-                        machine::Version::V3 => (Pl031::from_record(from)?, from.array()?),
+                        machine::Version::V3 | machine::Version::V4 => {
+                            (Pl031::from_record(from)?, from.array()?)
+                        }
                     };
                     Ok((count, clock, generation))
                 });

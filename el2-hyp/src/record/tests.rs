@@ -46,7 +46,7 @@ fn of(machine: machine::Version) -> Header {
 fn vcpu(machine: machine::Version, index: u16) -> VcpuState {
     match machine {
         machine::Version::V2 => a_vcpu(u64::from(index) + 1),
-        machine::Version::V3 => a_debugging_vcpu(u64::from(index) + 1),
+        machine::Version::V3 | machine::Version::V4 => a_debugging_vcpu(u64::from(index) + 1),
     }
 }
 

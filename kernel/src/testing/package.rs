@@ -45,6 +45,7 @@ pub fn guest(name: &str) -> Guest {
         stay: false,
         protect: Protection::None,
         prefer_apart: 0,
+        machine: Default::default(),
     }
 }
 

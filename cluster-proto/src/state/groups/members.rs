@@ -175,6 +175,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.use_guest_slot(id);
         self.options[id.at()] = GuestOptions {
             prefer_apart: self.prefer_apart(original),
+            machine: self.machine_options(original),
             manager: Manager::Group,
             volumes: self.options[original.at()].volumes.clone(),
             ..GuestOptions::NONE

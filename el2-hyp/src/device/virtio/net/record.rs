@@ -116,7 +116,7 @@ impl Parts {
             receive,
             addresses: match machine {
                 machine::Version::V2 => Addresses::new(),
-                machine::Version::V3 => Addresses::from_record(from)?,
+                machine::Version::V3 | machine::Version::V4 => Addresses::from_record(from)?,
             },
             behind: stations_from_record(from)?,
         })
