@@ -67,7 +67,7 @@ impl Console {
 
     /// All output so far.
     pub fn text(&self) -> String {
-        fs::read_to_string(&self.shown).expect("what it has shown")
+        String::from_utf8_lossy(&fs::read(&self.shown).expect("what it has shown")).into_owned()
     }
 
     /// Waits for this text, and panics if it does not come.

@@ -16,7 +16,7 @@ pub struct Guest {
     pub vcpus: u8,
     /// Memory, MiB.
     pub memory: u32,
-    kernel: PathBuf,
+    kernel: Option<PathBuf>,
     initrd: Option<PathBuf>,
     command_line: String,
     devices: String,
@@ -29,7 +29,7 @@ impl Guest {
             name: program.into(),
             vcpus,
             memory: 64,
-            kernel: paths::bare_metal(program),
+            kernel: Some(paths::bare_metal(program)),
             initrd: None,
             command_line: String::new(),
             devices: String::new(),
@@ -42,7 +42,7 @@ impl Guest {
             name: name.into(),
             vcpus,
             memory: 256,
-            kernel: paths::material("Image"),
+            kernel: Some(paths::material("Image")),
             initrd: Some(paths::material("initramfs.cpio.gz")),
             command_line: format!("console=ttyAMA0 quiet hearth.run={run}"),
             devices: String::new(),
@@ -73,6 +73,24 @@ impl Guest {
         guest.initrd = Some(paths::material("initramfs-web.cpio.gz"));
         guest.command_line = "console=ttyAMA0 quiet hearth.ip=10.7.0.11/24".into();
         guest.nic()
+    }
+
+    /// A guest with 256 MiB that starts from this firmware.
+    pub fn with_firmware(name: &str, firmware: &Path) -> Self {
+        Self {
+            name: name.into(),
+            vcpus: 1,
+            memory: 256,
+            kernel: None,
+            initrd: None,
+            command_line: String::new(),
+            devices: format!("firmware = {firmware:?}\n"),
+        }
+    }
+
+    /// The same with the EDK2 of a Debian release, 12 or 13.
+    pub fn uefi(name: &str, release: u8) -> Self {
+        Self::with_firmware(name, &paths::firmware(release))
     }
 
     /// Under this name instead.
@@ -175,8 +193,13 @@ impl Guest {
         self.key(&format!("board = {board:?}"))
     }
 
-    /// Before its tables of devices.
-    fn key(mut self, line: &str) -> Self {
+    /// With an installer's ISO.
+    pub fn iso(self, iso: &Path) -> Self {
+        self.device("disk", &format!("iso = {iso:?}"))
+    }
+
+    /// With this line in its own table.
+    pub fn key(mut self, line: &str) -> Self {
         self.devices.insert_str(0, &format!("{line}\n"));
         self
     }
@@ -189,7 +212,13 @@ impl Guest {
 
     /// From this file instead of its kernel.
     pub fn kernel(mut self, kernel: PathBuf) -> Self {
-        self.kernel = kernel;
+        self.kernel = Some(kernel);
+        self
+    }
+
+    /// With this initial RAM disk instead.
+    pub fn initrd(mut self, initrd: PathBuf) -> Self {
+        self.initrd = Some(initrd);
         self
     }
 }
@@ -210,7 +239,7 @@ pub struct Package {
     /// For how long a board may be silent, if that is not as usual, ms.
     timeout: Option<u16>,
     /// How a lab runs the boards.
-    lab: &'static str,
+    lab: String,
 }
 
 impl Package {
@@ -224,7 +253,7 @@ impl Package {
             linked: false,
             escape: None,
             timeout: None,
-            lab: "",
+            lab: String::new(),
         }
     }
 
@@ -241,8 +270,8 @@ impl Package {
     }
 
     /// Whose boards a lab runs so: lines of its table.
-    pub fn in_lab(mut self, lines: &'static str) -> Self {
-        self.lab = lines;
+    pub fn in_lab(mut self, lines: &str) -> Self {
+        self.lab = lines.into();
         self
     }
 
@@ -297,19 +326,20 @@ impl Package {
             let initrd = guest.initrd.as_ref().map_or_else(String::new, |initrd| {
                 format!("initrd = {:?}\n", initrd.display().to_string())
             });
+            let kernel = guest.kernel.as_ref().map_or_else(String::new, |kernel| {
+                format!(
+                    "kernel = {kernel:?}\n{initrd}command_line = {:?}\n",
+                    guest.command_line
+                )
+            });
             // Writing to a string does not fail.
             let _ = write!(
                 text,
-                "\n[[guest]]\nname = {:?}\nvcpus = {}\nmemory = {}\nkernel = {:?}\n{initrd}command_line = {:?}\n{}",
-                guest.name,
-                guest.vcpus,
-                guest.memory,
-                guest.kernel.display().to_string(),
-                guest.command_line,
-                guest.devices,
+                "\n[[guest]]\nname = {:?}\nvcpus = {}\nmemory = {}\n{kernel}{}",
+                guest.name, guest.vcpus, guest.memory, guest.devices,
             );
         }
-        text + "\n[lab]\n" + self.lab
+        text + "\n[lab]\n" + &self.lab
     }
 
     /// Packs for the test of that name.

@@ -66,6 +66,11 @@ pub fn material(name: &str) -> PathBuf {
     path
 }
 
+/// The EDK2 of a Debian release, 12 or 13.
+pub fn firmware(release: u8) -> PathBuf {
+    material(&format!("uefi/QEMU_EFI-{release}.fd"))
+}
+
 /// The folder of consoles' texts and tests' packages; made if need be.
 pub fn results() -> PathBuf {
     let path = project().join("target/system-tests");
