@@ -18,7 +18,7 @@ pub enum Version {
 
 impl Version {
     /// That of a guest that is started now, if no other board has a say.
-    pub const LATEST: Self = Self::V3;
+    pub const LATEST: Self = Self::V4;
 
     /// The version of that number.
     pub const fn from_number(number: u16) -> Option<Self> {
@@ -44,10 +44,14 @@ pub struct Profile {
 
 /// The flash bank with the firmware, where a guest with firmware starts.
 pub const FIRMWARE_BASE: u64 = 0;
+/// The size of that bank, and so of the largest firmware.
+pub const FIRMWARE_BYTES: u64 = 4 << 20;
 /// The flash bank with the UEFI variables.
 pub const VARIABLES_BASE: u64 = 0x0400_0000;
 /// The size of that bank: three erase blocks.
 pub const VARIABLES_BYTES: u64 = 768 << 10;
+/// The board's memory behind both banks of one guest.
+pub const FLASH_MEMORY_BYTES: u64 = FIRMWARE_BYTES + crate::addr::BLOCK_2M;
 
 /// Start of memory. Aligned to 1 GiB.
 pub const RAM_BASE: u64 = 0x4000_0000;

@@ -4,7 +4,7 @@
 //! - `traps`: handling each kind of exit. `mmio`: dispatching an access to its device.
 //! - [`devices`], `disks`, `nic`: the virtio devices. `liveness`: the watchdog and the panic register.
 //! - `asleep`: suspend to RAM. `contention`: detecting a vCPU that spins on a lock.
-//! - [`record`]: saving and restoring vCPUs and devices, for migrations and checkpoints.
+//! - [`record`], `platform`: saving and restoring vCPUs and devices, for migrations and checkpoints.
 //!
 //! **Locks**, first to last: a vCPU's context (held while it is loaded), `power`, `uart`, `watchdog` or a virtio
 //! device's, `vgic`. The [`Host`](crate::host::Host) calls that kick or wake a vCPU take locks that come last of all,
@@ -17,6 +17,7 @@ mod disks;
 mod liveness;
 mod mmio;
 mod nic;
+mod platform;
 pub mod record;
 mod run;
 #[cfg(test)]
@@ -176,6 +177,8 @@ pub struct Guest {
     clock: Mutex<Pl031>,
     /// The device in each virtio slot.
     devices: Box<[Device]>,
+    /// The slot of the disk behind the UEFI variables.
+    variables_slot: Option<u8>,
     /// A bit for each virtio slot with work that a vCPU must finish before its next entry.
     pending: AtomicU32,
     /// A bit for each virtio slot that waits for space in the queue of the board's disk.
@@ -238,6 +241,7 @@ impl Guest {
             clock: Mutex::new(Pl031::new()),
             generation: Mutex::new(machine::Generation::default()),
             devices,
+            variables_slot: None,
             pending: AtomicU32::new(0),
             stalled: AtomicU32::new(0),
             console_blocked: AtomicU32::new(0),
@@ -288,6 +292,12 @@ impl Guest {
     /// Gives a new guest the optional parts of its machine.
     pub fn set_profile(&mut self, profile: machine::Profile) {
         self.profile = profile;
+    }
+
+    /// Whether the guest sees a device in this slot. The disk behind its UEFI variables has a slot, but is on no bus.
+    #[inline]
+    pub fn is_on_bus(&self, slot: usize) -> bool {
+        slot < self.devices.len() && self.variables_slot != Some(slot as u8)
     }
 
     /// Sets the version of the guest machine, before a boot or a restore.

@@ -34,7 +34,7 @@ use crate::volume::overlay::Overlay;
 /// How a received state differs from the guest that was created for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mismatch {
-    /// It has another interrupt controller, or other numbers of vCPUs or bytes.
+    /// It has another interrupt controller, other optional parts, or other numbers of vCPUs or bytes.
     Machine,
     /// The device in this slot is another.
     Slot(u8),
@@ -75,6 +75,7 @@ impl Guest {
             frequency: timer::frequency() as u32,
             identity: self.hardware.identity(machine),
             slots: self.kinds(),
+            profile: self.profile(),
         }
     }
 
@@ -152,9 +153,10 @@ impl Guest {
     }
 
     /// How many sections [`write_state`](Self::write_state) writes: the counter, the PL011, the interrupt controller,
-    /// the watchdog, then vCPUs and devices.
+    /// the watchdog, then vCPUs and devices, and since guest machine 4 the platform.
     pub fn state_sections(&self) -> usize {
-        4 + self.vcpus.len() + self.devices.len()
+        let has_platform = self.machine() >= machine::Version::V4;
+        4 + self.vcpus.len() + self.devices.len() + usize::from(has_platform)
     }
 
     /// Writes section `step` of what the guest is besides its memory and disks; the bytes of it. The steps are taken
@@ -196,6 +198,11 @@ impl Guest {
                 let state = context.state(power, self.aarch32());
                 writer.section(buffer, Kind::Vcpu, index as u16, |to| {
                     state.to_record(to, self.machine());
+                })
+            }
+            step if step == 4 + vcpus + self.devices.len() => {
+                writer.section(buffer, Kind::Platform, 0, |to| {
+                    self.platform_state().to_record(to, self.profile());
                 })
             }
             step => self.write_device(step - 4 - vcpus, behind, writer, buffer),
@@ -241,6 +248,7 @@ impl Guest {
         let same = header.gic == self.gic_version()
             && usize::from(header.vcpus) == self.vcpus.len()
             && parts.vcpus.len() == self.vcpus.len()
+            && header.profile == self.profile()
             && header.ram == self.memory.size()
             && header.identity.id == *self.id_registers_of(header.machine)
             && parts.devices.len() == self.devices.len();
@@ -292,6 +300,7 @@ impl Guest {
         *self.watchdog.lock() = parts.watchdog;
         *self.clock.lock() = parts.clock;
         self.set_generation(parts.generation);
+        self.adopt_platform(*parts.platform);
         self.restart_watchdog();
         for (own, its) in self.devices.iter().zip(parts.devices) {
             own.adopt(its);

@@ -90,6 +90,9 @@ impl Receiver {
         let guest = guest_slot.guest();
         let taken = match event {
             Event::Header => match intake.header() {
+                Some(header) if header.profile != guest.profile() => {
+                    Err(ReceiveError::Other(Mismatch::Machine))
+                }
                 Some(header) => guest.can_host(header).map_err(ReceiveError::Host),
                 None => Ok(()),
             },

@@ -87,6 +87,8 @@ pub struct Header {
     pub identity: Identity,
     /// Its virtio devices.
     pub slots: Slots,
+    /// The optional parts of its machine. Before guest machine 4 it has none.
+    pub profile: machine::Profile,
 }
 
 /// What a board has for a guest.
@@ -191,6 +193,11 @@ impl Header {
         (0..idregs::REGISTERS).for_each(|index| to.u64(self.identity.id.read(index)));
         to.u8(self.slots.len() as u8);
         self.slots.iter().for_each(|device| to.u8(*device as u8));
+        if self.machine >= machine::Version::V4 {
+            to.bool(self.profile.has_firmware);
+            to.bool(self.profile.has_acpi);
+            to.bool(self.profile.has_pci);
+        }
     }
 
     /// The header that [`to_record`](Self::to_record) wrote.
@@ -241,6 +248,14 @@ impl Header {
                 .push(device)
                 .map_err(|_| Malformed::Value("the number of devices"))?;
         }
+        let mut profile = machine::Profile::default();
+        if machine >= machine::Version::V4 {
+            const WHAT: &str = "the optional parts of the machine";
+            profile.has_firmware = from.bool(WHAT)?;
+            profile.has_acpi = from.bool(WHAT)?;
+            profile.has_pci = from.bool(WHAT)?;
+            require(profile.has_firmware || !profile.has_acpi, WHAT)?;
+        }
         Ok(Self {
             machine,
             gic,
@@ -250,6 +265,7 @@ impl Header {
             frequency,
             identity,
             slots,
+            profile,
         })
     }
 }
@@ -274,6 +290,7 @@ pub(crate) mod tests {
                 id: IdRegisters::new(|index| index as u64 * 0x1111, gic, machine::Version::V2),
             },
             slots: Slots::from_slice(slots).unwrap(),
+            profile: machine::Profile::default(),
         }
     }
 

@@ -15,6 +15,7 @@ use super::codec::{Decoder, Malformed, require};
 use super::device::DeviceState;
 use super::header::Header;
 use super::images::Images;
+use super::platform::PlatformState;
 use super::section::{Kind, Section, SectionError};
 use super::units::Units;
 use super::vcpu::VcpuState;
@@ -108,6 +109,8 @@ pub struct GuestState {
     pub clock: Pl031,
     /// Its VM generation ID; zeros in a guest machine without one.
     pub generation: Generation,
+    /// The devices that came with guest machine 4; as new in an earlier one.
+    pub platform: Box<PlatformState>,
     /// Its virtio devices.
     pub devices: Vec<DeviceState, { machine::VIRTIO_SLOTS as usize }>,
     /// Its virtual count when it stopped.
@@ -125,6 +128,7 @@ pub struct RecordReader {
     vgic: Option<Box<Vgic>>,
     uart: Option<Box<Pl011>>,
     watchdog: Option<Watchdog>,
+    platform: Option<Box<PlatformState>>,
     devices: [Option<DeviceState>; machine::VIRTIO_SLOTS as usize],
     time: Option<(u64, Pl031, Generation)>,
     has_images: bool,
@@ -143,6 +147,7 @@ impl RecordReader {
             vgic: None,
             uart: None,
             watchdog: None,
+            platform: None,
             devices: [const { None }; machine::VIRTIO_SLOTS as usize],
             time: None,
             has_images: false,
@@ -261,6 +266,12 @@ impl RecordReader {
                 let it = decode_all(section.payload, Watchdog::from_record).map_err(malformed)?;
                 self.watchdog = Some(it);
             }
+            Kind::Platform if index == 0 && self.lacks_platform(header) => {
+                let it = decode_all(section.payload, |from| {
+                    PlatformState::from_record(from, header.profile)
+                });
+                self.platform = Some(Box::new(it.map_err(malformed)?));
+            }
             Kind::Device => {
                 let (Some(&device), Some(place @ None)) =
                     (header.slots.get(index), self.devices.get_mut(index))
@@ -291,6 +302,10 @@ impl RecordReader {
         Ok(Event::Part)
     }
 
+    fn lacks_platform(&self, header: &Header) -> bool {
+        header.machine >= machine::Version::V4 && self.platform.is_none()
+    }
+
     /// Whether all parts of the guest have come.
     fn is_complete(&self) -> Result<(), Error> {
         let Some(header) = &self.header else {
@@ -303,6 +318,7 @@ impl RecordReader {
             (self.vgic.is_some(), Kind::Interrupts),
             (self.uart.is_some(), Kind::Uart),
             (self.watchdog.is_some(), Kind::Watchdog),
+            (!self.lacks_platform(header), Kind::Platform),
             (devices.iter().all(Option::is_some), Kind::Device),
             (self.time.is_some(), Kind::Time),
             (self.has_images, Kind::Images),
@@ -336,6 +352,7 @@ impl RecordReader {
             watchdog,
             clock,
             generation,
+            platform: self.platform.unwrap_or_default(),
             devices: self.devices.into_iter().flatten().collect(),
             time,
             since,

@@ -8,7 +8,7 @@
 //! - [`codec`], [`checksum`], [`section`]: integers, CRC-32C and framing.
 //! - [`header`], [`images`]: the guest's configuration, hardware requirements and boot images.
 //! - [`units`], [`content`], [`changes`]: pages and disk blocks, whole or as deltas.
-//! - [`vcpu`], [`device`]: the state of vCPUs and virtio devices.
+//! - [`vcpu`], [`device`], [`platform`]: the state of vCPUs, virtio devices and other devices.
 //! - [`intake`]: reads and validates a whole record.
 //! - [`precopy`]: decides when a migrating guest is throttled or paused.
 //!
@@ -23,6 +23,7 @@ pub mod device;
 pub mod header;
 pub mod images;
 pub mod intake;
+pub mod platform;
 pub mod precopy;
 pub mod section;
 #[cfg(test)]

@@ -72,6 +72,8 @@ kinds! {
     Changes = 13,
     /// Tracked connections of the NIC in a slot. Only back ends of services have them.
     Connections = 14,
+    /// The devices outside the virtio slots that came with guest machine 4.
+    Platform = 15,
 }
 
 /// What is wrong with a section, before anybody has looked what is in it.

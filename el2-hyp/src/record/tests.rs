@@ -143,7 +143,7 @@ impl Record {
                 to.u64(0);
                 to.bytes(b"login: ");
             }),
-            Kind::Changes | Kind::Connections => self.add(kind, index, |_| {}),
+            Kind::Changes | Kind::Connections | Kind::Platform => self.add(kind, index, |_| {}),
             Kind::End => self.end(),
             Kind::Pages | Kind::Blocks => self.add(kind, index, |to| to.bytes(&[0; 7])),
         }

@@ -34,6 +34,8 @@ use crate::wall_clock::TimeSample;
 const DATAGRAMS_PER_TURN: usize = 32;
 /// The protocol version since which boards can run version 3 of the guest machine.
 const MACHINE_V3_SINCE: u8 = 6;
+/// The same for version 4.
+const MACHINE_V4_SINCE: u8 = 7;
 
 /// The board's membership in a cluster. It is far too large for a stack.
 // The fields that every pass of the core loop reads come first, at short offsets.
@@ -211,10 +213,10 @@ impl Locked {
             // A new guest must be able to migrate to every board, including those that have not been upgraded yet.
             let version = agent.node().common_version();
             has_older_peers.store(version < POOLS_SINCE, Ordering::Relaxed);
-            turn.state.machine = if version >= MACHINE_V3_SINCE {
-                Version::V3
-            } else {
-                Version::V2
+            turn.state.machine = match version {
+                MACHINE_V4_SINCE.. => Version::V4,
+                MACHINE_V3_SINCE.. => Version::V3,
+                _ => Version::V2,
             };
         }
 

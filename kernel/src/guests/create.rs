@@ -4,11 +4,12 @@ use alloc::boxed::Box;
 use core::fmt;
 use core::sync::atomic::AtomicU32;
 
+use cluster_proto::state::types::{BootMethod, MachineOptions, VirtioBus};
 use el2_hyp::addr::Ipa;
 use el2_hyp::arch::maintenance::zero_to_coherency;
 use el2_hyp::guest::Guest;
 use el2_hyp::lock::Mutex;
-use el2_hyp::machine::RAM_BASE;
+use el2_hyp::machine::{Profile, RAM_BASE};
 use el2_hyp::memory::GuestMemory;
 use el2_hyp::stage2::Logged;
 use el2_hyp::vgic::ConfigError;
@@ -61,6 +62,14 @@ impl fmt::Display for CreateError {
             Self::Devices(error) => write!(f, "{error}"),
             Self::Controller(error) => write!(f, "{error:?}"),
         }
+    }
+}
+
+fn profile(options: &MachineOptions) -> Profile {
+    Profile {
+        has_firmware: options.has_firmware(),
+        has_acpi: options.boot == BootMethod::UefiAcpi,
+        has_pci: options.bus == VirtioBus::Pci,
     }
 }
 
@@ -144,14 +153,17 @@ impl Guests {
             (vmid, stage2.root()),
             devices,
         ) {
-            Ok(guest) => Ok(Box::new(GuestSlot {
-                guest,
-                starts: AtomicU32::new(0),
-                source,
-                resources: core::mem::take(resources),
-                stage2: Mutex::new(Logged::new(stage2, Ipa(RAM_BASE), block_count)),
-                generation,
-            })),
+            Ok(mut guest) => {
+                guest.set_profile(profile(&config.machine));
+                Ok(Box::new(GuestSlot {
+                    guest,
+                    starts: AtomicU32::new(0),
+                    source,
+                    resources: core::mem::take(resources),
+                    stage2: Mutex::new(Logged::new(stage2, Ipa(RAM_BASE), block_count)),
+                    generation,
+                }))
+            }
             Err(error) => {
                 stage2.destroy(&mut EmptyTlb);
                 Err(CreateError::Controller(error))

@@ -112,7 +112,9 @@ impl Loader {
             },
             command_line: source.guest.command_line.as_str(),
             initrd: layout.initrd,
-            virtio: &Vec::from_iter(0..guest.slots()),
+            virtio: &Vec::from_iter(
+                (0..guest.slots()).filter(|it| guest.is_on_bus(usize::from(*it))),
+            ),
             timer_errata: &Vec::from_iter(timer_errata.iter().copied().flatten()),
             seeds: Some(fdt::Seeds {
                 kaslr: u64::from_le_bytes(random::draw()),
