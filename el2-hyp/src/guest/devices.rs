@@ -124,6 +124,7 @@ impl Guest {
     }
 
     /// A write in an occupied slot.
+    #[inline(always)]
     pub(super) fn slot_write<H: Host>(
         &self,
         host: &H,

@@ -3,6 +3,7 @@
 use crate::addr::Ipa;
 use crate::arch::lists::Lists;
 use crate::arch::timer::VirtualTimer;
+use crate::device::pci;
 use crate::device::pl031::Pl031;
 use crate::device::watchdog;
 use crate::exit::Width;
@@ -29,6 +30,7 @@ enum Region {
     Deactivate,
     Uart(u64),
     Slot(usize, u64),
+    Pci(pci::Address),
     Watchdog(watchdog::Frame, u64),
     PanicNotice(u64),
     Clock(u64),
@@ -58,6 +60,9 @@ fn decode_region(ipa: Ipa, v3: bool) -> Option<Region> {
     if let Some(offset) = within(machine::VIRTIO_BASE, slots) {
         let slot = (offset / machine::VIRTIO_BYTES) as usize;
         return Some(Region::Slot(slot, offset % machine::VIRTIO_BYTES));
+    }
+    if let Some(address) = pci::Address::of(ipa) {
+        return Some(Region::Pci(address));
     }
     for (base, frame) in [
         (machine::WATCHDOG_REFRESH_BASE, watchdog::Frame::Refresh),
@@ -135,7 +140,7 @@ impl Guest {
                 Ok(value.into())
             }
             Region::Deactivate => Ok(0),
-            Region::Slot(slot, offset) if slot < self.devices.len() => {
+            Region::Slot(slot, offset) if self.buses.has_mmio_device(slot) => {
                 Ok(self.slot_read(slot, offset, width))
             }
             Region::Slot(_, offset) => Ok(match offset {
@@ -143,6 +148,7 @@ impl Guest {
                 4 => VIRTIO_VERSION,
                 _ => 0,
             }),
+            Region::Pci(address) => self.pci_read(host, address, width).ok_or(NoDevice),
             Region::Watchdog(frame, offset) => Ok(self.watchdog_read((frame, offset), width)),
             Region::PanicNotice(offset) => Ok(liveness::read_panic_register(offset)),
             Region::Clock(offset) => {
@@ -179,10 +185,13 @@ impl Guest {
                 self.set_uart_line(host, line);
             }
             Region::Deactivate => self.deactivate(host, vcpu, value),
-            Region::Slot(slot, offset) if slot < self.devices.len() => {
+            Region::Slot(slot, offset) if self.buses.has_mmio_device(slot) => {
                 return Ok(self.slot_write(host, slot, (offset, width, value)));
             }
             Region::Slot(..) => {}
+            Region::Pci(address) => {
+                return self.pci_write(host, address, width, value).ok_or(NoDevice);
+            }
             Region::Watchdog(frame, offset) => {
                 self.watchdog_write(host, (frame, offset), width, value);
             }

@@ -2,7 +2,7 @@
 //!
 //! - `run`: loading a vCPU onto a core, the loop of entries and exits, and unloading it.
 //! - `traps`: handling each kind of exit. `mmio`: dispatching an access to its device.
-//! - [`devices`], `disks`, `nic`: the virtio devices. `liveness`: the watchdog and the panic register.
+//! - `bus`, [`devices`], `disks`, `nic`: the virtio devices. `liveness`: the watchdog and the panic register.
 //! - `asleep`: suspend to RAM. `contention`: detecting a vCPU that spins on a lock.
 //! - [`record`], `platform`: saving and restoring vCPUs and devices, for migrations and checkpoints.
 //!
@@ -11,6 +11,7 @@
 //! and are never made with `power`, `uart` or `vgic` held.
 
 mod asleep;
+mod bus;
 mod contention;
 pub mod devices;
 mod disks;
@@ -179,6 +180,7 @@ pub struct Guest {
     devices: Box<[Device]>,
     /// The slot of the disk behind the UEFI variables.
     variables_slot: Option<u8>,
+    buses: bus::Buses,
     /// A bit for each virtio slot with work that a vCPU must finish before its next entry.
     pending: AtomicU32,
     /// A bit for each virtio slot that waits for space in the queue of the board's disk.
@@ -240,6 +242,7 @@ impl Guest {
             watchdog: Mutex::new(Watchdog::new()),
             clock: Mutex::new(Pl031::new()),
             generation: Mutex::new(machine::Generation::default()),
+            buses: bus::Buses::mmio(0..devices.len()),
             devices,
             variables_slot: None,
             pending: AtomicU32::new(0),
@@ -271,6 +274,7 @@ impl Guest {
         *self.watchdog.lock() = Watchdog::new();
         *self.clock.lock() = Pl031::new();
         self.vgic.lock().reset();
+        self.reset_pci();
         self.counter_offset
             .store(crate::arch::timer::now(), Ordering::Relaxed);
         *self.stop.lock() = None;
@@ -292,6 +296,7 @@ impl Guest {
     /// Gives a new guest the optional parts of its machine.
     pub fn set_profile(&mut self, profile: machine::Profile) {
         self.profile = profile;
+        self.connect_devices();
     }
 
     /// Whether the guest sees a device in this slot. The disk behind its UEFI variables has a slot, but is on no bus.

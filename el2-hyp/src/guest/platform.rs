@@ -6,7 +6,9 @@ use crate::record::platform::PlatformState;
 impl Guest {
     /// The guest must be stopped.
     pub(super) fn platform_state(&self) -> PlatformState {
-        PlatformState {}
+        PlatformState {
+            pci: self.pci_state(),
+        }
     }
 
     pub(super) fn adopt_platform(&self, _state: PlatformState) {}

@@ -249,6 +249,7 @@ impl Guest {
             && usize::from(header.vcpus) == self.vcpus.len()
             && parts.vcpus.len() == self.vcpus.len()
             && header.profile == self.profile()
+            && self.fits_pci(parts)
             && header.ram == self.memory.size()
             && header.identity.id == *self.id_registers_of(header.machine)
             && parts.devices.len() == self.devices.len();
@@ -282,6 +283,7 @@ impl Guest {
     /// If [`can_adopt`](Self::can_adopt) fails.
     pub fn adopt(&self, mut parts: GuestState) {
         assert!(self.can_adopt(&parts).is_ok(), "another guest");
+        self.adopt_pci(&parts);
         parts.settle_lines();
         self.set_machine(parts.header.machine);
         // Its time went on while it was still: from when its count came, by this board's.

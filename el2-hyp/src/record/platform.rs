@@ -1,21 +1,33 @@
 //! The state of the devices outside the virtio slots that came with guest machine 4. They share one section.
 
 use super::codec::{Decoder, Encoder, Malformed};
+use crate::device::pci::BusState;
 use crate::machine::Profile;
 
 /// The contents of the platform section. Parts that a guest does not have keep their defaults.
 #[derive(Default)]
-pub struct PlatformState {}
+pub struct PlatformState {
+    /// The PCI functions.
+    pub pci: BusState,
+}
 
 impl PlatformState {
     /// Writes the parts that a guest with `profile` has.
-    pub fn to_record(&self, _to: &mut Encoder<'_>, _profile: Profile) {}
+    pub fn to_record(&self, to: &mut Encoder<'_>, profile: Profile) {
+        if profile.has_pci {
+            self.pci.to_record(to);
+        }
+    }
 
     /// Reads what [`to_record`](Self::to_record) wrote.
     ///
     /// # Errors
     /// If a device cannot be in that state.
-    pub fn from_record(_from: &mut Decoder<'_>, _profile: Profile) -> Result<Self, Malformed> {
-        Ok(Self {})
+    pub fn from_record(from: &mut Decoder<'_>, profile: Profile) -> Result<Self, Malformed> {
+        let mut state = Self::default();
+        if profile.has_pci {
+            state.pci = BusState::from_record(from)?;
+        }
+        Ok(state)
     }
 }

@@ -1,4 +1,4 @@
-//! Virtio devices over mmio (Virtual I/O Device (VIRTIO) Version 1.2), served inside EL2.
+//! Virtio devices over mmio or PCI (Virtual I/O Device (VIRTIO) Version 1.2), served inside EL2.
 //!
 //! A guest's driver is hostile until proven otherwise. What it may do wrong, and what then happens, is in
 //! docs/internals/virtio.md; each rule has its place in one of these modules, lowest first:

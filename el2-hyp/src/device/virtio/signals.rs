@@ -26,6 +26,8 @@ const NEEDS_RESET: u32 = 1 << 8;
 const CHANGED: u32 = 1 << 9;
 /// The driver acknowledged some causes, and others are left; or the line rose again before its fall was taken.
 const DIP: u32 = 1 << 10;
+/// The line stays down whatever the causes.
+const MASKED: u32 = 1 << 11;
 
 /// The state of one device.
 #[derive(Debug)]
@@ -85,9 +87,26 @@ impl Signals {
         self.update(|state| state & !(CAUSES | NEEDS_RESET | DIP));
     }
 
+    /// Holds the line down, or releases it: PCI's INTx disable. It outlasts a reset of the device.
+    pub fn set_masked(&self, is_masked: bool) {
+        self.update(|state| {
+            let next = if is_masked {
+                state | MASKED
+            } else {
+                state & !MASKED
+            };
+            next | if next != state && state & CAUSES != 0 {
+                CHANGED
+            } else {
+                0
+            }
+        });
+    }
+
     /// The level of the interrupt line.
     pub fn line(&self) -> bool {
-        self.causes() != 0
+        let state = self.0.load(Ordering::Acquire);
+        state & MASKED == 0 && state & CAUSES != 0
     }
 
     /// Whether the line has changed since the change was last taken.
@@ -115,7 +134,7 @@ impl Signals {
             });
         taken
             .ok()
-            .map(|state| state & DIP == 0 && state & CAUSES != 0)
+            .map(|state| state & (DIP | MASKED) == 0 && state & CAUSES != 0)
     }
 
     /// Changes the state, and notes in the same step whether the line changed by that.

@@ -1,6 +1,7 @@
 //! The register block of a device on the memory-mapped bus, version 2 (section 4.2.2), and the device's status (section
-//! 2.1).
+//! 2.1). [`pci`] translates the registers of the other bus to these.
 
+pub mod pci;
 mod record;
 
 use crate::addr::Ipa;
@@ -186,7 +187,10 @@ impl<const QUEUES: usize> Transport<QUEUES> {
     /// A read at `offset`. `config` is the device's configuration as it is now.
     pub fn read(&self, offset: u64, width: Width, config: &[u8], signals: &Signals) -> u64 {
         if let Some(at) = offset.checked_sub(offset::CONFIG) {
-            return read_config(at, width, config);
+            return match offset.checked_sub(pci::READ_BACK) {
+                Some(register) => self.read_back(register).into(),
+                None => read_config(at, width, config),
+            };
         }
         if width != Width::Word {
             return 0;

@@ -18,7 +18,7 @@ const GICD_ISPENDR1: Ipa = Ipa(GICD_BASE + 0x204);
 const GICD_ICFGR2: Ipa = Ipa(GICD_BASE + 0xc08);
 
 /// What comes of a guest's record.
-fn parts(guest: &Guest) -> GuestState {
+pub(super) fn parts(guest: &Guest) -> GuestState {
     let (mut writer, room) = (Writer::new(), &mut vec![0; MAX_SECTION]);
     let mut intake = RecordReader::new(guest.mapped_interrupt());
     writer

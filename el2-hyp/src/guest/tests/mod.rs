@@ -10,6 +10,7 @@ mod exits;
 mod generation;
 mod lifecycle;
 mod order;
+mod pci;
 mod traps;
 mod turns;
 

@@ -2,13 +2,13 @@
 
 use core::sync::atomic::Ordering;
 
-use super::{CAUSES, CHANGED, DIP, NEEDS_RESET, Signals};
+use super::{CAUSES, CHANGED, DIP, MASKED, NEEDS_RESET, Signals};
 use crate::record::codec::{Decoder, Encoder, Malformed, require};
 
 impl Signals {
-    /// Writes the state.
+    /// Writes the state, except for the mask, which the PCI function records.
     pub fn to_record(&self, to: &mut Encoder<'_>) {
-        to.u16(self.0.load(Ordering::Acquire) as u16);
+        to.u16((self.0.load(Ordering::Acquire) & !MASKED) as u16);
     }
 
     /// The state that [`to_record`](Self::to_record) wrote.
