@@ -16,11 +16,17 @@ use super::Counters;
 use super::config::Shape;
 use super::disk::{BoardDisk, DmaSegment, Flushed, Limits, MAX_DMA_SEGMENTS, Operation, Tag};
 use super::request::{Command, Range, Request, Status, identify, read_data, write_data};
+use crate::addr::BLOCK_2M;
 use crate::memory::GuestMemory;
-use crate::volume::Extent;
+use crate::volume::{Extent, SECTOR_BYTES};
 
 /// The most requests that one device has in flight.
 pub const IN_FLIGHT: usize = 16;
+
+/// A request with more segments than the disk takes is submitted in parts of this size, one after another. Within a
+/// part, each buffer lies in at most two of the guest's memory blocks. UEFI firmware needs this: it reads a whole file,
+/// which may have 100 MB, into one buffer.
+const PART_BYTES: u32 = BLOCK_2M as u32;
 
 /// The scatter-gather list of one request.
 type DmaSegments = heapless::Vec<DmaSegment, MAX_DMA_SEGMENTS>;
@@ -36,6 +42,8 @@ struct Slot {
     orphan: bool,
     /// The write has completed, and the flush that follows it is in flight.
     flushing: bool,
+    /// The bytes that follow the [part](PART_BYTES) in flight; zero in a free slot.
+    bytes_left: u32,
 }
 
 /// The extent and its requests in flight.
@@ -79,6 +87,7 @@ impl Local {
             request: Request::NONE,
             orphan: false,
             flushing: false,
+            bytes_left: 0,
         });
         Self {
             extent,
@@ -223,21 +232,81 @@ impl Local {
         if range.sectors == 0 {
             return Dispatched::OK;
         }
-        let chain = &self.slots[index as usize].chain;
         // The range was computed from the chain's 32-bit length.
         let length = range.bytes() as u32;
-        self.segments.clear();
-        let translated = match operation {
-            Operation::Read => translate(&mut self.segments, memory, read_data(chain, 0, length)),
-            Operation::Write => translate(&mut self.segments, memory, write_data(chain, 0, length)),
+        if !self.gather(index, operation, 0, length, memory) {
+            return self.submit_part(index, length, memory, disk);
+        }
+        self.submit_gathered(index, operation, range, disk)
+    }
+
+    /// Submits the next part of a read or write, of which the last `bytes_left` have not been submitted.
+    #[cold]
+    #[inline(never)]
+    fn submit_part(
+        &mut self,
+        index: u32,
+        bytes_left: u32,
+        memory: &GuestMemory,
+        disk: &mut impl BoardDisk,
+    ) -> Dispatched {
+        let (operation, range) = match self.slots[index as usize].request.command {
+            Command::Read(range) => (Operation::Read, range),
+            Command::Write(range) => (Operation::Write, range),
+            _ => return Dispatched::FAILED,
         };
-        let part = self.extent.part(range.first, range.sectors);
-        let (Some(()), Some(part)) = (translated, part) else {
-            return Dispatched::FAILED;
-        };
-        if self.segments.len() > self.limits.pieces {
+        let (from, length) = (
+            range.bytes() as u32 - bytes_left,
+            bytes_left.min(PART_BYTES),
+        );
+        if !self.gather(index, operation, from, length, memory) {
             return Dispatched::FAILED;
         }
+        let part = Range {
+            first: range.first + u64::from(from) / SECTOR_BYTES,
+            sectors: u64::from(length) / SECTOR_BYTES,
+        };
+        let dispatched = self.submit_gathered(index, operation, part, disk);
+        if let Dispatched::InFlight = dispatched {
+            self.slots[index as usize].bytes_left = bytes_left - length;
+        }
+        dispatched
+    }
+
+    /// Lists the segments for `length` bytes of a request's data from byte `from`. Returns false if there are too many.
+    #[inline(always)]
+    fn gather(
+        &mut self,
+        index: u32,
+        operation: Operation,
+        from: u32,
+        length: u32,
+        memory: &GuestMemory,
+    ) -> bool {
+        let chain = &self.slots[index as usize].chain;
+        self.segments.clear();
+        let translated = match operation {
+            Operation::Read => {
+                translate(&mut self.segments, memory, read_data(chain, from, length))
+            }
+            Operation::Write => {
+                translate(&mut self.segments, memory, write_data(chain, from, length))
+            }
+        };
+        translated.is_some() && self.segments.len() <= self.limits.pieces
+    }
+
+    #[inline(always)]
+    fn submit_gathered(
+        &self,
+        index: u32,
+        operation: Operation,
+        range: Range,
+        disk: &mut impl BoardDisk,
+    ) -> Dispatched {
+        let Some(part) = self.extent.part(range.first, range.sectors) else {
+            return Dispatched::FAILED;
+        };
         match disk.submit(Tag(index), operation, part.first(), &self.segments) {
             Ok(()) => Dispatched::InFlight,
             Err(_) => Dispatched::FAILED,
@@ -293,6 +362,13 @@ impl Local {
             for segment in read_data(&slot.chain, 0, range.bytes() as u32) {
                 memory.mark_written(segment.ipa, segment.length.into())?;
             }
+        }
+        let bytes_left = core::mem::take(&mut slot.bytes_left);
+        if bytes_left != 0 && status == Status::Ok && !slot.orphan {
+            return match self.submit_part(index, bytes_left, memory, disk) {
+                Dispatched::InFlight => Ok(()),
+                Dispatched::Done(status, _) => self.end(index, queue, memory, counters, status),
+            };
         }
         let needs_flush =
             status == Status::Ok && !slot.orphan && !self.driver_flushes && !slot.flushing;

@@ -245,6 +245,61 @@ fn a_disk_that_takes_few_pieces_has_short_requests() {
     }
 }
 
+/// A disk that takes two segments, and an unaligned buffer that lies in four.
+fn with_long_buffer() -> (Scene, (Ipa, u32)) {
+    let extent = Extent::new(Sector(8), 12_000).unwrap();
+    let limits = Limits {
+        pieces: 2,
+        flush: true,
+    };
+    let mut scene = Scene::new(Block::local(extent, limits, false, Serial::new("x")), None);
+    scene.ram = crate::device::virtio::testing::Ram::new(4);
+    scene.up(ALL_FEATURES & !feature::FLUSH);
+    let buffer = (scene.at(DATA + 3), (5 << 20) + 512);
+    (scene, buffer)
+}
+
+#[test]
+fn one_long_buffer_is_submitted_in_parts() {
+    let (mut scene, buffer @ (at, length)) = with_long_buffer();
+    let data = Vec::from_iter((0..length / 512).map(|sector| [(sector % 251) as u8; 512]))
+        .into_flattened();
+    scene.ram.write(at, &data).unwrap();
+    let status = scene.ask(OUT, 5, &[buffer]);
+    scene.serve_all();
+    // Three parts, and one flush.
+    for first in [13, 13 + 4096, 13 + 8192, 0] {
+        assert_eq!(
+            (scene.disk.pending[0].first, scene.driver.take(&scene.ram)),
+            (Sector(first), None)
+        );
+        scene.complete(0, true);
+    }
+    assert!(scene.driver.take(&scene.ram).is_some() && scene.bytes(status, 1) == [OK]);
+    assert!(scene.disk.bytes[13 * 512..][..data.len()] == data);
+    let elsewhere = Ipa(at.0 + 1000);
+    assert_eq!(
+        scene.exchange(IN, 5, &[(elsewhere, length)]),
+        (OK, length + 1)
+    );
+    assert!(scene.bytes(elsewhere, data.len()) == data);
+}
+
+#[test]
+fn no_part_follows_a_failure_or_a_reset() {
+    let (mut scene, buffer) = with_long_buffer();
+    let status = scene.ask(IN, 0, &[buffer]);
+    scene.serve_all();
+    scene.complete(0, false);
+    assert!(scene.driver.take(&scene.ram).is_some() && scene.bytes(status, 1) == [FAILED]);
+    assert_eq!(scene.exchange(IN, 0, &[(buffer.0, 512)]).0, OK);
+    scene.ask(IN, 0, &[buffer]);
+    scene.serve_all();
+    scene.set_status(0);
+    scene.complete(0, true);
+    assert!(scene.disk.pending.is_empty() && scene.block.in_flight() == 0);
+}
+
 /// What a driver has read of its disk holds on the other board, whose volume may be larger.
 #[test]
 fn a_disk_of_two_boards_goes_from_one_to_the_other() {
