@@ -233,11 +233,14 @@ pub mod in_lease {
 }
 
 pub mod in_limits {
+    /// The longest device spec of a guest with four disks, in bytes.
+    pub const MAX_GEAR: usize = crate::limits::MAX_DEVICE_SPEC
+        - (crate::manifest::MAX_GUEST_DISKS - crate::manifest::MAX_DISKS)
+            * crate::limits::MAX_DISK_SPEC;
     pub use crate::limits::BOARD_STANDBYS as BOARD_BACKUPS;
     pub use crate::limits::ERA_TIMEOUT as ERA_PATIENCE;
     pub use crate::limits::LEADER_TRANSFER_DELAY as OUTREACHED_PATIENCE;
     pub use crate::limits::LEASELESS_TIMEOUT as LEASELESS_PATIENCE;
-    pub use crate::limits::MAX_DEVICE_SPEC as MAX_GEAR;
     pub use crate::limits::MAX_LOG_COMMAND as MAX_DECREE;
     pub use crate::limits::MIGRATIONS_PER_DAY as MOVES_A_DAY;
     pub use crate::limits::QUORUM_TIMEOUT as QUORUM_PATIENCE;
@@ -355,7 +358,8 @@ pub mod in_service_load {
 }
 
 pub mod in_service_volumes {
-    pub use crate::service::volumes::MAX_REQUEST as MAX_ORDER;
+    /// The longest request with four volumes, in bytes.
+    pub const MAX_ORDER: usize = crate::service::volumes::request_bytes(crate::manifest::MAX_DISKS);
     pub use crate::service::volumes::MAX_RESYNCS as MAX_RENEWALS;
     pub use crate::service::volumes::Resyncs as Renewals;
     pub use crate::service::volumes::VolumeError as VolumeTrouble;

@@ -2,7 +2,7 @@
 
 use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::manifest::{
-    Backing, Disk, Guest, ImageNumber, MAX_DISKS, MemoryMib, ReplicaRules, Serial, rules_of,
+    Backing, Disk, Guest, ImageNumber, MAX_GUEST_DISKS, MemoryMib, ReplicaRules, Serial, rules_of,
 };
 use crate::state::records::{
     CommandLine, Digest, GuestSpec, NO_IMAGE, Name, Volume, VolumeKind, Wanted,
@@ -25,7 +25,10 @@ pub fn guest_spec(
     let overlays = guest.disks.iter().filter_map(memory_overlay_mib);
     Some(GuestSpec {
         name: Name::try_from(guest.name.as_str()).unwrap_or_default(),
-        memory_mib: overlays.fold(guest.memory.get(), u32::saturating_add),
+        memory_mib: overlays.fold(
+            guest.memory.get() + guest.machine.flash_mib(),
+            u32::saturating_add,
+        ),
         vcpus: u16::from(guest.vcpus.get()),
         priority: guest.priority.0,
         apart: guest.apart,
@@ -119,7 +122,11 @@ pub fn default_device_spec<'a>(volumes: impl IntoIterator<Item = &'a Volume>) ->
         serial: serial_of(&volume.name).try_into().unwrap_or_default(),
     };
     DeviceSpec {
-        disks: volumes.into_iter().take(MAX_DISKS).map(disk).collect(),
+        disks: volumes
+            .into_iter()
+            .take(MAX_GUEST_DISKS)
+            .map(disk)
+            .collect(),
         ..DeviceSpec::PLAIN
     }
 }

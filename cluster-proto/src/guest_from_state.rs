@@ -13,8 +13,9 @@ use crate::guest_from_manifest::{
 };
 use crate::ids::GuestId;
 use crate::manifest::{
-    Backing, CommandLine, Disk, DiskSize, Guest, ImageNumber, MAX_DISKS, Mac, MemoryMib, Name, Nic,
-    NicRules, OutOfRange, Priority, ReplicaRules, Serial, VcpuCount,
+    Backing, CommandLine, Disk, DiskSize, Guest, ImageNumber, MAX_DISKS, MAX_GUEST_DISKS,
+    MAX_GUEST_VOLUMES, Mac, MemoryMib, Name, Nic, NicRules, OutOfRange, Priority, ReplicaRules,
+    Serial, VcpuCount,
 };
 use crate::state::ClusterState;
 use crate::state::records::{Digest, GuestSpec, NO_IMAGE, Volume, VolumeKind};
@@ -30,7 +31,7 @@ pub struct GuestDefinition {
     /// Its initial RAM disk.
     pub initrd: Option<Digest>,
     /// The images of its disks, in their order; none for a local volume.
-    pub disks: Vec<Option<Digest>, MAX_DISKS>,
+    pub disks: Vec<Option<Digest>, MAX_GUEST_DISKS>,
 }
 
 /// Why a guest of the cluster state cannot be one on a board.
@@ -79,7 +80,15 @@ pub fn guest_definition<const B: usize, const G: usize, const D: usize>(
         disks.push(disk).map_err(|_| DefinitionError::Disks)?;
         images.push(image).map_err(|_| DefinitionError::Disks)?;
     }
-    let ram = spec.memory_mib.checked_sub(overlays);
+    // Before version 7, other boards may be unable to run a guest with more disks, or to replicate its volumes.
+    let volumes = images.iter().filter(|it| it.is_none()).count();
+    if volumes > MAX_GUEST_VOLUMES || (disks.len() > MAX_DISKS && !state.is_version_7()) {
+        return Err(DefinitionError::Disks);
+    }
+    let machine = state.machine_options(id);
+    let ram = spec
+        .memory_mib
+        .checked_sub(overlays.saturating_add(machine.flash_mib()));
     let more = device_spec.map_or(&[][..], |device_spec| &device_spec.cards);
     let mut nics = Vec::new();
     for mac in [&spec.mac]
@@ -118,7 +127,7 @@ pub fn guest_definition<const B: usize, const G: usize, const D: usize>(
         stay: state.is_to_stay(id),
         protect: state.protection_state(id).wanted,
         prefer_apart: state.prefer_apart(id),
-        machine: state.machine_options(id),
+        machine,
     };
     Ok(GuestDefinition {
         guest,
@@ -155,6 +164,7 @@ pub fn is_packed<const B: usize, const G: usize, const D: usize>(
     let volumes = || state.volumes_of(id);
     // Two disks may be one volume.
     guest.spec == spec
+        && packed.machine.is_same_machine(&state.machine_options(id))
         && state
             .device_spec(id)
             .is_none_or(|device_spec| *device_spec == device_spec_of(packed))

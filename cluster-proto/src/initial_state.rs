@@ -13,7 +13,7 @@ use crate::state::images::Image;
 use crate::state::records::{Board, Denied, Name, VolumeKind};
 use crate::state::types::Template;
 use crate::state::{ClusterState, Images};
-use crate::wire::frame::VERSION_6;
+use crate::wire::frame::{SERVICES_SINCE, VERSION_6};
 
 /// Why a manifest makes no cluster state. Whoever packs it asks too, so that a board never has to say so.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -173,8 +173,11 @@ fn add_guest<const B: usize, const G: usize, const D: usize>(
     };
     let spec = guest_spec(guest, &|number| digest(&state.images, number));
     let spec = spec.as_ref().ok_or(InitialStateError::NoImage(at))?;
-    let made = state.raising_limits(&|it| it.create_guest(spec));
+    let made = state.raising_limits(&|it| it.create_machine(spec, &guest.machine));
     let id = GuestId(made.map_err(|denied| InitialStateError::Guest(at, denied))?);
+    if guest.disks.len() > manifest::MAX_DISKS {
+        state.terms.version = state.terms.version.max(SERVICES_SINCE);
+    }
     for disk in &guest.disks {
         let volume = guest_volume(guest, disk, id, &|number| digest(&state.images, number));
         let volume = volume.ok_or(InitialStateError::NoImage(at))?;

@@ -3,7 +3,9 @@
 
 use crate::ids::{GuestSet, Span};
 use crate::values::Name;
-use crate::values::devices::{MAX_DISKS, MAX_NIC_RULES, MAX_NICS, Serial};
+use crate::values::devices::{
+    MAX_DISKS, MAX_GUEST_DISKS, MAX_GUEST_VOLUMES, MAX_NIC_RULES, MAX_NICS, Serial,
+};
 
 pub use crate::deprecated::in_limits::*;
 
@@ -25,7 +27,7 @@ pub const VOLUMES: usize = 1_024;
 pub const BASE_VOLUMES: usize = 128;
 /// Volumes of removed members that the cluster state remembers, so that boards delete them.
 pub const DISCARDED_VOLUMES: usize = 256;
-/// Images for each guest: a kernel, an initial RAM disk, and one for each disk.
+/// Images for each guest: a kernel or firmware, an initial RAM disk or cloud-init's seed, and one for each disk.
 pub const IMAGES_PER_GUEST: usize = 2 + MAX_DISKS;
 /// Different images of a cluster.
 pub const IMAGES: usize = IMAGES_PER_GUEST * BASE_GUESTS;
@@ -90,14 +92,11 @@ pub const NARROW_FRAME: usize = 1_280 - 28;
 pub const FRAME_HEADS: usize = 45 + 28 + 16;
 /// The largest encoded log entry in bytes: a guest's description with its command line.
 pub const MAX_LOG_COMMAND: usize = 1_264;
+/// The longest encoding of one disk in a device spec, in bytes.
+pub(crate) const MAX_DISK_SPEC: usize = 1 + 5 + 2 + Serial::MAX_BYTES;
 /// The most that what a guest has beyond its description can take, in bytes.
-pub const MAX_DEVICE_SPEC: usize = 4
-    + 2
-    + 6 * MAX_NICS
-    + 2
-    + MAX_DISKS * (1 + 5 + 2 + Serial::MAX_BYTES)
-    + 2
-    + MAX_NICS * MAX_NIC_RULES;
+pub const MAX_DEVICE_SPEC: usize =
+    4 + 2 + 6 * MAX_NICS + 2 + MAX_GUEST_DISKS * MAX_DISK_SPEC + 2 + MAX_NICS * MAX_NIC_RULES;
 /// Bytes of a frame or a record that are left beside the longest head of a message.
 pub const PAYLOAD: usize = MAX_FRAME - 108;
 /// The largest journal record in bytes.
@@ -169,6 +168,12 @@ pub const BACKOFF_MIN: Span = Span::millis(200);
 pub const BACKOFF_MAX: Span = Span::millis(20_000);
 /// A guest that has run for so long may fail again as if it never had.
 pub const STEADY: Span = Span::millis(300_000);
+/// Between two presses of a guest's power button. A guest that is still booting misses a press.
+pub const BUTTON_REPEAT: Span = Span::millis(5_000);
+/// How long a guest with firmware may take to shut down for a drain or a new configuration, in seconds.
+pub const SHUTDOWN_GRACE_S: u16 = 120;
+/// The longest timeout of a shutdown, in seconds.
+pub const SHUTDOWN_TIMEOUT_MAX_S: u16 = 6 * 60 * 60;
 /// A board that does not vote leaves an era whose leader it has not heard for this long, when another calls it.
 pub const ERA_TIMEOUT: Span = Span::millis(2_000);
 /// How long a voter that has read its journal waits for voters that do not answer. Boards that get their power back
@@ -189,7 +194,7 @@ const _: () = {
     assert!(VOTER_SLOTS <= BOARDS);
     assert!(GUESTS <= GuestSet::SLOTS && GUESTS * MAX_DISKS <= VOLUMES);
     assert!(
-        (GROUP_SIZE_MAX as usize + 1) * MAX_DISKS <= DISCARDED_VOLUMES,
+        (GROUP_SIZE_MAX as usize + 1) * MAX_GUEST_VOLUMES <= DISCARDED_VOLUMES,
         "deleting a group leaves no volume behind"
     );
     assert!(

@@ -6,7 +6,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use cluster_proto::manifest::{self, Guest, Image, MAX_DISKS};
+use cluster_proto::manifest::{self, Guest, Image, MAX_GUEST_DISKS};
 use cluster_proto::package::{EntryName, Fault, GuestView, ImageView, Package};
 use cluster_proto::state::types::Digest;
 use el2_hyp::addr::{BLOCK_2M, Pa};
@@ -65,7 +65,7 @@ pub struct GuestSource {
     /// Its initrd.
     pub initrd: Option<StoredImage>,
     /// The image of each disk; `None` for a volume, and for a disk that starts empty.
-    pub disks: heapless::Vec<Option<StoredImage>, MAX_DISKS, u8>,
+    pub disks: heapless::Vec<Option<StoredImage>, MAX_GUEST_DISKS, u8>,
 }
 
 impl From<GuestView<'static>> for GuestSource {

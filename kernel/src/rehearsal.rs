@@ -85,7 +85,10 @@ pub fn poll(host: &impl RehearsalHost, authority: &Authority) {
             Local::Stays { guest, .. } | Local::Unbacked { guest, .. } => {
                 cancel(host, guest.0.into())
             }
-            Local::Started { .. } | Local::Gone { .. } | Local::Backed { .. } => {}
+            Local::Started { .. }
+            | Local::Gone { .. }
+            | Local::Backed { .. }
+            | Local::NoButton { .. } => {}
         }
     }
 }

@@ -68,6 +68,12 @@ impl<H: AgentHost<B, G, D>, const B: usize, const G: usize, const D: usize> Sink
                 }
             },
             Effect::Unprotect { guest, epoch, id } => self.host.unprotect(guest, epoch, id),
+            Effect::PressButton { guest, epoch } => {
+                if !self.host.press_power_button(guest, epoch) {
+                    // If the queue is full, the next press reports it.
+                    let _ = self.deferred.push_back(Local::NoButton { guest, epoch });
+                }
+            }
             Effect::Withdraw { address, vlan } => self.host.withdraw_address(address, vlan),
             Effect::Renew { guest, from, to } => self.host.renew(guest, from, to),
             Effect::Freeze { guest, epoch } => match self.pending_start(guest, epoch) {

@@ -181,6 +181,11 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         false
     }
 
+    /// Presses a guest's power button. Returns false if its machine has none.
+    fn press_power_button(&mut self, _: GuestId, _: Epoch) -> bool {
+        false
+    }
+
     /// The running guests that show no sign of life.
     fn silent(&self) -> SilentGuests {
         SilentGuests::new()

@@ -8,8 +8,8 @@ use serde::de::DeserializeOwned;
 use super::extension::{self, EXTENSION_BYTES, Extension, Group, GuestExtension, Workload};
 use super::nic::NicRulesRecord;
 use super::{
-    Board, CommandLine, Guest, Image, MAX_BOARDS, MAX_DISKS, MAX_GUESTS, MAX_IMAGES, MAX_NIC_RULES,
-    MAX_NICS, Name, Protection, Serial, Summary,
+    Board, CommandLine, Guest, Image, MAX_BOARDS, MAX_GUEST_DISKS, MAX_GUESTS, MAX_IMAGES,
+    MAX_NIC_RULES, MAX_NICS, Name, Protection, Serial, Summary,
 };
 use crate::checksum::crc32c;
 use crate::limits::{BASE_GUESTS, GROUPS, SERVICES};
@@ -42,7 +42,7 @@ pub const MAX_MANIFEST_BYTES: usize = 768 << 10;
 /// More than the encoding of any record adds to its text: counts, numbers, a digest, addresses.
 const RECORD_BYTES: usize = 64;
 /// Most that a guest's disks take up in its record.
-const DISKS_BYTES: usize = MAX_DISKS * (16 + Name::MAX_BYTES + Serial::MAX_BYTES);
+const DISKS_BYTES: usize = MAX_GUEST_DISKS * (16 + Name::MAX_BYTES + Serial::MAX_BYTES);
 /// Most that its cards' rules take up.
 const RULES_BYTES: usize = MAX_NICS * (2 + MAX_NIC_RULES);
 /// Most that [`Sets`] take up.

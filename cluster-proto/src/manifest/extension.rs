@@ -3,7 +3,7 @@
 //! These go into the cluster state as they are, so they have its encoding: one [`GuestExtension`] for each guest, a
 //! count (u8) and so many [`Group`]s, then a count and so many [`ServiceSpec`]s.
 
-use super::{Guest, MachineOptions, NicAddress, addresses_of};
+use super::{Guest, MAX_DISKS, MachineOptions, NicAddress, addresses_of};
 use crate::ids::GuestId;
 use crate::limits::{BASE_GUESTS, GROUPS, SERVICES};
 use crate::state::types::{
@@ -63,6 +63,7 @@ impl Workload<'_> {
     pub(super) fn needs_extension(&self) -> bool {
         let is_extended = |it: &Guest| {
             it.prefer_apart != 0
+                || it.disks.len() > MAX_DISKS
                 || it.machine != MachineOptions::KERNEL
                 || !addresses_of(&it.nics).is_empty()
         };
@@ -112,7 +113,7 @@ impl<'a> Extension<'a> {
         let exists = |guest: GuestId| guest.0 < guest_count.into();
         let guests = take_list(from, guest_count, |it: &GuestExtension| {
             it.addresses.iter().flatten().all(NicAddress::is_valid)
-                && it.volumes.iter().all(VolumeOptions::is_valid)
+                && VolumeOptions::are_valid(&it.volumes)
         })?;
         let group_count = count(from, GROUPS)?;
         let groups = take_list(from, group_count, |it: &Group| {

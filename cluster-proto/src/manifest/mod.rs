@@ -26,8 +26,8 @@ use serde::{Deserialize, Serialize};
 pub use crate::state::nic_rules::NicRules;
 pub use crate::state::types::{MachineOptions, NicAddress, Protection, ReplicaRules};
 pub use crate::values::devices::{
-    DiskSize, Ipv4Cidr, MAX_DISKS, MAX_NIC_MACS, MAX_NIC_RULES, MAX_NICS, MULTICAST_MAX,
-    MULTICAST_MIN, Mac, Serial, VLAN_MAX, is_station_address, octets_of,
+    DiskSize, Ipv4Cidr, MAX_DISKS, MAX_GUEST_DISKS, MAX_GUEST_VOLUMES, MAX_NIC_MACS, MAX_NIC_RULES,
+    MAX_NICS, MULTICAST_MAX, MULTICAST_MIN, Mac, Serial, VLAN_MAX, is_station_address, octets_of,
 };
 pub use crate::values::{CommandLine, Digest, MemoryMib, Name, OutOfRange, VcpuCount};
 pub use codec::{
@@ -169,7 +169,7 @@ pub struct Guest {
     /// Whether it is started in the beginning.
     pub starts: bool,
     /// Its disks, in the order in which it finds them.
-    pub disks: Vec<Disk, MAX_DISKS, u8>,
+    pub disks: Vec<Disk, MAX_GUEST_DISKS, u8>,
     /// Its network cards, in the order in which it finds them.
     pub nics: Vec<Nic, MAX_NICS, u8>,
     /// Whether it has a virtio console besides its PL011.

@@ -118,6 +118,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             leader_poll_at: Micros(0),
             dirty: false,
             standbys_at: None,
+            shutdown_timers: heapless::Vec::new(),
             counters: Counters::NEW,
         }
     }
@@ -180,6 +181,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.set_requests.clear();
         self.services = ServiceState::NEW;
         self.standbys_at = None;
+        self.shutdown_timers.clear();
         self.promises = Promises::NEW;
         let former = setup.former_pace.max(setup.pace).lease();
         self.old_promises_end = now.after(promise_span(former, setup.drift_ppm));

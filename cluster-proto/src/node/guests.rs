@@ -59,6 +59,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let confirmed = holds && self.confirmed > self.froze_at;
         let tenure = self.own_tenure();
         let is_due = self.standbys_at.take_if(|at| *at <= self.now).is_some();
+        self.drop_shutdown_timers();
         for at in 0..self.copy_slots() {
             let slot = &self.cluster_state.guests[at];
             if slot.guest.is_none() && self.copies[at].state == CopyState::None {
@@ -83,6 +84,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.report_copy(id, out);
             self.report_standby(id, is_due, out);
             self.request_handover(id, out);
+            self.poll_shutdown(id, out);
         }
         self.retry_set_requests(out);
     }
@@ -289,6 +291,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let reason = match reason {
             // Boards of protocol version 5 may be in the cluster, and could not decode this reason.
             Reason::NoVolume if self.cluster_state.terms.version < 6 => Reason::StartFailed,
+            // Without version 7 no guest stays off, and earlier boards may be in the cluster.
+            Reason::PoweredOff if !self.cluster_state.is_version_7() => Reason::Crashed,
             known => known,
         };
         if copy.tenure.0 == 0 {

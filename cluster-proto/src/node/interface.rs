@@ -246,6 +246,13 @@ pub enum Effect<'a> {
         /// The guest's ownership epoch.
         epoch: Epoch,
     },
+    /// Press a copy's power button. If it has none, report [`Local::NoButton`].
+    PressButton {
+        /// The guest.
+        guest: GuestId,
+        /// The guest's ownership epoch.
+        epoch: Epoch,
+    },
     /// Stop announcing a service address before any later frame is sent: the next one lets another board have it.
     Withdraw {
         /// The address.
@@ -332,6 +339,13 @@ pub enum Local {
         id: MigrationId,
         /// The reason.
         reason: Reason,
+    },
+    /// The copy's machine has no power button.
+    NoButton {
+        /// The guest.
+        guest: GuestId,
+        /// The guest's ownership epoch.
+        epoch: Epoch,
     },
     /// The standby is ready. Until [`Effect::Unprotect`] it can take over, whatever output this copy has released.
     Backed {

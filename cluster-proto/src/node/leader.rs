@@ -412,11 +412,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Some(migration) => migration.reason == Reason::Drained,
             None => guest.phase == Phase::Leaving && guest.reason == Reason::Drained,
         };
-        let drains = |guest: &Guest| drains(guest) && !away.has(guest.owner);
+        let shuts_down = |id| {
+            self.cluster_state
+                .forced_shutdown(id)
+                .is_some_and(|it| it.reason == Reason::Drained)
+        };
         if self
             .cluster_state
             .guests()
-            .any(|(_, _, guest)| drains(guest))
+            .any(|(id, _, guest)| (drains(guest) || shuts_down(id)) && !away.has(guest.owner))
         {
             return None;
         }
@@ -451,6 +455,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 tenure: self.cluster_state.tenure(to),
                 reason,
             }),
+            None if self.cluster_state.forced_shutdown(id).is_some() => None,
             None => {
                 hints.away.set(owner, true);
                 fits_except(&self.cluster_state, id, hints.away).then_some(Command::Retire {

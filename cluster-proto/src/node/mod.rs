@@ -19,7 +19,7 @@
 //! - Forming a cluster: `bootstrap`, `membership`, and after a majority has lost its state `reform` and `auto_reform`.
 //! - Persistence: `journal`, `stable` (what waits for the disk), `durable` and `recovery` (outdated journals).
 //! - Guests: `migration`, `standbys`, `replicas`, `readiness` and `disks` (volumes), `services`, `balancing`,
-//!   `spreading` (soft anti-affinity).
+//!   `spreading` (soft anti-affinity), `power_button` (shutdowns).
 //! - Operators: `requests` (their commands), `timing` (the length of a lease), `timestamps` (the times of events).
 
 mod auto_reform;
@@ -41,6 +41,7 @@ mod membership;
 mod migration;
 mod operators;
 mod paths;
+mod power_button;
 mod readiness;
 mod recovery;
 mod reform;
@@ -218,6 +219,7 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     disk: Option<DiskSummary>,
     /// The changes of in-sync sets that this board has requested for its guests.
     set_requests: heapless::Vec<replicas::SetRequest, { crate::limits::BOARD_GUESTS }>,
+    shutdown_timers: heapless::Vec<power_button::ShutdownTimer, { crate::limits::BOARD_GUESTS }>,
     backoff: [Backoff; G],
     migration_backoff: [Backoff; G],
     standby_backoff: [Backoff; G],
@@ -334,6 +336,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 epoch,
                 reason,
             } => self.on_copy_gone(guest, epoch, reason),
+            Local::NoButton { guest, epoch } => self.on_button_missing(guest, epoch),
             Local::Ready { guest, epoch, id } => self.on_migration_ready(guest, epoch, id),
             Local::Stays {
                 guest,

@@ -22,7 +22,7 @@ use heapless::Vec;
 
 pub use crate::checksum::crc32c;
 use crate::manifest::{
-    Backing, Board, BoardNumber, Guest, Image, ImageNumber, MAX_DISKS, ManifestView, Name,
+    Backing, Board, BoardNumber, Guest, Image, ImageNumber, MAX_GUEST_DISKS, ManifestView, Name,
 };
 
 pub use error::{EntryName, Fault, GuestError, PackageError};
@@ -67,7 +67,7 @@ pub struct GuestView<'a> {
     /// Its initrd.
     pub initrd: Option<ImageView<'a>>,
     /// The images of its disks, in their order; none for a disk that is a volume of the board.
-    pub disks: Vec<Option<ImageView<'a>>, MAX_DISKS, u8>,
+    pub disks: Vec<Option<ImageView<'a>>, MAX_GUEST_DISKS, u8>,
 }
 
 /// An image in a package, its length right, its bytes not yet checked.

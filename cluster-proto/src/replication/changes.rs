@@ -13,7 +13,7 @@ use heapless::Vec;
 use super::queue::SectorRange;
 use super::{PEERS, SECTOR, SEGMENT};
 use crate::ids::{BoardId, BoardSet};
-use crate::manifest::MAX_DISKS;
+use crate::manifest::MAX_GUEST_VOLUMES;
 
 /// Regions of all volumes, at most: larger volumes have larger ones.
 const MAX_REGIONS: u64 = 1 << 20;
@@ -28,7 +28,7 @@ pub struct Regions {
     /// Sectors of each: a power of two.
     sectors: u64,
     /// The number of each volume's first.
-    firsts: Vec<u64, MAX_DISKS>,
+    firsts: Vec<u64, MAX_GUEST_VOLUMES>,
     count: u64,
 }
 
@@ -43,7 +43,7 @@ impl Regions {
             firsts: Vec::new(),
             count: 0,
         };
-        for size in sizes.iter().take(MAX_DISKS) {
+        for size in sizes.iter().take(MAX_GUEST_VOLUMES) {
             let fits = regions.firsts.push(regions.count).is_ok();
             debug_assert!(fits, "there are no more");
             regions.count += size.div_ceil(regions.sectors);

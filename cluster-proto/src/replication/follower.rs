@@ -21,7 +21,7 @@ use crate::bulk::credit::Credit;
 use crate::bulk::frame::{Body, MAX_REPLY, StreamId, StreamKey};
 use crate::bulk::{Ack, CHUNK, Chunk, MAX_RING, MIN_WINDOW, ReceiveWindow, ReceiverStatus};
 use crate::ids::{BoardId, Incarnation};
-use crate::manifest::MAX_DISKS;
+use crate::manifest::MAX_GUEST_VOLUMES;
 use decode::MAX_USED;
 use pool_tasks::PoolTasks;
 use state::ReplicaState;
@@ -67,7 +67,7 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
                 queue: RequestQueue::new(),
                 incarnation: own,
                 owner: BoardId(0),
-                sizes: sizes.iter().take(MAX_DISKS).copied().collect(),
+                sizes: sizes.iter().take(MAX_GUEST_VOLUMES).copied().collect(),
                 has_hello: false,
                 takes_only_prunes: false,
                 is_partial: false,

@@ -17,7 +17,7 @@ use heapless::Vec;
 
 use super::queue::SectorRange;
 use super::{SECTOR, SEGMENT};
-use crate::manifest::MAX_DISKS;
+use crate::manifest::MAX_GUEST_VOLUMES;
 pub use record::IntentRecord;
 
 /// The number of regions into which all volumes of a replica are divided together.
@@ -50,7 +50,7 @@ enum Step {
 #[derive(Clone, Debug)]
 pub struct WriteIntents {
     /// Where each volume begins if all are laid end to end, in sectors.
-    starts: Vec<u64, MAX_DISKS>,
+    starts: Vec<u64, MAX_GUEST_VOLUMES>,
     /// A region has `1 << shift` sectors.
     shift: u32,
     layout: u32,
@@ -84,7 +84,7 @@ impl WriteIntents {
         records: impl IntoIterator<Item = Option<IntentRecord>>,
     ) -> Self {
         let (mut starts, mut sectors, mut hash) = (Vec::new(), 0_u64, 0_u64);
-        for &(first, length) in extents.iter().take(MAX_DISKS) {
+        for &(first, length) in extents.iter().take(MAX_GUEST_VOLUMES) {
             starts.extend([sectors]);
             sectors += length;
             for number in [first, length] {

@@ -9,7 +9,7 @@ use crate::bulk::credit::Credit;
 use crate::bulk::frame::Body;
 use crate::bulk::{Ack, Chunk, MAX_RING, SAFE_CHUNK, SendWindow};
 use crate::ids::{Incarnation, Micros, Span};
-use crate::manifest::MAX_DISKS;
+use crate::manifest::MAX_GUEST_VOLUMES;
 
 /// The most chunks that one poll sends.
 const BATCH: usize = 32;
@@ -20,7 +20,7 @@ const LAST_CHUNK: u32 = 1 << 31;
 /// How often the follower is asked for its status while no chunk is in flight.
 const STATUS_INTERVAL: Span = Span::millis(10);
 /// The longest payload that is copied along with its header instead of being read from the ring buffer.
-const MAX_INLINE: usize = MAX_DISKS * Tombstones::BYTES;
+const MAX_INLINE: usize = MAX_GUEST_VOLUMES * Tombstones::BYTES;
 const _: () = assert!(BLOCKS * DIGEST <= MAX_INLINE && HEAD + MAX_INLINE <= SAFE_CHUNK);
 
 /// Which request a record was sent for.
@@ -80,7 +80,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
         }
         let hello = Record::Hello {
             incarnation: to,
-            // A guest has at most `MAX_DISKS` volumes.
+            // A guest has at most `MAX_GUEST_VOLUMES` volumes.
             volumes: sizes.len() as u8,
         };
         link.begin(&hello, &payload[..bytes], 0, RecordOrigin::Other);

@@ -24,7 +24,7 @@ use super::{Board, PEERS, Position, ReplicaMetadata, Tag};
 use crate::bulk::Chunk;
 use crate::bulk::frame::{Body, StreamKey};
 use crate::ids::{BoardId, BoardSet, Epoch, Incarnation, Micros};
-use crate::manifest::MAX_DISKS;
+use crate::manifest::MAX_GUEST_VOLUMES;
 use crate::state::types::{Replica, SetChange};
 
 pub use super::members::{ClusterView, PeerBoard, PeerBoards};
@@ -57,7 +57,7 @@ pub struct Setup {
 /// Replicates the volumes of a guest that runs on this board. `R` is the retransmission ring of a stream.
 pub struct Owner<R> {
     pub(super) setup: Setup,
-    pub(super) sizes: Vec<u64, MAX_DISKS>,
+    pub(super) sizes: Vec<u64, MAX_GUEST_VOLUMES>,
     pub(super) queue: RequestQueue<Request>,
     /// A follower keeps its index for as long as it is assigned a replica.
     pub(super) peers: [Peer<R>; PEERS],
@@ -115,7 +115,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     pub fn new(setup: Setup, sizes: &[u64], now: Micros) -> Self {
         Self {
             setup,
-            sizes: sizes.iter().take(MAX_DISKS).copied().collect(),
+            sizes: sizes.iter().take(MAX_GUEST_VOLUMES).copied().collect(),
             queue: RequestQueue::new(),
             peers: [const { Peer::VACANT }; PEERS],
             position: setup.position,

@@ -10,7 +10,7 @@ use super::{Position, ReplicaMetadata};
 use crate::bulk::Chunk;
 use crate::bulk::frame::StreamKey;
 use crate::ids::{BoardId, Incarnation, Micros};
-use crate::manifest::MAX_DISKS;
+use crate::manifest::MAX_GUEST_VOLUMES;
 
 /// The stages through which a follower gets in sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub(super) struct PoolResync {
     /// Whether the follower's volume had ever been written before its first pass.
     pub had_data: bool,
     /// For each volume, the last snapshot that was dealt with.
-    pub shared: [Option<u64>; MAX_DISKS],
+    pub shared: [Option<u64>; MAX_GUEST_VOLUMES],
     /// The number of the first queue entry that the follower gets, once it has all snapshots.
     pub live_from: Option<u64>,
     /// The number of the latest question.
@@ -79,7 +79,7 @@ impl PoolResync {
             source: Dataset::live(0),
             snapshot_index: 0,
             had_data: false,
-            shared: [None; MAX_DISKS],
+            shared: [None; MAX_GUEST_VOLUMES],
             live_from: None,
             question: 0,
             awaits_answer: false,

@@ -9,7 +9,7 @@ use super::Tag;
 use super::lineage::Lineage;
 use super::queue::SectorRange;
 use super::tombstones::Tombstones;
-use crate::manifest::MAX_DISKS;
+use crate::manifest::MAX_GUEST_VOLUMES;
 use crate::wire::codec::{record, tagged};
 
 /// The longest name of a snapshot, in bytes.
@@ -121,7 +121,7 @@ pub enum Update<'a> {
     /// Makes a block unreadable until it is written again.
     Lose(SectorRange),
     /// Replaces the lineages of the volumes, by index. It need not be atomic.
-    Lineages(&'a [Option<Lineage>; MAX_DISKS]),
+    Lineages(&'a [Option<Lineage>; MAX_GUEST_VOLUMES]),
     /// Passes this number to [`Lineage::note_flushed`] of the first volume.
     Flushed(u32),
     /// Takes a snapshot of several volumes at one instant. A volume that has it already is skipped.

@@ -8,7 +8,7 @@ use super::lineage::Lineage;
 use super::pool::{Dataset, Filter, PoolVolumes, SnapshotInfo, Stretch};
 use super::summary::ReplicaSummary;
 use crate::bulk::frame::MAX_REPLY;
-use crate::manifest::MAX_DISKS;
+use crate::manifest::MAX_GUEST_VOLUMES;
 use crate::wire::codec::{Reader, Wire, Writer, record, tagged};
 
 /// The length of an encoded [`PoolRecord`], which is padded with zeros.
@@ -55,7 +55,7 @@ tagged! {
             /// The snapshot.
             info: SnapshotInfo,
             /// Its size for each volume in sectors, or zero to skip the volume.
-            sizes: Vec<u64, MAX_DISKS>,
+            sizes: Vec<u64, MAX_GUEST_VOLUMES>,
         },
         /// Grows a volume.
         3 => Grow {

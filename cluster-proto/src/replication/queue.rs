@@ -6,7 +6,7 @@
 use super::fault::{Fault, Mutation};
 use super::numbered::Numbered;
 use super::{BLOCK, Board, Operation, RING, SECTOR, SEGMENT, Tag};
-use crate::manifest::MAX_DISKS;
+use crate::manifest::MAX_GUEST_VOLUMES;
 
 /// The capacity of a queue.
 pub const ENTRIES: usize = 128;
@@ -53,7 +53,7 @@ impl SectorRange {
     #[inline]
     pub(super) fn is_segment(&self) -> bool {
         (1..=SEGMENT / SECTOR).contains(&(self.sectors as usize))
-            && usize::from(self.volume) < MAX_DISKS
+            && usize::from(self.volume) < MAX_GUEST_VOLUMES
             && self.first.checked_add(self.sectors.into()).is_some()
     }
 
@@ -133,7 +133,7 @@ pub(super) enum Action {
 pub(super) struct Stamps {
     /// The number of the record that started it.
     pub start: u64,
-    pub bases: [u64; MAX_DISKS],
+    pub bases: [u64; MAX_GUEST_VOLUMES],
 }
 
 impl Stamps {

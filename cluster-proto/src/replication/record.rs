@@ -20,7 +20,7 @@ use super::queue::SectorRange;
 use super::tombstones::Tombstones;
 use super::{BLOCK, Position, ReplicaMetadata};
 use crate::ids::{Epoch, Incarnation};
-use crate::manifest::MAX_DISKS;
+use crate::manifest::MAX_GUEST_VOLUMES;
 use crate::wire::codec::{Malformed, Reader, Wire, Writer, whole};
 
 /// The length of a record's header, in bytes.
@@ -230,7 +230,8 @@ impl Record {
     /// Decodes a header.
     ///
     /// # Errors
-    /// [`Malformed`] if it is invalid, or names more than a [`SEGMENT`](super::SEGMENT) or [`MAX_DISKS`] volumes.
+    /// [`Malformed`] if it is invalid, or names more than a [`SEGMENT`](super::SEGMENT) or [`MAX_GUEST_VOLUMES`]
+    /// volumes.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Malformed> {
         let (head, rest) = bytes.split_at_checked(HEAD).ok_or(Malformed::Short)?;
         Reader::new(rest).end()?;
@@ -252,7 +253,7 @@ impl Record {
         let is_block = is_segment && run.is_aligned() && run.bytes() <= BLOCK;
         let advanced = Some(position).filter(|it| it.epoch.0 != 0);
         Ok(match kind {
-            0 if usize::from(volume) <= MAX_DISKS => Self::Hello {
+            0 if usize::from(volume) <= MAX_GUEST_VOLUMES => Self::Hello {
                 incarnation: Incarnation(first),
                 volumes: volume,
             },
@@ -280,7 +281,9 @@ impl Record {
                 position: advanced,
             },
             17 => Self::Pool { position: advanced },
-            18 if (1..=MAX_DISKS).contains(&volume.into()) => Self::Prune { volumes: volume },
+            18 if (1..=MAX_GUEST_VOLUMES).contains(&volume.into()) => {
+                Self::Prune { volumes: volume }
+            }
             19 if is_block => Self::FetchSnapshot {
                 number,
                 run,

@@ -5,7 +5,7 @@
 
 use super::lineage::{HISTORIES, volume_history_id};
 use super::pool::{Dataset, MAX_SNAPSHOTS, PoolVolumes};
-use crate::manifest::MAX_DISKS;
+use crate::manifest::MAX_GUEST_VOLUMES;
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
 
 /// The last write of a history that any of the volumes has. The `id` is zero in an unused entry.
@@ -35,7 +35,7 @@ impl ReplicaSummary {
     #[inline(never)]
     pub fn of(pool: &mut dyn PoolVolumes) -> Self {
         let mut summary = Self::default();
-        for volume in 0..MAX_DISKS as u8 {
+        for volume in 0..MAX_GUEST_VOLUMES as u8 {
             let Some(state) = pool.state(Dataset::live(volume)) else {
                 break;
             };

@@ -12,7 +12,7 @@ use super::pool::{Dataset, PoolVolumes, Update};
 use super::pool_messages::{POOL_RECORD_BYTES, PoolRecord};
 use super::queue::{Action, DiskState, Entry, RequestQueue, Stamps};
 use super::{Board, Tag};
-use crate::manifest::MAX_DISKS;
+use crate::manifest::MAX_GUEST_VOLUMES;
 
 impl<T> RequestQueue<T> {
     /// Submits updates up to the first that is not ready or is blocked by a read. `keeps` is as for
@@ -160,10 +160,10 @@ fn begin_history(
     record: &PoolRecord,
     is_resyncing: bool,
 ) -> Option<Stamps> {
-    let mut lineages = [None; MAX_DISKS];
+    let mut lineages = [None; MAX_GUEST_VOLUMES];
     let mut stamps = Stamps {
         start: u64::MAX,
-        bases: [0; MAX_DISKS],
+        bases: [0; MAX_GUEST_VOLUMES],
     };
     for (volume, (lineage, base)) in (0_u8..).zip(lineages.iter_mut().zip(&mut stamps.bases)) {
         let Some(state) = pool.state(Dataset::live(volume)) else {

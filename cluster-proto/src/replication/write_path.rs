@@ -26,7 +26,7 @@ use super::{BLOCK, BLOCKS, Board, NO_CHECKSUM, Operation, Position, ReplicaMetad
 use crate::bulk::Chunk;
 use crate::bulk::frame::Body;
 use crate::ids::{BoardSet, Epoch, Micros};
-use crate::manifest::MAX_DISKS;
+use crate::manifest::MAX_GUEST_VOLUMES;
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     fn submit_flushes(&mut self, board: &mut impl Board) {
@@ -206,7 +206,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
         else {
             return;
         };
-        let mut all = [[0; Tombstones::BYTES]; MAX_DISKS];
+        let mut all = [[0; Tombstones::BYTES]; MAX_GUEST_VOLUMES];
         for (volume, to) in (0..volumes).zip(&mut all) {
             *to = pool
                 .state(Dataset::live(volume))

@@ -7,13 +7,13 @@ use heapless::Vec;
 
 use super::volumes::VolumeError;
 use crate::ids::BoardId;
-use crate::manifest::MAX_DISKS;
+use crate::manifest::MAX_GUEST_VOLUMES;
 use crate::state::records::Name;
 use crate::state::types::Digest;
 use crate::wire::codec::{choice, record, tagged};
 
 /// The volumes of one guest.
-pub type VolumeNames = Vec<Name, MAX_DISKS>;
+pub type VolumeNames = Vec<Name, MAX_GUEST_VOLUMES>;
 
 record! {
     /// What a copy needs to outrank the others after a reform. Its disk may have missed the last change of the set.

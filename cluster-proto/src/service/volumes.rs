@@ -6,7 +6,7 @@ use heapless::Vec;
 use super::contents::ChunkProgress;
 use crate::ids::GuestId;
 use crate::limits::BOARD_REPLICAS;
-use crate::manifest::MAX_DISKS;
+use crate::manifest::MAX_GUEST_VOLUMES;
 use crate::state::records::Name;
 use crate::wire::codec::{choice, record};
 
@@ -20,7 +20,11 @@ const NAME: usize = 2 + crate::manifest::Name::MAX_BYTES;
 pub const MAX_BYTES: usize = 4 + 4 + 1 + 2 + VOLUMES_AT_ONCE * (NAME + 4 + 3 + 4);
 
 /// The most that an order takes up, encoded, bytes.
-pub const MAX_REQUEST: usize = 8 + 1 + NAME + 4 + 2 + MAX_DISKS * NAME;
+pub const MAX_REQUEST: usize = request_bytes(MAX_GUEST_VOLUMES);
+
+pub(crate) const fn request_bytes(other_volumes: usize) -> usize {
+    8 + 1 + NAME + 4 + 2 + other_volumes * NAME
+}
 
 record! {
     /// A volume.
@@ -102,7 +106,7 @@ record! {
         /// Its size, MiB, if it is made or grows; that of a copy follows from the others.
         mib: u32,
         /// The volumes of which it is a copy. For an exchange the other volume, and the third name.
-        others: Vec<Name, MAX_DISKS>,
+        others: Vec<Name, MAX_GUEST_VOLUMES>,
     }
 }
 

@@ -20,6 +20,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.index = index;
         self.term = entry.term;
         let answer = self.apply_command(index, entry);
+        if self.is_version_7() {
+            self.finish_shutdowns();
+        }
         self.promote_successors();
         self.volumes.reindex();
         // These two are frequent, and affect no standby, service or group.
@@ -120,6 +123,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Command::Retire {
                 guest,
                 epoch,
+                reason: Reason::Drained,
+            } => self.retire_cleanly(*guest, *epoch, Reason::Drained),
+            Command::Retire {
+                guest,
+                epoch,
                 reason,
             } => self.retire(*guest, *epoch, *reason),
             Command::Observe { guest, epoch, seen } => self.apply_observation(*guest, *epoch, seen),
@@ -214,6 +222,20 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
+    /// Takes note that a guest's copy has ended. That is a failure unless the guest was leaving.
+    fn lose_copy(&mut self, id: GuestId, reason: Reason) {
+        let Some(guest) = self.guest_mut(id) else {
+            return;
+        };
+        if guest.phase != Phase::Leaving {
+            guest.failures = guest.failures.saturating_add(1);
+            guest.reason = reason;
+        }
+        (guest.phase, guest.moving) = (Phase::Unowned, None);
+        let (reason, owner) = (guest.reason, guest.owner);
+        self.record_event(EventKind::Left, reason, owner, Some(id));
+    }
+
     /// Applies an owner's report about its copy of a guest.
     fn apply_observation(&mut self, id: GuestId, epoch: Epoch, seen: &Observation) {
         if matches!(
@@ -245,6 +267,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                     self.record_event(EventKind::Ran, Reason::None, owner, Some(id));
                 }
             }
+            Observation::Gone {
+                reason: Reason::PoweredOff,
+            } => {
+                if !self.accept_power_off(id) {
+                    self.lose_copy(id, Reason::Crashed);
+                }
+            }
             // The standby has failed rather than the guest, so the guest reboots without a backoff, as after any loss
             // of its board.
             Observation::Gone { reason }
@@ -266,17 +295,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                     (guest.phase, guest.reason) = (Phase::Unowned, reason);
                 }
             }
-            Observation::Gone { reason } => {
-                let asked = guest.phase == Phase::Leaving;
-                guest.phase = Phase::Unowned;
-                guest.moving = None;
-                if !asked {
-                    guest.failures = guest.failures.saturating_add(1);
-                    guest.reason = *reason;
-                }
-                let reason = guest.reason;
-                self.record_event(EventKind::Left, reason, owner, Some(id));
-            }
+            Observation::Gone { reason } => self.lose_copy(id, *reason),
+            Observation::ShutdownFailed {
+                id: shutdown,
+                has_button,
+            } => self.fail_shutdown(id, *shutdown, *has_button),
             Observation::Stays {
                 id: given_up,
                 reason,

@@ -2,6 +2,7 @@
 
 use super::ClusterState;
 use super::events::EventKind;
+use super::machine_options::MachineOptions;
 use super::operation::Operation;
 use super::records::{Denied, Guest, GuestSpec, NO_NUMBER, Outcome, Phase, Reason, Share, Wanted};
 use super::updates::GuestUpdate;
@@ -18,9 +19,17 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         // A release that does not know this operation would diverge from here on, so it is shut out.
         self.terms.version = self.terms.version.max(operation.version());
         let result = match operation {
-            Operation::CreateGuest { spec } => self.create_guest(spec).inspect(|slot| {
-                self.record_operator_event(EventKind::Created, None, Some(GuestId(*slot)));
-            }),
+            Operation::CreateGuest { spec } => self.add_guest(spec, &MachineOptions::KERNEL),
+            Operation::CreateMachine { spec, machine } => self.add_guest(spec, machine),
+            Operation::SetPowerOffAction { guest, action } => {
+                self.set_power_off_action(*guest, *action)
+            }
+            Operation::Shutdown {
+                guest,
+                then,
+                timeout_s,
+                force,
+            } => self.request_shutdown(*guest, *then, *timeout_s, *force),
             Operation::DeleteGuest { guest } => self.delete_guest(*guest),
             Operation::Want { guest, wanted } => {
                 self.set_wanted(*guest, *wanted, EventKind::want(*wanted))
@@ -155,6 +164,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(NO_NUMBER)
     }
 
+    fn add_guest(&mut self, spec: &GuestSpec, machine: &MachineOptions) -> Result<u16, Denied> {
+        let slot = self.create_machine(spec, machine)?;
+        self.record_operator_event(EventKind::Created, None, Some(GuestId(slot)));
+        Ok(slot)
+    }
+
     /// Adds a guest, and returns its slot. The initial state is built with this too.
     ///
     /// # Errors
@@ -235,6 +250,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         };
         guest.wanted = wanted;
         (guest.failures, guest.stays) = (0, 0);
+        if matches!(guest.reason, Reason::PoweredOff | Reason::ShutDown)
+            && wanted == Wanted::Running
+        {
+            guest.reason = Reason::Operator;
+        }
+        self.withdraw_shutdown(id);
         self.record_operator_event(what, None, Some(id));
         if wanted == Wanted::Stopped {
             let epoch = self.epoch(id);

@@ -46,6 +46,13 @@ tagged! {
             /// The reason.
             reason: Reason,
         },
+        /// A shutdown's time has run out, or the copy has no power button. Since version 7.
+        7 => ShutdownFailed {
+            /// The shutdown's id.
+            id: Index,
+            /// False if the copy's machine has no power button.
+            has_button: bool,
+        },
     }
 }
 
@@ -96,7 +103,8 @@ tagged! {
             /// The reason.
             reason: Reason,
         },
-        /// Has the owner destroy its copy, so that the guest can be placed elsewhere.
+        /// Has the owner destroy its copy, so that the guest can be placed elsewhere. For a drain, a guest with
+        /// firmware first gets time to shut down.
         5 => Retire {
             /// The guest.
             guest: GuestId,

@@ -122,6 +122,14 @@ choice! {
         MemberRetiring = 53,
         /// A group removed a guest.
         MemberRemoved = 54,
+        /// A guest's power button is pressed, so that it stays off.
+        ShuttingDown = 55,
+        /// A guest's power button is pressed, so that it starts again.
+        Rebooting = 56,
+        /// A guest has not powered off in time.
+        ButtonIgnored = 57,
+        /// A guest that was to shut down has no power button.
+        ButtonMissing = 58,
     }
 }
 

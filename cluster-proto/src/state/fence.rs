@@ -70,6 +70,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             }
         }
         self.clear_in_sync_sets();
+        self.finish_shutdowns();
         self.reconcile();
         self.drop_unusable_standbys();
     }

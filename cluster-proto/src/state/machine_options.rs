@@ -8,6 +8,8 @@ pub const VARIABLES_SERIAL: &str = "hearth-efivars";
 pub const VARIABLES_MIB: u32 = 1;
 /// The serial number that marks cloud-init's seed, a read-only ephemeral disk.
 pub const SEED_SERIAL: &str = "hearth-cidata";
+/// The board memory that a guest's two flash banks take, in MiB.
+pub const FLASH_MEMORY_MIB: u32 = 6;
 
 choice! {
     /// What a guest's `kernel` image is, and how the guest learns about its hardware.
@@ -84,6 +86,26 @@ impl MachineOptions {
     #[must_use]
     pub fn has_firmware(&self) -> bool {
         self.boot != BootMethod::Kernel
+    }
+
+    /// What the guest's flash adds to its `memory_mib` in the cluster state.
+    #[must_use]
+    pub fn flash_mib(&self) -> u32 {
+        if self.has_firmware() {
+            FLASH_MEMORY_MIB
+        } else {
+            0
+        }
+    }
+
+    /// True if a guest could not tell the two apart: they differ in `on_poweroff` at most.
+    #[must_use]
+    pub fn is_same_machine(&self, other: &Self) -> bool {
+        *self
+            == Self {
+                on_poweroff: self.on_poweroff,
+                ..*other
+            }
     }
 }
 

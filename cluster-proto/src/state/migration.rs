@@ -167,7 +167,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             let leaves = order.is_some_and(|order| order.reason == Reason::Drained);
             if on {
                 self.reset_migration_failures(id);
-            } else if leaves {
+                continue;
+            }
+            self.withdraw_drain_shutdown(id);
+            if leaves {
                 self.abort_migration(id, Reason::Operator);
             }
         }

@@ -42,6 +42,7 @@ mod replicas;
 mod restore;
 mod services;
 pub mod settings;
+mod shutdown;
 pub mod size;
 pub mod timestamps;
 pub mod types;
@@ -109,7 +110,7 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     pub terms: ClusterSettings,
     /// The guests' extensions (devices, replicas, protection), by slot.
     pub outfits: [GuestExtensions; G],
-    /// Guests' addresses, managers and soft anti-affinity, by slot.
+    /// Guests' addresses, managers, machine options and shutdowns, by slot.
     pub options: [GuestOptions; G],
     /// The services, by slot.
     pub services: [Option<Service>; SERVICES],

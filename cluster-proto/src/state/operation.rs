@@ -3,6 +3,7 @@
 use super::addresses::NicAddresses;
 use super::class::Class;
 use super::groups::{GroupSpec, Template};
+use super::machine_options::{MachineOptions, PowerOffAction};
 use super::options::Manager;
 use super::protection::Protection;
 use super::records::{Digest, GuestSpec, Name, Volume, VolumeKind, Wanted};
@@ -11,6 +12,7 @@ use super::services::ServiceSpec;
 use super::settings::{CapLimits, DeviceSpec};
 use super::volume_options::VolumeOptionList;
 use crate::ids::{BoardId, BoardSet, GroupId, GuestId, MigrationId, ServiceId, VolumeId};
+use crate::values::devices::MAX_DISKS;
 use crate::wire::codec::tagged;
 use crate::wire::frame::{SERVICES_SINCE, VERSION};
 
@@ -163,7 +165,7 @@ tagged! {
             guest: GuestId,
             /// The successor.
             by: GuestId,
-            /// True stops the guest now.
+            /// True stops the guest now. One with firmware first gets time to shut down.
             now: bool,
         },
         /// Records which edition of the configuration is being applied.
@@ -323,10 +325,45 @@ tagged! {
             /// As many boards as before, including the one with the first copy.
             boards: BoardSet,
         },
+        /// A new guest with machine options. See [`Operation::create_guest`].
+        42 => CreateMachine {
+            /// Its description.
+            spec: GuestSpec,
+            /// Its options. Only a successor can have others.
+            machine: MachineOptions,
+        },
+        /// Sets a guest's `on_poweroff`, even while it runs.
+        43 => SetPowerOffAction {
+            /// The guest.
+            guest: GuestId,
+            /// What happens when it powers itself off.
+            action: PowerOffAction,
+        },
+        /// Presses a guest's power button until it powers off, or the time runs out.
+        44 => Shutdown {
+            /// The guest.
+            guest: GuestId,
+            /// What happens when it is off, whatever its `on_poweroff` says.
+            then: PowerOffAction,
+            /// In seconds, up to [`SHUTDOWN_TIMEOUT_MAX_S`](crate::limits::SHUTDOWN_TIMEOUT_MAX_S).
+            timeout_s: u16,
+            /// Whether its plug is pulled after that time, or at once if it has no button.
+            force: bool,
+        },
     }
 }
 
 impl Operation {
+    /// The command that creates a guest. With the default options, earlier releases understand it.
+    #[must_use]
+    pub fn create_guest(spec: GuestSpec, machine: MachineOptions) -> Self {
+        if machine == MachineOptions::KERNEL {
+            Self::CreateGuest { spec }
+        } else {
+            Self::CreateMachine { spec, machine }
+        }
+    }
+
     /// The command that updates a running guest to `spec`, as far as possible. `stay` exempts it from balancing.
     #[must_use]
     pub fn revise(guest: GuestId, spec: GuestSpec, stay: bool) -> Self {
@@ -345,6 +382,7 @@ impl Operation {
     #[must_use]
     pub fn version(&self) -> u8 {
         match self {
+            Self::Equip { gear, .. } if gear.disks.len() > MAX_DISKS => SERVICES_SINCE,
             Self::Admit { .. }
             | Self::Dismiss { .. }
             | Self::Revise { .. }
@@ -373,7 +411,10 @@ impl Operation {
             | Self::RollGroup { .. }
             | Self::DeleteGroup { .. }
             | Self::SetVolumeOptions { .. }
-            | Self::PlaceReplicas { .. } => SERVICES_SINCE,
+            | Self::PlaceReplicas { .. }
+            | Self::CreateMachine { .. }
+            | Self::SetPowerOffAction { .. }
+            | Self::Shutdown { .. } => SERVICES_SINCE,
             _ => VERSION,
         }
     }

@@ -1,9 +1,11 @@
-//! What the cluster state records about a guest since version 7: its addresses, its manager and soft anti-affinity.
+//! What the cluster state records about a guest since version 7: its addresses, manager, machine options and more.
 
 use super::ClusterState;
 use super::addresses::NicAddresses;
-use super::machine_options::MachineOptions;
-use super::records::Denied;
+use super::events::EventKind;
+use super::machine_options::{MachineOptions, PowerOffAction, VARIABLES_SERIAL};
+use super::records::{Denied, GuestSpec, NO_IMAGE, Volume};
+use super::shutdown::Shutdown;
 use super::volume_options::VolumeOptionList;
 use crate::ids::GuestId;
 use crate::wire::codec::{choice, record};
@@ -38,6 +40,8 @@ record! {
         volumes: VolumeOptionList,
         /// How it boots, and the optional parts of its machine.
         machine: MachineOptions,
+        /// The shutdown in flight.
+        shutdown: Option<Shutdown>,
     }
 }
 
@@ -49,6 +53,7 @@ impl GuestOptions {
         manager: Manager::File,
         volumes: VolumeOptionList::new(),
         machine: MachineOptions::KERNEL,
+        shutdown: None,
     };
 }
 
@@ -73,6 +78,47 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.options
             .get(id.at())
             .map_or(MachineOptions::KERNEL, |it| it.machine)
+    }
+
+    /// Adds a guest with its machine options. They come with its images and never change, apart from `on_poweroff`, so
+    /// every board builds the same machine for it.
+    ///
+    /// # Errors
+    /// Those of [`Self::create_guest`], and `Invalid` for firmware with an initrd.
+    pub(crate) fn create_machine(
+        &mut self,
+        spec: &GuestSpec,
+        machine: &MachineOptions,
+    ) -> Result<u16, Denied> {
+        if machine.has_firmware() && spec.initrd != NO_IMAGE {
+            return Err(Denied::Invalid);
+        }
+        let id = GuestId(self.create_guest(spec)?);
+        if *machine != MachineOptions::KERNEL {
+            self.options_mut(id)?.machine = *machine;
+        }
+        Ok(id.0)
+    }
+
+    pub(super) fn set_power_off_action(
+        &mut self,
+        id: GuestId,
+        action: PowerOffAction,
+    ) -> Result<u16, Denied> {
+        self.options_mut(id)?.machine.on_poweroff = action;
+        self.record_operator_event(EventKind::Revised, None, Some(id));
+        Ok(id.0)
+    }
+
+    /// True if a volume holds its guest's UEFI variables.
+    #[must_use]
+    #[inline(never)]
+    pub fn is_variables_volume(&self, volume: &Volume) -> bool {
+        let disk = self
+            .disk_index(volume)
+            .and_then(|at| self.device_spec(volume.guest)?.disks.get(at));
+        let serial = disk.map_or(volume.name.as_str(), |it| &it.serial);
+        self.machine_options(volume.guest).has_firmware() && serial == VARIABLES_SERIAL
     }
 
     /// Puts a guest in a soft anti-affinity set, or with zero in none.

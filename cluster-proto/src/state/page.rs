@@ -87,7 +87,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             0 if item >= usize::from(page_v7::FIRST_ITEM) => self.put_v7_item(item, to),
             0 if item >= usize::from(FIRST_EXTENSIONS) => {
                 let extensions = self.outfits.get(item - usize::from(FIRST_EXTENSIONS));
-                put_unless(extensions, &GuestExtensions::NONE, to)
+                match extensions {
+                    Some(it) if version < SERVICES_SINCE && it.has_extra_disks() => {
+                        it.put_for_version_6(to)
+                    }
+                    _ => put_unless(extensions, &GuestExtensions::NONE, to),
+                }
             }
             0 if item == usize::from(SETTINGS_ITEM) => {
                 put_unless(Some(&self.terms), &ClusterSettings::FIRST, to)

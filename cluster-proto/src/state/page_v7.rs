@@ -104,7 +104,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 let slot = self.options.get_mut(item - FIRST_OPTIONS);
                 let is_valid = |it: &GuestOptions| {
                     it.addresses.iter().flatten().all(NicAddress::is_valid)
-                        && it.volumes.iter().all(VolumeOptions::is_valid)
+                        && VolumeOptions::are_valid(&it.volumes)
                 };
                 *slot.ok_or(Malformed::Range)? = get_valid(from, is_valid)?;
             }

@@ -350,8 +350,13 @@ choice! {
         OldVolumes = 22,
         /// The board's disk has no volume of that name for it.
         NoVolume = 23,
-        /// The board's pool had no space for its write, and another copy had. Known since version 7.
+        /// The board's pool had no space for its write, and another copy had. This and what follows is known since
+        /// version 7.
         PoolFull = 24,
+        /// It powered itself off.
+        PoweredOff = 25,
+        /// It powered off after its power button was pressed.
+        ShutDown = 26,
     }
 }
 
@@ -363,6 +368,8 @@ impl Reason {
     pub(super) fn for_version(self, version: u8) -> Self {
         match self {
             Self::PoolFull if version < Self::POOL_FULL_SINCE => Self::StartFailed,
+            Self::PoweredOff if version < SERVICES_SINCE => Self::Crashed,
+            Self::ShutDown if version < SERVICES_SINCE => Self::Operator,
             Self::Balanced | Self::Needed | Self::OldVolumes | Self::NoVolume if version < 6 => {
                 Self::Operator
             }

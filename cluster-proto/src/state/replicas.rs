@@ -10,7 +10,7 @@ use super::records::{Denied, Phase, Reason, Volume, VolumeKind};
 use super::replica_rules::{Declined, ReplicaRules};
 use crate::ids::{BoardId, BoardSet, GuestId, Incarnation};
 use crate::limits::{MIN_REPLICAS, REPLICAS};
-use crate::values::devices::MAX_DISKS;
+use crate::values::devices::MAX_GUEST_VOLUMES;
 use crate::wire::codec::record;
 
 record! {
@@ -30,7 +30,7 @@ impl Copy for Replica {}
 /// Replicas that are in step.
 pub type InSync = Vec<Replica, REPLICAS>;
 /// How large a guest's replicated volumes are, in their order, MiB.
-pub type Sizes = Vec<u32, MAX_DISKS, u8>;
+pub type Sizes = Vec<u32, MAX_GUEST_VOLUMES, u8>;
 
 record! {
     /// What is agreed of a guest's replicated volumes. All of them change together.

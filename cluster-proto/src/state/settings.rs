@@ -14,8 +14,8 @@ use super::replicas::Replicas;
 use crate::ids::{BoardId, GuestId, Index};
 use crate::limits::MIGRATIONS_PER_DAY;
 use crate::timing::Timing;
-use crate::values::devices::{MAX_DISKS, MAX_NICS, Serial};
-use crate::wire::codec::record;
+use crate::values::devices::{MAX_DISKS, MAX_GUEST_DISKS, MAX_NICS, Serial};
+use crate::wire::codec::{Full, Wire as _, Writer, record};
 use crate::wire::frame::{VERSION, VERSION_6};
 
 record! {
@@ -91,7 +91,7 @@ record! {
         /// The MAC addresses of its NICs after the first.
         cards: Vec<[u8; 6], { MAX_NICS - 1 }, u8>,
         /// Its disks, in the order of its volumes.
-        disks: Vec<DiskSpec, MAX_DISKS, u8>,
+        disks: Vec<DiskSpec, MAX_GUEST_DISKS, u8>,
         /// The rules of its NICs, in order; empty if all have the defaults.
         rules: Vec<NicRules, MAX_NICS>,
     }
@@ -169,6 +169,26 @@ impl GuestExtensions {
         shelter: ProtectionState::NONE,
         described_home: None,
     };
+
+    /// True if it lists more disks than earlier releases can decode.
+    pub(super) fn has_extra_disks(&self) -> bool {
+        self.replicas.sizes.len() > MAX_DISKS
+            || self
+                .gear
+                .as_ref()
+                .is_some_and(|it| it.disks.len() > MAX_DISKS)
+    }
+
+    /// Encodes it without those disks, for an earlier tool. Earlier boards are shut out of a cluster that has any.
+    #[cold]
+    pub(super) fn put_for_version_6(&self, to: &mut Writer<'_>) -> Result<(), Full> {
+        let mut known = self.clone();
+        known.replicas.sizes.truncate(MAX_DISKS);
+        if let Some(device_spec) = &mut known.gear {
+            device_spec.disks.truncate(MAX_DISKS);
+        }
+        known.put(to)
+    }
 }
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {

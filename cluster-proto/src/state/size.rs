@@ -6,20 +6,36 @@ use super::announcers::Announcement;
 use super::events::Event;
 use super::groups::Group;
 use super::images::Image;
-use super::options::GuestOptions;
+use super::machine_options::MachineOptions;
 use super::page::ITEM_HEAD;
-use super::records::{Board, CompletedRequest, Volume};
+use super::records::{Board, CompletedRequest, Digest};
 use super::services::Service;
+use super::shutdown::Shutdown;
 use super::timestamps::LogTimestamp;
 use crate::limits::{
-    ANSWERS, BOARDS, DISCARDED_VOLUMES, EVENTS, GROUPS, IMAGES, MAX_DEVICE_SPEC, MAX_LOG_COMMAND,
-    SERVICES,
+    ANSWERS, BOARDS, DISCARDED_VOLUMES, DNS_SERVERS, EVENTS, GROUPS, IMAGES, MAX_DEVICE_SPEC,
+    MAX_LOG_COMMAND, SERVICES,
 };
+use crate::values::Name;
+use crate::values::devices::{MAX_DISKS, MAX_GUEST_DISKS, MAX_NICS};
 
 /// The items that a state has once.
 const HEAD_BYTES: usize = 256;
 /// A guest's extensions without its device spec.
 const EXTENSION_BYTES: usize = 192;
+/// The addresses of a guest's NICs, each with its prefix, gateway and name servers.
+const ADDRESSES_BYTES: usize = 2 + MAX_NICS * (1 + 4 + 1 + 5 + 2 + 4 * DNS_SERVERS);
+/// The options of a guest's volumes, and the names of their templates.
+const VOLUME_OPTIONS_BYTES: usize =
+    2 + MAX_GUEST_DISKS * (1 + 1 + 4) + MAX_DISKS * (2 + Name::MAX_BYTES);
+/// A volume: its name, guest, kind, board, size and image.
+const VOLUME_BYTES: usize = 2 + Name::MAX_BYTES + 2 + 1 + 1 + 4 + size_of::<Digest>();
+/// A guest's options.
+const OPTIONS_BYTES: usize = ADDRESSES_BYTES
+    + 2
+    + VOLUME_OPTIONS_BYTES
+    + size_of::<MachineOptions>()
+    + size_of::<Shutdown>();
 
 /// Lengths and options can take more bytes in the encoding than in memory, but not an eighth of any record.
 const fn item_bytes<T>() -> usize {
@@ -29,14 +45,10 @@ const fn item_bytes<T>() -> usize {
 /// The most bytes that the pages of a state with so many guests and volumes can have.
 #[must_use]
 pub const fn max_encoded_bytes(guests: usize, volumes: usize) -> usize {
-    let guest = 2 * ITEM_HEAD
-        + MAX_LOG_COMMAND
-        + MAX_DEVICE_SPEC
-        + EXTENSION_BYTES
-        + item_bytes::<GuestOptions>();
+    let guest = 3 * ITEM_HEAD + MAX_LOG_COMMAND + MAX_DEVICE_SPEC + EXTENSION_BYTES + OPTIONS_BYTES;
     HEAD_BYTES
         + guests * guest
-        + volumes * item_bytes::<Volume>()
+        + volumes * (ITEM_HEAD + VOLUME_BYTES)
         + BOARDS * item_bytes::<Board>()
         + IMAGES * item_bytes::<Image>()
         + EVENTS * (item_bytes::<Event>() + item_bytes::<LogTimestamp>())

@@ -10,8 +10,8 @@ pub use super::events::{Event, EventKind};
 pub use super::groups::{Group, GroupObstacle, GroupSpec, Template};
 pub use super::images::{Image, fetched_marker};
 pub use super::machine_options::{
-    BootMethod, MachineOptions, PowerOffAction, SEED_SERIAL, VARIABLES_MIB, VARIABLES_SERIAL,
-    VirtioBus,
+    BootMethod, FLASH_MEMORY_MIB, MachineOptions, PowerOffAction, SEED_SERIAL, VARIABLES_MIB,
+    VARIABLES_SERIAL, VirtioBus,
 };
 pub use super::membership::Membership;
 pub use super::operation::Operation;
@@ -29,4 +29,5 @@ pub use super::services::{
 pub use super::settings::{
     CapLimits, ClusterSettings, DeviceSpec, DiskSpec, GuestExtensions, Overload,
 };
+pub use super::shutdown::{Shutdown, ShutdownMode};
 pub use super::volume_options::{VolumeOptionList, VolumeOptions};

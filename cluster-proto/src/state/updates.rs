@@ -104,7 +104,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.record_operator_event(EventKind::Revised, None, Some(id));
         if now {
             let epoch = self.epoch(id);
-            self.retire(id, epoch, Reason::Operator);
+            self.retire_cleanly(id, epoch, Reason::Operator);
         }
         Ok(id.0)
     }
@@ -130,6 +130,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let options = core::mem::replace(&mut self.options[by.at()], GuestOptions::NONE);
         self.options[id.at()].addresses = options.addresses;
         self.options[id.at()].volumes = options.volumes;
+        self.options[id.at()].machine = options.machine;
         self.leave_services(by);
         let extensions = core::mem::replace(&mut self.outfits[by.at()], GuestExtensions::NONE);
         self.outfits[id.at()] = GuestExtensions {

@@ -6,7 +6,7 @@ use super::ClusterState;
 use super::records::{Denied, Name, Volume};
 use super::volumes::VOLUME_MIB_MAX;
 use crate::ids::{GuestId, GuestSet};
-use crate::values::devices::MAX_DISKS;
+use crate::values::devices::{MAX_DISKS, MAX_GUEST_DISKS};
 use crate::wire::codec::record;
 
 record! {
@@ -29,18 +29,29 @@ impl VolumeOptions {
         let is_label = |name: &Name| crate::values::Name::new(name).is_ok();
         self.size_mib <= VOLUME_MIB_MAX && self.template.as_ref().is_none_or(is_label)
     }
+
+    /// True if these can be one guest's. Only its configured disks have templates, and the journal has space for no
+    /// more.
+    pub(crate) fn are_valid(list: &[Self]) -> bool {
+        list.iter().all(Self::is_valid)
+            && list.iter().filter(|it| it.template.is_some()).count() <= MAX_DISKS
+    }
 }
 
 /// The options of a guest's volumes, in the order of its disks; empty if all have the defaults.
-pub type VolumeOptionList = Vec<VolumeOptions, MAX_DISKS, u8>;
+pub type VolumeOptionList = Vec<VolumeOptions, MAX_GUEST_DISKS, u8>;
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
+    /// A volume's position among its guest's disks.
+    pub(super) fn disk_index(&self, volume: &Volume) -> Option<usize> {
+        self.volumes_of(volume.guest)
+            .position(|it| it.name == volume.name)
+    }
+
     /// The options of a volume, if its guest has any.
     #[must_use]
     pub fn volume_options(&self, volume: &Volume) -> Option<&VolumeOptions> {
-        let at = self
-            .volumes_of(volume.guest)
-            .position(|it| it.name == volume.name)?;
+        let at = self.disk_index(volume)?;
         self.options.get(volume.guest.at())?.volumes.get(at)
     }
 
@@ -72,7 +83,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         id: GuestId,
         options: &VolumeOptionList,
     ) -> Result<u16, Denied> {
-        if self.belongs_to_group(id) || !options.iter().all(VolumeOptions::is_valid) {
+        if self.belongs_to_group(id) || !VolumeOptions::are_valid(options) {
             return Err(Denied::Invalid);
         }
         self.options_mut(id)?.volumes.clone_from(options);

@@ -11,8 +11,12 @@ use super::OutOfRange;
 
 /// The most NICs that a guest can have.
 pub const MAX_NICS: usize = 4;
-/// The most disks that a guest can have.
+/// The most disks that an operator can configure for a guest. Earlier releases know no guest with more.
 pub const MAX_DISKS: usize = 4;
+/// The most disks that a guest can have: the configured ones, cloud-init's seed and the UEFI variables.
+pub const MAX_GUEST_DISKS: usize = MAX_DISKS + 2;
+/// The most of them that can be local or replicated volumes. The seed never is one.
+pub const MAX_GUEST_VOLUMES: usize = MAX_DISKS + 1;
 /// The most MAC addresses that a NIC can list besides its own.
 pub const MAX_NIC_MACS: usize = 8;
 /// The lowest configurable limit on a NIC's multicast and flooded frames, per second.

@@ -315,6 +315,15 @@ fn the_longest_guests_and_volumes_are_within_the_bound_and_are_read_back() {
             template: Some(name("template", 0)),
             ..Default::default()
         });
+        state.options[at].volumes[cluster_proto::manifest::MAX_DISKS..]
+            .fill(VolumeOptions::default());
+        state.options[at].shutdown = Some(Shutdown {
+            id: Index(1),
+            then: PowerOffAction::Stop,
+            mode: ShutdownMode::Force,
+            timeout_s: 1,
+            reason: Reason::Operator,
+        });
     }
     (0..VOLUMES).for_each(|at| state.volumes[at] = Some(volume(at % GUESTS, at, 0)));
     (0..DISCARDED_VOLUMES as u64).for_each(|hash| state.discarded.push(hash));

@@ -145,6 +145,8 @@ identifiers! {
         OldVolumes = "stale_volumes",
         NoVolume = "no_volume",
         PoolFull = "pool_full",
+        PoweredOff = "powered_off",
+        ShutDown = "shut_down",
         NotRestored = "restore_failed",
         Busy = "busy",
     }

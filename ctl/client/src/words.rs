@@ -57,6 +57,8 @@ pub fn reason(reason: Reason) -> &'static str {
         Reason::Displaced => "a guest of higher priority needed the room",
         Reason::StartFailed => "the board could not start it",
         Reason::Crashed => "it ended by itself",
+        Reason::PoweredOff => "it powered itself off",
+        Reason::ShutDown => "it shut down after its power button was pressed",
         Reason::Hung => "it hung, and its watchdog ended it",
         Reason::NotConverged => "it wrote to its memory faster than that could be copied",
         Reason::DestinationRefused => "the other board would not take it",
@@ -200,6 +202,10 @@ pub fn event(what: EventKind) -> &'static str {
         EventKind::MemberAdded => "was added to its group",
         EventKind::MemberRetiring => "is leaving its group",
         EventKind::MemberRemoved => "was removed from its group",
+        EventKind::ShuttingDown => "is asked to shut down on",
+        EventKind::Rebooting => "is asked to reboot on",
+        EventKind::ButtonIgnored => "did not power off in time on",
+        EventKind::ButtonMissing => "has no power button on",
     }
 }
 

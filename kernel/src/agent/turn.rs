@@ -184,6 +184,7 @@ impl<H: MemberHost> Turn<'_, H> {
                 }
                 GuestEvent::Ended(Stop::Ended) => self.host.guests().destroy(self.host, slot),
                 GuestEvent::Ended(Stop::Watchdog) => self.fail_guest(slot, Reason::Hung),
+                GuestEvent::Ended(Stop::PowerOff) => self.fail_guest(slot, Reason::PoweredOff),
                 GuestEvent::Ended(_) => self.fail_guest(slot, Reason::Crashed),
                 GuestEvent::Destroyed => {
                     self.state.copies[slot] = None;

@@ -2,7 +2,7 @@
 
 use alloc::boxed::Box;
 
-use cluster_proto::manifest::{ConsoleMode, MAX_DISKS};
+use cluster_proto::manifest::{ConsoleMode, MAX_GUEST_VOLUMES};
 use cluster_proto::package::Package;
 use el2_hyp::guest::Guest;
 use el2_hyp::host::HostInterrupt;
@@ -35,7 +35,8 @@ use crate::wall_clock::WallClock;
 use crate::{alert, info, warn};
 
 const _: () = assert!(
-    2 * MAX_GROUPS + MAX_BOARD_GUESTS * MAX_DISKS + MAX_JOBS <= storage::requests::MAX_CLIENTS,
+    2 * MAX_GROUPS + MAX_BOARD_GUESTS * MAX_GUEST_VOLUMES + MAX_JOBS
+        <= storage::requests::MAX_CLIENTS,
     "the pool's queue has two clients for each replica, and one for each local volume and job"
 );
 

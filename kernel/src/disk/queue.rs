@@ -10,7 +10,7 @@
 
 use core::sync::atomic::{AtomicU64, Ordering};
 
-use cluster_proto::manifest::MAX_DISKS;
+use cluster_proto::manifest::MAX_GUEST_VOLUMES;
 use el2_hyp::device::virtio::block::IN_FLIGHT;
 use el2_hyp::device::virtio::block::disk::{DmaSegment, MAX_DMA_SEGMENTS};
 use el2_hyp::lock::MutexGuard;
@@ -27,7 +27,7 @@ use crate::time::{self, AT_ONCE, Ticks};
 use crate::{alert, cores};
 
 /// A guest's flush is deferred if the queue is full. This is enough for every request that guests can have in flight.
-pub const MAX_DEFERRED_FLUSHES: usize = MAX_BOARD_GUESTS * MAX_DISKS * IN_FLIGHT;
+pub const MAX_DEFERRED_FLUSHES: usize = MAX_BOARD_GUESTS * MAX_GUEST_VOLUMES * IN_FLIGHT;
 
 /// A request that the disk has finished.
 #[derive(Clone, Copy, Debug)]

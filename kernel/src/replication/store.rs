@@ -1,19 +1,19 @@
 //! What a replica group needs from a disk.
 
-use cluster_proto::manifest::MAX_DISKS;
+use cluster_proto::manifest::{MAX_DISKS, MAX_GUEST_VOLUMES};
 use cluster_proto::replication::queue::{ENTRIES, SectorRange};
 use cluster_proto::replication::volume_change::VolumeChange;
 use cluster_proto::replication::{BLOCK, Board, ReplicaMetadata, Tag};
 use el2_hyp::device::virtio::block::IN_FLIGHT;
 use el2_hyp::device::virtio::block::disk::DmaSegment;
 
-/// The most requests that one guest can have in flight.
+/// The most requests that one guest can have in flight. Its UEFI variables share them with its disks.
 pub const MAX_GUEST_REQUESTS: usize = MAX_DISKS * IN_FLIGHT;
 /// The most requests that a store has at a time: the protocol's queue, the owner's metadata, and the guest's reads.
 pub const MAX_STORE_REQUESTS: usize = ENTRIES + 1 + MAX_GUEST_REQUESTS;
 
 /// The size of each volume of a group, in sectors.
-pub type VolumeSizes = heapless::Vec<u64, MAX_DISKS>;
+pub type VolumeSizes = heapless::Vec<u64, MAX_GUEST_VOLUMES>;
 
 /// Names a request to a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,14 +3,14 @@
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::jobs::{JobTask, Origin};
 use cluster_proto::service::volumes::{VolumeRequest, VolumeTask};
-use cluster_proto::state::types::Volume;
+use cluster_proto::state::types::{VARIABLES_MIB, Volume};
 use storage::Pool;
 use storage::dataset_info::{Role, find, snapshots};
 
 use crate::limits::BoardClusterState;
 use crate::random;
 
-/// The task that clones a new member's volume, if `board` is to have it, lacks it, and has its template.
+/// The task that creates a new member's volume, if `board` is to have it, lacks it, and has any template that it needs.
 pub fn creation(
     pool: &Pool,
     state: &BoardClusterState,
@@ -19,6 +19,14 @@ pub fn creation(
 ) -> Option<JobTask> {
     if !state.boards_of(volume).has(board) || pool.find(&volume.name).is_some() {
         return None;
+    }
+    if state.is_variables_volume(volume) {
+        return Some(JobTask::Create {
+            name: volume.name.clone(),
+            mib: VARIABLES_MIB,
+            is_thin: state.is_thin(volume),
+            origin: None,
+        });
     }
     let options = state.volume_options(volume)?;
     let name = options.template.clone()?;

@@ -8,7 +8,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::task::Poll;
 
-use cluster_proto::manifest::MAX_DISKS;
+use cluster_proto::manifest::MAX_GUEST_VOLUMES;
 use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::replication::intents::{IntentRecord, WriteIntents};
 use cluster_proto::replication::queue::SectorRange;
@@ -85,7 +85,7 @@ impl<'a> Member<'a> {
             }
         }
         members.iter().find_map(|next| {
-            if order.len() == MAX_DISKS || order.iter().any(|it| it.volume == next.volume) {
+            if order.len() == MAX_GUEST_VOLUMES || order.iter().any(|it| it.volume == next.volume) {
                 return None;
             }
             order.push(*next);

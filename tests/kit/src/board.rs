@@ -9,7 +9,7 @@ use cluster_proto::node::Local;
 use cluster_proto::service::damage::DamageLog;
 use cluster_proto::service::load::Totals;
 use cluster_proto::state::readiness::Readiness;
-use cluster_proto::state::types::{Digest, ReplicaObstacle};
+use cluster_proto::state::types::{Digest, Reason, ReplicaObstacle};
 
 use crate::disk::Disk;
 use crate::import::Import;
@@ -91,6 +91,20 @@ pub struct FakeBoard {
 }
 
 impl FakeBoard {
+    /// Ends this board's copy of a guest, and reports that to the agent.
+    pub fn end_guest(&mut self, guest: GuestId, reason: Reason) {
+        let epoch = self.guests.remove(&guest).expect("the guest is here").epoch;
+        self.migrations.remove(&guest);
+        if let Some(disk) = &mut self.disk {
+            disk.close(Some(guest));
+        }
+        self.events.push_back(Local::Gone {
+            guest,
+            epoch,
+            reason,
+        });
+    }
+
     /// Drops what a reboot loses, and loads the images of the board's package.
     pub(crate) fn reboot(&mut self, packaged: &BTreeMap<Digest, Vec<u8>>) {
         let old = std::mem::take(self);

@@ -31,7 +31,7 @@ use crate::board::{FakeBoard, FakeGuest, OutgoingMigration, StoredImage};
 use crate::disk::Disk;
 use crate::import::Import;
 use crate::network::{BULK_PORT, address_of};
-use crate::script::{CONSOLE_OUTPUT, Migrations, Script, Standbys};
+use crate::script::{CONSOLE_OUTPUT, Migrations, PowerButton, Script, Standbys};
 
 /// One board and the cluster's script, borrowed for one call into the agent.
 pub(crate) struct Host<'a> {
@@ -175,19 +175,20 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
     }
 
     fn destroy(&mut self, guest: GuestId, epoch: Epoch) {
-        assert_eq!(
-            self.board.guests.remove(&guest).map(|it| it.epoch),
-            Some(epoch)
+        self.copy(guest, epoch);
+        self.board.end_guest(guest, Reason::Operator);
+    }
+
+    fn press_power_button(&mut self, guest: GuestId, epoch: Epoch) -> bool {
+        assert!(
+            !self.copy(guest, epoch).frozen,
+            "a frozen guest's button is pressed"
         );
-        self.board.migrations.remove(&guest);
-        if let Some(disk) = &mut self.board.disk {
-            disk.close(Some(guest));
+        self.script.presses += 1;
+        if self.script.power_button == PowerButton::Obeyed {
+            self.board.end_guest(guest, Reason::PoweredOff);
         }
-        self.board.events.push_back(Local::Gone {
-            guest,
-            epoch,
-            reason: Reason::Operator,
-        });
+        self.script.power_button != PowerButton::Missing
     }
 
     fn permit(&mut self, guest: GuestId, epoch: Epoch, until: Micros) {
@@ -509,7 +510,15 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
     }
 
     fn listen(&mut self, guest: GuestId, from: u64, to: &mut [u8]) -> Option<(u64, usize)> {
-        let rest = CONSOLE_OUTPUT.get(from as usize..).unwrap_or_default();
+        let output = self
+            .script
+            .consoles
+            .output
+            .as_deref()
+            .unwrap_or(CONSOLE_OUTPUT);
+        let from = from.min(output.len() as u64);
+        let rest = &output[from as usize..];
+        let rest = &rest[..rest.len().min(to.len())];
         to[..rest.len()].copy_from_slice(rest);
         self.has(guest).then_some((from, rest.len()))
     }

@@ -42,7 +42,9 @@ pub use disk::{Disk, Pool, Snapshot, Volume};
 pub use images::truncated_qcow2;
 pub use jobs::DiskJobs;
 pub use network::{Datagram, Network, board_endpoint};
-pub use script::{CONSOLE_OUTPUT, Consoles, Migrations, Resync, Script, Standbys, Switches};
+pub use script::{
+    CONSOLE_OUTPUT, Consoles, Migrations, PowerButton, Resync, Script, Standbys, Switches,
+};
 pub use shared::{SharedCluster, Socket};
 pub use spec::{BoardSpec, KEY, NAME, example_kernel, guest_spec, image_of};
 pub use udp::UdpCluster;

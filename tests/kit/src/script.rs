@@ -40,6 +40,10 @@ pub struct Script {
     pub start_error: Option<&'static str>,
     /// The guests that are suspended.
     pub asleep: BTreeSet<GuestId>,
+    /// How guests react to their power buttons.
+    pub power_button: PowerButton,
+    /// How often power buttons were pressed.
+    pub presses: usize,
     /// For how long guests have shown no sign of life.
     pub silent_seconds: Option<u32>,
     /// If set, guests' disks are nearly full, and this many writes have failed.
@@ -52,6 +56,18 @@ pub struct Script {
     pub lost_image_length: Option<usize>,
     /// The boards' temperature, in thousandths of a degree Celsius.
     pub temperature: Option<u32>,
+}
+
+/// How a guest reacts to its power button.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum PowerButton {
+    /// It powers off at once.
+    #[default]
+    Obeyed,
+    /// It keeps running.
+    Ignored,
+    /// Its machine has none.
+    Missing,
 }
 
 /// How a live migration ends.
@@ -118,6 +134,8 @@ pub struct Consoles {
     pub log: Box<LogRing>,
     /// The first board's alerts.
     pub alerts: Alerts,
+    /// What guests have printed, if not [`CONSOLE_OUTPUT`].
+    pub output: Option<Vec<u8>>,
     /// All input that guests have read.
     pub typed: Vec<u8>,
     /// How many more bytes guests read; `None` for no limit.

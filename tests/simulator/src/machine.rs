@@ -95,6 +95,8 @@ pub enum Work {
     Resume(GuestId, Epoch),
     /// Destroy a copy.
     Destroy(GuestId, Epoch),
+    /// Press a copy's power button.
+    PressButton(GuestId, Epoch),
     /// Stop announcing a service address.
     Withdraw(Address),
     /// An answer to the operator.
@@ -135,6 +137,7 @@ impl Sink for EffectQueue {
             Effect::Freeze { guest, epoch } => Work::Freeze(guest, epoch),
             Effect::Resume { guest, epoch } => Work::Resume(guest, epoch),
             Effect::Destroy { guest, epoch } => Work::Destroy(guest, epoch),
+            Effect::PressButton { guest, epoch } => Work::PressButton(guest, epoch),
             Effect::Answer { id, outcome } => Work::Answer(id, outcome),
             Effect::Withdraw { address, vlan } => Work::Withdraw(Address { address, vlan }),
             // What goes beside the protocol decides nothing.

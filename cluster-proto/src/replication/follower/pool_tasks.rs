@@ -5,7 +5,7 @@ use core::task::{Poll, ready};
 
 use heapless::Vec;
 
-use crate::manifest::MAX_DISKS;
+use crate::manifest::MAX_GUEST_VOLUMES;
 use crate::replication::SEGMENT_SECTORS;
 use crate::replication::pool::{Dataset, Filter, MAX_SNAPSHOTS, PoolVolumes, Stretch};
 use crate::replication::pool_messages::{Answer, MAX_STRETCHES, PoolRecord, Reply, ResumePoint};
@@ -26,7 +26,7 @@ pub(super) struct PoolTasks {
     pub answer: Option<Answer>,
     pub is_answer_due: bool,
     /// The tombstones that have yet to be applied, by volume.
-    tombstones: Vec<Tombstones, MAX_DISKS>,
+    tombstones: Vec<Tombstones, MAX_GUEST_VOLUMES>,
     /// The number of `Prune` records received.
     prunes: u32,
 }

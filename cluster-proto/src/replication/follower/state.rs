@@ -4,7 +4,7 @@ use heapless::{Deque, Vec};
 
 use super::pool_tasks::PoolTasks;
 use crate::ids::{BoardId, Incarnation};
-use crate::manifest::MAX_DISKS;
+use crate::manifest::MAX_GUEST_VOLUMES;
 use crate::replication::pool_messages::{DamagedBlock, PoolStatus};
 use crate::replication::queue::{DiskState, ENTRIES, RequestQueue, SectorRange};
 use crate::replication::status::{Extension, FollowerHealth, FollowerStatus, Tail};
@@ -42,7 +42,7 @@ pub(super) struct ReplicaState {
     /// The board that sends the current stream.
     pub owner: BoardId,
     /// The size of each volume, in sectors.
-    pub sizes: Vec<u64, MAX_DISKS>,
+    pub sizes: Vec<u64, MAX_GUEST_VOLUMES>,
     pub has_hello: bool,
     /// True if the volumes are too small for this stream, and nothing but `Prune` records has followed its `Hello`.
     pub takes_only_prunes: bool,

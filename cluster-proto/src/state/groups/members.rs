@@ -36,6 +36,17 @@ fn derive_mac(original: [u8; 6], name: &str) -> [u8; 6] {
     mac
 }
 
+/// A member's UUID, which like its MAC addresses depends only on the original's and on its name.
+fn derive_uuid(original: [u8; 16], name: &str) -> [u8; 16] {
+    let (of_name, of_original) = (fnv1a(name.as_bytes()), fnv1a(&original));
+    let hash = |seeds: [u64; 2]| u128::from(fnv1a(seeds.map(u64::to_le_bytes).as_flattened()));
+    let mut uuid =
+        (hash([of_name, of_original]) << u64::BITS | hash([of_original, of_name])).to_be_bytes();
+    // Version 8, for custom schemes, and the standard variant (RFC 9562, sections 4.1 and 4.2).
+    (uuid[6], uuid[8]) = (uuid[6] & 0x0f | 0x80, uuid[8] & 0x3f | 0x80);
+    uuid
+}
+
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Takes all steps of a group that have nothing to wait for.
     pub(in crate::state) fn reconcile_group(&mut self, id: GroupId) {
@@ -136,7 +147,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             && copies * volumes_of(original) <= free_volumes + leaving.map_or(0, volumes_of)
     }
 
-    /// Adds a guest that is configured like `original`, with MAC addresses of its own and no IP address.
+    /// Adds a guest that is configured like `original`, with a UUID and MAC addresses of its own and no IP address.
     // Not inlined, so that its large values are not on the stack for every log entry.
     #[inline(never)]
     pub(super) fn copy_guest(
@@ -147,6 +158,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     ) -> Option<GuestId> {
         let id = self.free_guest_slots().iter().next();
         let id = id.filter(|_| self.has_slots_for(1, original, None))?;
+        let mut machine = self.machine_options(original);
+        if machine.uuid != [0; 16] {
+            machine.uuid = derive_uuid(machine.uuid, &name);
+        }
         let [from, to] = self
             .guests
             .get_disjoint_mut([original.at(), id.at()])
@@ -175,7 +190,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.use_guest_slot(id);
         self.options[id.at()] = GuestOptions {
             prefer_apart: self.prefer_apart(original),
-            machine: self.machine_options(original),
+            machine,
             manager: Manager::Group,
             volumes: self.options[original.at()].volumes.clone(),
             ..GuestOptions::NONE

@@ -1,4 +1,5 @@
-//! Members' volumes. Each is a clone of a template on the boards' disks, and lives as long as its member.
+//! Members' volumes. Each is a clone of a template on the boards' disks, or an empty store for UEFI variables, and
+//! lives as long as its member.
 //!
 //! The guest that a group copies has *placeholders* for them: ephemeral volumes without an image, which take nothing of
 //! any disk. Its replica rules say how many copies a member gets.
@@ -43,10 +44,14 @@ fn volume_name(member: &str, volume: &str, suffix: u32) -> Name {
 }
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
+    fn can_create_for_member(&self, volume: &Volume) -> bool {
+        self.volume_template(volume).is_some() || self.is_variables_volume(volume)
+    }
+
     fn is_placeholder(&self, volume: &Volume) -> bool {
         volume.kind == VolumeKind::Ephemeral
             && volume.image == NO_IMAGE
-            && self.volume_template(volume).is_some()
+            && self.can_create_for_member(volume)
     }
 
     /// How members that are copies of guest `id` keep their volumes, if they get any. One copy means local volumes.
@@ -66,7 +71,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     #[must_use]
     pub fn uncopyable_volume(&self, id: GuestId) -> Option<&Volume> {
         self.volumes_of(id)
-            .find(|it| it.kind != VolumeKind::Ephemeral && self.volume_template(it).is_none())
+            .find(|it| it.kind != VolumeKind::Ephemeral && !self.can_create_for_member(it))
     }
 
     /// Turns the volumes of the guest that a group copies into placeholders.
@@ -197,9 +202,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             if let Some(volume) = self.volumes[at]
                 .as_ref()
                 .filter(|it| it.guest == member && self.is_placeholder(it))
-                && let Some((guest, template)) =
-                    self.guest(member).zip(self.volume_template(volume))
+                && let Some(guest) = self.guest(member)
             {
+                let template = self.volume_template(volume).unwrap_or(&volume.name);
                 // A cluster that is founded again repeats log positions, but not the time of day.
                 let time = self.marks.iter().last().map_or(0, |it| it.at);
                 let [of_guest, of_volume, of_template] =

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 
-use cluster_proto::manifest::MAX_DISKS;
+use cluster_proto::manifest::MAX_GUEST_VOLUMES;
 use cluster_proto::state::types::Name;
 use cluster_proto::wire::codec::{Reader, Wire as _, Writer};
 use el2_hyp::record::checksum::update;
@@ -99,7 +99,10 @@ pub fn read(file: &File, record: u64) -> Result<Vec<StoredVolume>, String> {
     if end > length {
         return Err("it is truncated within its volumes".into());
     }
-    if end < length || all.len() > MAX_DISKS || sum(file, record).map_err(unread)? != stored_sum {
+    if end < length
+        || all.len() > MAX_GUEST_VOLUMES
+        || sum(file, record).map_err(unread)? != stored_sum
+    {
         return Err("its volumes are damaged".into());
     }
     Ok(all)

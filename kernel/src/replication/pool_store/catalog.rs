@@ -5,7 +5,7 @@
 
 use alloc::vec::Vec;
 
-use cluster_proto::manifest::MAX_DISKS;
+use cluster_proto::manifest::MAX_GUEST_VOLUMES;
 use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::replication::intents::IntentRecord;
 use cluster_proto::replication::lineage::Lineage;
@@ -190,7 +190,7 @@ pub fn set_metadata(
 pub fn set_lineages(
     pool: &mut Pool,
     volumes: &[DatasetId],
-    lineages: &[Option<Lineage>; MAX_DISKS],
+    lineages: &[Option<Lineage>; MAX_GUEST_VOLUMES],
 ) -> Result<()> {
     for (volume, lineage) in volumes.iter().zip(lineages) {
         if let Some(lineage) = lineage {

@@ -1,6 +1,6 @@
 //! What an order does to the disk's table, and which volumes it needs for that.
 
-use cluster_proto::manifest::MAX_DISKS;
+use cluster_proto::manifest::MAX_GUEST_VOLUMES;
 use cluster_proto::service::jobs::JobError;
 use cluster_proto::service::volumes::{VolumeRequest, VolumeTask};
 use el2_hyp::volume::table::{CreateError, Table, UNIT_SECTORS};
@@ -19,7 +19,7 @@ pub struct Plan {
     /// Where the volume is then, if it is new or larger; or the one that is read.
     pub extent: Option<Extent>,
     /// What is copied to its beginning, one behind another.
-    pub sources: Vec<Extent, MAX_DISKS>,
+    pub sources: Vec<Extent, MAX_GUEST_VOLUMES>,
     /// So many of its first sectors are not to be cleared.
     pub kept: u64,
     /// The volume with which it is exchanged.

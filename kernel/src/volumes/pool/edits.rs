@@ -4,7 +4,7 @@
 
 use alloc::vec::Vec;
 
-use cluster_proto::manifest::MAX_DISKS;
+use cluster_proto::manifest::MAX_GUEST_VOLUMES;
 use cluster_proto::service::jobs::{NewSnapshot, Origin, ReplicaRank};
 use cluster_proto::state::types::Name;
 use storage::dataset_info::{MAX_SNAPSHOTS, Metadata, Role, find, find_snapshot, snapshots};
@@ -18,7 +18,7 @@ pub fn volume<'a>(pool: &'a Pool, name: &str) -> Result<DatasetInfo<'a>> {
 
 /// The snapshots that tools see as the volume `name`.
 pub fn parts<'a>(pool: &'a Pool, name: &str) -> impl Iterator<Item = DatasetInfo<'a>> {
-    (0..MAX_DISKS as u8).map_while(move |index| {
+    (0..MAX_GUEST_VOLUMES as u8).map_while(move |index| {
         find(
             pool,
             Role::Part {

@@ -1,6 +1,6 @@
 //! Walks a dataset, or its difference from a snapshot, and reads ahead what has to be sent.
 
-use cluster_proto::manifest::MAX_DISKS;
+use cluster_proto::manifest::MAX_GUEST_VOLUMES;
 use cluster_proto::service::jobs::{ExportMode, JobError, Origin};
 use cluster_proto::service::volume_stream::Record;
 use storage::dataset_info::find_snapshot;
@@ -22,7 +22,7 @@ struct Source {
 
 pub struct Export {
     /// What is read, one after the other.
-    sources: heapless::Vec<Source, MAX_DISKS>,
+    sources: heapless::Vec<Source, MAX_GUEST_VOLUMES>,
     base: Option<DatasetId>,
     mode: ExportMode,
     depth: usize,
@@ -48,7 +48,7 @@ impl Export {
         let sources = edits::resolve(pool, origin)
             .into_iter()
             .chain(parts)
-            .take(MAX_DISKS);
+            .take(MAX_GUEST_VOLUMES);
         let sources: heapless::Vec<_, _> = sources
             .map(|it| Source {
                 dataset: it.id,

@@ -243,6 +243,7 @@ impl Situation {
             Effect::Abandon { .. }
             | Effect::Answer { .. }
             | Effect::Parcel { .. }
+            | Effect::PressButton { .. }
             | Effect::Withdraw { .. } => {}
         };
         let node = Arc::make_mut(&mut station.node);

@@ -19,6 +19,7 @@ pub const RARE: &[&str] = &[
     "board_dismissed",
     "group_grew",
     "group_shrank",
+    "guest_shut_down",
     "member_replaced_in_place",
     "member_retired",
     "recalled",
@@ -37,6 +38,7 @@ pub fn design(seed: u64) -> (ClusterSpec, Plan) {
     // The other slots are for the group.
     cast.guests = [1, 1, 2][dice.pick(3)];
     plan::add_services(&mut dice, &cast, &mut acts);
+    plan::add_shutdowns(&mut dice, &mut acts);
     (cast, acts)
 }
 

@@ -2,8 +2,8 @@
 
 use cluster_proto::ids::{BoardId, BoardSet, GroupId, GuestId, GuestSet, ServiceId};
 use cluster_proto::state::types::{
-    AddressRange, Backends, GroupSpec, HealthCheck, Manager, NicAddress, Operation, Protocol,
-    SERVICE_MAC_PREFIX, ServicePort, ServiceSpec, Template, Wanted,
+    AddressRange, Backends, GroupSpec, HealthCheck, MachineOptions, Manager, NicAddress, Operation,
+    PowerOffAction, Protocol, SERVICE_MAC_PREFIX, ServicePort, ServiceSpec, Template, Wanted,
 };
 
 use crate::dice::Dice;
@@ -193,6 +193,32 @@ fn leave_size_to_load(dice: &mut Dice, plan: &mut Plan, end: u64) {
                 ..Workload::default()
             }),
         ));
+    }
+}
+
+/// Gives new guests firmware, and turns stops and restarts into shutdowns, each half of the time.
+pub(super) fn add_shutdowns(dice: &mut Dice, plan: &mut Plan) {
+    for (_, act) in plan {
+        let Act::Order(_, operation) = act else {
+            continue;
+        };
+        let action = [PowerOffAction::Restart, PowerOffAction::Stop][dice.pick(2)];
+        *operation = match &*operation {
+            _ if dice.chance(500_000) => continue,
+            Operation::CreateGuest { spec } => {
+                Operation::create_guest(spec.clone(), MachineOptions::uefi([1; 16]))
+            }
+            &Operation::CancelMove { guest } => Operation::SetPowerOffAction { guest, action },
+            &(Operation::Restart { guest } | Operation::Want { guest, .. }) => {
+                Operation::Shutdown {
+                    guest,
+                    then: action,
+                    timeout_s: dice.below(8) as u16,
+                    force: dice.chance(500_000),
+                }
+            }
+            _ => continue,
+        };
     }
 }
 

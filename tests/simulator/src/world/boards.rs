@@ -1,6 +1,6 @@
 //! What happens to boards from outside: power, sleep, orders.
 
-use cluster_proto::ids::{BoardId, BoardSet, GuestId, Incarnation};
+use cluster_proto::ids::{BoardId, BoardSet, Epoch, GuestId, Incarnation};
 use cluster_proto::node::{FrameKey, Local, Recovered, Setup};
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{
@@ -272,6 +272,30 @@ impl World {
         if let Some(memory) = remembered {
             self.oracle.forgot(memory);
         }
+    }
+
+    /// A guest misses the press, has no button, or powers off.
+    pub(super) fn press_button(&mut self, board: usize, guest: GuestId, epoch: Epoch) {
+        let event = match self.dice.below(4) {
+            0 => return,
+            1 => Local::NoButton { guest, epoch },
+            _ => {
+                if self.machines[board].copies[guest.at()]
+                    .take_if(|it| it.epoch == epoch)
+                    .is_none()
+                {
+                    return;
+                }
+                self.stats.see("guest_shut_down");
+                Local::Gone {
+                    guest,
+                    epoch,
+                    reason: Reason::PoweredOff,
+                }
+            }
+        };
+        let life = self.machines[board].life;
+        self.schedule(self.now, ScheduledEvent::Local { board, life, event });
     }
 
     /// Ends a running copy from inside.

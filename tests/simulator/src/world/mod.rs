@@ -456,6 +456,7 @@ impl World {
                     ScheduledEvent::Local { board, life, event },
                 );
             }
+            Work::PressButton(guest, epoch) => self.press_button(board, guest, epoch),
             Work::Withdraw(address) => {
                 self.stats.see("address_withdrawn");
                 self.oracle.announcers.withdraw(board, address);
