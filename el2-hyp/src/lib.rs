@@ -15,6 +15,7 @@
 //! | trapped registers and firmware calls | [`sysreg`], [`idregs`], [`debug`], [`psci`] |
 //! | interrupts and time | [`vgic`], [`clock`], [`vtimer`] |
 //! | UART, RTC, watchdog, virtio; what backs a disk | [`device`], [`volume`] |
+//! | the conversation with `qemu-guest-agent` | [`guest_agent`] |
 //! | the virtual switch and its load balancer | [`frame`], [`switch`], [`balancer`] |
 //! | the check that all guest output must pass | [`gate`] |
 //! | the vCPU scheduler and its time accounting | [`sched`], [`meter`] |
@@ -39,6 +40,7 @@ pub mod fdt;
 pub mod frame;
 pub mod gate;
 pub mod guest;
+pub mod guest_agent;
 pub mod host;
 pub mod idregs;
 pub mod image;

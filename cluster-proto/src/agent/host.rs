@@ -20,6 +20,7 @@ use crate::service::contents::CHUNK_PIECE;
 use crate::service::damage::{DamageLog, DamagePage};
 use crate::service::datasets::{DatasetPage, DiskFormat, DiskReport};
 use crate::service::fetch::Store;
+use crate::service::guest_agent::{GuestAgentReply, GuestAgentRequest};
 use crate::service::health::BoardHealth;
 use crate::service::jobs::{JobError, JobRequest, JobStatus};
 use crate::service::load::{Counts, Totals};
@@ -383,6 +384,10 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         } else {
             0
         }
+    }
+    /// Starts a tool's request to a guest's `qemu-guest-agent`, or reports how far it is.
+    fn ask_guest_agent(&mut self, _guest: GuestId, _request: GuestAgentRequest) -> GuestAgentReply {
+        GuestAgentReply::absent()
     }
 }
 

@@ -110,6 +110,18 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 };
                 self.send_message(from, &answer, host);
             }
+            Ok(ServiceMessage::AskGuestAgent { guest, request }) => {
+                if let Party::Operator(_) = from {
+                    let reply = host.ask_guest_agent(guest, request);
+                    let answer = ServiceMessage::GuestAgent {
+                        request,
+                        status: reply.status,
+                        serial: reply.serial,
+                        page: &reply.page,
+                    };
+                    self.send_message(from, &answer, host);
+                }
+            }
             Ok(ServiceMessage::AskSilent {}) => {
                 let mut buffer = [0; silent::MAX_BYTES];
                 let guests = encode_optional(Some(&host.silent()), &mut buffer);
@@ -235,6 +247,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 | ServiceMessage::Suspended { .. }
                 | ServiceMessage::Awake { .. }
                 | ServiceMessage::Silent { .. }
+                | ServiceMessage::GuestAgent { .. }
                 | ServiceMessage::Courses { .. }
                 | ServiceMessage::Counts { .. }
                 | ServiceMessage::Image { .. }

@@ -1,7 +1,7 @@
 //! Service messages as bytes: a number for each kind, and its fields in their order.
 
 use super::contents::CHUNK_PIECE;
-use super::{ASK, CONSOLE_BYTES, PIECE, ServiceMessage};
+use super::{ASK, CONSOLE_BYTES, PIECE, ServiceMessage, guest_agent};
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
 
 impl<'a> ServiceMessage<'a> {
@@ -337,6 +337,23 @@ impl<'a> ServiceMessage<'a> {
                 guest.put(to)?;
                 to.put(addresses)
             }
+            Self::AskGuestAgent { guest, request } => {
+                100u8.put(to)?;
+                guest.put(to)?;
+                request.put(to)
+            }
+            Self::GuestAgent {
+                request,
+                status,
+                serial,
+                page,
+            } => {
+                101u8.put(to)?;
+                request.put(to)?;
+                status.put(to)?;
+                serial.put(to)?;
+                to.put(page)
+            }
             Self::AskDisk {} => 80u8.put(to),
             Self::Disk { report } => {
                 81u8.put(to)?;
@@ -604,6 +621,16 @@ impl<'a> ServiceMessage<'a> {
             90 => Self::AskSuspended {},
             91 => Self::Suspended {
                 guests: Wire::get(from)?,
+            },
+            100 => Self::AskGuestAgent {
+                guest: Wire::get(from)?,
+                request: Wire::get(from)?,
+            },
+            101 => Self::GuestAgent {
+                request: Wire::get(from)?,
+                status: Wire::get(from)?,
+                serial: Wire::get(from)?,
+                page: limited(from, guest_agent::PAGE_BYTES)?,
             },
             80 => Self::AskDisk {},
             81 => Self::Disk {

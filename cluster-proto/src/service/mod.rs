@@ -9,7 +9,7 @@
 //!   is acknowledged.
 //! - Saves: only the request and a refusal are service messages. The guest travels in a [bulk stream](crate::bulk).
 //! - Guests: migration [`progress`], [`checkpoints`], counters of [`nics`], [`silent`] guests, full [`overlays`], and
-//!   the [`balancing`] of services.
+//!   the [`balancing`] of services. Requests to a [`guest_agent`] are relayed by its board.
 //! - Disks: [`volumes`], their [`contents`], a pool's [`datasets`] and [`jobs`], and [`damage`]. Imports and exports
 //!   travel in a [`volume_stream`].
 //! - Boards: [`load`], [`health`], [`alerts`], the [`time`] of day, and upgrades of the [`sd_card`] under a [`seal`].
@@ -22,6 +22,7 @@ pub mod contents;
 pub mod damage;
 pub mod datasets;
 pub mod fetch;
+pub mod guest_agent;
 pub mod health;
 pub mod image_stream;
 pub mod input;
@@ -528,6 +529,24 @@ pub enum ServiceMessage<'a> {
         guest: GuestId,
         /// [`LearnedAddresses`](balancing::LearnedAddresses), encoded.
         addresses: &'a [u8],
+    },
+    /// From a tool: a request to a guest's `qemu-guest-agent`.
+    AskGuestAgent {
+        /// The guest.
+        guest: GuestId,
+        /// The request.
+        request: guest_agent::GuestAgentRequest,
+    },
+    /// Answers [`AskGuestAgent`](Self::AskGuestAgent) with a [`GuestAgentReply`](guest_agent::GuestAgentReply).
+    GuestAgent {
+        /// As in the request.
+        request: guest_agent::GuestAgentRequest,
+        /// How far it is.
+        status: guest_agent::GuestAgentStatus,
+        /// The same for all pages of one answer.
+        serial: u32,
+        /// A part of what the agent has said.
+        page: &'a [u8],
     },
     /// From a board: asks for an image as a stream. The only answer is the stream itself.
     AskStream {

@@ -15,6 +15,11 @@ const STREAM_REQUEST: image_stream::StreamRequest = image_stream::StreamRequest 
 
 fn all() -> std::vec::Vec<ServiceMessage<'static>> {
     let guest = GuestId(3);
+    let request = guest_agent::GuestAgentRequest {
+        command: guest_agent::GuestAgentCommand::Thaw,
+        token: 7,
+        offset: 1024,
+    };
     std::vec![
         ServiceMessage::Ask {
             digest: DIGEST,
@@ -124,6 +129,13 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
             status: super::jobs::JobError::InUse.into()
         },
         ServiceMessage::CancelJob { id: 7 },
+        ServiceMessage::AskGuestAgent { guest, request },
+        ServiceMessage::GuestAgent {
+            request,
+            status: guest_agent::GuestAgentStatus::Done,
+            serial: 9,
+            page: &[b'{'; guest_agent::PAGE_BYTES]
+        },
         ServiceMessage::AskVolumes { from: 12 },
         ServiceMessage::Volumes { volumes: &[1] },
         ServiceMessage::Volume { order: &[2] },

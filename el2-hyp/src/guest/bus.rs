@@ -16,6 +16,8 @@ impl Device {
             Self::Network(nic) => (Role::Nic, &nic.signals),
             Self::Console(signals, _) => (Role::Console, signals),
             Self::Entropy(signals, _) => (Role::Entropy, signals),
+            Self::AgentPort(signals, _) => (Role::AgentPort, signals),
+            Self::PowerKey(signals, _) => (Role::PowerKey, signals),
         }
     }
 }

@@ -12,10 +12,12 @@ use core::sync::atomic::Ordering;
 
 use crate::device::pl011::Sink;
 use crate::device::virtio::Served;
+use crate::device::virtio::agent_port::AgentPort;
 use crate::device::virtio::block::{self, Block};
 use crate::device::virtio::console::{self, Console};
 use crate::device::virtio::entropy::{self, Entropy, Generator};
 use crate::device::virtio::net::{self, Delivered, Progress, Sent};
+use crate::device::virtio::power_key::PowerKey;
 use crate::device::virtio::signals::Signals;
 use crate::device::virtio::transport::{self, Written};
 use crate::exit::Width;
@@ -46,6 +48,10 @@ pub enum Device {
     Console(Signals, Box<Mutex<Console>>),
     /// A source of random bytes.
     Entropy(Signals, Box<Mutex<(Entropy, Generator)>>),
+    /// The port of `qemu-guest-agent`. Only the power key may follow it.
+    AgentPort(Signals, Box<Mutex<AgentPort>>),
+    /// The power button of a guest without ACPI, in the last slot.
+    PowerKey(Signals, Box<Mutex<PowerKey>>),
 }
 
 impl Device {
@@ -74,6 +80,17 @@ impl Device {
         Self::Console(Signals::new(), Box::new(Mutex::new(Console::new())))
     }
 
+    /// The guest agent's port.
+    #[inline(never)]
+    pub fn agent_port() -> Self {
+        Self::AgentPort(Signals::new(), Box::new(Mutex::new(AgentPort::default())))
+    }
+
+    /// A power key.
+    pub fn power_key() -> Self {
+        Self::PowerKey(Signals::new(), Box::new(Mutex::new(PowerKey::default())))
+    }
+
     /// A source of the random bytes that `generator` makes.
     pub fn entropy(generator: Generator) -> Self {
         Self::Entropy(
@@ -94,7 +111,7 @@ pub(super) enum Access {
 impl Guest {
     /// How many virtio slots are occupied, from the first on.
     pub fn slots(&self) -> u8 {
-        self.devices.len() as u8
+        self.devices_of(self.machine()).len() as u8
     }
 
     /// The switch port of the device in a slot, if that is a NIC.
@@ -120,6 +137,9 @@ impl Guest {
             Device::Network(nic) => nic.control.lock().read(offset, width, &nic.signals),
             Device::Console(signals, console) => console.lock().read(offset, width, signals),
             Device::Entropy(signals, entropy) => entropy.lock().0.read(offset, width, signals),
+            Device::AgentPort(..) | Device::PowerKey(..) => {
+                self.read_management(slot, offset, width)
+            }
         }
     }
 
@@ -165,6 +185,12 @@ impl Guest {
                 match queue {
                     Some(queue) => self.serve_entropy(host, slot, queue),
                     None => self.update_line(host, slot, signals),
+                }
+            }
+            Device::AgentPort(signals, _) | Device::PowerKey(signals, _) => {
+                match self.write_management(slot, offset, width, value) {
+                    true => self.serve_management(host, slot, signals),
+                    false => self.update_line(host, slot, signals),
                 }
             }
         }
@@ -391,6 +417,9 @@ impl Guest {
                 self.serve_console(host, slot, console::TRANSMIT);
             }
             Device::Entropy(..) => self.serve_entropy(host, slot, entropy::REQUESTS),
+            Device::AgentPort(signals, _) | Device::PowerKey(signals, _) => {
+                self.serve_management(host, slot, signals)
+            }
         }
     }
 
@@ -424,6 +453,14 @@ impl Guest {
                 }
                 Device::Entropy(signals, entropy) => {
                     entropy.lock().0 = Entropy::new();
+                    signals.clear();
+                }
+                Device::AgentPort(signals, port) => {
+                    *port.lock() = AgentPort::default();
+                    signals.clear();
+                }
+                Device::PowerKey(signals, key) => {
+                    *key.lock() = PowerKey::default();
                     signals.clear();
                 }
             }

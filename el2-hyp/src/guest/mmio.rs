@@ -5,6 +5,7 @@ use crate::arch::lists::Lists;
 use crate::arch::timer::VirtualTimer;
 use crate::device::pci;
 use crate::device::pl031::Pl031;
+use crate::device::virtio::transport::read_empty_slot;
 use crate::device::watchdog;
 use crate::exit::Width;
 use crate::guest::devices::Access;
@@ -19,10 +20,6 @@ use crate::vgic::{Frame, Intid, ListRegisters, VcpuId, VcpuMask, Vgic};
 const GICC_DIR: u64 = machine::GICC_BASE + 0x1000;
 /// The console's interrupt.
 const UART_INTID: Intid = Intid::shared(machine::UART_SPI);
-
-/// MagicValue, Version, DeviceID of an empty slot (virtio 1.2, section 4.2.2): drivers pass over device 0.
-const VIRTIO_MAGIC: u64 = 0x7472_6976;
-const VIRTIO_VERSION: u64 = 2;
 
 /// A place that answers.
 enum Region {
@@ -143,11 +140,7 @@ impl Guest {
             Region::Slot(slot, offset) if self.buses.has_mmio_device(slot) => {
                 Ok(self.slot_read(slot, offset, width))
             }
-            Region::Slot(_, offset) => Ok(match offset {
-                0 => VIRTIO_MAGIC,
-                4 => VIRTIO_VERSION,
-                _ => 0,
-            }),
+            Region::Slot(_, offset) => Ok(read_empty_slot(offset)),
             Region::Pci(address) => self.pci_read(host, address, width).ok_or(NoDevice),
             Region::Watchdog(frame, offset) => Ok(self.watchdog_read((frame, offset), width)),
             Region::PanicNotice(offset) => Ok(liveness::read_panic_register(offset)),

@@ -2,7 +2,8 @@
 //!
 //! - `run`: loading a vCPU onto a core, the loop of entries and exits, and unloading it.
 //! - `traps`: handling each kind of exit. `mmio`: dispatching an access to its device.
-//! - `bus`, [`devices`], `disks`, `nic`: the virtio devices. `liveness`: the watchdog and the panic register.
+//! - `bus`, [`devices`], `disks`, `nic`, `management`: the virtio devices.
+//! - `liveness`: the watchdog and the panic register.
 //! - `asleep`: suspend to RAM. `contention`: detecting a vCPU that spins on a lock.
 //! - [`record`], `platform`: saving and restoring vCPUs and devices, for migrations and checkpoints.
 //!
@@ -16,6 +17,7 @@ mod contention;
 pub mod devices;
 mod disks;
 mod liveness;
+mod management;
 mod mmio;
 mod nic;
 mod platform;

@@ -149,14 +149,17 @@ impl Guest {
 
     /// Its devices' kinds, for a header.
     pub fn kinds(&self) -> crate::record::header::Slots {
-        self.devices.iter().map(Device::kind).collect()
+        self.devices_of(self.machine())
+            .iter()
+            .map(Device::kind)
+            .collect()
     }
 
     /// How many sections [`write_state`](Self::write_state) writes: the counter, the PL011, the interrupt controller,
     /// the watchdog, then vCPUs and devices, and since guest machine 4 the platform.
     pub fn state_sections(&self) -> usize {
         let has_platform = self.machine() >= machine::Version::V4;
-        4 + self.vcpus.len() + self.devices.len() + usize::from(has_platform)
+        4 + self.vcpus.len() + usize::from(self.slots()) + usize::from(has_platform)
     }
 
     /// Writes section `step` of what the guest is besides its memory and disks; the bytes of it. The steps are taken
@@ -239,6 +242,14 @@ impl Guest {
                 device::begin(DeviceId::Entropy, signals, to);
                 entropy.lock().0.to_record(to);
             }
+            Device::AgentPort(signals, port) => {
+                device::begin(DeviceId::AgentPort, signals, to);
+                port.lock().to_record(to);
+            }
+            Device::PowerKey(signals, key) => {
+                device::begin(DeviceId::Input, signals, to);
+                key.lock().to_record(to);
+            }
         })
     }
 
@@ -252,7 +263,7 @@ impl Guest {
             && self.fits_pci(parts)
             && header.ram == self.memory.size()
             && header.identity.id == *self.id_registers_of(header.machine)
-            && parts.devices.len() == self.devices.len();
+            && parts.devices.len() == self.devices_of(header.machine).len();
         if !same {
             return Err(Mismatch::Machine);
         }
@@ -268,7 +279,9 @@ impl Guest {
                     same.then_some(()).ok_or(mismatch)
                 }
                 (Device::Console(..), device::DeviceKindState::Console(_))
-                | (Device::Entropy(..), device::DeviceKindState::Entropy(_)) => Ok(()),
+                | (Device::Entropy(..), device::DeviceKindState::Entropy(_))
+                | (Device::AgentPort(..), device::DeviceKindState::AgentPort(_))
+                | (Device::PowerKey(..), device::DeviceKindState::PowerKey(_)) => Ok(()),
                 _ => Err(mismatch),
             };
             fits?;
@@ -309,7 +322,7 @@ impl Guest {
         }
         self.set_nics_asleep(self.is_asleep());
         let all = VcpuMask::first(self.vcpus.len());
-        let slots = (1_u64 << self.devices.len()) - 1;
+        let slots = (1_u64 << self.slots()) - 1;
         self.pending.store(slots as u32, Ordering::Release);
         self.stalled.store(0, Ordering::Relaxed);
         self.console_blocked.store(0, Ordering::Relaxed);
@@ -337,6 +350,8 @@ impl Guest {
                 Device::Block(_, block) => drop(block.lock()),
                 Device::Console(_, console) => drop(console.lock()),
                 Device::Entropy(_, entropy) => drop(entropy.lock()),
+                Device::AgentPort(_, port) => drop(port.lock()),
+                Device::PowerKey(_, key) => drop(key.lock()),
             }
         }
     }
@@ -397,12 +412,14 @@ impl Guest {
 
 impl Device {
     /// What kind of device it is.
-    fn kind(&self) -> DeviceId {
+    pub(super) fn kind(&self) -> DeviceId {
         match self {
             Self::Block(..) => DeviceId::Block,
             Self::Network(_) => DeviceId::Network,
             Self::Console(..) => DeviceId::Console,
             Self::Entropy(..) => DeviceId::Entropy,
+            Self::AgentPort(..) => DeviceId::AgentPort,
+            Self::PowerKey(..) => DeviceId::Input,
         }
     }
 
@@ -427,6 +444,14 @@ impl Device {
             }
             (Self::Entropy(signals, entropy), device::DeviceKindState::Entropy(its)) => {
                 entropy.lock().0 = *its;
+                signals
+            }
+            (Self::AgentPort(signals, port), device::DeviceKindState::AgentPort(its)) => {
+                *port.lock() = *its;
+                signals
+            }
+            (Self::PowerKey(signals, key), device::DeviceKindState::PowerKey(its)) => {
+                *key.lock() = *its;
                 signals
             }
             // `can_adopt` compared the kinds.

@@ -3,8 +3,10 @@
 use alloc::boxed::Box;
 
 use super::codec::{Decoder, Encoder, Malformed, require};
+use crate::device::virtio::agent_port::AgentPort;
 use crate::device::virtio::console::Console;
 use crate::device::virtio::entropy::Entropy;
+use crate::device::virtio::power_key::PowerKey;
 use crate::device::virtio::signals::Signals;
 use crate::device::virtio::{DeviceId, block, net};
 use crate::machine;
@@ -21,6 +23,10 @@ pub enum DeviceKindState {
     Console(Box<Console>),
     /// A source of random bytes.
     Entropy(Box<Entropy>),
+    /// The guest agent's port.
+    AgentPort(Box<AgentPort>),
+    /// The power key.
+    PowerKey(Box<PowerKey>),
 }
 
 /// A device that has come.
@@ -41,7 +47,10 @@ impl DeviceState {
         device: DeviceId,
         machine: machine::Version,
     ) -> Result<Self, Malformed> {
-        require(from.u8()? == device as u8, "the kind of a device")?;
+        require(
+            from.u8()? == device as u8 && device.since() <= machine,
+            "the kind of a device",
+        )?;
         let signals = Signals::from_record(from)?;
         let parts = match device {
             DeviceId::Block => {
@@ -52,6 +61,10 @@ impl DeviceState {
             }
             DeviceId::Console => DeviceKindState::Console(Box::new(Console::from_record(from)?)),
             DeviceId::Entropy => DeviceKindState::Entropy(Box::new(Entropy::from_record(from)?)),
+            DeviceId::AgentPort => {
+                DeviceKindState::AgentPort(Box::new(AgentPort::from_record(from)?))
+            }
+            DeviceId::Input => DeviceKindState::PowerKey(Box::new(PowerKey::from_record(from)?)),
         };
         Ok(Self { signals, parts })
     }

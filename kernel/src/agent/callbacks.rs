@@ -18,6 +18,7 @@ use cluster_proto::service::contents::CHUNK_PIECE;
 use cluster_proto::service::damage::DamagePage;
 use cluster_proto::service::datasets::{DatasetPage, DiskReport};
 use cluster_proto::service::fetch::Store;
+use cluster_proto::service::guest_agent::{GuestAgentReply, GuestAgentRequest};
 use cluster_proto::service::health::BoardHealth;
 use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus, JobTask};
 use cluster_proto::service::load::{Counts, Totals};
@@ -309,6 +310,13 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
         self.host
             .consoles()
             .read(self.state.slot_of_any_epoch(guest)?, from, to)
+    }
+
+    fn ask_guest_agent(&mut self, guest: GuestId, request: GuestAgentRequest) -> GuestAgentReply {
+        let slot = self.state.slot_of_any_epoch(guest);
+        slot.map_or_else(GuestAgentReply::absent, |slot| {
+            self.host.guests().ask_guest_agent(self.host, slot, request)
+        })
     }
 
     fn offer_input(&mut self, guest: GuestId, bytes: &[u8]) -> usize {

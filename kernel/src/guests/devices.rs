@@ -1,12 +1,14 @@
 //! Creating a guest's virtio devices, and releasing the ports, volumes and memory behind them.
 //!
-//! Devices fill the virtio-mmio slots in a fixed order, on which migration relies: disks, NICs, console, entropy.
+//! Devices fill the virtio-mmio slots in a fixed order, on which migration relies: disks, NICs, console, entropy,
+//! the agent's port, the power key.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::fmt;
 
 use cluster_proto::manifest::{Backing, Disk, Name};
+use cluster_proto::state::types::BootMethod;
 use el2_hyp::addr::BLOCK_2M;
 use el2_hyp::device::virtio::block::{Block, Serial};
 use el2_hyp::device::virtio::entropy::Generator;
@@ -98,6 +100,12 @@ pub(super) fn build(
     }
     if config.entropy {
         devices.push(Device::entropy(Generator::new(random::draw())));
+    }
+    if config.machine.has_agent_port {
+        devices.push(Device::agent_port());
+    }
+    if config.machine.boot != BootMethod::UefiAcpi {
+        devices.push(Device::power_key());
     }
     Ok(devices.into_boxed_slice())
 }

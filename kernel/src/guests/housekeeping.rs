@@ -7,11 +7,11 @@ use core::sync::atomic::Ordering;
 use el2_hyp::guest::{Stop, WatchdogStatus};
 use el2_hyp::lock::MutexGuard;
 
-use super::announce;
 use super::host::GuestHost;
 use super::lifecycle::{GuestEvent, Lifecycle, Stage, Teardown};
 use super::slot::GuestSlot;
 use super::table::Guests;
+use super::{announce, guest_agent};
 use crate::cores;
 use crate::time::{self, Ticks};
 
@@ -84,13 +84,14 @@ impl Guests {
             .observe(&slot.guest, || host.console_position(slot.guest.id));
         let silence = lifecycle.silence.poll(&slot.guest.name);
         let watchdog = self.poll_watchdog(host, slot, &mut lifecycle);
+        let agent = guest_agent::poll(host, &slot.guest);
         let announces = lifecycle.announcements.take_due();
         let announcement = lifecycle.announcements.next_due();
         drop(lifecycle);
         if announces {
             announce::send(host, slot, |port| host.stations_behind(port));
         }
-        [silence, watchdog, announcement]
+        [silence, watchdog, agent, announcement]
             .into_iter()
             .flatten()
             .min()

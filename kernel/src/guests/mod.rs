@@ -10,7 +10,7 @@
 //! - `boot`, `loader`: copying its images into RAM, and starting its first vCPU.
 //! - `control`: freezing, stopping and destroying.
 //! - `copies`: the two ends of a migration or a failover.
-//! - `housekeeping`, `announce`, `silence`: timers and teardown.
+//! - `housekeeping`, `announce`, `silence`: timers and teardown. `guest_agent`: requests to `qemu-guest-agent`.
 //!
 //! **Locks.** A slot's lifecycle lock comes before all locks of its guest, except for the context of a vCPU that the
 //! core has loaded. No long work is done under it.
@@ -21,6 +21,7 @@ mod control;
 mod copies;
 mod create;
 mod devices;
+mod guest_agent;
 mod host;
 mod housekeeping;
 mod lifecycle;

@@ -245,6 +245,8 @@ fuzz_target!(|input: &[u8]| {
             match device.parts {
                 DeviceKindState::Console(console) => console.to_record(to),
                 DeviceKindState::Entropy(entropy) => entropy.to_record(to),
+                DeviceKindState::AgentPort(port) => port.to_record(to),
+                DeviceKindState::PowerKey(key) => key.to_record(to),
                 DeviceKindState::Network(card) => {
                     use el2_hyp::device::virtio::net::record::{stations_to_record, to_record};
                     to_record(&card.control, &card.transmit, &card.receive, to);

@@ -13,6 +13,7 @@ use cluster_proto::service::contents::CHUNK_PIECE;
 use cluster_proto::service::damage::DamagePage;
 use cluster_proto::service::datasets::{DatasetPage, DiskFormat, DiskReport};
 use cluster_proto::service::fetch::Store;
+use cluster_proto::service::guest_agent::{GuestAgentReply, GuestAgentRequest};
 use cluster_proto::service::health::BoardHealth;
 use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus, ResumePoint};
 use cluster_proto::service::load::Totals;
@@ -528,6 +529,14 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
             self.script.consoles.typed.extend(bytes);
         }
         self.has(guest)
+    }
+
+    fn ask_guest_agent(&mut self, guest: GuestId, request: GuestAgentRequest) -> GuestAgentReply {
+        let is_here = self.has(guest);
+        match &mut self.script.guest_agent {
+            Some(answer) if is_here => answer(request),
+            _ => GuestAgentReply::absent(),
+        }
     }
 
     fn offer_input(&mut self, guest: GuestId, bytes: &[u8]) -> usize {

@@ -9,6 +9,7 @@ use cluster_proto::service::balancing::{
     AnnouncerReport, BackendReport, CheckFailure, LearnedAddresses,
 };
 use cluster_proto::service::checkpoints::Checkpoints;
+use cluster_proto::service::guest_agent::{GuestAgentReply, GuestAgentRequest};
 use cluster_proto::service::log::LogRing;
 use cluster_proto::wire::frame::{HEADER, is_service_message};
 
@@ -34,6 +35,8 @@ pub struct Script {
     pub consoles: Consoles,
     /// What the data plane reports about services.
     pub switches: Switches,
+    /// How boards reply for guests' agents; `None` if no guest has one.
+    pub guest_agent: Option<Box<dyn FnMut(GuestAgentRequest) -> GuestAgentReply + Send>>,
     /// True while boards answer every start and save with `Busy`.
     pub is_busy: bool,
     /// The message with which every start fails.

@@ -12,14 +12,18 @@
 //! device decides which of its parts share a lock; only [`Signals`](signals::Signals) is made to be used from several
 //! sides at once.
 //!
-//! Devices: [`block`], [`console`], [`entropy`], [`net`].
+//! Devices: [`block`], [`console`], [`entropy`], [`net`]; and on top of `message_queues`, [`agent_port`] and
+//! [`power_key`].
 
+pub mod agent_port;
 pub mod block;
 pub mod chain;
 pub mod console;
 mod descriptor;
 pub mod entropy;
+mod message_queues;
 pub mod net;
+pub mod power_key;
 pub mod queue;
 mod rules;
 pub mod signals;
@@ -28,6 +32,8 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 pub mod transport;
+
+use crate::machine::Version;
 
 /// What kind of device it is (section 5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +47,10 @@ pub enum DeviceId {
     Console = 3,
     /// A source of random bytes.
     Entropy = 4,
+    /// The power key.
+    Input = 18,
+    /// The guest agent's port. A driver sees a console; this number tells the two apart in a record.
+    AgentPort = 0x83,
 }
 
 impl DeviceId {
@@ -51,7 +61,25 @@ impl DeviceId {
             2 => Some(Self::Block),
             3 => Some(Self::Console),
             4 => Some(Self::Entropy),
+            18 => Some(Self::Input),
+            0x83 => Some(Self::AgentPort),
             _ => None,
+        }
+    }
+
+    /// The device ID that a driver sees.
+    pub const fn virtio_id(self) -> u32 {
+        match self {
+            Self::AgentPort => Self::Console as u32,
+            other => other as u32,
+        }
+    }
+
+    /// The first guest machine that has this kind.
+    pub const fn since(self) -> Version {
+        match self {
+            Self::Input | Self::AgentPort => Version::V4,
+            _ => Version::V2,
         }
     }
 }

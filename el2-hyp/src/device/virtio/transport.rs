@@ -106,6 +106,15 @@ pub fn is_status(offset: u64, width: Width) -> bool {
     offset == offset::STATUS && width == Width::Word
 }
 
+/// Reads a register of a slot without a device. Its device ID is 0, which drivers skip (section 4.2.2).
+pub fn read_empty_slot(offset: u64) -> u64 {
+    match offset {
+        offset::MAGIC_VALUE => MAGIC.into(),
+        offset::VERSION => VERSION.into(),
+        _ => 0,
+    }
+}
+
 /// What the registers know of a queue.
 #[derive(Clone, Copy, Debug)]
 struct QueueRegisters {
@@ -199,7 +208,7 @@ impl<const QUEUES: usize> Transport<QUEUES> {
         let value = match offset {
             offset::MAGIC_VALUE => MAGIC,
             offset::VERSION => VERSION,
-            offset::DEVICE_ID => self.device as u32,
+            offset::DEVICE_ID => self.device.virtio_id(),
             offset::VENDOR_ID => VENDOR,
             offset::DEVICE_FEATURES => word(self.offered, self.device_features_select),
             offset::QUEUE_NUM_MAX => queue.map_or(0, |_| MAX_QUEUE_SIZE.into()),

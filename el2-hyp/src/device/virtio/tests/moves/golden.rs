@@ -239,7 +239,7 @@ fn a_guest_in_the_middle_of_its_work_looks_like_this_and_comes_back() {
                     block.adopt(*parts);
                     block.to_record(to);
                 }
-                DeviceKindState::Entropy(_) => unreachable!("there is none"),
+                _ => unreachable!("there is none"),
             }
         });
         assert!(section[16..] == again[..], "device {device}");

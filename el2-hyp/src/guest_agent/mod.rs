@@ -1,0 +1,466 @@
+//! The board's conversation with a guest's `qemu-guest-agent` (docs/internals/firmware.md, "Guest agent").
+//!
+//! A [`Session`] does no I/O and reads no clock. Tools repeat a [`Request`] until its [`Status`] is final. Each command
+//! is preceded by `guest-sync-delimited` with a new number, so a late answer is never taken for the current one.
+//!
+//! A thaw is owed from the moment that the freeze command is queued until the agent has confirmed one. It is sent
+//! whenever it is owed and no tool holds the freeze.
+
+use alloc::vec::Vec;
+use core::fmt::Write as _;
+
+use crate::record::codec::{Decoder, Encoder, Malformed, require};
+
+/// How much is kept of the list of interfaces: about twenty of them.
+pub const MAX_INTERFACES_BYTES: usize = 8 << 10;
+/// How much is kept of any other answer.
+pub const MAX_LINE_BYTES: usize = 256;
+/// The longest command.
+const MAX_COMMAND_BYTES: usize = 80;
+
+/// An agent that has not answered after this time counts as silent. Only the freeze itself may take longer.
+pub const ANSWER_TIMEOUT_MS: u64 = 2_000;
+/// A freeze ends this long after its tool last asked for it.
+pub const FREEZE_LEASE_MS: u64 = 15_000;
+/// An unanswered thaw is sent again after this time, without end.
+pub const THAW_RETRY_MS: u64 = 30_000;
+/// How often an agent may answer the thaw with an error. It also does so after a successful thaw whose hook has failed.
+pub const THAW_ATTEMPTS: u8 = 5;
+/// For how long the list of interfaces, or the lack of an answer, is reused.
+pub const INTERFACES_LIFETIME_MS: u64 = 10_000;
+
+/// Never part of JSON. It resets the agent's parser, and precedes its answer to the synchronisation.
+const DELIMITER: u8 = 0xff;
+
+/// What a tool asks for. A freeze is named by a random token that the tool has chosen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Request {
+    /// The guest's network interfaces.
+    Interfaces,
+    /// Begins a freeze, or extends its lease.
+    Freeze(u64),
+    /// Ends or abandons a freeze.
+    Thaw(u64),
+}
+
+/// How far a request is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Status {
+    /// No program has the port open.
+    Absent,
+    /// The agent has not answered in time.
+    Silent,
+    /// Another tool's freeze has not ended yet.
+    Busy,
+    /// The agent has been asked. For a thaw this also means that the freeze lasted until the request.
+    Pending,
+    /// The agent has answered, frozen or thawed.
+    Done,
+    /// The agent has answered the freeze with an error.
+    Refused,
+    /// The freeze has ended before its time, or is unknown here.
+    Lost,
+}
+
+/// The answer to a [`Request`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reply<'a> {
+    /// How far the request is.
+    pub status: Status,
+    /// Tells one list of interfaces from the next.
+    pub serial: u32,
+    /// What the agent has said, unchecked and possibly cut short.
+    pub text: &'a [u8],
+}
+
+impl From<Status> for Reply<'_> {
+    fn from(status: Status) -> Self {
+        Self {
+            status,
+            serial: 0,
+            text: &[],
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Command {
+    Interfaces,
+    Freeze,
+    Thaw,
+}
+
+impl Command {
+    fn text(self) -> &'static [u8] {
+        match self {
+            Self::Interfaces => b"{\"execute\":\"guest-network-get-interfaces\"}\n",
+            Self::Freeze => b"{\"execute\":\"guest-fsfreeze-freeze\"}\n",
+            Self::Thaw => b"{\"execute\":\"guest-fsfreeze-thaw\"}\n",
+        }
+    }
+}
+
+/// What the session waits for.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Idle,
+    /// The answer to the synchronisation, after which this command is sent.
+    Syncing(Command),
+    /// The answer to this command.
+    Executing(Command),
+    /// The time to repeat a thaw that has failed.
+    BackingOff,
+}
+
+type Line = heapless::Vec<u8, MAX_LINE_BYTES>;
+
+/// The newest freeze.
+struct Freeze {
+    token: u64,
+    status: Status,
+    expires_ms: u64,
+    answer: Line,
+}
+
+impl Freeze {
+    fn is_held(&self) -> bool {
+        matches!(self.status, Status::Pending | Status::Done)
+    }
+}
+
+/// The outcome of the newest request for the interfaces.
+struct Listing {
+    status: Status,
+    serial: u32,
+    expires_ms: u64,
+}
+
+/// The board's end of one guest's agent port.
+#[derive(Default)]
+pub struct Session {
+    is_connected: bool,
+    /// The number of the newest synchronisation.
+    serial: u32,
+    /// Not zero while a thaw is owed.
+    thaw_attempts: u8,
+    /// The time of the newest poll or request.
+    now_ms: u64,
+    phase: Phase,
+    /// When the newest synchronisation was queued.
+    began_ms: u64,
+    output: heapless::Vec<u8, MAX_COMMAND_BYTES>,
+    output_sent: usize,
+    line: Line,
+    freeze: Option<Freeze>,
+    /// The token of the newest freeze that lasted until its tool ended it.
+    completed: Option<u64>,
+    listing: Option<Listing>,
+    /// Allocated by the first request, so never on a guest's exit path.
+    interfaces: Vec<u8>,
+}
+
+impl Session {
+    /// Starts a request, or reports how far it is. `now_ms` is by any monotonic clock.
+    pub fn request(&mut self, request: Request, now_ms: u64) -> Reply<'_> {
+        self.poll(now_ms);
+        match request {
+            Request::Interfaces => self.list_interfaces(),
+            Request::Freeze(token) => self.hold_freeze(token),
+            Request::Thaw(token) => self.release_freeze(token).into(),
+        }
+    }
+
+    /// Handles timeouts. Returns whether it must be called again soon, which only a request can make necessary again.
+    pub fn poll(&mut self, now_ms: u64) -> bool {
+        self.now_ms = now_ms;
+        self.listing.take_if(|it| it.expires_ms <= now_ms);
+        if self
+            .freeze
+            .as_ref()
+            .is_some_and(|it| it.expires_ms <= now_ms)
+        {
+            self.end_freeze(Status::Lost);
+        }
+        match self.phase {
+            _ if !self.has_waited(ANSWER_TIMEOUT_MS) => {}
+            Phase::Idle | Phase::Executing(Command::Freeze) => {}
+            Phase::Syncing(Command::Freeze) => self.end_freeze(Status::Silent),
+            Phase::Syncing(Command::Interfaces) | Phase::Executing(Command::Interfaces) => {
+                self.finish_listing(Status::Silent);
+            }
+            Phase::Syncing(Command::Thaw) | Phase::Executing(Command::Thaw)
+                if !self.has_waited(THAW_RETRY_MS) => {}
+            Phase::Syncing(Command::Thaw) | Phase::Executing(Command::Thaw) | Phase::BackingOff => {
+                self.become_idle();
+            }
+        }
+        self.thaw_if_due();
+        self.phase != Phase::Idle || self.owes_thaw()
+    }
+
+    /// Whether the guest's file systems may be frozen.
+    pub fn owes_thaw(&self) -> bool {
+        self.thaw_attempts > 0
+    }
+
+    /// Reports that a program in the guest has opened or closed the port. Either way, bytes in flight are lost.
+    pub fn set_connected(&mut self, is_connected: bool) {
+        self.is_connected = is_connected;
+        self.listing = None;
+        self.end_freeze(Status::Lost);
+        self.become_idle();
+        self.thaw_if_due();
+    }
+
+    /// The bytes that wait to be sent to the agent.
+    pub fn output(&self) -> &[u8] {
+        &self.output[self.output_sent..]
+    }
+
+    /// Reports that the first `length` bytes of the [`output`](Self::output) have been sent.
+    pub fn consume_output(&mut self, length: usize) {
+        self.output_sent += length;
+    }
+
+    /// Takes bytes from the agent.
+    pub fn receive(&mut self, bytes: &[u8]) {
+        for &byte in bytes {
+            match self.phase {
+                Phase::Idle | Phase::BackingOff => return,
+                Phase::Executing(Command::Interfaces) => {
+                    self.interfaces.push(byte);
+                    if byte == b'\n' || self.interfaces.len() == MAX_INTERFACES_BYTES {
+                        self.finish_listing(Status::Done);
+                    }
+                }
+                _ if byte == b'\n' => self.finish_line(),
+                _ => {
+                    if byte == DELIMITER {
+                        self.line.clear();
+                    }
+                    // The rest of a long line is dropped.
+                    let _ = self.line.push(byte);
+                }
+            }
+        }
+    }
+
+    /// Writes what goes with the guest. A tool's hold on a freeze does not, so the next board thaws at once.
+    pub fn to_record(&self, to: &mut Encoder<'_>) {
+        to.bool(self.is_connected);
+        to.u32(self.serial);
+        to.u8(self.thaw_attempts);
+    }
+
+    /// Reads what [`to_record`](Self::to_record) wrote. The session is then to be polled.
+    ///
+    /// # Errors
+    /// If no session can be in that state.
+    pub fn from_record(from: &mut Decoder<'_>) -> Result<Self, Malformed> {
+        let session = Self {
+            is_connected: from.bool("whether a port is open")?,
+            serial: from.u32()?,
+            thaw_attempts: from.u8()?,
+            ..Self::default()
+        };
+        require(
+            session.thaw_attempts <= THAW_ATTEMPTS,
+            "the attempts to thaw",
+        )?;
+        Ok(session)
+    }
+
+    fn list_interfaces(&mut self) -> Reply<'_> {
+        if let Some(Listing { status, serial, .. }) = self.listing {
+            return Reply {
+                status,
+                serial,
+                text: &self.interfaces,
+            };
+        }
+        if let Some(status) = self.obstacle() {
+            return status.into();
+        }
+        if self.phase == Phase::Idle {
+            self.interfaces.clear();
+            if self
+                .interfaces
+                .try_reserve_exact(MAX_INTERFACES_BYTES)
+                .is_err()
+            {
+                return Status::Busy.into();
+            }
+            self.begin(Command::Interfaces);
+        }
+        Status::Pending.into()
+    }
+
+    fn finish_listing(&mut self, status: Status) {
+        self.listing = Some(Listing {
+            status,
+            serial: self.serial,
+            expires_ms: self.now_ms + INTERFACES_LIFETIME_MS,
+        });
+        self.become_idle();
+    }
+
+    fn hold_freeze(&mut self, token: u64) -> Reply<'_> {
+        if !self.is_newest_freeze(token) {
+            if let Some(status) = self.obstacle() {
+                return status.into();
+            }
+            self.freeze = None;
+            self.begin(Command::Freeze);
+        }
+        let freeze = self.freeze.get_or_insert_with(|| Freeze {
+            token,
+            status: Status::Pending,
+            expires_ms: 0,
+            answer: Line::new(),
+        });
+        freeze.expires_ms = self.now_ms + FREEZE_LEASE_MS;
+        Reply {
+            text: &freeze.answer,
+            ..freeze.status.into()
+        }
+    }
+
+    fn release_freeze(&mut self, token: u64) -> Status {
+        if let Some(freeze) = self.freeze.as_ref().filter(|it| it.token == token) {
+            if freeze.status == Status::Done {
+                self.completed = Some(token);
+            }
+            self.end_freeze(Status::Lost);
+            self.thaw_if_due();
+        }
+        if self.completed != Some(token) {
+            Status::Lost
+        } else if self.is_newest_freeze(token) && self.owes_thaw() {
+            Status::Pending
+        } else {
+            Status::Done
+        }
+    }
+
+    /// Takes the freeze from its tool, if that holds it.
+    fn end_freeze(&mut self, status: Status) {
+        if let Some(freeze) = self.freeze.as_mut().filter(|it| it.is_held()) {
+            freeze.status = status;
+            self.become_idle();
+        }
+    }
+
+    fn is_newest_freeze(&self, token: u64) -> bool {
+        self.freeze.as_ref().is_some_and(|it| it.token == token)
+    }
+
+    fn is_freeze_held(&self) -> bool {
+        self.freeze.as_ref().is_some_and(Freeze::is_held)
+    }
+
+    fn has_waited(&self, duration_ms: u64) -> bool {
+        self.now_ms >= self.began_ms + duration_ms
+    }
+
+    /// Why no new command can be sent for a tool.
+    fn obstacle(&self) -> Option<Status> {
+        if !self.is_connected {
+            Some(Status::Absent)
+        } else if self.is_freeze_held() {
+            Some(Status::Busy)
+        } else if self.owes_thaw() && self.has_waited(ANSWER_TIMEOUT_MS) {
+            Some(Status::Silent)
+        } else {
+            self.owes_thaw().then_some(Status::Busy)
+        }
+    }
+
+    fn thaw_if_due(&mut self) {
+        if self.owes_thaw()
+            && self.is_connected
+            && self.phase == Phase::Idle
+            && !self.is_freeze_held()
+        {
+            self.begin(Command::Thaw);
+        }
+    }
+
+    /// Abandons the command in flight, if any, and synchronises for another.
+    fn begin(&mut self, command: Command) {
+        self.serial = self.serial.wrapping_add(1);
+        self.began_ms = self.now_ms;
+        let mut sync = heapless::String::<MAX_COMMAND_BYTES>::new();
+        writeln!(
+            sync,
+            r#"{{"execute":"guest-sync-delimited","arguments":{{"id":{}}}}}"#,
+            self.serial
+        )
+        .expect("every command fits");
+        self.enter(Phase::Syncing(command), &[&[DELIMITER], sync.as_bytes()]);
+    }
+
+    fn become_idle(&mut self) {
+        self.enter(Phase::Idle, &[]);
+    }
+
+    fn enter(&mut self, phase: Phase, output: &[&[u8]]) {
+        self.phase = phase;
+        self.line.clear();
+        self.output.clear();
+        self.output_sent = 0;
+        for part in output {
+            self.output
+                .extend_from_slice(part)
+                .expect("every command fits");
+        }
+    }
+
+    fn finish_line(&mut self) {
+        let synced = self
+            .line
+            .strip_prefix(&[DELIMITER])
+            .and_then(returned_number);
+        let is_success = returned_number(&self.line).is_some();
+        match (self.phase, &mut self.freeze) {
+            (Phase::Syncing(command), _) if synced == Some(self.serial) => {
+                if command == Command::Freeze {
+                    self.thaw_attempts = THAW_ATTEMPTS;
+                }
+                self.enter(Phase::Executing(command), &[command.text()]);
+            }
+            (Phase::Executing(Command::Freeze), Some(freeze)) => {
+                freeze.answer.clone_from(&self.line);
+                freeze.status = Status::Done;
+                if !is_success {
+                    // An agent undoes a failed freeze by itself, and one that may not freeze may not thaw either.
+                    (freeze.status, self.thaw_attempts) = (Status::Refused, 1);
+                }
+                self.become_idle();
+                self.thaw_if_due();
+            }
+            (Phase::Executing(Command::Thaw), _) => {
+                self.thaw_attempts = if is_success {
+                    0
+                } else {
+                    self.thaw_attempts - 1
+                };
+                match self.owes_thaw() {
+                    true => self.enter(Phase::BackingOff, &[]),
+                    false => self.become_idle(),
+                }
+            }
+            _ => {}
+        }
+        self.line.clear();
+    }
+}
+
+/// The N of `{"return": N}`, which is all the JSON that the board understands.
+fn returned_number(line: &[u8]) -> Option<u32> {
+    let mut rest = line.trim_ascii_end().strip_suffix(b"}")?;
+    for token in ["{", "\"return\"", ":"] {
+        rest = rest.trim_ascii_start().strip_prefix(token.as_bytes())?;
+    }
+    str::from_utf8(rest.trim_ascii()).ok()?.parse().ok()
+}
