@@ -62,6 +62,7 @@ pub mod clone;
 mod config;
 pub mod connection;
 pub mod create;
+mod disk_images;
 mod environment;
 mod error;
 pub mod events;

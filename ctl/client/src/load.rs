@@ -8,7 +8,7 @@ use hearth_common::source::Source;
 use hearth_pack as pack;
 use hearth_pack::{GuestFiles, Lock};
 
-use crate::{Client, Error, Meter, Result};
+use crate::{CancelToken, Client, Error, Meter, Result};
 
 /// Reads the client's configuration file. Remarks on its images are left in the result, because an operation reads it
 /// for the plan and again for the execution, and should report them once.
@@ -36,6 +36,7 @@ pub fn load_guest(client: &Client, source: Source) -> Result<(GuestFiles, Vec<St
 
 struct Collector {
     meter: Meter,
+    cancel: CancelToken,
     notes: Mutex<Vec<String>>,
 }
 
@@ -43,6 +44,7 @@ impl Collector {
     fn new(client: &Client) -> Arc<Self> {
         Arc::new(Self {
             meter: client.meter("reading images"),
+            cancel: client.cancel_token(),
             notes: Mutex::default(),
         })
     }
@@ -51,6 +53,10 @@ impl Collector {
 impl pack::Observer for Collector {
     fn status(&self, text: fmt::Arguments<'_>) {
         self.meter.status(text.to_string());
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.cancel.is_cancelled()
     }
 
     fn note(&self, text: &str) {

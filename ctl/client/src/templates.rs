@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::service::jobs::{ImportTarget, JobTask};
 use el2_hyp::volume::Label;
+use hearth_pack::boot::{self, Loader};
 use hearth_pack::{DiskImage, FullClusterState, NewVolume, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -29,7 +30,7 @@ use crate::{Client, ClusterView, Code, Loss, LossKind, Plan, Preview, Result, Sn
 pub struct AddTemplateRequest {
     /// The template's name.
     pub name: String,
-    /// A raw or qcow2 image. Without one, the template is copied from a board that has it.
+    /// A disk image. Without one, the template is copied from a board that has it.
     pub file: Option<PathBuf>,
 }
 
@@ -308,8 +309,9 @@ impl Plan for Planned<AddTemplateRequest> {
         match image {
             _ if to.is_empty() => {}
             None => template_copy::provide(client, &pools.view, &pools.disks, &name, &to)?,
-            Some(image) => {
+            Some(mut image) => {
                 client.notes(image.note());
+                client.notes(boot_note(&mut image));
                 let target = ImportTarget::Template {
                     time: client.unix_ms() / 1000,
                 };
@@ -342,7 +344,11 @@ struct Upload {
 impl Upload {
     fn check(client: &mut Client, request: &AddTemplateRequest) -> Result<Self> {
         let name = volume_name(&request.name)?;
-        let mut image = request.file.as_deref().map(DiskImage::open).transpose()?;
+        let mut image = request
+            .file
+            .as_ref()
+            .map(|it| client.open_image(&it.into(), None))
+            .transpose()?;
         let pools = Pools::query(client)?;
         pools.require_any()?;
         let to = pools.boards(|it| it.template(&name).is_none());
@@ -357,6 +363,16 @@ impl Upload {
             bytes,
             to,
         })
+    }
+}
+
+/// Warns of a system image that a guest with firmware will not boot. One without any loader may well be data.
+fn boot_note(image: &mut DiskImage) -> Option<String> {
+    let inspection = boot::inspect(image);
+    match &inspection.loader {
+        Loader::Missing => None,
+        Loader::NeedsEntry(loader) => Some(boot::entry_advice(loader)),
+        _ => Some(crate::Error::from(inspection.refusal()?.into_failure(&image.path)).to_string()),
     }
 }
 

@@ -5,28 +5,41 @@ use std::path::{Path, PathBuf};
 
 use hearth_common::report::Failure;
 
-use super::content::{Content, Use};
+use super::content::{Content, Packaging, Unusable, Use};
 
 /// An image of a disk, raw or qcow2, which holds something.
 pub struct DiskImage {
     content: Content,
     /// Its file.
     pub path: PathBuf,
+    /// Set if the file is an archive, which is taken as it is.
+    pub(crate) packaging: Option<Packaging>,
 }
 
 impl DiskImage {
-    /// The image at `path`.
+    /// The raw or qcow2 image at `path`. [`ImageStore`](crate::ImageStore) opens other formats too.
     ///
     /// # Errors
     /// It cannot be read, is no disk, or is empty.
     pub fn open(path: &Path) -> Result<Self, Failure> {
-        let content = Content::open(path, Use::Disk).map_err(|why| why.into_failure(path))?;
+        let image =
+            Content::open(path, Use::Disk).and_then(|content| Self::new(content, path, None));
+        image.map_err(|why| why.into_failure(path))
+    }
+
+    pub(crate) fn new(
+        content: Content,
+        path: &Path,
+        packaging: Option<Packaging>,
+    ) -> Result<Self, Unusable> {
         if content.length() == 0 {
-            let what = format!("{} is empty; give the image that you meant", path.display());
-            return Err(Failure::Trouble(what));
+            return Err(Unusable::new("is empty", "give the image that you meant"));
         }
-        let path = path.to_path_buf();
-        Ok(Self { content, path })
+        Ok(Self {
+            content,
+            path: path.into(),
+            packaging,
+        })
     }
 
     /// The raw image that lies in the file at `path` from a byte on.
@@ -38,6 +51,7 @@ impl DiskImage {
         Ok(Self {
             content: Content::part(file, from, length),
             path: path.to_path_buf(),
+            packaging: None,
         })
     }
 

@@ -13,7 +13,8 @@ use toml::de::DeTable;
 
 use super::content::Use;
 use super::disk_names::{disk_name, serial};
-use super::images::{Images, disk_length};
+use super::image_store::ImageSource;
+use super::images::{Images, VolumeImage};
 use super::keys::{Keys, Located};
 use super::new_volume::{NewVolume, VolumeOrigin};
 use super::replica_rules::DeclaredRules;
@@ -211,20 +212,16 @@ fn read_disk(
                     name,
                     origin,
                     image: None,
+                    download: None,
                     bytes: size.unwrap_or(0),
                     size,
                     thin,
                 })
             });
             if has_image {
-                let image = image?;
-                if resolve(owner.folder, image.value).exists() {
-                    new_volume = Some(with_image(keys, owner.folder, &image, new_volume, size)?);
-                } else {
-                    images.note(&format!(
-                        "{} is not there: where no board has the volume yet, it cannot be made",
-                        image.value
-                    ));
+                let image = images.volume_image(keys, owner.folder, &image?)?;
+                if image.source.is_some() {
+                    new_volume = Some(with_image(keys, image, new_volume, size)?);
                 }
             }
             let copies = match copies {
@@ -258,19 +255,23 @@ fn read_disk(
 /// Completes a new volume with the image that it is made of.
 fn with_image(
     keys: &mut Keys<'_, '_, '_>,
-    folder: &Path,
-    image: &Located<&str>,
+    image: VolumeImage,
     volume: Option<NewVolume>,
     size: Option<Located<u32>>,
 ) -> Option<NewVolume> {
-    let length = disk_length(keys, folder, image)?;
+    let length = image.length.unwrap_or(0);
     let bytes = match &size {
         Some(size) => holding(keys, length, size)?,
         None if keys.has("size") => return None,
         None => length,
     };
+    let (image, download) = match image.source? {
+        ImageSource::File(path) => (Some(path), None),
+        ImageSource::Url(download) => (None, Some(download)),
+    };
     Some(NewVolume {
-        image: Some(resolve(folder, image.value)),
+        image,
+        download,
         bytes,
         ..volume?
     })

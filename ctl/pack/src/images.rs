@@ -15,8 +15,10 @@ use hearth_common::source::resolve;
 use sha2::{Digest as _, Sha256};
 
 use super::content::{Content, Unusable, Use};
+use super::image_store::{ImageSource, ImageStore, PreparedImage, needs_unpacking};
 use super::keys::{Keys, Located};
 use super::progress::Progress;
+use super::uefi;
 
 /// How much of a file is read at once.
 const PIECE_BYTES: usize = 1 << 20;
@@ -41,10 +43,36 @@ pub struct FoundImage {
     pub image: Image,
     /// A file that holds it.
     pub path: PathBuf,
-    /// What it is for.
-    used: Use,
+    format: Format,
     /// Its first bytes, up to [`HEAD_BYTES`]: what a kernel is known by.
     head: Vec<u8>,
+}
+
+/// How an image is read from its file.
+#[derive(Clone, Debug)]
+enum Format {
+    File(Use),
+    Firmware,
+    Unpacked(PreparedImage),
+}
+
+impl Format {
+    fn open(&self, path: &Path) -> Result<Content, Unusable> {
+        match self {
+            Self::File(used) => Content::open(path, *used),
+            Self::Firmware => uefi::open(path),
+            Self::Unpacked(image) => image.content(path),
+        }
+    }
+}
+
+/// The image that a volume is created from.
+#[derive(Default)]
+pub struct VolumeImage {
+    /// `None` if its file is missing.
+    pub source: Option<ImageSource>,
+    /// The disk's size in bytes, if that is known without fetching or unpacking.
+    pub length: Option<u64>,
 }
 
 impl FoundImage {
@@ -58,7 +86,7 @@ impl FoundImage {
         Ok(Self {
             image: measured.image,
             path: path.to_path_buf(),
-            used,
+            format: Format::File(used),
             head: measured.head,
         })
     }
@@ -68,7 +96,7 @@ impl FoundImage {
     /// # Errors
     /// The file cannot be read any more, or is another.
     pub fn open(&self) -> Result<Content, Unusable> {
-        Content::open(&self.path, self.used)
+        self.format.open(&self.path)
     }
 }
 
@@ -97,6 +125,10 @@ struct Read {
 pub struct Images {
     list: Vec<FoundImage>,
     by_path: HashMap<(PathBuf, Use), Read>,
+    firmware: HashMap<PathBuf, ImageNumber>,
+    /// Looked for only once, since a failing download is slow.
+    default_firmware: Option<Result<PathBuf, String>>,
+    store: ImageStore,
     notes: Vec<String>,
     progress: Progress,
 }
@@ -116,45 +148,113 @@ impl Images {
         folder: &Path,
         (path, used): (&Located<&str>, Use),
     ) -> Option<ImageNumber> {
-        let file = resolve(folder, path.value);
-        let known = (file, used);
+        let source = match used {
+            Use::Disk => read_source(keys, folder, path)?,
+            _ => ImageSource::File(resolve(folder, path.value)),
+        };
+        let added = self.add_source(&source, used);
+        added
+            .map_err(|why| note_unusable(keys, path, &source, why))
+            .ok()
+    }
+
+    fn add_source(&mut self, source: &ImageSource, used: Use) -> Result<ImageNumber, Unusable> {
+        let observer = self.progress.observer();
+        let known = (self.store.fetch(source, observer)?, used);
         if let Some(read) = self.by_path.get(&known) {
-            return Some(read.number);
+            return Ok(read.number);
         }
-        let file = &known.0;
-        let read = Content::open(file, used).and_then(|mut content| {
-            if content.length() == 0 {
-                return Err(empty());
+        let path = &known.0;
+        let format = match used == Use::Disk && needs_unpacking(path)? {
+            true => Format::Unpacked(self.store.prepare(path, Some(u32::MAX.into()), observer)?),
+            false => Format::File(used),
+        };
+        let read = self.read(path, format)?;
+        Ok(self.by_path.entry(known).or_insert(read).number)
+    }
+
+    /// Adds the firmware in the file `named`, or else Debian's, and returns it with its file. Notes why not.
+    pub fn add_firmware(
+        &mut self,
+        keys: &mut Keys<'_, '_, '_>,
+        folder: &Path,
+        named: Option<&Located<&str>>,
+    ) -> Option<(ImageNumber, PathBuf)> {
+        let span = named.map_or(keys.span.clone(), |it| it.span.clone());
+        let path = match named {
+            Some(named) => resolve(folder, named.value),
+            None => {
+                let found = self
+                    .default_firmware
+                    .get_or_insert_with(|| uefi::locate(self.progress.observer()));
+                keys.checked(span.clone(), found.clone())?
             }
-            if u32::try_from(content.length()).is_err() {
-                let what = format!("has {} bytes", content.length());
-                let help = "an image in a package is less than 4 GiB; a volume can be larger: name one beside the image, `volume = \"root\"`";
-                return Err(Unusable::new(what, help));
-            }
-            if self.list.len() == MAX_IMAGES {
-                let what = "is one image too many";
-                let help =
-                    "use the same file for several guests; a package does not hold as many images";
-                return Err(Unusable::new(what, help));
-            }
-            self.read(&mut content, file, used)
-        });
-        match read {
-            Ok(read) => {
-                let number = read.number;
-                self.by_path.insert(known, read);
-                Some(number)
-            }
-            Err(why) => {
-                note_unusable(keys, path, file, why);
-                None
-            }
+        };
+        if let Some(number) = self.firmware.get(&path) {
+            return Some((*number, path));
         }
+        let text = path.to_string_lossy();
+        let name = Located {
+            value: named.map_or(&*text, |it| it.value),
+            span,
+        };
+        let read = self.read(&path, Format::Firmware);
+        let number = read
+            .map_err(|why| note_unusable(keys, &name, &(&path).into(), why))
+            .ok()?
+            .number;
+        self.firmware.insert(path.clone(), number);
+        Some((number, path))
+    }
+
+    /// Checks the image that a volume is created from, or notes why it is unusable. The volume usually exists already,
+    /// so nothing is fetched or unpacked.
+    pub fn volume_image(
+        &mut self,
+        keys: &mut Keys<'_, '_, '_>,
+        folder: &Path,
+        location: &Located<&str>,
+    ) -> Option<VolumeImage> {
+        let source = read_source(keys, folder, location)?;
+        let length = match &source {
+            ImageSource::Url(_) => None,
+            ImageSource::File(path) if path.exists() => disk_length(path)
+                .map_err(|why| note_unusable(keys, location, &source, why))
+                .ok()?,
+            ImageSource::File(_) => {
+                self.note(&format!(
+                    "{} is not there: where no board has the volume yet, it cannot be made",
+                    location.value
+                ));
+                return Some(VolumeImage::default());
+            }
+        };
+        Some(VolumeImage {
+            source: Some(source),
+            length,
+        })
     }
 
     /// Reads a file once.
-    fn read(&mut self, content: &mut Content, path: &Path, used: Use) -> Result<Read, Unusable> {
-        let measured = measure(content, |bytes| self.progress.more("reading", path, bytes))?;
+    fn read(&mut self, path: &Path, format: Format) -> Result<Read, Unusable> {
+        let mut content = format.open(path)?;
+        if content.length() == 0 {
+            return Err(empty());
+        }
+        if u32::try_from(content.length()).is_err() {
+            let what = format!("has {} bytes", content.length());
+            let help = "an image in a package is less than 4 GiB; a volume can be larger: name one beside the image, \
+                        `volume = \"root\"`";
+            return Err(Unusable::new(what, help));
+        }
+        if self.list.len() == MAX_IMAGES {
+            let help =
+                "use the same file for several guests; a package does not hold as many images";
+            return Err(Unusable::new("is one image too many", help));
+        }
+        let measured = measure(&mut content, |bytes| {
+            self.progress.more("reading", path, bytes)
+        })?;
         if let Some(note) = content.note() {
             self.note(note);
         }
@@ -166,7 +266,7 @@ impl Images {
             self.list.push(FoundImage {
                 image,
                 path: path.to_path_buf(),
-                used,
+                format,
                 head: measured.head,
             });
         }
@@ -245,19 +345,30 @@ impl Images {
     }
 }
 
-/// How many bytes the disk has that is in the file at `path`, which is not for the package. Notes why there is none.
-pub fn disk_length(
+/// The file or URL that a disk's table names in `location` and `sha256`.
+fn read_source(
     keys: &mut Keys<'_, '_, '_>,
     folder: &Path,
-    path: &Located<&str>,
-) -> Option<u64> {
-    let file = resolve(folder, path.value);
-    match Content::open(&file, Use::Disk) {
-        Ok(content) if content.length() > 0 => return Some(content.length()),
-        Ok(_) => note_unusable(keys, path, &file, empty()),
-        Err(why) => note_unusable(keys, path, &file, why),
+    location: &Located<&str>,
+) -> Option<ImageSource> {
+    let sha256 = keys.text("sha256", "sha256 = \"9f86d081…\"");
+    let span = sha256.as_ref().unwrap_or(location).span.clone();
+    let path = match ImageSource::is_url(location.value) {
+        true => location.value.into(),
+        false => resolve(folder, location.value),
+    };
+    keys.checked(span, ImageSource::new(&path, sha256.map(|it| it.value)))
+}
+
+/// The size in bytes of the disk in a file, unless it would have to be unpacked.
+fn disk_length(path: &Path) -> Result<Option<u64>, Unusable> {
+    if needs_unpacking(path)? {
+        return Ok(None);
     }
-    None
+    match Content::open(path, Use::Disk)?.length() {
+        0 => Err(empty()),
+        length => Ok(Some(length)),
+    }
 }
 
 fn empty() -> Unusable {
@@ -265,11 +376,16 @@ fn empty() -> Unusable {
 }
 
 /// Notes why the file at `path` cannot be used.
-fn note_unusable(keys: &mut Keys<'_, '_, '_>, path: &Located<&str>, file: &Path, why: Unusable) {
+fn note_unusable(
+    keys: &mut Keys<'_, '_, '_>,
+    path: &Located<&str>,
+    source: &ImageSource,
+    why: Unusable,
+) {
     let (message, help) = match why {
         Unusable::Refused { what, help } => (format!("{} {what}", path.value), help),
         Unusable::Io(error) => (
-            format!("cannot read {}: {error}", file.display()),
+            format!("cannot read {source}: {error}"),
             "paths start from the folder of the file that names them".into(),
         ),
     };

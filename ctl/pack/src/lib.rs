@@ -9,6 +9,7 @@
 //! - `boards`, `guest`, `disks`, `network`, [`protect`], `group`, `service`: one part of the configuration each.
 //! - `address_map`, `capacity`, `state`: checks across these parts.
 //! - `images` and [`content`]: the files that guests start from, and their formats.
+//! - [`ImageStore`] fetches and unpacks disk images, [`boot`] inspects them, and [`uefi`] finds firmware.
 //! - `lock` and [`secret`]: `cluster.lock` and the cluster's key.
 //! - `archive` writes the package and reads it back as a board would; `packed` reports what is in it.
 //! - [`disk`]: a board's disk that is attached to this machine.
@@ -17,6 +18,7 @@ mod address_map;
 mod archive;
 mod balancing;
 mod boards;
+pub mod boot;
 mod capacity;
 pub mod content;
 mod deprecated;
@@ -31,6 +33,8 @@ mod group;
 mod guest;
 #[cfg(feature = "cli")]
 mod help;
+mod helper;
+mod image_store;
 mod images;
 mod keys;
 mod lock;
@@ -54,6 +58,7 @@ mod state;
 mod terminal;
 #[cfg(test)]
 mod tests;
+pub mod uefi;
 mod values;
 mod volume_options;
 
@@ -65,6 +70,7 @@ pub use disk_image::DiskImage;
 pub use full_state::FullClusterState;
 pub use group::{DEFAULT_BUSY_PERCENT, PlannedGroup, is_member_name};
 pub use hearth_common::size::Size;
+pub use image_store::{Download, ImageError, ImageSource, ImageStore, scratch_folder};
 pub use images::{FoundImage, crc32c, digest};
 pub use lock::Lock;
 pub use new_volume::{NewVolume, VolumeOrigin};

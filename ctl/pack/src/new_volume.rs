@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use cluster_proto::manifest::{Backing, Disk, Guest, Name};
 use cluster_proto::state::types::{VolumeOptionList, VolumeOptions};
 
+use crate::image_store::{Download, ImageSource};
+
 /// A volume of a guest, and how it is created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewVolume {
@@ -12,8 +14,10 @@ pub struct NewVolume {
     pub name: Name,
     /// What it holds at first.
     pub origin: VolumeOrigin,
-    /// The raw or qcow2 file of [`VolumeOrigin::Image`], unless that is missing.
+    /// The file of [`VolumeOrigin::Image`], unless that is missing.
     pub image: Option<PathBuf>,
+    /// Its URL instead.
+    pub download: Option<Download>,
     /// The size that it is created with: its `size`, or else its image's; 0 if neither is known.
     pub bytes: u64,
     /// Its `size` in bytes, if the configuration gives one. Unlike an image's size, it applies to an existing volume.
@@ -36,6 +40,14 @@ pub enum VolumeOrigin {
 }
 
 impl NewVolume {
+    /// The file or URL of its image.
+    pub fn image_source(&self) -> Option<ImageSource> {
+        self.image
+            .clone()
+            .map(ImageSource::File)
+            .or_else(|| self.download.clone().map(ImageSource::Url))
+    }
+
     /// The template of which it is a clone.
     pub fn template(&self) -> Option<&Name> {
         match &self.origin {

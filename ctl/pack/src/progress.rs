@@ -13,6 +13,16 @@ pub trait Observer: Send + Sync {
     fn status(&self, text: fmt::Arguments<'_>);
     /// A remark about the files for which the result has no place.
     fn note(&self, text: &str);
+    /// True if a download or the unpacking of an image should stop.
+    fn is_cancelled(&self) -> bool {
+        false
+    }
+}
+
+/// Discards everything.
+impl Observer for () {
+    fn status(&self, _: fmt::Arguments<'_>) {}
+    fn note(&self, _: &str) {}
 }
 
 /// Counts the bytes of the current activity for an [`Observer`]. The default reports to nobody.
@@ -35,6 +45,10 @@ impl Progress {
             observer: Some(Arc::clone(observer)),
             ..Self::default()
         }
+    }
+
+    pub fn observer(&self) -> &dyn Observer {
+        self.observer.as_deref().unwrap_or(&())
     }
 
     /// Reports that `activity` has processed another `bytes` of `path`.

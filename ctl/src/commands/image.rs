@@ -8,6 +8,7 @@ use hearth_client::volumes::volume_name;
 use hearth_client::{Planned, Result};
 use hearth_common::report::EXIT_CODES;
 
+use super::download::DownloadOptions;
 use super::execute::{confirm_and_run, run_plan};
 use super::{Output, Target};
 use crate::always_waits::AlwaysWaits;
@@ -30,8 +31,10 @@ enum Command {
         /// The template's name: up to 63 lower-case letters, digits and hyphens.
         #[arg(value_parser = volume_name)]
         name: Label,
-        /// The image, raw or qcow2. Without it, the template is copied from a board that has it.
+        /// The disk image's file or URL. Without it, the template is copied from a board that has it.
         file: Option<PathBuf>,
+        #[command(flatten)]
+        download: DownloadOptions,
         #[command(flatten)]
         wait: AlwaysWaits,
         #[command(flatten)]
@@ -59,11 +62,15 @@ enum Command {
 pub fn run(arguments: &Arguments) -> Result<Output> {
     match &arguments.command {
         Command::Add {
-            name, file, target, ..
+            name,
+            file,
+            download,
+            target,
+            ..
         } => target.change(|client| {
             let request = AddTemplateRequest {
                 name: name.to_string(),
-                file: file.clone(),
+                file: download.fetch_any(file.as_deref())?,
             };
             Ok(Output::of(&run_plan(client, Planned::lossless(request))?))
         }),

@@ -10,6 +10,7 @@ mod clone;
 mod confirm;
 mod console;
 mod create;
+mod download;
 pub mod events;
 mod execute;
 pub mod group;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{Write as _, stderr};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use hearth_client::{Progress, ProgressSink};
+use hearth_client::{Environment, Progress, ProgressSink};
 use hearth_common::progress::{Bar, Line};
 
 /// The lines that are redrawn in place, by their activity's label. Dropping one erases it.
@@ -39,6 +39,14 @@ impl Activities {
                 self.lines.remove(&label);
             }
         }
+    }
+}
+
+/// The environment of work that needs no cluster, with its progress on standard error.
+pub fn terminal_environment() -> Environment {
+    Environment {
+        progress: to_stderr(),
+        ..Environment::default()
     }
 }
 

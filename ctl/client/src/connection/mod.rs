@@ -80,6 +80,7 @@ pub struct Client {
     messages: VecDeque<(BoardId, Vec<u8>)>,
     /// The same for frames of bulk streams.
     bulk: VecDeque<Vec<u8>>,
+    pub(crate) images: hearth_pack::ImageStore,
     key: FrameKey,
 }
 
@@ -154,6 +155,7 @@ impl Client {
             time_sync_at: environment.deadline(Duration::ZERO),
             messages: VecDeque::new(),
             bulk: VecDeque::new(),
+            images: Default::default(),
             key,
         })
     }

@@ -35,7 +35,7 @@ pub struct CreateVolumeRequest {
     pub name: String,
     /// Its size, rounded up to whole MiB. The default is that of the image or template.
     pub bytes: Option<u64>,
-    /// A raw or qcow2 image to fill it with.
+    /// A disk image to fill it with.
     pub image: Option<PathBuf>,
     /// Instead of `image`: the template that it is a thin clone of.
     pub template: Option<String>,
@@ -103,7 +103,11 @@ impl Plan for Planned<CreateVolumeRequest> {
 
 fn prepare(client: &mut Client, request: &CreateVolumeRequest) -> Result<Creation> {
     let name = volume_name(&request.name)?;
-    let image = request.image.as_deref().map(DiskImage::open).transpose()?;
+    let image = request
+        .image
+        .as_ref()
+        .map(|it| client.open_image(&it.into(), request.bytes))
+        .transpose()?;
     let image_bytes = image.as_ref().map_or(0, DiskImage::length);
     let bytes = request.bytes.unwrap_or(image_bytes);
     if bytes < image_bytes {
@@ -354,6 +358,9 @@ impl Creation {
     /// Creates the volume, and waits for it as long as `wait` says.
     pub fn start(mut self, client: &mut Client, wait: Wait) -> Result<VolumeChanged> {
         let (name, bytes) = (&self.spec.name.clone(), self.spec.bytes);
+        if let Contents::Image(image) = &self.spec.contents {
+            client.notes(image.note());
+        }
         if let Some(board) = self.seed {
             self.spec.contents =
                 Contents::Image(to_temporary(client, name, VolumeCopy { board, bytes })?);

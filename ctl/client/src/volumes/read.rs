@@ -90,9 +90,9 @@ pub fn fill_temporary(
     bytes: u64,
     fill: impl FnOnce(Destination<'_>) -> Result<()>,
 ) -> Result<DiskImage> {
-    let folder = std::env::temp_dir();
-    let named =
-        tempfile::NamedTempFile::new().map_err(|error| Error::file("write to", &folder, error))?;
+    let folder = hearth_pack::scratch_folder().unwrap_or_else(std::env::temp_dir);
+    let named = tempfile::NamedTempFile::new_in(&folder)
+        .map_err(|error| Error::file("write to", &folder, error))?;
     // The contents are raw even if they begin like a qcow2 file.
     let image = DiskImage::within(named.path(), 0, bytes)?;
     let to = Destination {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use cluster_proto::ids::BoardId;
 use el2_hyp::volume::Label;
-use hearth_pack::{DiskImage, Size};
+use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -36,7 +36,7 @@ pub struct RemoveRequest {
 pub struct ImportRequest {
     /// The volume's name.
     pub name: String,
-    /// A raw or qcow2 image.
+    /// A disk image.
     pub image: PathBuf,
     /// The boards whose copies are replaced. The default is all that have one.
     #[serde(default)]
@@ -101,7 +101,10 @@ impl Plan for Planned<ImportRequest> {
 
     fn execute(self, client: &mut Client) -> Result<VolumeChanged> {
         // An image that cannot be read to its end must fail while the old contents still exist.
-        summarize(client, &mut DiskImage::open(&self.request.image)?)?;
+        summarize(
+            client,
+            &mut client.open_image(&(&self.request.image).into(), None)?,
+        )?;
         let all = self.request.prepare(client)?;
         authorize(client, &self.destroys, &all.losses())?;
         client.notes(all.absent_note(&self.request.boards));
@@ -125,7 +128,7 @@ impl Plan for Planned<ImportRequest> {
                 name: name.clone(),
                 bytes,
                 is_thin: thin,
-                contents: Contents::Image(DiskImage::open(image)?),
+                contents: Contents::Image(client.open_image(&image.into(), None)?),
             };
             let lacking = name_list(&all.view, &boards_of(missing));
             let advice = format!(
@@ -167,7 +170,7 @@ impl ImportRequest {
             .map(|it| it.volume.bytes)
             .min()
             .ok_or_else(|| no_volume(&name))?;
-        let mut image = DiskImage::open(&self.image)?;
+        let mut image = client.open_image(&(&self.image).into(), Some(smallest))?;
         let length = image.length();
         if length > smallest {
             return Err(Code::NoSpace.error(format!(

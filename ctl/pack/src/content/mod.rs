@@ -9,6 +9,7 @@
 mod elf;
 mod kernel;
 mod magic;
+mod packaging;
 mod qcow2;
 #[cfg(test)]
 mod tests;
@@ -20,6 +21,7 @@ use std::path::Path;
 
 use magic::Disguise;
 pub use magic::START_BYTES;
+pub(crate) use packaging::Packaging;
 use qcow2::Qcow2;
 
 /// How long a kernel may be when it is unpacked, bytes.
@@ -99,7 +101,11 @@ impl Content {
     /// # Errors
     /// It cannot be read, or cannot be what it is to be.
     pub fn open(path: &Path, used: Use) -> Result<Self, Unusable> {
-        let mut file = File::open(path)?;
+        Self::of_file(File::open(path)?, path, used)
+    }
+
+    /// The same for an open file, which messages call `path`.
+    pub(crate) fn of_file(mut file: File, path: &Path, used: Use) -> Result<Self, Unusable> {
         // Also the size of a block device, of which the metadata knows none.
         let length = file.seek(SeekFrom::End(0))?;
         let mut content = Self {
@@ -118,8 +124,8 @@ impl Content {
             (Use::Kernel, _) => kernel::unpack(content),
             (Use::Disk, Some(Disguise::Disk(magic::QCOW2))) => content.qcow2(path),
             (Use::Disk, Some(disguise @ Disguise::Disk(_))) => Err(Unusable::new(
-                format!("is {disguise}, and a guest's disk is made of a raw or a qcow2 one"),
-                convert(path),
+                format!("is {disguise} of a kind that Hearth does not read"),
+                conversion_help(path),
             )),
             (_, disguise) => {
                 content.note = disguise.map(|it| it.note(path));
@@ -138,6 +144,17 @@ impl Content {
         }
     }
 
+    /// Records the formats that were removed before the file was opened.
+    pub(crate) fn taken_out_of(mut self, formats: &[&'static str]) -> Self {
+        self.wrapping = [formats, &self.wrapping].concat();
+        self
+    }
+
+    pub(crate) fn with_note(mut self, note: String) -> Self {
+        self.note = Some(note);
+        self
+    }
+
     fn qcow2(self, path: &Path) -> Result<Self, Unusable> {
         let Bytes::File(file) = self.bytes else {
             return Ok(self);
@@ -152,7 +169,7 @@ impl Content {
                     path.display()
                 ),
             ),
-            _ => Unusable::new(error.to_string(), convert(path)),
+            _ => Unusable::new(error.to_string(), conversion_help(path)),
         })?;
         Ok(Self {
             length: image.length(),
@@ -231,19 +248,33 @@ impl Read for Stream<'_> {
     }
 }
 
+/// Up to [`START_BYTES`] of a file's first bytes.
+pub(crate) fn read_start(mut file: &File) -> io::Result<Vec<u8>> {
+    let mut start = Vec::new();
+    file.rewind()?;
+    file.take(START_BYTES as u64).read_to_end(&mut start)?;
+    Ok(start)
+}
+
+/// The disk's size in bytes, if a qcow2 file has this start.
+pub(crate) fn qcow2_length(start: &[u8]) -> Option<u64> {
+    let length = u64::from_be_bytes(*start.get(qcow2::LENGTH_OFFSET..)?.first_chunk()?);
+    (Disguise::of(start, Use::Disk)? == Disguise::Disk(magic::QCOW2)).then_some(length)
+}
+
 /// What a disk with that start is and how to make it a raw one, if it is not stored byte by byte.
 pub fn not_raw(start: &[u8], path: &Path) -> Option<Unusable> {
     match Disguise::of(start, Use::Disk)? {
         disk @ Disguise::Disk(_) => {
             let what = format!("is {disk}, and a board's disk is a raw one");
-            Some(Unusable::new(what, convert(path)))
+            Some(Unusable::new(what, conversion_help(path)))
         }
         _ => None,
     }
 }
 
 /// How to make a raw disk of one in any other format.
-fn convert(path: &Path) -> String {
+pub(crate) fn conversion_help(path: &Path) -> String {
     let raw = path.with_extension("raw");
     format!(
         "convert it: qemu-img convert -O raw {} {}",

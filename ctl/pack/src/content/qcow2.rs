@@ -17,6 +17,8 @@ use ruzstd::decoding::{FrameDecoder, StreamingDecoder};
 /// Bytes of the header as version 3 has it at least. Version 2 has 72, and its fields behind them are zero.
 const HEADER_BYTES: usize = 112;
 const HEADER_BYTES_V2: usize = 72;
+/// Where the header has the disk's size.
+pub const LENGTH_OFFSET: usize = 24;
 /// Cluster sizes that there can be, as powers of 2.
 const CLUSTER_BITS: std::ops::RangeInclusive<u32> = 9..=21;
 /// Bytes of an entry of either table.
@@ -124,7 +126,7 @@ impl Qcow2 {
         if !(2..=3).contains(&version) {
             return Err(Error::Unknown(format!("version {version}")));
         }
-        let (backing, cluster_bits, length) = (long(8), word(20), long(24));
+        let (backing, cluster_bits, length) = (long(8), word(20), long(LENGTH_OFFSET));
         if backing != 0 {
             // Up to 1023 bytes; the start says enough.
             let mut name = vec![0; word(16).min(256) as usize];

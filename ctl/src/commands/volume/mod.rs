@@ -21,6 +21,7 @@ use hearth_pack::disk::VolumeRegion;
 use hearth_pack::{DiskFormat, Size};
 
 use super::confirm::{Prompt, confirmed};
+use super::download::DownloadOptions;
 use super::execute::{confirm_and_run, declined, run_plan};
 use super::output::Output;
 use super::target::Target;
@@ -162,9 +163,11 @@ struct Create {
     /// Its size; otherwise that of the image or template.
     #[arg(long, value_parser = Size::parse, required_unless_present_any = ["from", "template"])]
     size: Option<u64>,
-    /// An image to fill it with, raw or qcow2. This is always waited for.
+    /// A disk image's file or URL to fill it with. This is always waited for.
     #[arg(long, value_name = "IMAGE", conflicts_with_all = ["no_wait", "timeout"])]
     from: Option<PathBuf>,
+    #[command(flatten)]
+    download: DownloadOptions,
     /// A template (`hearth image list`) that it is a thin clone of. This copies nothing.
     #[arg(long, value_name = "NAME", value_parser = volume_name, conflicts_with_all = ["from", "name"])]
     template: Option<Label>,
@@ -189,11 +192,12 @@ impl Create {
         if disk.is_some() && self.copies.is_some() {
             needs_cluster("--copies");
         }
+        let image = self.download.fetch_any(self.from.as_deref())?;
         if let Some(disk) = self.on.offline(disk) {
             let new = offline::NewVolume {
                 name: &name,
                 size: self.size,
-                image: self.from.as_deref(),
+                image: image.as_deref(),
                 is_read_only: self.read_only,
                 is_thin: self.thin,
             };
@@ -209,7 +213,7 @@ impl Create {
         let request = CreateVolumeRequest {
             name: name.to_string(),
             bytes: self.size,
-            image: self.from.clone(),
+            image,
             template: self.template.as_ref().map(Label::to_string),
             thin: self.thin,
             boards: self.on.boards.clone(),

@@ -8,6 +8,7 @@ use hearth_client::volumes::{ExportRequest, ImportRequest, plan_export, plan_imp
 
 use super::operands::{OnBoards, named_file, offline_output};
 use crate::always_waits::AlwaysWaits;
+use crate::commands::download::DownloadOptions;
 use crate::commands::execute::{confirm_and_run, run_plan};
 use crate::commands::output::Output;
 use crate::volume as offline;
@@ -18,11 +19,13 @@ pub struct Import {
     /// The disk, if its board is off; or else the volume, which no guest may have.
     #[arg(value_name = "DISK|NAME")]
     first: PathBuf,
-    /// The volume on that disk; or else the image, raw or qcow2.
+    /// The volume on that disk; or else the disk image's file or URL.
     #[arg(value_name = "NAME|IMAGE")]
     second: PathBuf,
     /// The image, after a disk and a volume.
     image: Option<PathBuf>,
+    #[command(flatten)]
+    download: DownloadOptions,
     /// Do not ask. The command asks in a running cluster, whose volumes may belong to several people.
     #[arg(long)]
     yes: bool,
@@ -35,12 +38,13 @@ pub struct Import {
 impl Import {
     pub fn run(&self) -> Result<Output> {
         let (disk, name, image) = named_file(&self.first, &self.second, self.image.as_deref());
+        let image = self.download.fetch(image)?;
         if let Some(disk) = self.on.offline(disk) {
-            return offline_output(offline::import(disk, &name, image));
+            return offline_output(offline::import(disk, &name, &image));
         }
         let request = ImportRequest {
             name: name.to_string(),
-            image: image.into(),
+            image,
             boards: self.on.boards.clone(),
         };
         self.on.target.change(|client| {

@@ -1,12 +1,11 @@
 //! Carries out a survey: places and creates the volumes that are missing, and grows those that are too small.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::state::types::Operation;
 use el2_hyp::volume::Label;
-use hearth_pack::{DiskImage, Size};
+use hearth_pack::{ImageSource, Size, boot};
 
 use crate::replicas::board_names;
 use crate::submit::submit;
@@ -14,7 +13,7 @@ use crate::volumes::create::{Contents, VolumeSpec, create_volume, retry_waiting_
 use crate::volumes::disks::{VolumeCopy, mib};
 use crate::volumes::grow::grow_online;
 use crate::volumes::job::{Job, Task, run_when_released};
-use crate::volumes::read::to_temporary;
+use crate::volumes::read::{fill_temporary, to_temporary};
 use crate::volumes::template_copy;
 use crate::{Client, ClusterView, Code, Result, Wait};
 
@@ -24,7 +23,9 @@ pub(super) enum Origin {
     /// It is empty.
     Zeros,
     /// An image.
-    Image(PathBuf),
+    Image(ImageSource),
+    /// UEFI variables with a boot entry for this loader.
+    BootEntry(String),
     /// A template that some board has.
     Template(Label),
     /// Another board's volume, which no guest has used yet.
@@ -55,10 +56,10 @@ impl Missing {
                 "volume {name}: new on {boards}, empty ({})",
                 Size(self.bytes)
             ),
-            Origin::Image(image) => format!(
-                "volume {name}: new on {boards}, made of {}",
-                image.display()
-            ),
+            Origin::Image(image) => format!("volume {name}: new on {boards}, made of {image}"),
+            Origin::BootEntry(loader) => {
+                format!("volume {name}: new on {boards}, with a boot entry for {loader}")
+            }
             Origin::Template(template) => {
                 format!("volume {name}: new on {boards}, a clone of template {template}")
             }
@@ -133,7 +134,11 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
         // Another check would read the cluster state and the disks, which takes far longer than creating these.
         let is_checked = matches!(origin, Origin::Zeros | Origin::Template(_));
         let contents = match origin {
-            Origin::Image(image) => Contents::Image(DiskImage::open(&image)?),
+            Origin::Image(image) => Contents::Image(client.open_image(&image, Some(bytes))?),
+            Origin::BootEntry(loader) => Contents::Image(fill_temporary(bytes, |to| {
+                to.extend(bytes)?;
+                to.write(0, &boot::variable_store(&loader), bytes)
+            })?),
             Origin::Other(board) => {
                 Contents::Image(to_temporary(client, &name, VolumeCopy { board, bytes })?)
             }

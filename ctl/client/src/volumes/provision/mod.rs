@@ -3,9 +3,10 @@
 //! A volume is a name on one board's disk. The same name on another board may be a replica, another guest's volume or
 //! an old snapshot, so every decision is made for one guest and its boards. [`types`] has the input and the result of
 //! the [`mod@survey`], which changes nothing. [`attach`] is its part for volumes that a guest does not have yet,
-//! [`placement`] chooses their boards, and [`missing`] creates and grows volumes.
+//! [`placement`] chooses their boards, [`boot`] inspects their images, and [`missing`] creates and grows volumes.
 
 mod attach;
+mod boot;
 mod missing;
 mod placement;
 mod survey;
@@ -59,6 +60,9 @@ pub fn survey(
         survey.complete(volume, boards, present)?;
         survey.check_size(volume, boards, present)?;
     }
+    configured
+        .chunk_by(|a, b| a.guest == b.guest)
+        .try_for_each(|volumes| survey.check_boot(volumes))?;
     survey.check_total_space()?;
     survey.note_released();
     Ok(survey.found)

@@ -4,7 +4,7 @@ use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::limits::EVENTS;
 use cluster_proto::state::types::{EventKind, Manager, Volume, VolumeKind};
 use el2_hyp::volume::Label;
-use hearth_pack::{FullClusterState, Size};
+use hearth_pack::{FullClusterState, ImageSource, Size};
 
 use super::missing::{Growth, Missing, Origin};
 use super::types::{Absent, Configured, Effect, Provision, Scope};
@@ -273,6 +273,14 @@ impl Survey<'_> {
                 template,
                 volume.source.size,
             )?,
+            Origin::Image(image) => {
+                let length = self.client.open_image(image, volume.source.size)?.length();
+                let bytes = volume.source.size.unwrap_or(length);
+                if length > bytes {
+                    return Err(Code::NoSpace.error(format!("{image} has {}, more than the {} of volume {name}: give a larger size, or none", Size(length), Size(bytes))));
+                }
+                bytes
+            }
             _ => existing.map_or(volume.source.bytes, |it| it.bytes),
         };
         let is_thin = existing.map_or(volume.source.thin, |it| {
@@ -309,7 +317,10 @@ impl Survey<'_> {
     fn note_absent(&mut self, volume: &Configured, boards: BoardSet, is_lost: bool) {
         let (name, guest) = (&volume.name, &volume.guest);
         let source = match volume.origin() {
-            Some(Origin::Image(image)) => Some(format!(" --from {}", image.display())),
+            Some(Origin::Image(ImageSource::Url(it))) => {
+                Some(format!(" --from '{}' --sha256 {}", it.url(), it.sha256()))
+            }
+            Some(Origin::Image(image)) => Some(format!(" --from {image}")),
             Some(Origin::Template(template)) => Some(format!(" --template {template}")),
             Some(Origin::Zeros) => Some(String::new()),
             _ => None,

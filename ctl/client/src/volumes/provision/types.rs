@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::manifest::{self, Backing};
-use cluster_proto::state::types::{Volume, VolumeKind};
+use cluster_proto::state::types::{BootMethod, SEED_SERIAL, VARIABLES_SERIAL, Volume, VolumeKind};
 use el2_hyp::volume::Label;
 use hearth_pack::{FullClusterState, NewVolume, VolumeOrigin};
 
@@ -28,6 +28,11 @@ pub struct Configured {
     /// The boards that may run the guest; empty for all.
     pub(super) allowed: BoardSet,
     pub(super) read_only: bool,
+    /// It holds the guest's UEFI variables.
+    pub(super) is_variables: bool,
+    pub(super) boot: BootMethod,
+    /// The guest also has a disk that is neither a volume nor cloud-init's seed.
+    pub(super) has_ephemeral_disk: bool,
 }
 
 impl Configured {
@@ -57,6 +62,14 @@ impl Configured {
                 boards: goal.boards_of(volume),
                 copies: goal.boards_of(volume).len(),
                 read_only: guest.disks.iter().any(is_read_only),
+                is_variables: guest.disks.iter().any(|it| {
+                    volume_name(it) == Some(&source.name) && it.serial.as_str() == VARIABLES_SERIAL
+                }),
+                boot: guest.machine.boot,
+                has_ephemeral_disk: guest
+                    .disks
+                    .iter()
+                    .any(|it| volume_name(it).is_none() && it.serial.as_str() != SEED_SERIAL),
             })
         };
         sources.iter().filter_map(configured).collect()
@@ -67,9 +80,16 @@ impl Configured {
         match &self.source.origin {
             VolumeOrigin::Manual => None,
             VolumeOrigin::Zeros => Some(Origin::Zeros),
-            VolumeOrigin::Image => self.source.image.clone().map(Origin::Image),
+            VolumeOrigin::Image => self.source.image_source().map(Origin::Image),
             VolumeOrigin::Template(name) => Label::new(name.as_str()).map(Origin::Template),
         }
+    }
+}
+
+fn volume_name(disk: &manifest::Disk) -> Option<&manifest::Name> {
+    match &disk.backing {
+        Backing::Local { volume } | Backing::Replicated { volume, .. } => Some(volume),
+        _ => None,
     }
 }
 
