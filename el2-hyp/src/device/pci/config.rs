@@ -215,7 +215,7 @@ impl Config {
     }
 
     /// Writes the state.
-    pub fn to_record(&self, to: &mut Encoder<'_>) {
+    pub fn to_record(self, to: &mut Encoder<'_>) {
         to.u16(self.command);
         to.u32(self.bar);
         to.u8(self.interrupt_line);
