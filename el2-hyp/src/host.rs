@@ -80,6 +80,8 @@ pub trait Host {
     fn time_of_day(&self) -> u32;
     /// Handles a stage 2 fault in the loaded guest's RAM: a first touch, or a write that has to be logged.
     fn memory_fault(&self, guest: usize, fault: Fault) -> dirty::FaultOutcome;
+    /// Maps or unmaps the variable bank of the loaded guest, for all cores. Only guests with firmware call it.
+    fn map_variables(&self, _guest: usize, _is_mapped: bool) {}
     /// A guest's console.
     fn console(&self, guest: usize) -> Self::Console<'_>;
     /// Starts a batch of frames.

@@ -1,5 +1,6 @@
 //! The devices that EL2 serves to a guest.
 
+pub mod flash;
 pub mod pci;
 pub mod pl011;
 pub mod pl031;

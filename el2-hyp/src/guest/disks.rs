@@ -50,6 +50,11 @@ impl Guest {
         slot: usize,
         done: impl IntoIterator<Item = (Tag, bool)>,
     ) {
+        if self.variables_slot == Some(slot as u8) {
+            return done
+                .into_iter()
+                .for_each(|(_, ok)| self.complete_flash(host, ok));
+        }
         let Some(Device::Block(signals, block)) = self.devices.get(slot) else {
             return;
         };
@@ -93,6 +98,7 @@ impl Guest {
 
     /// Fails all requests in flight, because the board's disk is broken.
     pub fn lose_disk<H: Host>(&self, host: &H) {
+        self.complete_flash(host, false);
         for (slot, device) in self.devices.iter().enumerate() {
             if let Device::Block(signals, block) = device {
                 let mut block = block.lock();
@@ -136,6 +142,6 @@ impl Guest {
             Device::Block(_, block) => block.lock().in_flight(),
             _ => 0,
         });
-        disks.sum()
+        disks.sum::<usize>() + usize::from(self.flash().is_some_and(|it| it.is_in_flight()))
     }
 }

@@ -4,18 +4,20 @@
 //! - `traps`: handling each kind of exit. `mmio`: dispatching an access to its device.
 //! - `bus`, [`devices`], `disks`, `nic`, `management`: the virtio devices.
 //! - `liveness`: the watchdog and the panic register.
+//! - `flash`: the banks with the firmware and its variables.
 //! - `asleep`: suspend to RAM. `contention`: detecting a vCPU that spins on a lock.
 //! - [`record`], `platform`: saving and restoring vCPUs and devices, for migrations and checkpoints.
 //!
 //! **Locks**, first to last: a vCPU's context (held while it is loaded), `power`, `uart`, `watchdog` or a virtio
 //! device's, `vgic`. The [`Host`](crate::host::Host) calls that kick or wake a vCPU take locks that come last of all,
-//! and are never made with `power`, `uart` or `vgic` held.
+//! and are never made with `power`, `uart` or `vgic` held. The lock of `flash` ranks with a virtio disk's.
 
 mod asleep;
 mod bus;
 mod contention;
 pub mod devices;
 mod disks;
+mod flash;
 mod liveness;
 mod management;
 mod mmio;
@@ -36,6 +38,7 @@ use crate::lock::Mutex;
 
 use crate::addr::Ipa;
 use crate::arch::lists::Interface;
+use crate::device::flash::Flash;
 use crate::device::pl011::Pl011;
 use crate::device::pl031::Pl031;
 use crate::device::watchdog::Watchdog;
@@ -83,6 +86,8 @@ pub enum Stop {
         /// ESR_EL2.
         esr: u64,
     },
+    /// The volume with its UEFI variables cannot be read.
+    VariablesUnreadable,
 }
 
 impl Stop {
@@ -100,6 +105,9 @@ impl fmt::Display for Stop {
             Self::Ended => write!(f, "it was ended"),
             Self::Watchdog => write!(f, "it did not refresh its watchdog in time"),
             Self::Panic => write!(f, "it told that it panics"),
+            Self::VariablesUnreadable => {
+                write!(f, "the volume with its UEFI variables cannot be read")
+            }
             Self::Unexpected { vcpu, esr, pc } => {
                 write!(
                     f,
@@ -180,6 +188,8 @@ pub struct Guest {
     clock: Mutex<Pl031>,
     /// The device in each virtio slot.
     devices: Box<[Device]>,
+    /// The variable bank of a guest with firmware.
+    flash: Option<Box<Mutex<Flash>>>,
     /// The slot of the disk behind the UEFI variables.
     variables_slot: Option<u8>,
     buses: bus::Buses,
@@ -246,6 +256,7 @@ impl Guest {
             generation: Mutex::new(machine::Generation::default()),
             buses: bus::Buses::mmio(0..devices.len()),
             devices,
+            flash: None,
             variables_slot: None,
             pending: AtomicU32::new(0),
             stalled: AtomicU32::new(0),
@@ -275,6 +286,9 @@ impl Guest {
         *self.uart.lock() = Pl011::new();
         *self.watchdog.lock() = Watchdog::new();
         *self.clock.lock() = Pl031::new();
+        if let Some(mut flash) = self.flash() {
+            flash.reset();
+        }
         self.vgic.lock().reset();
         self.reset_pci();
         self.counter_offset

@@ -8,8 +8,16 @@ impl Guest {
     pub(super) fn platform_state(&self) -> PlatformState {
         PlatformState {
             pci: self.pci_state(),
+            flash: self
+                .flash()
+                .map(|it| it.state().clone())
+                .unwrap_or_default(),
         }
     }
 
-    pub(super) fn adopt_platform(&self, _state: PlatformState) {}
+    pub(super) fn adopt_platform(&self, state: PlatformState) {
+        if let Some(mut flash) = self.flash() {
+            flash.adopt(state.flash);
+        }
+    }
 }

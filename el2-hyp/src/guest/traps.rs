@@ -130,6 +130,11 @@ impl Guest {
             context.frame.skip();
             return Next::Enter;
         }
+        if fault.ipa.0 < machine::GICD_BASE
+            && let Some(next) = self.flash_abort(host, context, &DataAbort { fault, ..abort })
+        {
+            return next;
+        }
         let served = match abort.access {
             Some(access) if !fault.on_walk => {
                 let register = &mut context.frame.x;

@@ -1,5 +1,5 @@
 //! One pass over the device data that is too large for a device's state section: first the changed blocks of ephemeral
-//! disks, then the connections that the load balancer tracks for each NIC.
+//! disks, then the changed pages of the flash, then the connections that the load balancer tracks for each NIC.
 
 use super::{Migratable, disks};
 use crate::record::{Kind, NoRoom, Writer};
@@ -8,6 +8,7 @@ use crate::record::{Kind, NoRoom, Writer};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pass {
     Disks(disks::Pass),
+    Flash { page: u8 },
     Connections { slot: u8, position: usize },
 }
 
@@ -26,9 +27,23 @@ impl Pass {
                 let (length, next) = pass.step(guest_slot.guest(), writer, buffer)?;
                 Ok((
                     length,
-                    next.map(Self::Disks)
-                        .or_else(|| Self::next_nic(guest_slot, 0)),
+                    next.map(Self::Disks).or_else(|| {
+                        Self::flash_or_nic(
+                            guest_slot,
+                            guest_slot.guest().flash().and_then(|it| it.next_unsent(0)),
+                        )
+                    }),
                 ))
+            }
+            Self::Flash { page } => {
+                let mut next = None;
+                let length = writer.section(buffer, Kind::Flash, 0, |to| {
+                    next = guest_slot
+                        .guest()
+                        .flash()
+                        .and_then(|mut it| it.write_pages(page, to));
+                })?;
+                Ok((length, Self::flash_or_nic(guest_slot, next)))
             }
             Self::Connections { slot, position } => {
                 let nic = guest_slot.balancer().zip(guest_slot.guest().nic_port(slot));
@@ -46,6 +61,12 @@ impl Pass {
         }
     }
 
+    /// Continues at a page of the flash, or with the NICs if none is left.
+    fn flash_or_nic(guest_slot: &impl Migratable, page: Option<u8>) -> Option<Self> {
+        page.map(|page| Self::Flash { page })
+            .or_else(|| Self::next_nic(guest_slot, 0))
+    }
+
     /// Begins with the first NIC from slot `from` on that has connections to send.
     fn next_nic(guest_slot: &impl Migratable, from: u8) -> Option<Self> {
         let (guest, balancer) = (guest_slot.guest(), guest_slot.balancer()?);
@@ -59,9 +80,12 @@ impl Pass {
     }
 }
 
-/// Forgets which connections a receiver has, so that the next pass sends all of them.
+/// Forgets which flash pages and connections a receiver has, so that the next pass sends all of them.
 pub fn forget_sent(guest_slot: &impl Migratable) {
     let guest = guest_slot.guest();
+    if let Some(mut flash) = guest.flash() {
+        flash.forget_sent();
+    }
     if let Some(balancer) = guest_slot.balancer() {
         let ports = (0..guest.slots()).filter_map(|slot| guest.nic_port(slot));
         ports.for_each(|port| balancer.end_export(port));

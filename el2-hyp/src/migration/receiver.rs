@@ -34,6 +34,8 @@ pub enum ReceiveError {
     Cut,
     /// The board cannot track all of its connections.
     Connections,
+    /// This board's image of its firmware fails its checksum.
+    Firmware,
 }
 
 impl fmt::Display for ReceiveError {
@@ -47,6 +49,7 @@ impl fmt::Display for ReceiveError {
                 write!(f, "the device in its slot {slot} is another")
             }
             Self::Images => f.write_str("it was started from other images"),
+            Self::Firmware => f.write_str("this board's image of its firmware is damaged"),
             Self::Cut => f.write_str("a section was cut"),
             Self::Connections => f.write_str("this board's table of connections is full"),
         }
@@ -107,6 +110,10 @@ impl Receiver {
             Event::Blocks(disk, units) => guest
                 .put_blocks(disk.into(), units)
                 .map_err(ReceiveError::Content),
+            Event::Flash(units) => match guest.flash() {
+                Some(mut flash) => flash.put_pages(units).map_err(ReceiveError::Content),
+                None => Err(ReceiveError::Other(Mismatch::Machine)),
+            },
             Event::Connections(slot, connections) => {
                 match guest_slot.balancer().zip(guest.nic_port(slot)) {
                     Some((balancer, port)) => balancer

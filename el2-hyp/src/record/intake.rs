@@ -20,6 +20,7 @@ use super::section::{Kind, Section, SectionError};
 use super::units::Units;
 use super::vcpu::VcpuState;
 use crate::balancer::Connections;
+use crate::device::flash;
 use crate::device::pl011::Pl011;
 use crate::device::pl031::Pl031;
 use crate::device::virtio::DeviceId;
@@ -72,6 +73,8 @@ pub enum Event<'a> {
     Changes(Changes<'a>),
     /// Blocks of the disk in a slot. How many that has is for the caller to compare.
     Blocks(u8, Units<'a>),
+    /// Pages of the variable bank.
+    Flash(Units<'a>),
     /// Connections of the NIC in a slot.
     Connections(u8, Connections<'a>),
     /// The last of what the console has shown, and the position of its first byte since the guest's first.
@@ -202,6 +205,11 @@ impl RecordReader {
             Kind::Blocks if header.slots.get(slot) == Some(&DeviceId::Block) => {
                 let units = Units::read(section.payload, u32::MAX).map_err(malformed)?;
                 Ok(Event::Blocks(slot as u8, units))
+            }
+            Kind::Flash if slot == 0 && header.profile.has_firmware => {
+                Units::read(section.payload, flash::PAGES.into())
+                    .map(Event::Flash)
+                    .map_err(malformed)
             }
             Kind::Connections if header.slots.get(slot) == Some(&DeviceId::Network) => {
                 let connections = Connections::read(section.payload).map_err(malformed)?;

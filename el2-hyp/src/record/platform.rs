@@ -1,6 +1,7 @@
 //! The state of the devices outside the virtio slots that came with guest machine 4. They share one section.
 
 use super::codec::{Decoder, Encoder, Malformed};
+use crate::device::flash::FlashState;
 use crate::device::pci::BusState;
 use crate::machine::Profile;
 
@@ -9,6 +10,8 @@ use crate::machine::Profile;
 pub struct PlatformState {
     /// The PCI functions.
     pub pci: BusState,
+    /// The variable bank, without its contents.
+    pub flash: FlashState,
 }
 
 impl PlatformState {
@@ -16,6 +19,9 @@ impl PlatformState {
     pub fn to_record(&self, to: &mut Encoder<'_>, profile: Profile) {
         if profile.has_pci {
             self.pci.to_record(to);
+        }
+        if profile.has_firmware {
+            self.flash.to_record(to);
         }
     }
 
@@ -27,6 +33,9 @@ impl PlatformState {
         let mut state = Self::default();
         if profile.has_pci {
             state.pci = BusState::from_record(from)?;
+        }
+        if profile.has_firmware {
+            state.flash = FlashState::from_record(from)?;
         }
         Ok(state)
     }

@@ -74,6 +74,8 @@ kinds! {
     Connections = 14,
     /// The devices outside the virtio slots that came with guest machine 4.
     Platform = 15,
+    /// Pages of the variable bank.
+    Flash = 16,
 }
 
 /// What is wrong with a section, before anybody has looked what is in it.

@@ -145,7 +145,9 @@ impl Record {
             }),
             Kind::Changes | Kind::Connections | Kind::Platform => self.add(kind, index, |_| {}),
             Kind::End => self.end(),
-            Kind::Pages | Kind::Blocks => self.add(kind, index, |to| to.bytes(&[0; 7])),
+            Kind::Pages | Kind::Blocks | Kind::Flash => {
+                self.add(kind, index, |to| to.bytes(&[0; 7]))
+            }
         }
     }
 
@@ -357,6 +359,8 @@ fn what_is_out_of_place_is_refused() {
         (Kind::Blocks, 0),
         (Kind::Blocks, 9),
         (Kind::Pages, 1),
+        (Kind::Flash, 0),
+        (Kind::Platform, 0),
         (Kind::Backlog, 1),
     ] {
         let more = [(Kind::Header, 0), part];

@@ -108,6 +108,8 @@ pub enum Attributes {
     Device,
     /// As [`Memory`](Self::Memory), but the guest may only read.
     ReadOnly,
+    /// As [`Memory`](Self::Memory), but the guest may only read and execute.
+    Code,
 }
 
 pub(super) const VALID: u64 = 1 << 0;
@@ -123,6 +125,7 @@ impl Attributes {
         match self {
             Self::Memory => 0b1111 << 2 | 0b11 << 6 | 0b11 << 8 | ACCESSED,
             Self::ReadOnly => 0b1111 << 2 | 0b01 << 6 | 0b11 << 8 | ACCESSED | EXECUTE_NEVER,
+            Self::Code => Self::ReadOnly.bits() & !EXECUTE_NEVER,
             Self::Device => 0b0001 << 2 | 0b11 << 6 | 0b10 << 8 | ACCESSED | EXECUTE_NEVER,
         }
     }
@@ -189,11 +192,34 @@ impl<T: Tables> Stage2<T> {
     /// Writes down where a block of 2 MiB of RAM is to be, and maps nothing: its descriptor is whole but for the bit
     /// that makes it valid. What faults there is [`Logged::fault`](super::Logged::fault)'s.
     pub fn reserve(&mut self, ipa: Ipa, pa: Pa) -> Result<(), MapError> {
+        self.reserve_block(ipa, pa, Attributes::Memory)
+    }
+
+    /// As [`reserve`](Self::reserve), with any attributes.
+    pub fn reserve_block(
+        &mut self,
+        ipa: Ipa,
+        pa: Pa,
+        attributes: Attributes,
+    ) -> Result<(), MapError> {
         check_range(ipa, BLOCK_2M)?;
         if !ipa.is_aligned(BLOCK_2M) || !pa.is_aligned(BLOCK_2M) {
             return Err(MapError::Range);
         }
-        self.map_one(ipa, pa, BLOCK_2M, Attributes::Memory.bits())
+        self.map_one(ipa, pa, BLOCK_2M, attributes.bits())
+    }
+
+    /// Maps or unmaps the block outside of RAM that was [reserved](Self::reserve_block) at `ipa`, if one was. It
+    /// allocates nothing.
+    pub fn set_mapped(&self, ipa: Ipa, is_mapped: bool, tlb: &mut impl Invalidate) {
+        let (level, at, descriptor) = self.find(ipa);
+        if descriptor != 0 && (descriptor & VALID != 0) != is_mapped {
+            self.tables.table(at).0[level.index(ipa)].store(descriptor ^ VALID, Ordering::Release);
+            match is_mapped {
+                true => tlb.publish(),
+                false => tlb.ipa(ipa),
+            }
+        }
     }
 
     /// As [`reserve`](Self::reserve), of a read-only page outside of RAM. Its tables are made now, so that

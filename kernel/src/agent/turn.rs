@@ -183,6 +183,10 @@ impl<H: MemberHost> Turn<'_, H> {
                     self.fail_guest(slot, Reason::StartFailed);
                 }
                 GuestEvent::Ended(Stop::Ended) => self.host.guests().destroy(self.host, slot),
+                GuestEvent::Ended(reason @ Stop::VariablesUnreadable) => {
+                    self.state.note_start(guest, Some(&reason));
+                    self.fail_guest(slot, Reason::StartFailed);
+                }
                 GuestEvent::Ended(Stop::Watchdog) => self.fail_guest(slot, Reason::Hung),
                 GuestEvent::Ended(Stop::PowerOff) => self.fail_guest(slot, Reason::PoweredOff),
                 GuestEvent::Ended(_) => self.fail_guest(slot, Reason::Crashed),

@@ -105,6 +105,15 @@ impl<P: Platform> Host for Core<P> {
         self.board().guests.memory_fault(guest, fault)
     }
 
+    fn map_variables(&self, guest: usize, is_mapped: bool) {
+        let slot = self
+            .board()
+            .guests
+            .find(guest)
+            .expect("one of its vCPUs is loaded");
+        slot.map_variables(is_mapped);
+    }
+
     #[inline]
     fn console(&self, guest: usize) -> Self::Console<'_> {
         GuestConsole { core: self, guest }

@@ -15,6 +15,7 @@ use el2_hyp::stage2::Logged;
 use el2_hyp::vgic::ConfigError;
 
 use super::devices::{self, DeviceError};
+use super::flash::{FlashError, FlashMemory, VariablesDisk};
 use super::host::GuestHost;
 use super::lifecycle::{Lifecycle, Stage};
 use super::slot::{GuestSlot, Resources};
@@ -35,6 +36,8 @@ pub enum CreateError {
     Translation,
     /// A virtio device cannot be created.
     Devices(DeviceError),
+    /// Its firmware or its variables cannot be set up.
+    Flash(FlashError),
     /// The interrupt controller does not support its configuration.
     Controller(ConfigError),
 }
@@ -42,7 +45,12 @@ pub enum CreateError {
 impl CreateError {
     /// Whether it might work once another guest has released its slot, memory, ports and volumes.
     pub fn is_out_of_resources(&self) -> bool {
-        !self.is_volume_missing() && !matches!(self, Self::Controller(_))
+        !self.is_volume_missing()
+            && !matches!(
+                self,
+                Self::Controller(_)
+                    | Self::Flash(FlashError::FirmwareSize | FlashError::VariablesDisk)
+            )
     }
 
     /// Whether one of the guest's volumes does not exist on this board.
@@ -60,6 +68,7 @@ impl fmt::Display for CreateError {
             }
             Self::Translation => write!(f, "no frames are left for its translation"),
             Self::Devices(error) => write!(f, "{error}"),
+            Self::Flash(error) => write!(f, "{error}"),
             Self::Controller(error) => write!(f, "{error:?}"),
         }
     }
@@ -128,13 +137,18 @@ impl Guests {
         let blocks = memory::allocate_blocks(mib << 20).ok_or(CreateError::Memory(mib))?;
         resources.memory.extend(&blocks);
         let devices = devices::build(host, id, &source, resources).map_err(CreateError::Devices)?;
+        let variables = VariablesDisk::find(config, &devices).map_err(CreateError::Flash)?;
+        let flash = FlashMemory::allocate(&source).map_err(CreateError::Flash)?;
+        if let Some(flash) = &flash {
+            resources.memory.extend(&flash.blocks);
+        }
         if !matches!(stage, Stage::Arriving) {
             resources
                 .connect_ports(host, &source)
                 .map_err(CreateError::Devices)?;
         }
-        let stage2 =
-            stage2::build(&blocks, &generation, hardware.gicv).ok_or(CreateError::Translation)?;
+        let stage2 = stage2::build(&blocks, &generation, flash.as_ref(), hardware.gicv)
+            .ok_or(CreateError::Translation)?;
         let block_count = blocks.len();
         // SAFETY: the blocks are identity mapped, were just allocated for this guest, and are freed only after it.
         // They are zeroed to the point of coherency because the guest may run with its caches off.
@@ -155,6 +169,9 @@ impl Guests {
         ) {
             Ok(mut guest) => {
                 guest.set_profile(profile(&config.machine));
+                if let Some(flash) = &flash {
+                    flash.attach(&mut guest, variables);
+                }
                 Ok(Box::new(GuestSlot {
                     guest,
                     starts: AtomicU32::new(0),
@@ -162,6 +179,7 @@ impl Guests {
                     resources: core::mem::take(resources),
                     stage2: Mutex::new(Logged::new(stage2, Ipa(RAM_BASE), block_count)),
                     generation,
+                    unfilled_flash: Mutex::new(flash),
                 }))
             }
             Err(error) => {

@@ -1,4 +1,5 @@
 //! The boot loader: it puts a kernel, an initrd and a device tree into a guest's RAM, and zeros everywhere else.
+//! Firmware goes to flash instead, and finds the device tree at the start of RAM.
 //!
 //! EL2 runs with interrupts masked, so the work is split into short steps. A guest starts with its caches off, so
 //! every write is cleaned to the point of coherency.
@@ -11,6 +12,7 @@ use el2_hyp::addr::{BLOCK_2M, Ipa};
 use el2_hyp::arch::maintenance;
 use el2_hyp::fdt;
 use el2_hyp::image::{HEAD_BYTES, ImageError, Kernel, Layout};
+use el2_hyp::machine::FIRMWARE_BASE;
 use el2_hyp::memory::{GuestMemory, OutOfRange};
 use el2_hyp::record::checksum;
 use el2_hyp::vgic::Version;
@@ -75,11 +77,14 @@ enum Phase {
     Preclear,
     Kernel,
     Initrd,
+    /// Replaces the three phases above.
+    Firmware,
     DeviceTree,
 }
 
 pub(super) struct Loader {
-    layout: Layout,
+    /// `None` for a guest with firmware.
+    layout: Option<Layout>,
     device_tree: Vec<u8>,
     phase: Phase,
     /// The bytes that the current phase has finished.
@@ -92,16 +97,9 @@ impl Loader {
     /// Plans the layout and builds the device tree, without writing to the guest.
     pub fn new(slot: &GuestSlot, timer_errata: &[Option<&'static str>]) -> Result<Self, LoadError> {
         let (guest, source) = (&slot.guest, slot.source());
-        let kernel = source.kernel.bytes();
-        let head = kernel.rest(0);
-        let initrd_size = source
-            .initrd
-            .as_ref()
-            .map(|initrd| initrd.bytes().len() as u64);
-        let layout = Kernel::new(&head[..head.len().min(HEAD_BYTES)], kernel.len() as u64)
-            .and_then(|kernel| kernel.on_core(guest.id_registers().mmfr0()))
-            .and_then(|kernel| kernel.layout(guest.memory.size(), initrd_size))
-            .map_err(LoadError::Kernel)?;
+        let layout = (!guest.profile().has_firmware)
+            .then(|| kernel_layout(slot))
+            .transpose()?;
         let device_tree = fdt::build(&fdt::Description {
             machine: guest.machine(),
             memory: guest.memory.size(),
@@ -111,7 +109,7 @@ impl Loader {
                 Version::V3 => fdt::GuestGic::V3,
             },
             command_line: source.guest.command_line.as_str(),
-            initrd: layout.initrd,
+            initrd: layout.as_ref().and_then(|it| it.initrd),
             virtio: &Vec::from_iter(
                 (0..guest.slots()).filter(|it| guest.is_on_bus(usize::from(*it))),
             ),
@@ -135,8 +133,26 @@ impl Loader {
     pub fn step(&mut self, slot: &GuestSlot) -> Result<Option<EntryPoint>, LoadError> {
         let (memory, source) = (&slot.guest.memory, slot.source());
         let at = |offset: u64| Ipa(memory.base().0 + offset);
+        let (pc, device_tree, initrd) = match &self.layout {
+            Some(layout) => (
+                at(layout.kernel.offset),
+                at(layout.device_tree.offset),
+                layout.initrd,
+            ),
+            None => (Ipa(FIRMWARE_BASE), at(0), None),
+        };
         match self.phase {
             Phase::Wipe => self.wipe(memory),
+            Phase::Firmware => {
+                if slot
+                    .prepare_flash()
+                    .map_err(|fault| LoadError::Damaged(source.kernel.entry(), fault))?
+                {
+                    // The first access has to trap, and wait until the variables have been read.
+                    slot.map_variables(false);
+                    self.enter(Phase::DeviceTree);
+                }
+            }
             Phase::Preclear => {
                 let size = memory.size();
                 let (low, high) = (size.min(PRECLEAR_LOW_BYTES), size.min(PRECLEAR_HIGH_BYTES));
@@ -144,29 +160,20 @@ impl Loader {
                     self.enter(Phase::Kernel);
                 }
             }
-            Phase::Kernel => self.copy_image(
-                memory,
-                at(self.layout.kernel.offset),
-                &source.kernel,
-                Phase::Initrd,
-            )?,
-            Phase::Initrd => match (self.layout.initrd, &source.initrd) {
+            Phase::Kernel => self.copy_image(memory, pc, &source.kernel, Phase::Initrd)?,
+            Phase::Initrd => match (initrd, &source.initrd) {
                 (Some(region), Some(initrd)) => {
                     self.copy_image(memory, at(region.offset), initrd, Phase::DeviceTree)?
                 }
                 _ => self.enter(Phase::DeviceTree),
             },
             Phase::DeviceTree => {
-                let device_tree = at(self.layout.device_tree.offset);
                 if memory.prepare(device_tree, self.device_tree.len() as u64) {
                     write(memory, device_tree, &self.device_tree, !0)?;
                     maintenance::invalidate_instructions();
                     slot.guest.set_generation(random::draw());
                     slot.publish_generation();
-                    return Ok(Some(EntryPoint {
-                        pc: at(self.layout.kernel.offset),
-                        device_tree,
-                    }));
+                    return Ok(Some(EntryPoint { pc, device_tree }));
                 }
             }
         }
@@ -194,7 +201,10 @@ impl Loader {
             }
             self.done += BLOCK_2M - offset;
         }
-        self.enter(Phase::Preclear);
+        self.enter(match self.layout {
+            Some(_) => Phase::Preclear,
+            None => Phase::Firmware,
+        });
     }
 
     /// Copies the next part of an image. After the last part it verifies the checksum and enters `next`.
@@ -221,6 +231,20 @@ impl Loader {
         }
         Ok(())
     }
+}
+
+fn kernel_layout(slot: &GuestSlot) -> Result<Layout, LoadError> {
+    let (guest, source) = (&slot.guest, slot.source());
+    let kernel = source.kernel.bytes();
+    let head = kernel.rest(0);
+    let initrd_size = source
+        .initrd
+        .as_ref()
+        .map(|initrd| initrd.bytes().len() as u64);
+    Kernel::new(&head[..head.len().min(HEAD_BYTES)], kernel.len() as u64)
+        .and_then(|kernel| kernel.on_core(guest.id_registers().mmfr0()))
+        .and_then(|kernel| kernel.layout(guest.memory.size(), initrd_size))
+        .map_err(LoadError::Kernel)
 }
 
 /// Copies `bytes` into the guest, and returns `crc` updated with them.

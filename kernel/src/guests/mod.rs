@@ -6,7 +6,7 @@
 //! In reading order:
 //! - `lifecycle`: the states of a guest. `slot`: what it consists of. `table`: all slots, and lock-free lookup.
 //! - `host`: what guests need from the console, the network and the disk.
-//! - `create`, `devices`, `stage2`: from a configuration to a virtual machine.
+//! - `create`, `devices`, `flash`, `stage2`: from a configuration to a virtual machine.
 //! - `boot`, `loader`: copying its images into RAM, and starting its first vCPU.
 //! - `control`: freezing, stopping and destroying.
 //! - `copies`: the two ends of a migration or a failover.
@@ -21,6 +21,7 @@ mod control;
 mod copies;
 mod create;
 mod devices;
+mod flash;
 mod guest_agent;
 mod host;
 mod housekeeping;
@@ -37,6 +38,7 @@ pub use boot::LoadJob;
 pub use copies::CopyError;
 pub use create::CreateError;
 pub use devices::DeviceError;
+pub use flash::FlashError;
 pub use host::{AttachedVolume, DeviceAddress, GuestHost, ReservedPort, VolumeUnavailable};
 pub use lifecycle::GuestEvent;
 pub use loader::LoadError;

@@ -4,22 +4,24 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::sync::atomic::AtomicU32;
 
+use cluster_proto::package::Fault;
 use el2_hyp::addr::{Ipa, Pa};
 use el2_hyp::arch::maintenance::GuestTlb;
 use el2_hyp::guest::Guest;
 use el2_hyp::lock::Mutex;
-use el2_hyp::machine::GENERATION_BASE;
+use el2_hyp::machine::{GENERATION_BASE, VARIABLES_BASE};
 use el2_hyp::memory::dirty::DirtyLog;
 use el2_hyp::stage2::Logged;
 use el2_hyp::switch::PortId;
 
+use super::flash::FlashMemory;
 use super::stage2::{EmptyTlb, GenerationPage, TableFrames};
 use crate::images::GuestSource;
 
 /// What has to be given back to the board when a guest is gone.
 #[derive(Default)]
 pub(super) struct Resources {
-    /// The blocks of 2 MiB behind its RAM and its disk overlays.
+    /// The blocks of 2 MiB behind its RAM, its flash and its disk overlays.
     pub memory: Vec<Pa>,
     pub ports: Vec<PortId>,
     pub has_volumes: bool,
@@ -37,6 +39,8 @@ pub struct GuestSlot {
     pub(super) stage2: Mutex<Logged<TableFrames>>,
     /// Must be dropped after `stage2`, which maps it, has been destroyed.
     pub(super) generation: GenerationPage,
+    /// The flash banks, until they hold a verified copy of the firmware.
+    pub(super) unfilled_flash: Mutex<Option<FlashMemory>>,
 }
 
 impl GuestSlot {
@@ -76,6 +80,39 @@ impl GuestSlot {
                 .stage2()
                 .reveal(Ipa(GENERATION_BASE), &mut EmptyTlb);
         }
+    }
+
+    /// Takes one step of copying and mapping the firmware, if there is any. Returns true when the guest may run or
+    /// receive a record. The caller invalidates the instruction caches.
+    ///
+    /// # Errors
+    /// If the firmware fails its checksum.
+    #[inline(never)]
+    pub(crate) fn prepare_flash(&self) -> Result<bool, Fault> {
+        let mut unfilled = self.unfilled_flash.lock();
+        let Some(flash) = &mut *unfilled else {
+            return Ok(true);
+        };
+        let Some(crc) = flash.fill(&self.source.kernel) else {
+            return Ok(false);
+        };
+        self.source.kernel.check(crc)?;
+        FlashMemory::firmware_addresses().for_each(|ipa| self.set_mapped(ipa, true));
+        *unfilled = None;
+        Ok(true)
+    }
+
+    /// Maps or unmaps the variable bank, if the guest has one.
+    pub(crate) fn map_variables(&self, is_mapped: bool) {
+        self.set_mapped(Ipa(VARIABLES_BASE), is_mapped);
+    }
+
+    #[inline(never)]
+    fn set_mapped(&self, block: Ipa, is_mapped: bool) {
+        self.stage2
+            .lock()
+            .stage2()
+            .set_mapped(block, is_mapped, &mut GuestTlb(self.guest.vttbr()));
     }
 
     /// Drops a guest that no core refers to, and flushes its VMID from the TLBs.

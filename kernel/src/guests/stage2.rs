@@ -5,6 +5,7 @@ use el2_hyp::arch::maintenance;
 use el2_hyp::machine::{GENERATION_BASE, GICC_BASE, Generation, RAM_BASE};
 use el2_hyp::stage2::{Attributes, Invalidate, Stage2, Table, Tables};
 
+use super::flash::FlashMemory;
 use crate::memory;
 
 /// Allocates stage 2 tables from the board's page frames.
@@ -78,6 +79,7 @@ impl Drop for GenerationPage {
 pub(super) fn build(
     ram: &[Pa],
     generation: &GenerationPage,
+    flash: Option<&FlashMemory>,
     gicv: Option<Pa>,
 ) -> Option<Stage2<TableFrames>> {
     let mut stage2 = Stage2::new(TableFrames)?;
@@ -85,6 +87,9 @@ pub(super) fn build(
         .zip(ram)
         .try_for_each(|(index, &block)| stage2.reserve(Ipa(RAM_BASE + index * BLOCK_2M), block));
     mapped = mapped.and(stage2.reserve_read_only(Ipa(GENERATION_BASE), generation.0));
+    if let Some(flash) = flash {
+        mapped = mapped.and(flash.reserve(&mut stage2));
+    }
     if let Some(gicv) = gicv {
         mapped = mapped.and(stage2.map(
             Ipa(GICC_BASE),

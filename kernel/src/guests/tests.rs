@@ -8,7 +8,7 @@ use super::GuestEvent::{Destroyed, Ended, Failed, Started};
 use super::*;
 use crate::limits::MAX_BOARD_GUESTS;
 use crate::memory;
-use crate::testing::package::{SILENT_KERNEL, guest, source};
+use crate::testing::package::{SILENT_KERNEL, firmware_guest, guest, source};
 use crate::testing::{TestHost, advance_us, log, program};
 use crate::time::{self, Ticks};
 
@@ -290,4 +290,30 @@ fn a_failed_creation_leaks_nothing() {
             .unwrap();
     }
     assert!(matches!(refused(guest("extra")), CreateError::NoSlot));
+}
+
+#[test]
+fn damaged_firmware_is_never_mapped() {
+    let (host, mut source) = (TestHost::new(), source(firmware_guest("web", None)));
+    source.kernel.image.crc32c ^= 1;
+    let guests = host.guests();
+    let slot = guests.find(guests.create(&host, source).unwrap()).unwrap();
+    for _ in 0..2 {
+        guests.start(0);
+        host.run_ms(50);
+        assert!(matches!(
+            events(&host)[..],
+            [Failed(LoadError::Damaged(..))]
+        ));
+        assert_eq!(
+            slot.stage2()
+                .lock()
+                .stage2()
+                .translate(el2_hyp::addr::Ipa(0)),
+            None
+        );
+    }
+    guests.destroy(&host, 0);
+    host.run_ms(10);
+    assert_nothing_leaked(&host);
 }

@@ -57,7 +57,12 @@ impl Arrival {
         if let Some(due) = self.check_breakpoint(host) {
             return Poll::Until(due);
         }
-        if let Err(error) = self.receive(host, &guest) {
+        let received = match guest.prepare() {
+            Ok(false) => return Poll::Again,
+            Err(error) if self.stream.receiver.status() == ReceiverStatus::Going => Err(error),
+            _ => self.receive(host, &guest),
+        };
+        if let Err(error) = received {
             warn!("guest {} is refused: {error}", guest.name());
             self.refuse(host, refusal_for(&error));
         }

@@ -59,12 +59,15 @@ impl StandbyTask {
         poll
     }
 
-    /// Applies one staged section. Returns false if the copy was up to date.
+    /// Applies one staged section, or first prepares the slot for it. Returns false if the copy was up to date.
     fn apply(&mut self, host: &impl ProtectionHost, guest: &StreamedGuest) -> bool {
         let Some(copy) = self.copy.as_mut().filter(|copy| copy.is_behind()) else {
             return false;
         };
-        if let Err(error) = copy.apply(guest) {
+        let applied = guest
+            .prepare()
+            .and_then(|is_ready| if is_ready { copy.apply(guest) } else { Ok(()) });
+        if let Err(error) = applied {
             warn!(
                 "the standby of guest {} is discarded: {error}",
                 guest.name()

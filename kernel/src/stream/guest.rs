@@ -60,6 +60,13 @@ impl StreamedGuest {
         self.slot.guest.id
     }
 
+    /// Takes one step of preparing a new slot for a record. Returns true when it is ready.
+    pub fn prepare(&self) -> Result<bool, ReceiveError> {
+        self.slot
+            .prepare_flash()
+            .map_err(|_| ReceiveError::Firmware)
+    }
+
     pub fn name(&self) -> &str {
         &self.slot.guest.name
     }
@@ -143,6 +150,6 @@ pub(crate) fn refusal_for(error: &ReceiveError) -> Refusal {
         ReceiveError::Host(Incompatible::Processor | Incompatible::Features) => Refusal::Processor,
         ReceiveError::Host(Incompatible::Memory(..)) | ReceiveError::Connections => Refusal::Memory,
         ReceiveError::Record(_) | ReceiveError::Content(_) | ReceiveError::Cut => Refusal::Record,
-        ReceiveError::Other(_) | ReceiveError::Images => Refusal::Other,
+        ReceiveError::Other(_) | ReceiveError::Images | ReceiveError::Firmware => Refusal::Other,
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! - `machine`: RAM, the log and the rest of [`System`](crate::system::System).
 //! - `package`: guest configurations and boot packages.
-//! - `program` and `disk_program`: the code that test guests run, on `cpu`.
+//! - `program`, `disk_program` and `flash_program`: the code that test guests run, on `cpu`.
 //! - `devices` and `disk`: a UART, a NIC and a disk. `pool`: that disk's volumes.
 //! - `host`: a board with guests and nothing else.
 
@@ -10,6 +10,7 @@ mod cpu;
 mod devices;
 mod disk;
 pub mod disk_program;
+pub mod flash_program;
 mod host;
 pub mod machine;
 pub mod package;

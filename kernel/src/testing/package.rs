@@ -8,13 +8,19 @@ use cluster_proto::manifest::{
     Protection, ReplicaRules, Serial, Summary, VcpuCount, encode,
 };
 use cluster_proto::package::{EntryName, KEY_BYTES, KEY_ENTRY, MANIFEST_ENTRY, Package, crc32c};
+use cluster_proto::state::types::{MachineOptions, VARIABLES_SERIAL};
 
-use super::{disk_program, program};
+use super::{disk_program, flash_program, program};
 use crate::images::GuestSource;
 
 pub const CLUSTER: &str = "home";
 pub const KEY: [u8; KEY_BYTES] = [42; KEY_BYTES];
-const KERNELS: [&[u8]; 3] = [program::COUNTER, program::SILENT, disk_program::DISK_USER];
+const KERNELS: [&[u8]; 4] = [
+    program::COUNTER,
+    program::SILENT,
+    disk_program::DISK_USER,
+    flash_program::FIRMWARE,
+];
 /// The kernel that runs [`program::SILENT`].
 pub const SILENT_KERNEL: ImageNumber = ImageNumber(1);
 
@@ -66,6 +72,16 @@ pub fn disk_guest(name: &str, volumes: &[Backing]) -> Guest {
             .then_some(BoardNumber(0)),
         ..guest(name)
     }
+}
+
+/// A guest that runs [`flash_program`], with its variables on that volume.
+pub fn firmware_guest(name: &str, volume: Option<Backing>) -> Guest {
+    let mut guest = disk_guest(name, volume.as_slice());
+    (guest.kernel, guest.machine) = (ImageNumber(3), MachineOptions::uefi([1; 16]));
+    for disk in &mut guest.disks {
+        disk.serial = Serial::new(VARIABLES_SERIAL).unwrap();
+    }
+    guest
 }
 
 pub fn local(volume: &str) -> Backing {

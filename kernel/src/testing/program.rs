@@ -9,6 +9,7 @@ use el2_hyp::machine::{RAM_BASE, UART_BASE, VIRTIO_BASE, WATCHDOG_CONTROL_BASE};
 
 use super::cpu::{PAGE, load, psci, read, register, store, write, yield_core};
 use super::disk_program::{self, DISK_USER};
+use super::flash_program::{self, FIRMWARE};
 
 /// A kernel that counts once in each [`PERIOD_US`]. It checks its RAM, sends the number to [`CLIENT_MAC`], prints the
 /// last digit, and obeys a key.
@@ -107,6 +108,9 @@ fn execute(frame: &mut Frame) -> Result<(), Exit> {
     if kernel == SILENT {
         return Err(yield_core(frame));
     }
+    if kernel == FIRMWARE {
+        return flash_program::execute(frame);
+    }
     if kernel == DISK_USER {
         return disk_program::execute(frame, entry);
     }
@@ -187,4 +191,4 @@ fn queue_frame(frame: &Frame) -> Result<(), Exit> {
 
 // PSCI functions.
 const SYSTEM_OFF: u64 = 0x8400_0008;
-const SYSTEM_RESET: u64 = 0x8400_0009;
+pub(super) const SYSTEM_RESET: u64 = 0x8400_0009;

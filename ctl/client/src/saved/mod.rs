@@ -70,7 +70,7 @@ impl RecordChecker {
                 self.has_wrapped |= first < self.page;
                 self.page = unpack(units)?.max(self.page);
             }
-            Event::Blocks(_, units) => drop(unpack(units)?),
+            Event::Blocks(_, units) | Event::Flash(units) => drop(unpack(units)?),
             Event::End => return Ok(Some(true)),
             _ => {}
         }

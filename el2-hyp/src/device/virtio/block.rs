@@ -209,6 +209,11 @@ impl<'a> Block<'a> {
         }
     }
 
+    /// Whether writes are refused.
+    pub fn is_read_only(&self) -> bool {
+        self.shape.has(feature::READ_ONLY)
+    }
+
     /// The extent of a local disk.
     pub fn extent(&self) -> Option<Extent> {
         match &self.backend {

@@ -6,6 +6,7 @@
 mod cluster;
 mod conversion;
 mod failover;
+mod flash;
 mod hardware;
 mod jobs;
 mod local_volumes;
