@@ -6,6 +6,11 @@
 //! A thaw is owed from the moment that the freeze command is queued until the agent has confirmed one. It is sent
 //! whenever it is owed and no tool holds the freeze.
 
+#[cfg(not(target_os = "none"))]
+pub mod testing;
+#[cfg(test)]
+mod tests;
+
 use alloc::vec::Vec;
 use core::fmt::Write as _;
 

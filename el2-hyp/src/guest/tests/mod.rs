@@ -9,6 +9,7 @@ pub(crate) mod board;
 mod exits;
 mod generation;
 mod lifecycle;
+mod management;
 mod order;
 mod pci;
 mod traps;
