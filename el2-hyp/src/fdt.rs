@@ -6,6 +6,8 @@
 
 extern crate alloc;
 
+mod optional;
+
 use core::fmt;
 
 use alloc::format;
@@ -14,13 +16,14 @@ use alloc::vec::Vec;
 
 use vm_fdt::{FdtWriter, FdtWriterResult as Written};
 
+use crate::device::pci::BusDevice;
 use crate::image::{DEVICE_TREE_BYTES, Region};
 use crate::machine::{
-    self, CLOCK_BASE, CLOCK_BYTES, GENERATION_BASE, GENERATION_BYTES, GENERATION_SPI, GICC_BASE,
-    GICC_BYTES, GICD_BASE, GICD_BYTES, GICR_BASE, GICR_BYTES, MAX_VCPUS, PANIC_BASE, PANIC_BYTES,
-    RAM_BASE, TIMER_PPIS, UART_BASE, UART_BYTES, UART_CLOCK_HZ, UART_SPI, VIRTIO_BYTES,
-    VIRTIO_SLOTS, VIRTIO_SPI, WATCHDOG_BYTES, WATCHDOG_CONTROL_BASE, WATCHDOG_REFRESH_BASE,
-    WATCHDOG_SPI, virtio_base,
+    self, CLOCK_BASE, CLOCK_BYTES, CLOCK_SPI, GENERATION_BASE, GENERATION_BYTES, GENERATION_SPI,
+    GICC_BASE, GICC_BYTES, GICD_BASE, GICD_BYTES, GICR_BASE, GICR_BYTES, MAX_VCPUS, PANIC_BASE,
+    PANIC_BYTES, Profile, RAM_BASE, TIMER_PPIS, UART_BASE, UART_BYTES, UART_CLOCK_HZ, UART_SPI,
+    VIRTIO_BYTES, VIRTIO_SLOTS, VIRTIO_SPI, WATCHDOG_BYTES, WATCHDOG_CONTROL_BASE,
+    WATCHDOG_REFRESH_BASE, WATCHDOG_SPI, virtio_base,
 };
 
 /// Handles of nodes that others refer to; QEMU's numbers start here, too.
@@ -124,11 +127,23 @@ impl From<vm_fdt::Error> for FdtError {
     }
 }
 
-/// Writes the flattened device tree of a guest.
+/// Writes the flattened device tree of a guest whose machine has no optional parts.
 ///
 /// # Errors
 /// An [`FdtError`] for a description that is out of range or does not fit.
 pub fn build(guest: &Description<'_>) -> Result<Vec<u8>, FdtError> {
+    build_with_profile(guest, Profile::default(), &[])
+}
+
+/// Like [`build`], with the optional parts that `profile` names. With PCI, `devices` replace the virtio slots.
+///
+/// # Errors
+/// As for [`build`].
+pub fn build_with_profile(
+    guest: &Description<'_>,
+    profile: Profile,
+    devices: &[BusDevice],
+) -> Result<Vec<u8>, FdtError> {
     let slots_sound = guest
         .virtio
         .iter()
@@ -174,15 +189,24 @@ pub fn build(guest: &Description<'_>) -> Result<Vec<u8>, FdtError> {
     uart(&mut fdt)?;
     life_signs(&mut fdt)?;
     if guest.machine >= machine::Version::V3 {
-        clock(&mut fdt)?;
+        clock(&mut fdt, "pl031", guest.machine)?;
         generation(&mut fdt)?;
         // By this node programs know that they run in a virtual machine (systemd-detect-virt: vm-other).
         leaf(&mut fdt, "hypervisor", |fdt| {
             fdt.property_string("compatible", "hearth,hypervisor")
         })?;
     }
-    for &slot in guest.virtio {
-        virtio(&mut fdt, slot)?;
+    if profile.has_firmware {
+        optional::firmware_devices(&mut fdt)?;
+        // EDK2 disables the first node and offers the clock as a UEFI service, which has no alarm.
+        clock(&mut fdt, "rtc", guest.machine)?;
+    }
+    if profile.has_pci {
+        optional::pci_host(&mut fdt, devices)?;
+    } else {
+        for &slot in guest.virtio {
+            virtio(&mut fdt, slot)?;
+        }
     }
 
     fdt.end_node(root)?;
@@ -308,11 +332,14 @@ fn uart(fdt: &mut FdtWriter) -> Written<()> {
     })
 }
 
-/// The clock (Linux' driver of AMBA devices asks for `apb_pclk`). No interrupt: it has no alarm.
-fn clock(fdt: &mut FdtWriter) -> Written<()> {
-    leaf(fdt, &format!("pl031@{CLOCK_BASE:x}"), |fdt| {
+/// The clock (Linux' driver of AMBA devices asks for `apb_pclk`).
+fn clock(fdt: &mut FdtWriter, name: &str, version: machine::Version) -> Written<()> {
+    leaf(fdt, &format!("{name}@{CLOCK_BASE:x}"), |fdt| {
         texts(fdt, "compatible", &["arm,pl031", "arm,primecell"])?;
         fdt.property_array_u64("reg", &[CLOCK_BASE, CLOCK_BYTES])?;
+        if version >= machine::Version::V4 {
+            fdt.property_array_u32("interrupts", &[SHARED, CLOCK_SPI, LEVEL_HIGH])?;
+        }
         fdt.property_u32("clocks", CLOCK)?;
         fdt.property_string("clock-names", "apb_pclk")
     })

@@ -74,7 +74,7 @@ pub trait Host {
     fn turn_on(&self, guest: usize, vcpu: usize);
     /// Sets or clears the value of the physical counter at which this core must exit the guest.
     fn set_deadline(&self, deadline: Option<u64>);
-    /// Reports that the deadline of a guest's watchdog has become earlier.
+    /// Reports that the deadline of a guest's watchdog or alarm has become earlier.
     fn watch(&self, guest: usize);
     /// Seconds since 1970 (UTC), modulo 2^32: as well as the board knows.
     fn time_of_day(&self) -> u32;

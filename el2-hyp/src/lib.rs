@@ -10,6 +10,7 @@
 //! |---|---|
 //! | the virtual machine as a whole | [`guest`], [`vcpu`], [`host`] |
 //! | its memory map, kernel image and device tree | [`machine`], [`image`], [`fdt`] |
+//! | ACPI, SMBIOS and the boot order, for its firmware | [`tables`] |
 //! | typed addresses, guest RAM, stage 2 translation | [`addr`], [`memory`], [`stage2`] |
 //! | decoding exits, injecting exceptions | [`exit`], [`inject`] |
 //! | trapped registers and firmware calls | [`sysreg`], [`idregs`], [`debug`], [`psci`] |
@@ -58,6 +59,7 @@ pub mod sched;
 pub mod stage2;
 pub mod switch;
 pub mod sysreg;
+pub mod tables;
 pub mod vcpu;
 pub mod vgic;
 pub mod volume;

@@ -88,6 +88,8 @@ pub const CLOCK_SPI: u32 = 4;
 
 /// The firmware configuration device.
 pub const FW_CFG_BASE: u64 = 0x0902_0000;
+/// The size of its registers.
+pub const FW_CFG_BYTES: u64 = 0x18;
 /// The shared interrupt of ACPI's power button.
 pub const POWER_BUTTON_SPI: u32 = 5;
 
@@ -155,7 +157,8 @@ const _: () = assert!(
         && GICC_BASE + GICC_BYTES <= GICR_BASE
         && GICR_BASE + GICR_BYTES * MAX_VCPUS as u64 <= UART_BASE
         && UART_BASE + UART_BYTES <= CLOCK_BASE
-        && CLOCK_BASE + CLOCK_BYTES <= WATCHDOG_REFRESH_BASE
+        && CLOCK_BASE + CLOCK_BYTES <= FW_CFG_BASE
+        && FW_CFG_BASE + FW_CFG_BYTES <= WATCHDOG_REFRESH_BASE
         && WATCHDOG_REFRESH_BASE + WATCHDOG_BYTES <= WATCHDOG_CONTROL_BASE
         && WATCHDOG_CONTROL_BASE + WATCHDOG_BYTES <= PANIC_BASE
         && PANIC_BASE + PANIC_BYTES <= GENERATION_BASE

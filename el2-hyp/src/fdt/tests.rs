@@ -189,3 +189,73 @@ fn what_cannot_be_is_refused() {
     });
     assert!(matches!(error, FdtError::TooLarge { .. }));
 }
+
+#[test]
+fn only_machine_4_has_the_alarm() {
+    for (machine, has_alarm) in [(machine::Version::V3, false), (machine::Version::V4, true)] {
+        let bytes = build(&Description {
+            machine,
+            ..guest(GuestGic::V3)
+        })
+        .unwrap();
+        let fdt = Fdt::new(&bytes).unwrap();
+        assert_eq!(
+            fdt.find_node("/pl031@9010000")
+                .unwrap()
+                .property("interrupts")
+                .is_some(),
+            has_alarm
+        );
+        for optional in [
+            "/rtc@9010000",
+            "/flash@4000000",
+            "/fw-cfg@9020000",
+            "/pcie@3f000000",
+        ] {
+            assert!(fdt.find_node(optional).is_none());
+        }
+    }
+}
+
+#[test]
+fn a_guest_with_firmware_and_pci() {
+    let description = Description {
+        machine: machine::Version::V4,
+        virtio: &[2],
+        ..guest(GuestGic::V2)
+    };
+    let profile = Profile {
+        has_firmware: true,
+        has_acpi: false,
+        has_pci: true,
+    };
+    let nic = BusDevice {
+        slot: 2,
+        role: crate::device::pci::Role::Nic,
+        pci_number: 1,
+    };
+    let bytes = build_with_profile(&description, profile, &[nic]).unwrap();
+    let fdt = Fdt::new(&bytes).unwrap();
+    let node = |path| fdt.find_node(path).unwrap_or_else(|| panic!("no {path}"));
+    assert_eq!(
+        words(&node("/flash@4000000"), "reg"),
+        [0, 0x400_0000, 0, 0xc_0000]
+    );
+    assert_eq!(
+        words(&node("/fw-cfg@9020000"), "reg"),
+        [0, 0x902_0000, 0, 0x18]
+    );
+    assert_eq!(words(&node("/rtc@9010000"), "interrupts"), [0, 4, 4]);
+    let (pci, gic) = (
+        node("/pcie@3f000000"),
+        words(&node("/intc@8000000"), "phandle")[0],
+    );
+    assert_eq!(
+        words(&pci, "interrupt-map"),
+        [0x800, 0, 0, 1, gic, 0, 0, 0, 18, 4]
+    );
+    let io = [0x100_0000, 0, 0, 0, 0x3eff_0000, 0, 0x1_0000];
+    let memory = [0x200_0000, 0, 0x1000_0000, 0, 0x1000_0000, 0, 0x1000_0000];
+    assert_eq!(words(&pci, "ranges"), [io, memory].concat());
+    assert!(fdt.find_node("/virtio_mmio@a000400").is_none());
+}

@@ -4,14 +4,12 @@ use crate::addr::Ipa;
 use crate::arch::lists::Lists;
 use crate::arch::timer::VirtualTimer;
 use crate::device::pci;
-use crate::device::pl031::Pl031;
 use crate::device::virtio::transport::read_empty_slot;
 use crate::device::watchdog;
 use crate::exit::Width;
 use crate::guest::devices::Access;
 use crate::guest::{Guest, liveness};
 use crate::host::Host;
-use crate::lock::Mutex;
 use crate::machine;
 use crate::vgic::{Frame, Intid, ListRegisters, VcpuId, VcpuMask, Vgic};
 
@@ -31,6 +29,7 @@ enum Region {
     Watchdog(watchdog::Frame, u64),
     PanicNotice(u64),
     Clock(u64),
+    FwCfg(u64),
 }
 
 /// What answers at an address; what is asked most comes first.
@@ -71,6 +70,9 @@ fn decode_region(ipa: Ipa, v3: bool) -> Option<Region> {
     }
     if let Some(offset) = within(machine::CLOCK_BASE, machine::CLOCK_BYTES) {
         return Some(Region::Clock(offset));
+    }
+    if let Some(offset) = within(machine::FW_CFG_BASE, machine::FW_CFG_BYTES) {
+        return Some(Region::FwCfg(offset));
     }
     within(machine::PANIC_BASE, machine::PANIC_BYTES).map(Region::PanicNotice)
 }
@@ -144,10 +146,11 @@ impl Guest {
             Region::Pci(address) => self.pci_read(host, address, width).ok_or(NoDevice),
             Region::Watchdog(frame, offset) => Ok(self.watchdog_read((frame, offset), width)),
             Region::PanicNotice(offset) => Ok(liveness::read_panic_register(offset)),
-            Region::Clock(offset) => {
-                let now = host.time_of_day();
-                Ok(self.clock()?.lock().read(offset, now).into())
+            Region::Clock(offset) if self.has_clock() => Ok(self.rtc_read(host, offset).into()),
+            Region::FwCfg(offset) if self.profile.has_firmware => {
+                Ok(self.fw_cfg.lock().read(offset, width))
             }
+            Region::Clock(_) | Region::FwCfg(_) => Err(NoDevice),
         }
     }
 
@@ -189,18 +192,17 @@ impl Guest {
                 self.watchdog_write(host, (frame, offset), width, value);
             }
             Region::PanicNotice(offset) => self.notice_panic(host, offset, value),
-            Region::Clock(offset) => {
-                let now = host.time_of_day();
-                self.clock()?.lock().write(offset, value as u32, now);
+            Region::Clock(offset) if self.has_clock() => self.rtc_write(host, offset, value as u32),
+            Region::FwCfg(offset) if self.profile.has_firmware => {
+                self.fw_cfg.lock().write(offset, width, value);
             }
+            Region::Clock(_) | Region::FwCfg(_) => return Err(NoDevice),
         }
         Ok(Access::Done)
     }
 
-    /// The clock, if the guest's machine has one.
-    fn clock(&self) -> Result<&Mutex<Pl031>, NoDevice> {
-        let has_one = self.machine() >= machine::Version::V3;
-        has_one.then_some(&self.clock).ok_or(NoDevice)
+    fn has_clock(&self) -> bool {
+        self.machine() >= machine::Version::V3
     }
 
     /// A write to the deactivate register.

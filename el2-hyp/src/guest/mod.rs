@@ -5,12 +5,13 @@
 //! - `bus`, [`devices`], `disks`, `nic`, `management`: the virtio devices.
 //! - `liveness`: the watchdog and the panic register.
 //! - `flash`: the banks with the firmware and its variables.
+//! - `rtc`: the clock and its alarm. `power_button`: asking the guest to shut down.
 //! - `asleep`: suspend to RAM. `contention`: detecting a vCPU that spins on a lock.
 //! - [`record`], `platform`: saving and restoring vCPUs and devices, for migrations and checkpoints.
 //!
-//! **Locks**, first to last: a vCPU's context (held while it is loaded), `power`, `uart`, `watchdog` or a virtio
-//! device's, `vgic`. The [`Host`](crate::host::Host) calls that kick or wake a vCPU take locks that come last of all,
-//! and are never made with `power`, `uart` or `vgic` held. The lock of `flash` ranks with a virtio disk's.
+//! **Locks**, first to last: a vCPU's context (held while it is loaded), `power`, `uart`, `watchdog`, `clock` or a
+//! virtio device's, `vgic`. The [`Host`](crate::host::Host) calls that kick or wake a vCPU take locks that come last of
+//! all, and are never made with `power`, `uart` or `vgic` held. The lock of `flash` ranks with a virtio disk's.
 
 mod asleep;
 mod bus;
@@ -23,7 +24,9 @@ mod management;
 mod mmio;
 mod nic;
 mod platform;
+mod power_button;
 pub mod record;
+mod rtc;
 mod run;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -39,6 +42,7 @@ use crate::lock::Mutex;
 use crate::addr::Ipa;
 use crate::arch::lists::Interface;
 use crate::device::flash::Flash;
+use crate::device::fw_cfg::FwCfg;
 use crate::device::pl011::Pl011;
 use crate::device::pl031::Pl031;
 use crate::device::watchdog::Watchdog;
@@ -186,6 +190,7 @@ pub struct Guest {
     uart: Mutex<Pl011>,
     watchdog: Mutex<Watchdog>,
     clock: Mutex<Pl031>,
+    fw_cfg: Mutex<FwCfg>,
     /// The device in each virtio slot.
     devices: Box<[Device]>,
     /// The variable bank of a guest with firmware.
@@ -253,6 +258,7 @@ impl Guest {
             uart: Mutex::new(Pl011::new()),
             watchdog: Mutex::new(Watchdog::new()),
             clock: Mutex::new(Pl031::new()),
+            fw_cfg: Mutex::new(FwCfg::default()),
             generation: Mutex::new(machine::Generation::default()),
             buses: bus::Buses::mmio(0..devices.len()),
             devices,
@@ -334,6 +340,11 @@ impl Guest {
     /// Sets the VM generation ID, before a boot or a restore.
     pub fn set_generation(&self, id: machine::Generation) {
         *self.generation.lock() = id;
+    }
+
+    /// Sets what its firmware will read, before a boot or a restore.
+    pub fn set_fw_cfg(&self, device: FwCfg) {
+        *self.fw_cfg.lock() = device;
     }
 
     /// What it sees of the processor.

@@ -7,6 +7,8 @@ impl Guest {
     /// The guest must be stopped.
     pub(super) fn platform_state(&self) -> PlatformState {
         PlatformState {
+            alarm: self.clock.lock().alarm,
+            fw_cfg: self.fw_cfg.lock().clone(),
             pci: self.pci_state(),
             flash: self
                 .flash()
@@ -19,5 +21,7 @@ impl Guest {
         if let Some(mut flash) = self.flash() {
             flash.adopt(state.flash);
         }
+        self.clock.lock().alarm = state.alarm;
+        self.set_fw_cfg(state.fw_cfg);
     }
 }

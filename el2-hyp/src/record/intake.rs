@@ -390,6 +390,7 @@ impl GuestState {
         let others = [
             (machine::UART_SPI, uart),
             (machine::WATCHDOG_SPI, self.watchdog.line()),
+            (machine::CLOCK_SPI, self.platform.alarm.line()),
         ];
         for (number, level) in others.into_iter().chain(slots) {
             // All vCPUs look before they are entered.

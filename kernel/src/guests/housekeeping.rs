@@ -1,5 +1,5 @@
-//! What the housekeeping core does for guests over time: it checks watchdogs, sends announcements, reports silent
-//! guests and tears down destroyed ones.
+//! What the housekeeping core does for guests over time: it checks watchdogs and alarms, sends announcements, reports
+//! silent guests and tears down destroyed ones.
 
 use core::mem;
 use core::sync::atomic::Ordering;
@@ -85,13 +85,14 @@ impl Guests {
         let silence = lifecycle.silence.poll(&slot.guest.name);
         let watchdog = self.poll_watchdog(host, slot, &mut lifecycle);
         let agent = guest_agent::poll(host, &slot.guest);
+        let alarm = slot.guest.poll_alarm(host).map(Ticks);
         let announces = lifecycle.announcements.take_due();
         let announcement = lifecycle.announcements.next_due();
         drop(lifecycle);
         if announces {
             announce::send(host, slot, |port| host.stations_behind(port));
         }
-        [silence, watchdog, agent, announcement]
+        [silence, watchdog, agent, alarm, announcement]
             .into_iter()
             .flatten()
             .min()

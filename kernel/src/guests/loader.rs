@@ -18,6 +18,7 @@ use el2_hyp::record::checksum;
 use el2_hyp::vgic::Version;
 use el2_hyp::volume::pieces::PIECE_BYTES;
 
+use super::fw_cfg;
 use super::slot::GuestSlot;
 use crate::images::StoredImage;
 use crate::random;
@@ -94,13 +95,17 @@ pub(super) struct Loader {
 }
 
 impl Loader {
-    /// Plans the layout and builds the device tree, without writing to the guest.
+    /// Plans the layout and builds the device tree and fw_cfg, without writing to the guest's RAM.
     pub fn new(slot: &GuestSlot, timer_errata: &[Option<&'static str>]) -> Result<Self, LoadError> {
         let (guest, source) = (&slot.guest, slot.source());
         let layout = (!guest.profile().has_firmware)
             .then(|| kernel_layout(slot))
             .transpose()?;
-        let device_tree = fdt::build(&fdt::Description {
+        let devices = Vec::from_iter(guest.bus_devices());
+        if guest.profile().has_firmware {
+            guest.set_fw_cfg(fw_cfg::build(slot, &devices));
+        }
+        let description = fdt::Description {
             machine: guest.machine(),
             memory: guest.memory.size(),
             vcpus: guest.vcpus().len() as u8,
@@ -110,16 +115,15 @@ impl Loader {
             },
             command_line: source.guest.command_line.as_str(),
             initrd: layout.as_ref().and_then(|it| it.initrd),
-            virtio: &Vec::from_iter(
-                (0..guest.slots()).filter(|it| guest.is_on_bus(usize::from(*it))),
-            ),
+            virtio: &Vec::from_iter(devices.iter().map(|device| device.slot)),
             timer_errata: &Vec::from_iter(timer_errata.iter().copied().flatten()),
             seeds: Some(fdt::Seeds {
                 kaslr: u64::from_le_bytes(random::draw()),
                 rng: random::draw(),
             }),
-        })
-        .map_err(LoadError::DeviceTree)?;
+        };
+        let device_tree = fdt::build_with_profile(&description, guest.profile(), &devices)
+            .map_err(LoadError::DeviceTree)?;
         Ok(Self {
             layout,
             device_tree,

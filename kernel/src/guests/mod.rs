@@ -7,7 +7,7 @@
 //! - `lifecycle`: the states of a guest. `slot`: what it consists of. `table`: all slots, and lock-free lookup.
 //! - `host`: what guests need from the console, the network and the disk.
 //! - `create`, `devices`, `flash`, `stage2`: from a configuration to a virtual machine.
-//! - `boot`, `loader`: copying its images into RAM, and starting its first vCPU.
+//! - `boot`, `loader`: copying its images into RAM, and starting its first vCPU. `fw_cfg`: what its firmware reads.
 //! - `control`: freezing, stopping and destroying.
 //! - `copies`: the two ends of a migration or a failover.
 //! - `housekeeping`, `announce`, `silence`: timers and teardown. `guest_agent`: requests to `qemu-guest-agent`.
@@ -22,6 +22,7 @@ mod copies;
 mod create;
 mod devices;
 mod flash;
+mod fw_cfg;
 mod guest_agent;
 mod host;
 mod housekeeping;

@@ -46,6 +46,10 @@ pub struct Board {
     pub output: RefCell<Vec<u8>>,
     /// Faults of the guest's RAM that were seen to.
     pub faults: RefCell<Vec<Fault>>,
+    /// Seconds since 1970.
+    pub time_of_day: Cell<u32>,
+    /// Whether the guest has asked for its watchdog and alarm to be polled.
+    pub is_watching: Cell<bool>,
 }
 
 impl Board {
@@ -143,9 +147,11 @@ impl Host for Board {
     fn set_deadline(&self, deadline: Option<u64>) {
         self.here().deadline.set(deadline);
     }
-    fn watch(&self, _: usize) {}
+    fn watch(&self, _: usize) {
+        self.is_watching.set(true);
+    }
     fn time_of_day(&self) -> u32 {
-        0
+        self.time_of_day.get()
     }
     fn memory_fault(&self, _: usize, fault: Fault) -> dirty::FaultOutcome {
         self.faults.borrow_mut().push(fault);

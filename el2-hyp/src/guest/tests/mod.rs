@@ -12,6 +12,7 @@ mod lifecycle;
 mod management;
 mod order;
 mod pci;
+mod platform;
 mod traps;
 mod turns;
 

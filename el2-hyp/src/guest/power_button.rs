@@ -1,0 +1,34 @@
+//! The power button, by which the operator asks a guest to shut down.
+
+use crate::guest::Guest;
+use crate::host::Host;
+use crate::machine;
+use crate::vgic::{Intid, VcpuId};
+
+const BUTTON_INTID: Intid = Intid::shared(machine::POWER_BUTTON_SPI);
+
+impl Guest {
+    /// Presses the power button, and wakes the guest if it is suspended. Returns false if its machine has no button.
+    ///
+    /// A guest that is not listening misses the press, rather than acting on it much later, so callers repeat it. The
+    /// guest may be frozen or quiesced: its RAM does not change then, and at worst its record lacks the press.
+    #[cold]
+    pub fn press_power_button<H: Host>(&self, host: &H) -> bool {
+        if self.profile.has_acpi {
+            self.signal_acpi_button(host);
+        } else if !self.press_power_key(host) {
+            return false;
+        }
+        self.wake(host);
+        true
+    }
+
+    fn signal_acpi_button<H: Host>(&self, host: &H) {
+        let mut vgic = self.vgic.lock();
+        if vgic.forwards(BUTTON_INTID, VcpuId::ANY) {
+            let to_notify = vgic.pulse(BUTTON_INTID, VcpuId::ANY);
+            drop(vgic);
+            self.notify_vcpus(host, to_notify);
+        }
+    }
+}
