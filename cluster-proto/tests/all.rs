@@ -16,6 +16,7 @@ mod restore;
 mod scene;
 mod services;
 mod shares;
+mod shutdown;
 mod size;
 mod updates;
 mod vectors;

@@ -223,6 +223,8 @@ mod tests {
             "guest start web",
             "guest stop web",
             "guest restart web",
+            "guest shutdown web",
+            "guest reboot web",
             "drain alpha",
             "protect web --on",
             "scale web --cpu-cap 50",

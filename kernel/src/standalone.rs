@@ -1,13 +1,15 @@
 //! The policy for the guests of a board that belongs to no cluster.
 //!
-//! They start at boot, reboot when they ask for it or hang, and stay off when they power off. They exist nowhere else,
-//! so they need no lease, and their output gates never close. Only the housekeeping core runs this code.
+//! They start at boot, reboot when they ask for it or hang, and usually stay off when they power off. They exist
+//! nowhere else, so they need no lease, and their output gates never close. Only the housekeeping core runs this code.
 
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicU16, Ordering};
 
 use cluster_proto::package::Package;
+use cluster_proto::state::types::PowerOffAction;
 use el2_hyp::gate::Authority;
+use el2_hyp::guest::Stop;
 use el2_hyp::lock::Mutex;
 
 use crate::guests::{CreateError, GuestEvent, GuestHost, GuestSlot, Guests};
@@ -103,7 +105,8 @@ impl Standalone {
             match event {
                 GuestEvent::Ended(reason) => {
                     rehearsal::cancel(host, id);
-                    if reason.is_reset() {
+                    let restarts = || host.guests().find(id).is_some_and(restarts_after_power_off);
+                    if reason.is_reset() || (reason == Stop::PowerOff && restarts()) {
                         host.guests().start(id);
                     }
                 }
@@ -124,6 +127,12 @@ impl Standalone {
         self.successors.lock()[slot.guest.id] = Some(Box::new(slot.source().clone()));
         host.guests().destroy(host, slot.guest.id);
     }
+}
+
+/// For a guest with a kernel, `Restart` is only a cluster's default: on a standalone board it stays off.
+fn restarts_after_power_off(slot: &GuestSlot) -> bool {
+    let machine = &slot.source().guest.machine;
+    machine.has_firmware() && machine.on_poweroff == PowerOffAction::Restart
 }
 
 /// Freezes a guest, or resumes a frozen one.

@@ -57,12 +57,22 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         names(one).any(|name| names(other).any(|it| it == name))
     }
 
+    /// Whether a read-only volume may move with its guest: that has firmware, and no other guest reads the volume.
+    fn is_own_iso(&self, volume: &Volume) -> bool {
+        let is_shared = |it: &Volume| {
+            it.guest != volume.guest
+                && it.name == volume.name
+                && self.boards_of(it).has(volume.board)
+        };
+        self.machine_options(volume.guest).has_firmware() && !self.volumes.all().any(is_shared)
+    }
+
     /// Has the local volumes of a guest that runs kept on another board, too. What its own board has counts, whatever
     /// the other one has.
     ///
     /// # Errors
-    /// `NotRunning`, `Invalid` unless it has local volumes and may write to all of them, `NoBoard` for a board that may
-    /// not have them, `Capacity`.
+    /// `NotRunning`, `Invalid` unless it has local volumes and may write to all but its own ISOs, `NoBoard` for a board
+    /// that may not have them, `Capacity`.
     pub(super) fn replicate(&mut self, id: GuestId, to: BoardId) -> Result<u16, Denied> {
         let owner = self.settled_owner(id)?;
         let is_local = |it: &&Volume| it.guest == id && it.kind == VolumeKind::Local;
@@ -72,7 +82,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let mut volumes = self.volumes_of(id);
         let is_only_read = disks.iter().any(|disk| {
             let volume = volumes.next();
-            disk.read_only && volume.as_ref().is_none_or(is_local)
+            disk.read_only && volume.is_none_or(|it| is_local(&it) && !self.is_own_iso(it))
         });
         if pinned_by_volume(self, id) != Some(owner) || self.replicas(id).is_some() || is_only_read
         {

@@ -169,3 +169,26 @@ fn a_group_whose_guests_are_missing_can_still_be_deleted() {
     cluster.done(Operation::DeleteGroup { group: WEB });
     assert_eq!(cluster.0.groups().count(), 0);
 }
+
+#[test]
+fn older_tools_see_four_of_six_disks() {
+    let mut cluster = Cluster::without_guests();
+    let guest = cluster.stopped("nas", 64);
+    let disk = DiskSpec {
+        read_only: false,
+        overlay_mib: None,
+        serial: Default::default(),
+    };
+    let gear = DeviceSpec {
+        disks: std::iter::repeat_n(disk, 6).collect(),
+        ..DeviceSpec::PLAIN
+    };
+    cluster.done(Operation::Equip { guest, gear });
+    assert_eq!(cluster.0.terms.version, 7);
+    cluster.0.outfits[0].replicas.sizes.extend([1; 5]);
+    for (version, disks, volumes) in [(6, 4, 4), (7, 6, 5)] {
+        let seen = read::<16>(&pages(&cluster, version)).unwrap();
+        assert_eq!(seen.device_spec(guest).unwrap().disks.len(), disks);
+        assert_eq!(seen.outfits[0].replicas.sizes.len(), volumes);
+    }
+}

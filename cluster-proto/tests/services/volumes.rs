@@ -1,5 +1,9 @@
 //! Members' volumes.
 
+use std::collections::BTreeSet;
+
+use cluster_proto::guest_from_manifest::default_device_spec;
+
 use super::*;
 
 impl Cluster {
@@ -191,4 +195,69 @@ fn replicas_can_be_placed_until_a_copy_counts() {
         board: BOARDS[2],
     });
     cluster.refuses(place(0b011), Denied::InUse);
+}
+
+#[test]
+fn members_with_firmware_get_their_own_uuids_and_variables() {
+    let mut cluster = Cluster::without_guests();
+    let guest = cluster.model(VolumeKind::Replicated, "debian");
+    cluster.0.options[usize::from(guest.0)].machine = MachineOptions::uefi([1; 16]);
+    let volume = Volume {
+        name: "vars".try_into().unwrap(),
+        ..cluster.0.volumes_of(guest).next().unwrap().clone()
+    };
+    cluster.done(Operation::CreateVolume { volume });
+    let mut gear = default_device_spec(cluster.0.volumes_of(guest));
+    gear.disks[1].serial = VARIABLES_SERIAL.try_into().unwrap();
+    cluster.done(Operation::Equip { guest, gear });
+    cluster.done(Operation::CreateGroup {
+        spec: group(3, 9),
+        template: Template::Adopt { guest },
+    });
+
+    let is_variables =
+        |it: &Volume| it.kind == VolumeKind::Replicated && cluster.0.is_variables_volume(it);
+    let variables = cluster.member_volumes().into_iter().filter(is_variables);
+    assert_eq!(BTreeSet::from_iter(variables.map(|it| it.name)).len(), 3);
+    let uuids = |it: &Cluster| {
+        BTreeSet::from_iter(
+            it.0.guests()
+                .map(|guest| it.0.machine_options(guest.0).uuid),
+        )
+    };
+    let before = uuids(&cluster);
+    assert_eq!(before.len(), 4);
+    let guest = cluster.web().members.iter().next().unwrap();
+    cluster.done(Operation::DeleteGuest { guest });
+    assert_eq!(uuids(&cluster), before, "the replacement has the same name");
+}
+
+#[test]
+fn a_local_iso_is_replicated_with_its_guest_unless_another_guest_reads_it() {
+    let mut cluster = Cluster::without_guests();
+    let (guest, other) = (
+        cluster.model(VolumeKind::Local, "debian"),
+        cluster.stopped("other", 64),
+    );
+    cluster.0.options[usize::from(guest.0)].machine = MachineOptions::uefi([1; 16]);
+    let volume = Volume {
+        guest: other,
+        ..cluster.0.volumes_of(guest).next().unwrap().clone()
+    };
+    let mut gear = default_device_spec([&volume]);
+    gear.disks[0].read_only = true;
+    cluster.done(Operation::CreateVolume { volume });
+    cluster.done(Operation::Equip { guest, gear });
+    cluster.done(Operation::Want {
+        guest,
+        wanted: Wanted::Running,
+    });
+    cluster.run(guest, BOARDS[0]);
+    let replicate = Operation::Replicate {
+        guest,
+        to: BOARDS[1],
+    };
+    cluster.refuses(replicate.clone(), Denied::Invalid);
+    cluster.done(Operation::DeleteGuest { guest: other });
+    cluster.done(replicate);
 }

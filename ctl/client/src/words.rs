@@ -304,7 +304,9 @@ pub fn denied(why: Denied) -> &'static str {
              and 48 replicas a board, but only 64, 128 and 8 until all boards run this release (`hearth upgrade`) and \
              no disk has extents (`hearth volume convert`)"
         }
-        Denied::Running => "not while it runs: `hearth guest stop` first",
+        Denied::Running => {
+            "not while it runs: `hearth guest stop` first, or `hearth guest shutdown`"
+        }
         Denied::Busy => {
             "the cluster is busy and did not get to it in time: look whether it was done, or try again"
         }

@@ -2,16 +2,24 @@
 
 use clap::{Args, Subcommand};
 use hearth_client::guests::lifecycle::{self, PowerAction, PowerRequest};
+use hearth_client::guests::shutdown::{ShutdownRequest, plan_shutdown};
 use hearth_client::{Plan as _, Result, Wait, status};
 use hearth_common::report::EXIT_CODES;
+use hearth_common::units::Unit;
 
 use super::{Output, Target, WaitOptions, console, execute};
 use super::{clone, create, restore, save, snapshot};
 
 /// The limit of `--wait` without `--timeout`.
 const DEFAULT_TIMEOUT: Wait = Wait::Seconds(60);
+/// How long `shutdown` and `reboot` wait without `--timeout`, beyond any `--force-after`, in seconds.
+const SHUTDOWN_WAIT_S: u64 = 120;
 
-/// List, start, stop, wake, create, clone, snapshot, save and restore guests, and attach to their consoles.
+const POWER_BUTTON: &str = "\
+The guest needs a program that handles the button, such as systemd-logind or acpid. The cluster repeats the press for \
+15 minutes, or until --force-after, even if this command has ended. `hearth guest start` withdraws the request.";
+
+/// List, start, shut down, wake, create, clone, snapshot, save and restore guests, and attach to their consoles.
 #[derive(Args)]
 pub struct Arguments {
     #[command(subcommand)]
@@ -27,6 +35,12 @@ enum Command {
     /// Start a guest.
     #[command(after_long_help = EXIT_CODES)]
     Start(Power),
+    /// Press a guest's power button, and wait until it has shut down. It then stays off.
+    #[command(after_long_help = format!("{POWER_BUTTON}\n\n{EXIT_CODES}"))]
+    Shutdown(PowerButton),
+    /// Press a guest's power button, and start it again when it has shut down.
+    #[command(after_long_help = format!("{POWER_BUTTON}\n\n{EXIT_CODES}"))]
+    Reboot(PowerButton),
     /// Stop a guest at once, as if its plug were pulled.
     #[command(after_long_help = EXIT_CODES)]
     Stop(Power),
@@ -67,6 +81,20 @@ struct Power {
 }
 
 #[derive(Args)]
+#[command(mut_arg("wait", |it| it.help("Wait for the result (the default), for at most 2 minutes plus --force-after")))]
+struct PowerButton {
+    /// The guest.
+    guest: String,
+    /// Pull its plug if it still runs after this long (90, or 2m), or at once if it has no power button.
+    #[arg(long, value_name = "SECONDS", value_parser = |it: &str| Unit::SECONDS.parse_option::<u64>(it))]
+    force_after: Option<u64>,
+    #[command(flatten)]
+    wait: WaitOptions,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args)]
 struct OneGuest {
     /// The guest.
     guest: String,
@@ -79,6 +107,9 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
     match &arguments.command {
         Command::List(list) => Ok(Output::of(&status::guests(&mut list.target.connect()?)?)),
         Command::Start(options) => power(options, PowerAction::Start),
+        Command::Shutdown(options) | Command::Reboot(options) => {
+            press_button(options, matches!(arguments.command, Command::Reboot(_)))
+        }
         Command::Stop(options) => power(options, PowerAction::Stop),
         Command::Restart(options) => power(options, PowerAction::Restart),
         Command::Wake(OneGuest { guest, target }) => {
@@ -96,6 +127,20 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
         Command::Save(arguments) => save::run(arguments),
         Command::Restore(arguments) => restore::run(arguments),
     }
+}
+
+fn press_button(options: &PowerButton, reboot: bool) -> Result<Output> {
+    let default_s = SHUTDOWN_WAIT_S.saturating_add(options.force_after.unwrap_or(0));
+    let request = ShutdownRequest {
+        guest: options.guest.clone(),
+        reboot,
+        force_after_s: options.force_after,
+        wait: options.wait.resolve(Wait::Seconds(default_s)),
+    };
+    options.target.change(|client| {
+        let plan = plan_shutdown(client, &request)?;
+        Ok(Output::done(&execute(client, plan, request.wait)?))
+    })
 }
 
 fn power(options: &Power, action: PowerAction) -> Result<Output> {

@@ -96,6 +96,15 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
         self.destroy_guest(guest, epoch);
     }
 
+    fn press_power_button(&mut self, guest: GuestId, epoch: Epoch) -> bool {
+        // A copy that is being torn down reports its end by itself.
+        let slot = self
+            .state
+            .slot_of(guest, epoch)
+            .and_then(|slot| self.host.guests().find(slot));
+        slot.is_none_or(|slot| slot.guest.press_power_button(self.host))
+    }
+
     // Migrations, standbys and saves.
 
     fn send_guest(

@@ -12,8 +12,9 @@ use el2_hyp::machine::{RAM_BASE, VIRTIO_BASE};
 
 use super::cpu::{PAGE, load, read, store, write, yield_core};
 
-/// The kernel. It needs [`MEMORY_MIB`], one or two disks, and a NIC, whose address tells it who it is.
+/// The kernel. It needs disks, and a NIC, whose address tells it who it is.
 pub const DISK_USER: &[u8] = b"disks\0\0\0";
+/// What it needs for two disks. Each further one takes 2 MiB.
 pub const MEMORY_MIB: u32 = 8;
 /// The most bytes of a read or write.
 pub const MAX_BYTES: usize = 248 << 10;

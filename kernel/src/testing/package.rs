@@ -55,7 +55,7 @@ pub fn guest(name: &str) -> Guest {
     }
 }
 
-/// A guest that runs [`disk_program`] on one or two volumes. With a local one it belongs to board 0.
+/// A guest that runs [`disk_program`] on these volumes. With a local one it belongs to board 0.
 pub fn disk_guest(name: &str, volumes: &[Backing]) -> Guest {
     let disk = |(at, backing): (usize, &Backing)| Disk {
         backing: backing.clone(),
@@ -64,7 +64,10 @@ pub fn disk_guest(name: &str, volumes: &[Backing]) -> Guest {
     };
     Guest {
         kernel: ImageNumber(2),
-        memory: MemoryMib::new(disk_program::MEMORY_MIB).unwrap(),
+        memory: MemoryMib::new(
+            disk_program::MEMORY_MIB + 2 * volumes.len().saturating_sub(2) as u32,
+        )
+        .unwrap(),
         disks: volumes.iter().enumerate().map(disk).collect(),
         board: volumes
             .iter()

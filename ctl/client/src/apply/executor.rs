@@ -16,6 +16,7 @@ use crate::boards::drain::remaining_guests;
 use crate::connection::successor_name;
 use crate::create::entry::Purpose;
 use crate::create::images::upload_and_create;
+use crate::guests::shutdown;
 use crate::standalone::find_guest;
 use crate::submit::submit;
 use crate::volumes::drop_replica::DroppedReplica;
@@ -120,13 +121,13 @@ impl Executor<'_> {
     {
         let (mut before, mut since) = (Vec::new(), self.client.stopwatch());
         let waited = wait_for(self.client, None, &mut |client: &mut Client| {
-            let now = match client.view() {
-                Ok(view) => pending(client, &view)?,
-                Err(error) => vec![error.message],
+            let (now, grace) = match client.view() {
+                Ok(view) => (pending(client, &view)?, shutdown::longest_grace(&view)),
+                Err(error) => (vec![error.message], Duration::ZERO),
             };
             if now != before {
                 (before, since) = (now.clone(), client.stopwatch());
-            } else if !now.is_empty() && since.elapsed() > self.timeout {
+            } else if !now.is_empty() && since.elapsed() > self.timeout.saturating_add(grace) {
                 return Err(unfinished(Code::Timeout, "nothing changes any more", &now));
             }
             Ok(now)
@@ -254,11 +255,11 @@ impl Executor<'_> {
     }
 
     fn stop(&mut self, guest: GuestId, name: &str) -> Result<()> {
-        let wanted = Wanted::Stopped;
-        submit(self.client, Operation::Want { guest, wanted })?;
+        let stop = shutdown::stop_operation(&self.client.view()?, guest);
+        submit(self.client, stop)?;
         self.wait(|_, view| {
             let wait = view.is_owned(guest).then(|| format!("{name} is stopping"));
-            Ok(wait.into_iter().collect())
+            Ok(Vec::from_iter(shutdown::progress(view, guest).or(wait)))
         })
     }
 

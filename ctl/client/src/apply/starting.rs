@@ -10,7 +10,7 @@ use hearth_pack::Size;
 
 use crate::clock::Stopwatch;
 use crate::guests::trouble::guest_trouble;
-use crate::guests::unstarted;
+use crate::guests::{shutdown, unstarted};
 use crate::{Client, ClusterView, Code, Error, Result, replicas, words};
 
 /// The wait ends once a guest has failed to start as often as there are boards, and at least this often.
@@ -31,6 +31,9 @@ pub fn watch(
         let Some(state) = state(view, guest) else {
             return Ok(Vec::new());
         };
+        if let Some(progress) = shutdown::progress(view, guest) {
+            return Ok(vec![progress]);
+        }
         if let State::Failing(why) = &state {
             let reported = unstarted::ask(client, view, guest)?;
             let reported = reported

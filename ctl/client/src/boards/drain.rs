@@ -8,6 +8,7 @@ use cluster_proto::state::types::{Guest, Membership, Operation, Phase};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::guests::shutdown;
 use crate::migrate::progress::{self, MigrationProgress};
 use crate::protection::obstacles;
 use crate::submit::{share_cores, submit};
@@ -158,7 +159,10 @@ fn let_share_cores(client: &mut Client, board: BoardId) -> Result<()> {
 pub(crate) fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<String> {
     let leaving = |phase: Phase| phase == Phase::Leaving;
     let goes = |guest: &Guest| leaving(guest.phase) || guest.moving.is_some();
-    let one_leaves = view.state.guests().any(|it| goes(it.2));
+    let one_leaves = view
+        .state
+        .guests()
+        .any(|it| goes(it.2) || view.state.forced_shutdown(it.0).is_some());
     let why = |(id, _, guest): (_, _, &Guest)| {
         let name = &guest.spec.name;
         if leaving(guest.phase) {
@@ -168,6 +172,9 @@ pub(crate) fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<String
             let to = view.board_name(order.to);
             let moves = format!("{name} is migrating to {to}");
             return progress::with_progress(moves, &MigrationProgress::of(view, id));
+        }
+        if let Some(progress) = shutdown::progress(view, id) {
+            return progress;
         }
         if guest.phase == Phase::Starting {
             return format!("{name} is starting, and leaves then");

@@ -57,23 +57,12 @@ pub struct PowerPlan {
 /// There is no such guest, its group is deleting it, or no board answers.
 pub fn plan_power(client: &mut Client, request: &PowerRequest) -> Result<PowerPlan> {
     let view = client.view()?;
-    let guest = match request.action {
-        PowerAction::Stop => view.guest_named(&request.guest)?,
-        PowerAction::Start | PowerAction::Restart => find(&view, &request.guest)?,
-    };
-    let mut warnings = Vec::new();
-    if request.action != PowerAction::Start {
-        warnings.extend(outages(&view, guest));
-    }
-    if request.action == PowerAction::Stop {
-        let hint = shrink_hint(&view, guest);
-        warnings.extend(hint.map(|it| format!("a group does not replace a stopped member; {it}")));
-    }
+    let guest = find_for(&view, &request.guest, request.action)?;
     Ok(PowerPlan {
         request: request.clone(),
         guest,
         is_running: view.is_owned(guest),
-        warnings,
+        warnings: warnings_for(&view, guest, request.action),
     })
 }
 
@@ -260,15 +249,28 @@ pub fn wake(client: &mut Client, name: &str) -> Result<Done> {
     }
 }
 
-/// The guest called `name`, unless its group is about to delete it.
-fn find(view: &ClusterView, name: &str) -> Result<GuestId> {
+/// The guest called `name`, unless `action` is pointless because its group is about to delete it.
+pub(super) fn find_for(view: &ClusterView, name: &str, action: PowerAction) -> Result<GuestId> {
     let guest = view.guest_named(name)?;
-    if view.is_retiring(guest) {
+    if action != PowerAction::Stop && view.is_retiring(guest) {
         return Err(Code::Conflict.error(format!(
             "{name} is being deleted by its group, and only finishes its connections"
         )));
     }
     Ok(guest)
+}
+
+/// What `action` means for a guest's services and its group.
+pub(super) fn warnings_for(view: &ClusterView, guest: GuestId, action: PowerAction) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if action != PowerAction::Start {
+        warnings.extend(outages(view, guest));
+    }
+    if action == PowerAction::Stop {
+        let hint = shrink_hint(view, guest);
+        warnings.extend(hint.map(|it| format!("a group does not replace a stopped member; {it}")));
+    }
+    warnings
 }
 
 /// Warnings for the services that have no other healthy back end than this guest.

@@ -1,12 +1,14 @@
-//! Single guests: their [`lifecycle`] and [`console`], and what their boards report about [`addresses`], [`nics`]
-//! and [`overlays`].
+//! Single guests: their [`lifecycle`], [`shutdown`] and [`console`], and what their boards report about [`addresses`],
+//! [`nics`] and [`overlays`].
 
 pub mod addresses;
+pub(crate) mod boot_failure;
 pub mod console;
 pub mod lifecycle;
 pub(crate) mod lost_images;
 pub mod nics;
 pub mod overlays;
+pub mod shutdown;
 pub(crate) mod silent;
 pub(crate) mod trouble;
 pub(crate) mod unstarted;

@@ -4,6 +4,7 @@ use cluster_proto::ids::{BoardId, Epoch, GuestId, Index, MigrationId};
 use cluster_proto::placement::{Verdict, choose_live, pinned_by_volume, verdict, verdict_live};
 use cluster_proto::state::types::{Denied, Event, EventKind, Guest, Origin, Phase, Reason, Wanted};
 
+use crate::guests::shutdown::stop_command;
 use crate::{ClusterView, words};
 
 /// Why a running guest's latest migration was aborted, unless another one is in flight.
@@ -183,7 +184,9 @@ pub fn refusal(view: &ClusterView, id: GuestId, to: Option<BoardId>, why: Denied
         Denied::LocalVolume => {
             let holder = pinned_by_volume(&view.state, id).map_or(on, |at| view.board_name(at));
             format!(
-                "a local volume of {name} is on {holder}: it runs there or nowhere. If {holder} is to be switched off, shut {name} down first (`hearth guest stop {name}`)"
+                "a local volume of {name} is on {holder}: it runs there or nowhere. If {holder} is to be switched off, \
+                 shut {name} down first (`{}`)",
+                stop_command(&view.state, id)
             )
         }
         Denied::NoBoard => no_board(view, id, guest, to),

@@ -8,6 +8,7 @@ use hearth_pack::FullClusterState;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::guests::shutdown::stop_command;
 use crate::planned::refusal;
 use crate::protection::obstacles;
 use crate::status::ClusterStatus;
@@ -202,8 +203,8 @@ fn unplaceable_guest(state: &FullClusterState, board: &OutdatedBoard) -> Option<
         if pinned_by_volume(state, id).is_some() {
             return Some(format!(
                 "guest {guest} has a local volume on {name}, and does not leave it by \
-                 itself: `hearth volume copies` gives it a second copy; or `hearth guest stop \
-                 {guest}` first, and start it again afterwards"
+                 itself: `hearth volume copies` gives it a second copy; or `{}` first, and start it again afterwards",
+                stop_command(state, id)
             ));
         }
         if !fits_elsewhere(state, id, board) {

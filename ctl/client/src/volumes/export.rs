@@ -16,6 +16,7 @@ use super::read::{Destination, read_volume};
 use super::repair::{damage_of, first_sound};
 use super::source;
 use crate::boards::damage::Damage;
+use crate::guests::shutdown::stop_command;
 use crate::partial_file::{Access, PartialFile, replaced_file};
 use crate::planned::{Loss, Planned, authorize};
 use crate::{Client, ClusterView, Code, Plan, Preview, Result};
@@ -160,7 +161,8 @@ impl Export {
                 "{guest} has not stopped yet: `hearth guest stop {guest} --wait` waits for that"
             ),
             (false, true) => format!(
-                "{guest} runs, and writes to it: run `hearth guest stop {guest} --wait` first"
+                "{guest} runs, and writes to it: run `{}` first",
+                stop_command(&view.state, id)
             ),
             (false, false) => format!(
                 "{guest} runs, and writes to it: `hearth volume snapshot {name} {name}-copy` \

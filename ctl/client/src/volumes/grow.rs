@@ -15,6 +15,7 @@ use super::disks::{
 };
 use super::job::{Job, Task};
 use super::task::{run_task, wire_name};
+use crate::guests::shutdown::stop_command;
 use crate::planned::{Planned, authorize, refusal};
 use crate::words::listed;
 use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait};
@@ -169,8 +170,11 @@ fn growable_on(
             .then_some(volume.guest);
         let guest = view.guest_name(volume.guest);
         if running.is_none() {
-            return Err(Code::Conflict.error(format!("{guest} runs with it, or is about to: run `hearth guest stop {guest} --wait` first. \
-                 Only a volume whose copies are all in pools grows under a running guest")));
+            let stop = stop_command(&view.state, volume.guest);
+            return Err(Code::Conflict.error(format!(
+                "{guest} runs with it, or is about to: run `{stop}` first. \
+                 Only a volume whose copies are all in pools grows under a running guest"
+            )));
         }
         if all != asked.iter().copied().collect() {
             return Err(Code::InvalidRequest.error(format!(

@@ -14,7 +14,7 @@ use crate::clock::rfc3339;
 use crate::events::happened_at;
 use crate::guests::addresses::{GuestAddress, LearnedAddressTable};
 use crate::guests::nics::{self, NicStats};
-use crate::guests::{overlays, silent, unstarted};
+use crate::guests::{boot_failure, overlays, shutdown, silent, unstarted};
 use crate::ids::{DesiredState, FormatId, ManagerId, PhaseId, ReasonId, VerdictId};
 use crate::protection::ProtectionStatus;
 use crate::replicas::{self, ReplicaSetStatus};
@@ -164,9 +164,12 @@ pub fn query(client: &mut Client, name: &str) -> Result<Explanation> {
     let owner = view.state.guest(id).map(|guest| guest.owner);
     let silent = silent::ask(client, &view, owner)?;
     if let Some((_, seconds)) = silent.iter().find(|it| it.0 == id) {
-        let notes = silent::notes(&explanation.guest, *seconds);
+        let notes = silent::notes(&view, id, *seconds);
         explanation.notes.extend(notes);
     }
+    explanation
+        .notes
+        .splice(..0, boot_failure::notes(client, &view, id)?);
     let full = overlays::ask(client, &view, owner)?;
     let full = full.iter().filter(|it| it.0 == id);
     explanation.notes.extend(full.flat_map(|it| it.1.notes()));
@@ -216,6 +219,11 @@ pub fn explain(view: &ClusterView, id: GuestId) -> Option<GuestExplanation> {
         false => words::guest_reason(view.state.guest(id)?),
     };
     let summary = match (why.wanted, why.phase, why.owner) {
+        (Wanted::Stopped, Phase::Unowned, _)
+            if matches!(why.reason, Reason::PoweredOff | Reason::ShutDown) =>
+        {
+            format!("{name} is stopped, because {reason}: `hearth guest start {name}`")
+        }
         (Wanted::Stopped, Phase::Unowned, _) => {
             format!("{name} is stopped, as an operator wants it: `hearth guest start {name}`")
         }
@@ -295,6 +303,7 @@ pub fn explain(view: &ClusterView, id: GuestId) -> Option<GuestExplanation> {
         protection: ProtectionStatus::of(view, id),
     };
     explanation.notes = notes(&explanation, view, id, why.owner);
+    explanation.notes.splice(..0, shutdown::progress(view, id));
     let unreached = why.owner.and_then(|owner| out_of_reach(view, owner));
     explanation.notes.extend(unreached);
     let moves = view

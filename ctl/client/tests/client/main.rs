@@ -4,4 +4,5 @@ mod answers;
 mod fake;
 mod operations;
 mod plans;
+mod shutdown;
 mod transfers;

@@ -18,6 +18,7 @@ mod replicas;
 mod saves;
 mod scrub;
 mod services;
+mod shutdown;
 mod standalone;
 mod streams;
 mod upgrade;

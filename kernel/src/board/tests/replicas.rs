@@ -10,6 +10,7 @@ use std::task::Poll;
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::limits::BOARD_REPLICAS;
 use cluster_proto::manifest::{Backing, Guest};
+use cluster_proto::replication::pool::MAX_SNAPSHOT_NAME;
 use cluster_proto::service::damage::Outcome;
 use cluster_proto::state::types::{Operation, Protection};
 use storage::requests::{OnFailure, Sectors};
@@ -419,4 +420,26 @@ fn a_board_holds_all_its_replicas_in_little_memory() {
         without - with <= 18,
         "{without} MiB are free without replicas, and {with} with them"
     );
+}
+
+#[test]
+fn a_fifth_volume_is_replicated_snapshotted_and_failed_over() {
+    let names = ["data", "two", "three", "four", "five"];
+    let volumes = names.map(replicated);
+    let mut lab = Lab::boot(&volumes, |_| {
+        names[1..]
+            .iter()
+            .fold(pool(), |disk, name| disk.with_volume(name, Kind::Thin, 1))
+    });
+    lab.drive = Drive::of(&disk_guest("db", &volumes), 4);
+    lab.wait_for_members(&[0, 1]);
+    lab.write(0, 5);
+    let longest_name = "s".repeat(MAX_SNAPSHOT_NAME);
+    lab.snapshot(1, &longest_name).unwrap();
+    lab.write(0, 6);
+    assert_eq!(lab.first_byte(1, &format!("five@{longest_name}")), Some(5));
+    lab.cluster.boards[0].kill();
+    lab.cluster
+        .run_until("the failover", |it| it.owner("db") == Some(1));
+    lab.expect(0, 6);
 }

@@ -41,13 +41,16 @@ pub const ROWS: &[Row] = &[
     },
     Row {
         title: "a guest is stopped, started, restarted and tuned",
-        covers: "guest start, guest restart, guest wake, scale, protect, balance, disarm, arm",
+        covers: "guest start, guest restart, guest shutdown, guest reboot, guest wake, scale, protect, balance, disarm, arm",
         steps: &[
             Run("guest stop db --wait", "stopped"),
             Run("guest start db --wait", "runs"),
             Run("guest start db --wait", "runs"),
             Run("guest restart files --wait", "runs"),
-            Run("guest wake files", ""),
+            Run("guest reboot files --force-after 2m", "runs again"),
+Run("guest shutdown files", "has shut down"),
+Run("guest start files --wait", "runs"),
+Run("guest wake files", ""),
             Run("scale files --weight 200", ""),
             Well,
             Run("protect db --on", ""),

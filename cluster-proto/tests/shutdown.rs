@@ -1,0 +1,185 @@
+//! Shutdowns and `on_poweroff` in the cluster state.
+
+use cluster_proto::ids::*;
+use cluster_proto::state::types::*;
+
+use crate::scene::{DESTINATION, GUEST, SOURCE, Scene};
+
+const STOPPED: (Phase, Wanted, u8) = (Phase::Unowned, Wanted::Stopped, 0);
+const RESTARTING: (Phase, Wanted, u8) = (Phase::Unowned, Wanted::Running, 0);
+const RUNNING: (Phase, Wanted, u8) = (Phase::Running, Wanted::Running, 0);
+
+impl Scene {
+    fn with_firmware() -> Self {
+        let mut scene = Self::without_guests();
+        let spec = GuestSpec::new("nas".try_into().unwrap(), 400);
+        scene.order(Operation::create_guest(spec, MachineOptions::uefi([1; 16])));
+        scene.run(GUEST, SOURCE);
+        scene
+    }
+
+    /// The guest's phase, desired state and failures.
+    fn lifecycle(&self) -> (Phase, Wanted, u8) {
+        (
+            self.guest().phase,
+            self.guest().wanted,
+            self.guest().failures,
+        )
+    }
+
+    fn shut_down(&mut self, force: bool) -> Index {
+        self.order(Operation::Shutdown {
+            guest: GUEST,
+            then: PowerOffAction::Stop,
+            timeout_s: 60,
+            force,
+        });
+        self.0.index
+    }
+
+    fn power_off(&mut self) {
+        self.observe(
+            GUEST,
+            Observation::Gone {
+                reason: Reason::PoweredOff,
+            },
+        );
+    }
+
+    fn time_out(&mut self, id: Index) {
+        self.observe(
+            GUEST,
+            Observation::ShutdownFailed {
+                id,
+                has_button: true,
+            },
+        );
+    }
+
+    fn retire_for_drain(&mut self) -> Index {
+        self.apply(Command::Retire {
+            guest: GUEST,
+            epoch: self.epoch(),
+            reason: Reason::Drained,
+        });
+        self.0.index
+    }
+}
+
+#[test]
+fn a_guest_that_powered_itself_off_stays_off_when_its_configuration_is_applied_again() {
+    let mut scene = Scene::with_firmware();
+    assert_eq!(scene.0.terms.version, 7);
+    scene.power_off();
+    assert_eq!(scene.last(), (EventKind::Left, Reason::PoweredOff, SOURCE));
+    scene.order(Operation::revise(GUEST, scene.guest().spec.clone(), false));
+    assert_eq!(scene.lifecycle(), STOPPED);
+}
+
+#[test]
+fn an_ignored_request_leaves_no_trace() {
+    let mut scene = Scene::new();
+    let id = scene.shut_down(false);
+    scene.time_out(id);
+    assert_eq!(scene.lifecycle(), RUNNING);
+    scene.power_off();
+    assert_eq!(scene.lifecycle(), (Phase::Unowned, Wanted::Running, 1));
+    assert_eq!(scene.guest().reason, Reason::Crashed);
+}
+
+#[test]
+fn the_timeout_of_a_replaced_or_withdrawn_shutdown_pulls_no_plug() {
+    let mut scene = Scene::new();
+    let (first, second) = (scene.shut_down(true), scene.shut_down(true));
+    scene.time_out(first);
+    scene.order(Operation::Want {
+        guest: GUEST,
+        wanted: Wanted::Running,
+    });
+    scene.time_out(second);
+    assert_eq!(
+        (scene.lifecycle(), scene.0.shutdown(GUEST)),
+        (RUNNING, None)
+    );
+}
+
+#[test]
+fn a_guest_stays_off_whatever_interrupts_its_shutdown() {
+    let interruptions: [fn(&mut Scene); 5] = [
+        |it| it.fence(SOURCE),
+        |it| it.0.reform(DESTINATION),
+        |it| {
+            it.observe(
+                GUEST,
+                Observation::Gone {
+                    reason: Reason::Hung,
+                },
+            )
+        },
+        |it| {
+            it.retire_for_drain();
+            it.power_off();
+        },
+        |it| {
+            it.send(DESTINATION);
+            it.hand(it.epoch(), it.moving());
+            assert_eq!(it.guest().owner, DESTINATION);
+            it.power_off();
+        },
+    ];
+    for interrupt in interruptions {
+        for mut scene in [Scene::new(), Scene::with_firmware()] {
+            scene.shut_down(false);
+            interrupt(&mut scene);
+            assert_eq!(
+                (scene.lifecycle(), scene.0.shutdown(GUEST)),
+                (STOPPED, None)
+            );
+        }
+    }
+}
+
+#[test]
+fn a_drain_pulls_the_plug_late_and_not_after_it_has_ended() {
+    let mut scene = Scene::with_firmware();
+    scene.retire_for_drain();
+    scene.order(Operation::Drain {
+        board: SOURCE,
+        on: false,
+        downtime: None,
+    });
+    assert_eq!(
+        (scene.lifecycle(), scene.0.forced_shutdown(GUEST)),
+        (RUNNING, None)
+    );
+    scene.power_off();
+    assert_eq!(scene.lifecycle(), RESTARTING, "it had taken a press");
+
+    scene.run(GUEST, SOURCE);
+    let id = scene.retire_for_drain();
+    scene.time_out(id);
+    assert_eq!(scene.last(), (EventKind::Leaving, Reason::Drained, SOURCE));
+    scene.power_off();
+    assert_eq!(scene.lifecycle(), RESTARTING);
+}
+
+#[test]
+fn a_successor_brings_its_options_when_the_guest_has_shut_down() {
+    let mut scene = Scene::with_firmware();
+    let by = scene.add("next");
+    scene.order(Operation::Want {
+        guest: by,
+        wanted: Wanted::Stopped,
+    });
+    scene.order(Operation::Replace {
+        guest: GUEST,
+        by,
+        now: true,
+    });
+    assert!(scene.lifecycle() == RUNNING && scene.0.machine_options(GUEST).has_firmware());
+    scene.power_off();
+    assert_eq!(
+        (scene.lifecycle(), scene.0.machine_options(GUEST)),
+        (RESTARTING, MachineOptions::KERNEL)
+    );
+}

@@ -1,0 +1,361 @@
+//! Shuts guests down and reboots them by their power buttons.
+//!
+//! The cluster presses the button, keeps the time and pulls the plug, so the outcome does not depend on the client.
+
+use std::time::Duration;
+
+use cluster_proto::ids::{Epoch, GuestId, Index};
+use cluster_proto::limits::{SHUTDOWN_GRACE_S, SHUTDOWN_TIMEOUT_MAX_S};
+use cluster_proto::state::types::{
+    EventKind, Operation, Phase, PowerOffAction, Reason, ShutdownMode, Wanted,
+};
+use hearth_pack::FullClusterState;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::lifecycle::{PowerAction, find_for, is_stopped, warnings_for};
+use crate::connection::require_services;
+use crate::submit::submit;
+use crate::wait::wait_asking;
+use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result, Wait, why, words};
+
+/// How long a request without force stays in effect, unless the client waits longer. It covers a slow shutdown, and
+/// ends soon enough that the operator still remembers it.
+const REQUEST_TIMEOUT_S: u64 = 15 * 60;
+/// A guest that still runs after this long has probably not reacted.
+const USUAL_SHUTDOWN: Duration = Duration::from_secs(30);
+
+/// Presses a guest's power button.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ShutdownRequest {
+    /// The guest's name.
+    pub guest: String,
+    /// Start the guest again when it is off. Otherwise it stays off, whatever its `on_poweroff` says.
+    #[serde(default)]
+    pub reboot: bool,
+    /// Pull its plug after this many seconds (up to 6 hours), or at once if it has no power button.
+    pub force_after_s: Option<u64>,
+    /// Whether to wait until the guest is off, or runs again.
+    #[serde(default)]
+    pub wait: Wait,
+}
+
+/// A checked [`ShutdownRequest`].
+#[derive(Debug)]
+pub struct ShutdownPlan {
+    request: ShutdownRequest,
+    guest: GuestId,
+    timeout_s: u16,
+    warnings: Vec<String>,
+}
+
+/// Plans to shut a guest down, or to reboot it.
+///
+/// # Errors
+/// There is no such guest, one that is to reboot does not run, `force_after_s` is out of range, a board has an earlier
+/// release, or no board answers.
+pub fn plan_shutdown(client: &mut Client, request: &ShutdownRequest) -> Result<ShutdownPlan> {
+    let (view, name) = (client.view()?, &request.guest);
+    let action = if request.reboot {
+        PowerAction::Restart
+    } else {
+        PowerAction::Stop
+    };
+    let guest = find_for(&view, name, action)?;
+    if request.reboot && !view.is_owned(guest) {
+        return Err(Code::Conflict.error(format!(
+            "{name} does not run: `hearth guest start {name}` starts it"
+        )));
+    }
+    if !is_stopped(&view, guest) {
+        require_services(&view, "power buttons").map_err(|error| {
+            error.map_message(|why| format!("{why}. {}", request.plug_advice()))
+        })?;
+    }
+    Ok(ShutdownPlan {
+        request: request.clone(),
+        guest,
+        timeout_s: request.timeout_s()?,
+        warnings: warnings_for(&view, guest, action),
+    })
+}
+
+impl ShutdownRequest {
+    fn timeout_s(&self) -> Result<u16> {
+        let waited_s = self.wait.timeout().map_or(0, |it| it.as_secs());
+        let seconds = self
+            .force_after_s
+            .unwrap_or(waited_s.clamp(REQUEST_TIMEOUT_S, SHUTDOWN_TIMEOUT_MAX_S.into()));
+        let in_range = u16::try_from(seconds)
+            .ok()
+            .filter(|it| *it <= SHUTDOWN_TIMEOUT_MAX_S);
+        in_range.ok_or_else(|| {
+            Code::InvalidRequest.error(format!(
+                "a guest can be given at most {} to shut down",
+                duration_text(SHUTDOWN_TIMEOUT_MAX_S)
+            ))
+        })
+    }
+
+    fn plug_advice(&self) -> String {
+        let command = if self.reboot { "restart" } else { "stop" };
+        format!(
+            "`hearth guest {command} {}` pulls its plug; run `sync` in it first",
+            self.guest
+        )
+    }
+}
+
+impl Plan for ShutdownPlan {
+    type Output = Done;
+
+    fn preview(&self) -> Preview {
+        let name = &self.request.guest;
+        let then = if self.request.reboot {
+            "start it again"
+        } else {
+            "leave it off"
+        };
+        let loss = self.request.force_after_s.map(|_| {
+            format!(
+                "{name} loses its memory unless it shuts down within {}",
+                duration_text(self.timeout_s)
+            )
+        });
+        Preview {
+            destroys: Vec::from_iter(loss),
+            ..Preview::step(format!("press the power button of {name}, and {then}"))
+        }
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Done> {
+        let (request, guest) = (&self.request, self.guest);
+        let name = &request.guest;
+        let view = client.view_with_guest(guest, name)?;
+        if request.reboot || !is_stopped(&view, guest) {
+            let operation = Operation::Shutdown {
+                guest,
+                then: if request.reboot {
+                    PowerOffAction::Restart
+                } else {
+                    PowerOffAction::Stop
+                },
+                timeout_s: self.timeout_s,
+                force: request.force_after_s.is_some(),
+            };
+            submit(client, operation)?;
+            client.notes(&self.warnings);
+        }
+        if !request.wait.waits() {
+            let verb = if request.reboot {
+                "reboot"
+            } else {
+                "shut down"
+            };
+            return Ok(Done::new(format!(
+                "{name} is asked to {verb}; `hearth events` shows the outcome"
+            )));
+        }
+        let mut watch = Watch {
+            plan: &self,
+            since: view.state.index,
+            epoch: view.state.epoch(guest),
+            has_begun: false,
+            ending: None,
+        };
+        let started = client.stopwatch();
+        let waited = wait_asking(client, request.wait.timeout(), &mut |_, view| {
+            watch.poll(view, started.elapsed())
+        })?;
+        Ok(Done::after(
+            waited,
+            watch.success_text(),
+            watch.unfinished_text(),
+        ))
+    }
+}
+
+/// How a shutdown has ended, by the cluster's events.
+#[derive(Clone, Copy)]
+enum Ending {
+    Clean,
+    Ignored,
+    NoButton,
+    /// The copy ended for another reason, such as the loss of its board.
+    Interrupted(Reason),
+}
+
+/// Follows one shutdown through the cluster's state.
+struct Watch<'a> {
+    plan: &'a ShutdownPlan,
+    /// The log index and the guest's epoch before the request.
+    since: Index,
+    epoch: Epoch,
+    /// False until a view shows the request: the board that answers may be behind.
+    has_begun: bool,
+    ending: Option<Ending>,
+}
+
+impl Watch<'_> {
+    /// What is still pending, after the client has waited so long.
+    fn poll(&mut self, view: &ClusterView, elapsed: Duration) -> Result<Vec<String>> {
+        let ShutdownPlan {
+            request, guest: id, ..
+        } = self.plan;
+        let name = &request.guest;
+        let Some(guest) = view.state.guest(*id) else {
+            // A group deletes a retiring member as soon as it has stopped.
+            return if request.reboot {
+                Err(view.no_guest(name))
+            } else {
+                Ok(Vec::new())
+            };
+        };
+        self.read_events(view);
+        if let Some(progress) = progress(view, *id) {
+            let hint = (elapsed > USUAL_SHUTDOWN).then(|| {
+                format!(
+                    "{name} has not reacted, or is slow: `hearth guest console {name}` shows which. It needs a program \
+                     that handles the button, such as systemd-logind or acpid"
+                )
+            });
+            return Ok([progress].into_iter().chain(hint).collect());
+        }
+        let explanation = || Vec::from_iter(why::explain(view, *id).map(|it| it.in_short()));
+        let is_forced = request.force_after_s.is_some();
+        let is_overruled = (guest.wanted == Wanted::Running) != request.reboot
+            || view.state.shutdown(*id).is_some();
+        match self.ending {
+            _ if !request.reboot && is_stopped(view, *id) => Ok(Vec::new()),
+            _ if !self.has_begun => Ok(explanation()),
+            Some(Ending::NoButton) if !is_forced => Err(Code::Unsupported.error(format!(
+                "{name} has no power button, because it was started by or beside an earlier release; it gets one when \
+                 it next starts. {}",
+                request.plug_advice()
+            ))),
+            Some(Ending::Ignored) if !is_forced => Err(Code::Timeout.error(format!(
+                "{name} did not react to its power button, which is no longer pressed. {}",
+                request.plug_advice()
+            ))),
+            _ if is_overruled => Err(Code::Conflict.error(format!("another command for {name} came in between: see `hearth events`"))),
+            _ if guest.phase == Phase::Running && view.state.epoch(*id) > self.epoch => Ok(Vec::new()),
+            _ => Ok(explanation()),
+        }
+    }
+
+    fn read_events(&mut self, view: &ClusterView) {
+        let events = view.state.events.iter();
+        for event in events.filter(|it| it.index > self.since && it.guest == Some(self.plan.guest))
+        {
+            let ending = match (event.what, event.reason) {
+                (EventKind::ShuttingDown | EventKind::Rebooting, _) => {
+                    (self.has_begun, self.ending) = (true, None);
+                    continue;
+                }
+                (EventKind::ButtonIgnored, _) => Ending::Ignored,
+                (EventKind::ButtonMissing, _) => Ending::NoButton,
+                (EventKind::Left, Reason::ShutDown) => Ending::Clean,
+                (EventKind::Left, reason) => Ending::Interrupted(reason),
+                _ => continue,
+            };
+            self.ending.get_or_insert(ending);
+        }
+    }
+
+    fn success_text(&self) -> String {
+        let request = &self.plan.request;
+        let (name, state) = (
+            &request.guest,
+            if request.reboot {
+                "runs again"
+            } else {
+                "is stopped"
+            },
+        );
+        match self.ending {
+            None => format!("{name} {state}"),
+            Some(Ending::Clean) => format!("{name} has shut down, and {state}"),
+            Some(Ending::Ignored) => {
+                format!("{name} did not shut down in time, so its plug was pulled; it {state}")
+            }
+            Some(Ending::NoButton) => {
+                format!("{name} has no power button, so its plug was pulled; it {state}")
+            }
+            Some(Ending::Interrupted(why)) => format!(
+                "{name} {state}, but did not finish its shutdown: {}",
+                words::reason(why)
+            ),
+        }
+    }
+
+    fn unfinished_text(&self) -> String {
+        let request = &self.plan.request;
+        let name = &request.guest;
+        match self.ending {
+            Some(_) => format!("{name} is off, and the cluster does the rest:"),
+            None => format!(
+                "{name} has not shut down yet. `hearth guest start {name}` withdraws the request, and {}:",
+                request.plug_advice()
+            ),
+        }
+    }
+}
+
+/// Describes a guest's shutdown, if its button is being pressed.
+pub(crate) fn progress(view: &ClusterView, guest: GuestId) -> Option<String> {
+    let shutdown = view.state.shutdown(guest)?;
+    let otherwise = match shutdown.mode {
+        ShutdownMode::Request => "it is left running",
+        ShutdownMode::Force => "its plug is pulled",
+        ShutdownMode::Withdrawn => return None,
+    };
+    Some(format!(
+        "{} is asked to shut down: its power button is pressed for up to {}, and then {otherwise}",
+        view.guest_name(guest),
+        duration_text(shutdown.timeout_s)
+    ))
+}
+
+/// The operation that stops a guest for a change. One with firmware first gets time to shut down.
+pub(crate) fn stop_operation(view: &ClusterView, guest: GuestId) -> Operation {
+    if view.state.machine_options(guest).has_firmware() {
+        Operation::Shutdown {
+            guest,
+            then: PowerOffAction::Stop,
+            timeout_s: SHUTDOWN_GRACE_S,
+            force: true,
+        }
+    } else {
+        Operation::Want {
+            guest,
+            wanted: Wanted::Stopped,
+        }
+    }
+}
+
+/// The command to advise for stopping a guest. Only one with firmware can be expected to handle its button.
+pub(crate) fn stop_command(state: &FullClusterState, guest: GuestId) -> String {
+    let name = state.guest(guest).map_or("", |it| &it.spec.name);
+    if state.machine_options(guest).has_firmware() {
+        format!("hearth guest shutdown {name}")
+    } else {
+        format!("hearth guest stop {name} --wait")
+    }
+}
+
+/// The longest that a guest may now take before its plug is pulled. Waits must not give up earlier.
+pub(crate) fn longest_grace(view: &ClusterView) -> Duration {
+    let forced = view
+        .state
+        .guests()
+        .filter_map(|it| view.state.forced_shutdown(it.0));
+    Duration::from_secs(forced.map(|it| it.timeout_s).max().unwrap_or(0).into())
+}
+
+fn duration_text(seconds: u16) -> String {
+    match seconds {
+        60.. if seconds.is_multiple_of(60) => format!("{} min", seconds / 60),
+        _ => format!("{seconds} s"),
+    }
+}
