@@ -1,5 +1,4 @@
-//! The table of images: as large as some tables of guests, since a capacity cannot be computed from another. What
-//! guests need of them, and who is to hold one.
+//! The table of images: what guests need of them, and who is to hold one.
 
 use core::cmp::Reverse;
 
@@ -56,36 +55,34 @@ impl Image {
     }
 }
 
-/// Images, in some order that is the same on every board; all but the last part that is used are full.
+/// Images, in some order that is the same on every board. There are at most so many as `G` guests can use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Images<const G: usize> {
-    parts: [Vec<Image, G>; IMAGES_PER_GUEST],
+    list: Vec<Image, IMAGES>,
 }
 
 impl<const G: usize> Images<G> {
     /// None.
     #[must_use]
     pub const fn new() -> Self {
-        Self {
-            parts: [const { Vec::new() }; IMAGES_PER_GUEST],
-        }
+        Self { list: Vec::new() }
     }
 
     /// All of them, in order.
     pub fn iter(&self) -> impl Iterator<Item = &Image> {
-        self.parts.iter().flatten()
+        self.list.iter()
     }
 
     /// How many.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.parts.iter().map(|part| part.len()).sum()
+        self.list.len()
     }
 
     /// Whether there is none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.parts[0].is_empty()
+        self.list.is_empty()
     }
 
     /// Whether there is no room for another.
@@ -97,12 +94,12 @@ impl<const G: usize> Images<G> {
     /// The image in place `at`.
     #[must_use]
     pub fn get(&self, at: usize) -> Option<&Image> {
-        self.parts.get(at.checked_div(G)?)?.get(at % G)
+        self.list.get(at)
     }
 
     /// The same, to change it.
     pub fn get_mut(&mut self, at: usize) -> Option<&mut Image> {
-        self.parts.get_mut(at.checked_div(G)?)?.get_mut(at % G)
+        self.list.get_mut(at)
     }
 
     /// Adds one behind the last.
@@ -113,39 +110,26 @@ impl<const G: usize> Images<G> {
         if self.is_full() {
             return Err(image);
         }
-        match self.parts.iter_mut().find(|part| !part.is_full()) {
-            Some(part) => part.push(image),
-            None => Err(image),
-        }
+        self.list.push(image)
     }
 
     /// Removes the one in place `at`; those behind it move up.
     pub fn remove(&mut self, at: usize) {
-        if self.get(at).is_none() {
-            return;
-        }
-        let first = at / G;
-        self.parts[first].remove(at % G);
-        for next in first + 1..IMAGES_PER_GUEST {
-            if self.parts[next].is_empty() {
-                return;
-            }
-            let image = self.parts[next].remove(0);
-            let room = self.parts[next - 1].push(image).is_ok();
-            assert!(room, "one has just left it");
+        if at < self.len() {
+            self.list.remove(at);
         }
     }
 
     /// Takes note that a board has none of them any more.
     pub(super) fn remove_holder(&mut self, board: BoardId) {
-        for image in self.parts.iter_mut().flatten() {
+        for image in &mut self.list {
             image.held.set(board, false);
         }
     }
 
     /// Removes all.
     pub fn clear(&mut self) {
-        self.parts.iter_mut().for_each(Vec::clear);
+        self.list.clear();
     }
 }
 

@@ -77,7 +77,7 @@ record! {
         /// Memory kept for what is written over an image, MiB; none where there is no image, or nothing is written.
         overlay_mib: Option<u32>,
         /// By what its driver knows it.
-        serial: String<{ Serial::MAX_BYTES }>,
+        serial: String<{ Serial::MAX_BYTES }, u8>,
     }
 }
 

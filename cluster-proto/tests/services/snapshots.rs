@@ -49,7 +49,7 @@ fn a_snapshot_has_everything_whatever_the_readers_capacity() {
 /// Journals hold these bytes, and boards of different builds must derive the same members.
 #[test]
 fn the_encoding_is_the_golden_one() {
-    assert_eq!(busy().0.checksum(), 0x883b_2cd0_f1f9_7f7c);
+    assert_eq!(busy().0.checksum(), 0x4544_4d4f_7669_0444);
 }
 
 #[test]
