@@ -4,11 +4,14 @@ use core::marker::PhantomData;
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::virtio::net::Card;
+use crate::virtio::pci::{self, Structure};
 use crate::{exception, gic, mmio, timer};
 
 /// The card's interrupt, and its registers.
 static CARD_INTERRUPT: AtomicU64 = AtomicU64::new(0);
 static CARD_BASE: AtomicU64 = AtomicU64::new(0);
+/// Its ISR status if it is on PCI, otherwise 0.
+static CARD_ISR: AtomicU64 = AtomicU64::new(0);
 /// An interrupt came since somebody waited.
 static CALLED: AtomicBool = AtomicBool::new(false);
 /// How often the card's came in all.
@@ -30,6 +33,12 @@ impl Bell {
         let slot = card.slot();
         CARD_INTERRUPT.store(slot.interrupt.into(), Ordering::Relaxed);
         CARD_BASE.store(slot.base as u64, Ordering::Relaxed);
+        if slot.is_pci {
+            CARD_ISR.store(
+                pci::address_of(slot.base, Structure::Isr) as u64,
+                Ordering::Relaxed,
+            );
+        }
         exception::set_irq_handler(handler);
         gic::set_target(slot.interrupt, 0);
         gic::enable(slot.interrupt);
@@ -64,7 +73,10 @@ fn handler() {
     let id = gic::acknowledge();
     if u64::from(id) == CARD_INTERRUPT.load(Ordering::Relaxed) {
         let base = CARD_BASE.load(Ordering::Relaxed) as usize;
-        mmio::write32(base + INTERRUPT_ACK, mmio::read32(base + INTERRUPT_STATUS));
+        match CARD_ISR.load(Ordering::Relaxed) {
+            0 => mmio::write32(base + INTERRUPT_ACK, mmio::read32(base + INTERRUPT_STATUS)),
+            isr => _ = mmio::read8(isr as usize),
+        }
         RUNG.fetch_add(1, Ordering::Relaxed);
     } else {
         timer::disarm_virtual();

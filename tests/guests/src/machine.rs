@@ -10,10 +10,12 @@ pub const MAX_REDISTRIBUTOR_REGIONS: usize = 4;
 /// Virtio slots that a tree may name.
 pub const MAX_SLOTS: usize = 32;
 
-/// A virtio-mmio slot, whatever stands in it.
+/// A virtio-mmio slot, whatever stands in it, or a PCI function.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Slot {
-    /// Its registers.
+    /// Whether it is a PCI function.
+    pub is_pci: bool,
+    /// Its registers, or on PCI its configuration space.
     pub base: usize,
     /// Their size, bytes.
     pub bytes: usize,
@@ -69,6 +71,8 @@ pub struct Machine {
     pub gic: GicFrames,
     /// The command line.
     pub bootargs: &'static str,
+    /// Whether the guest was started from flash, and has fw_cfg.
+    pub is_firmware: bool,
     seed: Option<u64>,
     slots: [Slot; MAX_SLOTS],
     slot_count: usize,
@@ -88,7 +92,7 @@ impl Machine {
         &self.cpus[..self.cpu_count]
     }
 
-    /// The virtio-mmio slots, by address.
+    /// The virtio-mmio slots, or the PCI functions if there are none, by address.
     pub fn slots(&self) -> &[Slot] {
         &self.slots[..self.slot_count]
     }
@@ -196,6 +200,8 @@ fn read(tree: &Fdt<'static>, address: usize) -> Result<Machine, &'static str> {
         },
         gic: gic(tree)?,
         bootargs: tree.chosen().bootargs().unwrap_or(""),
+        // QEMU has flash in any case, but puts a kernel's tree elsewhere.
+        is_firmware: address == start && tree.find_compatible(&["cfi-flash"]).is_some(),
         seed: seed(tree),
         slots,
         slot_count,
@@ -226,14 +232,39 @@ fn slots(tree: &Fdt<'static>) -> Result<([Slot; MAX_SLOTS], usize), &'static str
             return Err("virtio slot without a shared interrupt");
         };
         slots[count] = Slot {
+            is_pci: false,
             base: region.starting_address as usize,
             bytes: region.size.unwrap_or(0),
             interrupt: 32 + u32::from_be_bytes([a, b, c, d]),
         };
         count += 1;
     }
+    if count == 0 {
+        for (slot, function) in slots
+            .iter_mut()
+            .zip(pci_functions(tree).into_iter().flatten())
+        {
+            *slot = function;
+            count += 1;
+        }
+    }
     slots[..count].sort_unstable_by_key(|slot| slot.base);
     Ok((slots, count))
+}
+
+/// The guest machine has an entry in `interrupt-map` for each of its virtio functions.
+fn pci_functions(tree: &Fdt<'static>) -> Option<impl Iterator<Item = Slot>> {
+    // A PCI address (3), a pin, the GIC with its address (3), and an interrupt's type, number and trigger.
+    const ENTRY_CELLS: usize = 10;
+    let host = tree.find_compatible(&["pci-host-ecam-generic"])?;
+    let ecam = host.reg()?.next()?.starting_address as usize;
+    let (cells, _) = host.property("interrupt-map")?.value.as_chunks();
+    Some(cells.chunks_exact(ENTRY_CELLS).map(move |entry| Slot {
+        is_pci: true,
+        base: ecam + ((u32::from_be_bytes(entry[0]) as usize) << 4),
+        bytes: 0x1000,
+        interrupt: 32 + u32::from_be_bytes(entry[8]),
+    }))
 }
 
 fn gic(tree: &Fdt<'static>) -> Result<GicFrames, &'static str> {

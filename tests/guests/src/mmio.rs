@@ -39,6 +39,24 @@ pub fn write8(address: usize, value: u8) {
     };
 }
 
+/// Reads a 16-bit register.
+pub fn read16(address: usize) -> u16 {
+    let value: u32;
+    // SAFETY: addresses are of devices, which hold no Rust object; a fault is caught by the vectors.
+    unsafe {
+        core::arch::asm!("ldrh {0:w}, [{1}]", out(reg) value, in(reg) address, options(nostack))
+    };
+    value as u16
+}
+
+/// Writes a 16-bit register.
+pub fn write16(address: usize, value: u16) {
+    // SAFETY: addresses are of devices, which hold no Rust object; a fault is caught by the vectors.
+    unsafe {
+        core::arch::asm!("strh {0:w}, [{1}]", in(reg) u32::from(value), in(reg) address, options(nostack))
+    };
+}
+
 /// Reads a 64-bit register.
 pub fn read64(address: usize) -> u64 {
     let value: u64;

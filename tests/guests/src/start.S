@@ -3,6 +3,8 @@
 // The header is the Linux arm64 Image header, so loaders that know it place the guest and pass the tree. Loaders that
 // do not simply enter at the first byte. Position independent: only PC-relative addresses until the relocations are
 // applied.
+//
+// Entered at address 0 it is firmware in flash. It then copies itself to RAM, behind the device tree at the start.
 
     .section .head, "ax"
     .global _head
@@ -18,6 +20,8 @@ _head:
 
     .section .text.start, "ax"
 _start:
+    adrp    x1, __image_start
+    cbz     x1, leave_flash
     mov     x19, x0
     msr     daifset, #0xf
     bl      build_table
@@ -55,6 +59,21 @@ _start:
     bl      guest_start
 4:  wfi
     b       4b
+
+leave_flash:
+    mov     x0, #0x40000000
+    add     x2, x0, #0x200000
+    adrp    x3, ROOT_TABLE          // the first page after the file
+1:  ldr     x4, [x1]
+    str     x4, [x2, x1]
+    add     x1, x1, #8
+    cmp     x1, x3
+    b.lo    1b
+    dsb     sy
+    ic      iallu
+    dsb     sy
+    isb
+    br      x2
 
 // Entered by PSCI CPU_ON with the vCPU's index in x0. What it finds in SCTLR and DAIF is handed on to be checked.
     .global secondary_start

@@ -36,15 +36,14 @@ const VOLUME_MIB: u64 = 64;
 /// If a board does not do what it should; the message has its console.
 pub fn all() -> Vec<Value> {
     let mut values = frames();
-    let disk = Disk::new("bench-disk", DISK_MIB);
-    values.push((
-        "block_instructions",
-        blocks("bench-disk", 1, &disk.virtio()),
-    ));
+    values.push(("block_instructions", virtio_blocks(Bus::Mmio)));
     values.extend(genet());
     let card = Disk::new("bench-card", CARD_MIB);
     let more = [pi::arguments("bench-card", pi::Device::CardHost), card.sd()].concat();
-    values.push(("sd_block_instructions", blocks("bench-card", 2, &more)));
+    values.push((
+        "sd_block_instructions",
+        blocks("bench-card", 2, &more, Bus::Mmio),
+    ));
     values
 }
 
@@ -53,9 +52,33 @@ pub fn all() -> Vec<Value> {
 /// # Panics
 /// As [`all`].
 pub fn frames() -> Vec<Value> {
-    let mut values = wire();
-    values.push(("frame_local_instructions", local()));
-    values
+    let Wire {
+        exit,
+        sent,
+        received,
+    } = wire(Bus::Mmio);
+    vec![
+        ("virtio_exit_instructions", exit),
+        ("frame_tx_instructions", sent),
+        ("frame_rx_instructions", received),
+        ("frame_local_instructions", local()),
+    ]
+}
+
+/// Where the guest has its devices.
+#[derive(Clone, Copy)]
+pub enum Bus {
+    Mmio,
+    Pci,
+}
+
+impl Bus {
+    fn configure(self, guest: Guest) -> Guest {
+        match self {
+            Self::Mmio => guest,
+            Self::Pci => guest.key("virtio = \"pci\""),
+        }
+    }
 }
 
 /// A guest of that name.
@@ -133,22 +156,35 @@ impl Counter {
     }
 }
 
+/// The instructions for a notification without work, a frame to the cable, and one from it.
+pub struct Wire {
+    pub exit: f64,
+    pub sent: f64,
+    pub received: f64,
+}
+
 /// The guest and the cable.
-fn wire() -> Vec<Value> {
+pub fn wire(bus: Bus) -> Wire {
     let peer = Peer::new("bench-wire");
     let guest = guest("io", &format!("peer={}", peer::MAC_DIGITS)).nic();
-    let mut counter = Counter::boot("bench-wire", 1, vec![guest], &peer.arguments(), "");
+    let mut counter = Counter::boot(
+        "bench-wire",
+        1,
+        vec![bus.configure(guest)],
+        &peer.arguments(),
+        "",
+    );
     counter.order(0, 'x');
     counter.done(0, 'x');
     let exit = number(counter.board.text(), "BENCH virtio_exit_instructions ");
     let sent = counter.count(&[(0, 't')]);
     let received = counter.count(&[(0, 'c')]);
     counter.board.power_off();
-    vec![
-        ("virtio_exit_instructions", exit),
-        ("frame_tx_instructions", sent),
-        ("frame_rx_instructions", received),
-    ]
+    Wire {
+        exit,
+        sent,
+        received,
+    }
 }
 
 /// The guest and the cable, with a Raspberry Pi's card between them. Its other core is the card and the peer.
@@ -183,9 +219,15 @@ fn local() -> f64 {
     each
 }
 
+/// Counts the blocks of a board with a virtio disk.
+pub fn virtio_blocks(bus: Bus) -> f64 {
+    let disk = Disk::new("bench-disk", DISK_MIB);
+    blocks("bench-disk", 1, &disk.virtio(), bus)
+}
+
 /// Reads and writes on a volume of the board's disk, which is among its arguments; the dearer of the two.
-fn blocks(name: &str, cores: u8, more: &[String]) -> f64 {
-    let guest = guest("io", "").volume("data");
+fn blocks(name: &str, cores: u8, more: &[String], bus: Bus) -> f64 {
+    let guest = bus.configure(guest("io", "").volume("data"));
     let mut counter = Counter::boot(name, cores, vec![guest], more, "");
     let written = counter.count(&[(0, 'w')]);
     let read = counter.count(&[(0, 'r')]);

@@ -353,7 +353,9 @@ fn peers(machine: &'static Machine, rounds: u64) {
     let (Some((_, first)), Some((_, second))) = (found.next(), found.next()) else {
         return report::skip("crate", "fewer than two cards");
     };
-    let open = |transport| VirtIONetRaw::<virtio::Memory, _, 128>::new(transport).expect("a card");
+    let open = |device: virtio::Device| {
+        VirtIONetRaw::<virtio::Memory, _, 128>::new(device.transport).expect("a card")
+    };
     let (mut from, mut to) = (open(first), open(second));
     from.disable_interrupts();
     to.disable_interrupts();
@@ -406,7 +408,9 @@ fn peers(machine: &'static Machine, rounds: u64) {
 }
 
 fn peer_disk(machine: &'static Machine, rounds: u64) {
-    let Some((_, transport)) = virtio::devices(machine, DeviceType::Block).next() else {
+    let Some((_, virtio::Device { transport, .. })) =
+        virtio::devices(machine, DeviceType::Block).next()
+    else {
         return;
     };
     let mut disk = VirtIOBlk::<virtio::Memory, _>::new(transport).expect("a disk");

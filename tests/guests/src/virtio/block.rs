@@ -2,10 +2,9 @@
 
 use core::ptr::NonNull;
 
-use virtio_drivers::transport::mmio::MmioTransport;
 use virtio_drivers::transport::{DeviceStatus, Transport};
 
-use super::{CHOSEN, Queue, negotiate, pages};
+use super::{CHOSEN, Device, Queue, negotiate, pages};
 
 /// Bytes of a request's data.
 pub const BLOCK: usize = 4096;
@@ -30,7 +29,7 @@ pub enum Operation {
 
 /// An open disk.
 pub struct Disk {
-    device: MmioTransport<'static>,
+    device: Device,
     queue: Queue<ENTRIES>,
     blocks: u64,
     /// A page of data for each request, and one for all headers and statuses.
@@ -43,14 +42,16 @@ pub struct Disk {
 
 impl Disk {
     /// Opens the disk; it does not interrupt. `None` where it is not as the standard says.
-    pub fn open(mut device: MmioTransport<'static>) -> Option<Self> {
-        negotiate(&mut device, 0)?;
-        let low: u32 = device.read_config_space(0).ok()?;
-        let high: u32 = device.read_config_space(4).ok()?;
+    pub fn open(mut device: Device) -> Option<Self> {
+        negotiate(&mut device.transport, 0)?;
+        let low: u32 = device.transport.read_config_space(0).ok()?;
+        let high: u32 = device.transport.read_config_space(4).ok()?;
         let sectors = u64::from(low) | u64::from(high) << 32;
-        let mut queue = Queue::new(&mut device, QUEUE, false, false).ok()?;
+        let mut queue = Queue::new(&mut device.transport, QUEUE, false, false).ok()?;
         queue.set_dev_notify(false);
-        device.set_status(CHOSEN | DeviceStatus::DRIVER_OK);
+        device
+            .transport
+            .set_status(CHOSEN | DeviceStatus::DRIVER_OK);
         Some(Self {
             device,
             queue,

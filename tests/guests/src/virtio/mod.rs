@@ -2,16 +2,17 @@
 //!
 //! Its queue and its transport are used, not its device drivers: a program decides itself when it notifies, and what it
 //! offers. The event index is not agreed on: with it the crate neither suppresses interrupts nor tells rightly when to
-//! notify once indices have wrapped. [`net`] is a card, [`block`] a disk.
+//! notify once indices have wrapped. [`net`] is a card, [`block`] a disk, on mmio or [`pci`].
 
 pub mod block;
 pub mod net;
+pub mod pci;
 
 use core::ptr::NonNull;
 use core::sync::atomic::{AtomicUsize, Ordering};
 
 use virtio_drivers::transport::mmio::{MmioTransport, VirtIOHeader};
-use virtio_drivers::transport::{DeviceStatus, DeviceType, Transport};
+use virtio_drivers::transport::{DeviceStatus, DeviceType, SomeTransport, Transport};
 use virtio_drivers::{BufferDirection, Hal, PAGE_SIZE, PhysAddr};
 
 /// A device's queue of `N` entries.
@@ -68,8 +69,8 @@ unsafe impl Hal for Memory {
         0
     }
 
-    unsafe fn mmio_phys_to_virt(_: PhysAddr, _: usize) -> NonNull<u8> {
-        unreachable!("no PCI here")
+    unsafe fn mmio_phys_to_virt(address: PhysAddr, _: usize) -> NonNull<u8> {
+        NonNull::new(address as *mut u8).expect("an assigned BAR")
     }
 
     unsafe fn share(buffer: NonNull<[u8]>, _: BufferDirection) -> PhysAddr {
@@ -79,16 +80,51 @@ unsafe impl Hal for Memory {
     unsafe fn unshare(_: PhysAddr, _: NonNull<[u8]>, _: BufferDirection) {}
 }
 
+/// A device on either bus.
+pub struct Device {
+    /// Its registers.
+    pub transport: SomeTransport<'static>,
+    /// On PCI, the notification register of all its queues.
+    doorbell: Option<usize>,
+}
+
+impl Device {
+    /// Notifies with one store, as operating systems do. On PCI the crate would look the register up each time.
+    fn notify(&mut self, queue: u16) {
+        match self.doorbell {
+            Some(address) => mmio::write16(address, queue),
+            None => self.transport.notify(queue),
+        }
+    }
+}
+
+/// The virtio device ID of what is in `slot`; 0 for nothing.
+pub fn kind(slot: &Slot) -> u32 {
+    const DEVICE_ID: usize = 0x008;
+    if slot.is_pci {
+        pci::kind(slot.base)
+    } else {
+        mmio::read32(slot.base + DEVICE_ID)
+    }
+}
+
 /// The device in `slot`, if there is one.
-pub fn open(slot: &Slot) -> Option<MmioTransport<'static>> {
+pub fn open(slot: &Slot) -> Option<Device> {
+    if slot.is_pci {
+        return pci::open(slot.base);
+    }
     let header = NonNull::new(slot.base as *mut VirtIOHeader)?;
     // SAFETY: the device tree says that a virtio device's registers are there.
-    unsafe { MmioTransport::new(header, slot.bytes) }.ok()
+    let transport = unsafe { MmioTransport::new(header, slot.bytes) }.ok()?;
+    Some(Device {
+        transport: transport.into(),
+        doorbell: None,
+    })
 }
 
 /// Resets a device and takes what it offers of `wished`; gives that, or `None` where the device lacks the modern
 /// interface or refuses.
-fn negotiate(device: &mut MmioTransport<'static>, wished: u64) -> Option<u64> {
+fn negotiate(device: &mut SomeTransport<'static>, wished: u64) -> Option<u64> {
     device.set_status(DeviceStatus::empty());
     device.set_status(DeviceStatus::ACKNOWLEDGE | DeviceStatus::DRIVER);
     let features = device.read_device_features() & (wished | VERSION_1);
@@ -103,12 +139,10 @@ fn negotiate(device: &mut MmioTransport<'static>, wished: u64) -> Option<u64> {
 pub fn devices(
     machine: &'static Machine,
     kind: DeviceType,
-) -> impl Iterator<Item = (Slot, MmioTransport<'static>)> {
-    /// The register that says what a device is.
-    const DEVICE_ID: usize = 0x008;
+) -> impl Iterator<Item = (Slot, Device)> {
     let wanted = machine
         .slots()
         .iter()
-        .filter(move |slot| mmio::read32(slot.base + DEVICE_ID) == kind as u32);
+        .filter(move |slot| self::kind(slot) == kind as u32);
     wanted.filter_map(|slot| Some((*slot, open(slot)?)))
 }

@@ -2,10 +2,9 @@
 
 use core::ptr::NonNull;
 
-use virtio_drivers::transport::mmio::MmioTransport;
 use virtio_drivers::transport::{InterruptStatus, Transport};
 
-use super::{CHOSEN, Queue, devices, negotiate, pages};
+use super::{CHOSEN, Device, Queue, devices, negotiate, pages};
 use crate::Machine;
 use crate::machine::Slot;
 use virtio_drivers::transport::{DeviceStatus, DeviceType};
@@ -59,7 +58,7 @@ impl Frames {
 
 /// An open card.
 pub struct Card {
-    device: MmioTransport<'static>,
+    device: Device,
     slot: Slot,
     mac: Mac,
     receive: Queue<SLOTS>,
@@ -81,14 +80,16 @@ impl Card {
     }
 
     /// Opens the card; it receives, and does not interrupt. `None` where it is not as the standard says.
-    pub fn open(slot: Slot, mut device: MmioTransport<'static>) -> Option<Self> {
-        negotiate(&mut device, MAC)?;
-        let mac = device.read_config_space(0).ok()?;
-        let mut receive = Queue::new(&mut device, RECEIVE, false, false).ok()?;
-        let mut transmit = Queue::new(&mut device, TRANSMIT, false, false).ok()?;
+    pub fn open(slot: Slot, mut device: Device) -> Option<Self> {
+        negotiate(&mut device.transport, MAC)?;
+        let mac = device.transport.read_config_space(0).ok()?;
+        let mut receive = Queue::new(&mut device.transport, RECEIVE, false, false).ok()?;
+        let mut transmit = Queue::new(&mut device.transport, TRANSMIT, false, false).ok()?;
         receive.set_dev_notify(false);
         transmit.set_dev_notify(false);
-        device.set_status(CHOSEN | DeviceStatus::DRIVER_OK);
+        device
+            .transport
+            .set_status(CHOSEN | DeviceStatus::DRIVER_OK);
         let mut card = Self {
             device,
             slot,
@@ -127,7 +128,7 @@ impl Card {
 
     /// Ends the card's interrupt; says whether there was one.
     pub fn acknowledge(&mut self) -> bool {
-        self.device.ack_interrupt() != InterruptStatus::empty()
+        self.device.transport.ack_interrupt() != InterruptStatus::empty()
     }
 
     /// Gives a frame's memory to the card to receive into.

@@ -1,12 +1,15 @@
 //! A guest that attacks its board, beside one that notices every disturbance.
 
+use std::fs;
 use std::time::Duration;
 
 use system::campaign::some;
-use system::{Board, Guest, Machine, Package, campaign, saw, seed};
+use system::{Board, Guest, Machine, Package, campaign, paths, saw, seed};
 
 /// Acts of a sample.
 const SAMPLE: u64 = 20_000;
+/// The same for firmware, whose acts take dozens of exits each.
+const FIRMWARE_SAMPLE: u64 = 5_000;
 /// A quiet machine does a million acts in about a minute.
 const ATTACK: Duration = Duration::from_secs(900);
 /// The neighbour's tick is 100 ms of the board's time, which is the host's as long as instructions are not counted.
@@ -29,10 +32,9 @@ fn ticks(board: &Board) -> u64 {
         .unwrap_or(0)
 }
 
-/// `whole` is how many acts the whole campaign has.
-fn survives(name: &str, machine: Machine, whole: u64) {
-    let (acts, seed) = (campaign(SAMPLE, whole), seed());
-    let attacker = Guest::bare_metal("attack", 3).with(&format!("count={acts} seed={seed}"));
+/// `attacker` is named `attack`, and runs `program`.
+fn survives(name: &str, machine: Machine, attacker: Guest, program: &str) {
+    let passed = format!("[attack] PASS {program} ");
     let neighbour = Guest::bare_metal("count", 2);
     let package = Package::of([attacker, neighbour]);
     let mut board = Board::boot(name, machine, &package).allow(ATTACK);
@@ -41,7 +43,7 @@ fn survives(name: &str, machine: Machine, whole: u64) {
     let mut worst = Duration::ZERO;
     let verdict = loop {
         let since = board.time();
-        let (which, line) = board.expect_any(&["[count] COUNT ", "[attack] PASS attack "], GAP);
+        let (which, line) = board.expect_any(&["[count] COUNT ", &passed], GAP);
         worst = worst.max(board.time() - since);
         if which == 1 {
             break line;
@@ -84,6 +86,40 @@ fn attacks_disturb_nobody() {
         ),
     ];
     for (name, machine, whole) in some(&kinds, 2) {
-        survives(name, *machine, *whole);
+        let words = format!("count={} seed={}", campaign(SAMPLE, *whole), seed());
+        survives(
+            name,
+            *machine,
+            Guest::bare_metal("attack", 3).with(&words),
+            "attack",
+        );
+    }
+}
+
+#[test]
+fn firmware_that_attacks_flash_fw_cfg_pci_and_the_agent_port_disturbs_nobody() {
+    let kinds = [
+        ("firmware_attacks_gicv3", Machine::virt(2), "acpi = true"),
+        (
+            "firmware_attacks_gicv2",
+            Machine::virt(2).gic(2),
+            "acpi = false",
+        ),
+    ];
+    for (name, machine, acpi) in some(&kinds, 1) {
+        let mut program =
+            fs::read(paths::bare_metal("virtio_attack").with_extension("flat")).unwrap();
+        // Firmware has no command line, so the program finds these in reserved words of its header.
+        let parameters = [campaign(FIRMWARE_SAMPLE, 200_000), seed()].map(u64::to_le_bytes);
+        program[32..48].copy_from_slice(parameters.as_flattened());
+        let [firmware, disk] =
+            ["fd", "img"].map(|it| paths::results().join(name).with_extension(it));
+        fs::write(&firmware, program).unwrap();
+        fs::write(&disk, vec![1; 1 << 20]).unwrap();
+        let attacker = Guest::with_firmware("attack", &firmware)
+            .key(acpi)
+            .image(&disk)
+            .nic();
+        survives(name, *machine, attacker, "virtio_attack");
     }
 }

@@ -1,12 +1,12 @@
 //! A device's registers, and the sound use that shows that it is well.
 
 use guest::machine::{Range, Slot};
-use guest::{mmio, report, timer};
+use guest::{mmio, report, timer, virtio};
+
+use super::pci::Function;
 
 /// Offsets of registers (VIRTIO 1.2, section 4.2.2).
 pub mod register {
-    pub const MAGIC: usize = 0x000;
-    pub const DEVICE_ID: usize = 0x008;
     pub const DEVICE_FEATURES: usize = 0x010;
     pub const DEVICE_FEATURES_SEL: usize = 0x014;
     pub const DRIVER_FEATURES: usize = 0x020;
@@ -29,6 +29,7 @@ pub const NETWORK: u32 = 1;
 pub const BLOCK: u32 = 2;
 pub const CONSOLE: u32 = 3;
 pub const ENTROPY: u32 = 4;
+pub const INPUT: u32 = 18;
 
 /// Status bits.
 pub const ACKNOWLEDGE: u32 = 1;
@@ -44,8 +45,6 @@ pub const NEXT: u16 = 1;
 pub const WRITE: u16 = 2;
 pub const INDIRECT: u16 = 4;
 
-/// "virt".
-const MAGIC: u32 = 0x7472_6976;
 /// What a sound request may take, milliseconds.
 const TIMEOUT_MS: u64 = 5_000;
 /// How long memory is watched after a reset, microseconds.
@@ -55,36 +54,49 @@ pub const UNTOUCHED: u64 = 0xa5a5_5a5a_a5a5_5a5a;
 /// Entries of the sound queue.
 const ENTRIES: u32 = 8;
 
-/// What stands in a slot; 0 for nothing.
-pub fn kind(slot: &Slot) -> u32 {
-    if mmio::read32(slot.base + register::MAGIC) != MAGIC {
-        return 0;
-    }
-    mmio::read32(slot.base + register::DEVICE_ID)
-}
-
 /// A device.
 pub struct Device {
     /// Its registers.
     pub base: usize,
     /// What it is.
     pub kind: u32,
+    /// Its function, if it is on PCI.
+    pub pci: Option<Function>,
 }
 
 impl Device {
     pub fn new(slot: Slot) -> Self {
+        let pci = slot.is_pci.then(|| Function::new(slot.base));
         Self {
-            base: slot.base,
-            kind: kind(&slot),
+            base: pci.as_ref().map_or(slot.base, |function| function.bar),
+            kind: virtio::kind(&slot),
+            pci,
         }
     }
 
     pub fn read(&self, register: usize) -> u32 {
-        mmio::read32(self.base + register)
+        match &self.pci {
+            Some(function) => function.read(register),
+            None => mmio::read32(self.base + register),
+        }
     }
 
     pub fn write(&self, register: usize, value: u32) {
-        mmio::write32(self.base + register, value);
+        match &self.pci {
+            Some(function) => function.write(register, value),
+            None => mmio::write32(self.base + register, value),
+        }
+    }
+
+    /// A byte of its configuration.
+    pub fn config_byte(&self, at: usize) -> u8 {
+        self.read(register::CONFIG + (at & !3)).to_le_bytes()[at & 3]
+    }
+
+    /// Whether it is the guest agent's port.
+    pub fn is_multiport(&self) -> bool {
+        const MULTIPORT: u64 = 1 << 1;
+        self.kind == CONSOLE && self.features() & MULTIPORT != 0
     }
 
     pub fn needs_reset(&self) -> bool {
@@ -199,7 +211,7 @@ impl Device {
             NETWORK => {
                 // To itself: nobody else is to be troubled.
                 for n in 0..6 {
-                    let byte = mmio_byte(self.base + register::CONFIG + n);
+                    let byte = self.config_byte(n);
                     put8(data + 12 + n as u64, byte);
                     put8(data + 18 + n as u64, byte);
                 }
@@ -221,16 +233,6 @@ impl Device {
             _ => [(data, 64, WRITE), (0, 0, 0), (0, 0, 0)],
         }
     }
-}
-
-/// A byte of the configuration.
-fn mmio_byte(address: usize) -> u8 {
-    let value: u32;
-    // SAFETY: a device's register, which holds no Rust object.
-    unsafe {
-        core::arch::asm!("ldrb {0:w}, [{1}]", out(reg) value, in(reg) address, options(nostack))
-    };
-    value as u8
 }
 
 macro_rules! accessors {

@@ -5,6 +5,9 @@
 //! ([`rings`]). All of it goes on in an arena of memory that nothing else of the guest uses, so what devices do there
 //! hurts nobody.
 //!
+//! On PCI it also attacks configuration spaces and BARs ([`pci`]). Started as a guest's firmware, it also attacks flash
+//! and fw_cfg ([`firmware`]).
+//!
 //! After a number of acts each device is reset and has to be well again: it takes a sound set-up and serves a sound
 //! request. And what was under way before the reset must not write to memory any more.
 //!
@@ -15,13 +18,15 @@
 #![no_main]
 
 mod device;
+mod firmware;
+mod pci;
 mod registers;
 mod rings;
 
 use guest::machine::Range;
 use guest::rng::Rng;
 use guest::turns::Turns;
-use guest::{Machine, exception, println, report};
+use guest::{Machine, exception, println, report, virtio};
 
 use device::Device;
 
@@ -41,13 +46,18 @@ fn main(machine: &'static Machine) {
     let Some(arena) = machine.spare(ARENA_BYTES) else {
         return report::fail("virtio_attack", format_args!("no memory"));
     };
+    let [count, seed] = match machine.is_firmware {
+        true => firmware::parameters(),
+        false => [machine.number("count", 100_000), machine.number("seed", 1)],
+    };
     let mut attack = Attack {
+        machine,
         world: World {
             arena,
             memory: machine.memory,
             tree: machine.tree,
         },
-        rng: Rng::new(machine.number("seed", 1)),
+        rng: Rng::new(seed),
         devices: [const { None }; MAX_DEVICES],
         broken: 0,
         turns: Turns::new(machine),
@@ -55,7 +65,7 @@ fn main(machine: &'static Machine) {
     let found = machine
         .slots()
         .iter()
-        .filter(|slot| device::kind(slot) != 0);
+        .filter(|slot| virtio::kind(slot) != 0);
     for (place, slot) in attack.devices.iter_mut().zip(found) {
         *place = Some(Device::new(*slot));
     }
@@ -66,7 +76,7 @@ fn main(machine: &'static Machine) {
     if kinds.count() == 0 {
         return report::fail("virtio_attack", format_args!("no devices"));
     }
-    attack.run(machine.number("count", 100_000));
+    attack.run(count);
 }
 
 /// What addresses mean.
@@ -80,6 +90,7 @@ pub struct World {
 }
 
 struct Attack {
+    machine: &'static Machine,
     world: World,
     rng: Rng,
     devices: [Option<Device>; MAX_DEVICES],
@@ -95,7 +106,18 @@ impl Attack {
             self.turns.look();
             let devices = self.devices.iter().flatten().count() as u64;
             let at = self.rng.below(devices) as usize;
-            if let Some(device) = &mut self.devices[at] {
+            if self.machine.is_firmware && self.rng.one_in(4) {
+                firmware::act(&mut self.rng);
+            } else if let Some(Device {
+                pci: Some(function),
+                ..
+            }) = &self.devices[at]
+                && self.rng.one_in(4)
+            {
+                function.attack(&mut self.rng, &self.world);
+                let functions = self.devices.iter().flatten().flat_map(|device| &device.pci);
+                functions.for_each(pci::Function::restore);
+            } else if let Some(device) = &mut self.devices[at] {
                 match self.rng.below(4) {
                     0 => registers::act(device, &mut self.rng, &self.world),
                     _ => rings::act(device, &mut self.rng, &self.world),
@@ -125,6 +147,9 @@ impl Attack {
     fn calm(&mut self) -> u64 {
         for device in self.devices.iter_mut().flatten() {
             device.reset();
+        }
+        if self.machine.is_firmware {
+            firmware::check(self.machine.image().start, &mut self.rng);
         }
         device::expect_untouched(&self.world.arena);
         let mut served = 0;

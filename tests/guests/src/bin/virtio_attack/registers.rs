@@ -24,7 +24,7 @@ const FAVOURITES: [usize; 12] = [
     register::CONFIG,
 ];
 /// Accesses of an act, at most.
-const MOST: u64 = 24;
+pub const MOST: u64 = 24;
 
 /// A few accesses.
 pub fn act(device: &Device, rng: &mut Rng, world: &World) {
@@ -44,7 +44,8 @@ pub fn act(device: &Device, rng: &mut Rng, world: &World) {
     mmio::barrier();
 }
 
-fn value(rng: &mut Rng, world: &World) -> u32 {
+/// A value that often means something to a register.
+pub fn value(rng: &mut Rng, world: &World) -> u32 {
     match rng.below(6) {
         0 => rng.draw() as u32,
         1 => 1 << rng.below(32),
@@ -55,7 +56,7 @@ fn value(rng: &mut Rng, world: &World) -> u32 {
 }
 
 /// Loads and stores of every width, and pairs, which leave EL2 no syndrome.
-fn odd(address: usize, value: u64, rng: &mut Rng) {
+pub fn odd(address: usize, value: u64, rng: &mut Rng) {
     const ACTS: [u32; 10] = [
         0x3900_0001, // strb w1, [x0]
         0x7900_0001, // strh w1, [x0]

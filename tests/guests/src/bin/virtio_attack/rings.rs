@@ -8,8 +8,8 @@ use guest::rng::Rng;
 
 use super::World;
 use super::device::{
-    BLOCK, CONSOLE, Device, INDIRECT, NETWORK, NEXT, VERSION_1, WRITE, put_descriptor, put8, put16,
-    put32, put64, register,
+    BLOCK, CONSOLE, Device, INDIRECT, INPUT, NETWORK, NEXT, VERSION_1, WRITE, put_descriptor, put8,
+    put16, put32, put64, register,
 };
 
 /// Bytes of the arena's thirds: tables and rings, requests, and tables in tables.
@@ -18,6 +18,16 @@ const PART: u64 = 64 << 10;
 const MOST_CHAINS: u64 = 12;
 /// Pieces of a chain, at most: more than a device takes.
 const MOST_PIECES: u64 = 80;
+/// DEVICE_READY, PORT_READY, opening and closing port 1, and answers that nobody has asked for.
+const AGENT_MESSAGES: [&[u8]; 7] = [
+    &[0, 0, 0, 0, 0, 0, 1, 0],
+    &[1, 0, 0, 0, 3, 0, 1, 0],
+    &[1, 0, 0, 0, 6, 0, 1, 0],
+    &[1, 0, 0, 0, 6, 0, 0, 0],
+    b"\xff{\"return\": 1}\n",
+    b"{\"error\": {}}\n",
+    b"{\"return\": [[[[[[[[\"",
+];
 
 /// One queue, or two, of a device, set up and filled, and the device told so; now and then a reset in the middle.
 pub fn act(device: &Device, rng: &mut Rng, world: &World) {
@@ -26,12 +36,16 @@ pub fn act(device: &Device, rng: &mut Rng, world: &World) {
     }
     let features = features(device, rng);
     device.accept(features);
-    let queues = if matches!(device.kind, NETWORK | CONSOLE) {
-        2
-    } else {
-        1
+    let queues = match device.kind {
+        // The queues of port 0, those for control messages, or the agent's.
+        CONSOLE if device.is_multiport() => {
+            let first = 2 * rng.below(3);
+            first..first + 2
+        }
+        NETWORK | CONSOLE | INPUT => 0..2,
+        _ => 0..1,
     };
-    for queue in 0..queues {
+    for queue in queues {
         let parts = Parts::draw(rng, world, queue);
         device.set_queue(queue as u32, parts.entries, parts.addresses(rng, world));
         if rng.one_in(2) {
@@ -82,7 +96,7 @@ struct Parts {
 
 impl Parts {
     fn draw(rng: &mut Rng, world: &World, queue: u64) -> Self {
-        let start = world.arena.start as u64 + queue * PART / 2;
+        let start = world.arena.start as u64 + queue % 2 * PART / 2;
         Self {
             entries: match rng.below(8) {
                 0 => rng.draw() as u32,
@@ -160,7 +174,7 @@ impl Parts {
                 (BLOCK, 0) => (16, false),
                 (BLOCK, _) if last => (1, true),
                 (BLOCK, _) => (512 * (1 + rng.below(9)) as u32, rng.one_in(2)),
-                (NETWORK | CONSOLE, _) => (rng.below(1600) as u32, queue == 0),
+                (NETWORK | CONSOLE | INPUT, _) => (rng.below(1600) as u32, queue.is_multiple_of(2)),
                 _ => (rng.below(100) as u32, true),
             };
             let flags = if last { 0 } else { NEXT } | if writes { WRITE } else { 0 };
@@ -237,13 +251,20 @@ fn write_request(device: &Device, rng: &mut Rng, at: u64) {
             if rng.one_in(2) {
                 // From its own address, or the switch looks no further.
                 for n in 0..6 {
-                    put8(
-                        at + 12 + 6 + n,
-                        device
-                            .read(register::CONFIG + (n as usize & 4))
-                            .to_le_bytes()[n as usize & 3],
-                    );
+                    put8(at + 12 + 6 + n, device.config_byte(n as usize));
                 }
+            }
+        }
+        CONSOLE if device.is_multiport() => {
+            for (address, byte) in (at..).zip(rng.pick(&AGENT_MESSAGES)) {
+                put8(
+                    address,
+                    if rng.one_in(32) {
+                        rng.draw() as u8
+                    } else {
+                        *byte
+                    },
+                );
             }
         }
         _ => {}
