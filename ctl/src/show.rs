@@ -316,7 +316,7 @@ impl fmt::Display for Contents {
                     Size(u64::from(*bytes))
                 )
             };
-            image(f, "kernel", &guest.kernel)?;
+            image(f, guest.devices.boot(), &guest.kernel)?;
             if let Some(initrd) = &guest.initrd {
                 image(f, "initrd", initrd)?;
             }

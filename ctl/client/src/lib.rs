@@ -69,6 +69,7 @@ pub mod events;
 #[cfg(test)]
 #[path = "../tests/client/fake.rs"]
 mod fake;
+mod firmware;
 pub mod groups;
 pub mod guests;
 pub mod ids;

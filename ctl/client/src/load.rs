@@ -8,13 +8,24 @@ use hearth_common::source::Source;
 use hearth_pack as pack;
 use hearth_pack::{GuestFiles, Lock};
 
+use crate::firmware::pins;
 use crate::{CancelToken, Client, Error, Meter, Result};
 
 /// Reads the client's configuration file. Remarks on its images are left in the result, because an operation reads it
 /// for the plan and again for the execution, and should report them once.
-pub fn load_configuration(client: &Client) -> Result<(pack::Plan, Lock)> {
+///
+/// Guests keep the firmware and UUID that they have in the cluster, unless the file names others.
+pub fn load_configuration(client: &mut Client) -> Result<(pack::Plan, Lock)> {
+    let pinned = client.view().and_then(|view| pins::record(client, &view));
+    // The file's mistakes are reported even if no board answers.
+    let loaded = check_configuration(client, &Source::read(&client.config().path)?)?;
+    pinned.map(|()| loaded)
+}
+
+/// Reads a text for the client's configuration file.
+pub fn check_configuration(client: &Client, source: &Source) -> Result<(pack::Plan, Lock)> {
     let observer: Arc<dyn pack::Observer> = Collector::new(client);
-    Ok(pack::load(&client.config().path, &observer)?)
+    Ok(pack::load_source(source, &observer)?)
 }
 
 /// Reads a single `[[guest]]` table. Also returns the remarks on its images.

@@ -127,6 +127,8 @@ pub enum LossKind {
     Memory,
     /// A guest's Ethernet address.
     MacAddress,
+    /// A guest's firmware, cloud-init seed or UUID.
+    Firmware,
     /// A guest. Its volumes are kept.
     Guest,
     /// The members of a group.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::VolumeKind;
 
+use crate::firmware::pins;
 use crate::protection::obstacles;
 use crate::status::{ClusterStatus, GuestStatus};
 use crate::volumes::provision::create_initial;
@@ -32,6 +33,7 @@ pub fn wait_until_up(client: &mut Client, timeout: Option<Duration>) -> Result<W
     if waited != Waited::Complete || !needs_volumes {
         return Ok(waited);
     }
+    pins::upload_lost(client)?;
     let limit = create_initial(client)?.then_some(TEMPLATE_TIMEOUT);
     let timeout = timeout.into_iter().chain(limit).min();
     wait_until(client, timeout, &mut |view| pending_startup(&cluster, view))

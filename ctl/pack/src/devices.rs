@@ -4,10 +4,11 @@ use std::fmt;
 use std::net::Ipv4Addr;
 
 use cluster_proto::manifest::ReplicaRules;
-use cluster_proto::manifest::{Backing, Guest, Image, Nic};
+use cluster_proto::manifest::{Backing, Guest, Image, MachineOptions, Nic};
 use serde::Serialize;
 
 use super::Size;
+use super::machine::MachineKeys;
 use super::nic_address::address_text;
 
 /// The devices of a guest.
@@ -21,6 +22,8 @@ pub struct Devices {
     nic_addresses: Vec<Address>,
     virtio_console: bool,
     entropy: bool,
+    #[serde(flatten)]
+    machine: MachineKeys,
 }
 
 /// A disk: over an image, or a volume.
@@ -158,7 +161,13 @@ impl Devices {
             nic_addresses: guest.nics.iter().filter_map(Address::of).collect(),
             virtio_console: guest.virtio_console,
             entropy: guest.entropy,
+            machine: guest.machine.into(),
         }
+    }
+
+    /// What the guest starts from: `kernel` or `firmware`.
+    pub fn boot(&self) -> &'static str {
+        self.machine.boot
     }
 }
 
@@ -209,6 +218,23 @@ impl fmt::Display for Disk {
 
 impl fmt::Display for Devices {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.machine != MachineOptions::KERNEL.into() {
+            let MachineKeys {
+                acpi,
+                virtio,
+                on_poweroff,
+                agent,
+                uuid,
+                ..
+            } = self.machine;
+            let uefi = uuid
+                .map(|it| format!(", acpi {acpi}, uuid {it}"))
+                .unwrap_or_default();
+            writeln!(
+                f,
+                "  machine: virtio {virtio}, on_poweroff {on_poweroff}, agent {agent}{uefi}"
+            )?;
+        }
         for disk in &self.disks {
             writeln!(f, "  disk: {disk}")?;
         }

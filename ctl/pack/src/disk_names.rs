@@ -8,9 +8,8 @@ use sha2::{Digest as _, Sha256};
 
 use super::keys::{Keys, Located};
 
-/// How much of a serial that is too long stays readable before a part of its digest.
-const SERIAL_KEPT_BYTES: usize = Serial::MAX_BYTES - 1 - 2 * SERIAL_DIGEST_BYTES;
-const SERIAL_DIGEST_BYTES: usize = 4;
+/// How much of its digest ends a name that is too long.
+const DIGEST_BYTES: usize = 4;
 
 /// What the disk is called in its guest: as given, else as its file or volume, made a label.
 pub fn disk_name(
@@ -56,18 +55,40 @@ fn label(path: &str) -> String {
 
 /// `GUEST-DISK`, or as much of it as leaves room for a hyphen and eight digits of its SHA-256.
 pub fn serial(guest: &Name, disk: &str) -> Option<Serial> {
-    let whole = format!("{guest}-{disk}");
-    if whole.len() <= Serial::MAX_BYTES {
-        return Serial::new(&whole).ok();
+    Serial::new(&shortened(&format!("{guest}-{disk}"), Serial::MAX_BYTES)?).ok()
+}
+
+/// The volume for the UEFI variables of a guest whose first writable volume is `first`.
+pub fn variables_name(first: &str) -> Option<Name> {
+    volume_name(first, "efivars")
+}
+
+/// The volume for an ISO. It has the file's whole name, so that another release gets another volume.
+pub fn iso_name(owner: &Name, path: &str) -> Option<Name> {
+    let file = Path::new(path)
+        .file_name()?
+        .to_string_lossy()
+        .replace('.', "-");
+    volume_name(owner.as_str(), label(&file).trim_matches('-'))
+}
+
+fn volume_name(stem: &str, suffix: &str) -> Option<Name> {
+    Name::new(&shortened(&format!("{stem}-{suffix}"), Name::MAX_BYTES)?).ok()
+}
+
+/// `whole` in at most `max_bytes`. A part of its digest stands for what is cut off.
+fn shortened(whole: &str, max_bytes: usize) -> Option<String> {
+    if whole.len() <= max_bytes {
+        return Some(whole.into());
     }
-    let hash = Sha256::digest(&whole);
-    let digits: String = hash[..SERIAL_DIGEST_BYTES]
+    let hash = Sha256::digest(whole);
+    let digits: String = hash[..DIGEST_BYTES]
         .iter()
         .map(|byte| format!("{byte:02x}"))
         .collect();
     // All of it is ASCII: the guest's name is, and the disk's was made so.
-    let kept = whole.get(..SERIAL_KEPT_BYTES)?;
-    Serial::new(&format!("{kept}-{digits}")).ok()
+    let kept = whole.get(..max_bytes - 1 - 2 * DIGEST_BYTES)?;
+    Some(format!("{kept}-{digits}"))
 }
 
 #[cfg(test)]

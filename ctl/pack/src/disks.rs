@@ -1,6 +1,6 @@
 //! A guest's disks: over an image of the package, or a volume of the board.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use cluster_proto::limits::REPLICAS;
@@ -13,8 +13,8 @@ use toml::de::DeTable;
 
 use super::content::Use;
 use super::disk_names::{disk_name, serial};
-use super::image_store::ImageSource;
 use super::images::{Images, VolumeImage};
+use super::iso::{EXAMPLE_ISO, read_iso};
 use super::keys::{Keys, Located};
 use super::new_volume::{NewVolume, VolumeOrigin};
 use super::replica_rules::DeclaredRules;
@@ -24,7 +24,7 @@ use super::volume_options::{PoolKeys, check_disposable, read_pool_keys};
 
 const EXAMPLE_IMAGE: &str = "image = \"root.ext4\"";
 const EXAMPLE_VOLUME: &str = "volume = \"web-data\"";
-const EXAMPLE_COPIES: &str = "copies = 2";
+pub const EXAMPLE_COPIES: &str = "copies = 2";
 const EXAMPLE_SIZE: &str = "size = \"8G\"";
 const EXAMPLE_OVERLAY: &str = "overlay = \"256M\"";
 /// The keys that only a volume has.
@@ -50,6 +50,28 @@ pub struct PlannedDisk {
     pub new_volume: Option<NewVolume>,
 }
 
+impl PlannedDisk {
+    /// On how many boards it is kept, if it is a volume.
+    pub fn copies(&self) -> Option<u8> {
+        match self.disk.backing {
+            Backing::Replicated { rules, .. } => Some(rules.copies),
+            Backing::Local { .. } => Some(1),
+            Backing::Ephemeral { .. } => None,
+        }
+    }
+
+    /// Its volume, if the guest can write to it.
+    pub fn written_volume(&self) -> Option<&Name> {
+        Some(
+            &self
+                .new_volume
+                .as_ref()
+                .filter(|_| !self.disk.read_only)?
+                .name,
+        )
+    }
+}
+
 /// The volumes that guests have: on which board, called what, and whether one may write to it.
 pub type Volumes = HashMap<(BoardNumber, Name), bool>;
 
@@ -66,6 +88,28 @@ pub struct Owner<'o> {
     pub replicas: &'o [BoardNumber],
     /// Where paths start.
     pub folder: &'o Path,
+}
+
+impl Owner<'_> {
+    /// Records a volume on its boards. Returns false if another disk has it there, unless both only read it.
+    pub fn claim(
+        &self,
+        volumes: &mut Volumes,
+        name: &Name,
+        copies: usize,
+        read_only: bool,
+    ) -> bool {
+        let boards = if copies > 1 {
+            &self.replicas[..copies]
+        } else {
+            &[self.board]
+        };
+        let is_taken = |board: &&BoardNumber| {
+            let before = volumes.insert((**board, name.clone()), !read_only);
+            before.is_some_and(|written| written || !read_only)
+        };
+        boards.iter().filter(is_taken).count() == 0
+    }
 }
 
 /// The tables of a guest's disks.
@@ -86,14 +130,11 @@ pub fn read_disks(
     problems: &mut Vec<Problem>,
 ) -> Option<Vec<PlannedDisk>> {
     let mut names = HashSet::new();
-    // Members' volumes get names of their own, which clash with no other guest's.
-    let volumes = if owner.role == Role::Guest {
-        volumes
-    } else {
-        &mut Volumes::new()
-    };
-    let (mut disks, mut declared) = (Vec::new(), DeclaredRules::default());
-    for table in tables.iter().take(MAX_DISKS) {
+    let (mut disks, mut declared) = (BTreeMap::<_, PlannedDisk>::new(), DeclaredRules::default());
+    let mut ordered: Vec<_> = tables.iter().take(MAX_DISKS).enumerate().collect();
+    // An ISO takes its defaults from the other disks.
+    ordered.sort_by_key(|it| it.1.value.contains_key("iso"));
+    for (position, table) in ordered {
         let mut keys = Keys::new(
             table.value,
             table.span.clone(),
@@ -112,14 +153,25 @@ pub fn read_disks(
         }
         if let Role::Template { scales, .. } = owner.role {
             check_disposable(&mut keys, scales);
+            keys.refuse("iso", "install in a [[guest]], and give the group a `template` that is made from its volume");
         }
-        let disk = read_disk(&mut keys, owner, images, volumes, &mut names);
+        let disk = if keys.has("iso") {
+            let model = disks.values().find(|it| it.written_volume().is_some());
+            read_iso(&mut keys, owner, model, images, volumes, &mut names)
+        } else {
+            // Asking for the key lets a misspelt one get its suggestion.
+            keys.text("iso", EXAMPLE_ISO);
+            read_disk(&mut keys, owner, images, volumes, &mut names)
+        };
         // An invalid disk counts as fully replicated, so that its rules cause no further errors.
-        let copies = disk.as_ref().map_or(Some(REPLICAS as u8), copies_of);
+        let copies = disk
+            .as_ref()
+            .map_or(Some(REPLICAS as u8), PlannedDisk::copies);
         declared.read(&mut keys, copies.unwrap_or(1));
         keys.finish();
-        disks.extend(disk);
+        disks.extend(disk.map(|it| (position, it)));
     }
+    let mut disks: Vec<_> = disks.into_values().collect();
     for planned in &mut disks {
         if let Backing::Replicated { rules, .. } = &mut planned.disk.backing {
             *rules = declared.rules(rules.copies);
@@ -130,15 +182,6 @@ pub fn read_disks(
     Some(all)
 }
 
-/// On how many boards a disk is kept, if it is a volume.
-fn copies_of(planned: &PlannedDisk) -> Option<u8> {
-    match planned.disk.backing {
-        Backing::Replicated { rules, .. } => Some(rules.copies),
-        Backing::Local { .. } => Some(1),
-        _ => None,
-    }
-}
-
 /// Notes a volume on fewer boards than another: it would keep the guest on those, and the other's further copies would
 /// be of no use.
 fn check_copies(
@@ -146,8 +189,12 @@ fn check_copies(
     disks: &[PlannedDisk],
     problems: &mut Vec<Problem>,
 ) {
-    let most = disks.iter().filter_map(copies_of).max().unwrap_or(1);
-    let mut volumes = tables.iter().zip(disks.iter().map(copies_of));
+    let most = disks
+        .iter()
+        .filter_map(PlannedDisk::copies)
+        .max()
+        .unwrap_or(1);
+    let mut volumes = tables.iter().zip(disks.iter().map(PlannedDisk::copies));
     if let Some((table, Some(fewer))) = volumes.find(|it| it.1.is_some_and(|it| it < most)) {
         let boards = ["one board", "two boards", "three boards"];
         let [fewer, others] = [fewer, most].map(|it| boards[usize::from(it) - 1]);
@@ -265,15 +312,9 @@ fn with_image(
         None if keys.has("size") => return None,
         None => length,
     };
-    let (image, download) = match image.source? {
-        ImageSource::File(path) => (Some(path), None),
-        ImageSource::Url(download) => (None, Some(download)),
-    };
     Some(NewVolume {
-        image,
-        download,
         bytes,
-        ..volume?
+        ..volume?.with_source(image.source)
     })
 }
 
@@ -337,7 +378,7 @@ fn read_image(
     })
 }
 
-fn read_volume(
+pub fn read_volume(
     keys: &mut Keys<'_, '_, '_>,
     owner: &Owner<'_>,
     volumes: &mut Volumes,
@@ -358,16 +399,12 @@ fn read_volume(
         keys.problem(copies.span.clone(), message, help);
         return None;
     }
-    let boards = match &copies {
-        Some(copies) => &owner.replicas[..copies.value as usize],
-        None => &[owner.board],
-    };
-    // Two who only read agree; one who writes is alone.
-    let mut is_taken = |board: &BoardNumber| {
-        let before = volumes.insert((*board, volume.clone()), !read_only);
-        before.is_some_and(|written| written || !read_only)
-    };
-    if boards.iter().filter(|board| is_taken(board)).count() > 0 {
+    if !owner.claim(
+        volumes,
+        &volume,
+        copies.as_ref().map_or(1, |it| it.value as usize),
+        read_only,
+    ) {
         let message = format!("another disk of the same board is the volume \"{volume}\"");
         let help = "give each disk a volume of its own, or make all that share one `read_only`";
         keys.problem(text.span.clone(), message, help);

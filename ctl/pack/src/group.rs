@@ -111,6 +111,7 @@ fn read_group(
         "board",
         "list the boards that its members may run on in `allowed`",
     );
+    keys.refuse("uuid", "remove it; the cluster gives each member its own");
     keys.refuse("wanted", "remove it; `size` says how many members run");
     let role = Role::Template {
         scales: size.is_some_and(|it| it.min < it.max),

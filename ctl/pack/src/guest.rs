@@ -1,34 +1,37 @@
 //! A guest of `cluster.toml`.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use cluster_proto::limits::{BOARDS, REPLICAS};
 use cluster_proto::manifest::{
-    Backing, BoardNumber, CommandLine, DEFAULT_PRIORITY, Guest, Image, ImageNumber, MemoryMib,
-    Name, Priority, Protection, VcpuCount,
+    Backing, BoardNumber, DEFAULT_PRIORITY, Guest, Image, MachineOptions, MemoryMib, Name,
+    Priority, Protection, VcpuCount,
 };
-use el2_hyp::image::{ImageError, Kernel, KernelKind, MAX_MEMORY, Pages};
-use hearth_common::source::{Problem, resolve};
+use el2_hyp::image::{KernelKind, MAX_MEMORY};
+use hearth_common::source::Problem;
 use toml::de::DeTable;
 
 use super::address_map::AddressMap;
 use super::boards::ReadBoard;
-use super::content::Use;
+use super::cloud::read_seed;
 use super::disks::{Owner, PlannedDisk, Volumes, disk_tables, read_disks};
+use super::firmware_disks::{self, Extras};
 use super::images::Images;
 use super::keys::{Keys, Located};
 use super::lock::Lock;
+use super::machine::{DEFAULT_FIRMWARE_MEMORY_MIB, read_options, read_uuid, starts_by_firmware};
 use super::network::{Macs, NicContext, Seed, nic_tables, read_nics};
 use super::new_volume::NewVolume;
 use super::nic_address::DhcpOptions;
+use super::pins::{FirmwareStore, Pin};
 use super::protect;
 use super::role::{Role, template_name};
+use super::start::{read_command_line, read_firmware, read_kernel};
+use super::uuid::Uuid;
 use super::values::{note_twice, read_memory, read_name};
 
-const EXAMPLE_KERNEL: &str = "kernel = \"Image\"";
-const EXAMPLE_INITRD: &str = "initrd = \"initramfs.cpio.gz\"";
 const EXAMPLE_MEMORY: &str = "memory = \"256M\"";
 const EXAMPLE_VCPUS: &str = "vcpus = 2";
 
@@ -41,7 +44,7 @@ pub struct PlannedGuest {
     pub former: Option<Name>,
     /// What kind of kernel it starts.
     pub kind: KernelKind,
-    /// The kernel's file.
+    /// The kernel's or firmware's file.
     pub kernel_path: PathBuf,
     /// The initrd's file.
     pub initrd_path: Option<PathBuf>,
@@ -79,7 +82,7 @@ pub struct ReadGuest {
 }
 
 impl ReadGuest {
-    /// The memory that it takes of a board, MiB, its disks' overlays included.
+    /// The memory that it takes of a board, MiB, its flash and its disks' overlays included.
     pub fn needs_mib(&self) -> Option<u64> {
         let overlay = |backing: &Backing| match backing {
             Backing::Ephemeral { overlay, .. } => overlay.map_or(0, |overlay| overlay.get()),
@@ -88,7 +91,11 @@ impl ReadGuest {
         let disks = self.planned.iter().flat_map(|planned| &planned.guest.disks);
         let overlays: u64 = disks.map(|disk| u64::from(overlay(&disk.backing))).sum();
         let memory = self.memory.as_ref()?.value.get();
-        Some(u64::from(memory) + overlays)
+        let flash = self
+            .planned
+            .as_ref()
+            .map_or(0, |it| it.guest.machine.flash_mib());
+        Some(u64::from(memory + flash) + overlays)
     }
 }
 
@@ -107,6 +114,9 @@ pub struct Shared<'s> {
     /// The addresses that are taken.
     pub macs: Macs,
     volumes: Volumes,
+    uuids: HashSet<Uuid>,
+    /// Where pinned firmware is. Without it the lock's pins are ignored, as they must be for a new guest.
+    pub firmware: Option<FirmwareStore>,
     /// The images that they need.
     pub images: Images,
 }
@@ -130,8 +140,51 @@ impl<'s> Shared<'s> {
             addresses: AddressMap::default(),
             macs,
             volumes: Volumes::new(),
+            uuids: HashSet::new(),
+            firmware: None,
             images,
         }
+    }
+
+    /// The pin under the first of a guest's `names` that has one.
+    fn pin(&self, names: [Option<&Name>; 2]) -> Option<&'s Pin> {
+        self.firmware.as_ref()?;
+        names
+            .into_iter()
+            .flatten()
+            .find_map(|it| self.lock.machines.get(it.as_str()))
+    }
+
+    /// The file of a pin's firmware. Notes it if that is lost.
+    fn pinned_firmware(&mut self, pin: &Pin) -> Option<PathBuf> {
+        let store = self.firmware.as_ref()?;
+        let path = store.path(&pin.firmware);
+        if store.has(&pin.firmware) {
+            return Some(path);
+        }
+        self.images.note(&format!(
+            "{} is missing or damaged, so this machine's firmware is used instead. While a board has it, `hearth \
+             apply --dry-run` fetches it again",
+            path.display()
+        ));
+        None
+    }
+
+    /// Reserves a guest's `uuid`, or else its `default`.
+    fn claim_uuid(&mut self, keys: &mut Keys<'_, '_, '_>, default: Option<Uuid>) -> Option<Uuid> {
+        let default = default.map(|value| Located {
+            value,
+            span: keys.span.clone(),
+        });
+        let Located { value, span } = read_uuid(keys).or(default)?;
+        if !self.uuids.insert(value) {
+            keys.problem(
+                span,
+                format!("another guest has the UUID {value}"),
+                "give the newer one a `uuid` from `uuidgen`",
+            );
+        }
+        Some(value)
     }
 }
 
@@ -171,32 +224,59 @@ pub fn read_machine(
     let most = u32::from(VcpuCount::MAX);
     let vcpus = keys.number("vcpus", 1..=most, EXAMPLE_VCPUS);
     let vcpus = vcpus.map_or(1, |vcpus| vcpus.value);
-    keys.require("memory", EXAMPLE_MEMORY);
-    let memory = read_memory(&mut keys, "memory", EXAMPLE_MEMORY);
-    let memory = memory.filter(|memory| can_be_used(&mut keys, memory));
+    let has_firmware = starts_by_firmware(&mut keys);
+    let memory = read_guest_memory(&mut keys, has_firmware);
     let priority = match keys.number("priority", 0..=255, "priority = 100") {
         Some(priority) => u8::try_from(priority.value).ok().map(Priority),
         None => Some(DEFAULT_PRIORITY),
     };
     let command_line = read_command_line(&mut keys);
-    let start = read_start(&mut keys, shared, memory.as_ref());
+    let seed = Seed::of(
+        shared.lock,
+        shared.cluster,
+        own_name.as_ref(),
+        former.as_ref(),
+    );
+    let pin = shared.pin([own_name.as_ref(), former.as_ref()]);
+    let (start, defaults) = if has_firmware {
+        let pinned = pin
+            .filter(|_| !keys.has("firmware"))
+            .and_then(|it| shared.pinned_firmware(it));
+        let start = read_firmware(
+            &mut keys,
+            &mut shared.images,
+            shared.folder,
+            memory.as_ref(),
+            pinned.as_deref(),
+        );
+        let uuid = shared.claim_uuid(&mut keys, pin.map(|it| it.uuid).or(seed.uuid()));
+        (start, MachineOptions::uefi(uuid.map_or([0; 16], |it| it.0)))
+    } else {
+        (
+            read_kernel(
+                &mut keys,
+                &mut shared.images,
+                shared.folder,
+                memory.as_ref(),
+            ),
+            MachineOptions::KERNEL,
+        )
+    };
+    let machine = read_options(&mut keys, defaults);
+    let cloud = keys.table("cloud", role.cloud_heading());
     let virtio_console = keys.truth("virtio_console", false);
     let entropy = keys.truth("entropy", true);
     let stay = keys.truth("stay", false);
     let protection = protect::read(&mut keys);
     let (disk_tables, nic_tables) = (disk_tables(&mut keys, role), nic_tables(&mut keys, role));
+    let span = keys.span.clone();
     let problems = keys.finish();
 
     let nics = read_nics(
         &nic_tables,
         name.as_ref().map_or("", Name::as_str),
         role,
-        &Seed::of(
-            shared.lock,
-            shared.cluster,
-            own_name.as_ref(),
-            former.as_ref(),
-        ),
+        &seed,
         NicContext {
             macs: &mut shared.macs,
             addresses: &mut shared.addresses,
@@ -226,8 +306,30 @@ pub fn read_machine(
             replicas: &replica_boards(shared.boards, board, allowed.unwrap_or(0)),
             folder: shared.folder,
         };
-        let both = (&mut shared.images, &mut shared.volumes);
-        read_disks(&disk_tables, &owner, both, problems)
+        // Members' volumes get names of their own, which clash with no other guest's.
+        let volumes = if role == Role::Guest {
+            &mut shared.volumes
+        } else {
+            &mut Volumes::new()
+        };
+        let extras = Extras {
+            seed: cloud.and_then(|it| read_seed(&it, role, shared.folder, problems)),
+            pinned_variables: pin.and_then(|it| it.variables.as_deref()),
+            span,
+        };
+        let mut disks = read_disks(
+            &disk_tables,
+            &owner,
+            (&mut shared.images, volumes),
+            problems,
+        )?;
+        if has_firmware {
+            problems.extend(
+                firmware_disks::append(&mut disks, extras, &owner, &mut shared.images, volumes)
+                    .err(),
+            );
+        }
+        Some(disks)
     });
 
     let amount = memory.as_ref().map(|memory| memory.value);
@@ -250,7 +352,7 @@ pub fn read_machine(
             allowed: allowed?,
             apart,
             prefer_apart,
-            machine: Default::default(),
+            machine,
             starts: starts? && role == Role::Guest,
             disks: disks.into_iter().collect(),
             nics: nics?.into_iter().collect(),
@@ -287,6 +389,23 @@ pub fn read_machine(
         board: first.filter(|_| bound).map(|board| usize::from(board.0)),
         planned,
     }
+}
+
+/// A guest's `memory`, which has a default only with firmware.
+fn read_guest_memory(
+    keys: &mut Keys<'_, '_, '_>,
+    has_firmware: bool,
+) -> Option<Located<MemoryMib>> {
+    let memory = read_memory(keys, "memory", EXAMPLE_MEMORY);
+    if has_firmware && !keys.has("memory") {
+        let value = MemoryMib::new(DEFAULT_FIRMWARE_MEMORY_MIB).ok()?;
+        return Some(Located {
+            value,
+            span: keys.span.clone(),
+        });
+    }
+    keys.require("memory", EXAMPLE_MEMORY);
+    memory.filter(|memory| can_be_used(keys, memory))
 }
 
 /// Whether a guest can address all of its memory. Notes it if not.
@@ -407,84 +526,4 @@ fn read_wanted(keys: &mut Keys<'_, '_, '_>) -> Option<bool> {
             None
         }
     }
-}
-
-/// What a guest starts from.
-struct Start {
-    kernel: ImageNumber,
-    kind: KernelKind,
-    kernel_path: PathBuf,
-    initrd: Option<ImageNumber>,
-    initrd_path: Option<PathBuf>,
-}
-
-/// The kernel and initrd of a guest, which must fit its memory.
-fn read_start(
-    keys: &mut Keys<'_, '_, '_>,
-    shared: &mut Shared<'_>,
-    memory: Option<&Located<MemoryMib>>,
-) -> Option<Start> {
-    keys.require("kernel", EXAMPLE_KERNEL);
-    let kernel_text = keys.text("kernel", EXAMPLE_KERNEL);
-    let initrd_text = keys.text("initrd", EXAMPLE_INITRD);
-    let mut add = |text: &Located<&str>, used| shared.images.add(keys, shared.folder, (text, used));
-    let kernel = kernel_text.as_ref().and_then(|text| add(text, Use::Kernel));
-    let initrd = initrd_text.as_ref().map(|text| add(text, Use::Initrd));
-
-    let (kernel, kernel_text) = (kernel?, kernel_text?);
-    let length = |number| u64::from(shared.images.image(number).length);
-    let view = Kernel::new(shared.images.head(kernel), length(kernel))
-        .map_err(|error| note_kernel(keys, &kernel_text, &error))
-        .ok()?;
-    let initrd = match initrd {
-        Some(initrd) => Some(initrd?),
-        None if keys.has("initrd") => return None,
-        None => None,
-    };
-    if let Some(memory) = memory {
-        let layout = view.layout(memory.value.bytes(), initrd.map(length));
-        if let Err(error) = layout {
-            let help = "give the guest more memory";
-            keys.problem(memory.span.clone(), error.to_string(), help);
-            return None;
-        }
-    }
-    if view.pages() == Some(Pages::Kib16) {
-        shared.images.note(&format!(
-            "{} wants pages of 16 KiB: a board whose cores have none, such as the Raspberry Pi 4's Cortex-A72, does not start it",
-            kernel_text.value
-        ));
-    }
-    let path = |text: Located<&str>| resolve(shared.folder, text.value);
-    Some(Start {
-        kernel,
-        kind: view.kind(),
-        kernel_path: path(kernel_text),
-        initrd,
-        initrd_path: initrd_text.map(path),
-    })
-}
-
-/// Notes why a file is no kernel.
-fn note_kernel(keys: &mut Keys<'_, '_, '_>, path: &Located<&str>, error: &ImageError) {
-    let help = match error {
-        ImageError::Foreign(foreign) => foreign.advice(),
-        _ => "give an arm64 Linux Image, or a flat binary for QEMU's virt machine",
-    };
-    let message = match error {
-        ImageError::Foreign(foreign) => {
-            format!("{} is {foreign}, not a kernel that can start", path.value)
-        }
-        other => format!("{}: {other}", path.value),
-    };
-    keys.problem(path.span.clone(), message, help);
-}
-
-fn read_command_line(keys: &mut Keys<'_, '_, '_>) -> Option<CommandLine> {
-    let Some(text) = keys.text("command_line", "command_line = \"console=ttyAMA0\"") else {
-        return (!keys.has("command_line")).then(CommandLine::default);
-    };
-    let line = CommandLine::new(text.value);
-    line.map_err(|rule| keys.problem(text.span, "this cannot be a command line", rule.to_string()))
-        .ok()
 }

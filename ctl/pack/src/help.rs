@@ -38,6 +38,12 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   kernel = "Image"           # arm64 Image (gzip, zstd, EFI zboot, too), ELF or flat binary; paths start from this file's folder
   initrd = "initramfs.gz"    # optional
   command_line = "console=ttyAMA0 quiet"   # optional, up to 1024 bytes
+  firmware = "QEMU_EFI.fd"   # instead of these three: it boots its disk by UEFI; default Debian's EDK2, and 1G of memory
+  acpi = false               # firmware gives it a device tree instead of ACPI; default true
+  uuid = "5f0c1c9e-8f4b-4a53-9d52-0b1f6e0a7c11"   # with firmware; default derived, and kept from then on
+  virtio = "pci"             # or "mmio"; default "pci" with firmware, otherwise "mmio"
+  on_poweroff = "stop"       # or "restart"; default "stop" with firmware, otherwise "restart"
+  agent = true               # a port for qemu-guest-agent; default only with firmware
   priority = 100             # 0 to 255, the greater runs first; default 100
   board = "alpha"            # whose disk has its volumes; default the first board
   allowed = ["alpha", "beta"]  # where it may run; default everywhere
@@ -48,6 +54,12 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   protect = "memory"         # it resumes on a standby when its board is lost; or "snapshot"; default "none"
   virtio_console = true      # besides its PL011; default false
   entropy = false            # a source of random numbers; default true
+
+  [guest.cloud]              # optional, with firmware: what cloud-init sets up at the first start
+  user = "anna"              # default "hearth"
+  ssh_keys = ["~/.ssh/id_ed25519.pub"]   # public keys, as files or text
+  packages = ["qemu-guest-agent"]
+  user_data = "nas.yaml"     # instead of these two: a whole file
 
   [[guest.nic]]              # up to 4
   mac = "02:00:5e:10:20:31"  # optional; otherwise made from cluster, guest and position
@@ -61,6 +73,8 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   [[guest.disk]]             # up to 4
   image = "root.ext4"        # raw or qcow2, fresh at every start of the guest, or:
   volume = "web-data"        # a volume of the board's disk; with an image, too, it is made of that where there is none
+  iso = "installer.iso"      # instead of an image: a read-only volume, which boots while no other disk does
+  sha256 = "9f86d0..."       # the digest of an image or iso that is an http(s) URL
   template = "debian"        # or it is a clone of what `hearth image add` has stored; needs a pool
   thin = true                # no space is reserved for the volume; default only with a template; needs a pool
   copies = 2                 # on how many boards the volume is kept: 1 to 3; default 1

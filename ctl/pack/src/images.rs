@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use cluster_proto::manifest::{Digest, Image, ImageNumber, MAX_IMAGES};
 use el2_hyp::image::HEAD_BYTES;
@@ -54,12 +55,15 @@ enum Format {
     File(Use),
     Firmware,
     Unpacked(PreparedImage),
+    /// It has no file.
+    Made(Arc<[u8]>),
 }
 
 impl Format {
     fn open(&self, path: &Path) -> Result<Content, Unusable> {
         match self {
             Self::File(used) => Content::open(path, *used),
+            Self::Made(bytes) => Ok(Content::made(bytes.to_vec())),
             Self::Firmware => uefi::open(path),
             Self::Unpacked(image) => image.content(path),
         }
@@ -89,6 +93,20 @@ impl FoundImage {
             format: Format::File(used),
             head: measured.head,
         })
+    }
+
+    /// A small image that has no file. Messages call it `name`.
+    pub fn made(name: &str, bytes: Vec<u8>) -> Self {
+        Self {
+            image: Image {
+                digest: digest(&bytes),
+                length: bytes.len() as u32,
+                crc32c: crc32c(&bytes),
+            },
+            path: name.into(),
+            head: bytes.iter().copied().take(HEAD_BYTES).collect(),
+            format: Format::Made(bytes.into()),
+        }
     }
 
     /// Its bytes, once more.
@@ -233,6 +251,21 @@ impl Images {
             source: Some(source),
             length,
         })
+    }
+
+    /// Adds an image that has no file. Returns `None` if the package is full.
+    pub(crate) fn add_made(&mut self, found: FoundImage) -> Option<ImageNumber> {
+        let image = found.image;
+        if self.list.len() < MAX_IMAGES && self.list.iter().all(|it| it.image != image) {
+            self.list.push(found);
+        }
+        Some(ImageNumber(
+            self.list
+                .iter()
+                .position(|it| it.image == image)?
+                .try_into()
+                .ok()?,
+        ))
     }
 
     /// Reads a file once.

@@ -190,6 +190,9 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
 
     /// Notes `key` if it is there, and says `why` it makes no sense here. From then on it counts as missing.
     pub fn refuse(&mut self, key: &'static str, why: &str) {
+        if self.refused.contains(&key) {
+            return;
+        }
         self.refused.push(key);
         if let Some((name, _)) = self.table.get_key_value(key) {
             let message = format!("this {} cannot have `{key}`", self.what);

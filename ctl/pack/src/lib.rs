@@ -7,6 +7,7 @@
 //! In reading order:
 //! - `operations`: the entry points. `plan` parses and checks the text, using the table reader in `keys`.
 //! - `boards`, `guest`, `disks`, `network`, [`protect`], `group`, `service`: one part of the configuration each.
+//! - `start`, `machine`, [`cloud`], `iso`, `firmware_disks`, `pins`: how a guest boots, and what UEFI needs for that.
 //! - `address_map`, `capacity`, `state`: checks across these parts.
 //! - `images` and [`content`]: the files that guests start from, and their formats.
 //! - [`ImageStore`] fetches and unpacks disk images, [`boot`] inspects them, and [`uefi`] finds firmware.
@@ -20,6 +21,7 @@ mod balancing;
 mod boards;
 pub mod boot;
 mod capacity;
+pub mod cloud;
 pub mod content;
 mod deprecated;
 mod devices;
@@ -28,6 +30,7 @@ mod disk_format;
 mod disk_image;
 mod disk_names;
 mod disks;
+mod firmware_disks;
 mod full_state;
 mod group;
 mod guest;
@@ -36,8 +39,10 @@ mod help;
 mod helper;
 mod image_store;
 mod images;
+mod iso;
 mod keys;
 mod lock;
+mod machine;
 mod network;
 mod new_volume;
 mod nic;
@@ -45,6 +50,7 @@ mod nic_address;
 mod operations;
 mod packed;
 pub mod parse;
+mod pins;
 mod plan;
 mod planned;
 mod progress;
@@ -53,12 +59,14 @@ mod replica_rules;
 mod role;
 pub mod secret;
 mod service;
+mod start;
 mod state;
 #[cfg(feature = "cli")]
 mod terminal;
 #[cfg(test)]
 mod tests;
 pub mod uefi;
+mod uuid;
 mod values;
 mod volume_options;
 
@@ -67,21 +75,25 @@ pub use balancing::{Balancing, check_text};
 pub use devices::{Devices, written};
 pub use disk_format::DiskFormat;
 pub use disk_image::DiskImage;
+pub use disk_names::variables_name;
 pub use full_state::FullClusterState;
 pub use group::{DEFAULT_BUSY_PERCENT, PlannedGroup, is_member_name};
 pub use hearth_common::size::Size;
 pub use image_store::{Download, ImageError, ImageSource, ImageStore, scratch_folder};
 pub use images::{FoundImage, crc32c, digest};
 pub use lock::Lock;
+pub use machine::{DEFAULT_FIRMWARE_MEMORY_MIB, MachineKeys};
 pub use new_volume::{NewVolume, VolumeOrigin};
 pub use nic_address::{DhcpOptions, address_text, options_text};
-pub use operations::{Arguments, key_path, load, manifest, pack};
+pub use operations::{Arguments, key_path, load, load_source, manifest, pack};
 pub use packed::Packed;
+pub use pins::{FirmwareStore, Pin};
 pub use plan::{Outline, load_guest, outline};
 pub use planned::{GuestFiles, Plan};
 pub use progress::Observer;
 pub use service::has_port;
 #[cfg(feature = "cli")]
 pub use terminal::{one_guest, print_notes, run, whole};
+pub use uuid::Uuid;
 
 pub use crate::deprecated::in_root::*;

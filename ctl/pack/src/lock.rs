@@ -16,6 +16,7 @@ use cluster_proto::timing::Timing;
 use hearth_common::report::Failure;
 use serde::Deserialize;
 
+use super::pins::Pin;
 use super::secret;
 
 const ABOUT: &str = "\
@@ -47,6 +48,9 @@ pub struct Lock {
     /// had when this file was rebuilt, or that a restored guest has brought.
     #[serde(default)]
     pub addresses: BTreeMap<String, Vec<String>>,
+    /// What guests with firmware keep.
+    #[serde(default)]
+    pub machines: BTreeMap<String, Pin>,
     /// What a later `hearth` keeps here, as it is.
     #[serde(flatten)]
     pub later: BTreeMap<String, toml::Value>,
@@ -179,6 +183,13 @@ impl Lock {
             for (guest, addresses) in &self.addresses {
                 let _ = writeln!(text, "{guest:?} = {addresses:?}");
             }
+        }
+        for (guest, pin) in &self.machines {
+            let _ = write!(
+                text,
+                "\n[machines.{guest:?}]\n{}",
+                toml::to_string(pin).unwrap_or_default()
+            );
         }
         text
     }

@@ -16,6 +16,7 @@ use super::lock::Lock;
 use super::nic::{Listed, read_rules};
 use super::nic_address::{DhcpOptions, read_settings};
 use super::role::Role;
+use super::uuid::Uuid;
 use super::values::limit;
 
 /// A line with a board's address.
@@ -173,6 +174,12 @@ impl Seed {
                 .map(|(cluster, guest)| format!("{cluster}/{}", first(guest))),
             pinned: pinned.cloned().unwrap_or_default(),
         }
+    }
+
+    /// The UUID of a new guest. It changes when the addresses do: cloud-init ties a guest's network configuration to
+    /// those, and writes it again only for a new instance.
+    pub fn uuid(&self) -> Option<Uuid> {
+        Some(Uuid::derived(&format!("{}/uuid", self.text.as_ref()?)))
     }
 
     /// The address of NIC `index` if the configuration gives none: the same whenever and wherever it is packed.

@@ -40,6 +40,16 @@ pub enum VolumeOrigin {
 }
 
 impl NewVolume {
+    /// The same, with this file or URL as its image.
+    pub(crate) fn with_source(mut self, source: Option<ImageSource>) -> Self {
+        match source {
+            Some(ImageSource::File(path)) => self.image = Some(path),
+            Some(ImageSource::Url(download)) => self.download = Some(download),
+            None => {}
+        }
+        self
+    }
+
     /// The file or URL of its image.
     pub fn image_source(&self) -> Option<ImageSource> {
         self.image

@@ -93,12 +93,19 @@ pub fn manifest(configuration: &Path, board: &str) -> Result<Vec<u8>, Failure> {
 /// # Errors
 /// All mistakes in the configuration.
 pub fn load(configuration: &Path, observer: &Arc<dyn Observer>) -> Result<(Plan, Lock), Failure> {
-    let source = Source::read(configuration)?;
-    let lock = Lock::read(configuration)?.unwrap_or_default();
+    load_source(&Source::read(configuration)?, observer)
+}
+
+/// As [`load`], for a text that need not be in its file yet.
+///
+/// # Errors
+/// All mistakes in the configuration.
+pub fn load_source(source: &Source, observer: &Arc<dyn Observer>) -> Result<(Plan, Lock), Failure> {
+    let lock = Lock::read(&source.path)?.unwrap_or_default();
     let mistakes = |problems| Failure::Mistakes(source.clone(), problems);
-    let outline = plan::outline(&source).map_err(mistakes)?;
+    let outline = plan::outline(source).map_err(mistakes)?;
     let first = outline.used().next().map(|board| board.name.to_string());
-    let plan = plan::plan(&source, first.as_deref(), &lock, Progress::new(observer));
+    let plan = plan::plan(source, first.as_deref(), &lock, Progress::new(observer));
     let plan = plan.map_err(mistakes)?;
     plan.images.notes().iter().for_each(|it| observer.note(it));
     Ok((plan, lock))

@@ -144,7 +144,12 @@ impl fmt::Display for Packed {
                 guest.name, guest.vcpus, guest.memory_mib
             )?;
             let (path, size) = (guest.kernel.path.display(), Size(guest.kernel.bytes.into()));
-            write!(f, ", kernel {path} ({}", guest.kernel_kind)?;
+            write!(
+                f,
+                ", {} {path} ({}",
+                guest.devices.boot(),
+                guest.kernel_kind
+            )?;
             if let Some(wrapping) = &guest.kernel.unpacked {
                 write!(f, " out of {wrapping}")?;
             }
@@ -197,6 +202,7 @@ pub fn summary(
             priority: guest.priority.0,
             command_line: guest.command_line.as_str().to_string(),
             kernel_kind: match planned.kind {
+                _ if guest.machine.has_firmware() => "UEFI",
                 KernelKind::Image => "arm64 Image",
                 KernelKind::Flat => "flat binary",
             },

@@ -29,6 +29,7 @@ use super::keys::{Keys, Located};
 use super::lock::Lock;
 use super::network::{Macs, check_listed};
 use super::nic_address::DhcpOptions;
+use super::pins::FirmwareStore;
 use super::planned::{GuestFiles, Plan};
 use super::progress::{Observer, Progress};
 use super::service::{read_services, service_mac};
@@ -53,9 +54,8 @@ pub fn plan(
 ) -> Result<Plan, Vec<Problem>> {
     let document = parse(source)?;
     let mut problems = Vec::new();
-    let folder = source.path.parent().unwrap_or(Path::new(""));
     let images = Images::new(progress);
-    let plan = read(&document, folder, lock, board, images, &mut problems);
+    let plan = read(&document, &source.path, lock, board, images, &mut problems);
     problems.sort_by_key(|problem| problem.span.as_ref().map(|span| span.start));
     match plan {
         Some(plan) if problems.is_empty() => Ok(plan),
@@ -237,7 +237,7 @@ fn parse(source: &Source) -> Result<DeTable<'_>, Vec<Problem>> {
 /// Reads the whole document. A value that is wrong is noted in `problems`; there is no plan then.
 fn read(
     document: &DeTable<'_>,
-    folder: &Path,
+    path: &Path,
     lock: &Lock,
     board: Option<&str>,
     images: Images,
@@ -280,7 +280,9 @@ fn read(
     number_boards(&mut boards, &mut witnesses, lock, problems);
     let links = read_links(&boards, problems);
     let cluster_name = cluster.as_ref().and_then(|cluster| cluster.name.as_ref());
+    let folder = path.parent().unwrap_or(Path::new(""));
     let mut shared = Shared::new(folder, (cluster_name, lock), &boards, macs, images);
+    shared.firmware = Some(FirmwareStore::beside(path));
     shared.dhcp = cluster
         .as_ref()
         .map(|it| it.dhcp.clone())

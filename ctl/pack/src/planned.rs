@@ -1,15 +1,18 @@
 //! What a package will hold, once its configuration was read.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use cluster_proto::manifest::{Backing, Board, Guest, Image, ImageNumber, Summary};
 use cluster_proto::package::Settings;
-use cluster_proto::state::types::{ServiceSpec, VolumeOptionList};
+use cluster_proto::state::types::{SEED_SERIAL, ServiceSpec, VolumeOptionList};
+use hearth_common::report::Failure;
 
 use super::group::PlannedGroup;
 use super::guest::PlannedGuest;
 use super::images::{FoundImage, Images};
 use super::new_volume::{NewVolume, volume_options};
+use super::pins::FirmwareStore;
 
 /// What a package will hold.
 #[derive(Debug)]
@@ -84,6 +87,23 @@ impl GuestFiles {
     pub fn image(&self, number: ImageNumber) -> Option<&Image> {
         let found = self.images.get(usize::from(number.0))?;
         Some(&found.image)
+    }
+
+    /// Copies its firmware and seed, if it has any, to the store beside `configuration`.
+    ///
+    /// # Errors
+    /// They cannot be written.
+    pub fn keep_boot_images(&self, configuration: &Path) -> Result<(), Failure> {
+        let seed = self.guest.disks.iter().find_map(|disk| match disk.backing {
+            Backing::Ephemeral { image, .. } if disk.serial.as_str() == SEED_SERIAL => Some(image),
+            _ => None,
+        });
+        let numbers = seed
+            .into_iter()
+            .chain([self.guest.kernel])
+            .filter(|_| self.guest.machine.has_firmware());
+        let mut images = numbers.filter_map(|it| self.images.get(usize::from(it.0)));
+        images.try_for_each(|it| FirmwareStore::beside(configuration).keep(it))
     }
 
     /// Its images, each once.

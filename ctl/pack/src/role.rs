@@ -27,6 +27,13 @@ impl Role {
         }
     }
 
+    pub fn cloud_heading(self) -> &'static str {
+        match self {
+            Self::Guest => "[guest.cloud]",
+            Self::Template { .. } => "[group.cloud]",
+        }
+    }
+
     pub fn disk_heading(self) -> &'static str {
         match self {
             Self::Guest => "[[guest.disk]]",

@@ -20,6 +20,7 @@ use super::full_state::FullClusterState;
 use super::images::digest;
 use super::lock::Lock;
 use super::new_volume::volume_options;
+use super::pins::Pin;
 use super::planned::Plan;
 
 impl Plan {
@@ -73,13 +74,30 @@ impl Plan {
     pub fn keep(&mut self, lock: &mut Lock, configuration: &Path) -> Result<(), Failure> {
         let before = lock.clone();
         self.count(lock)?;
+        if !lock.machines.is_empty() {
+            self.keep_boot_images(configuration)?;
+        }
         if *lock != before {
             lock.write(configuration)?;
         }
         Ok(())
     }
 
-    /// The same, and leaves the file as it is.
+    /// Copies the guests' firmware and seeds to the store beside `configuration`.
+    ///
+    /// # Errors
+    /// It cannot be written.
+    pub fn keep_boot_images(&self, configuration: &Path) -> Result<(), Failure> {
+        let guests = self
+            .machines()
+            .enumerate()
+            .filter(|it| it.1.guest.machine.has_firmware());
+        guests
+            .filter_map(|it| self.files(it.0))
+            .try_for_each(|it| it.keep_boot_images(configuration))
+    }
+
+    /// As [`Self::keep`], but changes no file.
     ///
     /// # Errors
     /// There is too much in the configuration.
@@ -97,6 +115,11 @@ impl Plan {
                     lock.addresses.entry(name.into()).or_insert(pinned);
                 }
             }
+        }
+        for guest in self.machines().map(|it| &it.guest) {
+            let pin = Pin::of(guest, self.images.image(guest.kernel).digest);
+            lock.machines
+                .extend(pin.map(|it| (guest.name.to_string(), it)));
         }
         // Every board's package is of the same edition.
         let mut plan = self.summary.clone();

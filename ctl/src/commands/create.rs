@@ -1,21 +1,33 @@
 //! `hearth guest create`.
 
 use std::fmt::Write as _;
+use std::io::{IsTerminal as _, stdin};
 use std::path::PathBuf;
 
-use hearth_client::create::CreateGuestRequest;
-use hearth_client::{Planned, Result};
+use clap::ArgGroup;
+use cluster_proto::manifest::DEFAULT_PRIORITY;
+use hearth_client::create::{CreateGuestRequest, ImageGuestRequest, plan_from_image};
+use hearth_client::{Client, Planned, Result};
 use hearth_common::report::EXIT_CODES;
 use hearth_common::source::Source;
+use hearth_common::units::Unit;
 use hearth_pack as pack;
 
+use super::confirm::{Prompt, confirmed, show};
 use super::execute::run_plan;
 use super::output::Output;
 use super::target::Target;
-use super::waiting::WaitOptions;
+use super::waiting::{WaitOptions, cancel_on_interrupt};
 
 const ABOUT: &str = "\
-FILE has a [[guest]] table as in cluster.toml (`hearth pack --help`); or the options describe the guest. Its images \
+With --image or --iso the guest is called NAME, and boots that disk by UEFI:
+
+  hearth guest create nas --image debian-13-genericcloud-arm64.qcow2 --size 16G --ssh-key ~/.ssh/id_ed25519.pub
+
+It gets 1G of memory, a NIC, and a new thin volume NAME-root with two copies where the cluster can. The command prints \
+what it chose, and offers to add the guest to cluster.toml. Ctrl-C removes what it has created.
+
+Otherwise FILE has a [[guest]] table as in cluster.toml (`hearth pack --help`); or the options describe the guest. Its images \
 are uploaded to one board. A second board fetches a copy, and others do when they have to start the guest. With \
 --wait the command returns when the guest runs.
 
@@ -26,11 +38,12 @@ no virtio console, and only writable disks.";
 /// Create a guest in a running cluster.
 #[derive(clap::Args)]
 #[command(after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
+#[command(group = ArgGroup::new("described").args(["name", "image", "iso"]).multiple(true))]
 pub struct Arguments {
-    /// A file with the guest's table.
-    #[arg(required_unless_present = "name", conflicts_with_all = ["name", "kernel", "memory"])]
+    /// With --image or --iso, the guest's name; otherwise a file with its table.
+    #[arg(value_name = "NAME|FILE", required_unless_present = "name", conflicts_with_all = ["name", "kernel"])]
     file: Option<PathBuf>,
-    /// Its name.
+    /// The name of a guest with --kernel.
     #[arg(long, requires_all = ["kernel", "memory"])]
     name: Option<String>,
     /// Its kernel: an arm64 Image, which may be compressed, an ELF file or a flat binary.
@@ -39,8 +52,8 @@ pub struct Arguments {
     /// Its initrd.
     #[arg(long, value_name = "FILE")]
     initrd: Option<String>,
-    /// Its memory.
-    #[arg(long, value_name = "MIB")]
+    /// Its memory, such as 2G; a bare number is MiB.
+    #[arg(long, value_name = "SIZE", value_parser = mib, requires = "described")]
     memory: Option<u32>,
     /// Its vCPUs.
     #[arg(long, value_name = "N", default_value_t = 1)]
@@ -58,10 +71,10 @@ pub struct Arguments {
     #[arg(long)]
     nic: bool,
     /// A NIC whose DHCP requests the board answers with this address, and with the cluster's gateway and dns.
-    #[arg(long, value_name = "ADDRESS/PREFIX", conflicts_with = "file")]
+    #[arg(long, value_name = "ADDRESS/PREFIX", requires = "described")]
     address: Option<String>,
     /// How its memory is protected against the loss of its board (`hearth protect --help`).
-    #[arg(long, value_name = "KIND", conflicts_with = "file", num_args = 0..=1, default_missing_value = "memory")]
+    #[arg(long, value_name = "KIND", requires = "described", num_args = 0..=1, default_missing_value = "memory")]
     #[arg(value_parser = pack::protect::KINDS.map(pack::protect::name))]
     protect: Option<String>,
     /// Do not start it yet.
@@ -71,9 +84,102 @@ pub struct Arguments {
     wait: WaitOptions,
     #[command(flatten)]
     target: Target,
+    #[command(flatten)]
+    uefi: ImageOptions,
+}
+
+/// The options of a guest that starts by UEFI.
+#[derive(clap::Args)]
+#[group(requires = "source", conflicts_with_all = ["name", "kernel", "initrd", "command_line", "disks"])]
+#[command(next_help_heading = "Disk images", group = ArgGroup::new("source").args(["image", "iso"]).multiple(true))]
+struct ImageOptions {
+    /// The disk to boot: a file, an http(s) URL, or a template of `hearth image`.
+    #[arg(long, value_name = "FILE|URL|TEMPLATE")]
+    image: Option<String>,
+    /// An installer, which starts while the disk has nothing to boot.
+    #[arg(long, value_name = "FILE|URL")]
+    iso: Option<String>,
+    /// The SHA-256 of the file at the URL.
+    #[arg(long, value_name = "DIGEST")]
+    sha256: Option<String>,
+    /// The size of its disk, such as 16G; by default the image's, or 16G with --iso alone.
+    #[arg(long, value_parser = mib)]
+    size: Option<u32>,
+    /// A public key that may log in; may be given several times.
+    #[arg(long = "ssh-key", value_name = "FILE|KEY")]
+    ssh_keys: Vec<String>,
+    /// The user that cloud-init creates; by default hearth.
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// A package that cloud-init installs; may be given several times.
+    #[arg(long = "package", value_name = "NAME")]
+    packages: Vec<String>,
+    /// cloud-init's whole user data.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["ssh_keys", "packages"])]
+    user_data: Option<PathBuf>,
+    /// The board for the first copy of its volumes; by default the one with the most free memory.
+    #[arg(long)]
+    board: Option<String>,
+    /// On how many boards its volumes are kept.
+    #[arg(long, value_name = "1..3")]
+    copies: Option<u8>,
+    /// Firmware other than Debian's EDK2.
+    #[arg(long, value_name = "FILE")]
+    firmware: Option<PathBuf>,
+    /// Add the guest to cluster.toml without asking.
+    #[arg(long)]
+    save: bool,
+    /// Do not add it, and do not ask. That is the default without a terminal.
+    #[arg(long, conflicts_with = "save")]
+    no_save: bool,
+}
+
+fn mib(text: &str) -> Result<u32, String> {
+    Unit::MIB.parse_option(text)
+}
+
+impl ImageOptions {
+    fn wants_saving(&self) -> Result<bool> {
+        let prompt = Prompt {
+            question: "Add the guest to cluster.toml once it is created?",
+            unattended: "give --save",
+        };
+        Ok(self.save
+            || (!self.no_save && stdin().is_terminal() && confirmed(&[""; 0], prompt, false)?))
+    }
 }
 
 impl Arguments {
+    fn image_request(&self) -> Result<ImageGuestRequest> {
+        let uefi = &self.uefi;
+        Ok(ImageGuestRequest {
+            name: self
+                .file
+                .as_ref()
+                .map(|it| it.display().to_string())
+                .unwrap_or_default(),
+            image: uefi.image.clone(),
+            iso: uefi.iso.clone(),
+            sha256: uefi.sha256.clone(),
+            memory_mib: self.memory,
+            size_mib: uefi.size,
+            vcpus: Some(self.vcpus),
+            priority: Some(self.priority).filter(|it| *it != DEFAULT_PRIORITY.0),
+            protect: self.protect.clone(),
+            address: self.address.clone(),
+            board: uefi.board.clone(),
+            copies: uefi.copies,
+            firmware: uefi.firmware.clone(),
+            user: uefi.user.clone(),
+            ssh_keys: uefi.ssh_keys.clone(),
+            packages: uefi.packages.clone(),
+            user_data: uefi.user_data.clone(),
+            save: uefi.wants_saving()?,
+            stopped: self.stopped,
+            wait: self.wait.given(),
+        })
+    }
+
     /// The guest's table.
     fn source(&self) -> Result<Source> {
         if let Some(path) = &self.file {
@@ -115,8 +221,20 @@ impl Arguments {
     }
 }
 
+fn run_from_image(client: &mut Client, request: &ImageGuestRequest) -> Result<Output> {
+    // Planning may download and unpack the image.
+    cancel_on_interrupt()?;
+    let plan = plan_from_image(client, request)?;
+    show(&plan.steps);
+    let answer = run_plan(client, plan)?;
+    Ok(Output::of(&answer).failed_if(answer.created.complete == Some(false)))
+}
+
 pub fn run(arguments: &Arguments) -> Result<Output> {
     arguments.target.change(|client| {
+        if arguments.uefi.image.is_some() || arguments.uefi.iso.is_some() {
+            return run_from_image(client, &arguments.image_request()?);
+        }
         let Source { path, text } = arguments.source()?;
         let request = CreateGuestRequest {
             table: text,

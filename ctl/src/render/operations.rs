@@ -4,7 +4,7 @@ use std::fmt;
 
 use hearth_client::apply::Applied;
 use hearth_client::clone::Cloned;
-use hearth_client::create::Created;
+use hearth_client::create::{Created, CreatedFromImage};
 use hearth_client::restore::Restored;
 use hearth_client::save::SaveReport;
 use hearth_client::upgrade::{Converted, Upgraded};
@@ -41,6 +41,12 @@ impl Render for Created {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.done)?;
         self.explanation.iter().try_for_each(|it| it.render(f))
+    }
+}
+
+impl Render for CreatedFromImage {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.created.render(f)
     }
 }
 

@@ -75,13 +75,7 @@ impl Executor<'_> {
                 submit(self.client, admit).map(|_| ())
             }
             Step::Dismiss { board } => self.dismiss(board, name),
-            Step::Upload { machine, digest } => {
-                let files = self
-                    .plan
-                    .files(machine)
-                    .ok_or_else(|| not_configured(name))?;
-                images::upload(self.client, files, &digest)
-            }
+            Step::Upload { digest } => images::upload(self.client, self.plan, &digest),
             Step::Create => {
                 let guest = self.create(self.configured_slot(name)?, Purpose::Stopped)?;
                 // This records the configured desired state, which starts the guest.
@@ -189,6 +183,13 @@ impl Executor<'_> {
         }
         if now.manager(guest) != manager {
             submit(self.client, Operation::SetManager { guest, manager })?;
+        }
+        let action = self.wanted.machine_options(slot).on_poweroff;
+        // A pending successor would bring the old action back.
+        for guest in [guest].into_iter().chain(now.successor(guest)) {
+            if now.machine_options(guest).on_poweroff != action {
+                submit(self.client, Operation::SetPowerOffAction { guest, action })?;
+            }
         }
         if let Some(options) = configured_options(&now, guest, self.wanted, slot) {
             submit(self.client, Operation::SetVolumeOptions { guest, options })?;

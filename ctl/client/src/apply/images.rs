@@ -2,41 +2,53 @@
 
 use cluster_proto::state::types::{Digest, Image};
 use hearth_pack as pack;
-use hearth_pack::{FullClusterState, GuestFiles};
+use hearth_pack::{FoundImage, FullClusterState};
 
 use super::step::{Change, Step};
-use crate::create::images::upload_images;
+use crate::create::images::upload_again;
+use crate::firmware::pins;
 use crate::guests::lost_images::is_held;
 use crate::{Client, Result};
 
-/// An upload for each image of the configuration that the cluster state needs and no board holds.
-pub fn lost(now: &FullClusterState, plan: &pack::Plan) -> Vec<Change> {
-    let (mut changes, mut seen) = (Vec::new(), Vec::new());
-    for (machine, files) in (0..).map_while(|at| plan.files(at)).enumerate() {
-        for found in files.all() {
-            let digest = found.image.digest.0;
-            if now.names_image(&digest) && !is_held(now, &digest) && !seen.contains(&digest) {
-                seen.push(digest);
-                let name = found.path.display().to_string();
-                changes.push(Change {
-                    step: Step::Upload { machine, digest },
-                    text: format!("image {name} is on no board, and is uploaded again"),
-                    name,
-                });
-            }
-        }
-    }
-    changes
+/// The images that the cluster state needs, that no board holds, and that this machine has.
+fn replacements(client: &Client, now: &FullClusterState, plan: &pack::Plan) -> Vec<FoundImage> {
+    let is_lost =
+        |it: &&FoundImage| now.names_image(&it.image.digest.0) && !is_held(now, &it.image.digest.0);
+    let stored = pins::lost_images(client, now).into_iter();
+    let others = stored.filter(|stored| plan.images.iter().all(|it| it.image != stored.image));
+    plan.images
+        .iter()
+        .filter(is_lost)
+        .cloned()
+        .chain(others)
+        .collect()
 }
 
-/// Uploads one of a guest's images.
-pub fn upload(client: &mut Client, mut files: GuestFiles, digest: &Digest) -> Result<()> {
-    // Other guests may need it while this one's boards are down. Boards fetch it from each other.
-    files.guest.allowed = 0;
-    let mut images = files.all();
-    images.retain(|it| it.image.digest.0 == *digest);
-    let view = client.view()?;
-    upload_images(client, &view, &files, &images)
+/// An upload for each lost image.
+pub fn lost(client: &Client, now: &FullClusterState, plan: &pack::Plan) -> Vec<Change> {
+    let change = |found: FoundImage| {
+        let name = found.path.display().to_string();
+        Change {
+            step: Step::Upload {
+                digest: found.image.digest.0,
+            },
+            text: format!("image {name} is on no board, and is uploaded again"),
+            name,
+        }
+    };
+    replacements(client, now, plan)
+        .into_iter()
+        .map(change)
+        .collect()
+}
+
+/// Uploads an image, if it is still lost.
+pub fn upload(client: &mut Client, plan: &pack::Plan, digest: &Digest) -> Result<()> {
+    let now = client.view()?.state;
+    let found = replacements(client, &now, plan)
+        .into_iter()
+        .find(|it| it.image.digest.0 == *digest);
+    found.map_or(Ok(()), |it| upload_again(client, &it))
 }
 
 /// What to do about images that have been uploaded since `before` and are in no board's package, if there are any.

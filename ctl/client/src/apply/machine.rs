@@ -3,11 +3,13 @@
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::manifest::MAX_NICS;
 use cluster_proto::state::types::{
-    DeviceSpec, GuestSpec, ReplicaRules, Volume, VolumeKind, VolumeOptionList, VolumeOptions,
+    DeviceSpec, GuestSpec, NO_IMAGE, ReplicaRules, SEED_SERIAL, VARIABLES_SERIAL, Volume,
+    VolumeKind, VolumeOptionList, VolumeOptions,
 };
-use hearth_pack::{FullClusterState, address_text, written};
+use hearth_pack::{FullClusterState, MachineKeys, address_text, written};
 
 use super::step::difference;
+use crate::firmware::{is_seed, seed_of};
 
 /// A guest in the cluster's state, or in the one that the configuration would begin with.
 pub struct Machine<'a> {
@@ -32,7 +34,11 @@ impl<'a> Machine<'a> {
         })
     }
 
-    /// The differences in placement, which can change while the guest runs.
+    fn keys(&self) -> MachineKeys {
+        self.state.machine_options(self.id).into()
+    }
+
+    /// The differences in placement and `on_poweroff`, which can change while the guest runs.
     pub fn placement_differences(&self, wanted: &Self) -> Vec<String> {
         let (old, new) = (self.spec, wanted.spec);
         let boards = |spec: &GuestSpec| {
@@ -53,6 +59,11 @@ impl<'a> Machine<'a> {
             (old.allowed != new.allowed)
                 .then(|| format!("may run on: {} -> {}", boards(old), boards(new))),
             difference("stay", stay(self), stay(wanted)),
+            difference(
+                "on_poweroff",
+                self.keys().on_poweroff,
+                wanted.keys().on_poweroff,
+            ),
         ];
         differences.into_iter().flatten().collect()
     }
@@ -92,7 +103,16 @@ impl<'a> Machine<'a> {
     ) -> Vec<String> {
         let (old, new) = (self.spec, wanted.spec);
         let (old_device_spec, device_spec) = (self.device_spec, wanted.device_spec);
-        let mib = |spec: &GuestSpec| format!("{} MiB", spec.memory_mib);
+        let mib = |it: &Self| {
+            format!(
+                "{} MiB",
+                it.spec
+                    .memory_mib
+                    .saturating_sub(it.state.machine_options(it.id).flash_mib())
+            )
+        };
+        let (old_keys, keys) = (self.keys(), wanted.keys());
+        let seed = |it: &Self| seed_of(it.state, it.id);
         let another = |differs: bool, what: &str| differs.then(|| what.to_string());
         let nics = self.macs() != wanted.macs();
         let rules = old_device_spec.rules != device_spec.rules;
@@ -104,14 +124,30 @@ impl<'a> Machine<'a> {
                 .disks
                 .iter()
                 .map(|it| it.serial.to_string())
+                .filter(|it| ![SEED_SERIAL, VARIABLES_SERIAL].contains(&it.as_str()))
                 .collect()
         };
         let macs = replaced("address", self.macs(), wanted.macs());
         let serials = replaced("serial", serials(old_device_spec), serials(device_spec));
         let differences = [
-            difference("memory", mib(old), mib(new)),
+            difference("memory", mib(self), mib(wanted)),
             difference("vCPUs", old.vcpus, new.vcpus),
-            another(old.kernel != new.kernel, "another kernel"),
+            difference("starts from", old_keys.boot, keys.boot).or(another(
+                old.kernel != new.kernel,
+                &format!("another {}", keys.boot),
+            )),
+            difference("acpi", old_keys.acpi, keys.acpi),
+            difference("virtio", old_keys.virtio, keys.virtio),
+            difference("agent", old_keys.agent, keys.agent),
+            old_keys
+                .uuid
+                .zip(keys.uuid)
+                .and_then(|(old, new)| difference("uuid", old, new))
+                .map(|it| it + " (to cloud-init a new instance, with new ssh host keys)"),
+            another(
+                seed(self) != seed(wanted),
+                "other `cloud` settings (cloud-init applies most only once for each `uuid`)",
+            ),
             another(old.initrd != new.initrd, "another initrd"),
             another(old.command_line != new.command_line, "another command line"),
             another(nics, &format!("other NICs{macs}")),
@@ -155,6 +191,12 @@ impl<'a> Machine<'a> {
             board: match it.kind {
                 VolumeKind::Local => home(it.board),
                 VolumeKind::Ephemeral | VolumeKind::Replicated => BoardId(0),
+            },
+            // The plan names a seed separately.
+            image: if is_seed(self.state, it) {
+                NO_IMAGE
+            } else {
+                it.image
             },
             ..it.clone()
         };

@@ -89,7 +89,7 @@ impl<'a> Prepared<'a> {
         }
         if replaced.is_none() {
             changes = rehearsed(&view, &plan, &wanted, changes, request.restart)?;
-            changes.splice(..0, images::lost(&view.state, &plan));
+            changes.splice(..0, images::lost(client, &view.state, &plan));
             volumes.templates = templates::lacking_for_groups(client, &wanted)?;
             for (_, group) in wanted.groups() {
                 if let Some(loss) = scaling_loss(
@@ -215,6 +215,7 @@ impl<'a> Prepared<'a> {
     /// Writes the lock, and makes the changes.
     pub fn run(mut self, client: &mut Client) -> Result<Applied> {
         let path = client.config().path.clone();
+        self.plan.keep_boot_images(&path)?;
         if let Some(lock) = &self.new_lock {
             lock.write(&path)?;
         }

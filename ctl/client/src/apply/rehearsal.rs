@@ -12,7 +12,9 @@ use hearth_pack::{AddressMap, Claim, FullClusterState, GuestFiles, has_port};
 use super::step::{Change, Step, not_configured};
 use super::{groups, services};
 use crate::connection::require_services;
-use crate::create::entry::{GUEST_KEYS, Purpose, check_addresses, check_name, rehearse_guest};
+use crate::create::entry::{
+    GUEST_KEYS, Purpose, check_addresses, check_name, newer_keys, rehearse_guest,
+};
 use crate::planned::refusal;
 use crate::standalone::find_guest;
 use crate::submit::rehearse;
@@ -33,7 +35,10 @@ pub fn rehearsed(
         let what = match (&plan.services[..], &plan.groups[..]) {
             ([_, ..], _) => "services",
             (_, [_, ..]) => "groups",
-            _ => GUEST_KEYS,
+            _ => plan
+                .machines()
+                .find_map(|it| newer_keys(&it.guest))
+                .unwrap_or(GUEST_KEYS),
         };
         require_services(view, what)?;
     }

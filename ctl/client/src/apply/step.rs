@@ -14,11 +14,7 @@ pub enum Step {
     /// A board or witness is no longer configured.
     Dismiss { board: BoardId },
     /// An image that the cluster state needs is on no board.
-    Upload {
-        /// The position in the configuration of a guest or template that has it.
-        machine: usize,
-        digest: Digest,
-    },
+    Upload { digest: Digest },
     /// A guest is new.
     Create,
     /// A guest's name, placement or desired state changes. That needs no restart.

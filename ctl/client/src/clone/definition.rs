@@ -7,6 +7,7 @@ use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::manifest::{Backing, BoardNumber, Disk, Guest, ImageNumber, Name};
 use cluster_proto::state::types::{Digest, Manager, Operation, Protection, VolumeOptions};
 use el2_hyp::volume::Label;
+use hearth_pack::{Uuid, variables_name};
 
 use super::{CloneRequest, addresses};
 use crate::create::entry::{GuestEntry, Purpose, check_new_name};
@@ -44,7 +45,11 @@ impl CloneDefinition {
             .volumes
             .iter()
             .map(|it| clone_name(it, original, name.as_str()));
-        let volumes = volumes.collect::<Result<Vec<_>>>()?;
+        let mut volumes = volumes.collect::<Result<Vec<_>>>()?;
+        if guest.machine.has_firmware() {
+            guest.machine.uuid = Uuid::random().code(Code::Failed)?.0;
+            name_variables(&original.volumes, &mut volumes);
+        }
         let mut images = Vec::new();
         let mut number = |digest| {
             images.push(digest);
@@ -94,7 +99,11 @@ impl CloneDefinition {
     /// Adds the clone to a cluster state, as a stopped guest.
     pub fn submit(&self, submit: &mut dyn FnMut(Operation) -> Result<u16>) -> Result<GuestId> {
         let options = |disk: &Disk| VolumeOptions {
-            is_thin: !disk.read_only && !matches!(disk.backing, Backing::Ephemeral { .. }),
+            is_thin: match disk.backing {
+                Backing::Ephemeral { .. } => false,
+                Backing::Local { .. } => !disk.read_only,
+                Backing::Replicated { .. } => true,
+            },
             ..VolumeOptions::default()
         };
         let entry = GuestEntry {
@@ -140,6 +149,20 @@ fn clone_name(volume: &Label, original: &GuestVolumes, clone: &str) -> Result<La
     volume_name(&name).map_err(|error| {
         error.map_message(|why| format!("its volume would be called {name}, but {why}"))
     })
+}
+
+/// Names the UEFI variables, which come last, as a configuration would, so that `apply` can take the clone over.
+fn name_variables(originals: &[Label], clones: &mut [Label]) {
+    let derived = |volume: &Label| Label::new(variables_name(volume.as_str())?.as_str());
+    let namesake = originals
+        .iter()
+        .position(|it| derived(it).as_ref() == originals.last());
+    if let Some((name, last)) = namesake
+        .and_then(|at| derived(&clones[at]))
+        .zip(clones.last_mut())
+    {
+        *last = name;
+    }
 }
 
 fn manifest_name(name: &Label) -> Result<Name> {

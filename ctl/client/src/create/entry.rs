@@ -4,7 +4,7 @@ use cluster_proto::guest_from_manifest::{
     default_device_spec, device_spec_of, guest_spec, guest_volume, replica_rules,
 };
 use cluster_proto::ids::{BoardSet, GuestId};
-use cluster_proto::manifest::{Guest, ImageNumber, Nic, addresses_of};
+use cluster_proto::manifest::{Guest, ImageNumber, MachineOptions, Nic, addresses_of};
 use cluster_proto::state::types::{
     self, Digest, GuestSpec, Manager, Operation, Protection, ReplicaRules, Volume,
     VolumeOptionList, Wanted,
@@ -18,6 +18,18 @@ use crate::{Code, Result};
 
 /// The keys of a guest that boards of earlier releases do not support.
 pub const GUEST_KEYS: &str = "guests' addresses and `prefer_apart`";
+
+/// What a guest uses that boards of earlier releases do not support, as a plural.
+pub fn newer_keys(guest: &Guest) -> Option<&'static str> {
+    if guest.machine.has_firmware() {
+        Some("guests with firmware")
+    } else if guest.machine != MachineOptions::KERNEL {
+        Some("`virtio`, `on_poweroff` and `agent`")
+    } else {
+        (guest.prefer_apart != 0 || !addresses_of(&guest.nics).is_empty()).then_some(GUEST_KEYS)
+    }
+}
+
 /// What a guest is created for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
@@ -148,7 +160,7 @@ impl<'a> GuestEntry<'a> {
         let revised = (self.guest.stay || self.replica_boards.is_some()).then(|| spec.clone());
         // The cluster puts replicas on allowed boards, so at first no others are allowed.
         spec.allowed = self.replica_boards.unwrap_or(spec.allowed);
-        let guest = GuestId(submit(Operation::CreateGuest { spec })?);
+        let guest = GuestId(submit(Operation::create_guest(spec, self.guest.machine))?);
         let digest = |number| self.digest(number);
         let disks = self.guest.disks.iter();
         let volumes = disks.map(|disk| guest_volume(self.guest, disk, guest, &digest));

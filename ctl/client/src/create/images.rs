@@ -25,7 +25,7 @@ pub fn upload_and_create(
     purpose: Purpose,
     replica_boards: Option<BoardSet>,
 ) -> Result<GuestId> {
-    upload_images(client, view, files, &files.all())?;
+    upload_images(client, view, &spec_of(files)?, &files.all())?;
     let entry = GuestEntry {
         replica_boards,
         ..GuestEntry::of(files)
@@ -37,10 +37,10 @@ pub fn upload_and_create(
 pub fn upload_images(
     client: &mut Client,
     view: &ClusterView,
-    files: &GuestFiles,
+    spec: &GuestSpec,
     images: &[&FoundImage],
 ) -> Result<()> {
-    let board = upload_target(view, &spec_of(files)?, images)?;
+    let board = upload_target(view, spec, images)?;
     for found in images {
         // A board that already has the image says so at once, and keeps it for the coming guest.
         let was_sent = upload(client, board, found)?;
@@ -49,6 +49,25 @@ pub fn upload_images(
         }
     }
     Ok(())
+}
+
+/// Uploads an image that the cluster has lost, if a guest still needs it.
+pub fn upload_again(client: &mut Client, found: &FoundImage) -> Result<()> {
+    let view = client.view()?;
+    let needs = |id| {
+        view.state
+            .images_of(id)
+            .any(|it| *it == found.image.digest.0)
+    };
+    let Some((.., guest)) = view.state.guests().find(|it| needs(it.0)) else {
+        return Ok(());
+    };
+    // Other guests may need it while this one's boards are down. Boards fetch it from each other.
+    let anywhere = GuestSpec {
+        allowed: BoardSet(0),
+        ..guest.spec.clone()
+    };
+    upload_images(client, &view, &anywhere, &[found])
 }
 
 /// Chooses the board for the upload: of those that answer and may run the guest, the one with the most memory left

@@ -1,13 +1,19 @@
 //! Creates a guest in a running cluster. `images` uploads its files, and `entry` adds it to the cluster state.
+//!
+//! For a disk image, `image_table` writes the guest's table, `from_image` carries it out, and `configuration` adds it
+//! to `cluster.toml`.
 
+mod configuration;
 pub(crate) mod entry;
+mod from_image;
+mod image_table;
 pub(crate) mod images;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::manifest::addresses_of;
+use cluster_proto::manifest::Guest;
 use cluster_proto::state::types::Phase;
 use hearth_common::source::Source;
 use hearth_pack::{AddressMap, GuestFiles};
@@ -22,8 +28,11 @@ use crate::volumes::provision::{Configured, Growth, Provision, Scope, create_mis
 use crate::wait::POLL_INTERVAL;
 use crate::why::{self, GuestExplanation};
 use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait};
-use entry::{GUEST_KEYS, Purpose, check_addresses, check_new_name, rehearse_guest, spec_of};
+use entry::{Purpose, check_addresses, check_new_name, newer_keys, rehearse_guest, spec_of};
 use images::{upload_and_create, upload_target};
+
+pub use from_image::{CreatedFromImage, plan_from_image};
+pub use image_table::ImageGuestRequest;
 
 /// How long the cluster may take to choose a board.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -105,6 +114,7 @@ impl Plan for Planned<CreateGuestRequest> {
             .for_each(|it| client.step(format!("  {}", it.text)));
         client.notes(volumes.notes);
         client.notes(volumes.small.iter().map(Growth::advice));
+        files.keep_boot_images(&client.config().path)?;
         // The volumes come first, so that a cancelled request leaves no guest and can be repeated.
         create_missing(client, volumes.new)?;
         let starts = files.guest.starts && !self.request.stopped;
@@ -160,13 +170,8 @@ fn prepare(client: &mut Client, request: &CreateGuestRequest) -> Result<Prepared
         text: request.table.clone(),
     };
     let (files, notes) = load_guest(client, source)?;
-    let (name, view) = (&files.guest.name, client.view()?);
-    check_new_name(&view.state, name.as_str())?;
-    if files.guest.prefer_apart != 0 || !addresses_of(&files.guest.nics).is_empty() {
-        require_services(&view, GUEST_KEYS)?;
-    }
-    let taken = AddressMap::of(&client.outline.boards, &view.state);
-    check_addresses(&taken, &files.guest).map_err(|why| refusal(Code::AlreadyExists, why))?;
+    let view = client.view()?;
+    check_guest(client, &view, &files.guest)?;
     let volumes = volumes_for(client, &view, &files)?;
     Ok(Prepared {
         view,
@@ -174,6 +179,24 @@ fn prepare(client: &mut Client, request: &CreateGuestRequest) -> Result<Prepared
         volumes,
         notes,
     })
+}
+
+/// Checks that the boards support a new guest, and that its name, UUID and addresses are free.
+fn check_guest(client: &Client, view: &ClusterView, guest: &Guest) -> Result<()> {
+    check_new_name(&view.state, guest.name.as_str())?;
+    newer_keys(guest).map_or(Ok(()), |what| require_services(view, what))?;
+    let has_uuid = |id| {
+        guest.machine.has_firmware() && view.state.machine_options(id).uuid == guest.machine.uuid
+    };
+    if let Some((.., other)) = view.state.guests().find(|it| has_uuid(it.0)) {
+        let why = format!(
+            "guest {} has the same UUID: give the new one a `uuid` from `uuidgen`",
+            other.spec.name
+        );
+        return Err(refusal(Code::AlreadyExists, why));
+    }
+    let taken = AddressMap::of(&client.outline.boards, &view.state);
+    check_addresses(&taken, guest).map_err(|why| refusal(Code::AlreadyExists, why))
 }
 
 /// Creates the guest in a copy of the cluster state, which says where its volumes would be, and checks them there.

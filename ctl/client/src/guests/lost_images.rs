@@ -20,6 +20,7 @@ pub(crate) fn trouble(state: &FullClusterState, id: GuestId) -> Option<String> {
     }
     let remedy = match state.groups().find(|it| it.1.outdated.has(id)) {
         Some(_) => "`hearth apply --restart` replaces this outdated member",
+        None if state.machine_options(id).has_firmware() => "`hearth apply` uploads it again",
         None => "`hearth apply` uploads it again if cluster.toml names it",
     };
     Some(format!(

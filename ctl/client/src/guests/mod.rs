@@ -12,3 +12,5 @@ pub mod shutdown;
 pub(crate) mod silent;
 pub(crate) mod trouble;
 pub(crate) mod unstarted;
+
+pub use crate::firmware::login_user;

@@ -5,13 +5,16 @@ use std::path::Path;
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::placement::{Verdict, verdict_in_class};
-use cluster_proto::state::types::{Class, Denied, DeviceSpec, GuestSpec, VolumeKind};
+use cluster_proto::state::types::{
+    BootMethod, Class, Denied, DeviceSpec, GuestSpec, MachineOptions, VirtioBus, VolumeKind,
+};
 use el2_hyp::device::virtio::DeviceId;
 use el2_hyp::device::virtio::block::Serial;
 use el2_hyp::record::header::{Header, VERSIONS};
 use el2_hyp::volume::table::UNIT_SECTORS;
 use hearth_pack::{FullClusterState, Size};
 
+use crate::firmware::is_seed;
 use crate::replicas::names_of;
 use crate::saved::Contents;
 use crate::saved::devices::SavedDisk;
@@ -52,7 +55,7 @@ pub fn device_spec(
 }
 
 /// Checks that guest `id` can take the file at `path` once it is stopped, and returns the file's disks with the serials
-/// that the guest has now. Its name, its disks' serials and its Ethernet addresses may differ from the file's.
+/// that the guest has now. Its name, its disks' serials and its `Identity` may differ from the file's.
 pub fn check_matches(
     client: &mut Client,
     view: &ClusterView,
@@ -70,7 +73,12 @@ pub fn check_matches(
     let mut differences = basic_differences(&view.state, newest, &guest.spec, contents);
     // Without a device spec, these checks are left to the board that gets the file.
     if let Some(devices) = &devices {
-        differences.extend(device_differences(&guest.spec, devices, contents));
+        differences.extend(device_differences(
+            &guest.spec,
+            view.state.machine_options(newest),
+            devices,
+            contents,
+        ));
         differences.extend(disk_differences(&view.state, newest, devices, contents));
     }
     if !differences.is_empty() {
@@ -113,7 +121,7 @@ fn basic_differences(
     let present = names_of(state, id).into_iter().map(|it| it.to_string());
     let differences = [
         difference("`vcpus`", contents.header.vcpus.into(), spec.vcpus),
-        image(0, &spec.kernel, "kernel"),
+        image(0, &spec.kernel, "kernel").filter(|_| contents.boot.is_none()),
         image(1, &spec.initrd, "initrd"),
         difference(
             "the list of volumes",
@@ -127,6 +135,7 @@ fn basic_differences(
 /// How memory and devices differ.
 fn device_differences(
     spec: &GuestSpec,
+    machine: MachineOptions,
     device_spec: &DeviceSpec,
     contents: &Contents,
 ) -> Vec<String> {
@@ -136,7 +145,10 @@ fn device_differences(
         .iter()
         .filter_map(|it| it.overlay_mib)
         .sum();
-    let memory = u64::from(spec.memory_mib.saturating_sub(overlays)) << 20;
+    let memory = u64::from(
+        spec.memory_mib
+            .saturating_sub(overlays + machine.flash_mib()),
+    ) << 20;
     let nics = usize::from(spec.mac != [0; 6]) + device_spec.cards.len();
     let has = |device| header.slots.contains(&device);
     let differences = [
@@ -157,6 +169,22 @@ fn device_differences(
             device_spec.virtio_console,
         ),
         difference("`entropy`", has(DeviceId::Entropy), device_spec.entropy),
+        difference(
+            "starting by firmware",
+            header.profile.has_firmware,
+            machine.has_firmware(),
+        ),
+        difference(
+            "`acpi`",
+            header.profile.has_acpi,
+            machine.boot == BootMethod::UefiAcpi,
+        ),
+        difference(
+            "`virtio = \"pci\"`",
+            header.profile.has_pci,
+            machine.bus == VirtioBus::Pci,
+        ),
+        difference("`agent`", has(DeviceId::AgentPort), machine.has_agent_port),
     ];
     differences.into_iter().flatten().collect()
 }
@@ -183,7 +211,9 @@ fn disk_differences(
             saved.read_only,
             present.read_only,
         ));
-        if contents.images.get(FIRST_DISK_DIGEST + at) != Some(&volume.image) {
+        if contents.images.get(FIRST_DISK_DIGEST + at) != Some(&volume.image)
+            && !(is_seed(state, volume) && saved.serial == Serial::new(&present.serial))
+        {
             differences.push(Some(format!("{disk} was made from another image")));
         } else if volume.kind == VolumeKind::Ephemeral {
             let mib = saved.sectors.div_ceil(UNIT_SECTORS);

@@ -1,10 +1,10 @@
 //! Resumes a guest from a file that [`save`](crate::save) has written.
 //!
-//! `matching` checks that the file fits the guest. Once the guest is stopped, `volumes` and `addresses` give it the
-//! disks and Ethernet addresses that it was saved with. `start` then assigns it to a board, and `stream` sends the
-//! file. If the guest does not come to run, its volumes and addresses are put back.
+//! `matching` checks that the file fits the guest. Once the guest is stopped, `volumes` and `identity` give it the
+//! disks, Ethernet addresses and firmware that it was saved with. `start` then assigns it to a board, and `stream`
+//! sends the file. If the guest does not come to run, its volumes and addresses are put back.
 
-mod addresses;
+mod identity;
 mod matching;
 mod start;
 mod stream;
@@ -26,7 +26,8 @@ use crate::saved::{Contents, inspect};
 use crate::submit::submit;
 use crate::volumes::disks::optional_board;
 use crate::words::{self, listed};
-use crate::{Client, ClusterView, Code, Plan, Preview, Result, Waited, lock};
+use crate::{Client, ClusterView, Code, Plan, Preview, Result, Waited};
+use identity::Identity;
 use matching::{check_matches, check_placeable, class};
 use start::{Resumed, Start};
 use volumes::VolumeRestore;
@@ -159,11 +160,11 @@ fn prepare<'a>(
     let view = client.view()?;
     let id = view.guest_named(&request.guest)?;
     let disks = check_matches(client, &view, id, contents, &request.file)?;
-    let addresses = addresses::losses(&view, id, &contents.devices.addresses)?;
+    let identity = Identity::saved(contents).losses(&view, id)?;
     let volumes = VolumeRestore::check(client, &view, id, contents, &request.file, to)?;
     check_placeable(&view, id, class(&contents.header), to)?;
     let mut losses = Vec::from_iter(memory_loss(&view, id, request.force)?);
-    losses.extend(addresses);
+    losses.extend(identity);
     losses.extend(volumes.iter().flat_map(|it| it.losses(&view)));
     let to = volumes.map(|it| it.board).or(to);
     Ok((
@@ -228,6 +229,8 @@ fn restore(client: &mut Client, start: &Start<'_>, losses: &[Loss]) -> Result<Op
         ..
     } = *start;
     let (started, view) = (client.stopwatch(), client.view()?);
+    let saved = Identity::saved(contents);
+    let own = saved.replaced(client, &view, id)?;
     // Its replicas could fall out of sync until it had stopped, so they are checked again.
     let volumes = VolumeRestore::check(client, &view, id, contents, path, start.to)?;
     if let Some(volumes) = &volumes {
@@ -245,14 +248,22 @@ fn restore(client: &mut Client, start: &Start<'_>, losses: &[Loss]) -> Result<Op
             listed(&kept, "and")
         ));
     }
-    let resumed =
-        addresses::set(client, id, &contents.devices.addresses).and_then(|()| start.run(client));
+    let resumed = identity::set(client, id, &saved).and_then(|()| start.run(client));
     let Ok(Some(Resumed { board, epoch })) = resumed else {
-        undo(client, start, &view, volumes.filter(|_| !kept.is_empty()));
+        undo(
+            client,
+            start,
+            &view,
+            &own,
+            volumes.filter(|_| !kept.is_empty()),
+        );
         return resumed.map(|_| None);
     };
-    if losses.iter().any(|it| it.kind == LossKind::MacAddress) {
-        addresses::pin(client, id)?;
+    if losses
+        .iter()
+        .any(|it| matches!(it.kind, LossKind::MacAddress | LossKind::Firmware))
+    {
+        identity::pin(client, id)?;
     }
     if view.state.nic_addresses(id).iter().any(Option::is_some) {
         client.note(format!(
@@ -281,6 +292,7 @@ fn undo(
     client: &mut Client,
     start: &Start<'_>,
     before: &ClusterView,
+    own: &Identity,
     volumes: Option<VolumeRestore>,
 ) {
     let Start {
@@ -289,7 +301,7 @@ fn undo(
         contents,
         ..
     } = *start;
-    if volumes.is_none() && addresses::has(before, id, &contents.devices.addresses) {
+    if volumes.is_none() && Identity::saved(contents).is_of(before, id) {
         return;
     }
     client.cancel_token().reset();
@@ -307,7 +319,7 @@ fn undo(
             return Err(Code::Conflict.error("it may have run since"));
         }
         volumes.iter().try_for_each(|it| it.undo(client, &view))?;
-        addresses::set(client, id, &lock::addresses(&before.state, id))
+        identity::set(client, id, own)
     });
     client.note(match undone {
         Ok(()) => format!("{guest} has the volumes and addresses that it had before the restore"),

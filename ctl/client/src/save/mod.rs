@@ -13,12 +13,13 @@ use hearth_pack::{Size, secret};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::firmware::BootImages;
 use crate::partial_file::{Access, PartialFile, replaced_file};
 use crate::planned::{Cancellable, Planned, authorize};
 use crate::replicas::names_of;
 use crate::volumes::repair::{diagnose, with_repair};
 use crate::words::listed;
-use crate::{Client, ClusterView, Code, Plan, Preview, Result, WithCode as _};
+use crate::{Client, ClusterView, Code, Plan, Preview, Result, WithCode as _, saved};
 use stream::Received;
 use volumes::SaveSnapshot;
 
@@ -89,6 +90,7 @@ impl Plan for Planned<SaveRequest> {
                 return Ok(Ok(cancelled(&request.guest)));
             }
             authorize(client, &self.destroys, &losses)?;
+            let boot = BootImages::download(client, &view, stream.guest)?;
             // The file holds all of the guest's secrets.
             let file = PartialFile::create(&request.file, Access::Owner)?;
             let snapshot = SaveSnapshot::request(client, &view, board, stream)?;
@@ -98,6 +100,7 @@ impl Plan for Planned<SaveRequest> {
                 board,
                 stream,
                 snapshot,
+                boot,
             };
             let saved = save.write(client, file);
             if let Some(snapshot) = save.snapshot {
@@ -119,6 +122,7 @@ struct Save<'a> {
     board: BoardId,
     stream: StreamId,
     snapshot: Option<SaveSnapshot>,
+    boot: Option<BootImages>,
 }
 
 impl Save<'_> {
@@ -144,9 +148,15 @@ impl Save<'_> {
         let Some(Received { bytes, summary }) = received else {
             return Ok(cancelled(guest));
         };
+        let boot = self
+            .boot
+            .as_ref()
+            .map(saved::boot::encode)
+            .unwrap_or_default();
+        file.write(&boot)?;
         let (mut volumes, mut sizes) = (Vec::new(), Size(bytes).to_string());
         if let Some(snapshot) = &self.snapshot {
-            snapshot.append_to(client, self.view, &mut file, bytes)?;
+            snapshot.append_to(client, self.view, &mut file, bytes + boot.len() as u64)?;
             volumes = snapshot.names();
             sizes += &format!(
                 ", and {} of {},",

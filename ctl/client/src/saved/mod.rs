@@ -1,5 +1,7 @@
-//! Reads and validates the file of a saved guest: a record of its memory and [`devices`], followed by its [`volumes`].
+//! Reads and validates the file of a saved guest: a record of its memory and [`devices`], followed by what it
+//! needs to [`boot`] if it has firmware, and by its [`volumes`].
 
+pub mod boot;
 pub mod devices;
 pub mod volumes;
 
@@ -15,6 +17,7 @@ use el2_hyp::record::units::{UNIT_BYTES, Units};
 use el2_hyp::record::{MAX_SECTION, Malformed};
 use el2_hyp::vgic::{Intid, MappedInterrupt};
 
+use crate::firmware::BootImages;
 use crate::{Code, Error, Result};
 use devices::Devices;
 use volumes::read_error;
@@ -100,6 +103,7 @@ impl RecordChecker {
             images,
             devices: self.devices,
             bytes,
+            boot: None,
             volumes: Vec::new(),
         })
     }
@@ -142,6 +146,8 @@ pub struct Contents {
     pub devices: Devices,
     /// The length of its record.
     pub bytes: u64,
+    /// Its firmware, seed and UUID.
+    pub boot: Option<BootImages>,
     /// Its local and replicated volumes, in the order of its disks.
     pub volumes: Vec<volumes::StoredVolume>,
 }
@@ -200,8 +206,16 @@ pub fn inspect(path: &Path) -> Result<Contents> {
         return Err(wrong("it is truncated: it has no end".into()));
     }
     let contents = checker.finish().map_err(wrong)?;
-    let volumes = volumes::read(sections.0.get_ref().get_ref(), contents.bytes).map_err(wrong)?;
+    let (file, mut offset) = (sections.0.get_ref().get_ref(), contents.bytes);
+    let boot = boot::read(file, &mut offset).map_err(wrong)?;
+    if boot.is_some() != contents.header.profile.has_firmware {
+        return Err(wrong(
+            "it is truncated or damaged behind the guest's memory".into(),
+        ));
+    }
+    let volumes = volumes::read(file, offset).map_err(wrong)?;
     Ok(Contents {
+        boot,
         volumes,
         ..contents
     })

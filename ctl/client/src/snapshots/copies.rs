@@ -50,7 +50,8 @@ impl GuestVolumes {
             .filter(|it| {
                 it.guest == guest
                     && it.kind != VolumeKind::Ephemeral
-                    && !is_read_only(&view.state, it)
+                    // Other guests may share such a volume. A replicated ISO is the guest's own.
+                    && !(it.kind == VolumeKind::Local && is_read_only(&view.state, it))
             })
             .filter_map(|it| Label::new(&it.name))
             .collect();

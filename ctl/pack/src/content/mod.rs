@@ -134,6 +134,16 @@ impl Content {
         }
     }
 
+    /// Bytes that have no file.
+    pub fn made(bytes: Vec<u8>) -> Self {
+        Self {
+            length: bytes.len() as u64,
+            bytes: Bytes::Made(bytes),
+            wrapping: Vec::new(),
+            note: None,
+        }
+    }
+
     /// `length` bytes of a file as they are, from one on.
     pub fn part(file: File, from: u64, length: u64) -> Self {
         Self {

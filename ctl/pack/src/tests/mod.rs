@@ -3,6 +3,7 @@
 mod cluster;
 mod devices;
 mod files;
+mod firmware;
 mod pools;
 mod services;
 mod units;

@@ -11,15 +11,26 @@ use crate::boards::hearth;
 
 /// The tables of `cluster.toml`: the prefix of their keys, a line of the configuration, and what replaces it to put an
 /// unknown key into that table.
-const TABLES: [(&str, &str, &str); 11] = [
+const TABLES: [(&str, &str, &str); 14] = [
     ("", "[cluster]", "zzz = 1\n[cluster]"),
     ("cluster.", "[cluster]", "[cluster]\nzzz = 1"),
     ("board.", "[[board]]", "[[board]]\nzzz = 1"),
     ("witness.", "# end", "[[witness]]\nname = 'desk'\nzzz = 1"),
     ("guest.", "[[guest]]", "[[guest]]\nzzz = 1"),
+    (
+        "guest.",
+        "kernel = 'kernel'",
+        "firmware = 'kernel'\nzzz = 1",
+    ),
+    (
+        "guest.cloud.",
+        "kernel = 'kernel'",
+        "firmware = 'kernel'\ncloud.zzz = 1",
+    ),
     ("guest.nic.", "[[guest.nic]]", "[[guest.nic]]\nzzz = 1"),
     ("guest.disk.", "[[guest.disk]]", "[[guest.disk]]\nzzz = 1"),
     ("group.", "# end", "[[group]]\nzzz = 1"),
+    ("group.", "# end", "[[group]]\nfirmware = 'kernel'\nzzz = 1"),
     ("group.nic.", "# end", "[[group]]\n[[group.nic]]\nzzz = 1"),
     ("group.disk.", "# end", "[[group]]\n[[group.disk]]\nzzz = 1"),
     ("service.", "# end", "[[service]]\nzzz = 1"),

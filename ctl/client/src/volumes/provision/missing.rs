@@ -48,6 +48,10 @@ impl Missing {
         self.name.as_str()
     }
 
+    pub fn boards(&self) -> BoardSet {
+        self.boards
+    }
+
     /// The plan's line for creating it.
     pub fn describe(&self, view: &ClusterView) -> String {
         let (name, boards) = (&self.name, board_names(view, self.boards));

@@ -2,6 +2,7 @@
 
 mod clones;
 mod cluster;
+mod firmware;
 mod founding;
 mod guests;
 mod members;

@@ -9,6 +9,7 @@
 mod cluster;
 mod commands;
 mod disks;
+mod firmware;
 mod guests;
 mod volumes;
 
@@ -50,6 +51,7 @@ pub fn all() -> impl Iterator<Item = &'static Row> {
         cluster::ROWS,
         guests::ROWS,
         disks::ROWS,
+        firmware::ROWS,
         commands::ROWS,
         volumes::ROWS,
     ]

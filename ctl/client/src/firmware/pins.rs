@@ -1,0 +1,82 @@
+//! Keeps the pins in `cluster.lock` and the files in `cluster.firmware` equal to what the cluster's guests have.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster_proto::guest_from_state::guest_definition;
+use cluster_proto::manifest::Digest;
+use hearth_pack::{FirmwareStore, FoundImage, FullClusterState, Pin};
+
+use super::download::download;
+use super::{FIRMWARE_NAME, digests};
+use crate::create::images::upload_again;
+use crate::guests::lost_images::is_held;
+use crate::standalone::is_standalone;
+use crate::{Client, ClusterView, Code, Result, lock};
+
+/// Records what the cluster has, so that a configuration which leaves it open asks for no change.
+pub fn record(client: &mut Client, view: &ClusterView) -> Result<()> {
+    let path = client.config().path.clone();
+    let store = FirmwareStore::beside(&path);
+    for digest in all_digests(&view.state).filter(|it| !store.has(&it.to_string())) {
+        match download(client, view, &digest.0) {
+            Ok(bytes) => store.keep(&FoundImage::made(FIRMWARE_NAME, bytes))?,
+            // `apply` has to be able to give such a guest another.
+            Err(error) if error.code == Code::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    let pins = pins_of(&view.state);
+    if pins.is_empty() {
+        return Ok(());
+    }
+    // Other pins stay, because a guest that is removed may come back with its volumes.
+    let mut lock = lock::read_or_rebuild(client, view)?;
+    if pins
+        .iter()
+        .any(|(name, pin)| lock.machines.get(name) != Some(pin))
+    {
+        lock.machines.extend(pins);
+        lock.write(&path)?;
+    }
+    Ok(())
+}
+
+/// The stored firmware and seeds that guests need and no board holds.
+pub fn lost_images(client: &Client, state: &FullClusterState) -> Vec<FoundImage> {
+    let store = FirmwareStore::beside(&client.config().path);
+    let lost = all_digests(state)
+        .filter(|it| !is_held(state, &it.0))
+        .map(|it| it.to_string());
+    lost.filter(|it| store.has(it))
+        .filter_map(|it| FoundImage::plain(&store.path(&it)).ok())
+        .collect()
+}
+
+/// Uploads the [`lost_images`].
+pub fn upload_lost(client: &mut Client) -> Result<()> {
+    let view = client.view()?;
+    lost_images(client, &view.state)
+        .iter()
+        .try_for_each(|it| upload_again(client, it))
+}
+
+fn all_digests(state: &FullClusterState) -> impl Iterator<Item = Digest> {
+    BTreeSet::from_iter(state.guests().flat_map(|it| digests(state, it.0)))
+        .into_iter()
+        .map(Digest)
+}
+
+fn pins_of(state: &FullClusterState) -> BTreeMap<String, Pin> {
+    let pin = |id| {
+        let definition = guest_definition(state, id).ok()?;
+        Pin::of(&definition.guest, Digest(definition.kernel))
+    };
+    let configurable = state
+        .guests()
+        .filter(|it| is_standalone(state, it.0) || state.is_template(it.0));
+    // The present guest counts before its successor, so that taking a key out again cancels the pending change.
+    let pinned = |id| pin(id).or_else(|| pin(state.successor(id)?));
+    configurable
+        .filter_map(|it| Some((it.2.spec.name.to_string(), pinned(it.0)?)))
+        .collect()
+}

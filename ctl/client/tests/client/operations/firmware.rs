@@ -1,0 +1,187 @@
+//! Guests that start by UEFI.
+
+use std::fs;
+
+use cluster_proto::manifest::MachineOptions;
+use hearth_client::clone::plan_clone;
+use hearth_client::create::{CreatedFromImage, ImageGuestRequest, plan_from_image};
+use hearth_client::guests::login_user;
+use hearth_client::snapshots::plan_rollback;
+use hearth_client::{Client, Code, Plan as _, Result, templates};
+
+use super::rig::*;
+use super::snapshots::take;
+
+/// A cluster, and a request for a guest from its template `debian`.
+fn prepared() -> (Rig, Client, ImageGuestRequest) {
+    let rig = Rig::with_pools();
+    let mut client = rig.connect();
+    fs::write(rig.path("efi.fd"), [1; 40_000]).unwrap();
+    let add = request!("name": "debian", "file": rig.path("seed.img"));
+    templates::plan_add(&mut client, add)
+        .unwrap()
+        .execute(&mut client)
+        .unwrap();
+    let request: &ImageGuestRequest = request!(
+        "name": "nas", "image": "debian", "memory_mib": 128, "size_mib": 2, "board": "alpha",
+        "firmware": rig.path("efi.fd"), "user": "anna", "ssh_keys": ["ssh-ed25519 AAAAC3"], "save": true
+    );
+    (rig, client, request.clone())
+}
+
+fn create(client: &mut Client, request: &ImageGuestRequest) -> Result<CreatedFromImage> {
+    stored(Ok(plan_from_image(client, request)?)).execute(client)
+}
+
+/// Applies the configuration, and returns what has changed.
+fn applied(client: &mut Client) -> String {
+    apply(client, true)
+        .unwrap()
+        .changes
+        .iter()
+        .map(|it| it.change.clone() + "\n")
+        .collect()
+}
+
+fn machine(client: &mut Client, name: &str) -> MachineOptions {
+    let view = client.view().unwrap();
+    view.state.machine_options(view.guest_named(name).unwrap())
+}
+
+#[test]
+fn apply_finds_nothing_to_do_whatever_this_machine_has_lost() {
+    let (rig, client, request) = &mut prepared();
+    request.iso = Some(rig.path("seed.img").display().to_string());
+    let table = stored(create(client, request)).table;
+    assert!(
+        table.contains("thin = true\ncopies = 2") && table.contains("iso = \"seed.img\""),
+        "{table}"
+    );
+    assert_eq!(applied(client), "");
+    rig.edit("firmware = \"efi.fd\"", "");
+    fs::remove_dir_all(rig.path("cluster.firmware")).unwrap();
+    for file in ["efi.fd", "seed.img", "cluster.lock"] {
+        fs::remove_file(rig.path(file)).unwrap();
+    }
+    assert_eq!(applied(client), "");
+    rig.edit("[[guest.disk]]\nname = \"iso\"\niso = \"seed.img\"", "");
+    assert!(applied(client).contains("volume nas-root-seed-img: guest nas gives it up"));
+}
+
+#[test]
+fn variables_and_uuid_survive_a_rename_and_a_second_copy() {
+    let (rig, client, request) = &mut prepared();
+    request.copies = Some(1);
+    create(client, request).unwrap();
+    rig.write(&[ALPHA], "nas-root-efivars", "vars");
+    let before = machine(client, "nas");
+    rig.edit("name = \"nas\"", "name = 'box'\nwas = 'nas'");
+    rig.edit("copies = 1", "copies = 2");
+    assert!(!applied(client).contains("cloud"));
+    assert_eq!(machine(client, "box"), before);
+    assert!(rig.has("alpha/nas-root-efivars: vars"));
+    rig.edit(
+        "was = 'nas'",
+        "acpi = false\nvirtio = 'mmio'\nagent = false\non_poweroff = 'restart'",
+    );
+    assert_eq!(
+        applied(client),
+        "guest box: on_poweroff stop -> restart\nguest box: acpi true -> false; virtio pci -> mmio; agent true -> false\n"
+    );
+    assert_eq!(applied(client), "");
+}
+
+#[test]
+fn a_refused_or_cancelled_request_leaves_nothing() {
+    let (rig, client, request) = &mut prepared();
+    rig.put(GAMMA, "old-root", "mine", 1);
+    let inventory = || (rig.volumes(), fs::read(rig.path("cluster.toml")).unwrap());
+    let (before, base) = (inventory(), || request.clone());
+    for (wrong, code) in [
+        (
+            ImageGuestRequest {
+                name: "old".into(),
+                ..base()
+            },
+            Code::AlreadyExists,
+        ),
+        (
+            ImageGuestRequest {
+                memory_mib: Some(60_000),
+                ..base()
+            },
+            Code::NoSpace,
+        ),
+        (
+            ImageGuestRequest {
+                image: Some("typo".into()),
+                ..base()
+            },
+            Code::NotFound,
+        ),
+    ] {
+        assert_fails(create(client, &wrong), code);
+    }
+    // The firmware's upload is labelled with its path, and follows the volumes.
+    rig.cancel_at("label: \"/");
+    assert_fails(create(client, request), Code::Cancelled);
+    assert_eq!(inventory(), before);
+    create(&mut rig.connect(), request).unwrap();
+}
+
+#[test]
+fn snapshots_and_clones_include_the_variables() {
+    let (rig, client, request) = &mut prepared();
+    request.iso = Some(rig.path("seed.img").display().to_string());
+    create(client, request).unwrap();
+    let client = &mut rig.connect();
+    rig.write(&[ALPHA], "nas-root-efivars", "vars");
+    take(client, "nas", "old").unwrap();
+    let plan = plan_clone(
+        client,
+        request!("guest": "nas", "name": "twin", "snapshot": "old"),
+    );
+    assert_eq!(
+        plan.unwrap().execute(client).unwrap().volumes,
+        ["twin-root", "twin-root-seed-img", "twin-root-efivars"]
+    );
+    assert_ne!(machine(client, "twin").uuid, machine(client, "nas").uuid);
+    assert_eq!(login_user(client, "twin").unwrap().as_deref(), Some("anna"));
+    rig.write(&[ALPHA], "nas-root-efivars", "news");
+    plan_rollback(client, request!("guest": "nas", "snapshot": "old"))
+        .unwrap()
+        .execute(client)
+        .unwrap();
+    assert!(rig.has("alpha/nas-root-efivars: vars"));
+}
+
+#[test]
+fn a_guest_in_no_file_gets_its_lost_images_back() {
+    let (rig, client, request) = &mut prepared();
+    (request.save, request.stopped) = (false, true);
+    create(client, request).unwrap();
+    assert_eq!(applied(client), "");
+    for board in &mut rig.fake.cluster.lock().boards {
+        board.images.retain(|_, it| it.is_packaged);
+    }
+    for board in [ALPHA, BETA, GAMMA] {
+        rig.power(board, false);
+        rig.power(board, true);
+    }
+    assert_eq!(applied(client).matches("is uploaded again").count(), 2);
+    assert_eq!(login_user(client, "nas").unwrap().as_deref(), Some("anna"));
+}
+
+#[test]
+fn members_of_a_group_are_instances_of_their_own() {
+    let (rig, client, _) = &mut prepared();
+    rig.append(
+        "[[group]]\nname = 'app'\nsize = 2\nmemory = 128\nfirmware = 'efi.fd'\ncloud = {}\n",
+    );
+    rig.append("disk = [{ volume = 'root', template = 'debian' }]\n");
+    applied(client);
+    assert_ne!(machine(client, "app-1").uuid, machine(client, "app-2").uuid);
+    rig.edit("firmware = 'efi.fd'", "");
+    fs::remove_file(rig.path("cluster.lock")).unwrap();
+    assert_eq!(applied(client), "");
+}

@@ -1,0 +1,192 @@
+//! Guests that start by UEFI.
+
+use std::io::Cursor;
+
+use cluster_proto::manifest::{Backing, MachineOptions};
+
+use super::*;
+
+const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5 a: \"b\" #é";
+const NAS: &str = "\
+cluster.name = 'home'
+board = [{ name = 'a', address = '10.7.0.1/24' }, { name = 'b', address = '10.7.0.2/24' }]
+[[guest]]
+name = 'nas'
+firmware = 'flat.bin'
+cloud = { user = 'no', ssh_keys = ['id.pub'], packages = ['007'] }
+disk = [
+  { iso = 'Root.ext4' },
+  { volume = 'one', size = 8, copies = 2, min_copies = 2 },
+  { volume = 'two', size = 8, copies = 2 },
+  { volume = 'three', size = 8, copies = 2 },
+]
+";
+
+fn new_cluster() -> TempDir {
+    let folder = folder();
+    fs::remove_file(folder.path().join("cluster.key")).unwrap();
+    fs::write(folder.path().join("id.pub"), format!("# mine\r\n{KEY}\r\n")).unwrap();
+    folder
+}
+
+fn packed(folder: &TempDir, text: &str) -> GuestFiles {
+    pack(folder, text, Some("a")).unwrap();
+    whole(&folder.path().join("cluster.toml"))
+        .unwrap()
+        .0
+        .files(0)
+        .unwrap()
+}
+
+#[test]
+fn the_seed_and_the_variables_follow_four_disks() {
+    let files = packed(&new_cluster(), NAS);
+    let guest = &files.guest;
+    assert_eq!(
+        (guest.machine, guest.memory.get()),
+        (MachineOptions::uefi(guest.machine.uuid), 1024)
+    );
+    let serials = Vec::from_iter(
+        guest
+            .disks
+            .iter()
+            .map(|it| (it.serial.as_str(), it.read_only)),
+    );
+    assert_eq!(serials[0], ("nas-root", true));
+    assert_eq!(
+        serials[4..],
+        [("hearth-cidata", true), ("hearth-efivars", false)]
+    );
+    let replicated = guest.disks.iter().filter_map(|it| match &it.backing {
+        Backing::Replicated { volume, rules } if rules.min_copies == 2 => Some(volume.as_str()),
+        _ => None,
+    });
+    assert_eq!(
+        Vec::from_iter(replicated),
+        ["one-root-ext4", "one", "two", "three", "one-efivars"]
+    );
+}
+
+#[test]
+fn a_guest_keeps_its_firmware_uuid_seed_and_variables() {
+    let folder = new_cluster();
+    let identity = |text: &str| {
+        let files = packed(&folder, text);
+        (
+            files.guest.machine,
+            files.guest.disks.last().cloned(),
+            Vec::from_iter(files.images.iter().map(|it| it.image)),
+        )
+    };
+    let first = identity(NAS);
+    fs::remove_file(folder.path().join("flat.bin")).unwrap();
+    let changed = NAS
+        .replace("'nas'", "'box'")
+        .replace("'one'", "'new'")
+        .replace("'two'", "'one'");
+    assert_eq!(
+        identity(&changed.replace("firmware = 'flat.bin'", "was = 'nas'")),
+        first
+    );
+    assert_eq!(
+        identity(&changed.replace("firmware = 'flat.bin'", "")),
+        first
+    );
+    assert_ne!(packed(&new_cluster(), NAS).guest.machine, first.0);
+}
+
+#[test]
+fn a_seed_has_its_values_as_text_and_never_changes() {
+    let files = packed(&new_cluster(), NAS);
+    let seed = &files.images[1];
+    let mut bytes = vec![0; seed.image.length as usize];
+    seed.open().unwrap().read_at(&mut bytes, 0).unwrap();
+    assert_eq!(cloud::user_of(bytes.clone()).as_deref(), Some("no"));
+    let system = fatfs::FileSystem::new(Cursor::new(bytes), fatfs::FsOptions::new()).unwrap();
+    assert_eq!(
+        system.read_volume_label_from_root_dir().unwrap().as_deref(),
+        Some("CIDATA")
+    );
+    let text = std::io::read_to_string(system.root_dir().open_file("user-data").unwrap()).unwrap();
+    let expected = r#"#cloud-config
+user:
+  name: "no"
+ssh_authorized_keys:
+  - "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5 a: \"b\" #\U000000e9"
+packages:
+  - "007"
+"#;
+    assert_eq!(text, expected);
+    // Other bytes would make `hearth apply` restart every guest that has a seed.
+    assert_eq!(seed.image.crc32c, 0);
+}
+
+#[test]
+fn a_private_key_is_refused_and_not_shown() {
+    let (folder, key) = (folder(), "-----BEGIN OPENSSH PRIVATE KEY-----\nhidden\n");
+    fs::write(folder.path().join("id"), key).unwrap();
+    for entry in ["id", key] {
+        let error = cloud::public_keys(entry, folder.path()).unwrap_err();
+        assert!(
+            error.contains("is a private key") && !error.contains("hidden"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn keys_that_do_not_go_together_are_refused_at_their_line() {
+    let (uefi, kernel) = (
+        "memory = 16\nfirmware = 'flat.bin'",
+        "memory = 16\nkernel = 'flat.bin'",
+    );
+    for (start, line, message) in [
+        (kernel, "firmware = 'flat.bin'", "cannot have `firmware`"),
+        (kernel, "acpi = true", "cannot have `acpi`"),
+        (kernel, "cloud = {}", "cannot have `cloud`"),
+        (kernel, "virtio = 'isa'", "cannot be \"isa\""),
+        (uefi, "initrd = 'initrd'", "cannot have `initrd`"),
+        (uefi, "uuid = '1234'", "not a UUID"),
+        (
+            uefi,
+            "uuid = '00000000-0000-0000-0000-000000000000'",
+            "no UUID",
+        ),
+        (uefi, "cloud = { user = '-oProxy' }", "a user's name"),
+        (
+            uefi,
+            "cloud = { ssh_keys = ['initrd'] }",
+            "not a public key",
+        ),
+        (
+            uefi,
+            "cloud = { user_data = 'initrd', packages = [] }",
+            "cannot have `packages`",
+        ),
+        (
+            uefi,
+            "cloud = { user_data = 'Root.ext4' }",
+            "more than 512 KiB",
+        ),
+        (
+            uefi,
+            "disk = [{ iso = 'Root.ext4', size = 9 }]",
+            "cannot have `size`",
+        ),
+        (
+            "disk = [{ volume = 'a' }]\n",
+            "memory = 64",
+            "needs 128 MiB",
+        ),
+    ] {
+        let found = guest_mistake(&format!("{start}\n{line}"));
+        assert!(
+            found.0 == 6 && found.1.contains(message),
+            "{line}: {found:?}"
+        );
+    }
+    let clash = guest_mistake(&format!(
+        "{uefi}\ndisk = [{{ volume = 'a' }}, {{ volume = 'a-efivars' }}]"
+    ));
+    assert!(clash.1.contains("UEFI variables"), "{clash:?}");
+}

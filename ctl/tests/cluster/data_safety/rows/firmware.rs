@@ -1,0 +1,46 @@
+//! Rows for guests that start by UEFI.
+
+use super::*;
+
+#[rustfmt::skip]
+pub const ROWS: &[Row] = &[
+    Row {
+        title: "a guest starts by firmware, and later by its kernel again",
+        covers: "guest.firmware, guest.acpi, guest.uuid, guest.virtio, guest.on_poweroff, guest.agent, guest.cloud, \
+                 guest.cloud.user, guest.cloud.ssh_keys, guest.cloud.packages, guest.cloud.user_data, guest.disk.iso",
+        steps: &[
+            Copy("cluster.toml", "good.toml"),
+            Edit("kernel = 'kernel'", "firmware = 'kernel'\ncloud = { user = 'anna', ssh_keys = [], packages = [] }"),
+            Edit("# end", "[[guest.disk]]\niso = 'seed.img'"),
+            Asks("apply --restart", 0, "starts from kernel -> firmware"),
+            Edit("ssh_keys = [], packages = []", "user_data = 'good.toml'"),
+            Edit("memory = 32", "memory = 32\nacpi = false\nvirtio = 'mmio'\non_poweroff = 'restart'\nagent = false\n\
+                                 uuid = '5f0c1c9e-8f4b-4a53-9d52-0b1f6e0a7c11'"),
+            Asks("apply --restart", 0, "a new instance"),
+            Copy("good.toml", "cluster.toml"),
+            Asks("apply --restart", 0, "volume store-efivars: guest files gives it up; it is kept"),
+        ],
+        changes: &["gamma/store-efivars: '', 1 MiB", "gamma/store-seed-img: 'seed', 4 MiB"],
+    },
+    Row {
+        title: "a group starts by firmware",
+        covers: "group.firmware, group.acpi, group.virtio, group.on_poweroff, group.agent, group.cloud",
+        steps: &[
+            GROUP,
+            Edit("18\nkernel", "18\nacpi = true\nvirtio = 'pci'\non_poweroff = 'restart'\nagent = false\nfirmware"),
+            Edit("[[group.nic]]", "[group.cloud]\n[[group.nic]]"),
+            Asks("apply --restart", 0, "group app is new"),
+            SAME,
+        ],
+        changes: &["group app: 2 members"],
+    },
+    Row {
+        title: "a guest from an image would get a volume that exists",
+        covers: "guest create",
+        steps: &[
+            Put("gamma", "nas-root", "mine"),
+            Refused("guest create nas --image seed.img --firmware kernel --memory 16M --save", 3, "nas-root (on gamma)"),
+        ],
+        changes: &["gamma/nas-root: 'mine', 4 MiB"],
+    },
+];
