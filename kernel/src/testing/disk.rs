@@ -64,10 +64,23 @@ impl FakeDisk {
 
     /// The same with another size.
     pub fn with_extents(sectors: u64) -> Self {
+        Self::with_table(sectors, 1)
+    }
+
+    /// Like [`formatted`](Self::formatted), with a volume of that size.
+    pub fn formatted_for(volume_mib: u64) -> Self {
+        Self::with_table(SECTORS, volume_mib)
+    }
+
+    fn with_table(sectors: u64, volume_mib: u64) -> Self {
         let (disk, mut table) = (Self::default(), Table::new(sectors).unwrap());
         disk.state().sectors = Some(sectors);
         table
-            .create(Label::new("data").unwrap(), UNIT_SECTORS, false)
+            .create(
+                Label::new("data").unwrap(),
+                volume_mib * UNIT_SECTORS,
+                false,
+            )
             .unwrap();
         for copy in table.commit_pair() {
             disk.write(copy.start.0, &*copy.bytes);

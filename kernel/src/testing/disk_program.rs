@@ -18,6 +18,8 @@ pub const DISK_USER: &[u8] = b"disks\0\0\0";
 pub const MEMORY_MIB: u32 = 8;
 /// The most bytes of a read or write.
 pub const MAX_BYTES: usize = 248 << 10;
+/// The same for the only request of a guest with one disk.
+pub const MAX_LONE_BYTES: usize = 16 * MAX_BYTES;
 /// The most requests in flight on each disk.
 pub const DEPTH: u64 = 8;
 
@@ -288,7 +290,7 @@ fn submit(requests: &mut VecDeque<(Ticket, Io)>, area: u64) -> Result<(), Exit> 
                 NEXT
             },
         );
-        assert!(length <= MAX_BYTES as u64);
+        assert!(length <= MAX_BYTES as u64 || slot == 0 && length <= MAX_LONE_BYTES as u64);
         for (page, bytes) in (0..).zip(sent.chunks(PAGE as usize)) {
             write(data + page * PAGE, bytes)?;
         }

@@ -10,6 +10,7 @@ mod flash;
 mod hardware;
 mod jobs;
 mod local_volumes;
+mod long_requests;
 mod members;
 mod migration;
 mod packages;
