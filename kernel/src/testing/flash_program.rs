@@ -9,7 +9,7 @@ use el2_hyp::arch::model::Exit;
 use el2_hyp::machine::{FIRMWARE_BASE, FIRMWARE_BYTES, RAM_BASE, VARIABLES_BASE};
 
 use super::cpu::{load, psci, read, store, write, yield_core};
-use super::program::SYSTEM_RESET;
+use super::program::{SYSTEM_OFF, SYSTEM_RESET};
 
 pub const FIRMWARE: &[u8] = b"firmware";
 
@@ -20,6 +20,8 @@ thread_local! {
     pub static BOOTS: Cell<u32> = const { Cell::new(0) };
     /// Makes the firmware reset its machine at its next instruction.
     pub static MUST_RESET: Cell<bool> = const { Cell::new(false) };
+    /// Makes it power its machine off instead.
+    pub static MUST_POWER_OFF: Cell<bool> = const { Cell::new(false) };
 }
 
 // The registers that the program uses.
@@ -58,6 +60,9 @@ const PROGRAM: &[Op] = &[
 pub fn execute(frame: &mut Frame) -> Result<(), Exit> {
     if MUST_RESET.take() {
         return Err(psci(frame, SYSTEM_RESET));
+    }
+    if MUST_POWER_OFF.take() {
+        return Err(psci(frame, SYSTEM_OFF));
     }
     // The test gets control before each instruction, so that it can interrupt a command anywhere.
     if std::mem::replace(&mut frame.x[YIELDED_AT], frame.pc) != frame.pc {

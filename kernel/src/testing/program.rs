@@ -190,5 +190,5 @@ fn queue_frame(frame: &Frame) -> Result<(), Exit> {
 }
 
 // PSCI functions.
-const SYSTEM_OFF: u64 = 0x8400_0008;
+pub const SYSTEM_OFF: u64 = 0x8400_0008;
 pub(super) const SYSTEM_RESET: u64 = 0x8400_0009;

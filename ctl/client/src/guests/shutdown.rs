@@ -238,7 +238,9 @@ impl Watch<'_> {
                 "{name} did not react to its power button, which is no longer pressed. {}",
                 request.plug_advice()
             ))),
-            _ if is_overruled => Err(Code::Conflict.error(format!("another command for {name} came in between: see `hearth events`"))),
+            _ if is_overruled => Err(Code::Conflict.error(format!(
+                "another command for {name} came in between: see `hearth events`"
+            ))),
             _ if guest.phase == Phase::Running && view.state.epoch(*id) > self.epoch => Ok(Vec::new()),
             _ => Ok(explanation()),
         }

@@ -65,8 +65,8 @@ pub fn notes(view: &ClusterView, id: GuestId, seconds: u32) -> [String; 2] {
              up, no frame"
         ),
         if view.state.machine_options(id).has_firmware() {
-            "UEFI firmware normally prints within seconds. It needs at least 128 MiB of `memory`, and a `firmware` file must be a \
-             build for QEMU's arm64 `virt`, such as Debian's QEMU_EFI.fd".into()
+            "UEFI firmware normally prints within seconds. It needs at least 128 MiB of `memory`, and a `firmware` \
+             file must be a build for QEMU's arm64 `virt`, such as Debian's QEMU_EFI.fd".into()
         } else {
             format!(
                 "`console=ttyAMA0 earlycon=pl011,0x9000000` on its `command_line` makes Linux speak from its first moments, to `hearth guest console {guest}`; \

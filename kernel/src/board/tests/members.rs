@@ -11,7 +11,8 @@ use storage::{Kind, Snapshot};
 
 use super::cluster::Cluster;
 use crate::testing::FakeDisk;
-use crate::testing::package::{archive, disk_guest, local, replicated};
+use crate::testing::flash_program::CONFIRMED;
+use crate::testing::package::{archive, disk_guest, firmware_guest, local, replicated};
 
 const BOARDS: u8 = 3;
 
@@ -56,6 +57,17 @@ fn snapshot(lab: &Cluster, board: usize, volume: &str, role: Role<'_>) {
         .unwrap();
 }
 
+fn group(size: u8) -> GroupSpec {
+    GroupSpec {
+        name: "web".try_into().unwrap(),
+        min: size,
+        max: size,
+        busy_percent: 70,
+        addresses: None,
+        manager: Manager::Command,
+    }
+}
+
 /// A group of two, whose members wait until the boards get the template.
 fn start(backing: Backing) -> Cluster {
     let model = [Guest {
@@ -79,14 +91,7 @@ fn start(backing: Backing) -> Cluster {
     }]
     .into();
     lab.submit(Operation::SetVolumeOptions { guest, options });
-    let spec = GroupSpec {
-        name: "web".try_into().unwrap(),
-        min: 2,
-        max: 2,
-        busy_percent: 70,
-        addresses: None,
-        manager: Manager::Command,
-    };
+    let spec = group(2);
     let template = Template::Adopt { guest };
     assert_eq!(
         lab.submit(Operation::CreateGroup { spec, template }),
@@ -120,6 +125,26 @@ fn a_removed_members_volume_is_deleted_unless_it_has_a_snapshot() {
     lab.submit(Operation::DeleteGroup { group: GroupId(0) });
     lab.run_ms(2_500);
     assert_eq!(stored(&lab), [volume.clone(), format!("{volume}@keep")]);
+}
+
+#[test]
+fn a_member_with_firmware_gets_variables_without_a_template() {
+    let model = [Guest {
+        starts: false,
+        ..firmware_guest("model", Some(replicated("vars")))
+    }];
+    let archives = (0..BOARDS).map(|board| archive(board, BOARDS, &model));
+    let mut lab = Cluster::boot(archives.collect(), || Some(FakeDisk::with_pool()));
+    lab.run_until("the pools are recorded", |lab| {
+        lab.state(0, |it| it.disks.has_raised_limits)
+    });
+    CONFIRMED.set(0);
+    lab.execute(Operation::CreateGroup {
+        spec: group(1),
+        template: Template::Adopt { guest: GuestId(0) },
+    });
+    lab.run_until("the member sets a variable", |_| CONFIRMED.get() > 0);
+    assert_eq!(stored(&lab).len(), 2);
 }
 
 #[test]

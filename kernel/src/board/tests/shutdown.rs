@@ -5,7 +5,8 @@ use cluster_proto::state::types::{Operation, PowerOffAction, Reason, Wanted};
 
 use super::cluster::Cluster;
 use crate::testing::FakeDisk;
-use crate::testing::package::guest;
+use crate::testing::flash_program::{BOOTS, CONFIRMED, MUST_POWER_OFF};
+use crate::testing::package::{firmware_guest, guest};
 use crate::testing::program::{KEY_POWER_OFF, KEY_RESET};
 
 const WEB: GuestId = GuestId(0);
@@ -14,6 +15,21 @@ fn type_key(lab: &mut Cluster, key: u8) {
     lab.run_ms(300);
     lab.boards[lab.owner("web").unwrap()].type_keys(&[key]);
     lab.run_ms(800);
+}
+
+#[test]
+fn a_standalone_board_follows_on_poweroff_of_a_guest_with_firmware() {
+    for (action, starts) in [(PowerOffAction::Stop, 0), (PowerOffAction::Restart, 1)] {
+        let mut web = firmware_guest("web", None);
+        web.machine.on_poweroff = action;
+        CONFIRMED.set(0);
+        let mut lab = Cluster::start(1, &[web]);
+        lab.run_until("it has booted", |_| CONFIRMED.get() > 0);
+        BOOTS.set(0);
+        MUST_POWER_OFF.set(true);
+        lab.run_ms(100);
+        assert_eq!(BOOTS.get(), starts);
+    }
 }
 
 #[test]
