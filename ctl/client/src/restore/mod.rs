@@ -5,6 +5,7 @@
 //! sends the file. If the guest does not come to run, its volumes and addresses are put back.
 
 mod identity;
+mod machine;
 mod matching;
 mod start;
 mod stream;
@@ -167,6 +168,13 @@ fn prepare<'a>(
     losses.extend(identity);
     losses.extend(volumes.iter().flat_map(|it| it.losses(&view)));
     let to = volumes.map(|it| it.board).or(to);
+    let to = machine::destination(
+        &view,
+        id,
+        contents.header.machine,
+        &class(&contents.header),
+        to,
+    )?;
     Ok((
         Start {
             id,
