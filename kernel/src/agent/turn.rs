@@ -184,7 +184,10 @@ impl<H: MemberHost> Turn<'_, H> {
                 }
                 GuestEvent::Ended(Stop::Ended) => self.host.guests().destroy(self.host, slot),
                 GuestEvent::Ended(reason @ Stop::VariablesUnreadable) => {
-                    self.state.note_start(guest, Some(&reason));
+                    let advice =
+                        "`hearth guest rollback` or `hearth volume import` replaces its contents";
+                    self.state
+                        .note_start(guest, Some(&format_args!("{reason}: {advice}")));
                     self.fail_guest(slot, Reason::StartFailed);
                 }
                 GuestEvent::Ended(Stop::Watchdog) => self.fail_guest(slot, Reason::Hung),
