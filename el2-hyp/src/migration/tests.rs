@@ -368,3 +368,20 @@ fn a_back_end_arrives_with_the_connections_that_it_had_when_it_stopped() {
         assert_eq!(lan.say(CLIENT, handle, "hello"), "hello");
     }
 }
+
+#[test]
+fn a_guest_with_other_optional_parts_is_refused_at_its_header() {
+    let (from, mut scene) = (source(), Scene::beside(1, 1, devices()));
+    let profile = crate::machine::Profile {
+        has_pci: true,
+        ..Default::default()
+    };
+    Rc::get_mut(&mut scene.guest).unwrap().set_profile(profile);
+    let (to, buffer) = (Home::of(scene), &mut vec![0; MAX_SECTION]);
+    let length = super::sections::header(&from, &mut Default::default(), buffer).unwrap();
+    let taken = Receiver::new(to.guest()).take_if_complete(&to, &buffer[..length]);
+    assert!(matches!(
+        taken,
+        Err(super::receiver::ReceiveError::Other(_))
+    ));
+}

@@ -35,10 +35,30 @@ const VCPUS: u8 = 2;
 /// A kernel, and no initial RAM disk.
 const IMAGES: [Digest; 2] = [[0xab; 32], [0; 32]];
 
+const PLATFORM: [&[u8]; 6] = [
+    // The alarm is armed and enabled.
+    &[1, 1, 0],
+    // fw_cfg has one item, half of which has been read.
+    &[6, 0, 8, 0, 8, 0, 0, 0, 4, 0, 81, 69, 77, 85],
+    // Two PCI functions.
+    &[2, 6, 0, 0, 0, 0, 16, 48, 0, 4, 0, 0, 0, 2, 0, 0, 0],
+    &[2, 0, 0, 16, 0, 16, 49, 0, 8, 0, 0, 0, 4, 0, 0, 0],
+    // The flash has one of a buffer's two words.
+    &[8, 1, 32, 1, 0, 0, 2, 1, 4, 3, 2, 1],
+    // Its pages 3 and 4 have to be written.
+    &[2, 3, 5, 0],
+];
+
 /// What guest the records are of.
 fn of(machine: machine::Version) -> Header {
+    let has_all = machine >= machine::Version::V4;
     Header {
         machine,
+        profile: machine::Profile {
+            has_firmware: has_all,
+            has_acpi: has_all,
+            has_pci: has_all,
+        },
         ..header(Version::V3, VCPUS, &SLOTS)
     }
 }
@@ -133,7 +153,7 @@ impl Record {
             }),
             Kind::Time => self.add(kind, index, |to| {
                 to.u64(123_456_789);
-                if machine == machine::Version::V3 {
+                if machine >= machine::Version::V3 {
                     clock().to_record(to);
                     to.bytes(b"generation ID 16");
                 }
@@ -143,11 +163,12 @@ impl Record {
                 to.u64(0);
                 to.bytes(b"login: ");
             }),
-            Kind::Changes | Kind::Connections | Kind::Platform => self.add(kind, index, |_| {}),
+            Kind::Changes | Kind::Connections => self.add(kind, index, |_| {}),
+            Kind::Platform => self.add(kind, index, |to| to.bytes(&PLATFORM.concat())),
+            // 16 erased pages.
+            Kind::Flash => self.add(kind, index, |to| to.bytes(&[64, 0, 0, 0, 0, 16, 0])),
             Kind::End => self.end(),
-            Kind::Pages | Kind::Blocks | Kind::Flash => {
-                self.add(kind, index, |to| to.bytes(&[0; 7]))
-            }
+            Kind::Pages | Kind::Blocks => self.add(kind, index, |to| to.bytes(&[0; 7])),
         }
     }
 
@@ -212,6 +233,30 @@ fn a_record_comes_back_and_looks_like_this() {
     comes_back(machine::Version::V3, GOLDEN_V3);
 }
 
+#[test]
+fn machine_4_adds_its_profile_a_platform_section_and_flash() {
+    let machine = machine::Version::V4;
+    let more = [(Kind::Platform, 0), (Kind::Flash, 0), (Kind::End, 0)];
+    let record = record_of(machine, &[&WHOLE[..WHOLE.len() - 1], &more].concat());
+    assert_eq!(
+        hex(&record),
+        include_str!("golden-4.txt"),
+        "the format has changed"
+    );
+    let parts = take(&record.bytes(), 100, None).ok().unwrap();
+    assert_eq!(parts.header, of(machine));
+    let mut again = Record::new(machine);
+    again.add(Kind::Platform, 0, |to| {
+        parts.platform.to_record(to, parts.header.profile)
+    });
+    assert_eq!(
+        again.bytes()[super::section::HEAD_BYTES..],
+        PLATFORM.concat()
+    );
+    let without = take(&record_of(machine, &WHOLE).bytes(), 100, None);
+    assert_eq!(without.err(), Some(Error::Missing(Kind::Platform)));
+}
+
 fn comes_back(machine: machine::Version, golden: &str) {
     let record = record_of(machine, &WHOLE);
     let bytes = record.bytes();
@@ -228,7 +273,7 @@ fn comes_back(machine: machine::Version, golden: &str) {
         again.add(Kind::Images, 0, |to| images::to_record(&IMAGES, to));
         again.add(Kind::Time, 0, |to| {
             to.u64(parts.time);
-            if machine == machine::Version::V3 {
+            if machine >= machine::Version::V3 {
                 parts.clock.to_record(to);
                 to.bytes(&parts.generation);
             }

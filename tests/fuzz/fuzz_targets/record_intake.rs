@@ -25,13 +25,14 @@ use libfuzzer_sys::fuzz_target;
 /// A record's sections: kind, index, payload.
 type Sections = Vec<(Kind, u16, Vec<u8>)>;
 
-static GOLDEN: LazyLock<[Sections; 4]> = LazyLock::new(|| {
+static GOLDEN: LazyLock<[Sections; 5]> = LazyLock::new(|| {
     let disk = sections(include_str!("../../../el2-hyp/src/record/golden-disk.txt"));
     [
         sections(include_str!("../../../el2-hyp/src/record/golden.txt")),
         disk.clone(),
         sections(include_str!("../../../el2-hyp/src/record/golden-3.txt")),
         checkpoint(disk),
+        sections(include_str!("../../../el2-hyp/src/record/golden-4.txt")),
     ]
 });
 
@@ -77,7 +78,7 @@ fn checkpoint(mut sections: Sections) -> Sections {
     sections
 }
 
-const KINDS: u16 = Kind::Changes as u16;
+const KINDS: u16 = Kind::Flash as u16;
 
 /// A golden record, changed as the input says: four bytes a change.
 fn changed(golden: &Sections, input: &[u8]) -> Vec<u8> {
@@ -203,7 +204,7 @@ fuzz_target!(|input: &[u8]| {
             break;
         };
         match event {
-            Event::Pages(units) | Event::Blocks(_, units) => unpack(units),
+            Event::Pages(units) | Event::Blocks(_, units) | Event::Flash(units) => unpack(units),
             Event::Changes(changes) => changes.for_each(|it| assert!(it.words.span().end <= 4096)),
             _ => {}
         }
