@@ -499,3 +499,19 @@ fn a_description_is_read_and_its_mistakes_are_placed() {
     let why = labs.bad("a", &up);
     assert!(why.contains("own link"), "{why}");
 }
+
+#[test]
+fn a_tunnel_ends_with_its_holder() {
+    let labs = Labs::new("tunnel");
+    labs.up("a", &[]);
+    let listen = || labs.good("a", &["list"])["labs"][0]["forwards"][0]["listen"].clone();
+    let tunnel =
+        hearth_lab::Tunnel::open(&labs.name("a"), "10.7.0.130:22".parse().unwrap()).unwrap();
+    assert_eq!(listen(), tunnel.listen.to_string());
+    drop(tunnel);
+    let started = Instant::now();
+    while !listen().is_null() {
+        assert!(started.elapsed() < LIMIT);
+    }
+    labs.good("a", &["down"]);
+}

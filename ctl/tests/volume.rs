@@ -4,6 +4,8 @@
 mod codes;
 #[path = "volume/damage.rs"]
 mod damage;
+#[path = "volume/images.rs"]
+mod images;
 #[path = "volume/pool.rs"]
 mod pool;
 

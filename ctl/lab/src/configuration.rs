@@ -11,6 +11,7 @@ use hearth_common::units::Unit;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
+use super::address::network;
 use super::plan::{ForwardPlan, LAB_LINK, MAX_BOARDS};
 use super::protocol::check_name;
 
@@ -22,6 +23,8 @@ pub const FORMAT: &str = r#"A lab's configuration; paths start from its folder, 
   image = "hearth.img"
   seed = 1
   address = "10.0.0.254/24"
+  dhcp = true                # guests without an address get one
+  gateway = false            # true: guests reach what this machine reaches
   gic = 3                    # these also in [[board]], for one board:
   cpu = "cortex-a72"
   smp = 2
@@ -66,6 +69,9 @@ pub struct LabTable {
     pub image: Option<PathBuf>,
     pub seed: Option<u64>,
     pub address: Option<String>,
+    pub dhcp: Option<bool>,
+    #[serde(default)]
+    pub gateway: bool,
     pub gic: Option<u8>,
     pub cpu: Option<String>,
     pub smp: Option<u8>,
@@ -169,6 +175,10 @@ pub struct Cluster {
     pub name: Option<String>,
     /// Its boards and witnesses.
     pub boards: Vec<ClusterBoard>,
+    /// Its first board's address and prefix length.
+    pub network: Option<(Ipv4Addr, u8)>,
+    /// The router that guests with a configured address are given.
+    pub router: Option<Ipv4Addr>,
     /// Where its boards expect a time server.
     pub time: Vec<Ipv4Addr>,
     /// The escape key of their consoles, if it says so.
@@ -215,6 +225,10 @@ pub fn read_cluster(path: &Path) -> Result<Cluster, Failure> {
         name: table.get("cluster").and_then(name),
         escape: escape.and_then(|key| key.parse().ok()),
         boards: boards.chain(witnesses).collect(),
+        network: listed("board").and_then(|it| network(it.first()?.get("address")?.as_str()?).ok()),
+        router: table
+            .get("cluster")
+            .and_then(|it| it.get("gateway")?.as_str()?.parse().ok()),
         time: super::station::time::expected(&table),
     })
 }

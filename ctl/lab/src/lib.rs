@@ -7,6 +7,8 @@
 //!   (commands, up, attach)             │ ports ◄──frames──┘
 //!                                   ├─ switch      who gets a frame, when, and what is wrong with it
 //!                                   ├─ forwarder   a TCP of its own, for clients of this machine
+//!                                   ├─ dhcp        addresses for guests that have none
+//!                                   ├─ gateway     a filtered way out, if it is asked for
 //!                                   └─ station     datagrams, for tools that speak with boards
 //! ```
 //!
@@ -28,11 +30,14 @@ mod commands;
 mod configuration;
 mod datagrams;
 mod deprecated;
+mod dhcp;
 pub mod drill;
 mod emulator;
 mod forward;
 mod frames;
+mod gateway;
 mod misbehave;
+mod packet;
 mod pcap;
 mod plan;
 mod ports;
@@ -42,8 +47,10 @@ mod show;
 mod spawn;
 mod starved;
 mod station;
+mod subnet;
 mod supervisor;
 mod switch;
+mod tunnel;
 mod up;
 
 use hearth_common::report::{Answer, Failure};
@@ -53,6 +60,7 @@ pub use commands::{Arguments, run};
 pub use datagrams::LabWire;
 pub use protocol::{Ask, Journal, LabEventKind, PAUSED, STARVED};
 pub use switch::faults::duration;
+pub use tunnel::{Tunnel, address_of};
 pub use up::{Arguments as UpArguments, check_free};
 
 pub use crate::deprecated::in_root::*;

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use lab_clock::Pace;
 use serde::{Deserialize, Serialize};
 
+use super::subnet::Subnet;
 use super::switch::Mac;
 use super::switch::faults::Faults;
 
@@ -176,6 +177,14 @@ pub struct Plan {
     pub owner: Option<u32>,
     /// The forwarder's address with the length of its network's prefix.
     pub address: Option<(std::net::Ipv4Addr, u8)>,
+    /// Where the DHCP server and the gateway are.
+    pub subnet: Subnet,
+    /// Whether it answers DHCP.
+    pub has_dhcp: bool,
+    /// Whether guests reach what this machine reaches.
+    pub has_gateway: bool,
+    /// The files that it was made from.
+    pub configurations: Vec<PathBuf>,
     /// Addresses at which a time server answers boards ([`super::station::time`]).
     pub time: Vec<Ipv4Addr>,
     /// QEMU.

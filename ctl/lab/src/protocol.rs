@@ -126,6 +126,11 @@ pub enum Request {
         /// The guest's: its address or name, and the port.
         to: String,
     },
+    /// Forward a free port to a guest's, for as long as this connection is open.
+    Tunnel {
+        /// The guest's address and port.
+        to: SocketAddrV4,
+    },
     /// End a forward.
     EndForward {
         /// This machine's end.

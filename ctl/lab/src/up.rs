@@ -24,6 +24,7 @@ use super::plan::{
     BoardKind, BoardPlan, Emulated, GuestPlan, Machine, Plan, Witness, mac, second_mac,
 };
 use super::protocol::{Done, LabState, Request, check_name};
+use super::subnet::Subnet;
 use super::supervisor;
 use super::switch::faults::{Faults, Mtu};
 
@@ -236,7 +237,20 @@ fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
     for (place, table) in tables.iter().enumerate() {
         boards.push(making.board(place, table)?);
     }
+    let subnet = address.map_or(Subnet::of_board(named.network), |(own, prefix)| Subnet {
+        own,
+        prefix,
+    });
     Ok(Plan {
+        subnet: subnet.with_router(named.router.filter(|_| lab.gateway)),
+        has_dhcp: lab.dhcp.unwrap_or(true),
+        has_gateway: lab.gateway,
+        configurations: arguments
+            .description
+            .iter()
+            .chain(&cluster)
+            .cloned()
+            .collect(),
         guests: making.guests,
         forwards: lab.forward.clone(),
         faults: Faults {

@@ -71,7 +71,7 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   trunk = true               # or it is in all VLANs, and sees their tags; default false
 
   [[guest.disk]]             # up to 4
-  image = "root.ext4"        # raw or qcow2, fresh at every start of the guest, or:
+  image = "root.ext4"        # a disk image, fresh at every start of the guest, or:
   volume = "web-data"        # a volume of the board's disk; with an image, too, it is made of that where there is none
   iso = "installer.iso"      # instead of an image: a read-only volume, which boots while no other disk does
   sha256 = "9f86d0..."       # the digest of an image or iso that is an http(s) URL

@@ -8,7 +8,7 @@ use hearth_common::report::EXIT_CODES;
 use hearth_common::units::Unit;
 
 use super::{Output, Target, WaitOptions, console, execute};
-use super::{clone, create, restore, save, snapshot};
+use super::{clone, create, restore, save, snapshot, ssh};
 
 /// The limit of `--wait` without `--timeout`.
 const DEFAULT_TIMEOUT: Wait = Wait::Seconds(60);
@@ -54,6 +54,7 @@ enum Command {
     #[command(after_long_help = EXIT_CODES)]
     Delete(OneGuest),
     Console(console::Arguments),
+    Ssh(ssh::Arguments),
     Create(Box<create::Arguments>),
     Clone(clone::Arguments),
     Snapshot(snapshot::Snapshot),
@@ -119,6 +120,7 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
             let plan = lifecycle::plan_delete(client, guest)?;
             Ok(Output::done(&plan.execute(client)?))
         }),
+        Command::Ssh(arguments) => ssh::run(arguments),
         Command::Console(arguments) => console::run(arguments, json),
         Command::Create(arguments) => create::run(arguments),
         Command::Clone(arguments) => clone::run(arguments),

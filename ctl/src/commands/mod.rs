@@ -29,6 +29,7 @@ mod save;
 pub mod scale;
 pub mod service;
 mod snapshot;
+mod ssh;
 pub mod status;
 mod target;
 pub mod top;

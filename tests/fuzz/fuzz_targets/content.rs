@@ -1,5 +1,5 @@
-//! Kernels and disks that a stranger has made, as `hearth pack` reads them: something to pack or a refusal, never a
-//! panic.
+//! Kernels, firmware and disks that a stranger has made, as `hearth pack` reads them: something to pack or a refusal,
+//! never a panic.
 #![no_main]
 
 use std::fs;
@@ -7,10 +7,14 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use hearth_pack::content::{Content, Use};
+use hearth_pack::{ImageStore, boot, uefi};
 use libfuzzer_sys::fuzz_target;
 
 /// How much is read of what a file holds, bytes: a disk may say that it has many TiB.
 const READ: usize = 16 << 10;
+
+/// The volume that a compressed image must fit.
+const VOLUME_BYTES: u64 = 1 << 20;
 
 static FILE: LazyLock<PathBuf> = LazyLock::new(|| {
     let name = format!("hearth-fuzz-{}", std::process::id());
@@ -18,7 +22,7 @@ static FILE: LazyLock<PathBuf> = LazyLock::new(|| {
 });
 
 /// The start of a file that is taken for one of its kind, whatever the fuzzer has put there.
-const STARTS: [&[(usize, &[u8])]; 5] = [
+const STARTS: [&[(usize, &[u8])]; 12] = [
     &[],
     &[
         (0, b"QFI\xfb\0\0\0\x03"),
@@ -36,6 +40,23 @@ const STARTS: [&[(usize, &[u8])]; 5] = [
         (32, &[64, 0, 0, 0, 0, 0, 0, 0]),
         (52, &[64, 0, 56, 0, 3, 0]),
     ],
+    &[(0, b"\xfd7zXZ\0\0\0\xff\x12\xd9\x41")],
+    &[(0, b"\x1f\x8b\x08")],
+    &[(0, b"\x28\xb5\x2f\xfd")],
+    &[(0, b"BZh11AY&SY")],
+    // A FAT file system, a GPT, and an ISO whose catalog is its first block.
+    &[
+        (11, &[0, 2, 1, 1, 0, 1]),
+        (22, &[1, 0]),
+        (1024, b"EFI        \x10"),
+        (8191, &[0]),
+    ],
+    &[
+        (510, b"\x55\xaaEFI PART"),
+        (584, &[2, 0, 0, 0, 0, 0, 0, 0]),
+        (8191, &[0]),
+    ],
+    &[(0x8800, b"\0CD001\x01EL TORITO"), (0x8fff, &[0])],
 ];
 
 fuzz_target!(|input: (u8, bool, u64, &[u8])| {
@@ -47,6 +68,14 @@ fuzz_target!(|input: (u8, bool, u64, &[u8])| {
         file[*at..][..field.len()].copy_from_slice(field);
     }
     fs::write(&*FILE, &file).expect("a file to read");
+    if !is_disk {
+        assert!(uefi::open(&FILE).map_or(0, |it| it.length()) <= file.len() as u64);
+    } else if let Ok(mut image) =
+        ImageStore::default().open(&(&*FILE).into(), Some(VOLUME_BYTES), &())
+        && let boot::Loader::NeedsEntry(loader) = boot::inspect(&mut image).loader
+    {
+        assert!(boot::variable_store(&loader).ends_with(&[0xff; 4096]));
+    }
     let used = if is_disk { Use::Disk } else { Use::Kernel };
     if let Ok(mut content) = Content::open(&FILE, used) {
         let length = content.length();

@@ -142,6 +142,22 @@ impl LearnedAddressTable {
     }
 }
 
+/// A guest's configured addresses, followed by those that its board has seen it use.
+///
+/// # Errors
+/// The network fails.
+pub fn of_guest(
+    client: &mut Client,
+    view: &ClusterView,
+    guest: GuestId,
+) -> Result<Vec<GuestAddress>> {
+    let owner = view
+        .owner(guest)
+        .filter(|it| view.supports(*it, SERVICES_SINCE));
+    let learned = owner.map_or(Ok(None), |it| ask_owner(client, it, guest))?;
+    Ok(LearnedAddressTable(Vec::from_iter(learned.map(|it| (guest, it)))).addresses(view, guest))
+}
+
 fn ask_owner(
     client: &mut Client,
     owner: BoardId,

@@ -22,11 +22,9 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTime
 use smoltcp::iface::{Config, Interface, SocketHandle, SocketSet};
 use smoltcp::socket::{icmp, tcp};
 use smoltcp::time::Instant;
-use smoltcp::wire::{
-    ArpOperation, ArpPacket, ArpRepr, EthernetAddress, EthernetFrame, EthernetProtocol,
-    EthernetRepr, IpCidr, Ipv4Cidr,
-};
+use smoltcp::wire::{EthernetAddress, IpCidr, Ipv4Cidr};
 
+use super::packet::Arp;
 use super::protocol::ForwardState;
 use super::switch::pipe::Time;
 use connection::{Connection, Left};
@@ -184,6 +182,11 @@ impl Forwarder {
         };
         self.forwards.insert(number, forward);
         Ok(listen)
+    }
+
+    /// Ends a forward, but lets its connections continue.
+    pub fn stop_listening(&mut self, listen: SocketAddr) {
+        self.forwards.retain(|_, it| it.listen != listen);
     }
 
     /// Ends a forward and its connections; whether there was one.
@@ -388,24 +391,7 @@ impl Forwarder {
             self.sought.clear();
         }
         self.sought.insert(address, now);
-        let own_mac = EthernetAddress(MAC);
-        let question = ArpRepr::EthernetIpv4 {
-            operation: ArpOperation::Request,
-            source_hardware_addr: own_mac,
-            source_protocol_addr: own,
-            target_hardware_addr: EthernetAddress::BROADCAST,
-            target_protocol_addr: address,
-        };
-        let head = EthernetRepr {
-            src_addr: own_mac,
-            dst_addr: EthernetAddress::BROADCAST,
-            ethertype: EthernetProtocol::Arp,
-        };
-        let mut frame = vec![0; head.buffer_len() + question.buffer_len()];
-        let mut ethernet = EthernetFrame::new_unchecked(&mut frame);
-        head.emit(&mut ethernet);
-        question.emit(&mut ArpPacket::new_unchecked(ethernet.payload_mut()));
-        self.card.send(frame);
+        self.card.send(Arp::request(MAC, own, address));
     }
 
     /// Begins a connection to a guest.

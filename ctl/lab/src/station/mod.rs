@@ -243,8 +243,8 @@ impl Station {
         frame
     }
 
-    /// A datagram's frame.
-    fn frame(&self, datagram: &Datagram<'_>) -> Vec<u8> {
+    /// A datagram's frame, addressed to all stations.
+    pub fn frame(&self, datagram: &Datagram<'_>) -> Vec<u8> {
         let checksums = ChecksumCapabilities::default();
         let udp = UdpRepr {
             src_port: datagram.from.port(),
@@ -299,7 +299,7 @@ impl Station {
                 None
             }
             EthernetProtocol::Ipv4 => {
-                let datagram = read(ethernet.payload())?;
+                let datagram = read_datagram(ethernet.payload())?;
                 let own = self.own.contains(datagram.to.ip());
                 let known = self.neighbours.contains_key(datagram.from.ip());
                 // Its sums do not cover who sent it: enough for somebody new, and not to forget what is known.
@@ -358,7 +358,7 @@ impl Station {
 }
 
 /// The datagram in a packet; none in what is broken, a fragment, or something else.
-fn read(packet: &[u8]) -> Option<Datagram<'_>> {
+pub fn read_datagram(packet: &[u8]) -> Option<Datagram<'_>> {
     let checksums = ChecksumCapabilities::default();
     let packet = Ipv4Packet::new_checked(packet).ok()?;
     let ip = Ipv4Repr::parse(&packet, &checksums).ok()?;

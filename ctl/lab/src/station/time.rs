@@ -1,7 +1,7 @@
 //! The lab's time server: boards whose configuration names an NTP server find one at its address, which tells the lab's
 //! time.
 //!
-//! A lab has no way out, so nobody else could be there. It shares the forwarder's MAC address, since both may be host
+//! It answers even in a lab with a gateway. It shares the forwarder's MAC address, since both may be host
 //! 254 of a network.
 
 use crate::address::network;

@@ -1,6 +1,7 @@
 //! Connections of the operator's tool: one request each, and what becomes of it.
 
 use std::io::{self, Read as _, Write as _};
+use std::net::SocketAddr;
 use std::os::fd::AsFd as _;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::time::Duration;
@@ -52,6 +53,8 @@ enum Mode {
     Datagrams(usize),
     /// It exchanges frames, with that MAC address.
     Frames([u8; 6]),
+    /// It keeps the forward from this port open.
+    Tunnel(SocketAddr),
     /// Its answer is on the way.
     Answered,
 }
@@ -82,6 +85,8 @@ pub enum Reply {
     Later(Waiting),
     /// With the console of a board from that place on.
     Console(usize, u64),
+    /// With a forward from this port.
+    Tunnel(SocketAddr),
     /// With datagrams.
     Datagrams(Ask),
     /// With the frames for that MAC address.
@@ -227,7 +232,7 @@ impl Supervisor<'_> {
                 }
             }
             // It has asked; there is nothing more to say.
-            Mode::Waiting(_) | Mode::Answered => {}
+            Mode::Waiting(_) | Mode::Tunnel(_) | Mode::Answered => {}
         }
         true
     }
@@ -263,6 +268,10 @@ impl Supervisor<'_> {
                 let clock = self.clock.path();
                 client.answer(Ok(value(Opened { port: 0, clock })));
                 client.mode = Mode::Frames(mac);
+            }
+            Ok(Reply::Tunnel(listen)) => {
+                client.answer(Ok(json!({ "listen": listen })));
+                client.mode = Mode::Tunnel(listen);
             }
             Ok(Reply::Datagrams(ask)) => self.open_datagrams(number, ask),
             Err(trouble) => client.answer(Err(trouble)),
@@ -350,10 +359,10 @@ impl Supervisor<'_> {
         for access_point in &mut self.membership {
             access_point.demux.close(number);
         }
-        if let Some(client) = self.clients.remove(&number)
-            && let Mode::Waiting(Waiting::Echo(_, question, _)) = client.mode
-        {
-            self.forwarder.forget(question);
+        match self.clients.remove(&number).map(|it| it.mode) {
+            Some(Mode::Waiting(Waiting::Echo(_, question, _))) => self.forwarder.forget(question),
+            Some(Mode::Tunnel(listen)) => self.forwarder.stop_listening(listen),
+            _ => {}
         }
     }
 

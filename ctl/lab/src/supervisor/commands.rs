@@ -92,6 +92,10 @@ impl Supervisor<'_> {
                     serde_json::json!({ "listen": listen, "to": to }),
                 ))
             }
+            Request::Tunnel { to } => self
+                .forwarder
+                .add((Ipv4Addr::LOCALHOST, 0).into(), to)
+                .map(Reply::Tunnel),
             Request::EndForward { listen } => match self.forwarder.remove(listen) {
                 true => Ok(Reply::Now(done(format!(
                     "no forward from {listen} any more"
@@ -325,7 +329,11 @@ impl Supervisor<'_> {
 
     /// The address of a station: as it stands, or what a guest of that name has told or is configured with.
     fn address(&self, who: &str) -> Result<Ipv4Addr, String> {
-        if let Ok(address) = who.parse() {
+        let by_mac = || {
+            self.ports
+                .neighbour(Mac(crate::address::parse_mac(who).ok()?))
+        };
+        if let Some(address) = who.parse().ok().or_else(by_mac) {
             return Ok(address);
         }
         let guest = self.plan.guests.iter().find(|guest| guest.name == who);

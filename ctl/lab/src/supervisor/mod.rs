@@ -35,7 +35,9 @@ use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use smoltcp::wire::Ipv4Cidr;
 
 use super::board::Board;
+use super::dhcp::{DhcpServer, Leases};
 use super::forward::Forwarder;
+use super::gateway::Gateway;
 use super::plan::{LAB_LINK, Plan, SECOND};
 use super::ports::{Batch, Ports};
 use super::protocol::{LabState, address_prefix};
@@ -46,7 +48,7 @@ use super::switch::random::Seed;
 use super::switch::{PortId, Segment, Switch};
 use clients::Client;
 use journal::Entries;
-use network::{AccessPoint, STATION_MAC};
+use network::{AccessPoint, GATEWAY_LOG, STATION_MAC};
 use token::Token;
 use trials::Trial;
 
@@ -92,6 +94,8 @@ struct Supervisor<'r> {
     membership: Vec<AccessPoint>,
     /// It shares the forwarder's link, too.
     time_server: TimeServer,
+    dhcp: Option<DhcpServer>,
+    gateway: Option<Gateway>,
     clients: HashMap<u64, Client>,
     next_client: u64,
     /// Something has happened that clients may wait for.
@@ -203,7 +207,22 @@ impl<'r> Supervisor<'r> {
         if let Some(owner) = &owner {
             epoll.add(owner, input(Token::Owner))?;
         }
+        let start_gateway =
+            || Gateway::start(&plan.qemu, plan.subnet, &plan.folder.join(GATEWAY_LOG));
+        let gateway = plan.has_gateway.then(start_gateway).transpose()?;
+        if let Some(gateway) = &gateway {
+            epoll.add(gateway, input(Token::Gateway))?;
+        }
+        let leases = Leases::load(
+            plan.subnet,
+            plan.folder.join("leases.json"),
+            plan.configurations.clone(),
+        );
         Ok(Self {
+            dhcp: plan
+                .has_dhcp
+                .then(|| DhcpServer::new(plan.subnet, plan.has_gateway, leases)),
+            gateway,
             revive: vec![false; boards.len()],
             trials: boards.iter().map(|_| None).collect(),
             time_server: TimeServer::new(&plan.time, clock.epoch()),
@@ -292,7 +311,11 @@ impl<'r> Supervisor<'r> {
             }
             Token::Console(board) => self.on_console(board),
             Token::Control(board) => self.on_control(board, flags),
-            Token::Signals => self.take_signals(),
+            Token::Gateway => self.gateway.iter_mut().for_each(Gateway::read),
+            Token::Signals => {
+                self.take_signals();
+                self.check_gateway();
+            }
             Token::Owner => self.lose_owner(),
             Token::Listener => self.accept(),
             Token::Client(number) => self.on_client(number, flags),
@@ -337,6 +360,7 @@ impl<'r> Supervisor<'r> {
         let due = [
             self.switch.next_due(),
             self.forward_due,
+            self.dhcp.as_ref().and_then(DhcpServer::next_due),
             self.ending,
             starting,
             self.next_trial(),

@@ -1,10 +1,12 @@
-//! Carries frames between the boards, the switch and the stations of this process: the forwarder, the time server, and
-//! clients' places.
+//! Carries frames between the boards, the switch and the stations of this process: the forwarder, the time server,
+//! DHCP, the gateway, and clients' places.
 
 use std::net::Ipv4Addr;
 
 use nix::sys::epoll::EpollFlags;
 
+use super::super::dhcp::OtherServer;
+use super::super::gateway::Gateway;
 use super::super::station::{Demux, Station};
 use super::super::switch::PortId;
 use super::super::switch::pipe::Time;
@@ -14,6 +16,9 @@ use super::Supervisor;
 const BATCHES: usize = 4;
 /// The address of the station for clients' datagrams, beside the forwarder's.
 pub const STATION_MAC: [u8; 6] = [0x02, 0x68, 0x6c, 0xff, 0xff, 0x02];
+
+/// The file in the lab's folder that gets the errors of the gateway's QEMU.
+pub const GATEWAY_LOG: &str = "gateway.log";
 
 /// A place for clients on the lab's network.
 pub struct AccessPoint {
@@ -61,7 +66,7 @@ impl Supervisor<'_> {
     fn poll_access_point(&mut self, now: Time, number: usize) {
         let port = self.membership[number].port;
         while let Some(frame) = self.ports.take(port) {
-            if port == self.forwarder_port && self.time_server.receive(now, &frame) {
+            if port == self.forwarder_port && self.offer_to_servers(now, &frame) {
                 self.ports.recycle(frame);
                 continue;
             }
@@ -79,9 +84,40 @@ impl Supervisor<'_> {
         }
     }
 
+    /// Shows a frame on the lab's link to its servers, and returns true if nobody else should get it.
+    fn offer_to_servers(&mut self, now: Time, frame: &[u8]) -> bool {
+        if let Some(Err(OtherServer(other))) = self.dhcp.as_mut().map(|it| it.receive(now, frame)) {
+            self.dhcp = None;
+            self.note(&format!("{other} serves DHCP, so the lab no longer does"));
+        }
+        self.time_server.receive(now, frame)
+            || self.gateway.as_mut().is_some_and(|it| it.receive(frame))
+    }
+
+    /// Reports a gateway that has ended. That fails a lab which is still starting.
+    pub fn check_gateway(&mut self) {
+        let Some(status) = self.gateway.as_mut().and_then(Gateway::exit_status) else {
+            return;
+        };
+        self.gateway = None;
+        let text = format!(
+            "the gateway has ended ({status}): see {}",
+            self.plan.folder.join(GATEWAY_LOG).display()
+        );
+        match self.report {
+            Some(_) => self.fail(text),
+            None => self.note(&text),
+        }
+    }
+
     /// Sends what stations of this process have for the switch.
     pub fn send_frames(&mut self, now: Time) {
-        while let Some(frame) = self.time_server.take() {
+        let dhcp = self.dhcp.iter_mut().flat_map(|it| it.poll(now));
+        let gateway = self.gateway.iter_mut().flat_map(Gateway::take);
+        for frame in std::iter::from_fn(|| self.time_server.take())
+            .chain(dhcp)
+            .chain(gateway)
+        {
             let port = self.forwarder_port;
             self.switch.input(now, port, &frame, &mut self.ports);
         }

@@ -7,6 +7,7 @@ pub enum Token {
     Timer,
     Listener,
     Forwarder,
+    Gateway,
     Owner,
     Network(usize),
     Second(usize),
@@ -32,6 +33,7 @@ impl Token {
             Self::Client(number) => (7, number),
             Self::Owner => (8, 0),
             Self::Second(board) => (9, board as u64),
+            Self::Gateway => (10, 0),
         };
         kind << Self::KIND | index
     }
@@ -51,6 +53,7 @@ impl Token {
             6 => Self::Control(board),
             7 => Self::Client(index),
             9 => Self::Second(board),
+            10 => Self::Gateway,
             _ => Self::Owner,
         }
     }

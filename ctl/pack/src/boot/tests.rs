@@ -148,3 +148,10 @@ fn endless_tables_end_the_inspection() {
         .unwrap();
     assert_eq!(inspect(&mut image).loader, Loader::Unknown);
 }
+
+/// Debian 12's and 13's EDK2 start GRUB from exactly these bytes.
+#[test]
+fn the_variable_store_is_one_that_firmware_accepts() {
+    let digest = crate::digest(&variable_store(r"\efi\debian\grubaa64.efi"));
+    assert_eq!(digest.0[..8], 0x2808_ff13_a823_0311_u64.to_be_bytes());
+}

@@ -93,3 +93,21 @@ fn a_guest_has_no_more_memory_than_it_can_address() {
     let text = "cluster.name = 'a'\n[[guest]]\nname = 'b'\nmemory = 64512\nkernel = 'flat.bin'\n";
     assert!(pack(&folder, text, None).is_ok());
 }
+
+#[test]
+fn an_ephemeral_disk_is_unpacked_and_a_volumes_url_is_not_fetched() {
+    let folder = folder();
+    let mut packer = GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    packer.write_all(&[7; 4096]).unwrap();
+    fs::write(folder.path().join("root.img.gz"), packer.finish().unwrap()).unwrap();
+    let text = format!(
+        "cluster.name = 'home'\n[[guest]]\nname = 'web'\nmemory = 64\nkernel = 'Image'\n\
+         disk = [{{ image = 'root.img.gz' }}, {{ image = 'http://[/data', sha256 = '{:064}', volume = 'data' }}]\n",
+        0
+    );
+    pack(&folder, &text, None).unwrap();
+    let archive = fs::read(folder.path().join("boot.cpio")).unwrap();
+    let package = Package::parse(&archive).unwrap();
+    let guest = package.guests().next().unwrap().unwrap();
+    assert_eq!(guest.images().nth(1).unwrap().bytes, [7; 4096]);
+}

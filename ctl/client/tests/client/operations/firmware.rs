@@ -185,3 +185,36 @@ fn members_of_a_group_are_instances_of_their_own() {
     fs::remove_file(rig.path("cluster.lock")).unwrap();
     assert_eq!(applied(client), "");
 }
+
+#[test]
+fn a_compressed_image_is_inspected_before_anything_is_created() {
+    let (rig, client, request) = &mut prepared();
+    let mut with_loader = |loader: &str| {
+        let script = format!(
+            "mformat -C -f 1440 -i disk; mmd -i disk EFI EFI/debian; mcopy -i disk efi.fd ::EFI/debian/{loader}
+             gzip <disk >{loader}.gz"
+        );
+        let status = std::process::Command::new("sh")
+            .args(["-ec", &script])
+            .current_dir(rig.path(""))
+            .status();
+        assert!(status.unwrap().success());
+        request.image = Some(rig.path(&format!("{loader}.gz")).display().to_string());
+        request.size_mib = None;
+        create(client, request)
+    };
+    let before = rig.volumes();
+    let error = with_loader("grubx64.efi").unwrap_err();
+    assert!(error.message.contains("is an image for x86"), "{error}");
+    assert_eq!(rig.volumes(), before);
+
+    with_loader("grubaa64.efi").unwrap();
+    let volume = |name: &str| rig.disk(ALPHA, |it| it.volumes[name].bytes.clone());
+    assert!(volume("nas-root").starts_with(&fs::read(rig.path("disk")).unwrap()));
+    assert!(
+        volume("nas-root-efivars").starts_with(&hearth_pack::boot::variable_store(
+            r"\efi\debian\grubaa64.efi"
+        ))
+    );
+    assert_eq!(applied(client), "");
+}

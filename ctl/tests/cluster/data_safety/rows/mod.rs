@@ -22,7 +22,7 @@ pub const NO_ROW: [&str; 3] = [
     "board log, completions, events, guest list, manual, metrics, service list, show, status, symbolize, top, \
      image list, volume list, why",
     // They pass keys or votes on, and store nothing of a guest.
-    "guest console, witness",
+    "guest console, guest ssh, witness",
     // They need QEMU or the real replication engine, so the system tests have them.
     "down, drill, lab, up, volume check",
 ];

@@ -1,0 +1,229 @@
+//! `hearth guest ssh`: finds a guest's address, waits for its sshd, and runs [`openssh`].
+
+mod openssh;
+
+use std::io::{self, Read as _};
+use std::net::{IpAddr, SocketAddr, SocketAddrV4, TcpStream};
+use std::os::unix::process::ExitStatusExt as _;
+use std::time::Duration;
+
+use cluster_proto::state::types::Wanted;
+use hearth_client::guests::{addresses, login_user};
+use hearth_client::wait::{Waited, wait_asking};
+use hearth_client::{Client, ClusterView, Code, Error, Result, Wait, WithCode as _};
+use hearth_lab::Tunnel;
+
+use super::{Output, Target, WaitOptions};
+use openssh::Login;
+
+/// A first boot takes minutes on an emulated board.
+const DEFAULT_WAIT: Wait = Wait::Seconds(900);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const GREETING_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Log in to a guest with OpenSSH's client, through the lab if the cluster runs in one.
+///
+/// It waits until the guest has an address and its sshd answers. The guest's host key is accepted the first time, and
+/// remembered in ~/.local/state/hearth/ssh. Once ssh has started, the output and the exit code are its own.
+#[derive(clap::Args)]
+#[command(
+    mut_arg("wait", |it| it.help("Wait for the guest's sshd, for at most 15 minutes; this is the default")),
+    mut_arg("no_wait", |it| it.help("Start ssh at once")),
+    mut_arg("timeout", |it| it.help("Wait at most this long (90, or 5m)"))
+)]
+pub struct Arguments {
+    /// The guest. The user defaults to that of its cloud-init settings, or else to ssh's own default.
+    #[arg(value_name = "[USER@]GUEST")]
+    guest: String,
+    /// Options for ssh, and then a command to run in the guest.
+    #[arg(last = true, value_name = "ARGS")]
+    ssh_arguments: Vec<String>,
+    /// The port of the guest's sshd.
+    #[arg(long, default_value_t = 22, value_parser = clap::value_parser!(u16).range(1..))]
+    port: u16,
+    #[command(flatten)]
+    wait: WaitOptions,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Where ssh connects.
+struct Route {
+    address: SocketAddr,
+    tunnel: Option<Tunnel>,
+}
+
+/// Returns only if ssh could not be started.
+pub fn run(arguments: &Arguments) -> Result<Output> {
+    let (user, guest) = match arguments.guest.rsplit_once('@') {
+        Some((user, guest)) => (Some(user.to_string()), guest),
+        None => (None, arguments.guest.as_str()),
+    };
+    let mut client = arguments.target.connect()?;
+    let identity = identity(&client.view()?, guest)?;
+    let route = wait_for_sshd(
+        &mut client,
+        guest,
+        arguments.port,
+        arguments.wait.resolve(DEFAULT_WAIT),
+    )?;
+    let user = if user.is_some() {
+        user
+    } else {
+        login_user(&mut client, guest)?
+    };
+    // The session must not depend on any board.
+    drop(client);
+
+    let folder = hearth_common::state::folder("ssh")
+        .ok_or_else(|| Code::File.error("set HOME, where host keys are kept"))?;
+    std::fs::create_dir_all(&folder).map_err(|error| Error::file("make", &folder, error))?;
+    let login = Login {
+        guest,
+        user,
+        identity,
+        address: route.address,
+        is_tunnel: route.tunnel.is_some(),
+        known_hosts: folder.join("known_hosts"),
+    };
+    let status = login
+        .command(&arguments.ssh_arguments)
+        .status()
+        .map_err(|error| {
+            Code::File.error(format!(
+                "cannot start ssh ({error}): install OpenSSH's client (on Debian: openssh-client)"
+            ))
+        })?;
+    std::process::exit(status.code().unwrap_or(128 + status.signal().unwrap_or(0)))
+}
+
+/// What a guest's host key is remembered by: its UUID, or else its first MAC address.
+fn identity(view: &ClusterView, name: &str) -> Result<Vec<u8>> {
+    let guest = view.guest_named(name)?;
+    let no_nic = || {
+        Code::InvalidRequest.error(format!(
+            "guest {name} has no NIC: add a [[guest.nic]], or use `hearth guest console {name}`"
+        ))
+    };
+    let mac = view.state.nics(guest).next().ok_or_else(no_nic)?.mac;
+    let uuid = view.state.machine_options(guest).uuid;
+    Ok(if uuid == [0; 16] {
+        mac.into()
+    } else {
+        uuid.into()
+    })
+}
+
+fn wait_for_sshd(client: &mut Client, name: &str, port: u16, wait: Wait) -> Result<Route> {
+    let (lab, mut found) = (client.network_name(), None);
+    let timeout = if wait.waits() {
+        wait.timeout()
+    } else {
+        Some(Duration::ZERO)
+    };
+    let waited = wait_asking(client, timeout, &mut |client, view| {
+        let guest = view.guest_named(name)?;
+        if view
+            .state
+            .guest(guest)
+            .is_some_and(|it| it.wanted == Wanted::Stopped)
+        {
+            return Err(Code::Conflict.error(format!(
+                "guest {name} is stopped: `hearth guest start {name}` starts it"
+            )));
+        }
+        if !view.is_owned(guest) {
+            return Ok(vec![format!("waiting for {name} to start")]);
+        }
+        let mut candidates: Vec<_> = addresses::of_guest(client, view, guest)?
+            .iter()
+            .map(|it| it.address)
+            .collect();
+        // A board knows only what the guest has sent since it came there.
+        let seen = view
+            .state
+            .nics(guest)
+            .filter_map(|it| hearth_lab::address_of(lab.as_ref()?, it.mac));
+        let seen: Vec<_> = seen
+            .map(IpAddr::V4)
+            .filter(|it| !candidates.contains(it))
+            .collect();
+        candidates.extend(seen);
+        let mut pending = Vec::new();
+        for address in candidates.into_iter().filter(is_plausible) {
+            let route = match (&lab, address) {
+                (None, _) => Route {
+                    address: SocketAddr::new(address, port),
+                    tunnel: None,
+                },
+                (Some(lab), IpAddr::V4(address)) => {
+                    let tunnel = Tunnel::open(lab, SocketAddrV4::new(address, port))
+                        .code(Code::Transport)?;
+                    Route {
+                        address: tunnel.listen,
+                        tunnel: Some(tunnel),
+                    }
+                }
+                (Some(_), IpAddr::V6(_)) => continue,
+            };
+            if !wait.waits() || await_greeting(route.address).is_ok() {
+                found = Some(route);
+                return Ok(Vec::new());
+            }
+            pending.push(format!("waiting for sshd at {address}"));
+        }
+        if pending.is_empty() {
+            pending.push(format!("waiting for {name} to get an address"));
+        }
+        Ok(pending)
+    })?;
+    let pending = match waited {
+        Waited::Complete => String::new(),
+        Waited::Cancelled(items) | Waited::TimedOut(items) => items.join(", "),
+    };
+    found.ok_or_else(|| {
+        Code::Timeout.error(format!(
+            "gave up {pending}: see `hearth why {name}` and `hearth guest console {name}`"
+        ))
+    })
+}
+
+/// A guest can claim any address, but must not direct ssh at this machine's loopback or link-local services.
+fn is_plausible(address: &IpAddr) -> bool {
+    let is_link_local = match address {
+        IpAddr::V4(it) => it.is_link_local() || it.is_broadcast(),
+        IpAddr::V6(it) => it.is_unicast_link_local(),
+    };
+    !(is_link_local || address.is_loopback() || address.is_unspecified() || address.is_multicast())
+}
+
+/// A tunnel accepts every connection, so only the server's first byte shows that it runs.
+fn await_greeting(address: SocketAddr) -> io::Result<()> {
+    let mut stream = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)?;
+    stream.set_read_timeout(Some(GREETING_TIMEOUT))?;
+    stream.read_exact(&mut [0])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn local_addresses_that_a_guest_claims_are_ignored() {
+        let all = [
+            "127.0.0.1",
+            "0.0.0.0",
+            "169.254.7.7",
+            "224.0.0.1",
+            "::1",
+            "fe80::1",
+            "10.7.0.130",
+            "fd00::7",
+        ];
+        let kept: Vec<_> = all
+            .into_iter()
+            .filter(|it| is_plausible(&it.parse().unwrap()))
+            .collect();
+        assert_eq!(kept, ["10.7.0.130", "fd00::7"]);
+    }
+}
