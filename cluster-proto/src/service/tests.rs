@@ -134,7 +134,7 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
             request,
             status: guest_agent::GuestAgentStatus::Done,
             serial: 9,
-            page: &[b'{'; guest_agent::PAGE_BYTES]
+            page: b"{}"
         },
         ServiceMessage::AskVolumes { from: 12 },
         ServiceMessage::Volumes { volumes: &[1] },
@@ -434,6 +434,7 @@ fn what_is_cut_off_or_too_long_is_refused() {
         let open_ended = matches!(
             message,
             ServiceMessage::Piece { .. }
+                | ServiceMessage::GuestAgent { .. }
                 | ServiceMessage::Said { .. }
                 | ServiceMessage::Type { .. }
                 | ServiceMessage::Silent { .. }

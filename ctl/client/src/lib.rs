@@ -46,6 +46,7 @@
 //! | queries | [`status`], [`why`], [`events`], [`metrics`] |
 //! | boards and guests | [`boards`], [`guests`], [`migrate`], [`scheduling`], [`protection`], [`replicas`] |
 //! | guests' files and data | [`create`], [`clone`], [`volumes`], [`snapshots`], [`templates`], [`save`], [`restore`] |
+//! | inside a guest | [`guest_agent`] |
 //! | the whole cluster | [`startup`], [`apply`], [`lock`], [`upgrade`] |
 //! | load balancing | [`services`], [`groups`] |
 //! | vocabulary | [`ids`], [`words`] |
@@ -71,6 +72,7 @@ pub mod events;
 mod fake;
 mod firmware;
 pub mod groups;
+pub mod guest_agent;
 pub mod guests;
 pub mod ids;
 mod load;

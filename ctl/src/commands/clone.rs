@@ -27,6 +27,9 @@ pub struct Arguments {
     /// Replaces an IPv4 address of the original, once for each; otherwise the next that the cluster does not use.
     #[arg(long = "address", value_name = "ADDRESS")]
     addresses: Vec<Ipv4Addr>,
+    /// Do not have qemu-guest-agent freeze the guest's file systems for the snapshot.
+    #[arg(long)]
+    no_freeze: bool,
     /// Do not start it yet.
     #[arg(long)]
     stopped: bool,
@@ -43,6 +46,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         snapshot: arguments.snapshot.clone(),
         addresses: arguments.addresses.clone(),
         stopped: arguments.stopped,
+        no_freeze: arguments.no_freeze,
         wait: arguments.wait.given(),
     };
     arguments.target.change(|client| {

@@ -14,8 +14,9 @@ use crate::always_waits::AlwaysWaits;
 
 /// Snapshot all of a guest's volumes at one moment, or list or delete its snapshots.
 ///
-/// The snapshot is taken on all copies, while the guest keeps running. It holds what a power cut would have left, and
-/// not the guest's memory. It takes space only as the guest overwrites data. All copies must be in pools.
+/// The snapshot is taken on all copies, while the guest keeps running. If qemu-guest-agent runs there, its file systems
+/// are frozen for that moment; otherwise the snapshot holds what a power cut would have left. It does not hold the
+/// guest's memory. It takes space only as the guest overwrites data. All copies must be in pools.
 #[derive(clap::Args)]
 #[command(after_long_help = EXIT_CODES)]
 pub struct Snapshot {
@@ -30,6 +31,9 @@ pub struct Snapshot {
     /// Delete the snapshot from all copies.
     #[arg(long)]
     delete: bool,
+    /// Do not have qemu-guest-agent freeze the guest's file systems for the snapshot.
+    #[arg(long, conflicts_with_all = ["list", "delete"])]
+    no_freeze: bool,
     /// Do not ask before deleting.
     #[arg(long)]
     yes: bool,
@@ -51,7 +55,11 @@ impl Snapshot {
                 let plan = plan_delete(client, &DeleteSnapshotRequest { guest, snapshot })?;
                 return confirm_and_run(client, plan, "Delete it?", self.yes, Output::of);
             }
-            let plan = Planned::lossless(TakeSnapshotRequest { guest, snapshot });
+            let plan = Planned::lossless(TakeSnapshotRequest {
+                guest,
+                snapshot,
+                no_freeze: self.no_freeze,
+            });
             Ok(Output::of(&run_plan(client, plan)?))
         })
     }

@@ -62,6 +62,7 @@ impl Render for Cloned {
         self.macs
             .iter()
             .try_for_each(|it| writeln!(f, "  Ethernet address {it}"))?;
+        self.freeze.iter().try_for_each(|it| writeln!(f, "{it}"))?;
         if !self.volumes.is_empty() {
             writeln!(
                 f,

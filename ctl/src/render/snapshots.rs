@@ -30,6 +30,7 @@ impl Render for SnapshotChanged {
             "{verb} snapshot {} of {} ({volumes}) on {boards}",
             self.snapshot, self.guest
         )?;
+        self.freeze.iter().try_for_each(|it| writeln!(f, "{it}"))?;
         write_boards(f, LATER, &self.later)
     }
 }

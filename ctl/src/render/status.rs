@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use cluster_proto::ids::Epoch;
+use hearth_client::guest_agent::ClaimedAddress;
 use hearth_client::guests::addresses::GuestAddress;
 use hearth_client::ids::{FormatId, ManagerId};
 use hearth_client::status::{ClusterStatus, GuestList, Quorum};
@@ -194,7 +195,7 @@ fn write_guests(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Resu
             percent_cell(guest.cpu_used_percent),
             percent_cell(guest.cpu_waited_percent),
             format!("{} MiB", guest.memory_mib),
-            address_cell(&guest.addresses),
+            address_cell(&guest.addresses, &guest.agent_addresses),
             guest.manager,
             guest.note(),
         ]);
@@ -204,7 +205,7 @@ fn write_guests(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Resu
 
 /// Writes a table of guests, without the columns that tell nothing about any of them.
 fn write_guest_table(f: &mut fmt::Formatter<'_>, mut rows: Vec<Vec<String>>) -> fmt::Result {
-    table::drop_if_all(&mut rows, "ADDRESS", &address_cell(&[]));
+    table::drop_if_all(&mut rows, "ADDRESS", &address_cell(&[], &[]));
     table::drop_if_all(&mut rows, "MANAGER", ManagerId::File.as_str());
     table::write(f, &rows)
 }
@@ -268,7 +269,7 @@ impl Render for GuestList {
                 guest.priority,
                 guest.vcpus,
                 format!("{} MiB", guest.memory_mib),
-                address_cell(&guest.addresses),
+                address_cell(&guest.addresses, &guest.agent_addresses),
                 guest.manager,
                 guest.note(),
             ]);
@@ -278,14 +279,22 @@ impl Render for GuestList {
 }
 
 /// Addresses for a table. Link-local IPv6 addresses, which nearly every guest has, are left out beside others.
-fn address_cell(addresses: &[GuestAddress]) -> String {
+/// Of an agent's claims only the first few are shown that add something about a NIC.
+fn address_cell(addresses: &[GuestAddress], claims: &[ClaimedAddress]) -> String {
+    const MAX_CLAIMS: usize = 2;
     let is_link_local = |it: &IpAddr| matches!(it, IpAddr::V6(it) if it.is_unicast_link_local());
     let (local, others): (Vec<_>, Vec<_>) = addresses
         .iter()
         .map(|it| it.address)
         .partition(is_link_local);
     let shown = if others.is_empty() { local } else { others };
-    let shown: Vec<_> = shown.iter().map(IpAddr::to_string).collect();
+    let claims = claims.iter().filter(|it| {
+        it.nic.is_some() && !is_link_local(&it.address) && !shown.contains(&it.address)
+    });
+    let claims = claims
+        .take(MAX_CLAIMS)
+        .map(|it| format!("{}(agent)", it.address));
+    let shown: Vec<_> = shown.iter().map(IpAddr::to_string).chain(claims).collect();
     if shown.is_empty() {
         "-".into()
     } else {
@@ -307,6 +316,19 @@ mod tests {
         let shown = render::text(&ClusterStatus::of("home", &scene.0));
         let mut lines = shown.lines().map(str::to_string);
         lines.find(|line| line.starts_with("web ")).expect("a row")
+    }
+
+    #[test]
+    fn an_agents_addresses_are_marked_and_few() {
+        let claims = [1, 2, 3, 4].map(|host| ClaimedAddress {
+            interface: "eth0".into(),
+            nic: (host > 1).then_some(0),
+            address: [10, 0, 0, host].into(),
+        });
+        assert_eq!(
+            address_cell(&[], &claims),
+            "10.0.0.2(agent),10.0.0.3(agent)"
+        );
     }
 
     #[test]

@@ -118,7 +118,8 @@ impl Render for VolumeChanged {
             ),
             Some(size) => write!(f, "made volume {volume} of {size} on {boards}"),
             None => write!(f, "removed volume {volume} from {boards}"),
-        }
+        }?;
+        self.freeze.iter().try_for_each(|it| write!(f, "\n{it}"))
     }
 }
 

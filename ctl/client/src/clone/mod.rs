@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::connection::require_services;
 use crate::create::Created;
+use crate::guest_agent::FreezeOutcome;
 use crate::planned::{Planned, authorize};
 use crate::snapshots::copies::GuestVolumes;
 use crate::submit::{rehearse, submit};
@@ -40,6 +41,9 @@ pub struct CloneRequest {
     pub stopped: bool,
     /// How long to wait until it runs. The default waits only a moment, for the cluster to choose a board.
     pub wait: Option<Wait>,
+    /// Do not have the guest's agent freeze its file systems.
+    #[serde(default)]
+    pub no_freeze: bool,
 }
 
 /// A guest that was created as a clone.
@@ -54,6 +58,9 @@ pub struct Cloned {
     pub macs: Vec<String>,
     /// The IPv4 addresses that it has instead of the original's.
     pub ips: Vec<Ipv4Addr>,
+    /// Whether file systems were frozen; only for a new snapshot of a running guest that has an agent port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub freeze: Option<FreezeOutcome>,
 }
 
 /// Plans a clone.
@@ -97,9 +104,10 @@ impl Plan for Planned<CloneRequest> {
             volumes,
         } = prepare(client, request)?;
         authorize(client, &self.destroys, &[])?;
-        volumes
-            .iter()
-            .try_for_each(|it| it.create(client, &original))?;
+        let freeze = match &volumes {
+            Some(volumes) => volumes.create(client, &original, request.no_freeze)?,
+            None => None,
+        };
         let guest = definition
             .submit(&mut |it| submit(client, it))
             .inspect_err(|error| {
@@ -134,6 +142,7 @@ impl Plan for Planned<CloneRequest> {
                 .map(|it| it.mac.to_string())
                 .collect(),
             ips: definition.ips,
+            freeze,
         })
     }
 }

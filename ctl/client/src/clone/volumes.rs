@@ -4,8 +4,9 @@ use cluster_proto::ids::BoardSet;
 use cluster_proto::service::jobs::{JobTask, Origin};
 use el2_hyp::volume::Label;
 
+use crate::guest_agent::FreezeOutcome;
 use crate::snapshots::copies::{CurrentCopies, GuestVolumes};
-use crate::snapshots::take::{change_catalogs, discard, take};
+use crate::snapshots::take::{Taken, change_catalogs, discard, take};
 use crate::volumes::cleanup::clean_up;
 use crate::volumes::disks::{expected_boards, mib};
 use crate::volumes::task::wire_name;
@@ -63,16 +64,21 @@ impl VolumeClones {
     }
 
     /// Creates all volumes or none.
-    pub fn create(&self, client: &mut Client, original: &GuestVolumes) -> Result<()> {
+    pub fn create(
+        &self,
+        client: &mut Client,
+        original: &GuestVolumes,
+        no_freeze: bool,
+    ) -> Result<Option<FreezeOutcome>> {
         client.step(format!("cloning the volumes of {}", original.name));
         match &self.start {
-            Start::Snapshot(id) => self.create_from(client, original, *id),
+            Start::Snapshot(id) => self.create_from(client, original, *id).map(|()| None),
             Start::Present(name) => {
-                let id = take(client, original, self.current, name)?;
+                let Taken { id, freeze } = take(client, original, self.current, name, no_freeze)?;
                 let created = GuestVolumes::query(client, &original.name)
                     .and_then(|now| self.create_from(client, &now, id));
                 discard(client, original, self.current.targets, name, id);
-                created
+                created.map(|()| freeze)
             }
         }
     }

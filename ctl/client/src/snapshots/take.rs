@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::copies::{CurrentCopies, GuestVolumes};
+use crate::guest_agent::{FreezeOutcome, while_frozen};
 use crate::planned::{Planned, authorize};
 use crate::replicas::board_names;
 use crate::submit::submit;
@@ -27,6 +28,9 @@ pub struct TakeSnapshotRequest {
     pub guest: String,
     /// The snapshot's name, which the guest must not have yet.
     pub snapshot: String,
+    /// Do not have the guest's agent freeze its file systems.
+    #[serde(default)]
+    pub no_freeze: bool,
 }
 
 /// A snapshot that was taken or deleted.
@@ -45,6 +49,9 @@ pub struct SnapshotChanged {
     pub boards: Vec<String>,
     /// The boards that follow with their next resync.
     pub later: Vec<String>,
+    /// Whether file systems were frozen; only for a new snapshot of a running guest that has an agent port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub freeze: Option<FreezeOutcome>,
 }
 
 impl SnapshotChanged {
@@ -56,6 +63,7 @@ impl SnapshotChanged {
             volumes: guest.volumes.iter().map(Label::to_string).collect(),
             boards: guest.board_list(done_on),
             later: guest.board_list(guest.boards - done_on),
+            freeze: None,
         }
     }
 }
@@ -106,14 +114,17 @@ impl Plan for Planned<TakeSnapshotRequest> {
                 guest.view.board_name(current.primary)
             ));
         }
-        let id = take(client, &guest, current, &name)?;
+        let Taken { id, freeze } = take(client, &guest, current, &name, self.request.no_freeze)?;
         client.notes(space_warnings(&guest));
         let holders = GuestVolumes::query(client, &guest.name).map(|after| after.holders(id));
-        Ok(SnapshotChanged::new(
-            &guest,
-            name.as_str(),
-            holders.unwrap_or_default() | current.targets,
-        ))
+        Ok(SnapshotChanged {
+            freeze,
+            ..SnapshotChanged::new(
+                &guest,
+                name.as_str(),
+                holders.unwrap_or_default() | current.targets,
+            )
+        })
     }
 }
 
@@ -154,25 +165,32 @@ fn prepare(client: &mut Client, request: &TakeSnapshotRequest) -> Result<Prepare
     })
 }
 
-/// Takes a snapshot on all targets or on none, and returns its ID.
+/// A new snapshot.
+pub(crate) struct Taken {
+    pub id: u64,
+    pub freeze: Option<FreezeOutcome>,
+}
+
+/// Takes a snapshot on all targets or on none.
 pub(crate) fn take(
     client: &mut Client,
     guest: &GuestVolumes,
     current: CurrentCopies,
     name: &Label,
-) -> Result<u64> {
+    no_freeze: bool,
+) -> Result<Taken> {
     check_not_paused(client, &guest.view, guest.guest)?;
     let snapshot = new_snapshot(client, name)?;
     let (id, volumes) = (snapshot.id, guest.wire_names());
-    change_catalogs(
-        client,
-        &guest.view,
-        current.targets,
-        &JobTask::Snapshot { volumes, snapshot },
-    )
-    .and_then(|()| check_not_started(client, guest))
-    .inspect_err(|_| discard(client, guest, current.targets, name, id))?;
-    Ok(id)
+    let task = JobTask::Snapshot { volumes, snapshot };
+    // A failed snapshot is cleaned up only after the thaw.
+    let (taken, freeze) = while_frozen(client, &guest.view, guest.guest, no_freeze, |client| {
+        change_catalogs(client, &guest.view, current.targets, &task)
+    })?;
+    taken
+        .and_then(|()| check_not_started(client, guest))
+        .inspect_err(|_| discard(client, guest, current.targets, name, id))?;
+    Ok(Taken { id, freeze })
 }
 
 /// A guest that was started between two boards' jobs may have given one snapshot different contents on each.

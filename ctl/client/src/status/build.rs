@@ -179,6 +179,7 @@ fn guest_status(
         manager: ManagerId::from(view.state.manager(id)),
         group: view.state.group_of(id).map(|it| view.group_name(it)),
         addresses: learned.addresses(view, id),
+        agent_addresses: Vec::new(),
         wanted: DesiredState::from(guest.wanted),
         phase: words::phase(guest.phase).into(),
         phase_id: guest.phase.into(),

@@ -34,6 +34,7 @@ pub use types::{BoardStatus, ClusterStatus, GuestList, GuestStatus, Quorum};
 /// No board answers.
 pub fn query(client: &mut Client) -> Result<ClusterStatus> {
     let (mut status, view) = query_with_view(client)?;
+    status.ask_guest_agents(client, &view)?;
     let has_pool = |row: &BoardStatus| {
         row.storage
             .as_ref()
@@ -78,12 +79,14 @@ pub fn query_with_key_rotation(client: &mut Client) -> Result<ClusterStatus> {
 /// # Errors
 /// No board answers.
 pub fn guests(client: &mut Client) -> Result<GuestList> {
+    let (mut status, view) = query_with_view(client)?;
+    status.ask_guest_agents(client, &view)?;
     Ok(GuestList {
-        guests: query_with_view(client)?.0.guests,
+        guests: status.guests,
     })
 }
 
-/// Like [`query`] without listing the pools' snapshots. It also returns the underlying view.
+/// Like [`query`] without listing the pools' snapshots or asking guests' agents. It also returns the underlying view.
 pub(crate) fn query_with_view(client: &mut Client) -> Result<(ClusterStatus, ClusterView)> {
     let view = client.view()?;
     let clock = client.cluster_time(view.source)?;

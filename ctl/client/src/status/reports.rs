@@ -11,6 +11,7 @@ use crate::boards::damage;
 use crate::boards::health::Throttle;
 use crate::boards::load::{percent, reporting_boards};
 use crate::boards::storage;
+use crate::guest_agent::claimed_addresses;
 use crate::ids::{FormatId, TroubleId};
 use crate::volumes::disks::hosts;
 use crate::words::listed;
@@ -40,6 +41,21 @@ impl ClusterStatus {
             }
             if let Some(row) = self.boards.iter_mut().find(|it| it.name == alert.board) {
                 row.alerts.push(alert);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the addresses that guests' agents claim.
+    pub(super) fn ask_guest_agents(
+        &mut self,
+        client: &mut Client,
+        view: &ClusterView,
+    ) -> Result<()> {
+        for (guest, claims) in claimed_addresses(client, view, view.state.guests().map(|it| it.0))?
+        {
+            if let Some(row) = self.guest_mut(guest) {
+                row.agent_addresses = claims;
             }
         }
         Ok(())

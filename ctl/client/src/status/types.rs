@@ -12,6 +12,7 @@ use crate::boards::health::Throttle;
 use crate::boards::storage::BoardStorage;
 use crate::connection::ClusterTime;
 use crate::groups::{GroupStatus, MemberState};
+use crate::guest_agent::ClaimedAddress;
 use crate::guests::addresses::GuestAddress;
 use crate::guests::overlays::OverlayUsage;
 use crate::ids::{BoardState, DesiredState, GuestState, ManagerId, PhaseId, ReasonId, TroubleId};
@@ -188,6 +189,9 @@ pub struct GuestStatus {
     /// Its configured and learned IP addresses.
     #[serde(default)]
     pub addresses: Vec<GuestAddress>,
+    /// The addresses that its agent claims, which nothing has verified.
+    #[serde(default)]
+    pub agent_addresses: Vec<ClaimedAddress>,
     /// Its desired state.
     pub wanted: DesiredState,
     /// Its lifecycle phase in words.

@@ -22,6 +22,7 @@ use super::job::{Job, Task};
 use super::read::to_temporary;
 use super::task::{run_task, wire_name};
 use super::template_copy;
+use crate::guest_agent::FreezeOutcome;
 use crate::planned::{Planned, authorize};
 use crate::submit::submit;
 use crate::words::listed;
@@ -65,6 +66,9 @@ pub struct VolumeChanged {
     /// True if the boards are still working on it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pending: bool,
+    /// Whether file systems were frozen; only for a new snapshot of a running guest that has an agent port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub freeze: Option<FreezeOutcome>,
 }
 
 /// Plans a new volume.
@@ -377,6 +381,7 @@ impl Creation {
             bytes: Some(bytes),
             boards: name_list(&self.view, &self.boards),
             pending: !is_finished,
+            freeze: None,
         })
     }
 }

@@ -279,6 +279,7 @@ impl Removal {
             bytes,
             boards: name_list(&self.view, &boards_of(&self.copies)),
             pending: false,
+            freeze: None,
         }
     }
 }

@@ -1,16 +1,18 @@
 //! Copies a volume as it is at one instant to a new volume on the same disk, while its guest keeps writing.
 
+use cluster_proto::ids::GuestId;
 use el2_hyp::volume::Label;
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::create::{Contents, Creation, VolumeChanged, VolumeSpec};
-use super::disks::{Disk, VolumeCopy, board_ids, disks, volume_name};
+use super::disks::{Disk, VolumeCopy, board_ids, disk_of, disks, volume_name};
 use super::repair::{first_sound, with_repair};
 use super::source;
+use crate::guest_agent::while_frozen;
 use crate::planned::{Planned, authorize};
-use crate::{Client, Code, Plan, Preview, Result, Wait};
+use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait};
 
 /// Asks for a snapshot of a volume.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -26,6 +28,9 @@ pub struct SnapshotRequest {
     /// How long to wait for the copy. Damaged blocks are reported and repaired only while waiting.
     #[serde(default = "crate::planned::wait_unlimited")]
     pub wait: Wait,
+    /// Do not have the guest's agent freeze its file systems.
+    #[serde(default)]
+    pub no_freeze: bool,
 }
 
 /// Plans a snapshot.
@@ -63,11 +68,7 @@ impl Plan for Planned<SnapshotRequest> {
                 client,
                 &snapshot.source,
                 &snapshot.copies,
-                |client, copy| {
-                    snapshot
-                        .creation(client, copy)?
-                        .start(client, self.request.wait)
-                },
+                |client, copy| snapshot.take(client, copy, &self.request),
             )
         })
     }
@@ -80,6 +81,11 @@ struct Snapshot {
     copies: Vec<VolumeCopy>,
     /// Several boards get a snapshot only when they are named. Their copies are in sync, so it is the same one.
     on_all: bool,
+    view: ClusterView,
+    /// The running guest that has the volume.
+    writer: Option<GuestId>,
+    /// Whether that guest's copy is in a pool, where a snapshot takes only a moment.
+    is_in_pool: bool,
 }
 
 impl Snapshot {
@@ -97,10 +103,10 @@ impl Snapshot {
                  first (`hearth volume remove {name} --board {board}`)"
             )));
         }
-        if let Some((guest, owner)) = copies
+        let writer = copies
             .iter()
-            .find_map(|it| source::writer(&view, &source, it.board))
-        {
+            .find_map(|it| source::writer(&view, &source, it.board));
+        if let Some((guest, owner)) = writer {
             // Only the owner's copy is consistent at every instant: replicas apply writes in any order.
             copies.retain(|it| it.board == owner);
             if copies.is_empty() {
@@ -116,7 +122,28 @@ impl Snapshot {
             name,
             copies,
             on_all: !named.is_empty(),
+            view,
+            writer: writer.map(|(guest, _)| guest),
+            is_in_pool: writer
+                .and_then(|(_, owner)| disk_of(&disks, owner))
+                .is_some_and(Disk::has_pool),
         })
+    }
+
+    fn take(
+        &self,
+        client: &mut Client,
+        copy: VolumeCopy,
+        request: &SnapshotRequest,
+    ) -> Result<VolumeChanged> {
+        let creation = self.creation(client, copy)?;
+        let start = |client: &mut Client| creation.start(client, request.wait);
+        let Some(guest) = self.writer else {
+            return start(client);
+        };
+        let skip = request.no_freeze || !self.is_in_pool;
+        let (created, freeze) = while_frozen(client, &self.view, guest, skip, start)?;
+        Ok(VolumeChanged { freeze, ..created? })
     }
 
     fn creation(&self, client: &mut Client, copy: VolumeCopy) -> Result<Creation> {

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::boards::{damage, load, storage};
 use crate::clock::rfc3339;
 use crate::events::happened_at;
+use crate::guest_agent::{ClaimedAddress, claimed_addresses};
 use crate::guests::addresses::{GuestAddress, LearnedAddressTable};
 use crate::guests::nics::{self, NicStats};
 use crate::guests::{boot_failure, overlays, shutdown, silent, unstarted};
@@ -50,6 +51,9 @@ pub struct GuestExplanation {
     /// Its configured and learned IP addresses.
     #[serde(default)]
     pub addresses: Vec<GuestAddress>,
+    /// The addresses that its agent claims, which nothing has verified.
+    #[serde(default)]
+    pub agent_addresses: Vec<ClaimedAddress>,
     /// The service or group that has the same name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub same_name: Option<Namesakes>,
@@ -144,6 +148,9 @@ pub fn query(client: &mut Client, name: &str) -> Result<Explanation> {
     let mut explanation = explanation.ok_or_else(|| view.no_guest(name))?;
     explanation.same_name = named;
     explanation.addresses = reports.learned.addresses(&view, id);
+    if let Some((_, claims)) = claimed_addresses(client, &view, [id])?.pop() {
+        explanation.agent_addresses = claims;
+    }
     explanation
         .notes
         .extend(services::guest_notes(&view, &reports, id));
@@ -283,6 +290,7 @@ pub fn explain(view: &ClusterView, id: GuestId) -> Option<GuestExplanation> {
         manager: ManagerId::from(view.state.manager(id)),
         group: view.state.group_of(id).map(|it| view.group_name(it)),
         addresses: LearnedAddressTable::default().addresses(view, id),
+        agent_addresses: Vec::new(),
         same_name: None,
         wanted: DesiredState::from(why.wanted),
         phase: words::phase(why.phase).into(),

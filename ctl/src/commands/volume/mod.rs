@@ -276,6 +276,9 @@ struct Snapshot {
     /// The snapshot's name.
     #[arg(value_parser = volume_name)]
     new: Label,
+    /// Do not have qemu-guest-agent freeze the guest's file systems for the snapshot.
+    #[arg(long)]
+    no_freeze: bool,
     #[command(flatten)]
     wait: WaitOptions,
     #[command(flatten)]
@@ -288,6 +291,7 @@ impl Snapshot {
         let request = SnapshotRequest {
             name: self.name.to_string(),
             snapshot: self.new.to_string(),
+            no_freeze: self.no_freeze,
             boards: self.on.boards.clone(),
             wait,
         };

@@ -31,6 +31,9 @@ impl Render for GuestExplanation {
         for address in &self.addresses {
             writeln!(f, "  {address}")?;
         }
+        for claim in &self.agent_addresses {
+            writeln!(f, "  {claim}")?;
+        }
         for note in &self.notes {
             writeln!(f, "  {note}")?;
         }

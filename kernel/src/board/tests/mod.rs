@@ -7,6 +7,7 @@ mod cluster;
 mod conversion;
 mod failover;
 mod flash;
+mod guest_agent;
 mod hardware;
 mod jobs;
 mod local_volumes;

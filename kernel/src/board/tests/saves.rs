@@ -119,7 +119,7 @@ pub fn save(cluster: &mut Cluster) -> Vec<Vec<u8>> {
 }
 
 /// Stops the guest and sends `sections` to another board. Returns that board's final status.
-fn restore(cluster: &mut Cluster, sections: &[Vec<u8>]) -> ReceiverStatus {
+pub fn restore(cluster: &mut Cluster, sections: &[Vec<u8>]) -> ReceiverStatus {
     cluster.execute(Operation::Want {
         guest: WEB,
         wanted: Wanted::Stopped,

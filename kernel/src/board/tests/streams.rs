@@ -21,11 +21,16 @@ impl Hop<'_> {
 impl Cluster {
     /// Three boards, with a guest that has run on the first for a while and may move to any other.
     pub fn with_guest_on_first_board() -> Self {
+        Self::with_first_board_running(guest("web"))
+    }
+
+    /// The same with any counting guest.
+    pub fn with_first_board_running(guest: Guest) -> Self {
         let mut cluster = Self::start(
             3,
             &[Guest {
                 allowed: 1,
-                ..guest("web")
+                ..guest
             }],
         );
         // The switches must learn the client's address, or their flood limit would cut a burst of released frames.

@@ -4,6 +4,7 @@ mod clones;
 mod cluster;
 mod firmware;
 mod founding;
+mod guest_agent;
 mod guests;
 mod members;
 mod new_volumes;
