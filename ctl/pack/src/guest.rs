@@ -4,7 +4,6 @@ use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use cluster_proto::limits::{BOARDS, REPLICAS};
 use cluster_proto::manifest::{
     Backing, BoardNumber, DEFAULT_PRIORITY, Guest, Image, MachineOptions, MemoryMib, Name,
     Priority, Protection, VcpuCount,
@@ -18,6 +17,7 @@ use super::boards::ReadBoard;
 use super::cloud::read_seed;
 use super::disks::{Owner, PlannedDisk, Volumes, disk_tables, read_disks};
 use super::firmware_disks::{self, Extras};
+use super::guest_boards::{read_allowed, read_board, replica_boards};
 use super::images::Images;
 use super::keys::{Keys, Located};
 use super::lock::Lock;
@@ -146,9 +146,16 @@ impl<'s> Shared<'s> {
         }
     }
 
-    /// The pin under the first of a guest's `names` that has one.
-    fn pin(&self, names: [Option<&Name>; 2]) -> Option<&'s Pin> {
+    /// The pin of a guest, which may have had a `former` name.
+    fn pin(&self, name: Option<&Name>, former: Option<&Name>) -> Option<&'s Pin> {
         self.firmware.as_ref()?;
+        // Until the lock has the rename, a pin under the new name is that of a guest that was removed.
+        let is_recorded = self.lock.names.contains_key(name?.as_str());
+        let names = if is_recorded {
+            [name, former]
+        } else {
+            [former, name]
+        };
         names
             .into_iter()
             .flatten()
@@ -237,7 +244,7 @@ pub fn read_machine(
         own_name.as_ref(),
         former.as_ref(),
     );
-    let pin = shared.pin([own_name.as_ref(), former.as_ref()]);
+    let pin = shared.pin(own_name.as_ref(), former.as_ref());
     let (start, defaults) = if has_firmware {
         let pinned = pin
             .filter(|_| !keys.has("firmware"))
@@ -431,80 +438,6 @@ fn read_former(keys: &mut Keys<'_, '_, '_>) -> Option<Name> {
         keys.problem(text.span, message, rule.to_string());
     })
     .ok()
-}
-
-/// The `board` of a guest: none outside if it is wrong, none inside if it is not there.
-fn read_board(keys: &mut Keys<'_, '_, '_>, boards: &[ReadBoard]) -> Option<Option<BoardNumber>> {
-    let Some(text) = keys.text("board", "board = \"alpha\"") else {
-        return (!keys.has("board")).then_some(None);
-    };
-    Some(Some(find_board(keys, &text, boards)?))
-}
-
-/// The board called `text`; noted if there is none.
-fn find_board(
-    keys: &mut Keys<'_, '_, '_>,
-    text: &Located<&str>,
-    boards: &[ReadBoard],
-) -> Option<BoardNumber> {
-    let names = || {
-        boards
-            .iter()
-            .map(|board| board.name.as_ref().map(Name::as_str))
-    };
-    let place = names().position(|name| name == Some(text.value));
-    if place.is_none() {
-        let known: Vec<_> = names().flatten().collect();
-        let message = format!("there is no board called \"{}\"", text.value);
-        let help = format!("name one of the boards: {}", known.join(", "));
-        keys.problem(text.span.clone(), message, help);
-    }
-    Some(BoardNumber(boards.get(place?)?.number))
-}
-
-/// The boards that can have the replicated volumes of a guest: where it starts, and the next by number that may run it.
-/// The cluster state chooses the same.
-fn replica_boards(boards: &[ReadBoard], first: BoardNumber, allowed: u16) -> Vec<BoardNumber> {
-    let behind =
-        |board: &BoardNumber| (usize::from(board.0) + BOARDS - usize::from(first.0)) % BOARDS;
-    let may = |board: &BoardNumber| allowed == 0 || allowed & bit(*board) != 0;
-    let boards = boards.iter().map(|board| BoardNumber(board.number));
-    let mut boards: Vec<_> = boards.filter(may).collect();
-    boards.sort_by_key(behind);
-    boards.truncate(REPLICAS);
-    boards
-}
-
-/// What stands for a board in a set of them.
-fn bit(board: BoardNumber) -> u16 {
-    1u16.checked_shl(board.0.into()).unwrap_or(0)
-}
-
-/// The boards that a guest may run on, bit *n* for board *n*: none for all. The one that it starts on must be among
-/// them.
-fn read_allowed(
-    keys: &mut Keys<'_, '_, '_>,
-    boards: &[ReadBoard],
-    first: Option<BoardNumber>,
-) -> Option<u16> {
-    let texts = keys.texts("allowed", "allowed = [\"alpha\", \"beta\"]")?;
-    let found: Vec<_> = texts
-        .iter()
-        .map(|text| find_board(keys, text, boards))
-        .collect();
-    let found: Option<Vec<BoardNumber>> = found.into_iter().collect();
-    let allowed = found?.into_iter().fold(0, |all, board| all | bit(board));
-    if let (Some(text), Some(first)) = (texts.first(), first)
-        && allowed & bit(first) == 0
-    {
-        let help = "add its `board` to `allowed`, or leave `board` out";
-        keys.problem(
-            text.span.clone(),
-            "the guest starts on a board that it may not run on",
-            help,
-        );
-    }
-    Some(allowed)
 }
 
 /// Whether a guest is started in the beginning.

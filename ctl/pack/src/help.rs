@@ -38,7 +38,7 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   kernel = "Image"           # arm64 Image (gzip, zstd, EFI zboot, too), ELF or flat binary; paths start from this file's folder
   initrd = "initramfs.gz"    # optional
   command_line = "console=ttyAMA0 quiet"   # optional, up to 1024 bytes
-  firmware = "QEMU_EFI.fd"   # instead of these three: it boots its disk by UEFI; default Debian's EDK2, and 1G of memory
+  firmware = "QEMU_EFI.fd"   # instead of these three: boots its disk by UEFI; default Debian's EDK2, and memory 1G
   acpi = false               # firmware gives it a device tree instead of ACPI; default true
   uuid = "5f0c1c9e-8f4b-4a53-9d52-0b1f6e0a7c11"   # with firmware; default derived, and kept from then on
   virtio = "pci"             # or "mmio"; default "pci" with firmware, otherwise "mmio"

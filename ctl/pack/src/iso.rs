@@ -23,7 +23,10 @@ pub fn read_iso(
     names: &mut HashSet<String>,
 ) -> Option<PlannedDisk> {
     for key in ["image", "template", "size", "overlay", "thin", "read_only"] {
-        keys.refuse(key, "an `iso` is a read-only disk of its own; the disk to install on needs another [[guest.disk]]");
+        keys.refuse(
+            key,
+            "an `iso` is a read-only disk of its own; to install on, add another [[guest.disk]]",
+        );
     }
     let given = keys.text("name", "name = \"installer\"");
     let volume = keys.text("volume", "volume = \"installer\"");

@@ -34,6 +34,7 @@ mod firmware_disks;
 mod full_state;
 mod group;
 mod guest;
+mod guest_boards;
 #[cfg(feature = "cli")]
 mod help;
 mod helper;

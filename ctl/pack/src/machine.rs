@@ -73,7 +73,7 @@ pub fn starts_by_firmware(keys: &mut Keys<'_, '_, '_>) -> bool {
         }
     } else {
         for key in ["firmware", "acpi", "uuid", "cloud"] {
-            keys.refuse(key, "it is for a guest that starts by UEFI: one with a disk, and no `kernel`, `initrd` or `command_line`");
+            keys.refuse(key, "it is for UEFI guests, which have a disk and no `kernel`, `initrd` or `command_line`");
         }
     }
     has_firmware

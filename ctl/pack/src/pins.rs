@@ -28,7 +28,7 @@ pub struct Pin {
 
 impl Pin {
     /// The pin of a guest whose `kernel` image has this digest, if that is firmware.
-    pub fn of(guest: &Guest, firmware: Digest) -> Option<Self> {
+    pub(crate) fn of(guest: &Guest, firmware: Digest) -> Option<Self> {
         let variables = guest
             .disks
             .last()

@@ -58,7 +58,8 @@ pub fn read_kernel(
     }
     if view.pages() == Some(Pages::Kib16) {
         images.note(&format!(
-            "{} wants pages of 16 KiB: a board whose cores have none, such as the Raspberry Pi 4's Cortex-A72, does not start it",
+            "{} wants pages of 16 KiB: a board whose cores have none, such as the \
+             Raspberry Pi 4's Cortex-A72, does not start it",
             kernel_text.value
         ));
     }

@@ -27,9 +27,9 @@ With --image or --iso the guest is called NAME, and boots that disk by UEFI:
 It gets 1G of memory, a NIC, and a new thin volume NAME-root with two copies where the cluster can. The command prints \
 what it chose, and offers to add the guest to cluster.toml. Ctrl-C removes what it has created.
 
-Otherwise FILE has a [[guest]] table as in cluster.toml (`hearth pack --help`); or the options describe the guest. Its images \
-are uploaded to one board. A second board fetches a copy, and others do when they have to start the guest. With \
---wait the command returns when the guest runs.
+Otherwise FILE has a [[guest]] table as in cluster.toml (`hearth pack --help`); or the options describe the \
+guest. Its images are uploaded to one board. A second board fetches a copy, and others do when they have to start \
+the guest. With --wait the command returns when the guest runs.
 
 The guest lasts as long as the cluster state: add it to cluster.toml too if it should exist after all boards were \
 off at once. While a board of an older release is in the cluster, the guest has at most one NIC, an entropy device, \

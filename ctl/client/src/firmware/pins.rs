@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_proto::guest_from_state::guest_definition;
 use cluster_proto::manifest::Digest;
-use hearth_pack::{FirmwareStore, FoundImage, FullClusterState, Pin};
+use hearth_pack::{FirmwareStore, FoundImage, FullClusterState, Pin, Uuid};
 
 use super::download::download;
 use super::{FIRMWARE_NAME, digests};
@@ -68,8 +67,14 @@ fn all_digests(state: &FullClusterState) -> impl Iterator<Item = Digest> {
 
 fn pins_of(state: &FullClusterState) -> BTreeMap<String, Pin> {
     let pin = |id| {
-        let definition = guest_definition(state, id).ok()?;
-        Pin::of(&definition.guest, Digest(definition.kernel))
+        Some(Pin {
+            firmware: Digest(*digests(state, id).first()?).to_string(),
+            uuid: Uuid(state.machine_options(id).uuid),
+            variables: state
+                .volumes_of(id)
+                .find(|it| state.is_variables_volume(it))
+                .map(|it| it.name.to_string()),
+        })
     };
     let configurable = state
         .guests()

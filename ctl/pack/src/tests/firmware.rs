@@ -78,6 +78,8 @@ fn a_guest_keeps_its_firmware_uuid_seed_and_variables() {
             Vec::from_iter(files.images.iter().map(|it| it.image)),
         )
     };
+    // A guest that has had the new name before.
+    identity(&NAS.replace("'nas'", "'box'"));
     let first = identity(NAS);
     fs::remove_file(folder.path().join("flat.bin")).unwrap();
     let changed = NAS
@@ -118,7 +120,29 @@ packages:
 "#;
     assert_eq!(text, expected);
     // Other bytes would make `hearth apply` restart every guest that has a seed.
-    assert_eq!(seed.image.crc32c, 0);
+    assert_eq!(seed.image.crc32c, 2_251_457_766);
+}
+
+#[test]
+fn the_new_keys_keep_earlier_releases_out() {
+    let folder = new_cluster();
+    for (line, is_new) in [
+        ("", false),
+        ("agent = true", true),
+        ("on_poweroff = 'stop'", true),
+    ] {
+        pack(&folder, &format!("{SOUND}{line}"), Some("alpha")).unwrap();
+        let state = whole(&folder.path().join("cluster.toml"))
+            .unwrap()
+            .0
+            .first_cluster_state()
+            .unwrap();
+        assert_eq!(
+            state.terms.version >= cluster_proto::wire::frame::SERVICES_SINCE,
+            is_new,
+            "{line}"
+        );
+    }
 }
 
 #[test]

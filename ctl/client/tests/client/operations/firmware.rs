@@ -86,7 +86,8 @@ fn variables_and_uuid_survive_a_rename_and_a_second_copy() {
     );
     assert_eq!(
         applied(client),
-        "guest box: on_poweroff stop -> restart\nguest box: acpi true -> false; virtio pci -> mmio; agent true -> false\n"
+        "guest box: on_poweroff stop -> restart\n\
+         guest box: acpi true -> false; virtio pci -> mmio; agent true -> false\n"
     );
     assert_eq!(applied(client), "");
 }

@@ -11,7 +11,7 @@ pub const ROWS: &[Row] = &[
         steps: &[
             Copy("cluster.toml", "good.toml"),
             Edit("kernel = 'kernel'", "firmware = 'kernel'\ncloud = { user = 'anna', ssh_keys = [], packages = [] }"),
-            Edit("# end", "[[guest.disk]]\niso = 'seed.img'"),
+            Edit("# end", "[[guest.disk]]\nname = 'cd'\niso = 'seed.img'"),
             Asks("apply --restart", 0, "starts from kernel -> firmware"),
             Edit("ssh_keys = [], packages = []", "user_data = 'good.toml'"),
             Edit("memory = 32", "memory = 32\nacpi = false\nvirtio = 'mmio'\non_poweroff = 'restart'\nagent = false\n\
@@ -21,6 +21,16 @@ pub const ROWS: &[Row] = &[
             Asks("apply --restart", 0, "volume store-efivars: guest files gives it up; it is kept"),
         ],
         changes: &["gamma/store-efivars: '', 1 MiB", "gamma/store-seed-img: 'seed', 4 MiB"],
+    },
+    Row {
+        title: "the image of a volume becomes a URL, which is not fetched",
+        covers: "guest.disk.sha256",
+        steps: &[
+            Edit("image = 'seed.img'", "image = 'http://127.0.0.1:0/seed.img'\n\
+                 sha256 = '9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08'"),
+            SAME,
+        ],
+        changes: &[],
     },
     Row {
         title: "a group starts by firmware",
@@ -39,7 +49,7 @@ pub const ROWS: &[Row] = &[
         covers: "guest create",
         steps: &[
             Put("gamma", "nas-root", "mine"),
-            Refused("guest create nas --image seed.img --firmware kernel --memory 16M --save", 3, "nas-root (on gamma)"),
+            Refused("guest create nas --image seed.img --firmware kernel --memory 16M", 3, "nas-root (on gamma)"),
         ],
         changes: &["gamma/nas-root: 'mine', 4 MiB"],
     },
