@@ -6,6 +6,7 @@ use std::path::Path;
 use cluster_proto::manifest::{Name, Serial};
 use sha2::{Digest as _, Sha256};
 
+use super::image_store::Download;
 use super::keys::{Keys, Located};
 
 /// How much of its digest ends a name that is too long.
@@ -63,13 +64,16 @@ pub fn variables_name(first: &str) -> Option<Name> {
     volume_name(first, "efivars")
 }
 
-/// The volume for an ISO. It has the file's whole name, so that another release gets another volume.
-pub fn iso_name(owner: &Name, path: &str) -> Option<Name> {
+/// The volume for an ISO. It has the file's whole name and the start of a download's digest, so that another
+/// release gets another volume. A file's contents cannot count, because it may be deleted.
+pub fn iso_name(owner: &Name, path: &str, download: Option<&Download>) -> Option<Name> {
     let file = Path::new(path)
         .file_name()?
         .to_string_lossy()
         .replace('.', "-");
-    volume_name(owner.as_str(), label(&file).trim_matches('-'))
+    let mut suffix = label(&file).trim_matches('-').to_string();
+    suffix.extend(download.map(|it| format!("-{:.*}", 2 * DIGEST_BYTES, it.sha256())));
+    volume_name(owner.as_str(), &suffix)
 }
 
 fn volume_name(stem: &str, suffix: &str) -> Option<Name> {

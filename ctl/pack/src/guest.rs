@@ -149,16 +149,8 @@ impl<'s> Shared<'s> {
     /// The pin of a guest, which may have had a `former` name.
     fn pin(&self, name: Option<&Name>, former: Option<&Name>) -> Option<&'s Pin> {
         self.firmware.as_ref()?;
-        // Until the lock has the rename, a pin under the new name is that of a guest that was removed.
-        let is_recorded = self.lock.names.contains_key(name?.as_str());
-        let names = if is_recorded {
-            [name, former]
-        } else {
-            [former, name]
-        };
-        names
-            .into_iter()
-            .flatten()
+        self.lock
+            .pin_names(name, former)
             .find_map(|it| self.lock.machines.get(it.as_str()))
     }
 

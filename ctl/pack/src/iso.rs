@@ -7,6 +7,7 @@ use cluster_proto::manifest::{Disk, Name};
 
 use super::disk_names::{disk_name, iso_name, serial};
 use super::disks::{EXAMPLE_COPIES, Owner, PlannedDisk, Volumes, read_volume};
+use super::image_store::ImageSource;
 use super::images::Images;
 use super::keys::{Keys, Located};
 use super::new_volume::{NewVolume, VolumeOrigin};
@@ -40,6 +41,10 @@ pub fn read_iso(
             .and_then(PlannedDisk::written_volume)
             .unwrap_or(owner.guest),
         path.value,
+        match &image.source {
+            Some(ImageSource::Url(download)) => Some(download),
+            _ => None,
+        },
     );
     let derived = derived.as_ref().map_or(path.value, Name::as_str);
     let volume = volume.unwrap_or(Located {
@@ -51,8 +56,8 @@ pub fn read_iso(
         span: path.span,
     });
     let copies = copies.or(inherited).filter(|it| it.value > 1);
-    // Guests can share a local volume that they only read. Replicas belong to one guest, as if it wrote to them.
-    let backing = read_volume(keys, owner, volumes, &volume, (copies.is_none(), copies))?;
+    // A board lets one guest at a time use a volume, so it is claimed as if the guest wrote to it.
+    let backing = read_volume(keys, owner, volumes, &volume, (false, copies))?;
     Some(PlannedDisk {
         disk: Disk {
             backing,

@@ -260,6 +260,22 @@ impl Lock {
         self.patience = (longest != Timing::DEFAULT).then_some(longest.milliseconds());
     }
 
+    /// The names under which to look for what a guest keeps. Until a rename is recorded, an entry under the new name
+    /// may be that of a guest that was removed.
+    pub(crate) fn pin_names<'a>(
+        &self,
+        name: Option<&'a Name>,
+        former: Option<&'a Name>,
+    ) -> impl Iterator<Item = &'a Name> {
+        let is_recorded = name.is_some_and(|it| self.names.contains_key(it.as_str()));
+        let names = if is_recorded {
+            [name, former]
+        } else {
+            [former, name]
+        };
+        names.into_iter().flatten()
+    }
+
     /// For which name a guest's addresses are made.
     pub fn seed<'a>(&'a self, guest: &'a str) -> &'a str {
         self.names.get(guest).map_or(guest, String::as_str)

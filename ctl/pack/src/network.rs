@@ -166,7 +166,7 @@ impl Seed {
             (None, Some(former)) => lock.seed(former.as_str()).to_string(),
             _ => lock.seed(guest.as_str()).to_string(),
         };
-        let mut names = [guest, former].into_iter().flatten();
+        let mut names = lock.pin_names(guest, former);
         let pinned = names.find_map(|name| lock.addresses.get(name.as_str()));
         Self {
             text: cluster

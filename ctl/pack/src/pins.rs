@@ -84,6 +84,7 @@ impl FirmwareStore {
             .map_err(|error| Failure::file("read", from, error))?;
         let write = || -> std::io::Result<()> {
             fs::create_dir_all(&self.0)?;
+            fs::write(self.0.join(".gitignore"), "# Seeds may hold secrets.\n*\n")?;
             let mut file = tempfile::NamedTempFile::new_in(&self.0)?;
             file.write_all(&bytes)?;
             file.persist(&to)?.sync_all()

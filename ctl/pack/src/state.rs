@@ -112,7 +112,7 @@ impl Plan {
                 let first = lock.seed(former.as_str()).to_string();
                 lock.names.insert(name.into(), first);
                 if let Some(pinned) = lock.addresses.get(former.as_str()).cloned() {
-                    lock.addresses.entry(name.into()).or_insert(pinned);
+                    lock.addresses.insert(name.into(), pinned);
                 }
             }
         }

@@ -194,6 +194,13 @@ impl Executor<'_> {
         if let Some(options) = configured_options(&now, guest, self.wanted, slot) {
             submit(self.client, Operation::SetVolumeOptions { guest, options })?;
         }
+        // Recording the new desired state would pull the plug.
+        let wants = |state: &FullClusterState, id| state.guest(id).map(|it| it.spec.wanted);
+        let stops = (wants(&now, guest), wants(self.wanted, slot))
+            == (Some(Wanted::Running), Some(Wanted::Stopped));
+        if stops && now.machine_options(guest).has_firmware() {
+            self.stop(guest, name)?;
+        }
         self.revise_spec(guest, name)
     }
 

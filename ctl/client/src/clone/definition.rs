@@ -99,11 +99,7 @@ impl CloneDefinition {
     /// Adds the clone to a cluster state, as a stopped guest.
     pub fn submit(&self, submit: &mut dyn FnMut(Operation) -> Result<u16>) -> Result<GuestId> {
         let options = |disk: &Disk| VolumeOptions {
-            is_thin: match disk.backing {
-                Backing::Ephemeral { .. } => false,
-                Backing::Local { .. } => !disk.read_only,
-                Backing::Replicated { .. } => true,
-            },
+            is_thin: !matches!(disk.backing, Backing::Ephemeral { .. }),
             ..VolumeOptions::default()
         };
         let entry = GuestEntry {

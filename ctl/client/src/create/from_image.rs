@@ -1,5 +1,7 @@
 //! Creates a guest from a disk image. All of its volumes are new, so a request that fails can remove them again.
 
+use std::time::Duration;
+
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::state::types::{Manager, Operation};
 use el2_hyp::volume::Label;
@@ -22,8 +24,12 @@ use crate::submit::submit;
 use crate::volumes::cleanup::clean_up;
 use crate::volumes::disks::{Disk, disks, expected_boards, volume_name};
 use crate::volumes::provision::{Provision, create_missing};
+use crate::wait::wait_until;
 use crate::words::listed;
-use crate::{Client, ClusterView, Code, Plan, Preview, Result};
+use crate::{Client, ClusterView, Code, Plan, Preview, Result, Waited};
+
+/// How long the boards of a cluster that is starting may take to join.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A guest that was created from a disk image.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -45,6 +51,7 @@ pub fn plan_from_image(
     client: &mut Client,
     request: &ImageGuestRequest,
 ) -> Result<Planned<ImageGuestRequest>> {
+    wait_for_boards(client)?;
     let Prepared {
         view,
         text,
@@ -64,6 +71,30 @@ pub fn plan_from_image(
     plan.steps
         .extend(volumes.new.iter().map(|it| it.describe(&view)));
     Ok(plan)
+}
+
+/// Waits for a cluster that is starting, since the defaults depend on its boards. Those that are lost are not awaited.
+fn wait_for_boards(client: &mut Client) -> Result<()> {
+    let waited = wait_until(client, Some(JOIN_TIMEOUT), &mut |view| {
+        let out = view
+            .state
+            .boards()
+            .filter(|it| !it.1.witness && it.1.tenure.0 == 0);
+        let expected = out.filter(|it| it.1.fenced_at.0 == 0 || view.report(it.0).is_some());
+        let leader = view.leader.is_none().then(|| "waits for a leader".into());
+        expected
+            .map(|it| format!("{} has not joined yet", it.1.name))
+            .chain(leader)
+            .collect()
+    })?;
+    match waited {
+        Waited::Cancelled(_) => Err(refusal(Code::Cancelled, "cancelled")),
+        Waited::TimedOut(_) if client.view()?.leader.is_none() => Err(refusal(
+            Code::Unreachable,
+            "the cluster has no leader: `hearth status` says why",
+        )),
+        _ => Ok(()),
+    }
 }
 
 impl Plan for Planned<ImageGuestRequest> {

@@ -119,9 +119,21 @@ impl TableBuilder<'_> {
 
     /// The boards that can get new volumes.
     fn usable(&self) -> impl Iterator<Item = &(BoardId, Disk)> {
-        self.disks
-            .iter()
-            .filter(|it| self.view.state.board(it.0).is_some_and(|it| !it.drained))
+        self.disks.iter().filter(|it| {
+            self.view
+                .state
+                .board(it.0)
+                .is_some_and(|it| !it.drained && it.tenure.0 != 0)
+        })
+    }
+
+    /// A board that is away counts, so that its absence leads to a refusal and not to a single copy.
+    fn default_copies(&self) -> usize {
+        let is_away = |board: &BoardId| {
+            self.view.report(*board).is_none() || self.view.state.tenure(*board).0 == 0
+        };
+        (self.usable().count() + hosts(self.view).into_iter().filter(is_away).count())
+            .min(DEFAULT_COPIES)
     }
 
     fn home(&self, memory_mib: u32) -> Result<BoardId> {
@@ -144,8 +156,8 @@ impl TableBuilder<'_> {
             candidates.min_by_key(|it| Reverse((free(*it) >= needed, has_partner(*it), free(*it))))
         else {
             return Err(Code::NoSpace.error(
-                "the guest needs a board that answers, is not drained, and has a disk: see `hearth volume list`. In a \
-                 lab, `disk_size = \"32G\"` under [lab] gives each board one at the next `hearth up`",
+                "the guest needs a board that has joined, is not drained, and has a disk: see `hearth volume list`. \
+                 In a lab, `disk_size = \"32G\"` under [lab] gives each board one at the next `hearth up`",
             ));
         };
         if free(home) < needed && !self.request.stopped {
@@ -234,8 +246,7 @@ impl TableBuilder<'_> {
             "thin",
             self.usable().all(|it| it.1.has_pool()).then_some(true),
         );
-        root["copies"] =
-            value(copies.map_or(self.usable().take(DEFAULT_COPIES).count() as i64, i64::from));
+        root["copies"] = value(copies.map_or(self.default_copies() as i64, i64::from));
         let mut tables = ArrayOfTables::from_iter([root]);
         if let Some(location) = iso {
             let mut table = Table::from_iter([("name", "iso")]);

@@ -9,7 +9,7 @@ use super::download::download;
 use super::{FIRMWARE_NAME, digests};
 use crate::create::images::upload_again;
 use crate::guests::lost_images::is_held;
-use crate::standalone::is_standalone;
+use crate::standalone::{find_guest, is_standalone};
 use crate::{Client, ClusterView, Code, Result, lock};
 
 /// Records what the cluster has, so that a configuration which leaves it open asks for no change.
@@ -28,13 +28,25 @@ pub fn record(client: &mut Client, view: &ClusterView) -> Result<()> {
     if pins.is_empty() {
         return Ok(());
     }
-    // Other pins stay, because a guest that is removed may come back with its volumes.
     let mut lock = lock::read_or_rebuild(client, view)?;
-    if pins
-        .iter()
-        .any(|(name, pin)| lock.machines.get(name) != Some(pin))
+    let before = lock.clone();
+    // A removed guest keeps its pin, since it may come back with its volumes. But under a name that a rename has given,
+    // the pin would pass to the next guest that is renamed to it.
+    for name in before
+        .names
+        .keys()
+        .filter(|it| find_guest(&view.state, it).is_none())
     {
-        lock.machines.extend(pins);
+        if lock.machines.remove(name).is_some() {
+            lock.addresses.remove(name);
+        }
+    }
+    // cloud-init ties an instance's network configuration to its MAC addresses.
+    for (id, guest) in pins.keys().filter_map(|it| find_guest(&view.state, it)) {
+        lock.pin(&guest.spec.name, &lock::addresses(&view.state, id));
+    }
+    lock.machines.extend(pins);
+    if lock != before {
         lock.write(&path)?;
     }
     Ok(())

@@ -3,7 +3,7 @@
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::replication::pool::DIVERGED_PREFIX;
 use cluster_proto::service::jobs::VolumeNames;
-use cluster_proto::state::types::{Phase, VolumeKind};
+use cluster_proto::state::types::{Phase, Volume, VolumeKind};
 use el2_hyp::volume::Label;
 use storage::dataset_info::MAX_SNAPSHOTS;
 
@@ -21,7 +21,7 @@ pub struct GuestVolumes {
     pub guest: GuestId,
     /// The guest's name.
     pub name: String,
-    /// Read-only volumes are left out: they do not change, and other guests may share them.
+    /// Its volumes, except read-only ones that other guests have too.
     pub volumes: Vec<Label>,
     /// The boards that should have a copy.
     pub boards: BoardSet,
@@ -46,12 +46,19 @@ impl GuestVolumes {
         let view = client.view()?;
         let guest = view.guest_named(name)?;
         let all = view.state.volumes.iter().flatten();
+        let is_shared = |volume: &Volume| {
+            let is_others =
+                |it: &&Volume| it.guest != guest && Some(it.guest) != view.state.successor(guest);
+            let mut others = view.state.volumes.iter().flatten().filter(is_others);
+            others.any(|it| {
+                it.kind == VolumeKind::Local && it.name == volume.name && it.board == volume.board
+            })
+        };
         let volumes: Vec<_> = all
             .filter(|it| {
                 it.guest == guest
                     && it.kind != VolumeKind::Ephemeral
-                    // Other guests may share such a volume. A replicated ISO is the guest's own.
-                    && !(it.kind == VolumeKind::Local && is_read_only(&view.state, it))
+                    && !(is_read_only(&view.state, it) && is_shared(it))
             })
             .filter_map(|it| Label::new(&it.name))
             .collect();

@@ -214,3 +214,18 @@ fn keys_that_do_not_go_together_are_refused_at_their_line() {
     ));
     assert!(clash.1.contains("UEFI variables"), "{clash:?}");
 }
+
+#[test]
+fn an_iso_has_a_volume_of_its_own_for_each_guest_and_download() {
+    let folder = new_cluster();
+    let url = format!("'http://127.0.0.1:0/a.iso', sha256 = '{}'", "7".repeat(64));
+    let files = packed(&folder, &NAS.replace("'Root.ext4'", &url));
+    assert_eq!(files.new_volumes[0].name.as_str(), "one-a-iso-77777777");
+    assert!(folder.path().join("cluster.firmware/.gitignore").exists());
+    let keys = "firmware = 'flat.bin'\ndisk = [{ iso = 'Root.ext4', volume = 'cd' }]";
+    let shared = guest_mistake(&format!("{keys}\n[[guest]]\nname = 'two'\n{keys}"));
+    assert!(
+        shared.1.contains("another disk of the same board"),
+        "{shared:?}"
+    );
+}

@@ -2,7 +2,7 @@
 //! meant, because replication overwrites all others with that one.
 
 use cluster_proto::ids::{BoardId, BoardSet};
-use cluster_proto::state::types::{Volume, VolumeKind};
+use cluster_proto::state::types::{BootMethod, Volume, VolumeKind};
 use el2_hyp::volume::Label;
 use hearth_pack::digest;
 
@@ -120,7 +120,14 @@ impl<'a> Survey<'a> {
     /// Refuses a volume that another guest keeps on one of `boards`, unless both only read it.
     pub(super) fn refuse_shared(&self, volume: &Configured, boards: BoardSet) -> Result<()> {
         let (name, state) = (&volume.name, &self.view.state);
-        let can_share = |other: &Volume| volume.read_only && is_read_only(state, other);
+        // A board lets one guest at a time use a volume. Only what earlier releases accept may still share one.
+        let can_share = |other: &Volume| {
+            volume.read_only
+                && is_read_only(state, other)
+                && other.kind == VolumeKind::Local
+                && volume.boot == BootMethod::Kernel
+                && !state.machine_options(other.guest).has_firmware()
+        };
         let mut users = self.other_users(volume, boards).into_iter();
         match users.find(|it| !self.is_released(it) && !can_share(it)) {
             None => Ok(()),

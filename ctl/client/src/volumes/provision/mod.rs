@@ -63,6 +63,11 @@ pub fn survey(
     configured
         .chunk_by(|a, b| a.guest == b.guest)
         .try_for_each(|volumes| survey.check_boot(volumes))?;
+    // Only a new image is inspected, so its boot entry has to exist first if the run is interrupted.
+    survey
+        .found
+        .new
+        .sort_by_key(|it| !matches!(it.origin, missing::Origin::BootEntry(_)));
     survey.check_total_space()?;
     survey.note_released();
     Ok(survey.found)

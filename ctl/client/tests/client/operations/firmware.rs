@@ -219,3 +219,45 @@ fn a_compressed_image_is_inspected_before_anything_is_created() {
     );
     assert_eq!(applied(client), "");
 }
+
+#[test]
+fn a_request_waits_for_a_cluster_that_is_starting() {
+    let rig = Rig::with_pools();
+    fs::write(rig.path("efi.fd"), [1; 4096]).unwrap();
+    let request =
+        request!("name": "nas", "image": "typo", "memory_mib": 128, "firmware": rig.path("efi.fd"));
+    // The image is looked for once a board has been chosen.
+    assert_fails(plan_from_image(&mut rig.client(), request), Code::NotFound);
+}
+
+#[test]
+fn an_adopted_clone_keeps_its_address_and_its_own_iso() {
+    let (rig, client, request) = &mut prepared();
+    (request.copies, request.iso) = (Some(1), Some(rig.path("seed.img").display().to_string()));
+    let table = create(client, request).unwrap().table;
+    let client = &mut rig.connect();
+    plan_clone(client, request!("guest": "nas", "name": "twin"))
+        .unwrap()
+        .execute(client)
+        .unwrap();
+    assert!(rig.has("alpha/twin-root-seed-img: seed"));
+    rig.append(&table.replace("\"nas", "\"twin"));
+    let changes = applied(client);
+    assert!(
+        ["NICs", "uuid", "new on"]
+            .iter()
+            .all(|it| !changes.contains(it)),
+        "{changes}"
+    );
+}
+
+#[test]
+fn a_guest_that_is_no_longer_wanted_gets_its_button_pressed() {
+    let (rig, client, request) = &mut prepared();
+    let id = cluster_proto::ids::GuestId(create(client, request).unwrap().created.number);
+    let client = &mut rig.connect();
+    rig.edit("name = \"nas\"", "name = 'nas'\nwanted = 'stopped'");
+    applied(client);
+    assert!(!rig.runs(id));
+    assert_ne!(rig.fake.cluster.lock().script.presses, 0);
+}
