@@ -184,8 +184,12 @@ impl<H: MemberHost> Turn<'_, H> {
                 }
                 GuestEvent::Ended(Stop::Ended) => self.host.guests().destroy(self.host, slot),
                 GuestEvent::Ended(reason @ Stop::VariablesUnreadable) => {
-                    let advice =
-                        "`hearth guest rollback` or `hearth volume import` replaces its contents";
+                    let advice = match self.host.board_disk() {
+                        Some(disk) if !disk.has_failed() => {
+                            "if `hearth status` reports it as damaged, `hearth volume import` replaces it"
+                        }
+                        _ => "this board's disk has failed",
+                    };
                     self.state
                         .note_start(guest, Some(&format_args!("{reason}: {advice}")));
                     self.fail_guest(slot, Reason::StartFailed);
