@@ -270,6 +270,12 @@ impl Guest {
         for (slot, (own, its)) in self.devices.iter().zip(&parts.devices).enumerate() {
             let mismatch = Mismatch::Slot(slot as u8);
             let fits = match (own, &its.parts) {
+                // No driver can reach the disk behind the variables, and its requests would clash with the flash's.
+                (_, device::DeviceKindState::Block(parts))
+                    if !self.is_on_bus(slot) && parts.is_active() =>
+                {
+                    Err(mismatch)
+                }
                 (Device::Block(_, block), device::DeviceKindState::Block(parts)) => {
                     block.lock().fits(parts).map_err(|OtherDisk| mismatch)
                 }

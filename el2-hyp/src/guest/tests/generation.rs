@@ -7,6 +7,7 @@ use super::{ENTRY, Scene, Step, does, register};
 use crate::addr::Ipa;
 use crate::arch::enter::Frame;
 use crate::arch::model::Exit;
+use crate::device::virtio::DeviceId;
 use crate::exit::Width;
 use crate::guest::Guest;
 use crate::machine::{GENERATION_BASE, GENERATION_SPI, GICD_BASE, UART_BASE, Version};
@@ -27,7 +28,12 @@ pub(super) fn parts(guest: &Guest) -> GuestState {
     intake.take(room).unwrap();
     writer
         .section(room, Kind::Images, 0, |to| {
-            images::to_record(&[[0; 32]; 2], to)
+            let disks = guest
+                .kinds()
+                .into_iter()
+                .filter(|it| *it == DeviceId::Block)
+                .count();
+            images::to_record(&vec![[0; 32]; 2 + disks], to)
         })
         .unwrap();
     intake.take(room).unwrap();

@@ -7,6 +7,7 @@
 
 pub(crate) mod board;
 mod exits;
+mod flash;
 mod generation;
 mod lifecycle;
 mod management;

@@ -40,6 +40,11 @@ pub struct Parts {
 }
 
 impl Parts {
+    /// Whether the device would take requests without a further register access.
+    pub(crate) fn is_active(&self) -> bool {
+        self.transport.is_running() || !self.pending_heads.is_empty()
+    }
+
     /// The device that [`Block::to_record`] wrote.
     ///
     /// # Errors
