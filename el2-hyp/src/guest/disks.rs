@@ -64,6 +64,9 @@ impl Guest {
             block.complete(&self.memory, signals, (tag, ok), &mut disk);
         }
         drop(disk);
+        if block.has_next_part() {
+            self.defer(host, slot);
+        }
         block.finish(&self.memory, signals);
         self.update_line(host, slot, signals);
     }

@@ -138,6 +138,9 @@ impl Guests {
         resources.memory.extend(&blocks);
         let devices = devices::build(host, id, &source, resources).map_err(CreateError::Devices)?;
         let variables = VariablesDisk::find(config, &devices).map_err(CreateError::Flash)?;
+        if let Some(variables) = &variables {
+            variables.reserve_request_slot(&devices);
+        }
         let flash = FlashMemory::allocate(&source).map_err(CreateError::Flash)?;
         if let Some(flash) = &flash {
             resources.memory.extend(&flash.blocks);

@@ -3,7 +3,7 @@
 //! Each guest has its own copy of the firmware: an image in the boot package is not page aligned, and its neighbours
 //! there must stay hidden. The copy is made once for each slot, in short steps, before the guest boots or arrives.
 
-use cluster_proto::manifest::Guest as GuestConfig;
+use cluster_proto::manifest::{Guest as GuestConfig, MAX_DISKS};
 use cluster_proto::state::types::{FLASH_MEMORY_MIB, VARIABLES_SERIAL};
 use el2_hyp::addr::{BLOCK_2M, Ipa, Pa};
 use el2_hyp::arch::maintenance;
@@ -88,6 +88,22 @@ impl VariablesDisk {
             slot: slot as u8,
             volume: volume.ok_or(FlashError::VariablesDisk)?,
         }))
+    }
+
+    /// A replica group has request slots for [`MAX_DISKS`] disks. If the guest has that many other volumes, the last
+    /// leaves one slot to the flash.
+    pub fn reserve_request_slot(&self, devices: &[Device]) {
+        let mut others = (0_u8..)
+            .zip(devices)
+            .filter_map(|(slot, device)| match device {
+                Device::Block(_, block) if self.slot != slot && block.lock().extent().is_some() => {
+                    Some(block)
+                }
+                _ => None,
+            });
+        if let Some(block) = others.nth(MAX_DISKS - 1) {
+            block.lock().give_up_slot();
+        }
     }
 }
 

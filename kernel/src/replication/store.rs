@@ -7,7 +7,7 @@ use cluster_proto::replication::{BLOCK, Board, ReplicaMetadata, Tag};
 use el2_hyp::device::virtio::block::IN_FLIGHT;
 use el2_hyp::device::virtio::block::disk::DmaSegment;
 
-/// The most requests that one guest can have in flight. Its UEFI variables share them with its disks.
+/// The most requests that one guest can have in flight. If need be, a disk leaves one to its UEFI variables.
 pub const MAX_GUEST_REQUESTS: usize = MAX_DISKS * IN_FLIGHT;
 /// The most requests that a store has at a time: the protocol's queue, the owner's metadata, and the guest's reads.
 pub const MAX_STORE_REQUESTS: usize = ENTRIES + 1 + MAX_GUEST_REQUESTS;

@@ -15,6 +15,7 @@
 //! | `serve` returns [`Served::More`] | `serve` again later, without waiting for a notification |
 //! | `serve` returns [`Served::Full`] | `serve` again after the board's disk has completed any request |
 //! | requests complete | [`Block::complete`] for each, then [`Block::finish`] once |
+//! | [`Block::has_next_part`] after that | `serve` again |
 //! | the guest reboots | [`Block::restart`], once nothing is in flight |
 //! | the board's disk breaks | [`Block::lose_disk`] |
 //!
@@ -209,6 +210,19 @@ impl<'a> Block<'a> {
         }
     }
 
+    /// Whether a long request waits for [`serve`](Self::serve) to submit its next part. It is not in flight meanwhile.
+    #[inline]
+    pub fn has_next_part(&self) -> bool {
+        matches!(&self.backend, Backend::Local(local) if local.has_next_part())
+    }
+
+    /// Lets a new local disk have one request less than [`IN_FLIGHT`] in flight.
+    pub fn give_up_slot(&mut self) {
+        if let Backend::Local(local) = &mut self.backend {
+            local.give_up_slot();
+        }
+    }
+
     /// Whether writes are refused.
     pub fn is_read_only(&self) -> bool {
         self.shape.has(feature::READ_ONLY)
@@ -365,7 +379,7 @@ impl<'a> Block<'a> {
             loop {
                 let has_unfinished = match &self.backend {
                     Backend::Ephemeral(it) => it.is_busy(),
-                    Backend::Local(it) => !it.resubmit.is_empty(),
+                    Backend::Local(it) => !it.resubmit.is_empty() || it.has_next_part(),
                 };
                 if !has_unfinished && !queue.has_available(memory)? {
                     break;

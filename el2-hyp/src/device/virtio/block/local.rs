@@ -42,8 +42,10 @@ struct Slot {
     orphan: bool,
     /// The write has completed, and the flush that follows it is in flight.
     flushing: bool,
-    /// The bytes that follow the [part](PART_BYTES) in flight; zero in a free slot.
+    /// The bytes that follow the [part](PART_BYTES) that was submitted last.
     bytes_left: u32,
+    /// The bytes that precede that part.
+    bytes_done: u32,
 }
 
 /// The extent and its requests in flight.
@@ -55,6 +57,10 @@ pub struct Local {
     slots: Box<[Slot]>,
     /// A bit for each free slot.
     free: u32,
+    /// A bit for each slot that may be used at all.
+    usable: u32,
+    /// A bit for each slot whose next [part](PART_BYTES) waits, like a new request, for room and for a running guest.
+    between_parts: u32,
     /// Scratch space for the request that is being submitted.
     segments: Box<DmaSegments>,
     /// Whether the driver has accepted VIRTIO_BLK_F_FLUSH. If not, it expects write-through, so each write is flushed
@@ -88,6 +94,7 @@ impl Local {
             orphan: false,
             flushing: false,
             bytes_left: 0,
+            bytes_done: 0,
         });
         Self {
             extent,
@@ -98,6 +105,8 @@ impl Local {
             offers_discards: false,
             slots: slots.into_boxed_slice(),
             free: ALL_FREE,
+            usable: ALL_FREE,
+            between_parts: 0,
             segments: Box::new(DmaSegments::new()),
             driver_flushes: false,
             resubmit: PendingHeads::new(),
@@ -114,8 +123,23 @@ impl Local {
         Some(())
     }
 
+    /// The slots whose requests the board's disk has.
+    fn submitted(&self) -> u32 {
+        self.usable & !(self.free | self.between_parts)
+    }
+
     pub fn in_flight(&self) -> usize {
-        (ALL_FREE & !self.free).count_ones() as usize
+        self.submitted().count_ones() as usize
+    }
+
+    pub fn has_next_part(&self) -> bool {
+        self.between_parts != 0
+    }
+
+    /// Takes the last slot of a new device out of use.
+    pub fn give_up_slot(&mut self) {
+        self.usable >>= 1;
+        self.free &= self.usable;
     }
 
     /// Called when the driver has negotiated its features.
@@ -126,14 +150,15 @@ impl Local {
     /// Orphans the requests in flight.
     pub fn stop(&mut self) {
         self.resubmit.clear();
+        self.free |= core::mem::take(&mut self.between_parts);
         for slot in &mut self.slots {
             slot.orphan = true;
         }
     }
 
-    /// The tags that are in flight.
+    /// The tags that are in use.
     pub fn tags(&self) -> impl Iterator<Item = Tag> + use<> {
-        let busy = ALL_FREE & !self.free;
+        let busy = self.usable & !self.free;
         (0..IN_FLIGHT as u32)
             .filter(move |index| busy & 1 << index != 0)
             .map(Tag)
@@ -154,7 +179,7 @@ impl Local {
 
     /// Returns true if both this device and the board's disk have a free slot.
     pub fn can_accept(&self, disk: &mut impl BoardDisk) -> bool {
-        self.free != 0 && disk.room() > 0
+        self.free | self.between_parts != 0 && disk.room() > 0
     }
 
     /// Takes the next request, if there is one, and submits or completes it. Returns false if no slot is free.
@@ -168,6 +193,11 @@ impl Local {
     ) -> Result<bool, QueueError> {
         if !self.can_accept(disk) {
             return Ok(false);
+        }
+        if self.has_next_part() {
+            return self
+                .start_next_part(queue, memory, counters, disk)
+                .map(|()| true);
         }
         let index = self.free.trailing_zeros();
         let slot = &mut self.slots[index as usize];
@@ -184,6 +214,7 @@ impl Local {
             return Ok(true);
         };
         (slot.request, slot.orphan, slot.flushing) = (request, false, false);
+        (slot.bytes_done, slot.bytes_left) = (0, 0);
         match self.dispatch(index, memory, shape, disk) {
             Dispatched::InFlight => self.free &= !(1 << index),
             Dispatched::Done(status, filled) => {
@@ -193,6 +224,23 @@ impl Local {
             }
         }
         Ok(true)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn start_next_part(
+        &mut self,
+        queue: &mut Queue,
+        memory: &GuestMemory,
+        counters: &mut Counters,
+        disk: &mut impl BoardDisk,
+    ) -> Result<(), QueueError> {
+        let index = self.between_parts.trailing_zeros();
+        self.between_parts &= !(1 << index);
+        match self.submit_part(index, self.slots[index as usize].bytes_left, memory, disk) {
+            Dispatched::InFlight => Ok(()),
+            Dispatched::Done(status, _) => self.end(index, queue, memory, counters, status),
+        }
     }
 
     /// Submits the request in slot `index`, or executes it if it does not need the disk.
@@ -266,11 +314,9 @@ impl Local {
             first: range.first + u64::from(from) / SECTOR_BYTES,
             sectors: u64::from(length) / SECTOR_BYTES,
         };
-        let dispatched = self.submit_gathered(index, operation, part, disk);
-        if let Dispatched::InFlight = dispatched {
-            self.slots[index as usize].bytes_left = bytes_left - length;
-        }
-        dispatched
+        let slot = &mut self.slots[index as usize];
+        (slot.bytes_done, slot.bytes_left) = (from, bytes_left - length);
+        self.submit_gathered(index, operation, part, disk)
     }
 
     /// Lists the segments for `length` bytes of a request's data from byte `from`. Returns false if there are too many.
@@ -349,7 +395,7 @@ impl Local {
         disk: &mut impl BoardDisk,
     ) -> Result<(), QueueError> {
         let index = tag.0;
-        if index as usize >= IN_FLIGHT || self.free & 1 << index != 0 {
+        if index as usize >= IN_FLIGHT || self.submitted() & 1 << index == 0 {
             // No such request is in flight. Ignoring the completion keeps the slots consistent.
             return Ok(());
         }
@@ -359,16 +405,14 @@ impl Local {
             && memory.dirty().is_on()
         {
             // DMA bypasses stage 2, so the dirty log must be told. Even a failed read may have written some pages.
-            for segment in read_data(&slot.chain, 0, range.bytes() as u32) {
+            let length = range.bytes() as u32 - slot.bytes_done - slot.bytes_left;
+            for segment in read_data(&slot.chain, slot.bytes_done, length) {
                 memory.mark_written(segment.ipa, segment.length.into())?;
             }
         }
-        let bytes_left = core::mem::take(&mut slot.bytes_left);
-        if bytes_left != 0 && status == Status::Ok && !slot.orphan {
-            return match self.submit_part(index, bytes_left, memory, disk) {
-                Dispatched::InFlight => Ok(()),
-                Dispatched::Done(status, _) => self.end(index, queue, memory, counters, status),
-            };
+        if slot.bytes_left != 0 && status == Status::Ok && !slot.orphan {
+            self.between_parts |= 1 << index;
+            return Ok(());
         }
         let needs_flush =
             status == Status::Ok && !slot.orphan && !self.driver_flushes && !slot.flushing;

@@ -286,6 +286,53 @@ fn one_long_buffer_is_submitted_in_parts() {
 }
 
 #[test]
+fn the_next_part_waits_for_room_and_holds_up_no_reboot() {
+    let (mut scene, buffer) = with_long_buffer();
+    scene.ask(IN, 0, &[buffer]);
+    for first in [8, 8 + 4096] {
+        scene.disk.depth = 1;
+        scene.serve_all();
+        assert_eq!(scene.disk.pending[0].first, Sector(first));
+        scene.disk.depth = 0;
+        scene.complete(0, true);
+        assert_eq!((scene.serve(), scene.block.in_flight()), (Served::Full, 0));
+        assert_eq!(scene.driver.take(&scene.ram), None);
+    }
+    scene.block.restart(&scene.signals);
+    scene.up(ALL_FEATURES);
+    scene.disk.depth = 1;
+    assert_eq!(scene.exchange(IN, 0, &[(buffer.0, 512)]), (OK, 513));
+}
+
+#[test]
+fn a_part_dirties_only_its_own_pages() {
+    let (mut scene, buffer) = with_long_buffer();
+    scene.ask(IN, 0, &[buffer]);
+    scene.serve_all();
+    scene.complete(0, true);
+    scene.ram.dirty().set_on(true);
+    scene.complete(0, true);
+    // Word 0 has the rings. The second part starts just after 3 MiB, which is word 12.
+    let log = scene.ram.dirty();
+    assert_eq!((log.count(1..12), log.count(12..log.words())), (0, 513));
+}
+
+#[test]
+fn a_slot_that_was_given_up_stays_unused() {
+    let mut scene = Scene::local(0, 8);
+    scene.block.give_up_slot();
+    for _ in 0..IN_FLIGHT {
+        scene.ask(IN, 0, &[(scene.at(DATA), 512)]);
+    }
+    assert_eq!(
+        (scene.serve(), scene.block.in_flight()),
+        (Served::Full, IN_FLIGHT - 1)
+    );
+    scene.complete_all();
+    assert_eq!((scene.serve(), scene.block.in_flight()), (Served::Rest, 1));
+}
+
+#[test]
 fn no_part_follows_a_failure_or_a_reset() {
     let (mut scene, buffer) = with_long_buffer();
     let status = scene.ask(IN, 0, &[buffer]);

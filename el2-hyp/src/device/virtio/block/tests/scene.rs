@@ -277,6 +277,9 @@ impl Scene {
         self.block
             .complete(&self.ram, &self.signals, (tag, ok), &mut self.disk);
         self.block.finish(&self.ram, &self.signals);
+        if self.block.has_next_part() {
+            let _ = self.serve();
+        }
     }
 
     pub fn complete_all(&mut self) {
