@@ -33,6 +33,8 @@ pub const IMAGES_PER_GUEST: usize = 2 + MAX_DISKS;
 pub const IMAGES: usize = IMAGES_PER_GUEST * BASE_GUESTS;
 /// Boards that are to hold each image that a guest needs.
 pub const IMAGE_COPIES: usize = 2;
+/// The largest image of a guest with firmware that boards keep in their pools.
+pub const ARCHIVED_IMAGE_BYTES: u32 = 4 << 20;
 /// Boards that have a replicated volume, at least.
 pub const MIN_REPLICAS: usize = 2;
 /// Boards that have a replicated volume, at most.

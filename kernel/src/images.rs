@@ -1,13 +1,14 @@
 //! The kernels, initrds and disk images that this board holds in RAM, addressed by digest.
 //!
-//! An image is part of the boot package, or was fetched from another board or a tool. A fetched image is reference
-//! counted, so a guest keeps the images that it was started from even after the store has dropped them.
+//! An image is part of the boot package, or was fetched from another board, a tool or the pool. A fetched image is
+//! reference counted, so a guest keeps the images that it was started from even after the store has dropped them.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use cluster_proto::manifest::{self, Guest, Image, MAX_GUEST_DISKS};
 use cluster_proto::package::{EntryName, Fault, GuestView, ImageView, Package};
+use cluster_proto::service::fetch::Store;
 use cluster_proto::state::types::Digest;
 use el2_hyp::addr::{BLOCK_2M, Pa};
 use el2_hyp::record::checksum;
@@ -204,7 +205,18 @@ impl ImageStore {
 
     /// Makes a fetched image available. The caller has verified its digest.
     pub fn commit(&mut self, digest: &Digest) {
-        if let Some(fetched) = self.take_partial(digest) {
+        let fetched = self.take_partial(digest);
+        self.add_fetched(fetched);
+    }
+
+    /// Like [`commit`](Self::commit), for an image that was assembled in another store.
+    pub fn commit_from(&mut self, staging: &mut Self, digest: &Digest) {
+        self.add_fetched(staging.take_partial(digest));
+    }
+
+    fn add_fetched(&mut self, fetched: Option<PartialImage>) {
+        // The pool and another board may both have supplied it.
+        if let Some(fetched) = fetched.filter(|it| self.find(&it.digest).is_none()) {
             self.complete.push(StoredImage {
                 image: Image {
                     digest: manifest::Digest(fetched.digest),
@@ -226,6 +238,20 @@ impl ImageStore {
     pub fn retain(&mut self, is_needed: &dyn Fn(&Digest) -> bool) {
         self.complete
             .retain(|stored| stored.blocks.is_none() || is_needed(&stored.image.digest.0));
+    }
+}
+
+impl Store for ImageStore {
+    fn write(&mut self, digest: &Digest, from: u32, bytes: &[u8]) {
+        self.write(digest, from, bytes);
+    }
+
+    fn pass(&mut self, digest: &Digest, bytes: &[u8]) {
+        self.update_checksum(digest, bytes);
+    }
+
+    fn read(&self, digest: &Digest, from: u32, to: &mut [u8]) -> bool {
+        self.read(digest, from, to)
     }
 }
 

@@ -14,7 +14,7 @@
 //! | the machine | [`limits`], [`time`], [`frame_pool`], [`system`], [`memory`], [`cores`], [`random`], [`log`] |
 //! | simple parts | [`console`], [`run_queue`], [`images`], [`wall_clock`], [`led`], [`health`], [`damage`] |
 //! | the guests' lifecycle | [`guests`] |
-//! | I/O | [`net`], [`disk`], [`pool`], [`journal`], [`upgrade`], [`replication`], [`volumes`] |
+//! | I/O | [`net`], [`disk`], [`pool`], [`journal`], [`upgrade`], [`replication`], [`volumes`], [`image_archive`] |
 //! | copying running guests | [`stream`], [`migration`], [`protection`], [`tasks`] |
 //! | who decides | [`agent`] in a cluster; otherwise [`standalone`] and [`rehearsal`] |
 //! | the core loop and all wiring | [`board`] |
@@ -35,6 +35,7 @@ pub mod disk;
 pub mod frame_pool;
 pub mod guests;
 pub mod health;
+pub mod image_archive;
 pub mod images;
 pub mod journal;
 pub mod led;

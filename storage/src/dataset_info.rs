@@ -8,6 +8,7 @@
 //! | `+data`, `+@debian` | a volume or template that is being imported |
 //! | `saving#0` | a part of a saved guest's volumes |
 //! | `~1f` | a job's temporary snapshot |
+//! | `boot-image=` and 64 hexadecimal digits | a guest's firmware or seed |
 //!
 //! Labels have none of these signs, so [`Pool::find`] with a label finds nothing but a complete volume.
 
@@ -57,6 +58,8 @@ pub enum Role<'a> {
     },
     /// A snapshot that a running job needs. One that is found at boot is deleted.
     Temporary(u64),
+    /// The firmware or seed with this SHA-256. Its [ID](Metadata::id) is its length in bytes, or 0 while incomplete.
+    BootImage([u8; 32]),
 }
 
 impl<'a> Role<'a> {
@@ -79,6 +82,7 @@ impl<'a> Role<'a> {
                 None => Self::IncompleteVolume(label(after)?),
             },
             ("", b'~') => Self::Temporary(u64::from_str_radix(after, 16).ok()?),
+            ("boot-image", b'=') => Self::BootImage(parse_digest(after)?),
             (_, b'@') => Self::Snapshot {
                 volume: label(before)?,
                 name: label(after)?,
@@ -103,6 +107,9 @@ impl<'a> Role<'a> {
             Self::IncompleteTemplate(name) => write!(to, "+@{name}"),
             Self::Part { volume, index } => write!(to, "{volume}#{index}"),
             Self::Temporary(number) => write!(to, "~{number:x}"),
+            Self::BootImage(digest) => to
+                .write_str("boot-image=")
+                .and_then(|()| digest.iter().try_for_each(|byte| write!(to, "{byte:02x}"))),
         };
         if written.is_err() || Role::parse(&to) != Some(self) {
             to.clear();
@@ -120,6 +127,16 @@ impl<'a> Role<'a> {
             metadata: metadata.encode(),
         }
     }
+}
+
+#[cold]
+fn parse_digest(text: &str) -> Option<[u8; 32]> {
+    let mut digest = [0; 32];
+    let mut digits = text.bytes().map(|it| char::from(it).to_digit(16));
+    for byte in &mut digest {
+        *byte = (digits.next()?? << 4 | digits.next()??) as u8;
+    }
+    digits.next().is_none().then_some(digest)
 }
 
 /// The contents of [`Properties::metadata`]: flags 1, time 7, ID 8, and replication's part.

@@ -156,7 +156,7 @@ impl Fetch {
     }
 
     /// Stores a stream's bytes from `offset` on, skipping those that pieces have already brought.
-    pub(super) fn append(
+    pub fn append(
         &mut self,
         offset: u32,
         bytes: &[u8],

@@ -7,7 +7,9 @@ use heapless::Vec;
 use super::ClusterState;
 use super::records::{Board, Denied, Digest, NO_IMAGE, NO_NUMBER, VolumeKind};
 use crate::ids::{BoardId, BoardSet, GuestId};
-use crate::limits::{BOARDS, BOARDS_MAX, IMAGE_COPIES, IMAGES, IMAGES_PER_GUEST};
+use crate::limits::{
+    ARCHIVED_IMAGE_BYTES, BOARDS, BOARDS_MAX, IMAGE_COPIES, IMAGES, IMAGES_PER_GUEST,
+};
 use crate::placement::free_mib;
 use crate::wire::codec::record;
 
@@ -145,6 +147,16 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .filter(|disk| disk.kind == VolumeKind::Ephemeral);
         own.chain(disks.map(|disk| &disk.image))
             .filter(|digest| **digest != NO_IMAGE)
+    }
+
+    /// The images of a guest that boards keep in their pools: the small ones, if it has firmware.
+    pub fn archived_images(&self, guest: GuestId) -> impl Iterator<Item = &Digest> {
+        let has_firmware = self.machine_options(guest).has_firmware();
+        let images = self.images_of(guest).take_while(move |_| has_firmware);
+        images.filter(|digest| {
+            let record = self.images.iter().find(|it| it.digest == **digest);
+            record.is_some_and(|it| it.size <= u64::from(ARCHIVED_IMAGE_BYTES))
+        })
     }
 
     /// Whether a guest or a volume names an image.

@@ -11,6 +11,7 @@ use crate::disk::{BoardDisk, DiskDriver};
 use crate::journal::DiskJournal;
 use crate::led::StatusLed;
 use crate::net::NetHost;
+use crate::pool::BoardPool;
 use crate::replication::Replicator;
 use crate::tasks::TaskHost;
 use crate::time::Ticks;
@@ -56,6 +57,8 @@ pub trait MemberHost: NetHost + TaskHost {
     fn converter(&self) -> &Converter;
     /// The damage that was found on the disk.
     fn damage(&self) -> &DamageReports;
+    /// The pool, if the disk has one.
+    fn pool(&self) -> &BoardPool;
     /// The volumes on the disk.
     fn volumes(&self) -> &'static Volumes<Self::Driver>;
     /// Keeps volumes in sync with their replicas on other boards.

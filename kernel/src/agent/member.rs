@@ -24,6 +24,7 @@ use super::state::AgentState;
 use super::status::{self, LoggedStatus};
 use super::turn::Turn;
 use super::{arrivals, departures, join, standbys};
+use crate::image_archive::{ArchiveContext, ImageArchive};
 use crate::limits::{BoardAgent, MAX_BOARD_GUESTS};
 use crate::net::FrameQueues;
 use crate::net::datagram::FRAME_BYTES;
@@ -53,6 +54,7 @@ pub struct Member {
 struct Locked {
     agent: BoardAgent,
     state: AgentState,
+    archive: ImageArchive,
     addresses: AddressSync,
     balancer: BalancerSync,
     logged: LoggedStatus,
@@ -78,6 +80,7 @@ impl Member {
             locked: Mutex::new(Locked {
                 agent: BoardAgent::new(),
                 state: AgentState::new(),
+                archive: ImageArchive::NEW,
                 addresses: AddressSync::NEW,
                 balancer: BalancerSync::NEW,
                 logged: LoggedStatus::NONE,
@@ -230,6 +233,13 @@ impl Locked {
         reconcile_streams(agent, turn.state, host);
         turn.apply_cpu_shares(agent.node().cluster_state());
         reconcile_volumes(agent, turn);
+        if host.pool().is_present()
+            && self
+                .archive
+                .is_due(agent.node().cluster_state().index, host.damage())
+        {
+            poll_archive(&mut self.archive, agent, turn);
+        }
         if let Some(package) = &self.state.package
             && let Some(reserved) = self.addresses.poll(agent, package)
         {
@@ -250,6 +260,7 @@ impl Locked {
         self.balancer
             .deadline()
             .into_iter()
+            .chain(self.archive.deadline())
             .fold(agent.deadline(), Ord::min)
     }
 }
@@ -283,6 +294,32 @@ fn reconcile_streams(agent: &BoardAgent, state: &mut AgentState, host: &impl Mem
     departures::start_pending(state, host, agent.node().era());
     standbys::start_pending(state, host, agent.node().era());
     arrivals::drop_stale(state, host, agent);
+}
+
+/// Lets the image archive take a step, and passes its requests to the agent.
+#[cold]
+#[inline(never)]
+fn poll_archive(
+    archive: &mut ImageArchive,
+    agent: &mut BoardAgent,
+    turn: &mut Turn<'_, impl MemberHost>,
+) {
+    let node = agent.node();
+    let (board, cluster) = (node.board(), node.cluster_state());
+    // A state that has admitted this boot is neither the package's nor an old one from the journal.
+    let is_current = cluster
+        .board(board)
+        .is_some_and(|it| it.incarnation == node.incarnation() && it.tenure.0 != 0);
+    let requests = archive.poll(&mut ArchiveContext {
+        board,
+        cluster: is_current.then_some(cluster),
+        images: &mut turn.state.images,
+        pool: turn.host.pool(),
+        damage: turn.host.damage(),
+    });
+    for digest in &requests {
+        agent.hold_image(now_micros(), digest, turn);
+    }
 }
 
 /// Passes the committed in-sync sets to replication, and its proposals to the cluster.

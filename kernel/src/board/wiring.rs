@@ -31,7 +31,7 @@ use crate::journal::DiskJournal;
 use crate::led::StatusLed;
 use crate::migration::{MigrationHost, Migrations};
 use crate::net::{Batch, FrameBatch, NetHost, Network, addresses};
-use crate::pool::{Repair, ScrubHost, volume_of};
+use crate::pool::{BoardPool, Repair, ScrubHost, volume_of};
 use crate::protection::{ProtectionHost, Protections, Traffic};
 use crate::rehearsal::RehearsalHost;
 use crate::replication::{ReplicatedDevice, Replicator};
@@ -395,6 +395,10 @@ impl<P: Platform> MemberHost for Core<P> {
 
     fn upgrade(&self) -> &Upgrade<P::Disk, impl BootControl> {
         self.board().upgrade
+    }
+
+    fn pool(&self) -> &BoardPool {
+        self.board().pool
     }
 
     fn damage(&self) -> &DamageReports {

@@ -54,8 +54,8 @@ use context::Context;
 pub(crate) use copy_before_write::CopyBeforeWrite;
 use extents::{ExtentJobs, SumEraser};
 pub use jobs::{Effect, Jobs};
-pub(crate) use pool::MAX_JOBS;
 pub use pool::{JobHost, PoolJobs, PoolRunner, RollbackTarget, VolumeUser, take_snapshot};
+pub(crate) use pool::{MAX_JOBS, delete_dataset};
 pub use transfers::{ToolLink, Transfers};
 
 const NO_DISK: VolumeState = VolumeState::refused(VolumeError::NoDisk);

@@ -90,6 +90,25 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
+    /// Announces an image that the host has got by itself, or downloads a spare copy of one that it lacks. Nothing is
+    /// retried, so the host repeats this until the cluster state lists the board as a holder.
+    #[cold]
+    pub fn hold_image<H: AgentHost<B, G, D>>(
+        &mut self,
+        now: Micros,
+        digest: &Digest,
+        host: &mut H,
+    ) {
+        self.now = self.now.max(now);
+        if host.has_image(digest) {
+            self.announce(digest, host);
+        } else {
+            let _ = self.want_image(digest, true, host);
+        }
+        self.poll_journal(host);
+        self.finish_input(host);
+    }
+
     /// Allocates memory for an image. If necessary it evicts unused images, and then spare copies unless the new image
     /// is a `spare` itself.
     pub(super) fn allocate_image<H: AgentHost<B, G, D>>(

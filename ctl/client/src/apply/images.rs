@@ -7,7 +7,7 @@ use hearth_pack::{FoundImage, FullClusterState};
 use super::step::{Change, Step};
 use crate::create::images::upload_again;
 use crate::firmware::pins;
-use crate::guests::lost_images::is_held;
+use crate::guests::lost_images::{is_archived, is_held};
 use crate::{Client, Result};
 
 /// The images that the cluster state needs, that no board holds, and that this machine has.
@@ -51,7 +51,7 @@ pub fn upload(client: &mut Client, plan: &pack::Plan, digest: &Digest) -> Result
     found.map_or(Ok(()), |it| upload_again(client, &it))
 }
 
-/// What to do about images that have been uploaded since `before` and are in no board's package, if there are any.
+/// What to do about images that have been uploaded since `before` and are in no package or pool, if there are any.
 pub fn unpackaged(before: &FullClusterState, now: &FullClusterState) -> Option<String> {
     const ADVICE: &str = "the uploaded images are only in the boards' memory: `hearth upgrade` makes \
         them survive a power cut";
@@ -65,5 +65,7 @@ pub fn unpackaged(before: &FullClusterState, now: &FullClusterState) -> Option<S
         .images
         .iter()
         .filter(|it| !it.holders().is_empty() && !is_held(before, &it.digest));
-    uploaded.any(|it| !is_packaged(it)).then(|| ADVICE.into())
+    uploaded
+        .any(|it| !is_packaged(it) && !is_archived(now, &it.digest))
+        .then(|| ADVICE.into())
 }

@@ -17,6 +17,7 @@ use super::image_table::{ImageGuestRequest, TableBuilder};
 use super::images::upload_images;
 use super::{Created, check_guest, volumes_for};
 use crate::firmware::pins;
+use crate::guests::lost_images::is_archived;
 use crate::load::{check_configuration, load_guest};
 use crate::planned::{Planned, authorize, refusal};
 use crate::replicas::board_names;
@@ -261,7 +262,13 @@ impl Prepared {
             )?;
         }
         let (name, path) = (&self.files.guest.name, path.display());
+        let is_durable = view
+            .state
+            .images_of(guest)
+            .all(|it| is_archived(&view.state, it));
         client.note(match save {
+            true if is_durable => format!("{name} is added to {path}"),
+            false if is_durable => format!("{name} is not in {path} (--save adds a new guest)"),
             true => format!(
                 "{name} is added to {path}. Its firmware is only in the boards' memory: on real boards, `hearth \
                  upgrade` makes it survive a power cut"

@@ -1,4 +1,4 @@
-//! Images that no board holds. Uploaded ones are only in boards' memory, so the cluster state can outlive them.
+//! Images that no board holds. Most uploaded ones are only in boards' memory, so the cluster state can outlive them.
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{Digest, Phase};
@@ -12,6 +12,15 @@ pub(crate) fn is_held(state: &FullClusterState, digest: &Digest) -> bool {
         .any(|it| it.digest == *digest && !it.holders().is_empty())
 }
 
+/// Whether a board keeps an image in its pool, or is about to, because it holds the image or its guest's replica.
+pub(crate) fn is_archived(state: &FullClusterState, digest: &Digest) -> bool {
+    state.guests().any(|(id, ..)| {
+        let replicas = state.replicas(id).map_or(0, |it| it.boards.0);
+        state.archived_images(id).any(|it| it == digest)
+            && (state.copies(digest).0 | replicas) & state.disks.pools.0 != 0
+    })
+}
+
 /// The cause and the remedy, if a guest cannot start for lack of an image.
 pub(crate) fn trouble(state: &FullClusterState, id: GuestId) -> Option<String> {
     let has_started = !matches!(state.guest(id)?.phase, Phase::Unowned | Phase::Starting);
@@ -23,7 +32,11 @@ pub(crate) fn trouble(state: &FullClusterState, id: GuestId) -> Option<String> {
         None if state.machine_options(id).has_firmware() => "`hearth apply` uploads it again",
         None => "`hearth apply` uploads it again if cluster.toml names it",
     };
+    let cause = match state.machine_options(id).has_firmware() {
+        true => "no pool has an intact copy",
+        false => "a power cut loses uploaded images",
+    };
     Some(format!(
-        "it needs an image that no board has (a power cut loses uploaded images): {remedy}"
+        "it needs an image that no board has ({cause}): {remedy}"
     ))
 }

@@ -9,6 +9,7 @@ mod failover;
 mod flash;
 mod guest_agent;
 mod hardware;
+mod image_archive;
 mod jobs;
 mod local_volumes;
 mod long_requests;

@@ -56,7 +56,7 @@ impl PoolJobs {
                 (DatasetKind::Template, name, "")
             }
             Role::Snapshot { volume, name } => (DatasetKind::Snapshot, volume, name),
-            Role::Part { .. } | Role::Temporary(_) => return None,
+            Role::Part { .. } | Role::Temporary(_) | Role::BootImage(_) => return None,
         };
         let is_incomplete = matches!(
             role,

@@ -33,7 +33,7 @@ use storage::requests::OnFailure;
 
 use super::jobs::{Jobs, Results};
 use commit::Commit;
-pub use edits::{RollbackTarget, take_snapshot};
+pub use edits::{RollbackTarget, delete as delete_dataset, take_snapshot};
 pub use host::{JobHost, VolumeUser};
 use job::{Job, Work};
 pub use listing::{free_bytes, size};

@@ -1,0 +1,270 @@
+//! A guest whose firmware is in no board's package.
+
+use cluster_proto::client::Reply;
+use cluster_proto::guest_from_manifest::{device_spec_of, guest_spec, guest_volume};
+use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::manifest::Guest;
+use cluster_proto::service::{PIECE, ServiceMessage, WINDOW};
+use cluster_proto::state::types::{Digest, Operation, Wanted};
+use cluster_proto::wire::codec::Writer;
+use storage::dataset_info::Role;
+use storage::{CHUNK_BLOCKS, Error, Kind, Properties};
+
+use super::cluster::{Cluster, TOOL, sender};
+use super::local_volumes::{change, unrepaired};
+use super::streams::WEB;
+use crate::net::datagram::{self, FRAME_BYTES, PORT};
+use crate::testing::flash_program::{CONFIRMED, FIRMWARE};
+use crate::testing::package::{firmware_guest, guest, replicated};
+use crate::testing::{FakeDisk, advance_us};
+use crate::time::now_micros;
+
+/// Most of the image consists of this byte.
+const FILLER: u8 = 0x5a;
+const DATASET: &str = "boot-image=a0e57120d77ebddedef81f7ed51443e7c0fefd5e1f87141f513ea766b5c0b67c";
+
+fn digest() -> Digest {
+    let Some(Role::BootImage(digest)) = Role::parse(DATASET) else {
+        panic!("the name has a digest");
+    };
+    digest
+}
+
+fn holders(lab: &Cluster, according_to: usize) -> BoardSet {
+    lab.state(according_to, |it| it.copies(&digest()))
+}
+
+/// The ID of a board's dataset, which is 0 while that is incomplete.
+fn dataset(lab: &Cluster, board: usize) -> Option<u64> {
+    let queue = lab.boards[board].parts.pool.lock().unwrap();
+    queue.pool().find(DATASET).map(|it| it.metadata().id)
+}
+
+#[track_caller]
+fn wait_until_stored(lab: &mut Cluster, boards: &[usize]) {
+    lab.run_until("the image is stored", |lab| {
+        boards.iter().all(|it| dataset(lab, *it) > Some(0))
+    });
+    lab.run_ms(50);
+}
+
+#[track_caller]
+fn wait_until_running(lab: &mut Cluster) {
+    let before = CONFIRMED.get();
+    lab.run_until("the firmware runs", |_| CONFIRMED.get() > before + 1);
+}
+
+fn send(lab: &mut Cluster, message: &ServiceMessage<'_>) {
+    let mut buffer = [0; FRAME_BYTES];
+    let mut writer = Writer::new(&mut buffer);
+    message.put(&mut writer).unwrap();
+    lab.tool
+        .send_service_message(BoardId(0), writer.bytes(), &mut sender(&mut lab.from_tool));
+}
+
+/// Gives the image to board 0.
+fn upload(lab: &mut Cluster) {
+    let image = [FIRMWARE, &[0; 504], &vec![FILLER; 70_000]].concat();
+    let (digest, length) = (digest(), image.len() as u32);
+    for _ in 0..1_000 {
+        send(lab, &ServiceMessage::Offer { digest, length });
+        lab.run_ms(5);
+        while let Some(frame) = lab.to_tool.pop_front() {
+            let Some((_, bytes)) = datagram::read(&frame, TOOL, PORT) else {
+                continue;
+            };
+            let reply = lab
+                .tool
+                .receive(now_micros(), bytes, &mut sender(&mut lab.from_tool));
+            if let Some(Reply::Parcel(_, reply)) = reply
+                && let Ok(ServiceMessage::Ask { first, .. }) = ServiceMessage::get(reply)
+            {
+                for (number, bytes) in
+                    (first..first + WINDOW).zip(image.chunks(PIECE).skip(first as usize))
+                {
+                    send(
+                        lab,
+                        &ServiceMessage::Piece {
+                            digest,
+                            number,
+                            bytes,
+                        },
+                    );
+                }
+            }
+        }
+        if holders(lab, 0).has(BoardId(0)) {
+            return;
+        }
+    }
+    panic!("the upload is stuck");
+}
+
+fn boards() -> Cluster {
+    CONFIRMED.set(0);
+    let mut lab = Cluster::start_with(3, &[], || {
+        Some(FakeDisk::with_pool().with_volume("data", Kind::Thin, 1))
+    });
+    lab.run_until("all have joined", |lab| {
+        lab.state(0, |state| state.boards().all(|it| it.1.tenure.0 != 0))
+    });
+    lab
+}
+
+/// Creates a stopped guest for boards 0 and 2.
+fn create(lab: &mut Cluster, guest: &Guest) {
+    upload(lab);
+    let mut spec = guest_spec(guest, &|_| Some(digest())).unwrap();
+    (spec.wanted, spec.allowed) = (Wanted::Stopped, BoardSet(0b101));
+    lab.execute(Operation::create_guest(spec, guest.machine));
+    for disk in &guest.disks {
+        let volume = guest_volume(guest, disk, WEB, &|_| None).unwrap();
+        lab.execute(Operation::CreateVolume { volume });
+    }
+    lab.execute(Operation::Equip {
+        guest: WEB,
+        gear: device_spec_of(guest),
+    });
+}
+
+fn start(lab: &mut Cluster) {
+    lab.execute(Operation::Want {
+        guest: WEB,
+        wanted: Wanted::Running,
+    });
+    wait_until_running(lab);
+}
+
+fn stored() -> Cluster {
+    let mut lab = boards();
+    create(&mut lab, &firmware_guest("web", Some(replicated("data"))));
+    wait_until_stored(&mut lab, &[0, 2]);
+    lab
+}
+
+#[test]
+fn the_guest_returns_after_a_power_cut_even_without_its_board() {
+    let mut lab = stored();
+    assert_eq!(lab.boards[0].parts.volumes.datasets(0).entries.len(), 1);
+    assert_eq!(lab.boards[0].parts.volumes.list(0).unwrap().count, 1);
+    start(&mut lab);
+    lab.run_until("both copies are in sync", |lab| {
+        lab.state(1, |it| it.replicas(WEB).unwrap().members().len() == 2)
+    });
+    (0..3).for_each(|board| lab.reboot(board));
+    lab.boards[0].kill();
+    wait_until_running(&mut lab);
+    assert_eq!(lab.owner("web"), Some(2));
+}
+
+#[test]
+fn only_a_current_state_deletes_the_image() {
+    let mut lab = stored();
+    lab.isolate(2);
+    lab.reboot(2);
+    let free = lab.boards[2].free_frames();
+    lab.run_ms(2_000);
+    let while_loaded = lab.boards[2].free_frames();
+    assert!(while_loaded < free);
+    lab.execute(Operation::DeleteGuest { guest: WEB });
+    lab.run_until("board 0 deletes it", |lab| dataset(lab, 0).is_none());
+    assert!(dataset(&lab, 2).is_some());
+    lab.heal();
+    lab.run_until("nothing is left on board 2", |lab| {
+        dataset(lab, 2).is_none()
+            && lab.boards[2].free_frames() > while_loaded
+            && !holders(lab, 2).has(BoardId(2))
+    });
+}
+
+#[test]
+fn a_power_cut_at_any_step_leaves_no_torn_image() {
+    let mut lab = boards();
+    create(&mut lab, &firmware_guest("web", Some(replicated("data"))));
+    lab.run_until("board 2 begins", |lab| dataset(lab, 2) == Some(0));
+    // Each step is made durable, as a guest's flushes would.
+    let (pool, mut disks) = (lab.boards[2].parts.pool, Vec::new());
+    while dataset(&lab, 2) == Some(0) {
+        let end = pool.lock().unwrap().pool().end();
+        pool.lock().unwrap().with_pool(|pool, _| pool.seal(end));
+        lab.run_until("the next step begins", |_| {
+            pool.lock().unwrap().pool().end() != end
+        });
+        disks.push(lab.boards[2].disk.as_ref().unwrap().image());
+    }
+    let mut incomplete = 0;
+    for disk in disks {
+        lab.boards[2].disk = Some(disk);
+        lab.reboot(2);
+        incomplete += usize::from(dataset(&lab, 2) == Some(0));
+        wait_until_stored(&mut lab, &[2]);
+        assert_eq!(lab.boards[2].logged("cannot load"), 0);
+    }
+    assert!(incomplete >= 2);
+}
+
+#[test]
+fn a_rotten_copy_is_replaced_after_a_boot_or_a_scrub() {
+    let mut lab = stored();
+    let rot = |lab: &mut Cluster| {
+        // Until the log is sealed, damage looks like a torn write.
+        lab.run_ms(2_500);
+        lab.boards[0].disk.as_ref().unwrap().rot(FILLER);
+    };
+    let wait_until_replaced = |lab: &mut Cluster| {
+        lab.run_until("it is written again", |lab| dataset(lab, 0) == Some(0));
+        wait_until_stored(lab, &[0]);
+    };
+    rot(&mut lab);
+    (0..3).for_each(|board| lab.reboot(board));
+    wait_until_replaced(&mut lab);
+    assert_eq!(lab.boards[0].logged("cannot load"), 1);
+
+    rot(&mut lab);
+    lab.boards[0].parts.pool.start_check(None);
+    wait_until_replaced(&mut lab);
+    lab.run_until("no damage is listed", |lab| unrepaired(lab).is_empty());
+    lab.run_ms(100);
+    (0..3).for_each(|board| lab.reboot(board));
+    lab.run_ms(2_000);
+    start(&mut lab);
+    assert_eq!(lab.boards[0].logged("cannot load"), 0);
+}
+
+#[test]
+fn a_full_pool_gets_the_image_when_it_has_space() {
+    let mut lab = boards();
+    change(&mut lab, |pool| {
+        loop {
+            let old = pool.find("data").unwrap();
+            let grown = Properties {
+                kind: Kind::Reserved,
+                blocks: old.properties.blocks + CHUNK_BLOCKS,
+                ..old.properties.clone()
+            };
+            match pool.update(old.id, grown) {
+                Err(Error::Full) => return Ok(()),
+                result => result?,
+            }
+        }
+    });
+    create(&mut lab, &firmware_guest("web", None));
+    wait_until_stored(&mut lab, &[1]);
+    lab.run_ms(500);
+    assert_eq!(
+        (lab.boards[0].logged("cannot store"), dataset(&lab, 0)),
+        (1, None)
+    );
+    change(&mut lab, |pool| pool.delete(pool.find("data").unwrap().id));
+    advance_us(30_000_000);
+    wait_until_stored(&mut lab, &[0]);
+}
+
+#[test]
+fn a_kernel_is_not_stored() {
+    let mut lab = boards();
+    create(&mut lab, &guest("web"));
+    lab.run_until("there is a spare copy", |lab| holders(lab, 0).len() == 2);
+    lab.run_ms(600);
+    assert!((0..3).all(|board| dataset(&lab, board).is_none()));
+}
