@@ -129,7 +129,7 @@ impl Cfi {
         let is_data =
             word < WORDS && width == Width::Word && (offset as usize).is_multiple_of(WORD_BYTES);
         match core::mem::replace(&mut self.mode, Mode::Status) {
-            Mode::Array | Mode::Status | Mode::Identifier | Mode::Query => self.begin(byte),
+            Mode::Array | Mode::Status | Mode::Identifier | Mode::Query => self.begin(byte, width),
             Mode::AwaitsLock => {}
             Mode::AwaitsEraseConfirm if byte == command::CONFIRM && word < WORDS => {
                 let first = word - word % BLOCK_WORDS;
@@ -161,12 +161,13 @@ impl Cfi {
         None
     }
 
-    fn begin(&mut self, command: u8) {
+    fn begin(&mut self, command: u8, width: Width) {
         self.has_error &= command != command::CLEAR_STATUS;
         self.mode = match command {
             command::READ_STATUS => Mode::Status,
             command::READ_IDENTIFIER => Mode::Identifier,
-            command::QUERY => Mode::Query,
+            // U-Boot probes narrow accesses first, and would go on using the first width that gets an answer.
+            command::QUERY if width == Width::Word => Mode::Query,
             command::LOCK => Mode::AwaitsLock,
             command::ERASE => Mode::AwaitsEraseConfirm,
             command::PROGRAM | command::PROGRAM_ALTERNATE => Mode::AwaitsWord,

@@ -198,6 +198,9 @@ fn malformed_commands_fail_and_change_nothing() {
 #[test]
 fn it_describes_its_geometry_and_has_no_locks() {
     let mut rig = rig();
+    settle(&mut rig);
+    rig.flash.write(0x55 * 4, Width::Half, 0x98);
+    assert!(rig.flash.is_readable());
     run(&mut rig, &[(0x55 * 4, 0x98)]);
     let byte = |at: u32| rig.flash.read(4 * at) >> 16;
     assert_eq!(
