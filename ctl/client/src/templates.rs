@@ -10,7 +10,7 @@ use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::service::jobs::{ImportTarget, JobTask};
 use el2_hyp::volume::Label;
 use hearth_pack::boot::{self, Loader};
-use hearth_pack::{DiskImage, FullClusterState, NewVolume, Size};
+use hearth_pack::{DiskImage, FullClusterState, ImageSource, NewVolume, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +32,9 @@ pub struct AddTemplateRequest {
     pub name: String,
     /// A disk image. Without one, the template is copied from a board that has it.
     pub file: Option<PathBuf>,
+    /// Take the file byte for byte, whatever its format seems to be.
+    #[serde(default)]
+    pub raw: bool,
 }
 
 /// Asks to delete a template from all boards. Volumes that were made from it keep their contents.
@@ -347,7 +350,7 @@ impl Upload {
         let mut image = request
             .file
             .as_ref()
-            .map(|it| client.open_image(&it.into(), None))
+            .map(|it| client.open_image(&ImageSource::file(it, request.raw), None))
             .transpose()?;
         let pools = Pools::query(client)?;
         pools.require_any()?;

@@ -12,7 +12,7 @@ pub struct DiskImage {
     content: Content,
     /// Its file.
     pub path: PathBuf,
-    /// Set if the file is an archive, which is taken as it is.
+    /// Set if the file is no disk image, and is taken as it is.
     pub(crate) packaging: Option<Packaging>,
 }
 

@@ -259,6 +259,7 @@ fn read_disk(
                     name,
                     origin,
                     image: None,
+                    is_raw: false,
                     download: None,
                     bytes: size.unwrap_or(0),
                     size,

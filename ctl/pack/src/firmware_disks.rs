@@ -103,6 +103,7 @@ fn variables_disk(disks: &[PlannedDisk], pinned: Option<&str>, role: Role) -> Op
             name,
             origin: VolumeOrigin::Zeros,
             image: None,
+            is_raw: false,
             download: None,
             bytes: u64::from(VARIABLES_MIB) << 20,
             size: None,

@@ -75,6 +75,7 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   volume = "web-data"        # a volume of the board's disk; with an image, too, it is made of that where there is none
   iso = "installer.iso"      # instead of an image: a read-only volume, which boots while no other disk does
   sha256 = "9f86d0..."       # the digest of an image or iso that is an http(s) URL
+  raw = true                 # the image is taken byte for byte, even if it looks compressed or like qcow2
   template = "debian"        # or it is a clone of what `hearth image add` has stored; needs a pool
   thin = true                # no space is reserved for the volume; default only with a template; needs a pool
   copies = 2                 # on how many boards the volume is kept: 1 to 3; default 1

@@ -16,7 +16,9 @@ use hearth_common::source::resolve;
 use sha2::{Digest as _, Sha256};
 
 use super::content::{Content, Unusable, Use};
-use super::image_store::{ImageSource, ImageStore, PreparedImage, needs_unpacking};
+use super::image_store::{
+    ImageSource, ImageStore, PreparedImage, holds_known_disk, needs_unpacking,
+};
 use super::keys::{Keys, Located};
 use super::progress::Progress;
 use super::uefi;
@@ -178,12 +180,18 @@ impl Images {
 
     fn add_source(&mut self, source: &ImageSource, used: Use) -> Result<ImageNumber, Unusable> {
         let observer = self.progress.observer();
+        // An initrd is also taken byte for byte.
+        let used = if let ImageSource::Raw(_) = source {
+            Use::Initrd
+        } else {
+            used
+        };
         let known = (self.store.fetch(source, observer)?, used);
         if let Some(read) = self.by_path.get(&known) {
             return Ok(read.number);
         }
         let path = &known.0;
-        let format = match used == Use::Disk && needs_unpacking(path)? {
+        let format = match used == Use::Disk && needs_unpacking(path)? && holds_known_disk(path)? {
             true => Format::Unpacked(self.store.prepare(path, Some(u32::MAX.into()), observer)?),
             false => Format::File(used),
         };
@@ -239,7 +247,8 @@ impl Images {
             ImageSource::File(path) if path.exists() => disk_length(path)
                 .map_err(|why| note_unusable(keys, location, &source, why))
                 .ok()?,
-            ImageSource::File(_) => {
+            ImageSource::Raw(path) if path.exists() => None,
+            ImageSource::File(_) | ImageSource::Raw(_) => {
                 self.note(&format!(
                     "{} is not there: where no board has the volume yet, it cannot be made",
                     location.value
@@ -378,7 +387,7 @@ impl Images {
     }
 }
 
-/// The file or URL that a disk's table names in `location` and `sha256`.
+/// The file or URL that a disk's table names in `location`, `sha256` and `raw`.
 fn read_source(
     keys: &mut Keys<'_, '_, '_>,
     folder: &Path,
@@ -390,7 +399,15 @@ fn read_source(
         true => location.value.into(),
         false => resolve(folder, location.value),
     };
-    keys.checked(span, ImageSource::new(&path, sha256.map(|it| it.value)))
+    let raw = keys.truth("raw", false)?;
+    match keys.checked(span, ImageSource::new(&path, sha256.map(|it| it.value)))? {
+        ImageSource::File(path) => Some(ImageSource::file(&path, raw.value)),
+        _ if raw.value => keys.checked(
+            raw.span,
+            Err("`raw` is for a file: download the image first".into()),
+        ),
+        url => Some(url),
+    }
 }
 
 /// The size in bytes of the disk in a file, unless it would have to be unpacked.

@@ -70,6 +70,7 @@ pub fn read_iso(
                 name: Name::new(volume.value).ok()?,
                 origin: VolumeOrigin::Image,
                 image: None,
+                is_raw: false,
                 download: None,
                 bytes: image.length.unwrap_or(0),
                 size: None,

@@ -16,6 +16,8 @@ pub struct NewVolume {
     pub origin: VolumeOrigin,
     /// The file of [`VolumeOrigin::Image`], unless that is missing.
     pub image: Option<PathBuf>,
+    /// That file's format is not detected.
+    pub is_raw: bool,
     /// Its URL instead.
     pub download: Option<Download>,
     /// The size that it is created with: its `size`, or else its image's; 0 if neither is known.
@@ -44,6 +46,7 @@ impl NewVolume {
     pub(crate) fn with_source(mut self, source: Option<ImageSource>) -> Self {
         match source {
             Some(ImageSource::File(path)) => self.image = Some(path),
+            Some(ImageSource::Raw(path)) => (self.image, self.is_raw) = (Some(path), true),
             Some(ImageSource::Url(download)) => self.download = Some(download),
             None => {}
         }
@@ -53,8 +56,8 @@ impl NewVolume {
     /// The file or URL of its image.
     pub fn image_source(&self) -> Option<ImageSource> {
         self.image
-            .clone()
-            .map(ImageSource::File)
+            .as_ref()
+            .map(|it| ImageSource::file(it, self.is_raw))
             .or_else(|| self.download.clone().map(ImageSource::Url))
     }
 

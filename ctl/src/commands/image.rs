@@ -8,8 +8,8 @@ use hearth_client::volumes::volume_name;
 use hearth_client::{Planned, Result};
 use hearth_common::report::EXIT_CODES;
 
-use super::download::DownloadOptions;
 use super::execute::{confirm_and_run, run_plan};
+use super::image_options::ImageOptions;
 use super::{Output, Target};
 use crate::always_waits::AlwaysWaits;
 
@@ -34,7 +34,7 @@ enum Command {
         /// The disk image's file or URL. Without it, the template is copied from a board that has it.
         file: Option<PathBuf>,
         #[command(flatten)]
-        download: DownloadOptions,
+        image_options: ImageOptions,
         #[command(flatten)]
         wait: AlwaysWaits,
         #[command(flatten)]
@@ -64,13 +64,14 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         Command::Add {
             name,
             file,
-            download,
+            image_options,
             target,
             ..
         } => target.change(|client| {
             let request = AddTemplateRequest {
+                raw: image_options.raw,
                 name: name.to_string(),
-                file: download.fetch_any(file.as_deref())?,
+                file: image_options.fetch_any(file.as_deref())?,
             };
             Ok(Output::of(&run_plan(client, Planned::lossless(request))?))
         }),

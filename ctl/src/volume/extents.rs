@@ -127,7 +127,7 @@ pub fn remove(disk: &Disk, name: &Label) -> Result<Done> {
     Ok(Done::Removed(VolumeReport::new(path, &volume)))
 }
 
-pub fn import(disk: &Disk, name: &Label, image: &Path) -> Result<Done> {
+pub fn import(disk: &Disk, name: &Label, image: &hearth_pack::ImageSource) -> Result<Done> {
     let path = disk.path();
     let table = table(disk)?;
     let volume = find(path, &table, name)?;

@@ -5,7 +5,7 @@ use std::path::Path;
 use el2_hyp::volume::Label;
 use hearth_client::{Code, Error, Result};
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
-use hearth_pack::{DiskImage, ImageStore, Size, print_notes};
+use hearth_pack::{DiskImage, ImageSource, ImageStore, Size, print_notes};
 
 use crate::render::progress::terminal_environment;
 
@@ -14,7 +14,7 @@ pub struct NewVolume<'a> {
     pub name: &'a Label,
     /// In bytes; otherwise the image's size.
     pub size: Option<u64>,
-    pub image: Option<&'a Path>,
+    pub image: Option<ImageSource>,
     pub is_read_only: bool,
     pub is_thin: bool,
 }
@@ -31,7 +31,11 @@ pub struct ExportOptions<'a> {
 impl NewVolume<'_> {
     /// Opens the image, and returns it with the volume's size in bytes.
     pub fn contents(&self) -> Result<(Option<DiskImage>, u64)> {
-        let image = self.image.map(|it| open_image(it, self.size)).transpose()?;
+        let image = self
+            .image
+            .as_ref()
+            .map(|it| open_image(it, self.size))
+            .transpose()?;
         let length = image.as_ref().map_or(0, DiskImage::length);
         let size = self.size.unwrap_or(length);
         if size < length {
@@ -45,8 +49,8 @@ impl NewVolume<'_> {
 }
 
 /// Opens an image that must fit a volume of `bytes` bytes.
-pub fn open_image_for(path: &Path, name: &Label, bytes: u64) -> Result<DiskImage> {
-    let image = open_image(path, Some(bytes))?;
+pub fn open_image_for(source: &ImageSource, name: &Label, bytes: u64) -> Result<DiskImage> {
+    let image = open_image(source, Some(bytes))?;
     if image.length() > bytes {
         let (image, size) = (Size(image.length()), Size(bytes));
         return Err(Code::NoSpace.error(format!(
@@ -85,10 +89,10 @@ fn open_error(path: &Path, error: Error) -> Error {
 }
 
 /// Opens an image, and prints any remark about it.
-fn open_image(path: &Path, max_bytes: Option<u64>) -> Result<DiskImage> {
+fn open_image(source: &ImageSource, max_bytes: Option<u64>) -> Result<DiskImage> {
     let image = terminal_environment()
-        .open_image_in(&ImageStore::default(), &path.into(), max_bytes)
-        .map_err(|it| open_error(path, it))?;
+        .open_image_in(&ImageStore::default(), source, max_bytes)
+        .map_err(|it| open_error(source.to_string().as_ref(), it))?;
     print_notes(image.note());
     Ok(image)
 }

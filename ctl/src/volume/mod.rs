@@ -58,7 +58,7 @@ pub fn remove(
     }
 }
 
-pub fn import(path: &Path, name: &Label, image: &Path) -> Result<Done> {
+pub fn import(path: &Path, name: &Label, image: &hearth_pack::ImageSource) -> Result<Done> {
     let disk = open_disk(path, Access::Write)?;
     match disk.pool_label() {
         Some(label) => pool::import(&disk, &label, name, image),

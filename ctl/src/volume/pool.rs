@@ -1,7 +1,5 @@
 //! The offline commands on a disk with a pool.
 
-use std::path::Path;
-
 use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::replication::lineage::Lineage;
 use el2_hyp::volume::metadata::PAYLOAD_BYTES;
@@ -151,7 +149,12 @@ pub fn remove(
 }
 
 /// The volume keeps its snapshots.
-pub fn import(disk: &Disk, label: &PoolLabel, name: &Label, image: &Path) -> Result<Done> {
+pub fn import(
+    disk: &Disk,
+    label: &PoolLabel,
+    name: &Label,
+    image: &hearth_pack::ImageSource,
+) -> Result<Done> {
     let open = &mut PoolDisk::open_to_write(disk, label)?;
     let volume = find(open, name)?;
     let (id, bytes, position) = (

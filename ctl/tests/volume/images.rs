@@ -66,3 +66,19 @@ fn a_small_tmpfs_is_avoided_and_never_filled() {
         run("export HEARTH_SCRATCH=small; hearth volume import disk.img root image").unwrap_err();
     assert!(error.contains("that are available in small"), "{error}");
 }
+
+#[test]
+fn an_export_comes_back_unchanged_whatever_its_guest_wrote() {
+    for data in [
+        "seq 999 | gzip",
+        "seq 9 >a.img; tar -c a.img",
+        "echo '<?xml'",
+    ] {
+        let script = format!(
+            "({data}) >data; hearth volume create disk.img data --from data --raw
+             hearth volume export disk.img data first; truncate -s 1M data; cmp data first
+             hearth volume import disk.img data first; hearth volume export disk.img data second; cmp first second"
+        );
+        shell(&["sh"], ready().path(), &script).expect(data);
+    }
+}

@@ -8,7 +8,7 @@ use cluster_proto::limits::REPLICAS;
 use cluster_proto::service::jobs::{JobTask, Origin};
 use cluster_proto::state::types::{Guest, Operation, Phase, Reason, Volume, VolumeKind, Wanted};
 use el2_hyp::volume::Label;
-use hearth_pack::{DiskImage, Size};
+use hearth_pack::{DiskImage, ImageSource, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +38,9 @@ pub struct CreateVolumeRequest {
     pub bytes: Option<u64>,
     /// A disk image to fill it with.
     pub image: Option<PathBuf>,
+    /// Take the file byte for byte, whatever its format seems to be.
+    #[serde(default)]
+    pub raw: bool,
     /// Instead of `image`: the template that it is a thin clone of.
     pub template: Option<String>,
     /// Reserve no space for it. That needs a pool.
@@ -110,7 +113,7 @@ fn prepare(client: &mut Client, request: &CreateVolumeRequest) -> Result<Creatio
     let image = request
         .image
         .as_ref()
-        .map(|it| client.open_image(&it.into(), request.bytes))
+        .map(|it| client.open_image(&ImageSource::file(it, request.raw), request.bytes))
         .transpose()?;
     let image_bytes = image.as_ref().map_or(0, DiskImage::length);
     let bytes = request.bytes.unwrap_or(image_bytes);

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use cluster_proto::ids::BoardId;
 use el2_hyp::volume::Label;
-use hearth_pack::Size;
+use hearth_pack::{ImageSource, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +38,9 @@ pub struct ImportRequest {
     pub name: String,
     /// A disk image.
     pub image: PathBuf,
+    /// Take the file byte for byte, whatever its format seems to be.
+    #[serde(default)]
+    pub raw: bool,
     /// The boards whose copies are replaced. The default is all that have one.
     #[serde(default)]
     pub boards: Vec<String>,
@@ -84,6 +87,8 @@ impl RemoveRequest {
 /// The volume does not exist or belongs to a guest, or the image cannot be read or does not fit.
 pub fn plan_import(client: &mut Client, request: &ImportRequest) -> Result<Planned<ImportRequest>> {
     let losses = request.prepare(client)?.losses();
+    // A wrong download should be noticed before the old contents are given up.
+    client.notes(client.open_image(&request.source(), None)?.note());
     let step = format!(
         "volume {} is filled from {}",
         request.name,
@@ -103,7 +108,7 @@ impl Plan for Planned<ImportRequest> {
         // An image that cannot be read to its end must fail while the old contents still exist.
         summarize(
             client,
-            &mut client.open_image(&(&self.request.image).into(), None)?,
+            &mut client.open_image(&self.request.source(), None)?,
         )?;
         let all = self.request.prepare(client)?;
         authorize(client, &self.destroys, &all.losses())?;
@@ -128,17 +133,18 @@ impl Plan for Planned<ImportRequest> {
                 name: name.clone(),
                 bytes,
                 is_thin: thin,
-                contents: Contents::Image(client.open_image(&image.into(), None)?),
+                contents: Contents::Image(client.open_image(&self.request.source(), None)?),
             };
             let lacking = name_list(&all.view, &boards_of(missing));
             let advice = format!(
                 "There is no volume {name} now on {}: `hearth volume create {name} --from {} --board {} --size \
-                 {}M{}` creates it",
+                 {}M{}{}` creates it",
                 listed(&lacking, "and"),
                 image.display(),
                 lacking.join(","),
                 bytes >> 20,
-                if thin { " --thin" } else { "" }
+                if thin { " --thin" } else { "" },
+                if self.request.raw { " --raw" } else { "" }
             );
             create_volume(client, spec, &boards_of(copies))
                 .map_err(|error| error.map_message(|why| format!("{why}. {advice}")))?;
@@ -149,6 +155,10 @@ impl Plan for Planned<ImportRequest> {
 }
 
 impl ImportRequest {
+    fn source(&self) -> ImageSource {
+        ImageSource::file(&self.image, self.raw)
+    }
+
     fn prepare(&self, client: &mut Client) -> Result<Removal> {
         let (name, view) = (volume_name(&self.name)?, client.view()?);
         let named = board_ids(client, &self.boards)?;
@@ -170,7 +180,7 @@ impl ImportRequest {
             .map(|it| it.volume.bytes)
             .min()
             .ok_or_else(|| no_volume(&name))?;
-        let mut image = client.open_image(&(&self.image).into(), Some(smallest))?;
+        let mut image = client.open_image(&self.source(), Some(smallest))?;
         let length = image.length();
         if length > smallest {
             return Err(Code::NoSpace.error(format!(

@@ -154,6 +154,13 @@ impl Content {
         }
     }
 
+    /// A file's own bytes, whatever they look like.
+    pub(crate) fn raw(path: &Path) -> io::Result<Self> {
+        let mut file = File::open(path)?;
+        let length = file.seek(SeekFrom::End(0))?;
+        Ok(Self::part(file, 0, length))
+    }
+
     /// Records the formats that were removed before the file was opened.
     pub(crate) fn taken_out_of(mut self, formats: &[&'static str]) -> Self {
         self.wrapping = [formats, &self.wrapping].concat();

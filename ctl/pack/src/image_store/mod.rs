@@ -2,10 +2,11 @@
 //!
 //! A raw or qcow2 file is read in place. Any other passes through up to three steps, each streamed in bounded memory:
 //! [`download`] fetches a URL into the cache, [`unpack`] decompresses with a [`decoder`], and [`convert`] runs
-//! `qemu-img`. The last two write [`scratch`] files.
+//! `qemu-img`. The last two write [`scratch`] files. [`detect`] tells images from data that must stay as they are.
 
 mod convert;
 mod decoder;
+mod detect;
 mod download;
 mod scratch;
 mod source;
@@ -16,16 +17,17 @@ mod unpack;
 
 use std::collections::HashMap;
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::content::{Content, Packaging, START_BYTES, Unusable, Use, read_start};
+use crate::content::{Content, Unusable, Use, read_start};
 use crate::disk_image::DiskImage;
 use crate::progress::Observer;
 use convert::ForeignFormat;
-use decoder::{Compression, Decoder};
+use decoder::Compression;
+pub use detect::{holds_known_disk, needs_unpacking};
 pub use scratch::scratch_folder;
 pub use source::{Download, ImageSource};
 pub use task::ImageError;
@@ -112,16 +114,12 @@ impl ImageStore {
         observer: &dyn Observer,
     ) -> Result<DiskImage, ImageError> {
         let path = self.fetch(source, observer)?;
-        let start = unpacked_start(&File::open(&path)?).unwrap_or_default();
-        let packaging = Packaging::of(&start);
+        if let ImageSource::Raw(_) = source {
+            return Ok(DiskImage::new(Content::raw(&path)?, &path, None)?);
+        }
+        let packaging = detect::packaging(&File::open(&path)?)?;
         let content = match packaging {
-            // A guest may unpack an archive of its own data straight from a disk.
-            Some(archive) if archive.may_be_data() => {
-                Content::open(&path, Use::Disk)?.with_note(format!(
-                    "{source} is {archive}, not a disk image: the volume gets the file as it is"
-                ))
-            }
-            Some(other) => return Err(other.refusal().into()),
+            Some(packaging) => Content::raw(&path)?.with_note(packaging.note(source)),
             None => self.prepare(&path, max_bytes, observer)?.content(&path)?,
         };
         Ok(DiskImage::new(content, &path, packaging)?)
@@ -137,7 +135,7 @@ impl ImageStore {
         observer: &dyn Observer,
     ) -> Result<PathBuf, ImageError> {
         let download = match source {
-            ImageSource::File(path) => return Ok(path.clone()),
+            ImageSource::File(path) | ImageSource::Raw(path) => return Ok(path.clone()),
             ImageSource::Url(download) => download,
         };
         if let Some(path) = self.done().verified.get(download).filter(|it| it.exists()) {
@@ -206,30 +204,4 @@ impl ImageStore {
     fn done(&self) -> MutexGuard<'_, Done> {
         self.done.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// True if the file is a disk that must be decompressed or converted. An archive is none, and neither is data that only
-/// begins with a compressor's magic number.
-pub fn needs_unpacking(path: &Path) -> io::Result<bool> {
-    let file = File::open(path)?;
-    let start = read_start(&file)?;
-    if Compression::of(&start).is_none() {
-        return Ok(ForeignFormat::of(&start).is_some());
-    }
-    Ok(match unpacked_start(&file) {
-        Ok(start) => Packaging::of(&start).is_none(),
-        Err(error) => error.kind() == io::ErrorKind::OutOfMemory,
-    })
-}
-
-/// The first bytes of a file, after decompression.
-fn unpacked_start(file: &File) -> io::Result<Vec<u8>> {
-    let mut start = read_start(file)?;
-    if let Some(compression) = Compression::of(&start) {
-        start.clear();
-        Decoder::new(file, compression)?
-            .take(START_BYTES as u64)
-            .read_to_end(&mut start)?;
-    }
-    Ok(start)
 }

@@ -12,6 +12,8 @@ const MAX_NAME_BYTES: usize = 128;
 pub enum ImageSource {
     /// A file of this machine.
     File(PathBuf),
+    /// A file whose own bytes are the disk, whatever they look like.
+    Raw(PathBuf),
     /// A file on a web server.
     Url(Download),
 }
@@ -35,6 +37,15 @@ impl ImageSource {
             (Some(_), None) => Err("a URL needs the SHA-256 digest of its file: copy it from the publisher's checksum list into \
                 `--sha256`, or into `sha256` in a configuration".into()),
             (Some(url), Some(sha256)) => Ok(Self::Url(Download { url: url.into(), sha256: parse_digest(sha256)? })),
+        }
+    }
+
+    /// A file, whose format is detected unless `is_raw`.
+    pub fn file(path: &Path, is_raw: bool) -> Self {
+        if is_raw {
+            Self::Raw(path.into())
+        } else {
+            Self::File(path.into())
         }
     }
 
@@ -69,7 +80,7 @@ impl<P: AsRef<Path> + ?Sized> From<&P> for ImageSource {
 impl fmt::Display for ImageSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::File(path) => path.display().fmt(f),
+            Self::File(path) | Self::Raw(path) => path.display().fmt(f),
             Self::Url(download) => f.write_str(&download.url),
         }
     }

@@ -155,6 +155,18 @@ fn what_is_not_a_disk_is_named() {
         (": >vm.ovf; tar -cf out vm.ovf disk", "an OVA archive"),
         (r"printf 'PK\3\4%22s\5\0\0\0a.img' '' >out", "a zip archive"),
         (r"printf '\n<!DOCTYPE HTML>404' >out", "a web page"),
+        (
+            "xz <disk >out; truncate -s 1M out",
+            "like an exported volume",
+        ),
+    ] {
+        let data = rig.make(script);
+        assert!(rig.read(&data).unwrap() == fs::read(data.to_string()).unwrap());
+        let mut image = rig.store().open(&data, None, &()).unwrap();
+        assert!(image.note().unwrap().contains(expected));
+        assert!(format!("{:?}", crate::boot::inspect(&mut image).refusal()).contains(expected));
+    }
+    for (script, expected) in [
         ("xz <disk | gzip >out", "compressed twice"),
         (": | xz >out", "is empty"),
         (
@@ -168,14 +180,6 @@ fn what_is_not_a_disk_is_named() {
     ] {
         rig.assert_refused(&rig.make(script), expected);
     }
-    let data = rig.make("tar -czf out disk");
-    assert_eq!(
-        rig.read(&data).unwrap(),
-        fs::read(data.to_string()).unwrap()
-    );
-    let mut image = rig.store().open(&data, None, &()).unwrap();
-    assert!(image.note().unwrap().contains("a tar archive"));
-    assert!(format!("{:?}", crate::boot::inspect(&mut image).refusal()).contains("a tar archive"));
 }
 
 #[test]
@@ -217,6 +221,10 @@ fn unpacking_stops_as_soon_as_the_disk_is_too_large() {
         ("xz <disk >out", 0),
         ("zstd -f disk -o out", 0),
         ("qemu-img create -f qcow2 inner 1T; gzip <inner >out", 0),
+        (
+            "qemu-img create -f qcow2 inner 1M; truncate -s 70M inner; zstd -f inner -o out",
+            0,
+        ),
         ("gzip <disk >out", 1),
     ] {
         let counter = Counter::default();

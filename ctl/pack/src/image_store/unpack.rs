@@ -11,10 +11,13 @@ use super::task::{ImageError, Task};
 use crate::content::{Unusable, qcow2_length};
 
 const BUFFER_BYTES: u64 = 1 << 20;
+/// With its tables and snapshots, a file that is not raw may be twice as long as its disk, plus this.
+const FORMAT_OVERHEAD_BYTES: u64 = 64 << 20;
 /// What follows the compressed data is ignored up to this size, if it is padding or a signature.
 const MAX_TRAILER_BYTES: u64 = 1 << 20;
 /// OpenWrt appends metadata and a signature to its images. The last 16 bytes of either begin with this.
 const OPENWRT_MAGIC: &[u8] = b"FWx0";
+const RAW_HELP: &str = "`--raw` or `raw = true` stores it as it is";
 
 pub fn unpack(
     mut file: &File,
@@ -45,10 +48,12 @@ pub fn unpack(
     let mut offset = 0;
     while !buffer.is_empty() {
         let end = offset + buffer.len() as u64;
-        // The file of another format may be longer than its disk.
-        if is_raw {
-            task.check_length(end.max(declared_bytes))?;
-        }
+        let file_bytes = end.max(declared_bytes);
+        task.check_length(if is_raw {
+            file_bytes
+        } else {
+            file_bytes.saturating_sub(FORMAT_OVERHEAD_BYTES) / 2
+        })?;
         scratch.append(&buffer, offset)?;
         task.report("unpacking", file.stream_position()?, Some(packed_bytes))?;
         offset = end;
@@ -90,10 +95,13 @@ fn decoding_error(compression: Compression, error: &io::Error) -> Unusable {
     }
     Unusable::new(
         format!("is compressed with {name}, and damaged or cut short ({error})"),
-        "download it again",
+        format!("download it again; {RAW_HELP}"),
     )
 }
 
 fn unpack_first(compression: Compression) -> String {
-    format!("unpack it first: {} -dk FILE", compression.name())
+    format!(
+        "unpack it first: {} -dk FILE; {RAW_HELP}",
+        compression.name()
+    )
 }

@@ -95,19 +95,33 @@ fn a_guest_has_no_more_memory_than_it_can_address() {
 }
 
 #[test]
-fn an_ephemeral_disk_is_unpacked_and_a_volumes_url_is_not_fetched() {
+fn only_an_ephemeral_disk_image_is_unpacked_and_a_volumes_url_is_not_fetched() {
     let folder = folder();
-    let mut packer = GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    packer.write_all(&[7; 4096]).unwrap();
-    fs::write(folder.path().join("root.img.gz"), packer.finish().unwrap()).unwrap();
+    let gzip = |name: &str, bytes: &[u8]| {
+        let mut packer = GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        packer.write_all(bytes).unwrap();
+        let packed = packer.finish().unwrap();
+        fs::write(folder.path().join(name), &packed).unwrap();
+        packed
+    };
+    let disk = [0x55, 0xaa].repeat(256);
+    let expected = [
+        disk.clone(),
+        gzip("root.gz", &disk),
+        gzip("text.gz", b"data"),
+    ];
     let text = format!(
         "cluster.name = 'home'\n[[guest]]\nname = 'web'\nmemory = 64\nkernel = 'Image'\n\
-         disk = [{{ image = 'root.img.gz' }}, {{ image = 'http://[/data', sha256 = '{:064}', volume = 'data' }}]\n",
+         disk = [{{ image = 'root.gz' }}, {{ image = 'root.gz', raw = true, name = 'b' }}, {{ image = 'text.gz' }}, \
+         {{ image = 'http://[/data', sha256 = '{:064}', volume = 'data' }}]\n",
         0
     );
     pack(&folder, &text, None).unwrap();
     let archive = fs::read(folder.path().join("boot.cpio")).unwrap();
     let package = Package::parse(&archive).unwrap();
     let guest = package.guests().next().unwrap().unwrap();
-    assert_eq!(guest.images().nth(1).unwrap().bytes, [7; 4096]);
+    assert_eq!(
+        Vec::from_iter(guest.images().skip(1).map(|it| it.bytes)),
+        expected
+    );
 }

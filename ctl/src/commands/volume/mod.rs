@@ -17,12 +17,12 @@ use hearth_client::volumes::{
 };
 use hearth_client::{Planned, Result, Wait};
 use hearth_common::report::EXIT_CODES;
-use hearth_pack::disk::VolumeRegion;
 use hearth_pack::{DiskFormat, Size};
+use hearth_pack::{ImageSource, disk::VolumeRegion};
 
 use super::confirm::{Prompt, confirmed};
-use super::download::DownloadOptions;
 use super::execute::{confirm_and_run, declined, run_plan};
+use super::image_options::ImageOptions;
 use super::output::Output;
 use super::target::Target;
 use super::waiting::WaitOptions;
@@ -167,7 +167,7 @@ struct Create {
     #[arg(long, value_name = "IMAGE", conflicts_with_all = ["no_wait", "timeout"])]
     from: Option<PathBuf>,
     #[command(flatten)]
-    download: DownloadOptions,
+    image_options: ImageOptions,
     /// A template (`hearth image list`) that it is a thin clone of. This copies nothing.
     #[arg(long, value_name = "NAME", value_parser = volume_name, conflicts_with_all = ["from", "name"])]
     template: Option<Label>,
@@ -192,12 +192,12 @@ impl Create {
         if disk.is_some() && self.copies.is_some() {
             needs_cluster("--copies");
         }
-        let image = self.download.fetch_any(self.from.as_deref())?;
+        let image = self.image_options.fetch_any(self.from.as_deref())?;
         if let Some(disk) = self.on.offline(disk) {
             let new = offline::NewVolume {
                 name: &name,
                 size: self.size,
-                image: image.as_deref(),
+                image: image.map(|it| ImageSource::file(&it, self.image_options.raw)),
                 is_read_only: self.read_only,
                 is_thin: self.thin,
             };
@@ -211,6 +211,7 @@ impl Create {
         }
         let wait = self.wait.resolve(Wait::Unlimited);
         let request = CreateVolumeRequest {
+            raw: self.image_options.raw,
             name: name.to_string(),
             bytes: self.size,
             image,

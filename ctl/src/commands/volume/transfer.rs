@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use el2_hyp::volume::Label;
 use hearth_client::Result;
 use hearth_client::volumes::{ExportRequest, ImportRequest, plan_export, plan_import, volume_name};
+use hearth_pack::ImageSource;
 
 use super::operands::{OnBoards, named_file, offline_output};
 use crate::always_waits::AlwaysWaits;
-use crate::commands::download::DownloadOptions;
 use crate::commands::execute::{confirm_and_run, run_plan};
+use crate::commands::image_options::ImageOptions;
 use crate::commands::output::Output;
 use crate::volume as offline;
 
@@ -25,7 +26,7 @@ pub struct Import {
     /// The image, after a disk and a volume.
     image: Option<PathBuf>,
     #[command(flatten)]
-    download: DownloadOptions,
+    image_options: ImageOptions,
     /// Do not ask. The command asks in a running cluster, whose volumes may belong to several people.
     #[arg(long)]
     yes: bool,
@@ -38,11 +39,16 @@ pub struct Import {
 impl Import {
     pub fn run(&self) -> Result<Output> {
         let (disk, name, image) = named_file(&self.first, &self.second, self.image.as_deref());
-        let image = self.download.fetch(image)?;
+        let image = self.image_options.fetch(image)?;
         if let Some(disk) = self.on.offline(disk) {
-            return offline_output(offline::import(disk, &name, &image));
+            return offline_output(offline::import(
+                disk,
+                &name,
+                &ImageSource::file(&image, self.image_options.raw),
+            ));
         }
         let request = ImportRequest {
+            raw: self.image_options.raw,
             name: name.to_string(),
             image,
             boards: self.on.boards.clone(),

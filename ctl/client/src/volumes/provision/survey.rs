@@ -320,6 +320,9 @@ impl Survey<'_> {
             Some(Origin::Image(ImageSource::Url(it))) => {
                 Some(format!(" --from '{}' --sha256 {}", it.url(), it.sha256()))
             }
+            Some(Origin::Image(image @ ImageSource::Raw(_))) => {
+                Some(format!(" --from {image} --raw"))
+            }
             Some(Origin::Image(image)) => Some(format!(" --from {image}")),
             Some(Origin::Template(template)) => Some(format!(" --template {template}")),
             Some(Origin::Zeros) => Some(String::new()),

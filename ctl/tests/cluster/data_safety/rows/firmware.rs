@@ -23,6 +23,12 @@ pub const ROWS: &[Row] = &[
         changes: &["gamma/store-efivars: '', 1 MiB", "gamma/store-seed-img: 'seed', 4 MiB"],
     },
     Row {
+        title: "the image of a volume becomes raw",
+        covers: "guest.disk.raw",
+        steps: &[Edit("image = 'seed.img'", "image = 'seed.img'\nraw = true"), SAME],
+        changes: &[],
+    },
+    Row {
         title: "the image of a volume becomes a URL, which is not fetched",
         covers: "guest.disk.sha256",
         steps: &[

@@ -1,4 +1,4 @@
-//! The option `--sha256`, with which an image may be a URL.
+//! The options of commands that take a disk image.
 
 use std::path::{Path, PathBuf};
 
@@ -8,13 +8,16 @@ use hearth_pack::ImageSource;
 use crate::render::progress::terminal_environment;
 
 #[derive(clap::Args)]
-pub struct DownloadOptions {
+pub struct ImageOptions {
     /// The SHA-256 digest of an image that is an http(s) URL. It is downloaded once, into ~/.cache/hearth/images.
     #[arg(long, value_name = "DIGEST")]
     sha256: Option<String>,
+    /// Store the file byte for byte, even if it looks compressed or like qcow2 or another format.
+    #[arg(long)]
+    pub raw: bool,
 }
 
-impl DownloadOptions {
+impl ImageOptions {
     /// The file that holds `image`.
     pub fn fetch(&self, image: &Path) -> Result<PathBuf> {
         let source = ImageSource::new(image, self.sha256.as_deref())
