@@ -91,6 +91,7 @@ impl BoardPool {
             if volume.is_detached && volume.is_idle() {
                 let client = open.volumes.swap_remove(at).client;
                 open.queue.close_client(client);
+                open.seal();
                 continue;
             }
             let (address, sectors, mut announced) =
@@ -118,6 +119,14 @@ impl BoardPool {
             if announced != sectors || open.volumes[at].is_detached {
                 open.guests_due = time::after_us(RETRY_US);
             }
+        }
+    }
+
+    /// Starts to make all completed writes durable. People pull a board's plug right after they stop its guest.
+    #[cold]
+    pub fn seal(&self) {
+        if let Some(mut guard) = self.lock() {
+            guard.open.seal();
         }
     }
 
@@ -163,6 +172,10 @@ fn complete(host: &impl GuestHost, address: DeviceAddress, finished: &Finished) 
 }
 
 impl OpenPool {
+    fn seal(&mut self) {
+        self.queue.with_pool(|pool, _| pool.seal(pool.end()));
+    }
+
     fn scrub_due(&self) -> Ticks {
         self.bad_range
             .as_ref()
@@ -185,7 +198,7 @@ impl OpenPool {
             (self.seen_end, self.seal_due) = (end, now.after(time::ticks(SEAL_AFTER_US)));
         } else if self.seal_due <= now {
             self.seal_due = Ticks::NEVER;
-            self.queue.with_pool(|pool, _| pool.seal(end));
+            self.seal();
         }
         if self.queue.changes() != self.seen_changes {
             self.follow_catalog(&disk.block_reports());

@@ -68,6 +68,8 @@ struct Replica<D: 'static> {
     stop_reason: Option<Reason>,
     /// The guest's devices may have smaller sizes than their volumes.
     must_announce_sizes: bool,
+    /// The guest has stopped, and the pool is to be sealed once it has the last writes.
+    must_seal: bool,
 }
 
 /// What only [`Replicator::poll`] uses.
@@ -390,6 +392,10 @@ impl<D: DiskDriver> Replicator<D> {
         let has_arrived = replica.group.epoch() != epoch;
         if let AnyStore::Pool(store) = replica.group.store_mut() {
             replica.must_announce_sizes |= store.take_growth() || has_arrived;
+        }
+        if replica.must_seal && replica.group.is_idle() {
+            replica.must_seal = false;
+            parts.pool.seal();
         }
         let must_announce_sizes = replica.must_announce_sizes;
         let others = self.busy.load(Ordering::Relaxed) & !(1 << index);

@@ -71,6 +71,11 @@ impl<S: Store> ReplicaGroup<S> {
             && !self.view.as_ref().is_some_and(is_same)
     }
 
+    /// Returns true if any board runs the guest, by the last view.
+    pub fn has_owner(&self) -> bool {
+        self.view.as_ref().is_some_and(|it| it.owner.is_some())
+    }
+
     /// Returns false if the volumes are new to the cluster or forced, and so may have been written outside it.
     pub fn is_established(&self) -> bool {
         self.view

@@ -238,6 +238,7 @@ impl<D: DiskDriver> Replicator<D> {
             conversion: guest.map(|_| Conversion::ToReplicated),
             stop_reason: None,
             must_announce_sizes: false,
+            must_seal: false,
         });
         if let Some(guest) = guest
             && let Err(error) = self.attach_guest(index, &mut replica, guest.id)
@@ -404,6 +405,7 @@ fn update_group<D: DiskDriver>(
                 }
             }
             *may_repair |= replica.group.gains_a_copy(&view);
+            replica.must_seal |= replica.group.has_owner() && view.owner.is_none();
             replica.group.set_view(view);
         }
         (None, _) if is_local && replica.group.declare_sole_copy(state.epoch(id)) => {

@@ -249,3 +249,15 @@ fn a_rollback_is_repeated_on_another_copy_if_its_board_is_lost() {
         (Some(3), vec![])
     );
 }
+
+#[test]
+fn the_unflushed_writes_of_a_stopped_guest_outlive_a_power_cut() {
+    let mut lab = Lab::of_five();
+    lab.write(0, 2);
+    lab.want(Wanted::Stopped, Phase::Unowned);
+    lab.cluster.run_ms(200);
+    for board in [0, 1] {
+        lab.cluster.reboot(board);
+        assert_eq!(lab.first_byte(board, "data"), Some(2));
+    }
+}
