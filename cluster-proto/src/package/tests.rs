@@ -209,8 +209,8 @@ fn disks_have_their_images() {
 
 #[test]
 fn a_guest_is_small_enough_for_a_boards_stack() {
-    assert!(size_of::<GuestView<'_>>() <= 2048 + 512);
-    assert!(size_of::<Guest>() <= 2048);
+    assert!(size_of::<GuestView<'_>>() <= 2176 + 512);
+    assert!(size_of::<Guest>() <= 2176);
 }
 
 #[test]

@@ -195,7 +195,6 @@ impl<S: Store> ReplicaGroup<S> {
         true
     }
 
-    /// Not inlined, because the roles are large and pass through its stack frame.
     #[cold]
     #[inline(never)]
     fn begin_role(&mut self, now: Micros, host: &mut impl GroupHost) {
@@ -224,7 +223,7 @@ impl<S: Store> ReplicaGroup<S> {
                     name: random_replica_id(host),
                     has_failed: self.has_disk_failed,
                 };
-                let mut owner = Box::new(Owner::new(setup, &sizes, now));
+                let mut owner = boxed(|| Owner::new(setup, &sizes, now));
                 owner.mutate(self.fault);
                 self.role = Role::Owner(owner);
                 host.report(GroupEvent::BecameOwner);
@@ -232,10 +231,16 @@ impl<S: Store> ReplicaGroup<S> {
             Some(_) => {}
             None => {
                 let mut follower =
-                    Box::new(Follower::new(incarnation, &sizes, metadata, self.position));
+                    boxed(|| Follower::new(incarnation, &sizes, metadata, self.position));
                 follower.mutate(self.fault);
                 self.role = Role::Follower(follower);
             }
         }
     }
+}
+
+/// A role takes a fifth of the stack. Allocating first, in a frame of its own, lets it be built in place.
+#[inline(never)]
+fn boxed<T>(build: impl FnOnce() -> T) -> Box<T> {
+    Box::write(Box::new_uninit(), build())
 }
