@@ -64,9 +64,10 @@ pub fn plan_from_image(
         format!("guest {} is new:", request.name),
         Vec::new(),
     );
+    // The random values are drawn again when the plan is executed.
     plan.steps.extend(
         text.lines()
-            .filter(|it| !it.is_empty())
+            .filter(|it| !it.is_empty() && !it.starts_with("uuid =") && !it.starts_with("mac ="))
             .map(|it| format!("  {it}")),
     );
     plan.steps

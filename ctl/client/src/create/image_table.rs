@@ -103,12 +103,13 @@ impl TableBuilder<'_> {
                 .transpose()?,
         );
         set(&mut nic, "address", request.address.as_ref());
-        // What would be derived from this name may belong to a guest that was renamed.
+        // It is a new machine, with new ssh host keys, even if a deleted guest had its name.
+        let uuid = Uuid::random().code(Code::Failed)?;
+        guest["uuid"] = value(uuid.to_string());
+        // The MAC address that would be derived from this name may belong to a guest that was renamed.
         let mut renamed = self.client.outline.lock.names.iter();
         if renamed.any(|(now, first)| [now, first].contains(&&request.name)) {
-            let uuid = Uuid::random().code(Code::Failed)?;
             let [a, b, c, d, e, ..] = uuid.0;
-            guest["uuid"] = value(uuid.to_string());
             nic["mac"] = value(written(&[2, a, b, c, d, e]));
         }
         guest.extend(self.cloud()?.map(|it| ("cloud", it)));

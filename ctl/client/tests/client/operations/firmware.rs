@@ -241,7 +241,7 @@ fn an_adopted_clone_keeps_its_address_and_its_own_iso() {
         .execute(client)
         .unwrap();
     assert!(rig.has("alpha/twin-root-seed-img: seed"));
-    rig.append(&table.replace("\"nas", "\"twin"));
+    rig.append(&table.replace("\"nas", "\"twin").replace("uuid =", "#"));
     let changes = applied(client);
     assert!(
         ["NICs", "uuid", "new on"]
@@ -260,4 +260,13 @@ fn a_guest_that_is_no_longer_wanted_gets_its_button_pressed() {
     applied(client);
     assert!(!rig.runs(id));
     assert_ne!(rig.fake.cluster.lock().script.presses, 0);
+}
+
+#[test]
+fn a_guest_that_is_created_again_is_another_machine() {
+    let [first, second] = [prepared(), prepared()].map(|(_rig, mut client, request)| {
+        create(&mut client, &request).unwrap();
+        machine(&mut client, "nas").uuid
+    });
+    assert_ne!(first, second);
 }
