@@ -5,10 +5,11 @@
 //! MiB up, behind its own first instructions, of which there are six.
 
 use std::fs;
-use std::io::Read as _;
-use std::process::{Command, Stdio};
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use el2_hyp::fdt::{self, Description, GuestGic, Seeds};
 use el2_hyp::image::{HEAD_BYTES, Kernel};
@@ -32,57 +33,63 @@ pub fn boot(name: &str, command_line: &str) -> String {
     );
     let tree = paths::results().join(name).with_extension("dtb");
     fs::write(&tree, device_tree(&kernel, &initrd, command_line)).expect("the device tree written");
-    let mut qemu = Command::new("qemu-system-aarch64")
-        .args([
-            "-M",
-            "virt,gic-version=3",
-            "-cpu",
-            "cortex-a72",
-            "-smp",
-            "1",
-        ])
-        .args([
-            "-m",
-            &MEMORY_MIB.to_string(),
-            "-icount",
-            "shift=0,sleep=off",
-            "-no-reboot",
-        ])
-        .args([
-            "-display", "none", "-monitor", "none", "-nic", "none", "-serial", "stdio",
-        ])
-        .args([
-            "-kernel".as_ref(),
-            kernel.as_os_str(),
-            "-initrd".as_ref(),
-            initrd.as_os_str(),
-        ])
-        .args(["-dtb".as_ref(), tree.as_os_str()])
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("QEMU started");
-    let mut output = qemu.stdout.take().expect("QEMU's output");
-    let reader = thread::spawn(move || {
-        let mut text = Vec::new();
-        output
-            .read_to_end(&mut text)
-            .map(|_| String::from_utf8_lossy(&text).into_owned())
-    });
-    let mut waited = Duration::ZERO;
-    while !reader.is_finished() && waited < LIMIT {
-        const LOOK: Duration = Duration::from_millis(20);
-        thread::sleep(LOOK);
-        waited += LOOK;
+    let mut qemu = qemu();
+    qemu.arg("-kernel")
+        .arg(kernel)
+        .arg("-initrd")
+        .arg(initrd)
+        .arg("-dtb")
+        .arg(tree);
+    run_until(qemu, "reboot: Power down", || {})
+}
+
+/// A machine of one core without EL2, whose instructions are counted.
+pub fn qemu() -> Command {
+    let mut qemu = Command::new("qemu-system-aarch64");
+    qemu.args(["-M", "virt,gic-version=3", "-cpu", "cortex-a72"])
+        .args(["-m", &MEMORY_MIB.to_string()])
+        .args(["-icount", "shift=0,sleep=off", "-no-reboot"])
+        .args(["-display", "none", "-monitor", "none"])
+        .args(["-nic", "none", "-serial", "stdio"]);
+    qemu
+}
+
+/// Kills QEMU when it is dropped.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // Fails only for a process that has ended.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
-    // Fails only for a process that has ended.
-    let _ = qemu.kill();
-    let _ = qemu.wait();
-    assert!(
-        waited < LIMIT,
-        "Debian does not come to its end on QEMU itself"
-    );
-    reader.join().expect("the reader").expect("QEMU's output")
+}
+
+/// Starts QEMU, calls `on_start`, and returns the console up to the line with `last`.
+///
+/// # Panics
+/// If that line does not come.
+pub fn run_until(mut qemu: Command, last: &str, on_start: impl FnOnce()) -> String {
+    let child = qemu.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
+    let mut running = Running(child.expect("QEMU started"));
+    let output = BufReader::new(running.0.stdout.take().expect("QEMU's output"));
+    let (sender, lines) = mpsc::channel();
+    thread::spawn(move || {
+        output
+            .split(b'\n')
+            .map_while(Result::ok)
+            .try_for_each(|line| sender.send(line))
+    });
+    on_start();
+    let (deadline, mut console) = (Instant::now() + LIMIT, String::new());
+    while !console.contains(last) {
+        let line = lines.recv_timeout(deadline.saturating_duration_since(Instant::now()));
+        console += &String::from_utf8_lossy(
+            &line.unwrap_or_else(|_| panic!("no {last:?} in {console:?}")),
+        );
+        console.push('\n');
+    }
+    console
 }
 
 /// The tree that Hearth makes for such a guest.

@@ -6,8 +6,8 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
-use std::time::Duration;
-use std::{env, fs, process};
+use std::time::{Duration, Instant};
+use std::{env, fs, process, thread};
 
 use serde_json::Value;
 use system::json;
@@ -34,8 +34,43 @@ impl Counter {
 
     /// QEMU's arguments for that board.
     pub fn arguments(&self) -> Vec<String> {
-        let socket = format!("unix:{},server=on,wait=off", self.0.display());
-        vec!["-icount".into(), "shift=0".into(), "-qmp".into(), socket]
+        [
+            ["-icount".into(), "shift=0".into()],
+            self.socket_arguments(),
+        ]
+        .concat()
+    }
+
+    /// The same for a board that has `-icount` already.
+    pub fn socket_arguments(&self) -> [String; 2] {
+        [
+            "-qmp".into(),
+            format!("unix:{},server=on,wait=off", self.0.display()),
+        ]
+    }
+
+    /// Starts a board that waits with `-S`. All of QEMU's threads share one host core, and the thread of the emulated
+    /// cores runs only while the others are idle. So a request that the host's page cache serves is complete before the
+    /// board's next instruction.
+    ///
+    /// # Panics
+    /// If QEMU does not answer, or `taskset` or `chrt` fails.
+    pub fn start_with_instant_disk(&self) {
+        let deadline = Instant::now() + ANSWER;
+        while UnixStream::connect(&self.0).is_err() && Instant::now() < deadline {
+            thread::sleep(Duration::from_millis(10));
+        }
+        let thread = self.query("query-cpus-fast")[0]["thread-id"].to_string();
+        for [program, options, value] in [["taskset", "-apc", "0"], ["chrt", "-ip", "0"]] {
+            let output = process::Command::new(program)
+                .args([options, value, &thread])
+                .output();
+            assert!(
+                output.as_ref().is_ok_and(|it| it.status.success()),
+                "{program}: {output:?}"
+            );
+        }
+        self.query("cont");
     }
 
     /// Instructions since the board's start.

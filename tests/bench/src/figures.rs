@@ -105,6 +105,17 @@ pub const BOOT: [Figure; 15] = [
 /// Those of [`BOOT`] that are counted in seconds.
 pub const TRAPS: &[Figure] = BOOT.split_at(9).0;
 
+/// The figures of `bench firmware`. The counts have the budgets of [`IO`].
+pub const FIRMWARE: [Figure; 7] = [
+    figure("firmware_boot_ratio", 1.02, 4),
+    figure("pci_frame_instructions", 2250.0, 1),
+    figure("mmio_frame_instructions", 2250.0, 1),
+    figure("pci_frame_ratio", 1.05, 3),
+    figure("pci_block_instructions", 3000.0, 1),
+    figure("mmio_block_instructions", 3000.0, 1),
+    figure("pci_block_ratio", 1.05, 3),
+];
+
 /// The figures of `bench io`: what EL2 itself spends on a notification, a frame of 1,500 bytes, and a block of 4 KiB;
 /// and what Debian's programs get of network and disks, as a ratio to what they get on the board without Hearth.
 pub const IO: [Figure; 16] = [

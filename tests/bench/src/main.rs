@@ -14,6 +14,7 @@ mod bare;
 mod counter;
 mod drbd;
 mod figures;
+mod firmware;
 mod io;
 mod io_linux;
 mod measure;
@@ -28,13 +29,13 @@ use std::panic;
 use std::process::ExitCode;
 
 use figures::{
-    ANNOUNCER, BALANCERS, BOOT, CHECKPOINTS, CONNECTIONS, DRBD, FRAMES, Figure, IO, MIGRATE, MOVES,
-    POOL, PROTECT, RATIOS, REPLICAS, SERVICES, TRAPS, VOLUMES,
+    ANNOUNCER, BALANCERS, BOOT, CHECKPOINTS, CONNECTIONS, DRBD, FIRMWARE, FRAMES, Figure, IO,
+    MIGRATE, MOVES, POOL, PROTECT, RATIOS, REPLICAS, SERVICES, TRAPS, VOLUMES,
 };
 use io_linux::Clock;
 use measure::{Measured, Value};
 
-const USAGE: &str = "usage: scripts/bench boot|traps|io|frames|migrate|moves|protect|checkpoints|volumes|pool|replicas|drbd|services|connections|announcer|balancers|wall [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
+const USAGE: &str = "usage: scripts/bench boot|traps|firmware|io|frames|migrate|moves|protect|checkpoints|volumes|pool|replicas|drbd|services|connections|announcer|balancers|wall [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
 
 /// What can be counted.
 struct Subject {
@@ -43,7 +44,7 @@ struct Subject {
     measure: fn() -> Measured,
 }
 
-const SUBJECTS: [Subject; 17] = [
+const SUBJECTS: [Subject; 18] = [
     Subject {
         command: "boot",
         figures: &BOOT,
@@ -53,6 +54,11 @@ const SUBJECTS: [Subject; 17] = [
         command: "traps",
         figures: TRAPS,
         measure: || measure::traps().into(),
+    },
+    Subject {
+        command: "firmware",
+        figures: &FIRMWARE,
+        measure: firmware::all,
     },
     Subject {
         command: "io",
