@@ -1,4 +1,4 @@
-//! The tutorial's commands, typed into one shell from top to bottom, and judged by what the page says that one sees.
+//! Step-by-step pages: their commands are typed into one shell, and judged by what the page says that one sees.
 
 use std::collections::HashMap;
 use std::fs;
@@ -6,15 +6,14 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use system::{paths, saw, slots};
+use system::{paths, saw, slots, uefi};
 
-const NAME: &str = "the_tutorial_does_what_it_says";
 /// The chapter whose commands are not run here: who runs this test has done that.
 const INSTALL: &str = "## 1. Install";
 /// What stands in the output before that of each block.
 const MARK: &str = "== next block";
 /// What the page's lab is called.
-const LAB: &str = "tutorial";
+const LAB: &str = "home";
 const BOARDS: [&str; 3] = ["alpha", "beta", "gamma"];
 
 /// Commands, and what one sees then: nothing, if the page does not say.
@@ -78,13 +77,13 @@ struct Newcomer {
 }
 
 impl Newcomer {
-    fn new() -> Self {
-        let home = paths::results().join(NAME);
+    fn new(test: &str) -> Self {
+        let home = paths::results().join(test);
         let _ = fs::remove_dir_all(&home);
         fs::create_dir_all(&home).expect("a home");
         symlink(paths::project(), home.join("hearth")).expect("the checkout in it");
         // Other tests have labs, too.
-        let lab = format!("{LAB}-{}", std::process::id());
+        let lab = format!("{test}-{}", std::process::id());
         Self { home, lab }
     }
 
@@ -112,20 +111,36 @@ impl Drop for Newcomer {
 
 #[test]
 fn the_tutorial_does_what_it_says() {
-    let page = fs::read_to_string(paths::project().join("docs/tutorial.md")).expect("the page");
+    // The image that is built here takes the place of the download.
+    let download = format!(
+        r#"curl() {{ ln -s {:?} "${{2##*/}}"; }}"#,
+        uefi::cloud_image()
+    );
+    follow("tutorial", "docs/tutorial.md", &download);
+}
+
+#[test]
+fn a_guest_is_built_from_a_kernel_as_the_guide_says() {
+    follow("kernel-guest", "docs/how-to/kernel-guest.md", "");
+}
+
+/// Types `prelude`, and then the page's commands.
+fn follow(test: &str, page: &str, prelude: &str) {
+    let page = fs::read_to_string(paths::project().join(page)).expect("the page");
     let blocks = blocks(&page);
     // A terminal shows both streams.
-    let mut script = "exec 2>&1\n".to_owned();
+    let mut script = format!("exec 2>&1\n{prelude}\n");
     for block in &blocks {
         script += &format!("echo '{MARK}'\n{}", block.commands);
     }
     let _slots = slots::take(slots::HALF);
-    let newcomer = Newcomer::new();
+    let newcomer = Newcomer::new(test);
     let typed = newcomer.home.join("typed");
     fs::write(&typed, script).expect("the commands written");
     let output = newcomer.command("bash").arg("-e").arg(&typed).output();
     let output = output.expect("a shell");
     let said = String::from_utf8_lossy(&output.stdout).replace(&newcomer.lab, LAB);
+    fs::write(newcomer.home.with_extension("log"), &said).expect("the output written");
     assert!(output.status.success(), "{said}");
 
     let seen: Vec<&str> = said.split(MARK).skip(1).collect();
@@ -141,7 +156,7 @@ fn the_tutorial_does_what_it_says() {
         }
     }
     saw!(
-        NAME,
+        test,
         "{} blocks of commands, and what they say",
         blocks.len()
     );
