@@ -42,6 +42,7 @@ pub mod protect;
 pub mod replicas;
 pub mod slots;
 pub mod status;
+pub mod uefi;
 pub mod verdict;
 pub mod writer;
 

@@ -3,6 +3,7 @@
 mod boards;
 mod cluster;
 mod docs;
+mod firmware;
 mod guests;
 mod migration;
 mod network;
