@@ -49,13 +49,12 @@ impl Counter {
         ]
     }
 
-    /// Starts a board that waits with `-S`. All of QEMU's threads share one host core, and the thread of the emulated
-    /// cores runs only while the others are idle. So a request that the host's page cache serves is complete before the
-    /// board's next instruction.
+    /// Makes all of QEMU's threads share one host core, where the emulated cores run only while the others are idle. A
+    /// request that the host's page cache serves is then complete before the board's next instruction.
     ///
     /// # Panics
     /// If QEMU does not answer, or `taskset` or `chrt` fails.
-    pub fn start_with_instant_disk(&self) {
+    pub fn make_disk_instant(&self) {
         let deadline = Instant::now() + ANSWER;
         while UnixStream::connect(&self.0).is_err() && Instant::now() < deadline {
             thread::sleep(Duration::from_millis(10));
@@ -70,6 +69,10 @@ impl Counter {
                 "{program}: {output:?}"
             );
         }
+    }
+
+    /// Starts a board that waits with `-S`.
+    pub fn start(&self) {
         self.query("cont");
     }
 

@@ -1,7 +1,7 @@
 //! From reset to Linux's init through EDK2, shim and GRUB: on Hearth from a pool, and on QEMU without a hypervisor.
 //!
 //! Firmware polls its disk, so the host's latency would count as instructions. Both runs leave it out in the same way:
-//! see [`Counter::start_with_instant_disk`].
+//! see [`Counter::make_disk_instant`].
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -108,7 +108,10 @@ fn boot_us(mut qemu: Command, folder: &Path) -> f64 {
         .arg("-S")
         .args(counter.socket_arguments());
     number(
-        &bare::run_until(qemu, INIT, || counter.start_with_instant_disk()),
+        &bare::run_until(qemu, INIT, || {
+            counter.make_disk_instant();
+            counter.start();
+        }),
         INIT,
     )
 }

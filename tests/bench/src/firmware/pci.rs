@@ -9,7 +9,7 @@ pub fn all() -> Vec<Value> {
     let [mmio_frame, pci_frame] = buses
         .map(io::wire)
         .map(|wire| f64::midpoint(wire.sent, wire.received));
-    let [mmio_block, pci_block] = buses.map(io::virtio_blocks);
+    let [mmio_block, pci_block] = buses.map(io::blocks_on_instant_disk);
     vec![
         ("mmio_frame_instructions", mmio_frame),
         ("pci_frame_instructions", pci_frame),

@@ -36,13 +36,17 @@ const VOLUME_MIB: u64 = 64;
 /// If a board does not do what it should; the message has its console.
 pub fn all() -> Vec<Value> {
     let mut values = frames();
-    values.push(("block_instructions", virtio_blocks(Bus::Mmio)));
+    let disk = Disk::new("bench-disk", DISK_MIB);
+    values.push((
+        "block_instructions",
+        Counter::with_volume("bench-disk", 1, &disk.virtio(), Bus::Mmio).count_blocks(),
+    ));
     values.extend(genet());
     let card = Disk::new("bench-card", CARD_MIB);
     let more = [pi::arguments("bench-card", pi::Device::CardHost), card.sd()].concat();
     values.push((
         "sd_block_instructions",
-        blocks("bench-card", 2, &more, Bus::Mmio),
+        Counter::with_volume("bench-card", 2, &more, Bus::Mmio).count_blocks(),
     ));
     values
 }
@@ -111,6 +115,25 @@ impl Counter {
             board,
             guests: names,
         }
+    }
+
+    /// Boots a guest with a volume of the board's disk, which is among the arguments `more`.
+    fn with_volume(name: &str, cores: u8, more: &[String], bus: Bus) -> Self {
+        Self::boot(
+            name,
+            cores,
+            vec![bus.configure(guest("io", "").volume("data"))],
+            more,
+            "",
+        )
+    }
+
+    /// Counts reads and writes of that volume, and returns the dearer of the two.
+    fn count_blocks(mut self) -> f64 {
+        let written = self.count(&[(0, 'w')]);
+        let read = self.count(&[(0, 'r')]);
+        self.board.power_off();
+        written.max(read)
     }
 
     /// Tells a guest what to do; what comes of it says [`done`](Self::done).
@@ -219,20 +242,20 @@ fn local() -> f64 {
     each
 }
 
-/// Counts the blocks of a board with a virtio disk.
-pub fn virtio_blocks(bus: Bus) -> f64 {
-    let disk = Disk::new("bench-disk", DISK_MIB);
-    blocks("bench-disk", 1, &disk.virtio(), bus)
-}
-
-/// Reads and writes on a volume of the board's disk, which is among its arguments; the dearer of the two.
-fn blocks(name: &str, cores: u8, more: &[String], bus: Bus) -> f64 {
-    let guest = bus.configure(guest("io", "").volume("data"));
-    let mut counter = Counter::boot(name, cores, vec![guest], more, "");
-    let written = counter.count(&[(0, 'w')]);
-    let read = counter.count(&[(0, 'r')]);
-    counter.board.power_off();
-    written.max(read)
+/// Counts blocks on a disk that answers at once. Otherwise the host decides how many completions share an interrupt,
+/// which can double the count from one run to the next.
+pub fn blocks_on_instant_disk(bus: Bus) -> f64 {
+    let name = "bench-instant-disk";
+    let (disk, qemu) = (
+        Disk::new(name, DISK_MIB),
+        crate::counter::Counter::new(name),
+    );
+    let mut more = disk.virtio();
+    more.extend(["-set", "drive.disk.cache=unsafe"].map(String::from));
+    more.extend(qemu.socket_arguments());
+    let counter = Counter::with_volume(name, 1, &more, bus);
+    qemu.make_disk_instant();
+    counter.count_blocks()
 }
 
 /// A board's disk with a volume, until it is dropped.
