@@ -97,6 +97,7 @@ impl Width {
 
 impl Access {
     /// What a load leaves in the register for `value` read from the device.
+    #[inline(always)]
     pub const fn extend(self, value: u64) -> u64 {
         let value = value & self.width.mask();
         if !self.sign_extend {
@@ -175,6 +176,7 @@ const ISS_MASK: u64 = (1 << 25) - 1;
 
 /// Decodes the syndrome of a synchronous exception from EL1 or EL0. `far` and `hpfar` are FAR_EL2 and HPFAR_EL2, whose
 /// values count only for aborts.
+#[inline(always)]
 pub fn decode(esr: u64, far: impl Fn() -> u64, hpfar: impl Fn() -> u64) -> Trap {
     let iss = esr & ISS_MASK;
     match esr >> EC_SHIFT & 0x3f {
@@ -218,6 +220,7 @@ pub const fn past_aarch32(esr: u64, pc: u64, pstate: u64) -> (u64, u64) {
     (pc.wrapping_add(length) & u32::MAX as u64, pstate)
 }
 
+#[inline(always)]
 fn fault(iss: u64, far: u64, hpfar: u64) -> Fault {
     let status = iss & 0x3f;
     Fault {
@@ -233,6 +236,7 @@ fn fault(iss: u64, far: u64, hpfar: u64) -> Fault {
     }
 }
 
+#[inline(always)]
 fn access(iss: u64) -> Option<Access> {
     (iss & 1 << 24 != 0).then_some(Access {
         width: match iss >> 22 & 3 {

@@ -99,7 +99,7 @@ impl Guest {
     }
 
     /// A load from the PCI bus; `None` if the guest has none.
-    #[inline(never)]
+    #[inline]
     pub(super) fn pci_read<H: Host>(
         &self,
         host: &H,
@@ -115,7 +115,7 @@ impl Guest {
     }
 
     /// A store to the PCI bus; `None` if the guest has none.
-    #[inline(never)]
+    #[inline]
     pub(super) fn pci_write<H: Host>(
         &self,
         host: &H,

@@ -6,10 +6,11 @@
 use alloc::boxed::Box;
 use core::task::Poll;
 
-use crate::addr::{BLOCK_2M, Ipa};
+use crate::addr::BLOCK_2M;
 use crate::arch::timer;
 use crate::device::flash::{Flash, Unreadable};
 use crate::exit::{DataAbort, FaultKind};
+use crate::guest::mmio::offset_within;
 use crate::guest::run::{Leave, Next};
 use crate::guest::{Guest, Stop};
 use crate::host::Host;
@@ -47,13 +48,7 @@ impl Guest {
         let mut flash = self
             .flash()
             .filter(|_| !abort.fault.on_walk && abort.fault.kind != FaultKind::Other)?;
-        let within = |base, bytes| {
-            abort
-                .fault
-                .ipa
-                .offset_from(Ipa(base))
-                .filter(|it| *it < bytes)
-        };
+        let within = |base, bytes| offset_within(abort.fault.ipa, base, bytes);
         if abort.write && within(FIRMWARE_BASE, FIRMWARE_BYTES).is_some() {
             // Some builds of EDK2 and U-Boot store to their own variables before they have moved to RAM.
             context.frame.skip();

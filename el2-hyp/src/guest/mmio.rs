@@ -25,6 +25,11 @@ enum Region {
     Deactivate,
     Uart(u64),
     Slot(usize, u64),
+    Other,
+}
+
+/// The places that are decoded out of line, since each further case slows every exit of the run loop.
+enum OtherRegion {
     Pci(pci::Address),
     Watchdog(watchdog::Frame, u64),
     PanicNotice(u64),
@@ -32,11 +37,15 @@ enum Region {
     FwCfg(u64),
 }
 
+#[inline(always)]
+pub(super) fn offset_within(ipa: Ipa, base: u64, bytes: u64) -> Option<u64> {
+    ipa.offset_from(Ipa(base)).filter(|&offset| offset < bytes)
+}
+
 /// What answers at an address; what is asked most comes first.
 #[inline(always)]
 fn decode_region(ipa: Ipa, v3: bool) -> Option<Region> {
-    let within =
-        |base: u64, bytes: u64| ipa.offset_from(Ipa(base)).filter(|&offset| offset < bytes);
+    let within = |base, bytes| offset_within(ipa, base, bytes);
     if let Some(offset) = within(machine::UART_BASE, machine::UART_BYTES) {
         return Some(Region::Uart(offset));
     }
@@ -57,24 +66,30 @@ fn decode_region(ipa: Ipa, v3: bool) -> Option<Region> {
         let slot = (offset / machine::VIRTIO_BYTES) as usize;
         return Some(Region::Slot(slot, offset % machine::VIRTIO_BYTES));
     }
+    Some(Region::Other)
+}
+
+#[inline(always)]
+fn decode_other(ipa: Ipa) -> Option<OtherRegion> {
+    let within = |base, bytes| offset_within(ipa, base, bytes);
     if let Some(address) = pci::Address::of(ipa) {
-        return Some(Region::Pci(address));
+        return Some(OtherRegion::Pci(address));
     }
     for (base, frame) in [
         (machine::WATCHDOG_REFRESH_BASE, watchdog::Frame::Refresh),
         (machine::WATCHDOG_CONTROL_BASE, watchdog::Frame::Control),
     ] {
         if let Some(offset) = within(base, machine::WATCHDOG_BYTES) {
-            return Some(Region::Watchdog(frame, offset));
+            return Some(OtherRegion::Watchdog(frame, offset));
         }
     }
     if let Some(offset) = within(machine::CLOCK_BASE, machine::CLOCK_BYTES) {
-        return Some(Region::Clock(offset));
+        return Some(OtherRegion::Clock(offset));
     }
     if let Some(offset) = within(machine::FW_CFG_BASE, machine::FW_CFG_BYTES) {
-        return Some(Region::FwCfg(offset));
+        return Some(OtherRegion::FwCfg(offset));
     }
-    within(machine::PANIC_BASE, machine::PANIC_BYTES).map(Region::PanicNotice)
+    within(machine::PANIC_BASE, machine::PANIC_BYTES).map(OtherRegion::PanicNotice)
 }
 
 /// Nothing answers at that address.
@@ -143,14 +158,23 @@ impl Guest {
                 Ok(self.slot_read(slot, offset, width))
             }
             Region::Slot(_, offset) => Ok(read_empty_slot(offset)),
-            Region::Pci(address) => self.pci_read(host, address, width).ok_or(NoDevice),
-            Region::Watchdog(frame, offset) => Ok(self.watchdog_read((frame, offset), width)),
-            Region::PanicNotice(offset) => Ok(liveness::read_panic_register(offset)),
-            Region::Clock(offset) if self.has_clock() => Ok(self.rtc_read(host, offset).into()),
-            Region::FwCfg(offset) if self.profile.has_firmware => {
+            Region::Other => self.read_other(host, ipa, width),
+        }
+    }
+
+    #[inline(never)]
+    fn read_other<H: Host>(&self, host: &H, ipa: Ipa, width: Width) -> Result<u64, NoDevice> {
+        match decode_other(ipa).ok_or(NoDevice)? {
+            OtherRegion::Pci(address) => self.pci_read(host, address, width).ok_or(NoDevice),
+            OtherRegion::Watchdog(frame, offset) => Ok(self.watchdog_read((frame, offset), width)),
+            OtherRegion::PanicNotice(offset) => Ok(liveness::read_panic_register(offset)),
+            OtherRegion::Clock(offset) if self.has_clock() => {
+                Ok(self.rtc_read(host, offset).into())
+            }
+            OtherRegion::FwCfg(offset) if self.profile.has_firmware => {
                 Ok(self.fw_cfg.lock().read(offset, width))
             }
-            Region::Clock(_) | Region::FwCfg(_) => Err(NoDevice),
+            OtherRegion::Clock(_) | OtherRegion::FwCfg(_) => Err(NoDevice),
         }
     }
 
@@ -185,18 +209,34 @@ impl Guest {
                 return Ok(self.slot_write(host, slot, (offset, width, value)));
             }
             Region::Slot(..) => {}
-            Region::Pci(address) => {
+            Region::Other => return self.write_other(host, ipa, width, value),
+        }
+        Ok(Access::Done)
+    }
+
+    #[inline(never)]
+    fn write_other<H: Host>(
+        &self,
+        host: &H,
+        ipa: Ipa,
+        width: Width,
+        value: u64,
+    ) -> Result<Access, NoDevice> {
+        match decode_other(ipa).ok_or(NoDevice)? {
+            OtherRegion::Pci(address) => {
                 return self.pci_write(host, address, width, value).ok_or(NoDevice);
             }
-            Region::Watchdog(frame, offset) => {
+            OtherRegion::Watchdog(frame, offset) => {
                 self.watchdog_write(host, (frame, offset), width, value);
             }
-            Region::PanicNotice(offset) => self.notice_panic(host, offset, value),
-            Region::Clock(offset) if self.has_clock() => self.rtc_write(host, offset, value as u32),
-            Region::FwCfg(offset) if self.profile.has_firmware => {
+            OtherRegion::PanicNotice(offset) => self.notice_panic(host, offset, value),
+            OtherRegion::Clock(offset) if self.has_clock() => {
+                self.rtc_write(host, offset, value as u32)
+            }
+            OtherRegion::FwCfg(offset) if self.profile.has_firmware => {
                 self.fw_cfg.lock().write(offset, width, value);
             }
-            Region::Clock(_) | Region::FwCfg(_) => return Err(NoDevice),
+            OtherRegion::Clock(_) | OtherRegion::FwCfg(_) => return Err(NoDevice),
         }
         Ok(Access::Done)
     }

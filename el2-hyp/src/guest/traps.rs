@@ -130,11 +130,6 @@ impl Guest {
             context.frame.skip();
             return Next::Enter;
         }
-        if fault.ipa.0 < machine::GICD_BASE
-            && let Some(next) = self.flash_abort(host, context, &DataAbort { fault, ..abort })
-        {
-            return next;
-        }
         let served = match abort.access {
             Some(access) if !fault.on_walk => {
                 let register = &mut context.frame.x;
@@ -157,11 +152,27 @@ impl Guest {
         match served {
             Ok(Access::Done) => {
                 context.frame.skip();
-                return Next::Enter;
+                Next::Enter
             }
             // Interrupts that come at the next entry may be what the device waits for.
-            Ok(Access::Again) => return Next::Enter,
-            Err(NoDevice) => {}
+            Ok(Access::Again) => Next::Enter,
+            Err(NoDevice) => self.abort_without_device(host, context, fault.ipa),
+        }
+    }
+
+    /// Passes a data abort at `ipa` to the flash, or else on to the guest. It decodes the syndrome again, so that the
+    /// hot path need not keep it.
+    #[cold]
+    #[inline(never)]
+    fn abort_without_device<H: Host>(&self, host: &H, context: &mut Context, ipa: Ipa) -> Next {
+        let Trap::DataAbort(abort) =
+            exit::decode(regs::syndrome(), regs::fault_address, regs::fault_ipa)
+        else {
+            unreachable!("EL2 has taken no exception since");
+        };
+        let fault = exit::Fault { ipa, ..abort.fault };
+        if let Some(next) = self.flash_abort(host, context, &DataAbort { fault, ..abort }) {
+            return next;
         }
         self.inject(
             context,
