@@ -4,10 +4,7 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::Guest;
 use hearth_pack::FullClusterState;
 
-/// True if a guest could be a `[[guest]]`: it is neither part of a group nor another guest's pending successor.
-pub fn is_standalone(state: &FullClusterState, id: GuestId) -> bool {
-    !state.is_successor(id) && !state.is_template(id) && state.group_of(id).is_none()
-}
+pub use hearth_pack::is_standalone;
 
 /// The [standalone](is_standalone) guest of that name.
 pub fn find_guest<'a>(state: &'a FullClusterState, name: &str) -> Option<(GuestId, &'a Guest)> {

@@ -1,51 +1,72 @@
 //! Brings up a cluster whose boards have just been switched on.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::state::types::VolumeKind;
+use cluster_proto::state::types::{Digest, VolumeKind};
 
-use crate::firmware::pins;
+use crate::apply::upload_lost;
+use crate::guests::lost_images::{self, is_held};
 use crate::protection::obstacles;
 use crate::status::{ClusterStatus, GuestStatus};
 use crate::volumes::provision::create_initial;
-use crate::wait::wait_until;
+use crate::wait::{wait_asking, wait_until};
 use crate::{Client, ClusterView, Result, Waited};
 
 /// How long the other guests get to start while one waits for a template, which only the operator can add.
 const TEMPLATE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits until all boards have joined, all wanted guests run and all services are healthy. Volumes that guests have
-/// never had are created on the way. The timeout applies before and after that, separately.
+/// never had are created on the way, and lost images are uploaded. The timeout applies before and after that,
+/// separately.
 ///
 /// # Errors
 /// The configuration cannot be read, or a volume cannot be created.
 pub fn wait_until_up(client: &mut Client, timeout: Option<Duration>) -> Result<Waited> {
     let cluster = client.outline.cluster.to_string();
-    let mut needs_volumes = false;
+    let mut has_volumes = false;
     let waited = wait_until(client, timeout, &mut |view| {
-        needs_volumes = can_provide_volumes(view);
-        match needs_volumes {
+        let mut volumes = view.state.volumes.iter().flatten();
+        has_volumes = volumes.any(|it| it.kind != VolumeKind::Ephemeral);
+        match have_joined(&cluster, view) && (has_volumes || !lost(view).is_empty()) {
             true => Vec::new(),
             false => pending_startup(&cluster, view),
         }
     })?;
-    if waited != Waited::Complete || !needs_volumes {
+    if waited != Waited::Complete {
         return Ok(waited);
     }
-    pins::upload_lost(client)?;
-    let limit = create_initial(client)?.then_some(TEMPLATE_TIMEOUT);
+    let limit = (has_volumes && create_initial(client)?).then_some(TEMPLATE_TIMEOUT);
     let timeout = timeout.into_iter().chain(limit).min();
-    wait_until(client, timeout, &mut |view| pending_startup(&cluster, view))
+    let mut tried = BTreeSet::new();
+    wait_asking(client, timeout, &mut |client, view| {
+        let lost = lost(view);
+        if lost.is_subset(&tried) {
+            return Ok(pending_startup(&cluster, view));
+        }
+        tried.extend(lost);
+        upload_lost(client)?;
+        Ok(vec!["waits for the guests' images".into()])
+    })
 }
 
-/// True if all boards have joined, and some guest has a volume.
-fn can_provide_volumes(view: &ClusterView) -> bool {
-    let boards = view.state.boards();
-    let mut hosts = boards.filter(|it| !it.1.witness);
-    let are_in = view.leader.is_some() && hosts.all(|it| it.1.tenure.0 != 0);
-    let mut volumes = view.state.volumes.iter().flatten();
-    are_in && volumes.any(|it| it.kind != VolumeKind::Ephemeral)
+/// The images that guests need and no board holds.
+fn lost(view: &ClusterView) -> BTreeSet<Digest> {
+    let state = &view.state;
+    let needed = state.guests().flat_map(|it| state.images_of(it.0));
+    needed.filter(|it| !is_held(state, it)).copied().collect()
+}
+
+/// True if all boards have joined since they booted. Until then, a resumed cluster's state is that of its last run.
+fn have_joined(cluster: &str, view: &ClusterView) -> bool {
+    let mut hosts = view.state.boards().filter(|it| !it.1.witness);
+    view.leader.is_some()
+        && hosts.all(|it| it.1.tenure.0 != 0)
+        && !ClusterStatus::of(cluster, view)
+            .boards
+            .iter()
+            .any(|it| it.rebooted)
 }
 
 /// What a starting cluster still waits for.
@@ -64,7 +85,7 @@ fn pending_startup(cluster: &str, view: &ClusterView) -> Vec<String> {
     let boards = status
         .boards
         .iter()
-        .filter(|board| board.state.as_str() == "out");
+        .filter(|board| board.state.as_str() == "out" || board.rebooted);
     let boards = boards.map(|board| format!("{} has not joined yet", board.name));
     let awaits_standby = |guest: &GuestStatus| {
         guest.board.is_some()
@@ -75,7 +96,12 @@ fn pending_startup(cluster: &str, view: &ClusterView) -> Vec<String> {
         .guests
         .iter()
         .filter(|guest| !guest.settled() || awaits_standby(guest));
+    let have_joined = have_joined(cluster, view);
     let guests = guests.map(|guest| {
+        // Boards may still bring the image from their pools or packages, and otherwise it is uploaded next.
+        if !have_joined && lost_images::trouble(&view.state, GuestId(guest.number)).is_some() {
+            return format!("guest {}: it waits for its images", guest.name);
+        }
         let trouble = guest.trouble.as_deref().unwrap_or(&guest.phase);
         format!("guest {}: {trouble}", guest.name)
     });

@@ -24,6 +24,7 @@ use super::plan::{
     BoardKind, BoardPlan, Emulated, GuestPlan, Machine, Plan, Witness, mac, second_mac,
 };
 use super::protocol::{Done, LabState, Request, check_name};
+use super::resume::{Repacked, choose_packages};
 use super::subnet::Subnet;
 use super::supervisor;
 use super::switch::faults::{Faults, Mtu};
@@ -223,6 +224,8 @@ fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
     };
 
     let tables = tables(&configuration.board, &named.boards, arguments.boards).map_err(trouble)?;
+    let staging =
+        tempfile::tempdir_in(&folder).map_err(|error| Failure::file("write", &folder, error))?;
     let mut making = Making {
         name: &name,
         arguments,
@@ -231,12 +234,15 @@ fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
         cluster: cluster.as_deref(),
         cluster_boards: &named.boards,
         folder: &folder,
+        staging: staging.path(),
+        repacked: Vec::new(),
         guests: Vec::new(),
     };
     let mut boards = Vec::new();
     for (place, table) in tables.iter().enumerate() {
         boards.push(making.board(place, table)?);
     }
+    pack::print_notes(choose_packages(&folder, &making.repacked)?);
     let subnet = address.map_or(Subnet::of_board(named.network), |(own, prefix)| Subnet {
         own,
         prefix,
@@ -297,6 +303,9 @@ struct Making<'a> {
     cluster: Option<&'a Path>,
     cluster_boards: &'a [ClusterBoard],
     folder: &'a Path,
+    /// Where new packages wait until it is clear that they replace the previous ones.
+    staging: &'a Path,
+    repacked: Vec<Repacked>,
     guests: Vec<GuestPlan>,
 }
 
@@ -305,7 +314,8 @@ impl Making<'_> {
         let own_mac = table.mac.as_deref().map(parse_mac).transpose();
         let own_mac = own_mac.map_err(Failure::Trouble)?;
         let listed = self.cluster_boards.iter().find(|it| it.name == table.name);
-        Ok(BoardPlan {
+        let next = self.repacked.len();
+        let plan = BoardPlan {
             name: table.name.clone(),
             mac: own_mac.unwrap_or(mac(place)),
             link: listed.filter(|board| board.link).map(|_| second_mac(place)),
@@ -313,7 +323,13 @@ impl Making<'_> {
                 Some(board) if board.witness => BoardKind::Witness(self.witness(board)?),
                 _ => BoardKind::Emulated(self.emulated(table)?),
             },
-        })
+        };
+        if let (Some(repacked), BoardKind::Emulated(board)) =
+            (self.repacked.get_mut(next), &plan.what)
+        {
+            (repacked.disk, repacked.mac) = (board.disk.clone(), plan.mac);
+        }
+        Ok(plan)
     }
 
     /// A witness of the cluster.
@@ -446,19 +462,29 @@ impl Making<'_> {
             return Ok(None);
         };
         let output = self.folder.join(format!("{board}.cpio"));
+        let staged = match output.exists() {
+            true => self.staging.join(board),
+            false => output.clone(),
+        };
         // A cluster that lists no boards has one package for all.
         let named = (!self.cluster_boards.is_empty()).then(|| board.to_string());
         let packed = pack::run(&pack::Arguments {
             cluster: cluster.to_path_buf(),
-            output: output.clone(),
+            output: staged.clone(),
             board: named,
             key: None,
         })?;
         // Every package describes all guests.
         if self.guests.is_empty() {
-            pack::print_notes(packed.notes());
+            pack::print_notes(packed.package_notes());
             self.guests = guests(&super::value(packed), board);
         }
+        self.repacked.push(Repacked {
+            package: output.clone(),
+            staged,
+            disk: None,
+            mac: [0; 6],
+        });
         Ok(Some(output))
     }
 

@@ -5,6 +5,7 @@ use std::io::{Seek as _, SeekFrom};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+use cluster_proto::journal_area::{AREA_BYTES, LARGE_AREA_BYTES};
 use el2_hyp::volume::metadata::REGION_BYTES;
 use el2_hyp::volume::partition::{self, PartitionError};
 use el2_hyp::volume::table::{
@@ -103,6 +104,19 @@ impl Disk {
             }
         }
         Ok(())
+    }
+
+    /// Reads the two areas of the board's journal.
+    pub fn journal_areas(&self) -> Result<[Vec<u8>; 2], Failure> {
+        let (offsets, bytes) = match self.pool_label() {
+            Some(label) => (label.journal_offsets(), LARGE_AREA_BYTES),
+            None => (JOURNAL_START.map(|it| it.0 * SECTOR_BYTES), AREA_BYTES),
+        };
+        let mut areas = [vec![0; bytes], vec![0; bytes]];
+        for (offset, area) in offsets.into_iter().zip(&mut areas) {
+            self.read(offset, area)?;
+        }
+        Ok(areas)
     }
 
     /// The label of its pool, if it has one.

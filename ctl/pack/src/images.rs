@@ -4,7 +4,7 @@
 //! checksum and length, which the manifest in front of all images needs, and then into the archive, where it must still
 //! be the same. What a file holds for a guest, and so all that is said here, is [`Content`]'s.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -150,6 +150,8 @@ pub struct Images {
     default_firmware: Option<Result<PathBuf, String>>,
     store: ImageStore,
     notes: Vec<String>,
+    /// The images of volumes that are not there. That matters only if the volume does not exist either.
+    pub(crate) missing: BTreeSet<String>,
     progress: Progress,
 }
 
@@ -249,10 +251,7 @@ impl Images {
                 .ok()?,
             ImageSource::Raw(path) if path.exists() => None,
             ImageSource::File(_) | ImageSource::Raw(_) => {
-                self.note(&format!(
-                    "{} is not there: where no board has the volume yet, it cannot be made",
-                    location.value
-                ));
+                self.missing.insert(location.value.into());
                 return Some(VolumeImage::default());
             }
         };

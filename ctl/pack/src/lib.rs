@@ -77,7 +77,7 @@ pub use devices::{Devices, written};
 pub use disk_format::DiskFormat;
 pub use disk_image::DiskImage;
 pub use disk_names::variables_name;
-pub use full_state::FullClusterState;
+pub use full_state::{FullClusterState, configuration_digest, is_standalone};
 pub use group::{DEFAULT_BUSY_PERCENT, PlannedGroup, is_member_name};
 pub use hearth_common::size::Size;
 pub use image_store::{Download, ImageError, ImageSource, ImageStore, scratch_folder};

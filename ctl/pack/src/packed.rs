@@ -37,6 +37,8 @@ pub struct Packed {
     lone_vote: bool,
     /// What the operator should know of the files.
     notes: Vec<String>,
+    #[serde(skip)]
+    package_notes: Vec<String>,
     guests: Vec<PackedGuest>,
     #[serde(flatten)]
     balancing: Balancing,
@@ -91,6 +93,11 @@ impl Packed {
     /// What the operator should know of the files.
     pub fn notes(&self) -> &[String] {
         &self.notes
+    }
+
+    /// The notes without those on volumes' missing images, which matter only if the volumes are missing too.
+    pub fn package_notes(&self) -> &[String] {
+        &self.package_notes
     }
 
     /// All that the operator should know, a line each.
@@ -225,8 +232,19 @@ pub fn summary(
             let used = || plan.boards.iter().filter(|board| !board.is_unused());
             used().count() == 2 && used().all(|board| !board.witness)
         },
-        notes: plan.images.notes().to_vec(),
+        notes: plan
+            .images
+            .notes()
+            .iter()
+            .cloned()
+            .chain(plan.images.missing.iter().map(|it| missing_note(it)))
+            .collect(),
+        package_notes: plan.images.notes().to_vec(),
         guests: plan.machines().map(guest).collect(),
         balancing: Balancing::of(&manifest),
     })
+}
+
+fn missing_note(image: &str) -> String {
+    format!("{image} is not there: where no board has the volume yet, it cannot be made")
 }

@@ -6,6 +6,7 @@ use hearth_client::apply::{Applied, ApplyRequest, ReplaceBoardRequest, plan_appl
 use hearth_client::{Client, Planned, Result};
 use hearth_common::report::EXIT_CODES;
 
+use super::applied;
 use super::confirm::{Prompt, confirmed};
 use super::execute::run_plan;
 use super::output::Output;
@@ -81,7 +82,8 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         if arguments.dry_run || !changes.is_empty() && !confirmed(changes, PROMPT, arguments.yes)? {
             return Ok(plan.report);
         }
-        run_plan(client, plan)
+        let digest = plan.configuration.clone();
+        run_plan(client, plan).inspect(|_| applied::record(client, &digest))
     })
 }
 

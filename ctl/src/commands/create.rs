@@ -13,6 +13,7 @@ use hearth_common::source::Source;
 use hearth_common::units::Unit;
 use hearth_pack as pack;
 
+use super::applied;
 use super::confirm::{Prompt, confirmed, show};
 use super::execute::run_plan;
 use super::output::Output;
@@ -102,6 +103,9 @@ struct ImageOptions {
     /// The SHA-256 of the file at the URL.
     #[arg(long, value_name = "DIGEST")]
     sha256: Option<String>,
+    /// Take the file byte for byte, even if it seems to be compressed or truncated.
+    #[arg(long)]
+    raw: bool,
     /// The size of its disk, such as 16G; by default the image's, or 16G with --iso alone.
     #[arg(long, value_parser = mib)]
     size: Option<u32>,
@@ -161,6 +165,7 @@ impl Arguments {
             image: uefi.image.clone(),
             iso: uefi.iso.clone(),
             sha256: uefi.sha256.clone(),
+            raw: uefi.raw,
             memory_mib: self.memory,
             size_mib: uefi.size,
             vcpus: Some(self.vcpus),
@@ -226,7 +231,10 @@ fn run_from_image(client: &mut Client, request: &ImageGuestRequest) -> Result<Ou
     cancel_on_interrupt()?;
     let plan = plan_from_image(client, request)?;
     show(&plan.steps);
-    let answer = run_plan(client, plan)?;
+    let answer = match request.save {
+        true => applied::saving(client, |client| run_plan(client, plan))?,
+        false => run_plan(client, plan)?,
+    };
     Ok(Output::of(&answer).failed_if(answer.created.complete == Some(false)))
 }
 

@@ -3,6 +3,7 @@
 //!
 //! They share `target` (which cluster), `waiting` (`--wait`, `--timeout` and Ctrl-C), `confirm` and `output`.
 
+mod applied;
 pub mod apply;
 pub mod balance;
 pub mod board;

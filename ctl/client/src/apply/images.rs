@@ -8,6 +8,7 @@ use super::step::{Change, Step};
 use crate::create::images::upload_again;
 use crate::firmware::pins;
 use crate::guests::lost_images::{is_archived, is_held};
+use crate::load::load_configuration;
 use crate::{Client, Result};
 
 /// The images that the cluster state needs, that no board holds, and that this machine has.
@@ -49,6 +50,15 @@ pub fn upload(client: &mut Client, plan: &pack::Plan, digest: &Digest) -> Result
         .into_iter()
         .find(|it| it.image.digest.0 == *digest);
     found.map_or(Ok(()), |it| upload_again(client, &it))
+}
+
+/// Uploads all lost images that this machine has.
+pub fn upload_lost(client: &mut Client) -> Result<()> {
+    let (plan, _) = load_configuration(client)?;
+    let now = client.view()?.state;
+    replacements(client, &now, &plan)
+        .iter()
+        .try_for_each(|it| upload_again(client, it))
 }
 
 /// What to do about images that have been uploaded since `before` and are in no package or pool, if there are any.

@@ -24,14 +24,17 @@ mod starting;
 mod step;
 mod types;
 
+use hearth_common::source::Source;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::load::check_configuration;
 use crate::planned::{Loss, authorize, stale_plan};
 use crate::volumes::provision::Compared;
-use crate::{Client, Plan, Preview, Result, lock};
+use crate::{Client, Code, Plan, Preview, Result, WithCode as _, lock};
 use prepare::Prepared;
 
+pub(crate) use images::upload_lost;
 pub use managers::Unmanaged;
 pub use replace_board::{ReplaceBoardRequest, plan_replace_board};
 pub use step::ObjectKind;
@@ -75,6 +78,16 @@ pub fn plan_apply(client: &mut Client, request: &ApplyRequest) -> Result<ApplyPl
         compared: prepared.volumes.compared,
         planned_unix_ms: client.unix_ms(),
     })
+}
+
+/// The digest of the client's configuration file, as in [`ApplyPlan::configuration`].
+///
+/// # Errors
+/// The configuration has mistakes.
+pub fn configuration_digest(client: &Client) -> Result<String> {
+    let (plan, _) = check_configuration(client, &Source::read(&client.config().path)?)?;
+    let initial = plan.first_cluster_state().code(Code::InvalidRequest)?;
+    Ok(hearth_pack::configuration_digest(&initial))
 }
 
 impl Plan for ApplyPlan {

@@ -168,7 +168,7 @@ impl<'a> Prepared<'a> {
 
     /// Identifies the configuration.
     pub fn digest(&self) -> String {
-        format!("{:016x}", self.wanted.package_digest())
+        pack::configuration_digest(&self.wanted)
     }
 
     /// What running the changes destroys.

@@ -308,9 +308,12 @@ fn refuse_existing(
         false => Err(refusal(
             Code::AlreadyExists,
             format!(
-                "the guest needs new volumes, and the cluster has {} already: give the guest another name, or run \
-             `hearth volume remove` on what you no longer need",
-                listed(&taken, "and")
+                "the guest needs new volumes, and the cluster has {} already. To get a guest back on them, add a \
+                 [[guest]] to the configuration whose [[guest.disk]] has `volume = \"{}-root\"` and its `copies`, and \
+                 run `hearth apply`. For a new guest, choose another name, or delete the data with `hearth volume \
+                 remove`",
+                listed(&taken, "and"),
+                files.guest.name
             ),
         )),
     }

@@ -34,6 +34,9 @@ pub struct ImageGuestRequest {
     pub iso: Option<String>,
     /// The SHA-256 of whichever of the two is a URL.
     pub sha256: Option<String>,
+    /// Take the files byte for byte, even if they seem to be compressed or truncated.
+    #[serde(default)]
+    pub raw: bool,
     /// Its memory in MiB. The default is 1 GiB.
     pub memory_mib: Option<u32>,
     /// The size of its disk in MiB. The default is the image's, or 16 GiB without one.
@@ -270,6 +273,7 @@ impl TableBuilder<'_> {
         } else {
             table[key] = value(self.path_text(Path::new(location))?);
         }
+        set(table, "raw", self.request.raw.then_some(true));
         Ok(())
     }
 
@@ -277,6 +281,11 @@ impl TableBuilder<'_> {
     fn path_text(&self, file: &Path) -> Result<String> {
         if !file.exists() {
             return Err(Code::NotFound.error(format!("there is no file {}", file.display())));
+        }
+        if file.is_dir() {
+            return Err(
+                Code::InvalidRequest.error(format!("{} is a folder: name a file", file.display()))
+            );
         }
         let absolute =
             |it: &Path| path::absolute(it).map_err(|error| Error::file("find", it, error));

@@ -7,7 +7,6 @@ use hearth_pack::{FirmwareStore, FoundImage, FullClusterState, Pin, Uuid};
 
 use super::download::download;
 use super::{FIRMWARE_NAME, digests};
-use crate::create::images::upload_again;
 use crate::guests::lost_images::is_held;
 use crate::standalone::{find_guest, is_standalone};
 use crate::{Client, ClusterView, Code, Result, lock};
@@ -61,14 +60,6 @@ pub fn lost_images(client: &Client, state: &FullClusterState) -> Vec<FoundImage>
     lost.filter(|it| store.has(it))
         .filter_map(|it| FoundImage::plain(&store.path(&it)).ok())
         .collect()
-}
-
-/// Uploads the [`lost_images`].
-pub fn upload_lost(client: &mut Client) -> Result<()> {
-    let view = client.view()?;
-    lost_images(client, &view.state)
-        .iter()
-        .try_for_each(|it| upload_again(client, it))
 }
 
 fn all_digests(state: &FullClusterState) -> impl Iterator<Item = Digest> {

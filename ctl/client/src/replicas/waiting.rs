@@ -107,7 +107,8 @@ fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
     };
     format!(
         "it waits for its {which} is not on {} yet. Unless that is being made (`hearth volume list`), `hearth apply` \
-         makes it from its image, or `hearth volume create {name} --size 8G`, say, an empty one",
+         makes it if its image is there and the guest has not run yet; `hearth volume create {name} --size 8G`, say, \
+         makes an empty one",
         names(view, lacking)
     )
 }

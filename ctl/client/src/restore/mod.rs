@@ -159,7 +159,10 @@ fn prepare<'a>(
 ) -> Result<(Start<'a>, Vec<Loss>)> {
     let to = optional_board(client, request.to.as_deref())?;
     let view = client.view()?;
-    let id = view.guest_named(&request.guest)?;
+    let id = view.guest_named(&request.guest).map_err(|error| error.map_message(|why| format!(
+                "{why}. A restore needs the guest: copy its [[guest]] table into the configuration, run `hearth \
+                 apply`, and restore with --force"
+    )))?;
     let disks = check_matches(client, &view, id, contents, &request.file)?;
     let identity = Identity::saved(contents).losses(&view, id)?;
     let volumes = VolumeRestore::check(client, &view, id, contents, &request.file, to)?;

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::create::{Contents, VolumeChanged, VolumeSpec, create_volume};
 use super::disks::{
-    VolumeInfo, board_ids, disk_of, expected_boards, hosts, marked_disks, name_list, no_disk,
-    no_volume, volume_name,
+    VolumeInfo, attachments, board_ids, disk_of, expected_boards, hosts, marked_disks, name_list,
+    no_disk, no_volume, volume_name,
 };
 use super::import::{summarize, thin_bytes};
 use super::job::{Job, Task};
@@ -218,6 +218,19 @@ impl UnusedCopy {
     }
 }
 
+/// Refuses a volume that its guest gives up only at its next start.
+fn refuse_until_restart(view: &ClusterView, name: &Label, board: BoardId) -> Result<()> {
+    let here = attachments(view, name).filter(|it| view.state.boards_of(it).has(board));
+    match here.map(|it| it.guest).collect::<Vec<_>>()[..] {
+        // A successor that kept the volume would be a second user.
+        [guest] if view.state.successor(guest).is_some() => Err(Code::Conflict.error(format!(
+            "the volume {name} belongs to a guest until that restarts: `hearth apply --restart` restarts {}",
+            view.guest_name(guest)
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// Copies of a volume that no guest has according to `view`.
 struct Removal {
     view: ClusterView,
@@ -250,6 +263,7 @@ impl Removal {
         let mut copies = Vec::new();
         for board in boards {
             let disk = disk_of(&disks, board).ok_or_else(|| no_disk(&view, board))?;
+            refuse_until_restart(&view, &name, board)?;
             copies.push(UnusedCopy {
                 board,
                 volume: disk.check_removable(&name)?.clone(),

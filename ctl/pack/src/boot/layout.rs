@@ -8,6 +8,7 @@ use super::reader::{Reader, SECTOR_BYTES, Unreadable, number};
 const GPT_MAGIC: &[u8] = b"EFI PART";
 const LARGE_SECTOR_BYTES: u64 = 4096;
 const MBR_ENTRIES: std::ops::Range<usize> = 446..510;
+const MBR_ACTIVE: u8 = 0x80;
 const MBR_PROTECTIVE: u8 = 0xee;
 const MBR_EXTENDED: [u8; 3] = [0x05, 0x0f, 0x85];
 /// Texts in the boot code of GRUB, SYSLINUX, ISOLINUX and Windows. Code alone proves nothing, since `parted` writes
@@ -31,6 +32,8 @@ pub struct Layout {
     pub volumes: BTreeSet<u64>,
     /// False if the firmware may find further volumes.
     pub is_complete: bool,
+    /// The byte offset at which the last partition ends.
+    pub end: u64,
     pub is_iso: bool,
     pub has_bios_loader: bool,
     pub has_large_sectors: bool,
@@ -66,7 +69,17 @@ impl Layout {
         self.has_bios_loader = BIOS_LOADER_TEXTS
             .iter()
             .any(|text| sector.windows(text.len()).any(|it| it == *text));
+        // A file system's boot sector has the same signature, and code in place of the entries.
+        let is_table = !has_gpt
+            && sector[MBR_ENTRIES]
+                .chunks(16)
+                .all(|it| it[0] & !MBR_ACTIVE == 0);
         for entry in sector[MBR_ENTRIES].chunks(16) {
+            if is_table && ![0, MBR_PROTECTIVE].contains(&entry[4]) {
+                self.end = self
+                    .end
+                    .max((number(&entry[8..12]) + number(&entry[12..])) * SECTOR_BYTES);
+            }
             match entry[4] {
                 0 => {}
                 // The firmware would fall back to the GPT's backup.
@@ -85,6 +98,8 @@ impl Layout {
         for index in 0..count {
             let entry = reader.sector(table.saturating_add(index * entry_bytes))?;
             if entry[..16] != [0; 16] {
+                let sectors = number(&entry[40..48]).saturating_add(1);
+                self.end = self.end.max(sectors.saturating_mul(SECTOR_BYTES));
                 self.volumes
                     .insert(number(&entry[32..40]).saturating_mul(SECTOR_BYTES));
             }

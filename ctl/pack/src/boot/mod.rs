@@ -11,6 +11,7 @@ mod reader;
 mod tests;
 mod variables;
 
+use crate::Size;
 use crate::content::{Packaging, Unusable};
 use crate::disk_image::DiskImage;
 use fat::{Directory, Fat};
@@ -48,6 +49,8 @@ pub struct Inspection {
     pub is_iso: bool,
     /// How it boots.
     pub loader: Loader,
+    /// How many bytes of its partitions lie beyond its end.
+    missing_bytes: u64,
     packaging: Option<Packaging>,
 }
 
@@ -72,19 +75,31 @@ pub enum Loader {
 
 /// Inspects an image. It reads a bounded amount, whatever the image declares.
 pub fn inspect(image: &mut DiskImage) -> Inspection {
-    let packaging = image.packaging;
+    let (packaging, length) = (image.packaging, image.length());
     let mut reader = Reader::new(image);
     let layout = Layout::read(&mut reader);
     let is_iso = layout.as_ref().is_ok_and(|it| it.is_iso);
+    let missing_bytes = layout
+        .as_ref()
+        .map_or(0, |it| it.end.saturating_sub(length));
     let loader = layout.map_or(Loader::Unknown, |it| find_loader(&mut reader, &it));
     Inspection {
         is_iso,
         loader,
+        missing_bytes,
         packaging,
     }
 }
 
 impl Inspection {
+    /// What to say if its partitions end beyond the image. A missing backup GPT does not count.
+    pub fn truncation(&self) -> Option<Unusable> {
+        (self.missing_bytes > 0).then(|| Unusable::new(
+            format!("is truncated: its partitions end {} beyond it", Size(self.missing_bytes)),
+            "download or copy it again. `--raw`, or `raw = true` for its disk, takes a raw image as it is",
+        ))
+    }
+
     /// Why the image cannot boot and what to take instead, unless it may boot.
     pub fn refusal(&self) -> Option<Unusable> {
         if let Some(packaging) = self.packaging {

@@ -155,3 +155,21 @@ fn the_variable_store_is_one_that_firmware_accepts() {
     let digest = crate::digest(&variable_store(r"\efi\debian\grubaa64.efi"));
     assert_eq!(digest.0[..8], 0x2808_ff13_a823_0311_u64.to_be_bytes());
 }
+
+#[test]
+fn a_truncated_partition_is_named_and_a_missing_backup_table_is_not() {
+    for (table, size, is_truncated) in [
+        ("gpt U", "9000000", true),
+        ("dos ef", "-512", true),
+        ("gpt U", "-16896", false),
+        ("dos ef", "48M", false),
+    ] {
+        let script =
+            format!("fat 2880 '' EFI/BOOT/BOOTAA64.EFI; disk {table}; truncate -s {size} disk");
+        assert_eq!(
+            inspect(&mut make(&script).1).truncation().is_some(),
+            is_truncated,
+            "{script}"
+        );
+    }
+}

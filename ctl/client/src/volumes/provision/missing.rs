@@ -41,6 +41,8 @@ pub struct Missing {
     pub(super) bytes: u64,
     pub(super) is_thin: bool,
     pub(super) origin: Origin,
+    /// What to tell the operator when it is created.
+    pub(super) note: Option<String>,
 }
 
 impl Missing {
@@ -128,6 +130,7 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
         bytes,
         is_thin,
         origin,
+        note,
     } in volumes
     {
         if client.is_cancelled() {
@@ -135,6 +138,7 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
                 Code::Cancelled.error(format!("cancelled before volume {name} was created"))
             );
         }
+        client.notes(note);
         // Another check would read the cluster state and the disks, which takes far longer than creating these.
         let is_checked = matches!(origin, Origin::Zeros | Origin::Template(_));
         let contents = match origin {

@@ -4,7 +4,7 @@ use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::limits::EVENTS;
 use cluster_proto::state::types::{EventKind, Manager, Volume, VolumeKind};
 use el2_hyp::volume::Label;
-use hearth_pack::{FullClusterState, ImageSource, Size};
+use hearth_pack::{FullClusterState, ImageSource, Size, VolumeOrigin};
 
 use super::missing::{Growth, Missing, Origin};
 use super::types::{Absent, Configured, Effect, Provision, Scope};
@@ -287,7 +287,15 @@ impl Survey<'_> {
             it.thin && disks().all(Disk::has_pool)
         });
         disks().try_for_each(|disk| disk.check_new_volume(name, bytes, is_thin))?;
+        let fullest = disks()
+            .min_by_key(|it| it.free_bytes)
+            .filter(|it| is_thin && bytes > it.free_bytes);
+        let note = fullest.map(|disk| format!(
+                "volume {name} is thin and may grow to {}, but {} has only {} free: watch `hearth volume list`, \
+                 since a guest cannot write to a full pool",
+            Size(bytes), disk.board, Size(disk.free_bytes)));
         Ok(Missing {
+            note,
             name: name.clone(),
             boards,
             bytes,
@@ -328,6 +336,22 @@ impl Survey<'_> {
             Some(Origin::Zeros) => Some(String::new()),
             _ => None,
         };
+        if source.is_none()
+            && volume.source.origin == VolumeOrigin::Image
+            && self.silent(boards).is_empty()
+        {
+            let remedy = match is_lost {
+                true => format!(
+                    "It may have held data. Put the disk back, or start over with `hearth volume create {name} \
+                     --from FILE`"
+                ),
+                false => "Put the file back, and run `hearth apply`".into(),
+            };
+            self.found.notes.push(format!(
+                "volume {name} of guest {guest} is missing on {}, and its image is not there either. {remedy}",
+                board_names(self.view, boards)
+            ));
+        }
         let is_lost = is_lost && source.is_some();
         if let Some(mut options) = source.filter(|_| is_lost) {
             let how = if options.is_empty() {

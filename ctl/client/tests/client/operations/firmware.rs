@@ -1,12 +1,14 @@
 //! Guests that start by UEFI.
 
 use std::fs;
+use std::sync::mpsc;
 
 use cluster_proto::manifest::MachineOptions;
 use hearth_client::clone::plan_clone;
 use hearth_client::create::{CreatedFromImage, ImageGuestRequest, plan_from_image};
 use hearth_client::guests::login_user;
 use hearth_client::snapshots::plan_rollback;
+use hearth_client::volumes::plan_remove;
 use hearth_client::{Client, Code, Plan as _, Result, templates};
 
 use super::rig::*;
@@ -119,6 +121,13 @@ fn a_refused_or_cancelled_request_leaves_nothing() {
                 ..base()
             },
             Code::NotFound,
+        ),
+        (
+            ImageGuestRequest {
+                image: Some(rig.path("").display().to_string()),
+                ..base()
+            },
+            Code::InvalidRequest,
         ),
     ] {
         assert_fails(create(client, &wrong), code);
@@ -269,4 +278,86 @@ fn a_guest_that_is_created_again_is_another_machine() {
         machine(&mut client, "nas").uuid
     });
     assert_ne!(first, second);
+}
+
+/// Receives a message once a progress event contains `text`.
+fn watch(rig: &Rig, text: &'static str) -> mpsc::Receiver<()> {
+    let (sender, receiver) = mpsc::channel();
+    rig.at(text, move |_| sender.send(()).unwrap());
+    receiver
+}
+
+#[test]
+fn a_truncated_image_needs_raw_and_an_oversized_disk_gets_a_note() {
+    let (rig, client, request) = &mut prepared();
+    let mut image = vec![0; 1 << 20];
+    // An extended partition of 32 MiB, which might hold a boot loader.
+    (image[450], image[460], image[510], image[511]) = (5, 1, 0x55, 0xaa);
+    fs::write(rig.path("cut.img"), image).unwrap();
+    request.image = Some(rig.path("cut.img").display().to_string());
+    let error = create(client, request).unwrap_err();
+    assert!(error.message.contains("cut.img is truncated"), "{error}");
+    (request.raw, request.size_mib) = (true, Some(65));
+    let note = watch(rig, "nas-root is thin and may grow");
+    assert!(
+        create(client, request)
+            .unwrap()
+            .table
+            .contains("raw = true")
+    );
+    note.try_recv().unwrap();
+}
+
+#[test]
+fn a_deleted_image_is_mentioned_only_if_its_volume_is_missing() {
+    let (rig, client, request) = &mut prepared();
+    request.iso = Some(rig.path("seed.img").display().to_string());
+    create(client, request).unwrap();
+    fs::remove_file(rig.path("seed.img")).unwrap();
+    let note = watch(rig, "is not there");
+    assert!(apply(&mut rig.connect(), false).unwrap().next.is_empty() && note.try_recv().is_err());
+    rig.add_guest("one", "volume = 'one', image = 'seed.img'");
+    let answer = apply(client, false).unwrap();
+    assert!(answer.done.ends_with("except:") && answer.lost_volumes.is_empty());
+    assert!(
+        answer.next[0].contains("its image is not there"),
+        "{answer:?}"
+    );
+}
+
+#[test]
+fn a_removed_iso_is_free_after_a_restart() {
+    let (rig, client, request) = &mut prepared();
+    request.iso = Some(rig.path("seed.img").display().to_string());
+    create(client, request).unwrap();
+    let client = &mut rig.connect();
+    rig.edit("[[guest.disk]]\nname = \"iso\"\niso = \"seed.img\"", "");
+    apply(client, false).unwrap();
+    let remove = request!("name": "nas-root-seed-img");
+    let error = plan_remove(client, remove).unwrap_err();
+    assert!(
+        error.message.ends_with("--restart` restarts nas"),
+        "{error}"
+    );
+    applied(client);
+    plan_remove(client, remove).unwrap();
+}
+
+#[test]
+fn a_starting_cluster_gets_the_images_that_are_in_no_package() {
+    let (rig, client, request) = &mut prepared();
+    create(client, request).unwrap();
+    fs::write(rig.path("other"), [3; 6000]).unwrap();
+    rig.append("[[guest]]\nname = 'late'\nmemory = 64\nkernel = 'other'\n");
+    applied(client);
+    for board in &mut rig.fake.cluster.lock().boards {
+        board.images.retain(|_, it| it.is_packaged);
+    }
+    for board in [ALPHA, BETA, GAMMA] {
+        rig.power(board, false);
+        rig.power(board, true);
+    }
+    let alarm = watch(rig, "no board has");
+    assert_eq!(applied(&mut rig.connect()), "");
+    assert!(alarm.try_recv().is_err());
 }

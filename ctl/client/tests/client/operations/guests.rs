@@ -155,3 +155,14 @@ fn a_thin_volume_is_restored_as_one() {
         Ok(Cancellable::Cancelled(_))
     ));
 }
+
+#[test]
+fn a_restore_without_its_guest_says_how_to_get_one() {
+    let rig = Rig::start();
+    let request = request!("guest": "gone", "file": rig.path("db.hearth"));
+    let error = plan_restore(&mut rig.connect(), request).unwrap_err();
+    assert!(
+        error.code == Code::NotFound && error.message.contains("[[guest]]"),
+        "{error}"
+    );
+}
