@@ -290,8 +290,14 @@ impl Guest {
     }
 
     /// Makes vCPUs look at their interrupts: those that run are kicked, those that wait are woken.
-    #[inline]
+    #[inline(never)]
     pub fn notify_vcpus<H: Host>(&self, host: &H, vcpus: VcpuMask) {
+        self.notify_vcpus_inline(host, vcpus);
+    }
+
+    /// The same without the cost of a call, for the path of inter-processor interrupts.
+    #[inline(always)]
+    pub(super) fn notify_vcpus_inline<H: Host>(&self, host: &H, vcpus: VcpuMask) {
         for vcpu in vcpus {
             match self.vcpus[vcpu.index()].request_attention() {
                 Some(core) if core == host.core() => {}

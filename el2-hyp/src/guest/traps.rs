@@ -293,7 +293,7 @@ impl Guest {
     #[inline]
     fn send_sgi<H: Host>(&self, host: &H, vcpu: VcpuId, value: u64, kind: SgiKind) -> u64 {
         let to_notify = self.vgic.lock().sgi1r(vcpu, value, kind);
-        self.notify_vcpus(host, to_notify);
+        self.notify_vcpus_inline(host, to_notify);
         0
     }
 
