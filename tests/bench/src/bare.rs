@@ -107,7 +107,8 @@ fn device_tree(kernel: &std::path::Path, initrd: &std::path::Path, command_line:
         gic: GuestGic::V3,
         command_line,
         initrd: layout.initrd,
-        virtio: &[],
+        // The power key.
+        virtio: &[0],
         // Hearth's guests have seeds, too; they cost a kernel time.
         timer_errata: &[],
         seeds: Some(Seeds {
