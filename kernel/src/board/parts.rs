@@ -36,8 +36,8 @@ use crate::{alert, info, warn};
 
 const _: () = assert!(
     2 * MAX_GROUPS + MAX_BOARD_GUESTS * MAX_GUEST_VOLUMES + MAX_JOBS
-        <= storage::requests::MAX_CLIENTS,
-    "the pool's queue has two clients for each replica, and one for each local volume and job"
+        < storage::requests::MAX_CLIENTS,
+    "the pool's queue has two clients for each replica, one for each local volume and job, and one for images"
 );
 
 /// Where each part of a board lives.

@@ -454,7 +454,8 @@ impl<'a> Block<'a> {
 
     /// Fails all requests in flight, because the board's disk is broken and will never complete them.
     pub fn lose_disk(&mut self, memory: &GuestMemory, signals: &Signals) {
-        if let Backend::Local(local) = &self.backend {
+        if let Backend::Local(local) = &mut self.backend {
+            local.abandon_next_parts();
             for tag in local.tags() {
                 self.complete(memory, signals, (tag, false), &mut NoDisk);
             }

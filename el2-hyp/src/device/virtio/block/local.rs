@@ -136,6 +136,11 @@ impl Local {
         self.between_parts != 0
     }
 
+    /// Counts the requests that wait between two parts as submitted, so that they can be failed like the others.
+    pub fn abandon_next_parts(&mut self) {
+        self.between_parts = 0;
+    }
+
     /// Takes the last slot of a new device out of use.
     pub fn give_up_slot(&mut self) {
         self.usable >>= 1;

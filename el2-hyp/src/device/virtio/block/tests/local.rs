@@ -305,6 +305,17 @@ fn the_next_part_waits_for_room_and_holds_up_no_reboot() {
 }
 
 #[test]
+fn a_request_fails_if_the_disk_breaks_between_its_parts() {
+    let (mut scene, buffer) = with_long_buffer();
+    let status = scene.ask(IN, 0, &[buffer]);
+    scene.serve_all();
+    scene.disk.depth = 0;
+    scene.complete(0, true);
+    scene.block.lose_disk(&scene.ram, &scene.signals);
+    assert!(scene.driver.take(&scene.ram).is_some() && scene.bytes(status, 1) == [FAILED]);
+}
+
+#[test]
 fn a_part_dirties_only_its_own_pages() {
     let (mut scene, buffer) = with_long_buffer();
     scene.ask(IN, 0, &[buffer]);
