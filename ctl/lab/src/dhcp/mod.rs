@@ -28,6 +28,9 @@ const PROBE_INTERVAL: u64 = 500_000_000;
 const MAX_PROBES: u32 = 60;
 /// Clients with a probe in flight.
 const MAX_PENDING: usize = 256;
+/// Further messages are dropped. Each may cost file I/O on the thread that carries the boards' heartbeats.
+const MAX_MESSAGES_PER_SECOND: u32 = 100;
+const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
 /// Some clients ignore a message that is shorter than BOOTP's (RFC 1542, section 2.1).
 const MIN_MESSAGE_BYTES: usize = 300;
 /// The holder of an address that a client has declined.
@@ -88,6 +91,9 @@ pub struct DhcpServer {
     leases: Leases,
     probes: BTreeMap<[u8; 6], Probe>,
     outgoing: Vec<Vec<u8>>,
+    /// The second of the last message, and how many more may come in it.
+    second: u64,
+    messages_left: u32,
 }
 
 /// A guest serves DHCP at this address, so the lab should not.
@@ -102,7 +108,20 @@ impl DhcpServer {
             leases,
             probes: BTreeMap::new(),
             outgoing: Vec::new(),
+            second: 0,
+            messages_left: MAX_MESSAGES_PER_SECOND,
         }
+    }
+
+    /// Counts a message, and returns false if there are too many.
+    fn admit(&mut self, now: Time) -> bool {
+        let second = now.0 / NANOSECONDS_PER_SECOND;
+        if second != self.second {
+            (self.second, self.messages_left) = (second, MAX_MESSAGES_PER_SECOND);
+        }
+        let is_admitted = self.messages_left > 0;
+        self.messages_left -= u32::from(is_admitted);
+        is_admitted
     }
 
     /// Looks at a frame on the lab's link.
@@ -112,7 +131,7 @@ impl DhcpServer {
             self.probes
                 .retain(|_, it| it.discover.is_some() || it.address != arp.sender);
         }
-        let Some(message) = Message::parse(frame) else {
+        let Some(message) = Message::parse(frame).filter(|_| self.admit(now)) else {
             return Ok(());
         };
         let Message {

@@ -141,6 +141,7 @@ fn malformed_requests_leave_it_serving() {
         // Without a UDP checksum the damage reaches the parser.
         frame[40..42].fill(0);
         for at in 0..frame.len() {
+            rig.now.0 += NANOSECONDS_PER_SECOND;
             let mut damaged = frame.clone();
             damaged[at] ^= 0xf3;
             let _ = rig.server.receive(rig.now, &damaged);
@@ -152,4 +153,20 @@ fn malformed_requests_leave_it_serving() {
         rig.server.poll(due);
     }
     assert_ne!(rig.boot(2), rig.boot(1));
+}
+
+#[test]
+fn a_flood_of_requests_is_cut_short() {
+    let mut rig = Rig::new();
+    rig.boot(1);
+    for seconds in 1..=2 {
+        rig.now.0 += NANOSECONDS_PER_SECOND;
+        for _ in 0..3 * MAX_MESSAGES_PER_SECOND {
+            rig.server.receive(rig.now, &rig.sent[1]).unwrap();
+        }
+        assert_eq!(
+            rig.server.outgoing.len() as u32,
+            seconds * MAX_MESSAGES_PER_SECOND
+        );
+    }
 }
