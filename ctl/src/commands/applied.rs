@@ -10,6 +10,13 @@ pub fn record(client: &Client, digest: &str) {
     note_failure(update(client, |applied| Ok(applied.set(digest)?)));
 }
 
+/// Warns, in a lab, that a failed `apply` is not recorded.
+pub fn note_unfinished(client: &Client) {
+    note_failure(update(client, |_| {
+        Err(Code::Failed.error("the change is not complete"))
+    }));
+}
+
 /// Runs a command that makes the same change to the cluster and to its configuration file.
 pub fn saving<T>(client: &mut Client, command: impl FnOnce(&mut Client) -> Result<T>) -> Result<T> {
     if client.network_name().is_none() {

@@ -48,13 +48,19 @@ impl Cluster {
         let _ = fs::remove_dir_all(paths::results().join(test));
         let lab = format!("smp = 1\ndisk_size = \"8G\"\n{lab}\n");
         let cluster = Self::new(test, &package.on(&BOARDS).in_lab(&lab));
-        cluster.good(&[
+        cluster.bring_up();
+        cluster
+    }
+
+    /// Runs `hearth up` in its folder.
+    #[track_caller]
+    pub fn bring_up(&self) {
+        self.good(&[
             "up",
             "cluster.toml",
             "--folder=lab",
             &path_option("image", &paths::image()),
         ]);
-        cluster
     }
 
     /// Kills all boards, and then restarts them.

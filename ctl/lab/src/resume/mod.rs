@@ -123,6 +123,12 @@ pub fn choose_packages(folder: &Path, repacked: &[Repacked]) -> Result<Option<St
     if !resumes || !applied.0.exists() {
         applied.set(&digest)?;
     }
+    if !applied.is(&digest) {
+        return Ok(Some(
+            "the cluster resumes from its disks, but may differ from its file: run `hearth apply`"
+                .into(),
+        ));
+    }
     if resumes || boards.iter().all(|it| it.journal.is_none()) {
         return Ok(None);
     }

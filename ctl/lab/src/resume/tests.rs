@@ -95,6 +95,8 @@ fn only_an_applied_change_keeps_the_packages() {
     for _ in 0..2 {
         assert!(lab.up().contains("resumes") && lab.package() == before);
     }
+    lab.pack("web", BOARDS);
+    assert!(lab.up().contains("may differ from its file"));
     let edited = lab.pack("mail", BOARDS);
     assert!(lab.up().contains("changes that were not applied") && lab.package() != before);
     assert_eq!(dropped(&first.state, &edited.state), ["guest web"]);

@@ -58,8 +58,15 @@ fn a_disk_from_another_hypervisor_boots_as_a_compressed_vmdk() {
         GUEST,
         "--image=disk.vmdk.zst",
         "--memory=256M",
+        "--save",
     ]);
     Console::of_shell(cluster, GUEST);
     // Its firmware is in no board's package.
     Console::after_boot(cluster, GUEST, || cluster.power_cycle());
+
+    // The file has changed since the cluster was founded, and a new cluster would start the guest.
+    cluster.good(&["guest", "shutdown", GUEST]);
+    cluster.good(&["down"]);
+    cluster.bring_up();
+    cluster.wait_for_reason("is stopped");
 }
