@@ -1,41 +1,29 @@
 //! A guest's disks: over an image of the package, or a volume of the board.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use cluster_proto::limits::REPLICAS;
 use cluster_proto::manifest::{
-    Backing, BoardNumber, Disk, DiskSize, MAX_DISKS, MemoryMib, Name, ReplicaRules,
+    Backing, BoardNumber, Disk, DiskSize, MemoryMib, Name, ReplicaRules,
 };
-use hearth_common::source::{Problem, resolve};
+use hearth_common::source::resolve;
 use hearth_common::units::Unit;
-use toml::de::DeTable;
 
 use super::content::Use;
 use super::disk_names::{disk_name, serial};
 use super::images::{Images, VolumeImage};
-use super::iso::{EXAMPLE_ISO, read_iso};
 use super::keys::{Keys, Located};
 use super::new_volume::{NewVolume, VolumeOrigin};
-use super::replica_rules::DeclaredRules;
 use super::role::Role;
-use super::values::{limit, read_memory};
-use super::volume_options::{PoolKeys, check_disposable, read_pool_keys};
+use super::values::read_memory;
+use super::volume_options::{PoolKeys, read_pool_keys};
 
-const EXAMPLE_IMAGE: &str = "image = \"root.ext4\"";
+pub const EXAMPLE_IMAGE: &str = "image = \"root.ext4\"";
 const EXAMPLE_VOLUME: &str = "volume = \"web-data\"";
 pub const EXAMPLE_COPIES: &str = "copies = 2";
 const EXAMPLE_SIZE: &str = "size = \"8G\"";
 const EXAMPLE_OVERLAY: &str = "overlay = \"256M\"";
-/// The keys that only a volume has.
-const VOLUME_KEYS: [&str; 6] = [
-    "volume",
-    "copies",
-    "min_copies",
-    "replica_timeout",
-    super::keys::FORMER_TIMEOUT_KEY,
-    "replace_after",
-];
 /// The largest `size`, MiB: below 2 TiB.
 const MAX_SIZE_MIB: u32 = (1 << 21) - 1;
 
@@ -112,101 +100,8 @@ impl Owner<'_> {
     }
 }
 
-/// The tables of a guest's disks.
-pub fn disk_tables<'a, 'i>(
-    keys: &mut Keys<'_, 'a, 'i>,
-    role: Role,
-) -> Vec<Located<&'a DeTable<'i>>> {
-    let tables = keys.tables("disk", role.disk_heading());
-    limit(keys, &tables, MAX_DISKS, ("a guest", "disks"));
-    tables
-}
-
-/// The disks of a guest, if all are sound.
-pub fn read_disks(
-    tables: &[Located<&DeTable<'_>>],
-    owner: &Owner<'_>,
-    (images, volumes): (&mut Images, &mut Volumes),
-    problems: &mut Vec<Problem>,
-) -> Option<Vec<PlannedDisk>> {
-    let mut names = HashSet::new();
-    let (mut disks, mut declared) = (BTreeMap::<_, PlannedDisk>::new(), DeclaredRules::default());
-    let mut ordered: Vec<_> = tables.iter().take(MAX_DISKS).enumerate().collect();
-    // An ISO takes its defaults from the other disks.
-    ordered.sort_by_key(|it| it.1.value.contains_key("iso"));
-    for (position, table) in ordered {
-        let mut keys = Keys::new(
-            table.value,
-            table.span.clone(),
-            owner.role.disk_heading(),
-            problems,
-        );
-        if owner.role != Role::Guest && !keys.has("template") {
-            keys.require("image", EXAMPLE_IMAGE);
-            for key in VOLUME_KEYS {
-                keys.refuse(
-                    key,
-                    "members come and go, and keep no data; give the volume to a [[guest]], or add a `template` of \
-                     which each member gets a clone",
-                );
-            }
-        }
-        if let Role::Template { scales, .. } = owner.role {
-            check_disposable(&mut keys, scales);
-            keys.refuse("iso", "install in a [[guest]], and give the group a `template` that is made from its volume");
-        }
-        let disk = if keys.has("iso") {
-            let model = disks.values().find(|it| it.written_volume().is_some());
-            read_iso(&mut keys, owner, model, images, volumes, &mut names)
-        } else {
-            // Asking for the key lets a misspelt one get its suggestion.
-            keys.text("iso", EXAMPLE_ISO);
-            read_disk(&mut keys, owner, images, volumes, &mut names)
-        };
-        // An invalid disk counts as fully replicated, so that its rules cause no further errors.
-        let copies = disk
-            .as_ref()
-            .map_or(Some(REPLICAS as u8), PlannedDisk::copies);
-        declared.read(&mut keys, copies.unwrap_or(1));
-        keys.finish();
-        disks.extend(disk.map(|it| (position, it)));
-    }
-    let mut disks: Vec<_> = disks.into_values().collect();
-    for planned in &mut disks {
-        if let Backing::Replicated { rules, .. } = &mut planned.disk.backing {
-            *rules = declared.rules(rules.copies);
-        }
-    }
-    let all = (disks.len() == tables.len()).then_some(disks)?;
-    check_copies(tables, &all, problems);
-    Some(all)
-}
-
-/// Notes a volume on fewer boards than another: it would keep the guest on those, and the other's further copies would
-/// be of no use.
-fn check_copies(
-    tables: &[Located<&DeTable<'_>>],
-    disks: &[PlannedDisk],
-    problems: &mut Vec<Problem>,
-) {
-    let most = disks
-        .iter()
-        .filter_map(PlannedDisk::copies)
-        .max()
-        .unwrap_or(1);
-    let mut volumes = tables.iter().zip(disks.iter().map(PlannedDisk::copies));
-    if let Some((table, Some(fewer))) = volumes.find(|it| it.1.is_some_and(|it| it < most)) {
-        let boards = ["one board", "two boards", "three boards"];
-        let [fewer, others] = [fewer, most].map(|it| boards[usize::from(it) - 1]);
-        let message = format!("this volume is on {fewer}, and others of the guest are on {others}");
-        let help = format!(
-            "write copies = {most} for each volume of the guest: all of them change together"
-        );
-        problems.push(Problem::at(table.span.clone(), message, help));
-    }
-}
-
-fn read_disk(
+/// Reads a disk that is no ISO. `names` collects the names of the guest's disks.
+pub fn read_disk(
     keys: &mut Keys<'_, '_, '_>,
     owner: &Owner<'_>,
     images: &mut Images,

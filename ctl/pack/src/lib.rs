@@ -28,6 +28,7 @@ mod devices;
 pub mod disk;
 mod disk_format;
 mod disk_image;
+mod disk_list;
 mod disk_names;
 mod disks;
 mod firmware_disks;

@@ -89,3 +89,7 @@ pub fn write(address: u64, bytes: &[u8]) -> Result<(), Exit> {
     unsafe { translate(address, WRITE)?.copy_from(bytes.as_ptr(), bytes.len()) };
     Ok(())
 }
+
+// PSCI functions.
+pub const SYSTEM_OFF: u64 = 0x8400_0008;
+pub const SYSTEM_RESET: u64 = 0x8400_0009;

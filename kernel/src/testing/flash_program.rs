@@ -8,8 +8,7 @@ use el2_hyp::arch::enter::Frame;
 use el2_hyp::arch::model::Exit;
 use el2_hyp::machine::{FIRMWARE_BASE, FIRMWARE_BYTES, RAM_BASE, VARIABLES_BASE};
 
-use super::cpu::{load, psci, read, store, write, yield_core};
-use super::program::{SYSTEM_OFF, SYSTEM_RESET};
+use super::cpu::{SYSTEM_OFF, SYSTEM_RESET, load, psci, read, store, write, yield_core};
 
 pub const FIRMWARE: &[u8] = b"firmware";
 

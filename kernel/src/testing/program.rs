@@ -7,7 +7,9 @@ use el2_hyp::arch::enter::Frame;
 use el2_hyp::arch::model::{self, Exit};
 use el2_hyp::machine::{RAM_BASE, UART_BASE, VIRTIO_BASE, WATCHDOG_CONTROL_BASE};
 
-use super::cpu::{PAGE, load, psci, read, register, store, write, yield_core};
+use super::cpu::{
+    PAGE, SYSTEM_OFF, SYSTEM_RESET, load, psci, read, register, store, write, yield_core,
+};
 use super::disk_program::{self, DISK_USER};
 use super::flash_program::{self, FIRMWARE};
 
@@ -188,7 +190,3 @@ fn queue_frame(frame: &Frame) -> Result<(), Exit> {
     write(AVAILABLE + 4 + 2 * u64::from(index), &index.to_le_bytes())?;
     write(AVAILABLE + 2, &available.wrapping_add(1).to_le_bytes())
 }
-
-// PSCI functions.
-pub const SYSTEM_OFF: u64 = 0x8400_0008;
-pub(super) const SYSTEM_RESET: u64 = 0x8400_0009;

@@ -16,7 +16,7 @@ use crate::boards::drain::remaining_guests;
 use crate::connection::successor_name;
 use crate::create::entry::Purpose;
 use crate::create::images::upload_and_create;
-use crate::guests::shutdown;
+use crate::guests::stopping;
 use crate::standalone::find_guest;
 use crate::submit::submit;
 use crate::volumes::drop_replica::DroppedReplica;
@@ -116,7 +116,7 @@ impl Executor<'_> {
         let (mut before, mut since) = (Vec::new(), self.client.stopwatch());
         let waited = wait_for(self.client, None, &mut |client: &mut Client| {
             let (now, grace) = match client.view() {
-                Ok(view) => (pending(client, &view)?, shutdown::longest_grace(&view)),
+                Ok(view) => (pending(client, &view)?, stopping::longest_grace(&view)),
                 Err(error) => (vec![error.message], Duration::ZERO),
             };
             if now != before {
@@ -263,11 +263,11 @@ impl Executor<'_> {
     }
 
     fn stop(&mut self, guest: GuestId, name: &str) -> Result<()> {
-        let stop = shutdown::stop_operation(&self.client.view()?, guest);
+        let stop = stopping::stop_operation(&self.client.view()?, guest);
         submit(self.client, stop)?;
         self.wait(|_, view| {
             let wait = view.is_owned(guest).then(|| format!("{name} is stopping"));
-            Ok(Vec::from_iter(shutdown::progress(view, guest).or(wait)))
+            Ok(Vec::from_iter(stopping::progress(view, guest).or(wait)))
         })
     }
 

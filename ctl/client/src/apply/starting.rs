@@ -10,7 +10,7 @@ use hearth_pack::Size;
 
 use crate::clock::Stopwatch;
 use crate::guests::trouble::guest_trouble;
-use crate::guests::{shutdown, unstarted};
+use crate::guests::{stopping, unstarted};
 use crate::{Client, ClusterView, Code, Error, Result, replicas, words};
 
 /// The wait ends once a guest has failed to start as often as there are boards, and at least this often.
@@ -31,7 +31,7 @@ pub fn watch(
         let Some(state) = state(view, guest) else {
             return Ok(Vec::new());
         };
-        if let Some(progress) = shutdown::progress(view, guest) {
+        if let Some(progress) = stopping::progress(view, guest) {
             return Ok(vec![progress]);
         }
         if let State::Failing(why) = &state {

@@ -8,7 +8,7 @@ use cluster_proto::state::types::{Guest, Membership, Operation, Phase};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::guests::shutdown;
+use crate::guests::stopping;
 use crate::migrate::progress::{self, MigrationProgress};
 use crate::protection::obstacles;
 use crate::submit::{share_cores, submit};
@@ -173,7 +173,7 @@ pub(crate) fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<String
             let moves = format!("{name} is migrating to {to}");
             return progress::with_progress(moves, &MigrationProgress::of(view, id));
         }
-        if let Some(progress) = shutdown::progress(view, id) {
+        if let Some(progress) = stopping::progress(view, id) {
             return progress;
         }
         if guest.phase == Phase::Starting {

@@ -10,6 +10,7 @@ pub mod nics;
 pub mod overlays;
 pub mod shutdown;
 pub(crate) mod silent;
+pub(crate) mod stopping;
 pub(crate) mod trouble;
 pub(crate) mod unstarted;
 

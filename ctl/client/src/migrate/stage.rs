@@ -4,7 +4,7 @@ use cluster_proto::ids::{BoardId, Epoch, GuestId, Index, MigrationId};
 use cluster_proto::placement::{Verdict, choose_live, pinned_by_volume, verdict, verdict_live};
 use cluster_proto::state::types::{Denied, Event, EventKind, Guest, Origin, Phase, Reason, Wanted};
 
-use crate::guests::shutdown::stop_command;
+use crate::guests::stopping::stop_command;
 use crate::{ClusterView, words};
 
 /// Why a running guest's latest migration was aborted, unless another one is in flight.

@@ -8,7 +8,7 @@ use hearth_pack::FullClusterState;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::guests::shutdown::stop_command;
+use crate::guests::stopping::stop_command;
 use crate::planned::refusal;
 use crate::protection::obstacles;
 use crate::status::ClusterStatus;

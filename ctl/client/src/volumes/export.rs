@@ -16,7 +16,7 @@ use super::read::{Destination, read_volume};
 use super::repair::{damage_of, first_sound};
 use super::source;
 use crate::boards::damage::Damage;
-use crate::guests::shutdown::stop_command;
+use crate::guests::stopping::stop_command;
 use crate::partial_file::{Access, PartialFile, replaced_file};
 use crate::planned::{Loss, Planned, authorize};
 use crate::{Client, ClusterView, Code, Plan, Preview, Result};

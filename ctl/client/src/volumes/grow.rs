@@ -15,7 +15,7 @@ use super::disks::{
 };
 use super::job::{Job, Task};
 use super::task::{run_task, wire_name};
-use crate::guests::shutdown::stop_command;
+use crate::guests::stopping::stop_command;
 use crate::planned::{Planned, authorize, refusal};
 use crate::words::listed;
 use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait};

@@ -15,7 +15,7 @@ use crate::events::happened_at;
 use crate::guest_agent::{ClaimedAddress, claimed_addresses};
 use crate::guests::addresses::{GuestAddress, LearnedAddressTable};
 use crate::guests::nics::{self, NicStats};
-use crate::guests::{boot_failure, overlays, shutdown, silent, unstarted};
+use crate::guests::{boot_failure, overlays, silent, stopping, unstarted};
 use crate::ids::{DesiredState, FormatId, ManagerId, PhaseId, ReasonId, VerdictId};
 use crate::protection::ProtectionStatus;
 use crate::replicas::{self, ReplicaSetStatus};
@@ -311,7 +311,7 @@ pub fn explain(view: &ClusterView, id: GuestId) -> Option<GuestExplanation> {
         protection: ProtectionStatus::of(view, id),
     };
     explanation.notes = notes(&explanation, view, id, why.owner);
-    explanation.notes.splice(..0, shutdown::progress(view, id));
+    explanation.notes.splice(..0, stopping::progress(view, id));
     let unreached = why.owner.and_then(|owner| out_of_reach(view, owner));
     explanation.notes.extend(unreached);
     let moves = view
