@@ -165,7 +165,11 @@ fn a_flood_of_requests_is_cut_short() {
             rig.server.receive(rig.now, &rig.sent[1]).unwrap();
         }
         assert_eq!(
-            rig.server.outgoing.len() as u32,
+            rig.server
+                .outgoing
+                .iter()
+                .filter_map(|it| Message::parse(it))
+                .count() as u32,
             seconds * MAX_MESSAGES_PER_SECOND
         );
     }
