@@ -38,15 +38,23 @@ const CLUSTER: &str = "run_keeps_a_guest_alive";
 const SHELL: &str = "protect::a_shell_goes_on_when_its_board_is_killed";
 const LAB: &str = "a_client_of_this_machine_reaches_redis";
 const VOLUMES: &str = "volumes_are_made_and_listed";
+const CLOUD: &str =
+    "cloud::a_cloud_image_is_set_up_updated_frozen_and_cloned, with another image and sizes";
 const CARDS: &str = "a_cluster_of_real_boards_gets_its_cards";
 
 /// Each command, with the test that runs it.
-const COMMANDS: [(&str, &str); 35] = [
+const COMMANDS: [(&str, &str); 37] = [
     (
         "cargo install --git URL hearth",
         "install::cargo_installs_a_tool_with_the_same_image",
     ),
     ("hearth up", "quick::an_empty_folder_becomes_a_cluster"),
+    (
+        "hearth guest create nas --image debian-13-genericcloud-arm64.qcow2 --memory 1G --size 16G \
+         --ssh-key ~/.ssh/id_ed25519.pub",
+        CLOUD,
+    ),
+    ("hearth guest ssh nas", CLOUD),
     ("target/hearth up scripts/shell.toml", SHELL),
     ("target/hearth guest console shell", SHELL),
     (
