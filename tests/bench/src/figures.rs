@@ -182,9 +182,11 @@ pub const DRBD: &[Figure] = VOLUMES.split_at(POOL.len() + REPLICAS.len()).1;
 
 /// The figures of `bench migrate`. The peers' are KVM's with QEMU at its defaults but for an unlimited bandwidth,
 /// counted on the same emulated board: the busy guest's.
-pub const MIGRATE: [Figure; 10] = [
+pub const MIGRATE: [Figure; 11] = [
     figure("downtime_idle_ms", 0.2, 3),
     kvm(figure("downtime_busy_ms", 0.2, 3), 66.0),
+    // The 256 pages of a whole burst take 3.3 ms.
+    figure("downtime_busy_worst_ms", 3.5, 3),
     kvm(figure("total_ms", 645.0, 1), 760.0),
     figure("wire_ratio", 1.01, 4),
     figure("fault_instructions", 1500.0, 1),
@@ -196,7 +198,7 @@ pub const MIGRATE: [Figure; 10] = [
 ];
 
 /// Those of [`MIGRATE`] that two moves give.
-pub const MOVES: &[Figure] = MIGRATE.split_at(4).0;
+pub const MOVES: &[Figure] = MIGRATE.split_at(5).0;
 
 /// The figures of a guest that is protected.
 pub const PROTECT: [Figure; 9] = [
