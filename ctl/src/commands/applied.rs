@@ -39,6 +39,6 @@ fn update(client: &Client, change: impl FnOnce(AppliedConfiguration) -> Result<(
 
 fn note_failure(result: Result<()>) {
     print_notes(result.err().map(|why| {
-        format!("{why}: run `hearth apply` before `hearth down`, or the next `hearth up` founds the cluster anew")
+        format!("{why}: run `hearth apply` before `hearth down`, or the next `hearth up` founds the cluster again")
     }));
 }

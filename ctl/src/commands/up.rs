@@ -25,7 +25,7 @@ It waits for 180 s by default, and creates missing volumes meanwhile; after --no
 Ctrl-C ends only the waiting; `hearth down` ends the lab and its witnesses.
 
 Boards with disks resume their cluster. If the configuration has changes that were not applied, the cluster is \
-founded anew: volumes are kept, and whatever else is not in the file is dropped.
+founded again: volumes are kept, and whatever else is not in the file is dropped.
 
 Without a configuration (no argument, no HEARTH_CLUSTER, no cluster.toml here) an empty folder gets one, of three \
 boards and a web server, and that is started.";

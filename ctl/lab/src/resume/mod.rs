@@ -151,7 +151,7 @@ pub fn choose_packages(folder: &Path, repacked: &[Repacked]) -> Result<Option<St
         Some(names) => format!(" Dropped: {}.", names.join(", ")),
     };
     Ok(Some(format!(
-        "the cluster is founded anew, because {cause}.{loss} Guests start as the file says, even if they were stopped. \
+        "the cluster is founded again, because {cause}.{loss} Guests start as the file says, even if they were stopped. \
          Volumes are kept: a [[guest]] that names one, and `hearth apply`, put it to use again"
     )))
 }

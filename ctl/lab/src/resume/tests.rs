@@ -106,7 +106,7 @@ fn only_an_applied_change_keeps_the_packages() {
 fn packages_for_other_addresses_are_not_kept() {
     let lab = Lab::used();
     lab.apply("db", &BOARDS.replace("10.7", "10.8"));
-    assert!(lab.up().contains("founded anew, because its boards"));
+    assert!(lab.up().contains("founded again, because its boards"));
 }
 
 #[test]
