@@ -50,6 +50,18 @@ impl fmt::Display for GuestAddress {
     }
 }
 
+/// Whether it makes sense to connect to a guest at this address. A guest can claim any address, but must not direct a
+/// client at the loopback or link-local services of the operator's machine.
+pub fn is_plausible(address: &IpAddr) -> bool {
+    // An IPv4-mapped address leads to the same place as the IPv4 address in it.
+    let address = address.to_canonical();
+    let is_link_local = match address {
+        IpAddr::V4(it) => it.is_link_local() || it.is_broadcast(),
+        IpAddr::V6(it) => it.is_unicast_link_local(),
+    };
+    !(is_link_local || address.is_loopback() || address.is_unspecified() || address.is_multicast())
+}
+
 /// The addresses that boards have learned. The default has none.
 #[derive(Debug, Default)]
 pub(crate) struct LearnedAddressTable(Vec<(GuestId, LearnedAddresses)>);
@@ -180,4 +192,29 @@ fn ask_owner(
         }
     }
     Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn local_addresses_that_a_guest_claims_are_ignored() {
+        let all = [
+            "127.0.0.1",
+            "0.0.0.0",
+            "169.254.7.7",
+            "224.0.0.1",
+            "::1",
+            "fe80::1",
+            "::ffff:127.0.0.1",
+            "10.7.0.130",
+            "fd00::7",
+        ];
+        let kept: Vec<_> = all
+            .into_iter()
+            .filter(|it| is_plausible(&it.parse().unwrap()))
+            .collect();
+        assert_eq!(kept, ["10.7.0.130", "fd00::7"]);
+    }
 }

@@ -150,7 +150,7 @@ fn wait_for_sshd(client: &mut Client, name: &str, port: u16, wait: Wait) -> Resu
             .collect();
         candidates.extend(seen);
         let mut pending = Vec::new();
-        for address in candidates.into_iter().filter(is_plausible) {
+        for address in candidates.into_iter().filter(addresses::is_plausible) {
             let route = match (&lab, address) {
                 (None, _) => Route {
                     address: SocketAddr::new(address, port),
@@ -188,42 +188,9 @@ fn wait_for_sshd(client: &mut Client, name: &str, port: u16, wait: Wait) -> Resu
     })
 }
 
-/// A guest can claim any address, but must not direct ssh at this machine's loopback or link-local services.
-fn is_plausible(address: &IpAddr) -> bool {
-    let is_link_local = match address {
-        IpAddr::V4(it) => it.is_link_local() || it.is_broadcast(),
-        IpAddr::V6(it) => it.is_unicast_link_local(),
-    };
-    !(is_link_local || address.is_loopback() || address.is_unspecified() || address.is_multicast())
-}
-
 /// A tunnel accepts every connection, so only the server's first byte shows that it runs.
 fn await_greeting(address: SocketAddr) -> io::Result<()> {
     let mut stream = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)?;
     stream.set_read_timeout(Some(GREETING_TIMEOUT))?;
     stream.read_exact(&mut [0])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn local_addresses_that_a_guest_claims_are_ignored() {
-        let all = [
-            "127.0.0.1",
-            "0.0.0.0",
-            "169.254.7.7",
-            "224.0.0.1",
-            "::1",
-            "fe80::1",
-            "10.7.0.130",
-            "fd00::7",
-        ];
-        let kept: Vec<_> = all
-            .into_iter()
-            .filter(|it| is_plausible(&it.parse().unwrap()))
-            .collect();
-        assert_eq!(kept, ["10.7.0.130", "fd00::7"]);
-    }
 }
