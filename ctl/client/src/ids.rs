@@ -34,6 +34,9 @@ macro_rules! identifiers {
         }
 
         impl $name {
+            /// Every identifier of this release, without `Unknown`.
+            pub const ALL: &[Self] = &[$(Self::$variant,)*];
+
             /// The identifier as it appears in JSON.
             pub fn as_str(self) -> &'static str {
                 match self {

@@ -77,6 +77,7 @@ pub fn page(status: &ClusterStatus, counted: &[CounterSet]) -> Page {
     cluster(&mut page, status);
     boards(&mut page, status);
     guests(&mut page, status);
+    super::health::add(&mut page, status);
     super::protection::add(&mut page, status);
     super::damage::add(&mut page, status);
     super::storage::add(&mut page, status);

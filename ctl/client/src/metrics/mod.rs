@@ -2,6 +2,9 @@
 
 mod damage;
 mod families;
+mod health;
+#[cfg(test)]
+mod monitoring_tests;
 mod protection;
 mod services;
 mod storage;

@@ -66,6 +66,12 @@ impl Page {
         }
     }
 
+    /// The names of all families, also of those without samples.
+    #[cfg(test)]
+    pub fn names(&self) -> Vec<String> {
+        self.0.iter().map(|family| family.name.clone()).collect()
+    }
+
     /// The families that have samples.
     pub fn finish(mut self) -> Metrics {
         self.0.retain(|family| !family.samples.is_empty());
