@@ -43,7 +43,7 @@
 //! | subject | modules |
 //! |---|---|
 //! | talking to boards | [`clock`], [`transport`], [`connection`], [`submit`], [`wait`] |
-//! | queries | [`status`], [`why`], [`events`], [`metrics`] |
+//! | queries | [`status`], [`why`], [`events`], [`metrics`], [`inventory`] |
 //! | boards and guests | [`boards`], [`guests`], [`migrate`], [`scheduling`], [`protection`], [`replicas`] |
 //! | guests' files and data | [`create`], [`clone`], [`volumes`], [`snapshots`], [`templates`], [`save`], [`restore`] |
 //! | inside a guest | [`guest_agent`] |
@@ -75,6 +75,7 @@ pub mod groups;
 pub mod guest_agent;
 pub mod guests;
 pub mod ids;
+pub mod inventory;
 mod load;
 pub mod lock;
 pub mod metrics;

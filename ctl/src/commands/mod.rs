@@ -17,6 +17,7 @@ pub mod group;
 pub mod guest;
 pub mod image;
 mod image_options;
+pub mod inventory;
 pub mod key;
 pub mod maintain;
 pub mod metrics;

@@ -8,6 +8,8 @@ mod create;
 mod damage;
 mod data_safety;
 mod groups;
+mod inventory;
+mod monitoring;
 mod output;
 mod protect;
 mod replicas;

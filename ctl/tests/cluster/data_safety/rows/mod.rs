@@ -20,7 +20,7 @@ use super::Step::{self, *};
 pub const NO_ROW: [&str; 3] = [
     // They change nothing.
     "board log, completions, events, guest list, manual, metrics, service list, show, status, symbolize, top, \
-     image list, volume list, why",
+     image list, inventory, volume list, why",
     // They pass keys or votes on, and store nothing of a guest.
     "guest console, guest ssh, witness",
     // They need QEMU or the real replication engine, so the system tests have them.
