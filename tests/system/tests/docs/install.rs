@@ -106,6 +106,16 @@ fn files(folder: &Path) -> String {
     ]))
 }
 
+/// Checks that the systemd units below `prefix` start the tool at that path.
+#[track_caller]
+fn assert_units_start(prefix: &Path, tool: &str) {
+    for name in ["hearth.service", "hearth-witness.service"] {
+        let unit = fs::read_to_string(prefix.join("lib/systemd/system").join(name));
+        let unit = unit.expect("a unit");
+        assert!(unit.contains(&format!("\nExecStart={tool} ")), "{unit}");
+    }
+}
+
 #[test]
 fn packages_bring_all_that_a_cluster_needs() {
     const NAME: &str = "packages_bring_all_that_a_cluster_needs";
@@ -143,12 +153,18 @@ fn packages_bring_all_that_a_cluster_needs() {
         "usr/share/bash-completion/completions/hearth",
         "usr/share/zsh/vendor-completions/_hearth",
         "usr/share/fish/vendor_completions.d/hearth.fish",
+        "usr/lib/systemd/system/hearth.service",
+        "usr/lib/systemd/system/hearth-witness.service",
+        "usr/lib/sysusers.d/hearth.conf",
+        "usr/share/hearth/monitoring/alerts.yml",
+        "usr/share/hearth/monitoring/dashboard.json",
     ] {
         assert!(
             brought.contains(&format!("./{file}\n")),
             "no {file} in {brought}"
         );
     }
+    assert_units_start(&root.join("usr"), "/usr/bin/hearth");
     let image = place.starts_a_cluster(&root.join("usr/bin/hearth"));
     assert!(
         image == fs::read(paths::image()).expect("the image"),
@@ -164,6 +180,7 @@ fn packages_bring_all_that_a_cluster_needs() {
         .arg(archive)
         .arg("-C")
         .arg(&local));
+    assert_units_start(&local, "/usr/local/bin/hearth");
     place.starts_a_cluster(&local.join("bin/hearth"));
     saw!(NAME, "a cluster from {made:?}");
 }
