@@ -187,6 +187,34 @@ impl<A: Authenticator> Client<A> {
         client
     }
 
+    /// Another client of the same tool, so that boards keep one session for both. It has its own requests, and needs
+    /// its own socket: a board replies to the endpoint that a frame came from. Whatever either sends must go through
+    /// [`Client::with_sequence`], or boards drop it as a replay.
+    #[must_use]
+    pub fn sibling(&self, entropy: u64) -> Self
+    where
+        A: Clone,
+    {
+        let mut random = Random(entropy);
+        Self {
+            auth: self.auth.clone(),
+            operator: random.nonzero(),
+            random,
+            requests: 0,
+            sessions: [const { Session::NEW }; BOARDS_MAX],
+            pending: None,
+            ..*self
+        }
+    }
+
+    /// Numbers the frames that `act` sends from `shared`, the last sequence number that any sibling has used.
+    pub fn with_sequence<T>(&mut self, shared: &mut u64, act: impl FnOnce(&mut Self) -> T) -> T {
+        self.sequence = self.sequence.max(*shared);
+        let result = act(self);
+        *shared = self.sequence;
+        result
+    }
+
     /// How many boards have proved that they live and have this tool's key.
     #[must_use]
     pub fn session_count(&self) -> usize {

@@ -27,7 +27,7 @@ pub(crate) use memory::anti_affinity_conflict;
 pub use memory::free_mib;
 use memory::{Accounting, guests_on, used_mib};
 use preemption::displace;
-pub use spare::{absorbs, lacks_service_memory, missing_spare};
+pub use spare::{absorbs, failover_targets, lacks_service_memory, missing_spare};
 pub(crate) use spare::{fits_instead_of, fits_somewhere};
 use spread::Crowding;
 pub(crate) use spread::crowding;

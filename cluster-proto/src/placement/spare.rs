@@ -27,15 +27,22 @@ pub fn absorbs<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     lost: BoardId,
 ) -> bool {
+    failover_targets(state, lost).all(|(_, target)| target.is_some())
+}
+
+/// Where each guest of `lost` that should run would go by that estimate, in the order of placement; `None` for one
+/// that fits nowhere.
+pub fn failover_targets<const B: usize, const G: usize, const D: usize>(
+    state: &ClusterState<B, G, D>,
+    lost: BoardId,
+) -> impl Iterator<Item = (GuestId, Option<BoardId>)> {
     let mut goes: [Option<BoardId>; G] = [None; G];
-    for _ in 0..G {
-        let next = state
+    let mut is_done = [false; G];
+    core::iter::from_fn(move || {
+        let (id, _, _) = state
             .owned_by(lost)
-            .filter(|(id, _, guest)| goes[id.at()].is_none() && guest.wanted == Wanted::Running)
-            .max_by_key(|(_, _, guest)| (guest.spec.priority, guest.spec.memory_mib));
-        let Some((id, _, _)) = next else {
-            return true;
-        };
+            .filter(|(id, _, guest)| !is_done[id.at()] && guest.wanted == Wanted::Running)
+            .max_by_key(|(_, _, guest)| (guest.spec.priority, guest.spec.memory_mib))?;
         let room = state.boards().find(|&(board, entry)| {
             let mut guests = guests_on(state, board);
             for (at, _) in goes.iter().enumerate().filter(|it| *it.1 == Some(board)) {
@@ -47,12 +54,9 @@ pub fn absorbs<const B: usize, const G: usize, const D: usize>(
                 && guests.iter().filter(|is_there| **is_there).count() <= BOARD_GUESTS
                 && used_mib(state, board, &guests, Accounting::All) <= entry.capacity.memory_mib
         });
-        let Some((board, _)) = room else {
-            return false;
-        };
-        goes[id.at()] = Some(board);
-    }
-    true
+        (goes[id.at()], is_done[id.at()]) = (room.map(|it| it.0), true);
+        Some((id, goes[id.at()]))
+    })
 }
 
 /// True if some board can run guest `id` without displacing another.

@@ -106,4 +106,14 @@ impl ClusterConfig {
             outline,
         })
     }
+
+    /// The files that it was read from, or would have been if they existed. A long-running program watches them.
+    pub fn files(&self) -> [PathBuf; 4] {
+        [
+            self.path.clone(),
+            hearth_pack::lock_path(&self.path),
+            self.key_file.clone(),
+            secret::former_path(&self.key_file),
+        ]
+    }
 }

@@ -164,6 +164,52 @@ pub fn kill(lab: &str, board: &str) -> Result<(), String> {
     client::get::<protocol::Done>(lab, protocol::Request::Kill { board }).map(drop)
 }
 
+/// What has been done to a board's power and cable.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Plugs {
+    /// The name of the board or witness.
+    pub board: String,
+    /// False once it was killed, or has ended by itself.
+    pub has_power: bool,
+    /// Whether its first NIC's link is cut in either direction.
+    pub is_cut: bool,
+}
+
+/// The plugs of a lab's boards.
+///
+/// # Errors
+/// If the lab does not tell.
+pub fn plugs(lab: &str) -> Result<Vec<Plugs>, String> {
+    let state: protocol::LabState = client::get(lab, protocol::Request::List)?;
+    let links: protocol::LinksState = client::get(lab, protocol::Request::Links)?;
+    let plugs = state.boards.into_iter().map(|board| {
+        let link = links.links.iter().find(|it| it.name == board.name);
+        Plugs {
+            has_power: !matches!(board.condition, protocol::Condition::Ended(_)),
+            is_cut: link.is_some_and(|it| it.from.faults.cut || it.to.faults.cut),
+            board: board.name,
+        }
+    });
+    Ok(plugs.collect())
+}
+
+/// Cuts the link of a board's first NIC, or joins it again. Its other faults stay.
+///
+/// # Errors
+/// Why the lab cannot.
+pub fn set_cut(lab: &str, board: &str, is_cut: bool) -> Result<(), String> {
+    let request = protocol::Request::Faults {
+        link: Some(board.into()),
+        direction: None,
+        switch: None,
+        change: protocol::Change {
+            cut: Some(is_cut),
+            ..Default::default()
+        },
+    };
+    client::ask(lab, request).map(drop)
+}
+
 /// Starts a board again.
 ///
 /// # Errors

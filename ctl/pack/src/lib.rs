@@ -83,7 +83,7 @@ pub use group::{DEFAULT_BUSY_PERCENT, PlannedGroup, is_member_name};
 pub use hearth_common::size::Size;
 pub use image_store::{Download, ImageError, ImageSource, ImageStore, scratch_folder};
 pub use images::{FoundImage, crc32c, digest};
-pub use lock::Lock;
+pub use lock::{Lock, path_of as lock_path};
 pub use machine::{DEFAULT_FIRMWARE_MEMORY_MIB, MachineKeys};
 pub use new_volume::{NewVolume, VolumeOrigin};
 pub use nic_address::{DhcpOptions, address_text, options_text};

@@ -75,7 +75,7 @@ pub fn read(path: &Path) -> Result<Option<Secret>, Failure> {
 }
 
 /// Where the former key is while the cluster's is changed.
-fn former_path(path: &Path) -> PathBuf {
+pub fn former_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".former");
     name.into()

@@ -163,6 +163,7 @@ impl Arguments {
                 .map(|it| it.display().to_string())
                 .unwrap_or_default(),
             image: uefi.image.clone(),
+            template: None,
             iso: uefi.iso.clone(),
             sha256: uefi.sha256.clone(),
             raw: uefi.raw,

@@ -1,8 +1,10 @@
 //! The [`Client`]: sends requests to a cluster's boards, and retransmits them until they are answered.
 //!
 //! This file has the exchanges. `open` chooses the key and checks board numbers, `view` combines the boards' answers
-//! into a [`ClusterView`], `names` looks things up in one, and `time_of_day` sets and reads the boards' clocks.
+//! into a [`ClusterView`], `follower` keeps one up to date, `names` looks things up in one, and `time_of_day` sets and
+//! reads the boards' clocks.
 
+mod follower;
 mod names;
 mod open;
 mod release;
@@ -13,6 +15,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddrV4;
 use std::ops::Deref;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use cluster_proto::bulk::{MAX_RING, frame as stream};
@@ -35,6 +38,7 @@ use crate::{
     CancelToken, ClusterConfig, Code, Environment, Error, ProgressSink, Result, WithCode as _,
 };
 
+pub use follower::Follower;
 pub use names::parse_name;
 pub(crate) use names::{SUCCESSOR_SUFFIX, successor_name, template_name};
 pub(crate) use release::{QUERIES_SINCE, REPORTS_SINCE, require_services};
@@ -72,6 +76,8 @@ pub struct Client {
     config: ClusterConfig,
     environment: Environment,
     protocol: Protocol<ClusterKey>,
+    /// The last sequence number that this client or a [sibling](Self::sibling) has used.
+    sequence: Arc<Mutex<u64>>,
     wire: Box<dyn Wire + Send>,
     started: Stopwatch,
     /// When the boards are next offered the time of day.
@@ -118,11 +124,12 @@ macro_rules! with_protocol {
             addresses: &$client.config.addresses,
             broken: None,
         };
-        let $protocol = &mut $client.protocol;
-        let done = {
+        // The lock is held while sending, so that siblings' frames leave in order and stay in the replay window.
+        let mut sequence = ($client.sequence.lock()).unwrap_or_else(PoisonError::into_inner);
+        let done = $client.protocol.with_sequence(&mut sequence, |$protocol| {
             let $send: &mut dyn FnMut(BoardId, &[u8]) = &mut |board, bytes| out.send(board, bytes);
             $body
-        };
+        });
         match out.broken {
             Some(error) => Err(broken(&error)),
             None => Ok(done),
@@ -145,7 +152,30 @@ impl Client {
         let entropy = secret::random_number().code(Code::Failed)?;
         let key = FrameKey::new(*key, config.outline.cluster.as_str());
         let protocol = Protocol::new(ClusterKey::BLANK, &key.key, key.cluster, boards, entropy);
+        Self::open(config, environment, protocol, key, Arc::default())
+    }
+
+    /// Opens another client in this one's session. A board keeps only four sessions, so a program that talks to the
+    /// cluster from several threads gives each a sibling.
+    ///
+    /// # Errors
+    /// The transport cannot be opened.
+    pub fn sibling(&self) -> Result<Self> {
+        let entropy = secret::random_number().code(Code::Failed)?;
+        let (protocol, key) = (self.protocol.sibling(entropy), self.key);
+        let sequence = self.sequence.clone();
+        Self::open(&self.config, &self.environment, protocol, key, sequence)
+    }
+
+    fn open(
+        config: &ClusterConfig,
+        environment: &Environment,
+        protocol: Protocol<ClusterKey>,
+        key: FrameKey,
+        sequence: Arc<Mutex<u64>>,
+    ) -> Result<Self> {
         Ok(Self {
+            sequence,
             outline: config.outline.clone(),
             config: config.clone(),
             environment: environment.clone(),
@@ -284,6 +314,10 @@ impl Client {
 
     /// Fetches a board's report on itself and its peers; `None` if it does not answer.
     pub fn peers(&mut self, board: BoardId) -> Result<Option<BoardReport>> {
+        self.peers_within(board, PEERS_TIMEOUT)
+    }
+
+    fn peers_within(&mut self, board: BoardId, timeout: Duration) -> Result<Option<BoardReport>> {
         if self
             .config
             .addresses
@@ -294,7 +328,7 @@ impl Client {
         {
             return Ok(None);
         }
-        match self.ask(Question::Peers { board }, PEERS_TIMEOUT)? {
+        match self.ask(Question::Peers { board }, timeout)? {
             Some(Response::Peers(report)) => Ok(Some(report)),
             _ => {
                 tracing::debug!(board = self.board_name(board), "no answer");

@@ -73,6 +73,11 @@ impl ClusterView {
         self.reports.get(board.at())?.as_ref()
     }
 
+    /// Whether this view's state is the one that a board with this status has committed.
+    pub(super) fn has(&self, status: &Status) -> bool {
+        (status.era, status.commit) == (self.era, self.state.index)
+    }
+
     /// Whether `board` answered, or another one that did hears it.
     pub fn is_heard(&self, board: BoardId) -> bool {
         let reported = self.reports.iter().flatten();
@@ -150,7 +155,16 @@ impl Client {
     /// # Errors
     /// [`Code::Unreachable`] if no board answers; [`Code::Busy`] if the state keeps changing during the read.
     pub fn view(&mut self) -> Result<ClusterView> {
-        let mut reports = self.reports()?;
+        let reports = self.reports()?;
+        self.view_from(reports, None)
+    }
+
+    /// Completes a view from the boards' reports. The state of `previous` is reused if the source has no newer one.
+    pub(super) fn view_from(
+        &mut self,
+        mut reports: Vec<Option<BoardReport>>,
+        previous: Option<&ClusterView>,
+    ) -> Result<ClusterView> {
         let Some((source, leader)) = best_source(&reports) else {
             return Err(self.nobody_answers());
         };
@@ -158,7 +172,11 @@ impl Client {
             self.send_time(&reports)?;
             self.time_sync_at = self.deadline(TIME_SYNC_INTERVAL);
         }
-        let (era, mut state) = self.read_state(source)?;
+        let status = reports[source.at()].as_ref().map(|it| &it.status);
+        let (era, mut state) = match previous.filter(|view| status.is_some_and(|it| view.has(it))) {
+            Some(view) => (view.era, view.state.clone()),
+            None => self.read_state(source)?,
+        };
         // The leader may raise the limits only when an operation needs that, and rehearsals must foresee it.
         let disks = state.reported_disks(&|board| reports.get(board.at())?.as_ref()?.disk());
         state.disks.has_raised_limits = disks.has_raised_limits;

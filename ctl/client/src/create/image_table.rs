@@ -30,6 +30,8 @@ pub struct ImageGuestRequest {
     pub name: String,
     /// A file, an http(s) URL or a template's name. Without it the disk is empty.
     pub image: Option<String>,
+    /// Instead of `image`: a template's name, which is never taken for a file.
+    pub template: Option<String>,
     /// An installer, as a file or URL.
     pub iso: Option<String>,
     /// The SHA-256 of whichever of the two is a URL.
@@ -214,6 +216,7 @@ impl TableBuilder<'_> {
         let ImageGuestRequest {
             name,
             image,
+            template,
             iso,
             sha256,
             size_mib,
@@ -232,17 +235,24 @@ impl TableBuilder<'_> {
         }
         let mut root =
             Table::from_iter([("name", "root".into()), ("volume", format!("{name}-root"))]);
-        match image {
-            Some(name) if self.is_template(name) => root["template"] = value(name),
-            Some(location) => self.set_source(&mut root, "image", location)?,
-            None if iso.is_some() => {}
-            None => return Err(Code::InvalidRequest.error("the guest needs an image or an ISO")),
+        match (image, template) {
+            (Some(_), Some(_)) => {
+                return Err(Code::InvalidRequest.error("give an image or a template, not both"));
+            }
+            (None, Some(name)) => root["template"] = value(name),
+            (Some(name), None) if self.is_template(name) => root["template"] = value(name),
+            (Some(location), None) => self.set_source(&mut root, "image", location)?,
+            (None, None) if iso.is_some() => {}
+            (None, None) => {
+                return Err(Code::InvalidRequest.error("the guest needs an image or an ISO"));
+            }
         }
+        let is_empty = image.is_none() && template.is_none();
         set(
             &mut root,
             "size",
             size_mib
-                .or(image.is_none().then_some(DEFAULT_EMPTY_MIB))
+                .or(is_empty.then_some(DEFAULT_EMPTY_MIB))
                 .map(size_text),
         );
         set(

@@ -114,20 +114,25 @@ impl EventStream {
         } else {
             dated_view(client)?
         };
+        Ok(self.poll_view(client, &view))
+    }
+
+    /// Like [`poll`](Self::poll), for a caller that has a view already.
+    pub fn poll_view(&mut self, client: &mut Client, view: &ClusterView) -> Vec<EventRecord> {
         let (events, seen) = match std::mem::replace(&mut self.has_started, true) {
             false => (
-                self.deduplicator.begin(self.period.select(records(&view))),
+                self.deduplicator.begin(self.period.select(records(view))),
                 None,
             ),
             true => (
-                self.deduplicator.dated(records(&view)),
+                self.deduplicator.dated(records(view)),
                 Some(view.unix_ms / 1_000),
             ),
         };
         let mut events = self.deduplicator.take(view.era, events, seen);
         // A board that cannot be asked now is asked again at the next poll.
-        let _ = self.reported.merge(client, &view, self.period, &mut events);
-        Ok(stamped(events, seen))
+        let _ = self.reported.merge(client, view, self.period, &mut events);
+        stamped(events, seen)
     }
 }
 

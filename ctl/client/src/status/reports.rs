@@ -1,21 +1,18 @@
 //! Adds to the status what only each board knows about itself: load, alerts, temperature, damage and disk space.
 
-use cluster_proto::ids::GuestId;
-use cluster_proto::service::ServiceMessage;
+use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::service::health::BoardHealth;
 use cluster_proto::service::load::BoardLoad;
 
 use super::types::ClusterStatus;
-use crate::boards::alerts;
-use crate::boards::damage;
+use crate::ClusterView;
+use crate::boards::alerts::Alert;
+use crate::boards::damage::BoardDamage;
 use crate::boards::health::Throttle;
-use crate::boards::load::{percent, reporting_boards};
-use crate::boards::storage;
-use crate::guest_agent::claimed_addresses;
+use crate::boards::load::percent;
+use crate::boards::storage::{self, BoardStorage};
 use crate::ids::{FormatId, TroubleId};
-use crate::volumes::disks::hosts;
 use crate::words::listed;
-use crate::{Client, ClusterView, Result};
 
 impl ClusterStatus {
     /// Adds a board's load, ignoring guests that have since moved to another board.
@@ -32,55 +29,20 @@ impl ClusterStatus {
     }
 
     /// Adds the alerts that last: failures as troubles, the others as notes.
-    pub(super) fn ask_alerts(&mut self, client: &mut Client, view: &ClusterView) -> Result<()> {
-        let all = alerts::ask_all(client, view)?;
-        for alert in all.into_iter().filter(|it| it.cleared.is_none()) {
+    pub(super) fn add_alerts(&mut self, alerts: &[Alert]) {
+        for alert in alerts.iter().filter(|it| it.cleared.is_none()) {
             match alert.failure {
                 true => self.add_trouble(TroubleId::BoardAlert, alert.to_string()),
                 false => self.notes.push(alert.to_string()),
             }
             if let Some(row) = self.boards.iter_mut().find(|it| it.name == alert.board) {
-                row.alerts.push(alert);
+                row.alerts.push(alert.clone());
             }
         }
-        Ok(())
     }
 
-    /// Adds the addresses that guests' agents claim.
-    pub(super) fn ask_guest_agents(
-        &mut self,
-        client: &mut Client,
-        view: &ClusterView,
-    ) -> Result<()> {
-        for (guest, claims) in claimed_addresses(client, view, view.state.guests().map(|it| it.0))?
-        {
-            if let Some(row) = self.guest_mut(guest) {
-                row.agent_addresses = claims;
-            }
-        }
-        Ok(())
-    }
-
-    /// Adds temperature and throttling, for the boards whose firmware reports them.
-    pub(super) fn ask_health(&mut self, client: &mut Client, view: &ClusterView) -> Result<()> {
-        for board in reporting_boards(view) {
-            let reported =
-                client.query(
-                    board,
-                    &ServiceMessage::AskHealth {},
-                    |message| match message {
-                        ServiceMessage::Health { health } => Some(health),
-                        _ => None,
-                    },
-                )?;
-            if let Some(health) = reported.flatten() {
-                self.add_health(&client.board_name(board), &health);
-            }
-        }
-        Ok(())
-    }
-
-    fn add_health(&mut self, name: &str, health: &BoardHealth) {
+    /// Adds a board's temperature and throttling.
+    pub(super) fn add_health(&mut self, name: &str, health: &BoardHealth) {
         if let Some(board) = self.boards.iter_mut().find(|it| it.name == name) {
             board.temperature_c = Some(f64::from(health.temperature / 100) / 10.0);
             board.slowed_by = health.slowed_by().map(String::from).collect();
@@ -93,13 +55,10 @@ impl ClusterStatus {
     }
 
     /// Adds the state of the boards' disks. Only a guest that waits for space makes the cluster not well.
-    pub(super) fn ask_storage(&mut self, client: &mut Client, view: &ClusterView) -> Result<()> {
+    pub(super) fn add_storage(&mut self, view: &ClusterView, disks: &[(BoardId, BoardStorage)]) {
         let mut convertible = Vec::new();
-        for board in hosts(view) {
-            let Some(storage) = storage::ask(client, view, board)? else {
-                continue;
-            };
-            let name = view.board_name(board);
+        for (board, storage) in disks {
+            let name = view.board_name(*board);
             self.notes.extend(storage.pool_notes(&name));
             match (storage.format, &storage.not_convertible) {
                 (FormatId::Extents, Some(why)) => self.notes.push(format!(
@@ -116,7 +75,7 @@ impl ClusterStatus {
                 }
             }
             if let Some(row) = self.boards.iter_mut().find(|it| it.name == name) {
-                row.storage = Some(storage);
+                row.storage = Some(storage.clone());
             }
         }
         if !convertible.is_empty() {
@@ -126,15 +85,14 @@ impl ClusterStatus {
                 listed(&convertible, "and")
             ));
         }
-        Ok(())
     }
 
     /// Adds the boards' damage. Unrepaired damage makes the cluster not well.
     ///
     /// `up` and `upgrade` judge by [`ClusterStatus::of`] alone, so damage holds up neither.
-    pub(super) fn ask_damage(&mut self, client: &mut Client, view: &ClusterView) -> Result<()> {
-        for (board, damage) in damage::ask_all(client, view)? {
-            let name = view.board_name(board);
+    pub(super) fn add_damage(&mut self, view: &ClusterView, boards: &[(BoardId, BoardDamage)]) {
+        for (board, damage) in boards {
+            let name = view.board_name(*board);
             for text in damage.troubles(&name) {
                 self.add_trouble(TroubleId::DiskDamage, text);
             }
@@ -146,10 +104,9 @@ impl ClusterStatus {
                 ));
             }
             if let Some(row) = self.boards.iter_mut().find(|it| it.name == name) {
-                row.damage = Some(damage);
+                row.damage = Some(damage.clone());
             }
         }
-        Ok(())
     }
 }
 

@@ -6,8 +6,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::disk_report;
-use super::disks::{Disk, disk_of, hosts, marked_disks, name_list};
+use super::disks::{Disk, disk, disk_of, hosts, marked_disks, name_list};
 use super::task::run_task;
+use crate::replicas::{boards_of, names_of};
 use crate::{Client, Result};
 
 /// The disks of all boards.
@@ -45,4 +46,28 @@ pub fn list(client: &mut Client) -> Result<VolumeList> {
         boards: disks.into_iter().map(|it| it.1).collect(),
         without: name_list(&view, &without),
     })
+}
+
+/// Lists the copies of one guest's volumes. `without` has the boards that should have one and do not answer.
+///
+/// # Errors
+/// There is no such guest, or no board answers.
+pub fn list_of_guest(client: &mut Client, guest: &str) -> Result<VolumeList> {
+    let view = client.view()?;
+    let guest = view.guest_named(guest)?;
+    let names = names_of(&view.state, guest);
+    let mut list = VolumeList {
+        boards: Vec::new(),
+        without: Vec::new(),
+    };
+    for board in boards_of(&view.state, guest).iter() {
+        let Some(mut disk) = disk(client, &view, board)? else {
+            list.without.push(view.board_name(board));
+            continue;
+        };
+        (disk.volumes).retain(|volume| names.iter().any(|it| it.as_str() == volume.name));
+        (disk.interrupted, disk.templates) = (Vec::new(), Vec::new());
+        list.boards.push(disk);
+    }
+    Ok(list)
 }

@@ -49,7 +49,7 @@ pub use export::{ExportRequest, Exported, plan_export};
 pub use force::{ForceRequest, plan_force};
 pub use grow::{GrowRequest, Grown, plan_grow};
 pub use inventory::{Disk, SnapshotInfo, TemplateInfo, VolumeInfo};
-pub use list::{VolumeList, list};
+pub use list::{VolumeList, list, list_of_guest};
 pub use relocate::{MoveRequest, plan_move};
 pub use remove::{ImportRequest, RemoveRequest, plan_import, plan_remove};
 pub use scrub::ScrubResult;

@@ -18,7 +18,7 @@ use super::role::Role;
 
 pub(crate) use seed::DISK_BYTES;
 pub use seed::{SEED_NAME, user_of};
-pub use ssh_keys::public_keys;
+pub use ssh_keys::{is_inline_key, public_keys};
 
 /// The user that a guest gets unless it names another.
 pub const DEFAULT_USER: &str = "hearth";

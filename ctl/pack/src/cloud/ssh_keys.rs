@@ -12,7 +12,7 @@ const TYPE_PREFIXES: [&str; 3] = ["ssh-", "ecdsa-", "sk-"];
 /// # Errors
 /// It cannot be read, is a private key, or holds anything but public keys. The message never quotes a file.
 pub fn public_keys(entry: &str, folder: &Path) -> Result<Vec<String>, String> {
-    let (what, text) = if is_private(entry) || is_public(entry) {
+    let (what, text) = if is_inline_key(entry) {
         ("the ssh key".into(), entry.into())
     } else {
         let path = resolve(folder, entry);
@@ -37,6 +37,11 @@ pub fn public_keys(entry: &str, folder: &Path) -> Result<Vec<String>, String> {
             "{what} is not a public key in OpenSSH's format: each line must be like \"ssh-ed25519 AAAA...\""
         )),
     }
+}
+
+/// Whether [`public_keys`] takes `entry` for the text of a key, and so opens no file.
+pub fn is_inline_key(entry: &str) -> bool {
+    is_private(entry) || is_public(entry)
 }
 
 pub fn is_private(text: &str) -> bool {

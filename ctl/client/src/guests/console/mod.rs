@@ -144,7 +144,7 @@ impl Console {
     /// Sends queued input, and fetches new output.
     ///
     /// # Errors
-    /// The transport has failed. A silent board is not an error, since the guest may fail over.
+    /// The transport has failed, or the guest no longer exists. A silent board is not an error, since the guest may fail over.
     pub fn poll(&mut self, client: &mut Client) -> Result<ConsoleUpdate> {
         let mut update = ConsoleUpdate::default();
         let pending = self.input.pending();
@@ -160,7 +160,7 @@ impl Console {
             }
             Reply::Nothing if self.silence.elapsed() < LOCATE_AFTER => {}
             Reply::Elsewhere | Reply::Nothing => {
-                self.locate(client, &mut update.notices);
+                self.locate(client, &mut update.notices)?;
                 (self.silence, self.poll_delay) = (client.stopwatch(), MAX_POLL_INTERVAL);
             }
         }
@@ -169,18 +169,20 @@ impl Console {
 
     /// Finds the guest's present board. Output continues at the same position after a migration or failover, and from
     /// the start after a reboot.
-    fn locate(&mut self, client: &mut Client, notices: &mut Vec<String>) {
+    fn locate(&mut self, client: &mut Client, notices: &mut Vec<String>) -> Result<()> {
         let name = &self.name.clone();
         let Ok(view) = client.view() else {
-            return;
+            return Ok(());
         };
-        let now = view.guest_named(name).ok();
-        let Some((id, guest)) = now.and_then(|id| Some((id, view.state.guest(id)?))) else {
-            return;
+        // The console is addressed by the guest's number, which the next new guest may get.
+        let id = self.guest;
+        let is_same = view.guest_named(name).ok() == Some(id);
+        let Some(guest) = view.state.guest(id).filter(|_| is_same) else {
+            return Err(Code::NotFound.error(format!("{name} was deleted or renamed")));
         };
         let epoch = view.state.epoch(id);
         if guest.phase == Phase::Unowned || (guest.owner, epoch) == (self.board, self.epoch) {
-            return;
+            return Ok(());
         }
         self.settle_input(client);
         let has_resumed = matches!(guest.origin, Origin::Arrived { .. } | Origin::Kept {});
@@ -202,6 +204,7 @@ impl Console {
             }
         }
         (self.board, self.epoch) = (guest.owner, epoch);
+        Ok(())
     }
 
     /// Asks the board that the guest has left what it took last, so that the next board is not sent that again.
