@@ -24,11 +24,16 @@ pub fn saving<T>(client: &mut Client, command: impl FnOnce(&mut Client) -> Resul
     }
     let before = configuration_digest(client)?;
     let answer = command(client)?;
-    note_failure(update(client, |applied| match applied.is(&before) {
+    record_edit(client, &before);
+    Ok(answer)
+}
+
+/// Records that the cluster and its file, which had the digest `before`, have got the same change.
+pub fn record_edit(client: &Client, before: &str) {
+    note_failure(update(client, |applied| match applied.is(before) {
         true => Ok(applied.set(&configuration_digest(client)?)?),
         false => Err(Code::Conflict.error("the file has other changes too")),
     }));
-    Ok(answer)
 }
 
 fn update(client: &Client, change: impl FnOnce(AppliedConfiguration) -> Result<()>) -> Result<()> {

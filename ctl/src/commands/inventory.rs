@@ -1,8 +1,7 @@
 //! `hearth inventory`.
 
 use hearth_client::{Code, Result, inventory, status};
-use hearth_common::report::{Answer, EXIT_CODES};
-use serde::Serialize;
+use hearth_common::report::EXIT_CODES;
 
 use super::{Output, Target};
 
@@ -33,18 +32,11 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<Output> {
     let inventory = inventory::of(&status::query(&mut arguments.target.connect()?)?);
     let Some(name) = &arguments.host else {
-        return as_json(&inventory);
+        return Output::document(&inventory);
     };
-    as_json(inventory.meta.hostvars.get(name).ok_or_else(|| {
+    Output::document(inventory.meta.hostvars.get(name).ok_or_else(|| {
         Code::NotFound.error(format!(
             "there is no guest {name}: `hearth guest list` shows the guests"
         ))
     })?)
-}
-
-/// An answer whose text is JSON too, as Ansible expects.
-fn as_json(answer: &impl Serialize) -> Result<Output> {
-    let text = serde_json::to_string_pretty(answer)
-        .map_err(|error| Code::Failed.error(error.to_string()))?;
-    Ok(Answer::new(text, answer).into())
 }

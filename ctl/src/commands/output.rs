@@ -37,6 +37,13 @@ impl Output {
         Self::from(answer.into())
     }
 
+    /// An answer whose text is JSON too, since it is meant for another program.
+    pub fn document(answer: &impl Serialize) -> Result<Self> {
+        let text = serde_json::to_string_pretty(answer)
+            .map_err(|error| Code::Failed.error(error.to_string()))?;
+        Ok(Answer::new(text, answer).into())
+    }
+
     /// The answer of a change, which has failed if its wait has ended early.
     pub fn done(done: &Done) -> Self {
         Self::of(done).failed_if(done.complete == Some(false))

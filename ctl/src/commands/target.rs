@@ -69,16 +69,11 @@ impl Target {
     /// Opens a client that draws its progress on standard error.
     pub fn connect(&self) -> Result<Client> {
         let config = self.config()?;
-        let transport: Arc<dyn Transport> =
-            match self.lab_of(&config.outline).code(Code::InvalidRequest)? {
-                Some(lab) => Arc::new(LabNetwork(lab)),
-                None => Arc::new(Udp),
-            };
+        let lab = self.lab_of(&config.outline).code(Code::InvalidRequest)?;
         let environment = Environment {
-            clock: Arc::new(ProcessClock(Instant::now())),
-            transport,
             progress: render::progress::to_stderr(),
             cancel: cancel_token(),
+            ..environment_for(lab)
         };
         Client::connect(config, environment)
     }
@@ -136,6 +131,19 @@ impl Target {
             ));
         }
         Ok(labs.pop())
+    }
+}
+
+/// The clock and network of that lab, or else of this machine.
+pub fn environment_for(lab: Option<String>) -> Environment {
+    let transport: Arc<dyn Transport> = match lab {
+        Some(lab) => Arc::new(LabNetwork(lab)),
+        None => Arc::new(Udp),
+    };
+    Environment {
+        clock: Arc::new(ProcessClock(Instant::now())),
+        transport,
+        ..Environment::default()
     }
 }
 

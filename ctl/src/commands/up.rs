@@ -110,7 +110,8 @@ pub fn up(arguments: &Up) -> Result<Output> {
             let done = Done {
                 complete: Some(true),
                 ..Done::new(format!(
-                    "cluster {cluster} is up in lab {name}: `hearth status` shows it, `hearth down` ends it"
+                    "cluster {cluster} is up in lab {name}: `hearth status` shows it, `hearth down` ends it\n\
+                     `hearth web` opens it in a browser"
                 ))
             };
             let status = ClusterStatus::of(&cluster, &client.view()?);

@@ -82,8 +82,9 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         trial_timeout_s: arguments.trial_timeout,
     };
     arguments.target.change(|client| {
-        let host = Host {
-            arguments,
+        let host = BootFiles {
+            target: arguments.target.clone(),
+            firmware: arguments.firmware.clone(),
             image,
             lab: client.network_name(),
         };
@@ -114,19 +115,22 @@ fn conclude(client: &mut Client, arguments: &Arguments, mut report: Upgraded) ->
     Ok(Output::of(&report).failed_if(has_failed))
 }
 
-struct Host<'a> {
-    arguments: &'a Arguments,
-    image: BoardImage,
-    lab: Option<String>,
+/// What an upgrade gives the boards.
+pub(super) struct BootFiles {
+    pub target: Target,
+    /// A folder with the Raspberry Pi's firmware, instead of the default one.
+    pub firmware: Option<PathBuf>,
+    pub image: BoardImage,
+    pub lab: Option<String>,
 }
 
-impl Host<'_> {
+impl BootFiles {
     fn firmware(&self) -> Result<Firmware> {
-        Ok(Firmware::find(self.arguments.firmware.as_deref())?)
+        Ok(Firmware::find(self.firmware.as_deref())?)
     }
 }
 
-impl UpgradeHost for Host<'_> {
+impl UpgradeHost for BootFiles {
     fn image_id(&self) -> u64 {
         self.image.id
     }
@@ -136,7 +140,7 @@ impl UpgradeHost for Host<'_> {
     }
 
     fn pack(&self, board: &str, to: &Path) -> Result<()> {
-        let target = &self.arguments.target;
+        let target = &self.target;
         pack::run(&pack::Arguments {
             cluster: target.cluster.clone(),
             output: to.into(),

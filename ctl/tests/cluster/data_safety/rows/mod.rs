@@ -17,12 +17,14 @@ use super::Row;
 use super::Step::{self, *};
 
 /// The commands that have no row, in lists by reason.
-pub const NO_ROW: [&str; 3] = [
+pub const NO_ROW: [&str; 4] = [
     // They change nothing.
     "board log, completions, events, guest list, manual, metrics, service list, show, status, symbolize, top, \
      image list, inventory, volume list, why",
     // They pass keys or votes on, and store nothing of a guest.
     "guest console, guest ssh, witness",
+    // The server runs the same plans as the commands, and has tests of its own.
+    "serve, token, web",
     // They need QEMU or the real replication engine, so the system tests have them.
     "down, drill, lab, up, volume check",
 ];

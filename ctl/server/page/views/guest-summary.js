@@ -1,0 +1,108 @@
+// A guest's addresses, load and protection, and why it is where it is.
+import { perform } from "../actions.js";
+import { path } from "../api.js";
+import { addressesOf, percent, size } from "../format.js";
+import { useResource } from "../hooks.js";
+import { html } from "../html.js";
+import { Action, Badge, Card, Copyable, Facts, Problem, Sentence, boardLink, loaded } from "../parts/basics.js";
+import { RecentEvents } from "../parts/events.js";
+import { LoadCard } from "../parts/load.js";
+import { isOperator, state } from "../store.js";
+
+const WHY_REFRESH_MS = 15_000;
+
+/** @type {Record<Api<"FailoverOutcome">, string>} */
+const FATES = {
+  resumes: "It keeps running on its standby, with its memory and connections.",
+  resumes_earlier: "It resumes on its standby, as it was some seconds before.",
+  reboots: "It reboots on another board, and loses its memory.",
+  waits: "It stays down until that board is back.",
+  unknown: "",
+};
+
+/** @param {{ guest: Guest }} props */
+export function GuestSummary({ guest }) {
+  return html`<div class="columns">
+    <div class="stack">
+      <${LoadCard} title="CPU, in percent of one core" address=${path`/guests/${guest.name}/load`} showsWaiting />
+      <${Why} guest=${guest} />
+      <${RecentEvents} filter=${{ guest: guest.name }} />
+    </div>
+    <div class="stack">
+      <${Addresses} guest=${guest} />
+      <${Protection} guest=${guest} />
+      <${Card} title="Details">
+        <${Facts} rows=${[
+          ["CPU used", percent(guest.cpu_used_percent)],
+          ["Waits for a core", percent(guest.cpu_waited_percent)],
+          ["CPU cap", guest.cpu_cap ? percent(guest.cpu_cap) : "None"],
+          ["Priority", guest.priority],
+          ["Recent failures", guest.failures],
+          ["Managed by", guest.group ? `Group ${guest.group}` : { file: "cluster.toml", api: "This page or the API", command: "A command", kubernetes: "Kubernetes", group: "A group", unknown: "–" }[guest.manager]],
+        ]} />
+      <//>
+    </div>
+  </div>`;
+}
+
+/** @param {{ guest: Guest }} props */
+function Addresses({ guest }) {
+  const addresses = addressesOf(guest);
+  return html`<${Card} title="Addresses">
+    ${addresses.length === 0 && html`<p class="muted">None is known. An address shows here once the guest uses it.</p>`}
+    ${addresses.map(({ address, claimed }) => html`<p class="row" key=${address}>
+      <${Copyable} text=${address} />${claimed && html`<small>according to its agent</small>`}
+    </p>`)}
+    ${addresses.length > 0 && state.overview?.lab && html`<p class="muted">
+      A lab's network is private. Log in with <code>hearth guest ssh ${guest.name}</code>.
+    </p>`}
+  <//>`;
+}
+
+/** @param {{ guest: Guest }} props */
+function Protection({ guest }) {
+  const { kind, ready, backup, lacks, checkpoints, first_copy_left_bytes } = guest.protection;
+  const fate = state.overview?.losses.flatMap((it) => it.guests).find((it) => it.guest === guest.name);
+  const set = (/** @type {string} */ wanted) => () => {
+    return perform("PUT", path`/guests/${guest.name}/protection`, { kind: wanted, ...(guest.board ? {} : { wait: "no" }) });
+  };
+  /** @type {import("../format.js").Condition} */
+  const condition = kind === "none" ? { label: "Off", tone: "idle" } : ready ? { label: "Ready", tone: "good" } : { label: "Not ready", tone: "warn" };
+  return html`<${Card} title="Protection" tools=${html`<${Badge} ...${condition} />`}>
+    ${fate && html`<p><strong>If ${guest.board} is lost:</strong> ${FATES[fate.outcome]}</p>`}
+    ${lacks && html`<${Problem} tone="warn" text=${lacks} />`}
+    ${backup && html`<${Facts} rows=${[
+      ["Standby", boardLink(backup)],
+      !!first_copy_left_bytes && ["Left to copy", size(first_copy_left_bytes)],
+      checkpoints && ["Standby's lag", `${Math.round(checkpoints.lag_ms)} ms`],
+      checkpoints && ["Output delay", `${checkpoints.delay_ms.toFixed(1)} ms`],
+    ]} />`}
+    ${isOperator() && html`<div class="buttons">
+      ${kind === "none"
+        ? html`<${Action} icon="shield" onClick=${set("memory")}>Protect its memory<//>`
+        : html`<${Action} onClick=${set("none")}>Turn protection off<//>`}
+    </div>`}
+    ${isOperator() && guest.manager === "file" && html`<small>
+      Set <code>protect</code> in cluster.toml too, or the next <code>hearth apply</code> undoes a change.
+    </small>`}
+  <//>`;
+}
+
+/** @param {{ guest: Guest }} props */
+function Why({ guest }) {
+  /** @type {import("../hooks.js").Resource<Api<"GuestExplanation">>} */
+  const why = useResource(path`/guests/${guest.name}/why`, {
+    revision: [guest.epoch, guest.phase_id, guest.wanted, guest.trouble_id, guest.protection.ready].join(),
+    everyMs: WHY_REFRESH_MS,
+  });
+  return html`<${Card} title=${guest.board ? "Why it is here" : "Why it does not run"}>
+    ${loaded(why, ({ summary, notes, boards }) => html`
+      <p><${Sentence} text=${summary} /></p>
+      ${notes.length > 0 && html`<ul class="steps">${notes.map((it) => html`<li><${Sentence} text=${it} /></li>`)}</ul>`}
+      <ul class="verdicts">
+        ${boards.map((it) => html`<li class=${it.fits ? "good" : "idle"}>
+          <span class="dot" /><span>${boardLink(it.board)} <${Sentence} text=${it.why} /></span>
+        </li>`)}
+      </ul>`)}
+  <//>`;
+}

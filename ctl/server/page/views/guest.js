@@ -1,0 +1,105 @@
+// One guest: its actions, and the tabs below them.
+import { useState } from "preact/hooks";
+import { perform } from "../actions.js";
+import { path } from "../api.js";
+import { MIB, count, guestCondition, size } from "../format.js";
+import { useTitle } from "../hooks.js";
+import { html } from "../html.js";
+import { Action, Badge, Empty, Heading, Input, NAME_INPUT, Problem, Progress, Select, boardLink } from "../parts/basics.js";
+import { Dialog, Menu, Prompt } from "../parts/dialog.js";
+import { isOperator, operatesCluster } from "../store.js";
+import { GuestConsole } from "./guest-console.js";
+import { GuestStorage } from "./guest-storage.js";
+import { GuestSummary } from "./guest-summary.js";
+
+/** @typedef {import("../parts/dialog.js").Fields} Fields */
+
+/** @param {{ status: ClusterStatus, name: string, tab?: string }} props */
+export function GuestView({ status, name, tab = "" }) {
+  useTitle(name);
+  const guest = status.guests.find((it) => it.name === name);
+  const back = ["#/guests", "Guests"];
+  if (!guest) {
+    return html`<${Heading} title=${name} back=${back} />
+      <section class="card"><${Empty} icon="guest" title="There is no guest of this name" /></section>`;
+  }
+  const tabs = [
+    { id: "", label: "Summary", view: GuestSummary },
+    ...(isOperator() ? [{ id: "console", label: "Console", view: GuestConsole }] : []),
+    { id: "storage", label: "Storage", view: GuestStorage },
+  ];
+  const shown = tabs.find((it) => it.id === tab) ?? tabs[0];
+  const subtitle = html`<${Badge} ...${guestCondition(guest)} />
+    <span>${guest.board && html`on ${boardLink(guest.board)} · `}${count(guest.vcpus, "vCPU")} · ${size(guest.memory_mib * MIB)}</span>`;
+  return html`
+    <${Heading} title=${name} back=${back} subtitle=${subtitle}>
+      ${isOperator() && html`<${GuestActions} guest=${guest} status=${status} />`}
+    <//>
+    ${guest.trouble && html`<${Problem} tone="warn" text=${guest.trouble} />`}
+    ${guest.moves_to && html`<${Migration} guest=${guest} />`}
+    <nav class="tabs" aria-label="Guest">
+      ${tabs.map((it) => html`<a href=${path`#/guests/${name}/${it.id}`} aria-current=${it === shown ? "page" : undefined}>
+        ${it.label}
+      </a>`)}
+    </nav>
+    <${shown.view} guest=${guest} />`;
+}
+
+/** @param {{ guest: Guest }} props */
+function Migration({ guest }) {
+  const progress = guest.move_progress;
+  const total = progress ? progress.sent_bytes + progress.left_bytes : 0;
+  return html`<section class="card">
+    <header>
+      <h2>Migrating to ${guest.moves_to}</h2>
+      ${isOperator() && html`<${Action} kind="small" onClick=${() => perform("DELETE", path`/guests/${guest.name}/migration`)}>
+        Cancel migration
+      <//>`}
+    </header>
+    ${progress && html`<p class="muted">${progress.step}: ${size(progress.sent_bytes)} sent, ${size(progress.left_bytes)} left</p>`}
+    <${Progress} label="Migration" percent=${progress && total ? Math.round((100 * progress.sent_bytes) / total) : null} />
+  </section>`;
+}
+
+/** @param {{ guest: Guest, status: ClusterStatus }} props */
+function GuestActions({ guest, status }) {
+  const [isCloning, setCloning] = useState(false);
+  const base = path`/guests/${guest.name}`;
+  const act = (/** @type {string} */ verb) => () => perform("POST", `${base}/${verb}`);
+  const isRunning = guest.phase_id === "running";
+  const isStopped = guest.wanted === "stopped" && !guest.board;
+  const others = status.boards.filter((it) => it.state === "in" && !it.drained && it.name !== guest.board);
+  const targets = [["", "The board that suits it best"], ...others.map((it) => [it.name, `${it.name} (${size(it.memory_free_mib * MIB)} free)`])];
+  const clone = async (/** @type {Fields} */ { name = "" }) => {
+    setCloning(false);
+    await perform("POST", `${base}/clone`, { name });
+  };
+  const remove = async () => {
+    if ((await perform("DELETE", base)) && location.hash.startsWith(`#${base}`)) location.hash = "#/guests";
+  };
+  return html`
+    ${guest.wanted === "stopped" && html`<${Action} kind="primary" icon="play" onClick=${act("start")}>Start<//>`}
+    ${guest.suspended && html`<${Action} kind="primary" icon="play" onClick=${act("wake")}>Wake<//>`}
+    ${!isStopped && html`
+      <${Prompt} label="Shut down" icon="power" title="Shut ${guest.name} down?" disabled=${!isRunning} onSubmit=${act("shutdown")}>
+        <p>This presses its power button. It stays off until you start it.</p>
+      <//>
+      <${Prompt} label="Migrate" icon="move" title="Migrate ${guest.name}" disabled=${!isRunning || !!guest.moves_to}
+        onSubmit=${(/** @type {Fields} */ { to }) => perform("POST", `${base}/migration`, { to })}>
+        <p>It keeps running, and keeps its connections.</p>
+        <${Select} label="Destination" name="to" options=${targets} />
+      <//>`}
+    <${Menu}>
+      <${Action} disabled=${!isRunning} onClick=${act("reboot")}>Reboot<//>
+      ${operatesCluster() && html`<${Action} onClick=${() => setCloning(true)}>Clone<//>`}
+      <${Action} kind="risky" disabled=${isStopped} onClick=${act("restart")}>Force restart<//>
+      <${Action} kind="risky" disabled=${isStopped} onClick=${act("stop")}>Force stop<//>
+      ${operatesCluster() && html`<${Action} kind="risky" disabled=${!isStopped} onClick=${remove}>
+        ${isStopped ? "Delete" : "Delete (stop it first)"}
+      <//>`}
+    <//>
+    ${isCloning && html`<${Dialog} title="Clone ${guest.name}" verb="Clone" onSubmit=${clone} onCancel=${() => setCloning(false)}>
+      <p>The clone gets its own addresses, and starts from the present contents of the volumes. No data is copied.</p>
+      <${Input} label="Name of the clone" name="name" ...${NAME_INPUT} />
+    <//>`}`;
+}

@@ -1,0 +1,187 @@
+// Makes a guest from an image or a template.
+import { useEffect, useRef, useState } from "preact/hooks";
+import { decide, ending, isFinished, startTask, watch } from "../actions.js";
+import { messageOf, path } from "../api.js";
+import { MIB, size } from "../format.js";
+import { useResource, useTitle } from "../hooks.js";
+import { html } from "../html.js";
+import { Card, Field, Heading, Input, NAME_INPUT, Problem, Select, Sentence, submitted, valueOf } from "../parts/basics.js";
+import { TaskBadge, TaskOutcome } from "../parts/tasks.js";
+import { DropZone, useUpload } from "../parts/upload.js";
+import { isAdmin, isCurrent, state } from "../store.js";
+
+/** @typedef {import("../parts/dialog.js").Fields} Fields */
+/** @typedef {{ image?: string, iso?: string, template?: string }} Source */
+
+const DEFAULT_MEMORY_MIB = 1_024;
+const MEMORY_STEP_MIB = 128;
+/** What a board needs beside a guest's memory for its firmware, rounded up. */
+const OVERHEAD_MIB = 16;
+const SSH_KEY = "hearth.ssh-key";
+
+/** @param {{ status: ClusterStatus }} props */
+export function NewGuestView({ status }) {
+  useTitle("New guest");
+  const { source, isUploading, picker } = useSource();
+  // The form's fields, from its submission until the upload is complete.
+  const [pending, setPending] = useState(/** @type {Fields | null} */ (null));
+  const [problem, setProblem] = useState("");
+  const { task, create } = useCreation(setProblem);
+  useEffect(() => {
+    if (!pending || isUploading) return;
+    if (source) create(request(pending, source)).finally(() => setPending(null));
+    else setPending(null);
+  }, [pending, isUploading]);
+  const submit = (/** @type {SubmitEvent} */ event) => {
+    const fields = submitted(event);
+    setProblem(source || isUploading ? "" : "Choose what the guest boots: drop an image, or pick a template.");
+    setPending(fields);
+  };
+  const isBusy = !!pending || (!!task && !isFinished(task));
+  const hasDisks = status.boards.some((board) => board.storage);
+  return html`
+    <${Heading} title="New guest" back=${["#/guests", "Guests"]} />
+    ${!hasDisks && html`<${Problem} tone="warn"
+      text="No board has a disk, and a guest from an image needs one. In a lab, set \`disk_size = "32G"\` under [lab]." />`}
+    <form class="stack narrow" onSubmit=${submit}>
+      <${Card} title="Image">${picker}<//>
+      <fieldset class="stack" disabled=${isBusy}>
+        <${Machine} status=${status} />
+        <${Login} />
+      </fieldset>
+      ${problem && html`<div role="alert"><${Problem} text=${problem} /></div>`}
+      ${task && html`<${Creation} task=${task} />`}
+      <div class="buttons">
+        <button class="primary" disabled=${isBusy || !isCurrent()}>
+          ${pending && isUploading ? "Waiting for the upload…" : "Create guest"}
+        </button>
+      </div>
+    </form>`;
+}
+
+/** The choice among a new upload, an earlier one and a template. */
+function useSource() {
+  const [file, setFile] = useState(/** @type {File | null} */ (null));
+  const [choice, setChoice] = useState("");
+  const upload = useUpload(file);
+  /** @type {import("../hooks.js").Resource<Api<"TemplateList">>} */
+  const templates = useResource("/templates");
+  /** @type {import("../hooks.js").Resource<Api<"ImageList">>} */
+  const images = useResource("/images", { revision: upload?.image?.digest });
+  const sourceOf = (/** @type {StoredImage} */ it) => (/\.iso$/i.test(it.name) ? { iso: it.digest } : { image: it.digest });
+  /** @type {[Source, string][]} */
+  const known = [
+    ...(templates.data?.images ?? []).map((it) => /** @type {[Source, string]} */ ([{ template: it.name }, `Template ${it.name} (${size(it.bytes)})`])),
+    ...(images.data?.images ?? []).map((it) => /** @type {[Source, string]} */ ([sourceOf(it), `${it.name} (${size(it.bytes)})`])),
+  ];
+  const options = [["", "None"], ...known.map(([source, text]) => [JSON.stringify(source), text])];
+  const picker = html`
+    <${DropZone} upload=${upload} onFile=${setFile} />
+    ${!upload && known.length > 0 && html`<${Select} label="Or a template or an earlier upload" options=${options}
+      value=${choice} onChange=${(/** @type {Event} */ event) => setChoice(valueOf(event))} />`}`;
+  /** @type {Source | undefined} */
+  const source = upload ? upload.image && sourceOf(upload.image) : choice ? JSON.parse(choice) : undefined;
+  return { source, isUploading: !!upload && !upload.image && !upload.error, picker };
+}
+
+/**
+ * Runs the task, and goes to the guest's console when it has succeeded. After leaving the view, the tray shows it.
+ * @param {(text: string) => void} onRefusal
+ */
+function useCreation(onRefusal) {
+  const [id, setId] = useState(0);
+  const isShown = useRef(true);
+  useEffect(() => () => void (isShown.current = false), []);
+  useEffect(() => () => {
+    const task = state.tasks.get(id);
+    if (task && !isFinished(task)) watch(id);
+  }, [id]);
+  const create = async (/** @type {ReturnType<typeof request>} */ body) => {
+    try {
+      const started = await startTask("POST", "/guests", body);
+      setId(started);
+      const { state: outcome } = await ending(started);
+      if (outcome === "succeeded" && isShown.current) location.hash = path`#/guests/${body.name ?? ""}/console`;
+    } catch (error) {
+      onRefusal(messageOf(error));
+    }
+  };
+  return { task: state.tasks.get(id), create };
+}
+
+/**
+ * @param {Fields} fields
+ * @param {Source} source
+ */
+function request(fields, source) {
+  const number = (/** @type {string | undefined} */ text, factor = 1) => (text ? Math.ceil(Number(text) * factor) : undefined);
+  const keys = (fields.key ?? "").split("\n").filter((line) => line.trim());
+  // A private key that was pasted by mistake must neither be stored nor leave this browser.
+  if (/PRIVATE KEY|PuTTY-User-Key/.test(fields.key ?? "")) keys.splice(0, keys.length, "PRIVATE KEY-");
+  else localStorage.setItem(SSH_KEY, fields.key ?? "");
+  return {
+    ...source,
+    name: fields.name,
+    memory_mib: number(fields.memory),
+    size_mib: number(fields.disk, 1_024),
+    vcpus: number(fields.vcpus),
+    protect: fields.protect && "memory",
+    address: fields.address,
+    save: !!fields.save,
+    user: keys.length ? fields.user : undefined,
+    ssh_keys: keys,
+  };
+}
+
+/** @param {{ status: ClusterStatus }} props */
+function Machine({ status }) {
+  const usable = status.boards.filter((it) => it.state === "in" && !it.drained);
+  const roomMib = Math.max(0, ...usable.map((it) => it.memory_free_mib - OVERHEAD_MIB));
+  const [suggested] = useState(Math.min(DEFAULT_MEMORY_MIB, Math.max(MEMORY_STEP_MIB, roomMib - (roomMib % MEMORY_STEP_MIB))));
+  /** @param {string} name @param {string} label @param {string} hint */
+  const checkbox = (name, label, hint) => html`<label class="check">
+    <input type="checkbox" name=${name} /><span>${label}<small>${hint}</small></span>
+  </label>`;
+  return html`<${Card} title="Machine">
+    <${Input} label="Name" name="name" placeholder="nas" hint="Lower-case letters, digits and hyphens." ...${NAME_INPUT} />
+    <div class="pair">
+      <${Input} label="Memory in MiB" name="memory" type="number" min="1" required defaultValue=${suggested}
+        hint="Up to ${size(roomMib * MIB)} fit." />
+      <${Input} label="Disk in GiB" name="disk" type="number" min="0" step="any" placeholder="As the image"
+        hint="It takes only what is written." />
+      <${Input} label="vCPUs" name="vcpus" type="number" min="1" max="8" required defaultValue="1" />
+    </div>
+    ${checkbox("protect", "Keep running when its board fails", "A standby on another board takes as much memory again. Otherwise the guest reboots there.")}
+    <details>
+      <summary>More options</summary>
+      <div class="stack">
+        <${Input} label="Fixed address" name="address" placeholder="By DHCP" hint="Such as 192.168.1.20/24." />
+        ${isAdmin() && checkbox("save", "Add it to cluster.toml", "Otherwise hearth apply leaves it alone.")}
+      </div>
+    </details>
+  <//>`;
+}
+
+function Login() {
+  const [key] = useState(localStorage.getItem(SSH_KEY) ?? "");
+  return html`<${Card} title="Login">
+    <${Field} label="Public ssh key" hint="The text of ~/.ssh/id_ed25519.pub. A cloud image has no other way in. An image that you have used before needs none.">
+      ${(/** @type {object} */ own) => html`<textarea name="key" rows="3" spellcheck=${false} placeholder="ssh-ed25519 AAAA…"
+        defaultValue=${key} ...${own} />`}
+    <//>
+    <${Input} label="User" name="user" placeholder="hearth" />
+  <//>`;
+}
+
+/** @param {{ task: Task }} props */
+function Creation({ task }) {
+  const element = useRef(/** @type {HTMLElement | null} */ (null));
+  useEffect(() => void element.current?.scrollIntoView({ block: "nearest" }), [task.state]);
+  const cancel = html`<button type="button" class="small" onClick=${() => decide(task.id, "cancel")}>Cancel</button>`;
+  return html`<div ref=${element}>
+    <${Card} title=${task.title} tools=${html`<span role="status"><${TaskBadge} task=${task} /></span>${!isFinished(task) && cancel}`}>
+      ${task.messages.map((text) => html`<p class="muted"><${Sentence} text=${text} /></p>`)}
+      <${TaskOutcome} task=${task} />
+    <//>
+  </div>`;
+}

@@ -1,0 +1,157 @@
+// Whether all is well, where the guests are, and what the loss of each board would cost.
+import { useLayoutEffect, useRef } from "preact/hooks";
+import { MIB, boardCondition, byName, count, size } from "../format.js";
+import { useTitle } from "../hooks.js";
+import { html } from "../html.js";
+import { Badge, Heading, Sentence, boardLink } from "../parts/basics.js";
+import { BoardMeters, GuestChip, LabControls, LossSummary } from "../parts/board.js";
+import { RecentEvents } from "../parts/events.js";
+import { Icon } from "../parts/icons.js";
+import { isCurrent, state } from "../store.js";
+import { NewGuestButton } from "./guests.js";
+
+const MAX_TROUBLES = 5;
+const MOVE_MS = 700;
+
+/**
+ * What to do about the troubles whose sentences do not say it.
+ * @type {Partial<Record<Api<"TroubleId">, string>>}
+ */
+const ADVICE = {
+  not_founded: "Switch on every board and witness.",
+  quorum_at_risk: "Bring the missing board back before you take another one away.",
+  board_silent: "Check its power and its cable. It rejoins by itself.",
+  board_joining: "This takes a few seconds.",
+  no_lease: "Check its cable and the switch.",
+  link_fault: "Check the cables and the switch.",
+  failing_over: "The cluster does this by itself.",
+  service_down: "See its back ends under Services.",
+};
+
+/** @param {{ status: ClusterStatus }} props */
+export function OverviewView({ status }) {
+  useTitle("Overview");
+  const guests = [...status.guests].sort(byName);
+  const homeless = guests.filter((guest) => !guest.board);
+  const area = useMovingChips(guests.map((guest) => `${guest.name}@${guest.board}`).join());
+  return html`
+    <${Heading} title="Overview"><${NewGuestButton} /><//>
+    <${Health} status=${status} />
+    <${Totals} status=${status} />
+    <div ref=${area} class="stack">
+      <h2 class="hidden-text">Boards</h2>
+      <div class="boards">
+        ${status.boards.map((board) => html`<${BoardCard} key=${board.name} board=${board} guests=${guests} />`)}
+      </div>
+      ${homeless.length > 0 && html`<section class="card shelf">
+        <h2>On no board</h2>
+        <ul class="chips">${homeless.map((guest) => html`<${GuestChip} key=${guest.name} guest=${guest} />`)}</ul>
+      </section>`}
+    </div>
+    <${RecentEvents} />`;
+}
+
+/** @param {{ status: ClusterStatus }} props */
+function Health({ status }) {
+  const { troubles, trouble_ids, notes, quorum } = status;
+  const rows = troubles.map((text, index) => {
+    const advice = ADVICE[trouble_ids[index]];
+    return html`<li><${Sentence} text=${text} />${advice && html`<small>${advice}</small>`}</li>`;
+  });
+  const isGrave = !status.leader || status.guests.some((guest) => guest.wanted === "running" && !guest.board);
+  /** @type {[Tone, import("../parts/icons.js").IconName, string]} */
+  const [tone, icon, title] = !isCurrent()
+    ? ["idle", "unknown", "The present state is unknown"]
+    : status.well
+      ? ["good", "check", "All is well"]
+      : [isGrave ? "bad" : "warn", "alert", troubles.length ? `${count(troubles.length, "thing needs", "things need")} attention` : "Another guest needs attention"];
+  const margin = quorum.survives_one_more_loss ? "The cluster can lose any one board." : "The cluster has no board to spare.";
+  return html`<section class="card health ${tone}">
+    <span class="emblem"><${Icon} name=${icon} /></span>
+    <div>
+      <h2 aria-live="polite">${title}</h2>
+      ${!isCurrent() && html`<p class="muted">What follows is the last state that was seen.</p>`}
+      ${isCurrent() && status.well && html`<p class="muted">Every guest that should run does, with all its copies. ${margin}</p>`}
+      ${rows.length > 0 && html`<ul class="troubles">${rows.slice(0, MAX_TROUBLES)}</ul>`}
+      ${rows.length > MAX_TROUBLES && html`<details>
+        <summary>${rows.length - MAX_TROUBLES} more</summary>
+        <ul class="troubles">${rows.slice(MAX_TROUBLES)}</ul>
+      </details>`}
+      ${notes.length > 0 && html`<details>
+        <summary>${count(notes.length, "note")}</summary>
+        <ul class="steps">${notes.map((text) => html`<li><${Sentence} text=${text} /></li>`)}</ul>
+      </details>`}
+    </div>
+  </section>`;
+}
+
+/** @param {{ status: ClusterStatus }} props */
+function Totals({ status }) {
+  const hosts = status.boards.filter((board) => !board.witness);
+  const joined = hosts.filter((board) => board.state === "in" && board.life);
+  const usable = joined.filter((board) => !board.drained);
+  const sum = (/** @type {(board: Board) => number} */ of) => usable.reduce((total, board) => total + of(board), 0);
+  const disk = sum((board) => board.storage?.bytes ?? 0);
+  const tiles = [
+    ["Guests running", status.guests.filter((it) => it.phase_id === "running").length, `of ${status.guests.length}`],
+    ["Boards online", joined.length, `of ${hosts.length}`],
+    ["Free memory", size(sum((it) => it.memory_free_mib) * MIB), `of ${size(sum((it) => it.memory_mib) * MIB)}`],
+    ["Free disk", disk ? size(sum((it) => it.storage?.free_bytes ?? 0)) : "–", disk ? `of ${size(disk)}` : ""],
+  ];
+  return html`<dl class="totals">
+    ${tiles.map(([name, value, whole]) => html`<div class="card"><dt>${name}</dt><dd>${value} <small>${whole}</small></dd></div>`)}
+  </dl>`;
+}
+
+/** @param {{ board: Board, guests: Guest[] }} props */
+function BoardCard({ board, guests }) {
+  const condition = boardCondition(board);
+  const isOffline = condition.label === "Offline";
+  const own = guests.filter((guest) => guest.board === board.name);
+  const arriving = guests.filter((guest) => guest.moves_to === board.name);
+  const roles = [board.witness && "witness", board.leads && "leader", board.temperature_c && `${Math.round(board.temperature_c)} °C`];
+  return html`<section class="card board ${isOffline ? "offline" : ""}" data-board=${board.name}>
+    <header>
+      <h3><${Icon} name="board" />${boardLink(board.name)}</h3>
+      <small>${roles.filter(Boolean).join(" · ")}</small>
+      <${Badge} ...${condition} />
+    </header>
+    ${isOffline && html`<p class="muted">No other board hears it.</p>`}
+    ${!isOffline && !board.witness && html`<${BoardMeters} board=${board} />`}
+    <ul class="chips">
+      ${own.map((guest) => html`<${GuestChip} key=${guest.name} guest=${guest} />`)}
+      ${arriving.map((guest) => html`<${GuestChip} key=${`to ${guest.name}`} guest=${guest} isArriving />`)}
+      ${own.length + arriving.length === 0 && !board.witness && !isOffline && html`<li class="muted">No guests</li>`}
+    </ul>
+    ${!isOffline && html`<${LossSummary} loss=${state.overview?.losses.find((it) => it.board === board.name)} />`}
+    <${LabControls} name=${board.name} />
+  </section>`;
+}
+
+/**
+ * Has a guest's chip glide to its new board.
+ * @param {string} placement Differs whenever a guest has moved.
+ */
+function useMovingChips(placement) {
+  const area = useRef(/** @type {HTMLElement | null} */ (null));
+  const before = useRef(/** @type {Map<string, { x: number, y: number, home: Element | null }>} */ (new Map()));
+  useLayoutEffect(() => {
+    if (!area.current || matchMedia("(prefers-reduced-motion: reduce)").matches) return;
+    const origin = area.current.getBoundingClientRect();
+    const chips = /** @type {NodeListOf<HTMLElement>} */ (area.current.querySelectorAll("[data-guest]"));
+    // All positions are read before any animation starts, so that the page is laid out once.
+    const placed = [...chips].map((chip) => {
+      const { x, y } = chip.getBoundingClientRect();
+      return { chip, name: chip.dataset.guest ?? "", x: x - origin.x, y: y - origin.y, home: chip.closest("section") };
+    });
+    for (const { chip, name, x, y, home } of placed) {
+      const old = before.current.get(name);
+      if (old && old.home !== home) {
+        const transform = [`translate(${old.x - x}px, ${old.y - y}px)`, "none"];
+        chip.animate({ transform }, { duration: MOVE_MS, easing: "ease-in-out" });
+      }
+    }
+    before.current = new Map(placed.map((it) => [it.name, it]));
+  }, [placement]);
+  return area;
+}

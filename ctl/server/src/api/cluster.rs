@@ -1,0 +1,139 @@
+//! What concerns the whole cluster, and so needs an admin: its configuration, release, key and membership.
+
+use hearth_client::apply::{Applied, ApplyRequest, plan_apply, plan_replace_board};
+use hearth_client::boards::failover::plan_reform;
+use hearth_client::boards::key;
+use hearth_client::upgrade::{Converted, UpgradeRequest, Upgraded, plan_convert, plan_upgrade};
+use hearth_client::{Done, lock};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::access::Access::Cluster;
+use crate::access::Role::Admin;
+use crate::error::ApiResult;
+use crate::http::Route;
+use crate::tasks::Job;
+
+const REVIEWED: &str = "Unless there is nothing to do, its plan always awaits confirmation.";
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Nothing {}
+
+/// Asks to end a key rotation.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct FinishRotation {
+    /// Remove the former key even if some boards do not answer under the new one, which locks them out.
+    #[serde(default)]
+    force: bool,
+}
+
+pub fn routes() -> Vec<Route> {
+    let routes = [
+        Route::task("apply", "POST /cluster/apply", Cluster(Admin), apply)
+            .summary("Apply the server's cluster.toml")
+            .without_lock(),
+        Route::task("upgrade", "POST /cluster/upgrade", Cluster(Admin), upgrade)
+            .summary("Upgrade the boards to the server's release"),
+        Route::task(
+            "convert_disks",
+            "POST /cluster/convert",
+            Cluster(Admin),
+            convert,
+        )
+        .summary("Convert the boards' disks to pools"),
+        Route::task(
+            "reform",
+            "POST /cluster/reform",
+            Cluster(Admin),
+            |job, request| {
+                let plan = plan_reform(&mut job.client, &request)?;
+                job.require_review();
+                job.run(plan)
+            },
+        )
+        .summary("Re-form the cluster around {board}"),
+        Route::task(
+            "replace_board",
+            "POST /boards/{board}/replace",
+            Cluster(Admin),
+            |job, request| {
+                prepare_lock(job)?;
+                let plan = plan_replace_board(&mut job.client, &request)?;
+                job.require_review();
+                job.run(plan)
+            },
+        )
+        .summary("Give the name {board} to new hardware")
+        .without_lock(),
+        Route::task(
+            "renew_key",
+            "POST /cluster/key/renew",
+            Cluster(Admin),
+            renew_key,
+        )
+        .summary("Make a new cluster key"),
+        Route::task(
+            "finish_key",
+            "POST /cluster/key/done",
+            Cluster(Admin),
+            |job, FinishRotation { force }| {
+                let plan = key::plan_finish(&job.client, force)?;
+                job.run(plan)
+            },
+        )
+        .summary("Remove the former cluster key"),
+    ];
+    routes
+        .into_iter()
+        .map(|it| it.description(REVIEWED))
+        .collect()
+}
+
+/// Rebuilds a lost `cluster.lock`, as the command does, and then checks the boards' numbers like any other task.
+fn prepare_lock(job: &mut Job) -> ApiResult<()> {
+    lock::rebuild_if_missing(&mut job.client)?;
+    Ok(job.client.check_board_numbers()?)
+}
+
+fn apply(job: &mut Job, request: ApplyRequest) -> ApiResult<Applied> {
+    prepare_lock(job)?;
+    let plan = plan_apply(&mut job.client, &request)?;
+    if !plan.report.changes.is_empty() {
+        job.require_review();
+    }
+    let digest = plan.configuration.clone();
+    let applied = job.run(plan)?;
+    if let Some(lab) = job.app.host.lab() {
+        lab.record_applied(&job.client, &digest);
+    }
+    job.incomplete_if(!applied.lost_volumes.is_empty());
+    Ok(applied)
+}
+
+fn upgrade(job: &mut Job, request: UpgradeRequest) -> ApiResult<Upgraded> {
+    let host = job.app.host.upgrade_host()?;
+    let plan = plan_upgrade(&mut job.client, &request, &*host)?;
+    if plan.report.complete {
+        return Ok(plan.report);
+    }
+    job.require_review();
+    job.approve(plan.preview())?;
+    Ok(plan.execute(&mut job.client, &*host)?)
+}
+
+fn convert(job: &mut Job, request: hearth_client::upgrade::ConvertRequest) -> ApiResult<Converted> {
+    let plan = plan_convert(&mut job.client, &request)?;
+    if plan.report.complete {
+        return Ok(plan.report);
+    }
+    job.require_review();
+    job.run(plan)
+}
+
+fn renew_key(job: &mut Job, Nothing {}: Nothing) -> ApiResult<Done> {
+    job.require_review();
+    job.approve_step("write a new key on the server, and keep the former one; other machines need a copy of both")?;
+    Ok(key::renew(job.client.config())?)
+}

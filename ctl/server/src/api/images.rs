@@ -1,0 +1,286 @@
+//! Images on the server, and templates on the boards.
+
+use std::fs;
+use std::path::Path;
+
+use axum::body::{Body, Bytes};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use futures_util::StreamExt as _;
+use hearth_client::templates::{self, AddTemplateRequest, TemplateChanged};
+use hearth_client::{Code, Done, Error, Preview, WithCode as _};
+use hearth_pack::{ImageSource, Size};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::io::AsyncReadExt as _;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use crate::access::Access::{Cluster, Own};
+use crate::access::Role::{Admin, Operator, Viewer};
+use crate::error::{ApiError, ApiResult};
+use crate::http::{
+    Call, Content, NoQuery, Route, blocking, json_response, schema_of, typed_response,
+};
+use crate::images::{Image, ImageDigest, Upload};
+use crate::limits::{MAX_IMAGE_BYTES, MAX_UPLOADS, READ_TIMEOUT};
+use crate::tasks::Job;
+
+const BINARY: &str = "application/octet-stream";
+/// The pieces of an upload that wait for the disk. Each is at most a connection's buffer.
+const UPLOAD_QUEUE: usize = 16;
+/// How much of a download is read at once.
+const DOWNLOAD_BYTES: usize = 128 << 10;
+
+/// The answer of an operation that has written a file.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Produced{T}")]
+pub struct Produced<T> {
+    /// The file. It stays on the server until it is deleted.
+    pub image: Image,
+    #[serde(flatten)]
+    pub report: T,
+}
+
+/// The images that a token can use.
+#[derive(Serialize, JsonSchema)]
+struct ImageList {
+    /// The images, the newest first.
+    images: Vec<Image>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct UploadQuery {
+    /// A name for people, such as that of the file.
+    name: Option<String>,
+    /// The digest that it must have.
+    digest: Option<ImageDigest>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct OneImage {
+    digest: ImageDigest,
+}
+
+/// Asks the server to download an image.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Fetch {
+    /// An http or https URL.
+    url: String,
+    /// The SHA-256 that the file must have, in hexadecimal.
+    sha256: String,
+}
+
+/// Asks to put a template on every board that has a pool.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct NewTemplate {
+    /// Its name.
+    name: String,
+    /// Its contents. Without them, the template is copied from a board that has it.
+    image: Option<ImageDigest>,
+    /// Take the image byte for byte, whatever its format seems to be.
+    #[serde(default)]
+    raw: bool,
+}
+
+pub fn routes() -> Vec<Route> {
+    vec![
+        Route::local(
+            "list_images",
+            "GET /images",
+            Own(Operator),
+            |call, NoQuery {}| {
+                let images = call.app.images.list(&call.who)?;
+                Ok(ImageList { images })
+            },
+        )
+        .summary("List the token's images; for an admin, everybody's"),
+        Route::new("upload_image", "POST /images", Cluster(Operator), upload)
+            .summary("Upload a disk image, an ISO, a kernel or a saved guest")
+            .with_query::<UploadQuery>()
+            .taking(Content::Other(BINARY))
+            .returning(Content::Json(schema_of::<Image>)),
+        Route::new(
+            "download_image",
+            "GET /images/{digest}",
+            Own(Operator),
+            download,
+        )
+        .summary("Download an image")
+        .returning(Content::Other(BINARY)),
+        Route::task(
+            "delete_image",
+            "DELETE /images/{digest}",
+            Own(Operator),
+            delete,
+        )
+        .summary("Delete an image from the server")
+        .without_lock(),
+        Route::task("fetch_image", "POST /downloads", Cluster(Admin), fetch)
+            .summary("Download an image to the server")
+            .without_lock(),
+        Route::asking(
+            "list_templates",
+            "GET /templates",
+            Cluster(Viewer),
+            |_, client| Ok(templates::list(client)?),
+        )
+        .summary("List the templates on the boards"),
+        Route::task(
+            "add_template",
+            "POST /templates",
+            Cluster(Operator),
+            add_template,
+        )
+        .summary("Add template {name}"),
+        Route::task(
+            "delete_template",
+            "DELETE /templates/{name}",
+            Cluster(Operator),
+            |job, request| {
+                let plan = templates::plan_delete(&mut job.client, &request)?;
+                job.run(plan)
+            },
+        )
+        .summary("Delete template {name}"),
+    ]
+}
+
+/// Streams the body to a thread that hashes and writes it. That keeps the file only if it gets the final `None`.
+async fn upload(call: Call, body: Body) -> ApiResult<Response> {
+    let query: UploadQuery = call.query()?;
+    let length = Call::declared_length(&call.parts).unwrap_or(0);
+    check_length(length)?;
+    call.app.images.check_space(length)?;
+    let slot = call.app.upload_slots.clone().try_acquire_owned();
+    let slot = slot.map_err(|_| {
+        ApiError::too_many(format!("{MAX_UPLOADS} uploads are running: wait for one"))
+    })?;
+    let (sender, mut pieces) = mpsc::channel::<Option<Bytes>>(UPLOAD_QUEUE);
+    let writer = blocking(move || {
+        let (Call { app, who, .. }, _slot) = (&call, slot);
+        let mut upload = Upload::begin(&app.images, query.name.as_deref().unwrap_or_default())?;
+        let broken_off = || ApiError::invalid("the upload was broken off");
+        while let Some(piece) = pieces.blocking_recv().ok_or_else(broken_off)? {
+            upload.write(&piece)?;
+        }
+        let image = upload.finish(who, query.digest.as_ref())?;
+        app.audit(
+            who,
+            None,
+            None,
+            &format!("uploaded {} ({})", image.name, Size(image.bytes)),
+        );
+        Ok(image)
+    });
+    let (read, written) = tokio::join!(pump(body, sender), writer);
+    Ok(json_response(StatusCode::OK, &read.and(written)?))
+}
+
+async fn pump(body: Body, sender: mpsc::Sender<Option<Bytes>>) -> ApiResult<()> {
+    let (mut stream, mut length) = (body.into_data_stream(), 0);
+    loop {
+        let next = timeout(READ_TIMEOUT, stream.next()).await;
+        let piece = next
+            .map_err(|_| ApiError::too_slow("the upload has stalled"))?
+            .transpose();
+        let piece = piece
+            .map_err(|error| ApiError::invalid(format!("the upload was broken off: {error}")))?;
+        length += piece.as_ref().map_or(0, |it| it.len() as u64);
+        check_length(length)?;
+        let is_last = piece.is_none();
+        // If the writer has failed, it has the reason.
+        if sender.send(piece).await.is_err() || is_last {
+            return Ok(());
+        }
+    }
+}
+
+fn check_length(bytes: u64) -> ApiResult<()> {
+    match bytes <= MAX_IMAGE_BYTES {
+        true => Ok(()),
+        false => Err(ApiError::too_large(format!(
+            "an image has at most {}",
+            Size(MAX_IMAGE_BYTES)
+        ))),
+    }
+}
+
+async fn download(call: Call, _: Body) -> ApiResult<Response> {
+    call.query::<NoQuery>()?;
+    let digest =
+        ImageDigest::try_from(call.name("digest").to_string()).map_err(ApiError::not_found)?;
+    let (image, file) = blocking(move || {
+        let (image, path) = call.app.images.find(&call.who, &digest)?;
+        let file = fs::File::open(path)
+            .map_err(|it| ApiError::internal(format!("cannot read the image: {it}")))?;
+        call.app
+            .audit(&call.who, None, None, &format!("downloaded {}", image.name));
+        Ok((image, tokio::fs::File::from_std(file)))
+    })
+    .await?;
+    let pieces = futures_util::stream::try_unfold(file, async |mut file| {
+        let mut piece = Vec::with_capacity(DOWNLOAD_BYTES);
+        let length = file.read_buf(&mut piece).await?;
+        std::io::Result::Ok((length > 0).then_some((piece, file)))
+    });
+    let headers = [
+        (header::CONTENT_LENGTH, image.bytes.to_string()),
+        (
+            header::CONTENT_DISPOSITION,
+            format!("attachment; filename=\"{}\"", image.name),
+        ),
+    ];
+    Ok((headers, typed_response(BINARY, Body::from_stream(pieces))).into_response())
+}
+
+fn delete(job: &mut Job, OneImage { digest }: OneImage) -> ApiResult<Done> {
+    let (Image { name, bytes, .. }, _) = job.app.images.find(&job.who, &digest)?;
+    job.approve(Preview {
+        destroys: vec![format!(
+            "the server's file {name} is lost ({}); guests and templates that were made from it keep their contents",
+            Size(bytes)
+        )],
+        ..Preview::step(format!("delete image {}", digest.as_str()))
+    })?;
+    job.app.images.delete(&job.who, &digest)?;
+    Ok(Done::new(format!("deleted {name}")))
+}
+
+fn fetch(job: &mut Job, Fetch { url, sha256 }: Fetch) -> ApiResult<Image> {
+    let source =
+        ImageSource::is_url(&url).then(|| ImageSource::new(Path::new(&url), Some(&sha256)));
+    let Some(source @ ImageSource::Url(download)) =
+        &source.transpose().code(Code::InvalidRequest)?
+    else {
+        return Err(ApiError::invalid(
+            "the url must begin with http:// or https://",
+        ));
+    };
+    job.approve_step(format!("download {url}"))?;
+    let cached = job.client.fetch_image(source)?;
+    let staged = job.app.images.stage(&download.file_name())?;
+    // The commands share the cache, so its file stays.
+    if fs::hard_link(&cached, &staged.path).is_err() {
+        let failed = |error| Error::file("copy", &cached, error);
+        job.app
+            .images
+            .check_space(fs::metadata(&cached).map_err(failed)?.len())?;
+        fs::copy(&cached, &staged.path).map_err(failed)?;
+    }
+    Ok(job.app.images.add_file(&job.who, staged, &job.client)?)
+}
+
+fn add_template(job: &mut Job, new: NewTemplate) -> ApiResult<TemplateChanged> {
+    let request = AddTemplateRequest {
+        file: job.optional_image(new.image.as_ref())?,
+        name: new.name,
+        raw: new.raw,
+    };
+    let plan = templates::plan_add(&mut job.client, &request)?;
+    job.run(plan)
+}

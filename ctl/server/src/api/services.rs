@@ -1,0 +1,117 @@
+//! Services and groups.
+
+use hearth_client::groups::{self, GroupList, GroupRequest};
+use hearth_client::services::{self, ServiceList};
+use hearth_client::{Code, Done};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::create::require_no_trunk;
+use super::{LONG_WAIT, SHORT_WAIT};
+use crate::access::Access::Cluster;
+use crate::access::Role::{Operator, Viewer};
+use crate::error::ApiResult;
+use crate::http::{NoQuery, Route};
+use crate::tasks::Job;
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct OneService {
+    name: String,
+}
+
+pub fn routes() -> Vec<Route> {
+    vec![
+        Route::local(
+            "list_services",
+            "GET /services",
+            Cluster(Viewer),
+            |call, NoQuery {}| {
+                let services = call
+                    .app
+                    .monitor
+                    .latest()
+                    .overview
+                    .current_status()?
+                    .services
+                    .clone();
+                Ok(ServiceList { services })
+            },
+        )
+        .summary("List the services"),
+        Route::task(
+            "create_service",
+            "POST /services",
+            Cluster(Operator),
+            |job, request| {
+                require_several_boards(job)?;
+                let plan = services::plan_create(&mut job.client, &request)?;
+                job.run(plan)
+            },
+        )
+        .summary("Set up service {name}")
+        .waiting(SHORT_WAIT),
+        Route::task(
+            "delete_service",
+            "DELETE /services/{name}",
+            Cluster(Operator),
+            |job, OneService { name }| {
+                let plan = services::plan_delete(&mut job.client, &name)?;
+                job.run(plan)
+            },
+        )
+        .summary("Delete service {name}"),
+        Route::local(
+            "list_groups",
+            "GET /groups",
+            Cluster(Viewer),
+            |call, NoQuery {}| {
+                let groups = call
+                    .app
+                    .monitor
+                    .latest()
+                    .overview
+                    .current_status()?
+                    .groups
+                    .clone();
+                Ok(GroupList { groups })
+            },
+        )
+        .summary("List the groups"),
+        Route::task(
+            "set_group",
+            "PUT /groups/{name}",
+            Cluster(Operator),
+            set_group,
+        )
+        .summary("Create or change group {name}")
+        .waiting(LONG_WAIT),
+        Route::task(
+            "delete_group",
+            "DELETE /groups/{name}",
+            Cluster(Operator),
+            |job, request| {
+                let plan = groups::plan_delete(&mut job.client, &request)?;
+                job.run(plan)
+            },
+        )
+        .summary("Delete group {name}")
+        .waiting(LONG_WAIT),
+    ]
+}
+
+fn set_group(job: &mut Job, request: GroupRequest) -> ApiResult<Done> {
+    require_several_boards(job)?;
+    require_no_trunk(job, request.from.as_ref().unwrap_or(&request.name))?;
+    let plan = groups::plan_change(&mut job.client, &request)?;
+    job.run(plan)
+}
+
+fn require_several_boards(job: &Job) -> ApiResult<()> {
+    match job.client.outline.used().count() > 1 {
+        true => Ok(()),
+        false => Err(Code::Configuration
+            .error("services and groups need a cluster of several boards")
+            .into()),
+    }
+}

@@ -1,0 +1,99 @@
+//! The parts of a running server, which all requests and threads share.
+
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::SystemTime;
+
+use hearth_client::{ConfigSource, Result};
+use tokio::sync::Semaphore;
+
+use crate::access::{Credentials, LoginThrottle, Principal};
+use crate::connector::Connector;
+use crate::consoles::Consoles;
+use crate::database::Database;
+use crate::history::{self, EventLog, LoadHistory};
+use crate::host::Host;
+use crate::images::ImageStore;
+use crate::limits::{MAX_QUERIES, MAX_STREAMS, MAX_UPLOADS, STACK_BYTES};
+use crate::monitor::Monitor;
+use crate::state::StateFolder;
+use crate::tasks::Tasks;
+
+pub struct App {
+    pub host: Box<dyn Host>,
+    pub connector: Connector,
+    pub credentials: Credentials,
+    pub throttle: LoginThrottle,
+    pub monitor: Monitor,
+    pub events: EventLog,
+    pub load: LoadHistory,
+    pub tasks: Tasks,
+    pub images: ImageStore,
+    pub consoles: Consoles,
+    pub query_slots: Arc<Semaphore>,
+    pub stream_slots: Arc<Semaphore>,
+    pub upload_slots: Arc<Semaphore>,
+}
+
+impl App {
+    pub fn open(source: ConfigSource, folder: &StateFolder, host: Box<dyn Host>) -> Result<Self> {
+        let connector = Connector::new(source, host.environment())?;
+        let database = Arc::new(Database::open(&folder.history_path(), history::SCHEMA)?);
+        Ok(Self {
+            monitor: Monitor::new(connector.cluster_name()),
+            credentials: Credentials::open(folder)?,
+            throttle: LoginThrottle::default(),
+            events: EventLog::open(database.clone())?,
+            load: LoadHistory::new(database.clone()),
+            tasks: Tasks::open(database.clone())?,
+            images: ImageStore::open(folder.images_path(), database)?,
+            consoles: Consoles::default(),
+            query_slots: Arc::new(Semaphore::new(MAX_QUERIES)),
+            stream_slots: Arc::new(Semaphore::new(MAX_STREAMS)),
+            upload_slots: Arc::new(Semaphore::new(MAX_UPLOADS)),
+            connector,
+            host,
+        })
+    }
+
+    /// Writes a line to the log. Users' text cannot start a new line there, or send escape sequences.
+    pub fn log(&self, line: &str) {
+        self.host.log(&line.replace(char::is_control, " "));
+    }
+
+    /// Records what somebody has done, among the events and in the log.
+    pub fn audit(&self, who: &Principal, guest: Option<&str>, board: Option<&str>, text: &str) {
+        let text = format!("{} {text}", who.name);
+        self.log(&text);
+        let time = self.connector.environment().unix_ms();
+        if let Err(error) = self.events.add_action(&who.name, guest, board, text, time) {
+            self.log(&error.message);
+        }
+    }
+}
+
+/// Locks a mutex even if a thread has panicked with it, so that one failed request does not fail all later ones.
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Starts a thread whose stack is large enough for the client library.
+pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    let builder = std::thread::Builder::new().name(name.into());
+    builder.stack_size(STACK_BYTES).spawn(work).map(drop)
+}
+
+/// This machine's time of day, in milliseconds since 1970.
+pub fn now_ms() -> i64 {
+    let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX)
+}
+
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The same as [`now_ms`] in seconds, which last until 2106.
+pub fn now_s() -> u32 {
+    u32::try_from(now_ms() / 1_000).unwrap_or(0)
+}

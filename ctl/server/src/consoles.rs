@@ -1,0 +1,225 @@
+//! Shares guests' consoles: one thread polls each guest's board, however many sockets are attached.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use axum::body::Bytes;
+use hearth_client::guests::console::Console;
+use hearth_client::{Client, Result};
+use schemars::JsonSchema;
+use serde::Serialize;
+use tokio::sync::{broadcast, mpsc};
+
+use crate::app::{App, lock, spawn};
+use crate::error::{ApiError, ApiResult};
+use crate::limits::{MAX_CONSOLES, SCROLLBACK_BYTES};
+
+/// The pieces of output that a socket may lag behind, each of at most one datagram.
+const OUTPUT_QUEUE: usize = 1_024;
+/// The messages of input that wait until the guest has read earlier ones.
+const INPUT_QUEUE: usize = 4;
+/// How often input is looked for between two polls.
+const INPUT_INTERVAL: Duration = Duration::from_millis(10);
+/// The pause while a guest has no console.
+const IDLE_PAUSE: Duration = Duration::from_millis(250);
+
+/// A text message on a console's WebSocket.
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
+#[serde(tag = "type", rename_all = "snake_case")]
+pub enum ConsoleMessage {
+    /// Where the guest is now. Input is dropped while it has no board.
+    Location { board: Option<String> },
+    /// A remark for the user, such as that input was lost in a reboot.
+    Notice { text: String },
+}
+
+#[derive(Clone)]
+pub enum Output {
+    Bytes(Bytes),
+    Message(ConsoleMessage),
+}
+
+/// One socket's connection to a console.
+pub struct Attachment {
+    /// What has happened before it was attached.
+    pub backlog: Vec<Output>,
+    pub output: broadcast::Receiver<Output>,
+    pub input: mpsc::Sender<Bytes>,
+}
+
+struct Shared {
+    scrollback: VecDeque<u8>,
+    board: Option<String>,
+    output: broadcast::Sender<Output>,
+    input: mpsc::Sender<Bytes>,
+}
+
+/// The open consoles, by guest.
+#[derive(Default)]
+pub struct Consoles(Mutex<HashMap<String, Shared>>);
+
+/// Attaches to a guest's console, whether the guest runs or not.
+pub fn attach(app: &Arc<App>, guest: &str) -> ApiResult<Attachment> {
+    let mut open = lock(&app.consoles.0);
+    if !open.contains_key(guest) {
+        if open.len() >= MAX_CONSOLES {
+            return Err(ApiError::too_many(format!(
+                "the consoles of {MAX_CONSOLES} guests are open: close one"
+            )));
+        }
+        let (input, typed) = mpsc::channel(INPUT_QUEUE);
+        let relay = Relay {
+            app: app.clone(),
+            guest: guest.into(),
+            typed,
+            session: None,
+        };
+        spawn("console", move || relay.run())
+            .map_err(|error| ApiError::internal(format!("cannot start a thread: {error}")))?;
+        let shared = Shared {
+            scrollback: VecDeque::new(),
+            board: None,
+            output: broadcast::Sender::new(OUTPUT_QUEUE),
+            input,
+        };
+        open.insert(guest.into(), shared);
+    }
+    let shared = &open[guest];
+    let board = shared.board.clone();
+    Ok(Attachment {
+        backlog: vec![
+            Output::Message(ConsoleMessage::Location { board }),
+            Output::Bytes(shared.scrollback.iter().copied().collect()),
+        ],
+        output: shared.output.subscribe(),
+        input: shared.input.clone(),
+    })
+}
+
+impl Consoles {
+    fn publish(&self, guest: &str, output: Output) {
+        let mut open = lock(&self.0);
+        let Some(shared) = open.get_mut(guest) else {
+            return;
+        };
+        match &output {
+            Output::Bytes(bytes) => {
+                shared.scrollback.extend(bytes);
+                let excess = shared.scrollback.len().saturating_sub(SCROLLBACK_BYTES);
+                shared.scrollback.drain(..excess);
+            }
+            Output::Message(ConsoleMessage::Location { board }) if *board == shared.board => return,
+            Output::Message(ConsoleMessage::Location { board }) => shared.board.clone_from(board),
+            Output::Message(ConsoleMessage::Notice { .. }) => {}
+        }
+        // If the last socket has just gone, the relay ends in its next round.
+        let _ = shared.output.send(output);
+    }
+
+    /// Closes a console if no socket is attached, and returns whether it has.
+    fn close_if_unused(&self, guest: &str) -> bool {
+        let mut open = lock(&self.0);
+        let is_unused = open
+            .get(guest)
+            .is_none_or(|it| it.output.receiver_count() == 0);
+        if is_unused {
+            open.remove(guest);
+        }
+        is_unused
+    }
+}
+
+/// Moves bytes between one guest and its sockets.
+struct Relay {
+    app: Arc<App>,
+    guest: String,
+    typed: mpsc::Receiver<Bytes>,
+    /// The client, the console, and the generation of the configuration that the client has.
+    session: Option<(Client, Console, u64)>,
+}
+
+impl Relay {
+    fn run(mut self) {
+        let mut last_error = None;
+        loop {
+            let error = self.step().err().map(|it| it.message);
+            if error.is_some() {
+                self.session = None;
+                std::thread::sleep(IDLE_PAUSE);
+            }
+            if let Some(text) = error.clone().filter(|_| error != last_error) {
+                self.publish(Output::Message(ConsoleMessage::Notice { text }));
+            }
+            last_error = error;
+            // What was typed just before the last socket closed gets this one more step to reach the guest.
+            if self.typed.is_empty() && self.app.consoles.close_if_unused(&self.guest) {
+                return;
+            }
+        }
+    }
+
+    fn publish(&self, output: Output) {
+        self.app.consoles.publish(&self.guest, output);
+    }
+
+    /// The guest's board by the last known status.
+    fn board(&self) -> Option<String> {
+        let latest = self.app.monitor.latest();
+        let mut guests = latest.overview.status.iter().flat_map(|it| &it.guests);
+        guests.find(|it| it.name == self.guest)?.board.clone()
+    }
+
+    fn step(&mut self) -> Result<()> {
+        let Some(board) = self.board() else {
+            // The guest will boot before it prints anything more, so its next output starts from the beginning.
+            self.session = None;
+            self.publish(Output::Message(ConsoleMessage::Location { board: None }));
+            while self.typed.try_recv().is_ok() {}
+            std::thread::sleep(IDLE_PAUSE);
+            return Ok(());
+        };
+        let connector = &self.app.connector;
+        let generation = connector.generation();
+        let (mut client, mut console) = match self.session.take() {
+            Some((client, console, of)) if of == generation => (client, console),
+            Some((_, console, _)) => (connector.client()?, console),
+            None => {
+                // Input must not wait for a console that may never open, and reach the guest much later.
+                while self.typed.try_recv().is_ok() {}
+                let mut client = connector.client()?;
+                let console = Console::open(&mut client, &self.guest)?;
+                (client, console)
+            }
+        };
+        let board = Some(board);
+        self.publish(Output::Message(ConsoleMessage::Location { board }));
+        self.wait_for_input(&mut console);
+        let update = console.poll(&mut client)?;
+        for text in update.notices {
+            self.publish(Output::Message(ConsoleMessage::Notice { text }));
+        }
+        if !update.output.is_empty() {
+            self.publish(Output::Bytes(update.output.into()));
+        }
+        self.session = Some((client, console, generation));
+        Ok(())
+    }
+
+    /// Waits until the next poll is due, which input makes it at once.
+    fn wait_for_input(&mut self, console: &mut Console) {
+        let mut waited = Duration::ZERO;
+        loop {
+            while !console.is_input_full()
+                && let Ok(keys) = self.typed.try_recv()
+            {
+                console.push(&keys);
+            }
+            if waited >= console.poll_delay() {
+                return;
+            }
+            std::thread::sleep(INPUT_INTERVAL);
+            waited += INPUT_INTERVAL;
+        }
+    }
+}

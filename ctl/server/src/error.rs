@@ -1,0 +1,116 @@
+//! Errors as the API reports them: an HTTP status, and the same JSON as the commands print.
+
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use hearth_client::{Code, ConfigProblem, Error};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::http::json_response;
+use crate::limits::LOGIN_WINDOW;
+
+pub type ApiResult<T> = Result<T, ApiError>;
+
+/// Why a request or a task has failed.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ApiError {
+    /// The kind of failure: one of the commands' error codes, or `unauthorized`, `forbidden`, `too_large` or
+    /// `too_many_requests`.
+    pub code: String,
+    /// What went wrong, and usually what to do about it.
+    pub trouble: String,
+    /// The mistakes in a configuration, if they are the cause.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<ConfigProblem>,
+    /// The task that has failed, if the request got that far.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task: Option<u32>,
+    /// The HTTP status.
+    pub status: u16,
+}
+
+impl ApiError {
+    pub fn new(status: StatusCode, code: &str, trouble: impl Into<String>) -> Self {
+        Self {
+            code: code.into(),
+            trouble: trouble.into(),
+            problems: Vec::new(),
+            task: None,
+            status: status.as_u16(),
+        }
+    }
+
+    pub fn invalid(trouble: impl Into<String>) -> Self {
+        Code::InvalidRequest.error(trouble).into()
+    }
+
+    pub fn not_found(trouble: impl Into<String>) -> Self {
+        Code::NotFound.error(trouble).into()
+    }
+
+    pub fn unauthorized(trouble: impl Into<String>) -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, "unauthorized", trouble)
+    }
+
+    pub fn forbidden(trouble: impl Into<String>) -> Self {
+        Self::new(StatusCode::FORBIDDEN, "forbidden", trouble)
+    }
+
+    pub fn too_large(trouble: impl Into<String>) -> Self {
+        Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", trouble)
+    }
+
+    pub fn too_many(trouble: impl Into<String>) -> Self {
+        Self::new(StatusCode::TOO_MANY_REQUESTS, "too_many_requests", trouble)
+    }
+
+    pub fn too_slow(trouble: impl Into<String>) -> Self {
+        Self::new(StatusCode::REQUEST_TIMEOUT, Code::Timeout.as_str(), trouble)
+    }
+
+    /// A failure of the server itself, such as of its disk.
+    pub fn internal(trouble: impl Into<String>) -> Self {
+        Code::Failed.error(trouble).into()
+    }
+}
+
+impl From<Error> for ApiError {
+    fn from(error: Error) -> Self {
+        let status = match error.code {
+            Code::InvalidRequest => StatusCode::BAD_REQUEST,
+            Code::Configuration | Code::File | Code::Damaged => StatusCode::UNPROCESSABLE_ENTITY,
+            Code::NotFound => StatusCode::NOT_FOUND,
+            Code::AlreadyExists
+            | Code::Conflict
+            | Code::Refused
+            | Code::NoSpace
+            | Code::Unsupported
+            | Code::StalePlan
+            | Code::Cancelled
+            | Code::ConfirmationRequired => StatusCode::CONFLICT,
+            Code::NoLeader | Code::Busy | Code::Unreachable | Code::Transport => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+            Code::Timeout => StatusCode::GATEWAY_TIMEOUT,
+            Code::DiskFailed | Code::Failed | Code::Unknown => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        Self {
+            problems: error.problems,
+            ..Self::new(status, error.code.as_str(), error.message)
+        }
+    }
+}
+
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let mut response = json_response(status, &self);
+        let headers = response.headers_mut();
+        if status == StatusCode::UNAUTHORIZED {
+            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        } else if status == StatusCode::TOO_MANY_REQUESTS {
+            headers.insert(header::RETRY_AFTER, LOGIN_WINDOW.as_secs().into());
+        }
+        response
+    }
+}

@@ -1,0 +1,74 @@
+//! From a socket to a route's handler.
+//!
+//! `listen` accepts connections, `guard` checks where a request comes from, and `call` checks who sends it. `route`
+//! describes one route, from which both the router and `openapi` are made. `page` serves the web page's files.
+
+mod call;
+mod guard;
+mod listen;
+pub mod openapi;
+mod page;
+mod route;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, Request};
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{MethodFilter, on};
+use hearth_client::Code;
+use serde::Serialize;
+
+use crate::app::App;
+use crate::database::to_json;
+use crate::error::ApiError;
+
+pub use call::{Call, blocking};
+pub use guard::Peer;
+pub use listen::{Listen, Listener, TlsFiles};
+pub use route::{Content, NoQuery, Route, schema_of};
+
+/// What the paths of all routes begin with.
+pub const API_PREFIX: &str = "/api/v1";
+
+fn router(app: &Arc<App>) -> Router {
+    let mut router = page::router();
+    for route in crate::api::routes() {
+        let (app, path) = (app.clone(), format!("{API_PREFIX}{}", route.path));
+        let method = MethodFilter::try_from(route.method.clone()).expect("a standard method");
+        let route = Arc::new(route);
+        let handler = |names: Result<Path<_>, PathRejection>, request: Request| async move {
+            let names = names.ok().map(|it| it.0);
+            call::dispatch(app, route, names, request)
+                .await
+                .into_response()
+        };
+        router = router.route(&path, on(method, handler));
+    }
+    let advice = format!("{API_PREFIX}/openapi.json lists the routes");
+    let no_route = ApiError::not_found(format!("there is no such path: {advice}"));
+    let no_method = ApiError::new(
+        StatusCode::METHOD_NOT_ALLOWED,
+        Code::InvalidRequest.as_str(),
+        format!("this path does not take this method: {advice}"),
+    );
+    router
+        .fallback(|| async { no_route })
+        .method_not_allowed_fallback(|| async { no_method })
+}
+
+pub fn json_response(status: StatusCode, value: &impl Serialize) -> Response {
+    let mut response = typed_response("application/json", to_json(value) + "\n");
+    *response.status_mut() = status;
+    response
+}
+
+pub fn typed_response(content_type: &'static str, body: impl Into<Body>) -> Response {
+    let mut response = Response::new(body.into());
+    let value = HeaderValue::from_static(content_type);
+    response.headers_mut().insert(header::CONTENT_TYPE, value);
+    response
+}

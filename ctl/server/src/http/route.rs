@@ -1,0 +1,242 @@
+//! One route: its path, who may use it, its types and its handler.
+//!
+//! The constructors take the schemas from the handler's signature, so the OpenAPI document cannot disagree with it.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode};
+use axum::response::Response;
+use hearth_client::{Client, Code};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use tokio::time::timeout;
+
+use super::{Call, blocking, json_response};
+use crate::access::Access;
+use crate::app::App;
+use crate::error::ApiResult;
+use crate::limits::QUERY_QUEUE_TIMEOUT;
+
+type Reply = Pin<Box<dyn Future<Output = ApiResult<Response>> + Send>>;
+
+/// Makes the schema of a type, or a reference to it.
+pub type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
+
+/// A reference to the schema of `T`.
+pub fn schema_of<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
+    generator.subschema_for::<T>()
+}
+
+pub enum Handler {
+    Public(fn(Arc<App>, Parts, Body) -> Reply),
+    Authorized(Box<dyn Fn(Call, Body) -> Reply + Send + Sync>),
+}
+
+/// What a request or a response holds.
+#[derive(Clone, Copy)]
+pub enum Content {
+    Nothing,
+    Json(SchemaFn),
+    /// A task, whose result has this schema.
+    Task(SchemaFn),
+    /// Something of this media type.
+    Other(&'static str),
+    /// An upgrade to a WebSocket, whose text messages have this schema.
+    WebSocket(SchemaFn),
+}
+
+/// The query of a route that takes none.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NoQuery {}
+
+pub struct Route {
+    /// Its `operationId`.
+    pub id: &'static str,
+    pub method: Method,
+    /// The path below [`API_PREFIX`](super::API_PREFIX).
+    pub path: &'static str,
+    pub access: Access,
+    /// One line for the document. For a task it is also the title, in which `{key}` stands for that of the request.
+    pub summary: &'static str,
+    pub description: &'static str,
+    /// The schema of a struct with the query's parameters.
+    pub query: SchemaFn,
+    pub request: Content,
+    pub response: Content,
+    /// The keys of the request that the route sets itself.
+    pub fixed: Map<String, Value>,
+    /// The keys that it sets unless the body has them.
+    pub defaults: Map<String, Value>,
+    /// Whether its task first checks that `cluster.lock` numbers the boards as the cluster does.
+    pub needs_lock: bool,
+    pub handler: Handler,
+}
+
+impl Route {
+    /// A route that makes its own response. `address` is like `"GET /status"`.
+    pub fn new<F: Future<Output = ApiResult<Response>> + Send + 'static>(
+        id: &'static str,
+        address: &'static str,
+        access: Access,
+        handler: impl Fn(Call, Body) -> F + Send + Sync + 'static,
+    ) -> Self {
+        let boxed = move |call, body| -> Reply { Box::pin(handler(call, body)) };
+        Self::with_handler(id, address, access, Handler::Authorized(Box::new(boxed)))
+    }
+
+    /// A route that needs no token.
+    pub fn public(
+        id: &'static str,
+        address: &'static str,
+        handler: fn(Arc<App>, Parts, Body) -> Reply,
+    ) -> Self {
+        Self::with_handler(id, address, Access::Public, Handler::Public(handler))
+    }
+
+    fn with_handler(
+        id: &'static str,
+        address: &'static str,
+        access: Access,
+        handler: Handler,
+    ) -> Self {
+        let (method, path) = address.split_once(' ').expect("a method and a path");
+        Self {
+            id,
+            method: method.parse().expect("a method"),
+            path,
+            access,
+            summary: "",
+            description: "",
+            query: NoQuery::json_schema,
+            request: Content::Nothing,
+            response: Content::Nothing,
+            fixed: Map::new(),
+            defaults: Map::new(),
+            needs_lock: true,
+            handler,
+        }
+    }
+
+    /// A route that answers from what the server has.
+    pub fn local<Q, A>(
+        id: &'static str,
+        address: &'static str,
+        access: Access,
+        answer: fn(&Call, Q) -> ApiResult<A>,
+    ) -> Self
+    where
+        Q: DeserializeOwned + JsonSchema + 'static,
+        A: Serialize + JsonSchema + 'static,
+    {
+        let handler = move |call: Call, _| {
+            blocking(move || {
+                Ok(json_response(
+                    StatusCode::OK,
+                    &answer(&call, call.query()?)?,
+                ))
+            })
+        };
+        Self::new(id, address, access, handler)
+            .with_query::<Q>()
+            .returning(Content::Json(schema_of::<A>))
+    }
+
+    /// A route that asks the boards, and changes nothing.
+    pub fn asking<A: Serialize + JsonSchema + 'static>(
+        id: &'static str,
+        address: &'static str,
+        access: Access,
+        answer: fn(&Call, &mut Client) -> ApiResult<A>,
+    ) -> Self {
+        let handler = move |call: Call, _| {
+            call.ask(move |call, client| Ok(json_response(StatusCode::OK, &answer(call, client)?)))
+        };
+        Self::new(id, address, access, handler).returning(Content::Json(schema_of::<A>))
+    }
+
+    pub fn summary(self, summary: &'static str) -> Self {
+        Self { summary, ..self }
+    }
+
+    pub fn description(self, description: &'static str) -> Self {
+        Self {
+            description,
+            ..self
+        }
+    }
+
+    pub fn with_query<Q: JsonSchema>(self) -> Self {
+        Self {
+            query: Q::json_schema,
+            ..self
+        }
+    }
+
+    pub fn taking(self, request: Content) -> Self {
+        Self { request, ..self }
+    }
+
+    pub fn returning(self, response: Content) -> Self {
+        Self { response, ..self }
+    }
+
+    /// Sets a key of the request, which the body then must not have.
+    pub fn fixing(mut self, key: &str, value: impl Into<Value>) -> Self {
+        self.fixed.insert(key.into(), value.into());
+        self
+    }
+
+    /// Sets the default of the request's `wait`. A task lasts until its change has taken effect, whereas many commands
+    /// return at once.
+    pub fn waiting(mut self, wait: hearth_client::Wait) -> Self {
+        self.defaults.insert("wait".into(), serde_json::json!(wait));
+        self
+    }
+
+    /// For a task that sends nothing to a particular board, or rebuilds a missing `cluster.lock` itself.
+    pub fn without_lock(self) -> Self {
+        Self {
+            needs_lock: false,
+            ..self
+        }
+    }
+
+    /// The names of the parameters in its path.
+    pub fn parameters(&self) -> impl Iterator<Item = &'static str> {
+        let segments = self.path.split('/');
+        segments.filter_map(|it| it.strip_prefix('{')?.strip_suffix('}'))
+    }
+}
+
+impl Call {
+    /// Runs `work` with a client, once few enough other requests have one.
+    pub async fn ask(
+        self,
+        work: impl FnOnce(&Self, &mut Client) -> ApiResult<Response> + Send + 'static,
+    ) -> ApiResult<Response> {
+        self.query::<NoQuery>()?;
+        // Asking boards that are known to be gone would only make the caller wait.
+        let latest = self.app.monitor.latest();
+        if latest.overview.unreachable.is_some() {
+            latest.overview.current_status()?;
+        }
+        let slot = timeout(
+            QUERY_QUEUE_TIMEOUT,
+            self.app.query_slots.clone().acquire_owned(),
+        )
+        .await;
+        let slot =
+            slot.map_err(|_| Code::Busy.error("too many requests wait for the boards: try again"))?;
+        blocking(move || {
+            let _slot = slot;
+            work(&self, &mut self.app.connector.client()?)
+        })
+        .await
+    }
+}

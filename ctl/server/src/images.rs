@@ -1,0 +1,331 @@
+//! Files that requests name by digest: uploads, downloads, saved guests and exported volumes.
+//!
+//! Each is `images/DIGEST/NAME`. The name is kept because an ISO's volume is called after its file. A token can use
+//! only the images that it has added itself, unless it is an admin's.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use hearth_client::{Code, Environment, Error, Result};
+use hearth_pack::Size;
+use rusqlite::params;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use tempfile::TempDir;
+
+use crate::access::Principal;
+use crate::app::{hex, lock, now_ms};
+use crate::database::{Database, json_column, to_json};
+use crate::limits::{MAX_NAME_BYTES, RESERVED_DISK_BYTES};
+
+const DIGEST_PREFIX: &str = "sha256:";
+/// The subfolder for files that are not complete yet.
+const INCOMING: &str = "incoming";
+/// How much of a file is hashed at once.
+const BUFFER_BYTES: usize = 1 << 20;
+/// A run of zeros of this length, or up to the end of what has arrived, becomes a hole.
+const HOLE_BYTES: usize = 4_096;
+/// The free space is checked again after this many bytes.
+const SPACE_CHECK_BYTES: u64 = 32 << 20;
+
+/// The SHA-256 of an image that the server has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "String")]
+pub struct ImageDigest(#[schemars(pattern(r"^sha256:[0-9a-f]{64}$"))] String);
+
+impl TryFrom<String> for ImageDigest {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let is_hex = |it: &str| it.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'));
+        match text.strip_prefix(DIGEST_PREFIX) {
+            Some(digits) if digits.len() == 64 && is_hex(digits) => Ok(Self(text)),
+            _ => Err(
+                "an image is named by its digest, sha256: and 64 hexadecimal digits, as POST /api/v1/images returns it",
+            ),
+        }
+    }
+}
+
+impl ImageDigest {
+    fn of(hasher: Sha256) -> Self {
+        Self(format!("{DIGEST_PREFIX}{}", hex(&hasher.finalize())))
+    }
+
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+/// A file on the server.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Image {
+    /// What requests call it.
+    pub digest: ImageDigest,
+    /// A name for people.
+    pub name: String,
+    /// The file's length.
+    pub bytes: u64,
+    /// The token that has added it.
+    pub by: String,
+    /// When it was added, in milliseconds since 1970.
+    pub added_unix_ms: i64,
+}
+
+pub struct ImageStore {
+    folder: PathBuf,
+    database: Arc<Database>,
+    /// Held while a file and its row change together.
+    changing: Mutex<()>,
+}
+
+impl ImageStore {
+    /// Opens the store, and removes what an earlier server left unfinished.
+    pub fn open(folder: PathBuf, database: Arc<Database>) -> Result<Self> {
+        let incoming = folder.join(INCOMING);
+        // It is missing on the first start.
+        let _ = fs::remove_dir_all(&incoming);
+        fs::create_dir_all(&incoming).map_err(|error| Error::file("create", &incoming, error))?;
+        Ok(Self {
+            folder,
+            database,
+            changing: Mutex::default(),
+        })
+    }
+
+    /// The images that `who` can use, the newest first.
+    pub fn list(&self, who: &Principal) -> Result<Vec<Image>> {
+        let sql = "SELECT image, max(rowid) AS newest FROM images WHERE ?1 IS NULL OR owner = ?1
+                   GROUP BY digest ORDER BY newest DESC";
+        (self.database).rows(sql, [who.owner_filter()], |row| json_column(row, 0))
+    }
+
+    /// An image that `who` can use, and its file.
+    pub fn find(&self, who: &Principal, digest: &ImageDigest) -> Result<(Image, PathBuf)> {
+        let image = self.list(who)?.into_iter().find(|it| it.digest == *digest);
+        image.zip(self.file_of(digest)).ok_or_else(|| {
+            Code::NotFound.error(format!(
+                "token {} has no image {}: upload it first",
+                who.name, digest.0
+            ))
+        })
+    }
+
+    /// Takes an image from `who`, or from everybody if that is an admin. The file goes when nobody has it.
+    pub fn delete(&self, who: &Principal, digest: &ImageDigest) -> Result<()> {
+        let _changing = lock(&self.changing);
+        let sql = "DELETE FROM images WHERE digest = ?1 AND (?2 IS NULL OR owner = ?2)";
+        (self.database).execute(sql, params![digest.0, who.owner_filter()])?;
+        let sql = "SELECT 1 FROM images WHERE digest = ?";
+        let folder = self.folder_of(digest);
+        if self.database.rows(sql, [&digest.0], |_| Ok(()))?.is_empty() && folder.exists() {
+            fs::remove_dir_all(&folder).map_err(|error| Error::file("remove", &folder, error))?;
+        }
+        Ok(())
+    }
+
+    /// A place for a new file called `name`, which is removed again unless it is added.
+    pub fn stage(&self, name: &str) -> Result<Staged> {
+        let incoming = self.folder.join(INCOMING);
+        let folder =
+            TempDir::new_in(&incoming).map_err(|it| Error::file("write", &incoming, it))?;
+        let name = safe_name(name);
+        Ok(Staged {
+            path: folder.path().join(&name),
+            folder,
+            name,
+        })
+    }
+
+    /// Refuses if `bytes` more would leave the disk nearly full.
+    pub fn check_space(&self, bytes: u64) -> Result<()> {
+        let disk = rustix::fs::statvfs(&self.folder);
+        let disk = disk.map_err(|error| Error::file("read", &self.folder, error))?;
+        let free =
+            (disk.f_bavail.saturating_mul(disk.f_frsize)).saturating_sub(RESERVED_DISK_BYTES);
+        match bytes <= free {
+            true => Ok(()),
+            false => Err(Code::NoSpace.error(format!(
+                "the server's disk has {} left for images: delete some, or use `hearth` with the file",
+                Size(free)
+            ))),
+        }
+    }
+
+    /// Adds a staged file that something else has written.
+    pub fn add_file(&self, who: &Principal, staged: Staged, task: &Environment) -> Result<Image> {
+        let failed = |error| Error::file("read", &staged.path, error);
+        let mut file = File::open(&staged.path).map_err(failed)?;
+        let total = file.metadata().map_err(failed)?.len();
+        let (mut hasher, mut buffer, mut done) = (Sha256::new(), vec![0; BUFFER_BYTES], 0);
+        let meter = task.meter("computing the digest");
+        while let length @ 1.. = file.read(&mut buffer).map_err(failed)? {
+            if task.is_cancelled() {
+                return Err(Code::Cancelled.error("cancelled; no image was added"));
+            }
+            hasher.update(&buffer[..length]);
+            done += length as u64;
+            meter.show_part(done, total);
+        }
+        self.add(who, staged, ImageDigest::of(hasher))
+    }
+
+    fn add(&self, who: &Principal, staged: Staged, digest: ImageDigest) -> Result<Image> {
+        let failed = |error| Error::file("write", &self.folder, error);
+        let sync = |path: &Path| File::open(path).and_then(|it| it.sync_all());
+        // After a power cut, a file that has its digest's name must have its contents, too.
+        (sync(&staged.path).and_then(|()| sync(staged.folder.path()))).map_err(failed)?;
+        let image = Image {
+            bytes: fs::metadata(&staged.path).map_err(failed)?.len(),
+            name: staged.name,
+            by: who.name.clone(),
+            added_unix_ms: now_ms(),
+            digest,
+        };
+        let _changing = lock(&self.changing);
+        // An existing file is replaced, so that uploading it again repairs it.
+        let moved = match self.file_of(&image.digest) {
+            Some(existing) => fs::rename(&staged.path, existing),
+            None => fs::rename(staged.folder.path(), self.folder_of(&image.digest)),
+        };
+        moved.and_then(|()| sync(&self.folder)).map_err(failed)?;
+        self.database.execute(
+            "INSERT OR REPLACE INTO images VALUES (?, ?, ?)",
+            params![image.digest.0, who.id, to_json(&image)],
+        )?;
+        Ok(image)
+    }
+
+    fn folder_of(&self, digest: &ImageDigest) -> PathBuf {
+        self.folder.join(&digest.0[DIGEST_PREFIX.len()..])
+    }
+
+    fn file_of(&self, digest: &ImageDigest) -> Option<PathBuf> {
+        let first = fs::read_dir(self.folder_of(digest)).ok()?.next()?;
+        Some(first.ok()?.path())
+    }
+
+    /// Shortens the paths of stored files in a message to their names, which is all that the API's user knows.
+    pub fn hide_paths(&self, text: &str) -> String {
+        let prefix = format!("{}/", self.folder.display());
+        let mut parts = text.split(&prefix);
+        let first = parts.next().unwrap_or_default();
+        let names = parts.map(|rest| {
+            let rest = rest
+                .strip_prefix(INCOMING)
+                .and_then(|it| it.get(1..))
+                .unwrap_or(rest);
+            rest.split_once('/').map_or(rest, |it| it.1)
+        });
+        [first].into_iter().chain(names).collect()
+    }
+}
+
+/// A file that is on its way into the store.
+pub struct Staged {
+    folder: TempDir,
+    name: String,
+    pub path: PathBuf,
+}
+
+/// Writes an upload as it arrives, with holes for its zeros.
+pub struct Upload<'a> {
+    store: &'a ImageStore,
+    staged: Staged,
+    file: File,
+    hasher: Sha256,
+    length: u64,
+    /// The length at which the free space is checked next.
+    check_at: u64,
+}
+
+impl<'a> Upload<'a> {
+    pub fn begin(store: &'a ImageStore, name: &str) -> Result<Self> {
+        let staged = store.stage(name)?;
+        Ok(Self {
+            file: File::create_new(&staged.path).map_err(upload_error)?,
+            hasher: Sha256::new(),
+            length: 0,
+            check_at: 0,
+            store,
+            staged,
+        })
+    }
+
+    pub fn write(&mut self, bytes: &[u8]) -> Result<()> {
+        if self.length >= self.check_at {
+            self.store.check_space(SPACE_CHECK_BYTES)?;
+            self.check_at = self.length + SPACE_CHECK_BYTES;
+        }
+        self.hasher.update(bytes);
+        let mut rest = bytes;
+        while !rest.is_empty() {
+            let is_hole = |block: &[u8]| block == &[0; HOLE_BYTES][..block.len()];
+            let data = rest.chunks(HOLE_BYTES).take_while(|it| !is_hole(it));
+            let data: usize = data.map(<[u8]>::len).sum();
+            (self.file.write_all_at(&rest[..data], self.length)).map_err(upload_error)?;
+            let passed = (data + HOLE_BYTES).min(rest.len());
+            self.length += passed as u64;
+            rest = &rest[passed..];
+        }
+        Ok(())
+    }
+
+    /// Adds the file to the store, unless it is empty or lacks the `expected` digest.
+    pub fn finish(self, who: &Principal, expected: Option<&ImageDigest>) -> Result<Image> {
+        self.file.set_len(self.length).map_err(upload_error)?;
+        let digest = ImageDigest::of(self.hasher);
+        if self.length == 0 {
+            return Err(Code::InvalidRequest
+                .error("the upload is empty: send the file as the request's body"));
+        }
+        if let Some(expected) = expected.filter(|it| **it != digest) {
+            return Err(Code::Damaged.error(format!(
+                "the upload has the digest {}, not {}: it was not kept",
+                digest.0, expected.0
+            )));
+        }
+        self.store.add(who, self.staged, digest)
+    }
+}
+
+fn upload_error(error: io::Error) -> Error {
+    let code = match error.kind() {
+        io::ErrorKind::StorageFull => Code::NoSpace,
+        _ => Code::Failed,
+    };
+    code.error(format!("the server cannot write the upload: {error}"))
+}
+
+/// Reduces a user's name for a file to one that is harmless in a path, a header and a terminal.
+fn safe_name(name: &str) -> String {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "._-+".contains(it);
+    let last = name.rsplit(['/', '\\']).next().unwrap_or_default();
+    let plain = last.replace(|it| !is_plain(it), "_");
+    match plain.trim_start_matches(['.', '-']) {
+        "" => "image".into(),
+        name => name.chars().take(MAX_NAME_BYTES).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_cannot_leave_its_folder() {
+        for (name, safe) in [
+            ("debian-13.qcow2", "debian-13.qcow2"),
+            ("../../cluster.key", "cluster.key"),
+            ("C:\\Users\\me\\my disk.vhdx", "my_disk.vhdx"),
+            ("..", "image"),
+            ("-rf\r\n\"é", "rf____"),
+        ] {
+            assert_eq!(safe_name(name), safe);
+        }
+    }
+}

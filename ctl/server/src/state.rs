@@ -1,0 +1,88 @@
+//! The folder in which a server keeps its tokens, history and images.
+
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io::Write as _;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use hearth_client::{Code, Error, Result};
+
+/// A server's state folder, which only its user can enter.
+#[derive(Clone, Debug)]
+pub struct StateFolder(PathBuf);
+
+impl StateFolder {
+    /// The default location for a configuration: `cluster.server` beside `cluster.toml`.
+    pub fn beside(configuration: &Path) -> PathBuf {
+        configuration.with_extension("server")
+    }
+
+    /// Opens the folder, and creates it if need be.
+    ///
+    /// # Errors
+    /// It cannot be created.
+    pub fn open(path: &Path) -> Result<Self> {
+        let failed = |error| Error::file("create", path, error);
+        let path = std::path::absolute(path).map_err(failed)?;
+        if !path.is_dir() {
+            let mut builder = DirBuilder::new();
+            builder.recursive(true).mode(0o700);
+            builder.create(&path).map_err(failed)?;
+            // Configurations are often kept in git, and this must not go with them.
+            fs::write(path.join(".gitignore"), "*\n").map_err(failed)?;
+        }
+        Ok(Self(path))
+    }
+
+    /// The address of the page of the server that has this folder, if one runs.
+    pub fn running_server(&self) -> Option<String> {
+        let file = File::open(self.lock_path()).ok()?;
+        let is_held = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
+        let url = fs::read_to_string(self.lock_path()).ok()?;
+        (is_held && !url.is_empty()).then_some(url)
+    }
+
+    pub(crate) fn lock(&self) -> Result<ServerLock> {
+        let path = self.lock_path();
+        let file = File::options().create(true).append(true).open(&path);
+        let file = file.map_err(|error| Error::file("write", &path, error))?;
+        match file.try_lock() {
+            Ok(()) => Ok(ServerLock { file, path }),
+            Err(TryLockError::WouldBlock) => Err(Code::Busy.error(format!(
+                "a server for this cluster runs already, at {}: `hearth web` opens its page",
+                self.running_server().as_deref().unwrap_or("some address")
+            ))),
+            Err(TryLockError::Error(error)) => Err(Error::file("lock", &path, error)),
+        }
+    }
+
+    fn lock_path(&self) -> PathBuf {
+        self.0.join("lock")
+    }
+
+    pub(crate) fn tokens_path(&self) -> PathBuf {
+        self.0.join("tokens.db")
+    }
+
+    pub(crate) fn history_path(&self) -> PathBuf {
+        self.0.join("history.db")
+    }
+
+    pub(crate) fn images_path(&self) -> PathBuf {
+        self.0.join("images")
+    }
+}
+
+/// Proof that no other server uses the folder.
+pub(crate) struct ServerLock {
+    file: File,
+    path: PathBuf,
+}
+
+impl ServerLock {
+    /// Publishes the server's address, for [`StateFolder::running_server`].
+    pub fn announce(&mut self, url: &str) -> Result<()> {
+        let written = (self.file.set_len(0)).and_then(|()| self.file.write_all(url.as_bytes()));
+        written.map_err(|error| Error::file("write", &self.path, error))
+    }
+}

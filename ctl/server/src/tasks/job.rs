@@ -1,0 +1,180 @@
+//! The thread of one task.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::Receiver;
+
+use hearth_client::{CancelToken, Client, Code, Plan, Preview};
+use serde_json::Value;
+
+use super::{Task, TaskState};
+use crate::access::Principal;
+use crate::app::App;
+use crate::error::{ApiError, ApiResult};
+use crate::images::ImageDigest;
+use crate::limits::CONFIRMATION_TIMEOUT;
+
+/// What a task does. It returns its answer as JSON.
+pub type Work = Box<dyn FnOnce(&mut Job) -> ApiResult<Value> + Send>;
+
+/// What a task's thread starts with.
+pub struct Start {
+    pub id: u32,
+    pub who: Principal,
+    pub cancel: CancelToken,
+    /// Gets true when the plan is confirmed, and false when the task is cancelled.
+    pub decisions: Receiver<bool>,
+    pub review: bool,
+    pub needs_lock: bool,
+}
+
+/// What an operation has at hand.
+pub struct Job {
+    pub app: Arc<App>,
+    pub client: Client,
+    pub who: Principal,
+    id: u32,
+    decisions: Receiver<bool>,
+    /// Whether a plan that destroys nothing needs a confirmation, too.
+    review: bool,
+    is_incomplete: bool,
+}
+
+impl Job {
+    /// Executes a plan, once it is [approved](Self::approve).
+    pub fn run<P: Plan>(&mut self, plan: P) -> ApiResult<P::Output> {
+        self.approve(plan.preview())?;
+        Ok(plan.execute(&mut self.client)?)
+    }
+
+    /// Publishes a plan. If it destroys something or is to be reviewed, waits until it is confirmed.
+    ///
+    /// The plan itself stays on this thread, so what is confirmed is exactly what was shown.
+    pub fn approve(&mut self, mut plan: Preview) -> ApiResult<()> {
+        let needs_confirmation = self.review || !plan.destroys.is_empty();
+        for line in plan.steps.iter_mut().chain(&mut plan.destroys) {
+            *line = self.app.images.hide_paths(line);
+        }
+        self.app.tasks.update(self.id, |task| {
+            task.plan = Some(plan);
+            if needs_confirmation {
+                (task.state, task.activity) = (TaskState::AwaitingConfirmation, None);
+            }
+            true
+        });
+        let decision = match needs_confirmation {
+            true => self.decisions.recv_timeout(CONFIRMATION_TIMEOUT),
+            false => Ok(true),
+        };
+        let why = match decision {
+            Ok(true) if !self.client.is_cancelled() => return Ok(()),
+            Ok(_) => "cancelled",
+            Err(_) => "the plan was not confirmed in time",
+        };
+        Err(Code::Cancelled
+            .error(format!("{why}; nothing was changed"))
+            .into())
+    }
+
+    /// [Approves](Self::approve) a change that has one step and destroys nothing.
+    pub fn approve_step(&mut self, step: impl Into<String>) -> ApiResult<()> {
+        self.approve(Preview::step(step))
+    }
+
+    /// Has the plan confirmed even if it destroys nothing.
+    pub fn require_review(&mut self) {
+        self.review = true;
+    }
+
+    /// Marks the answer as one for which the command's exit code is 1. `"complete": false` and `"pending": true` are
+    /// recognised without this.
+    pub fn incomplete_if(&mut self, is_incomplete: bool) {
+        self.is_incomplete |= is_incomplete;
+    }
+
+    /// The file of an image that the task's owner can use.
+    pub fn image_path(&self, digest: &ImageDigest) -> ApiResult<PathBuf> {
+        Ok(self.app.images.find(&self.who, digest)?.1)
+    }
+
+    /// The same for an optional image.
+    pub fn optional_image(&self, digest: Option<&ImageDigest>) -> ApiResult<Option<PathBuf>> {
+        digest.map(|it| self.image_path(it)).transpose()
+    }
+}
+
+/// Carries a task out, and records how it has ended.
+pub fn run(app: &Arc<App>, start: Start, work: Work) {
+    let (id, who, cancel) = (start.id, start.who.clone(), start.cancel.clone());
+    let outcome = catch_unwind(AssertUnwindSafe(|| perform(app, start, work)));
+    let outcome = outcome.unwrap_or_else(|_| Err(ApiError::internal("the task has panicked")));
+    let finished = app
+        .tasks
+        .finish(id, |task| conclude(app, task, outcome, &cancel));
+    match finished {
+        Ok(Some(task)) if task.state != TaskState::Succeeded => report(app, &who, &task),
+        Ok(_) => {}
+        Err(error) => app.log(&error.message),
+    }
+}
+
+fn perform(app: &Arc<App>, start: Start, work: Work) -> ApiResult<(Value, bool)> {
+    let (id, observer) = (start.id, app.clone());
+    let progress = move |event| {
+        let tidy = |text: &str| observer.images.hide_paths(text);
+        observer.tasks.update(id, |task| task.advance(event, tidy));
+    };
+    let mut client = app.connector.client_for_change()?;
+    client.observe(Arc::new(progress), start.cancel);
+    if start.needs_lock {
+        client.check_board_numbers()?;
+    }
+    let mut job = Job {
+        app: app.clone(),
+        client,
+        who: start.who,
+        id,
+        decisions: start.decisions,
+        review: start.review,
+        is_incomplete: false,
+    };
+    let result = work(&mut job)?;
+    let is_pending = result["complete"] == false || result["pending"] == true;
+    Ok((result, job.is_incomplete || is_pending))
+}
+
+fn conclude(app: &App, task: &mut Task, outcome: ApiResult<(Value, bool)>, cancel: &CancelToken) {
+    match outcome {
+        Ok((result, is_incomplete)) => {
+            task.state = match is_incomplete {
+                true if cancel.is_cancelled() => TaskState::Cancelled,
+                true => TaskState::Incomplete,
+                false => TaskState::Succeeded,
+            };
+            task.result = Some(result);
+        }
+        Err(error) => {
+            task.state = match error.code == Code::Cancelled.as_str() {
+                true => TaskState::Cancelled,
+                false => TaskState::Failed,
+            };
+            task.error = Some(ApiError {
+                trouble: app.images.hide_paths(&error.trouble),
+                task: Some(task.id),
+                ..error
+            });
+        }
+    }
+}
+
+/// Logs that a task has not done what it was logged to do. The reason stays in the task, which fewer can read.
+fn report(app: &App, who: &Principal, task: &Task) {
+    let how = match task.state {
+        TaskState::Failed => "has failed",
+        TaskState::Cancelled => "was cancelled",
+        _ => "is incomplete",
+    };
+    let text = format!("had task {} ({}), which {how}", task.id, task.title);
+    app.audit(who, task.guest.as_deref(), task.board.as_deref(), &text);
+}
