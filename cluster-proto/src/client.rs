@@ -188,8 +188,9 @@ impl<A: Authenticator> Client<A> {
     }
 
     /// Another client of the same tool, so that boards keep one session for both. It has its own requests, and needs
-    /// its own socket: a board replies to the endpoint that a frame came from. Whatever either sends must go through
-    /// [`Client::with_sequence`], or boards drop it as a replay.
+    /// its own socket: a board sends an immediate reply to the endpoint that the frame came from, and a deferred one
+    /// to the tool's latest. Whatever either sends must go through [`Client::with_sequence`], or boards drop it as a
+    /// replay.
     #[must_use]
     pub fn sibling(&self, entropy: u64) -> Self
     where

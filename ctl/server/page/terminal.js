@@ -22,7 +22,8 @@ export class ConsoleTerminal {
     fontSize: 14,
     scrollback: SCROLLBACK_LINES,
     minimumContrastRatio: 4.5,
-    theme: { background: "#14110f", foreground: "#ece7e1", cursor: "#fb923c", selectionBackground: "#fb923c55" },
+    // Firmware and boot loaders paint their background black.
+    theme: { background: "#14110f", black: "#14110f", foreground: "#ece7e1", cursor: "#fb923c", selectionBackground: "#fb923c55" },
     // A guest can mark text as a link. It stays text.
     linkHandler: { activate() {} },
   });

@@ -16,6 +16,7 @@ use crate::host::Host;
 use crate::images::ImageStore;
 use crate::limits::{MAX_QUERIES, MAX_STREAMS, MAX_UPLOADS, STACK_BYTES};
 use crate::monitor::Monitor;
+use crate::quota::Quota;
 use crate::state::StateFolder;
 use crate::tasks::Tasks;
 
@@ -31,7 +32,8 @@ pub struct App {
     pub images: ImageStore,
     pub consoles: Consoles,
     pub query_slots: Arc<Semaphore>,
-    pub stream_slots: Arc<Semaphore>,
+    /// Streams and consoles, by their token's id.
+    pub stream_slots: Quota<String>,
     pub upload_slots: Arc<Semaphore>,
 }
 
@@ -49,7 +51,7 @@ impl App {
             images: ImageStore::open(folder.images_path(), database)?,
             consoles: Consoles::default(),
             query_slots: Arc::new(Semaphore::new(MAX_QUERIES)),
-            stream_slots: Arc::new(Semaphore::new(MAX_STREAMS)),
+            stream_slots: Quota::new(MAX_STREAMS),
             upload_slots: Arc::new(Semaphore::new(MAX_UPLOADS)),
             connector,
             host,

@@ -1,4 +1,4 @@
-//! Hands out clients that all share one session with each board, and follows changes to the configuration and key.
+//! Hands out clients, and follows changes to the configuration and key. All that only read share one session.
 
 use std::fs;
 use std::path::Path;
@@ -93,11 +93,9 @@ impl Connector {
         state.root.insert(root).sibling()
     }
 
-    /// A client for a change. Like a command, it fails if the configuration has mistakes now.
+    /// A client for a change. Like a command, it has a session of its own, and reads the configuration as it is now.
     pub fn client_for_change(&self) -> Result<Client> {
-        ClusterConfig::load(&self.source)?;
-        self.reload()?;
-        self.client()
+        Client::connect(ClusterConfig::load(&self.source)?, self.environment.clone())
     }
 }
 

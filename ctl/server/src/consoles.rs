@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::body::Bytes;
 use hearth_client::guests::console::Console;
@@ -21,6 +21,8 @@ const OUTPUT_QUEUE: usize = 1_024;
 const INPUT_QUEUE: usize = 4;
 /// How often input is looked for between two polls.
 const INPUT_INTERVAL: Duration = Duration::from_millis(10);
+/// How long queued input gets to reach the guest after the last socket has closed.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause while a guest has no console.
 const IDLE_PAUSE: Duration = Duration::from_millis(250);
 
@@ -117,6 +119,10 @@ impl Consoles {
         let _ = shared.output.send(output);
     }
 
+    fn is_used(&self, guest: &str) -> bool {
+        (lock(&self.0).get(guest)).is_some_and(|it| it.output.receiver_count() > 0)
+    }
+
     /// Closes a console if no socket is attached, and returns whether it has.
     fn close_if_unused(&self, guest: &str) -> bool {
         let mut open = lock(&self.0);
@@ -141,7 +147,7 @@ struct Relay {
 
 impl Relay {
     fn run(mut self) {
-        let mut last_error = None;
+        let (mut last_error, mut used_at) = (None, Instant::now());
         loop {
             let error = self.step().err().map(|it| it.message);
             if error.is_some() {
@@ -152,11 +158,19 @@ impl Relay {
                 self.publish(Output::Message(ConsoleMessage::Notice { text }));
             }
             last_error = error;
-            // What was typed just before the last socket closed gets this one more step to reach the guest.
-            if self.typed.is_empty() && self.app.consoles.close_if_unused(&self.guest) {
+            // What was typed just before the last socket closed gets a moment to reach the guest, and no more.
+            if self.app.consoles.is_used(&self.guest) {
+                used_at = Instant::now();
+            } else if (!self.has_input() || used_at.elapsed() > FLUSH_TIMEOUT)
+                && self.app.consoles.close_if_unused(&self.guest)
+            {
                 return;
             }
         }
+    }
+
+    fn has_input(&self) -> bool {
+        !self.typed.is_empty() || (self.session.as_ref()).is_some_and(|it| it.1.pending_input() > 0)
     }
 
     fn publish(&self, output: Output) {

@@ -1,5 +1,7 @@
 //! What the server needs from the program that runs it.
 
+use std::path::Path;
+
 use hearth_client::upgrade::UpgradeHost;
 use hearth_client::{Client, Environment, Result};
 use schemars::JsonSchema;
@@ -10,11 +12,11 @@ pub trait Host: Send + Sync {
     /// The clock and the network by which the boards are reached.
     fn environment(&self) -> Environment;
 
-    /// The boot files for an upgrade.
+    /// The boot files for an upgrade, with that `image` or else the program's own.
     ///
     /// # Errors
     /// There is no image for the boards.
-    fn upgrade_host(&self) -> Result<Box<dyn UpgradeHost>>;
+    fn upgrade_host(&self, image: Option<&Path>) -> Result<Box<dyn UpgradeHost>>;
 
     /// Writes a line to the server's log. It has no control characters.
     fn log(&self, line: &str);

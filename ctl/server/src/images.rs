@@ -90,11 +90,37 @@ impl ImageStore {
         // It is missing on the first start.
         let _ = fs::remove_dir_all(&incoming);
         fs::create_dir_all(&incoming).map_err(|error| Error::file("create", &incoming, error))?;
-        Ok(Self {
+        let store = Self {
             folder,
             database,
             changing: Mutex::default(),
-        })
+        };
+        store.adopt_strays()?;
+        Ok(store)
+    }
+
+    /// Lists the files that have no row for an admin. A crash or a full disk may leave one, and it may be a backup.
+    fn adopt_strays(&self) -> Result<()> {
+        let entries =
+            fs::read_dir(&self.folder).map_err(|it| Error::file("read", &self.folder, it))?;
+        let stray = |entry: io::Result<fs::DirEntry>| {
+            let digest = format!("{DIGEST_PREFIX}{}", entry.ok()?.file_name().display());
+            let digest = ImageDigest::try_from(digest).ok()?;
+            let file = self.file_of(&digest)?;
+            Some(Image {
+                name: safe_name(file.file_name()?.to_str()?),
+                bytes: file.metadata().ok()?.len(),
+                by: "unknown".into(),
+                added_unix_ms: now_ms(),
+                digest,
+            })
+        };
+        for image in entries.filter_map(stray) {
+            let sql = "INSERT INTO images SELECT ?1, '', ?2 WHERE NOT EXISTS (SELECT 1 FROM images WHERE digest = ?1)";
+            self.database
+                .execute(sql, params![image.digest.0, to_json(&image)])?;
+        }
+        Ok(())
     }
 
     /// The images that `who` can use, the newest first.
@@ -211,18 +237,26 @@ impl ImageStore {
 
     /// Shortens the paths of stored files in a message to their names, which is all that the API's user knows.
     pub fn hide_paths(&self, text: &str) -> String {
-        let prefix = format!("{}/", self.folder.display());
-        let mut parts = text.split(&prefix);
-        let first = parts.next().unwrap_or_default();
-        let names = parts.map(|rest| {
-            let rest = rest
-                .strip_prefix(INCOMING)
-                .and_then(|it| it.get(1..))
-                .unwrap_or(rest);
-            rest.split_once('/').map_or(rest, |it| it.1)
-        });
-        [first].into_iter().chain(names).collect()
+        // Some messages give a path from the configuration's folder, in which the state folder is.
+        let project = self.folder.ancestors().nth(2).unwrap_or(Path::new(""));
+        let relative = self.folder.strip_prefix(project).unwrap_or(&self.folder);
+        shorten_paths(&shorten_paths(text, &self.folder), relative)
     }
+}
+
+/// Replaces each `STORE/SUBFOLDER/NAME` in `text` by `NAME`.
+fn shorten_paths(text: &str, store: &Path) -> String {
+    let prefix = format!("{}/", store.display());
+    let mut parts = text.split(&prefix);
+    let first = parts.next().unwrap_or_default();
+    let names = parts.map(|rest| {
+        let rest = rest
+            .strip_prefix(INCOMING)
+            .and_then(|it| it.get(1..))
+            .unwrap_or(rest);
+        rest.split_once('/').map_or(rest, |it| it.1)
+    });
+    [first].into_iter().chain(names).collect()
 }
 
 /// A file that is on its way into the store.

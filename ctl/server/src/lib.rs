@@ -7,7 +7,7 @@
 //!
 //! | subject | modules |
 //! |---|---|
-//! | vocabulary | `limits`, `error`, `host`, `app` |
+//! | vocabulary | `limits`, `quota`, `error`, `host`, `app` |
 //! | from socket to handler | `http` |
 //! | who may do what | `access` |
 //! | the routes | `api` |
@@ -28,6 +28,7 @@ mod http;
 mod images;
 mod limits;
 mod monitor;
+mod quota;
 mod state;
 mod tasks;
 

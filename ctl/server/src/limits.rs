@@ -35,6 +35,8 @@ pub const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub const MAX_TASKS: usize = 16;
 /// The part of those that only an admin can start, so that nobody else can lock an admin out.
 pub const ADMIN_TASKS: usize = 4;
+/// The most that one other token can have.
+pub const MAX_TASKS_PER_TOKEN: usize = 6;
 /// How long a plan waits for its confirmation.
 pub const CONFIRMATION_TIMEOUT: Duration = Duration::from_mins(10);
 /// The lines of progress that a task keeps.
@@ -50,6 +52,8 @@ pub const MAX_QUERIES: usize = 4;
 pub const QUERY_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Open event streams, and open console sockets.
 pub const MAX_STREAMS: usize = 128;
+/// Those of one token and its sessions.
+pub const MAX_STREAMS_PER_TOKEN: usize = 32;
 /// How long a stream's or console's reader may be stalled.
 pub const SEND_TIMEOUT: Duration = Duration::from_secs(20);
 /// Guests whose consoles are open.

@@ -222,6 +222,11 @@ impl Boards {
         change(&mut self.cluster.lock().script.switches);
     }
 
+    /// The kit's cluster, which is paused while the guard lives.
+    pub fn lock(&self) -> std::sync::MutexGuard<'_, Cluster> {
+        self.cluster.lock()
+    }
+
     /// Where the boards are.
     pub fn addresses(&self) -> &[SocketAddrV4] {
         self.cluster.addresses()

@@ -13,6 +13,7 @@ mod monitoring;
 mod output;
 mod protect;
 mod replicas;
+mod server;
 mod services;
 mod sleep;
 mod upgrade;

@@ -12,6 +12,7 @@ use cluster_proto::ids::{BoardId, Epoch, GuestId, Incarnation, Micros, Migration
 use cluster_proto::node::Path;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::state::types::{Operation, Outcome, Phase, SetChange};
+use cluster_proto::wire::frame::{self, Party};
 
 use crate::board::FakeBoard;
 use crate::host::Host;
@@ -49,6 +50,8 @@ pub struct Cluster {
     pub network: Network,
     /// The encoded answers to [`Self::send_message`].
     pub messages: Vec<(BoardId, Vec<u8>)>,
+    /// The runs of tools whose frames boards have accepted. Each takes a session.
+    pub tools: BTreeSet<u64>,
     /// Datagrams that have arrived for sockets outside the cluster.
     pub(crate) outbox: Vec<Datagram>,
     operator: Operator,
@@ -80,6 +83,7 @@ impl Cluster {
             script: Script::default(),
             network: Network::new(specs.iter().map(|it| it.endpoint).collect()),
             messages: Vec::new(),
+            tools: BTreeSet::new(),
             outbox: Vec::new(),
             operator: Operator::new(&specs[0].setup.key, ids),
             outcome: None,
@@ -336,7 +340,14 @@ impl Cluster {
     pub fn receive(&mut self, board: usize, path: Path, from: Endpoint, bytes: &[u8]) -> bool {
         let now = self.now;
         let (agent, mut host) = self.agent_and_host(board);
-        agent.receive_by(path, now, from, bytes, &mut host)
+        let is_accepted = agent.receive_by(path, now, from, bytes, &mut host);
+        if let Ok(frame) = frame::view(bytes, self.specs[board].setup.key.cluster)
+            && is_accepted
+            && matches!(frame.sender, Party::Operator(_))
+        {
+            self.tools.insert(frame.incarnation.0);
+        }
+        is_accepted
     }
 
     /// Asks a board whether it expects a migration, as that migration's first frame would.

@@ -1,7 +1,9 @@
 //! Rotates the cluster's key. Both keys are valid until every board has been repacked with the new one.
 
 use hearth_pack::secret;
+use sha2::{Digest as _, Sha256};
 
+use crate::planned::stale_plan;
 use crate::{Client, ClusterConfig, Code, Done, Plan, Preview, Result};
 
 /// Writes a new key file, and keeps the former key beside it.
@@ -21,6 +23,12 @@ pub fn renew(config: &ClusterConfig) -> Result<Done> {
 pub struct FinishRotationPlan {
     /// The boards that do not answer under the new key; `None` if there is no former key.
     locked_out: Option<Vec<String>>,
+    /// The SHA-256 of the former key that the plan is about.
+    former_key: Option<[u8; 32]>,
+}
+
+fn digest(key: Option<[u8; 32]>) -> Option<[u8; 32]> {
+    key.map(|it| Sha256::digest(it).into())
 }
 
 /// Plans to remove the former key.
@@ -33,7 +41,7 @@ pub fn plan_finish(client: &Client, force: bool) -> Result<FinishRotationPlan> {
             "{}: no answer under the new key. Repack and restart them first; --force leaves them outside until then",
             silent.join(", ")
         ))),
-        locked_out => Ok(FinishRotationPlan { locked_out }),
+        locked_out => Ok(FinishRotationPlan { locked_out, former_key: digest(client.config().former_key) }),
     }
 }
 
@@ -54,6 +62,11 @@ impl Plan for FinishRotationPlan {
     }
 
     fn execute(self, client: &mut Client) -> Result<Done> {
+        // After another rotation has begun, the former key is the only one that the boards have.
+        let former_key = digest(secret::read_former(&client.config().key_file)?);
+        if former_key.is_some() && former_key != self.former_key {
+            return Err(stale_plan("the key has been renewed again"));
+        }
         let is_removed =
             self.locked_out.is_some() && secret::forget_former(&client.config().key_file)?;
         Ok(Done::new(match is_removed {

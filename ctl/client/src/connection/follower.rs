@@ -49,7 +49,8 @@ impl Follower {
                 }
                 Some((board, report)) => {
                     let reports = self.refresh(client, &last, board, report, due.has_passed())?;
-                    client.view_from(reports, Some(&last))?
+                    let late = (0..reports.len()).filter(|at| self.misses[*at] > 0);
+                    client.view_from(reports, Some(&last), late.map(board_at).collect())?
                 }
             },
         };
@@ -77,6 +78,9 @@ impl Follower {
         let mut reports = Vec::new();
         for (at, previous) in last.reports.iter().enumerate() {
             let board = board_at(at);
+            if board == informant || !heard.has(board) {
+                self.misses[at] = 0;
+            }
             reports.push(match heard.has(board) {
                 _ if board == informant => Some(report.clone()),
                 true => self.ask_heard(client, board, previous.as_ref())?,

@@ -158,6 +158,9 @@ impl Client {
     /// Opens another client in this one's session. A board keeps only four sessions, so a program that talks to the
     /// cluster from several threads gives each a sibling.
     ///
+    /// Siblings are for queries, which a board answers at once. What it sends later, such as the refusal of a change or
+    /// a request for a lost piece of an upload, goes to whichever sibling has spoken last.
+    ///
     /// # Errors
     /// The transport cannot be opened.
     pub fn sibling(&self) -> Result<Self> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_proto::client::{Question, gather};
-use cluster_proto::ids::{BoardId, Era, GuestId, GuestSet};
+use cluster_proto::ids::{BoardId, BoardSet, Era, GuestId, GuestSet};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::progress::Progress;
 use cluster_proto::state::page::Cursor;
@@ -120,6 +120,26 @@ impl ClusterView {
         owned.map(|it| it.owner)
     }
 
+    /// Whether the guest of this name may be another than in an `earlier` view, or has got a board since then.
+    pub fn has_new_instance(&self, name: &str, earlier: &Self) -> bool {
+        let is_owned = |view: &Self| view.guest_named(name).is_ok_and(|id| view.is_owned(id));
+        let mut later = self
+            .state
+            .events
+            .iter()
+            .filter(|it| it.index > earlier.state.index);
+        // If all events are later ones, some of them may have been dropped.
+        let is_complete = self
+            .state
+            .events
+            .iter()
+            .any(|it| it.index <= earlier.state.index);
+        self.era != earlier.era
+            || !is_complete
+            || later.any(|it| it.what == EventKind::Created && it.name == name)
+            || is_owned(self) && !is_owned(earlier)
+    }
+
     /// Whether a guest's group is about to delete it.
     pub fn is_retiring(&self, guest: GuestId) -> bool {
         self.state.groups().any(|it| it.1.retiring.has(guest))
@@ -156,19 +176,21 @@ impl Client {
     /// [`Code::Unreachable`] if no board answers; [`Code::Busy`] if the state keeps changing during the read.
     pub fn view(&mut self) -> Result<ClusterView> {
         let reports = self.reports()?;
-        self.view_from(reports, None)
+        self.view_from(reports, None, BoardSet(0))
     }
 
     /// Completes a view from the boards' reports. The state of `previous` is reused if the source has no newer one.
+    /// The boards in `late` have not answered this time: their reports are earlier ones, and they are asked nothing.
     pub(super) fn view_from(
         &mut self,
         mut reports: Vec<Option<BoardReport>>,
         previous: Option<&ClusterView>,
+        late: BoardSet,
     ) -> Result<ClusterView> {
-        let Some((source, leader)) = best_source(&reports) else {
+        let Some((source, leader)) = best_source(&reports, late) else {
             return Err(self.nobody_answers());
         };
-        if self.time_sync_at.has_passed() {
+        if self.time_sync_at.has_passed() && late.is_empty() {
             self.send_time(&reports)?;
             self.time_sync_at = self.deadline(TIME_SYNC_INTERVAL);
         }
@@ -188,7 +210,7 @@ impl Client {
             let order = it.moving.as_ref()?;
             Some((guest, order.id, it.owner))
         });
-        let moving: Vec<_> = moving.collect();
+        let moving: Vec<_> = moving.filter(|it| !late.has(it.2)).collect();
         let mut moves = Vec::new();
         for (guest, id, owner) in moving {
             let reported = self
@@ -201,7 +223,10 @@ impl Client {
             // A cluster has at most 16 boards, so the index fits.
             let board = BoardId(at as u8);
             let speaks = report.as_ref().map_or(0, |report| report.status.speaks);
-            if speaks >= QUERIES_SINCE && state.owned_by(board).next().is_some() {
+            if let Some(previous) = previous.filter(|_| late.has(board)) {
+                let owned = state.owned_by(board).map(|it| it.0);
+                asleep = asleep | owned.filter(|it| previous.is_asleep(*it)).collect();
+            } else if speaks >= QUERIES_SINCE && state.owned_by(board).next().is_some() {
                 asleep = asleep | self.asleep(board, speaks)?;
             }
         }
@@ -271,11 +296,14 @@ impl Client {
 
 /// Returns the board to read the cluster state from, and the leader. The former is the leader of the newest term, or
 /// else the board with the highest commit index.
-fn best_source(reports: &[Option<BoardReport>]) -> Option<(BoardId, Option<BoardId>)> {
+fn best_source(
+    reports: &[Option<BoardReport>],
+    late: BoardSet,
+) -> Option<(BoardId, Option<BoardId>)> {
     // A cluster has at most 16 boards, so the index fits.
     let numbered = reports.iter().enumerate();
     let answered = numbered.filter_map(|(at, it)| Some((BoardId(at as u8), &it.as_ref()?.status)));
-    let answered: Vec<_> = answered.collect();
+    let answered: Vec<_> = answered.filter(|it| !late.has(it.0)).collect();
     let newest = |(_, status): &&(BoardId, &Status)| (status.era.generation, status.term);
     let leads = |status: &Status| status.role == Role::Leader;
     let leading = answered.iter().filter(|(_, status)| leads(status));

@@ -15,7 +15,7 @@ pub const MAX_NAME: usize = 24;
 /// The longest error message, in characters.
 pub const MAX_MESSAGE: usize = 160;
 
-/// An address that a guest's agent claims to have. It may be anybody's, so show it, but never connect to it.
+/// An address that a guest's agent claims to have. It may be anybody's, so prefer any other source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimedAddress {
     /// The guest's name for the interface.

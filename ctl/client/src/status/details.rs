@@ -1,5 +1,7 @@
 //! Asks the boards for the parts of the status that are not in the cluster state.
 
+use std::collections::BTreeMap;
+
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::health::BoardHealth;
@@ -42,7 +44,8 @@ pub struct StatusDetails {
     overlays: Vec<(GuestId, OverlayUsage)>,
     resyncs: Vec<(GuestId, ResyncStatus)>,
     checkpoints: Vec<(GuestId, CheckpointStats)>,
-    agent_addresses: Vec<(GuestId, Vec<ClaimedAddress>)>,
+    /// By name, since they are kept for long enough that a guest's number may pass to another.
+    agent_addresses: BTreeMap<String, Vec<ClaimedAddress>>,
     /// Notes on snapshots, templates and a key rotation.
     notes: Vec<String>,
 }
@@ -64,7 +67,7 @@ impl StatusDetails {
             overlays: overlays::ask(client, view, None)?,
             resyncs: replicas::ask_resyncs(client, view, None)?,
             checkpoints: checkpoints::ask(client, view, None)?,
-            agent_addresses: Vec::new(),
+            agent_addresses: BTreeMap::new(),
             notes: Vec::new(),
         })
     }
@@ -88,7 +91,9 @@ impl StatusDetails {
         client: &mut Client,
         view: &ClusterView,
     ) -> Result<()> {
-        self.agent_addresses = claimed_addresses(client, view, view.state.guests().map(|it| it.0))?;
+        let claims = claimed_addresses(client, view, view.state.guests().map(|it| it.0))?;
+        let named = claims.into_iter().map(|(id, it)| (view.guest_name(id), it));
+        self.agent_addresses = named.collect();
         Ok(())
     }
 
@@ -130,7 +135,13 @@ impl StatusDetails {
         status.add_to_guests(&self.overlays, |row, it| row.full_disks.push(it));
         status.add_to_guests(&self.resyncs, |row, it| row.volumes_renewing = Some(it));
         status.add_to_guests(&self.checkpoints, |row, it| row.protection.measured = it);
-        status.add_to_guests(&self.agent_addresses, |row, it| row.agent_addresses = it);
+        for row in status.guests.iter_mut().filter(|it| it.board.is_some()) {
+            row.agent_addresses = self
+                .agent_addresses
+                .get(&row.name)
+                .cloned()
+                .unwrap_or_default();
+        }
         status.notes.extend_from_slice(&self.notes);
         status
     }

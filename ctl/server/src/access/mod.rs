@@ -99,6 +99,16 @@ impl Principal {
         }
     }
 
+    /// Drops the list of all guests from the error for an unknown one, if the token is limited to some.
+    pub fn censor(&self, mut error: ApiError) -> ApiError {
+        if self.is_scoped() && error.trouble.starts_with("there is no guest ") {
+            error
+                .trouble
+                .truncate(error.trouble.find(';').unwrap_or(error.trouble.len()));
+        }
+        error
+    }
+
     /// The refusal of something that lies outside the token's guests.
     pub fn out_of_scope(&self) -> ApiError {
         ApiError::forbidden(format!(
@@ -136,7 +146,7 @@ impl Access {
         let is_in_scope = match self {
             Self::Public | Self::Own(_) => true,
             Self::Cluster(_) => !who.is_scoped(),
-            Self::Guest(_) => guest.is_some_and(|it| who.has_guest(it)),
+            Self::Guest(_) => who.has_guest(guest.unwrap_or_default()),
         };
         is_in_scope.then_some(()).ok_or_else(|| who.out_of_scope())
     }

@@ -12,6 +12,7 @@ use crate::access::Access::Cluster;
 use crate::access::Role::Admin;
 use crate::error::ApiResult;
 use crate::http::Route;
+use crate::images::ImageDigest;
 use crate::tasks::Job;
 
 const REVIEWED: &str = "Unless there is nothing to do, its plan always awaits confirmation.";
@@ -19,6 +20,21 @@ const REVIEWED: &str = "Unless there is nothing to do, its plan always awaits co
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Nothing {}
+
+/// Asks to give the boards a new image and configuration, one after another.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Upgrade {
+    /// The boards' image. The default is that of the server's own release.
+    image: Option<ImageDigest>,
+    /// Upgrade only this board.
+    board: Option<String>,
+    /// Also restart boards that are up to date.
+    #[serde(default)]
+    all: bool,
+    /// How many seconds a board may take to rejoin after its restart, before it goes back to its old image.
+    trial_timeout_s: Option<u64>,
+}
 
 /// Asks to end a key rotation.
 #[derive(Deserialize, JsonSchema)]
@@ -35,7 +51,7 @@ pub fn routes() -> Vec<Route> {
             .summary("Apply the server's cluster.toml")
             .without_lock(),
         Route::task("upgrade", "POST /cluster/upgrade", Cluster(Admin), upgrade)
-            .summary("Upgrade the boards to the server's release"),
+            .summary("Upgrade the boards"),
         Route::task(
             "convert_disks",
             "POST /cluster/convert",
@@ -112,8 +128,18 @@ fn apply(job: &mut Job, request: ApplyRequest) -> ApiResult<Applied> {
     Ok(applied)
 }
 
-fn upgrade(job: &mut Job, request: UpgradeRequest) -> ApiResult<Upgraded> {
-    let host = job.app.host.upgrade_host()?;
+fn upgrade(job: &mut Job, upgrade: Upgrade) -> ApiResult<Upgraded> {
+    let host = job
+        .app
+        .host
+        .upgrade_host(job.optional_image(upgrade.image.as_ref())?.as_deref())?;
+    let request = UpgradeRequest {
+        board: upgrade.board,
+        all: upgrade.all,
+        trial_timeout_s: upgrade
+            .trial_timeout_s
+            .unwrap_or(UpgradeRequest::DEFAULT_TRIAL_TIMEOUT_S),
+    };
     let plan = plan_upgrade(&mut job.client, &request, &*host)?;
     if plan.report.complete {
         return Ok(plan.report);

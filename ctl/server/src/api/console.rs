@@ -54,7 +54,7 @@ async fn open(mut call: Call, _: Body) -> ApiResult<Response> {
     let upgrade = WebSocketUpgrade::from_request_parts(&mut call.parts, &()).await;
     let upgrade = upgrade
         .map_err(|it| ApiError::invalid(format!("a console is a WebSocket: {}", it.body_text())))?;
-    let slot = take_slot(&call.app)?;
+    let slot = take_slot(&call)?;
     let (call, attachment) = blocking(move || {
         let guest = named_guest(&call)?.name;
         let attachment = consoles::attach(&call.app, &guest)?;

@@ -219,7 +219,7 @@ fn scale(job: &mut Job, request: ScaleRequest) -> ApiResult<Scaled> {
 }
 
 fn save(job: &mut Job, OneGuest { guest }: OneGuest) -> ApiResult<Produced<SaveReport>> {
-    let staged = job.app.images.stage(&format!("{guest}.hearth"))?;
+    let staged = job.stage(&format!("{guest}.hearth"))?;
     let request = SaveRequest {
         guest,
         file: staged.path.clone(),
@@ -230,7 +230,7 @@ fn save(job: &mut Job, OneGuest { guest }: OneGuest) -> ApiResult<Produced<SaveR
         Cancellable::Complete(report) => report,
         Cancellable::Cancelled(done) => return Err(Code::Cancelled.error(done.done).into()),
     };
-    let image = job.app.images.add_file(&job.who, staged, &job.client)?;
+    let image = job.keep(staged)?;
     (report.done, report.file) = (
         job.app.images.hide_paths(&report.done),
         image.name.clone().into(),

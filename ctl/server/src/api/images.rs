@@ -263,7 +263,7 @@ fn fetch(job: &mut Job, Fetch { url, sha256 }: Fetch) -> ApiResult<Image> {
     };
     job.approve_step(format!("download {url}"))?;
     let cached = job.client.fetch_image(source)?;
-    let staged = job.app.images.stage(&download.file_name())?;
+    let staged = job.stage(&download.file_name())?;
     // The commands share the cache, so its file stays.
     if fs::hard_link(&cached, &staged.path).is_err() {
         let failed = |error| Error::file("copy", &cached, error);
@@ -272,7 +272,7 @@ fn fetch(job: &mut Job, Fetch { url, sha256 }: Fetch) -> ApiResult<Image> {
             .check_space(fs::metadata(&cached).map_err(failed)?.len())?;
         fs::copy(&cached, &staged.path).map_err(failed)?;
     }
-    Ok(job.app.images.add_file(&job.who, staged, &job.client)?)
+    job.keep(staged)
 }
 
 fn add_template(job: &mut Job, new: NewTemplate) -> ApiResult<TemplateChanged> {

@@ -2,7 +2,7 @@
 
 use hearth_client::groups::{self, GroupList, GroupRequest};
 use hearth_client::services::{self, ServiceList};
-use hearth_client::{Code, Done};
+use hearth_client::{Code, Done, Plan as _};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -104,7 +104,28 @@ fn set_group(job: &mut Job, request: GroupRequest) -> ApiResult<Done> {
     require_several_boards(job)?;
     require_no_trunk(job, request.from.as_ref().unwrap_or(&request.name))?;
     let plan = groups::plan_change(&mut job.client, &request)?;
-    job.run(plan)
+    let mut preview = plan.preview();
+    // The command does not ask before members without volumes end, but here stopping any guest needs a confirmation.
+    let groups = groups::list(&mut job.client, None)?.groups;
+    let running = groups
+        .iter()
+        .find(|it| it.name == request.name)
+        .map_or(0, |it| it.running);
+    let kept = request
+        .size
+        .map_or(running, |it| running.min(it.max.into()));
+    let ended = if request.restart {
+        running
+    } else {
+        running - kept
+    };
+    if ended > 0 {
+        preview.destroys.push(format!(
+            "{ended} of its {running} running members lose their memory"
+        ));
+    }
+    job.approve(preview)?;
+    Ok(plan.execute(&mut job.client)?)
 }
 
 fn require_several_boards(job: &Job) -> ApiResult<()> {

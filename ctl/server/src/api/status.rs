@@ -90,6 +90,13 @@ pub fn routes() -> Vec<Route> {
             explain_guest,
         )
         .summary("Explain where a guest is, and what keeps it from each board"),
+        Route::asking(
+            "explain",
+            "GET /why/{name}",
+            Cluster(Viewer),
+            |call, client| Ok(why::query(client, call.name("name"))?),
+        )
+        .summary("Explain a guest, a service or a group"),
         Route::local(
             "guest_load",
             "GET /guests/{guest}/load",

@@ -8,17 +8,17 @@ use axum::body::{Body, Bytes};
 use axum::response::Response;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::{interval, sleep};
 
 use crate::access::Access::Own;
 use crate::access::Role::Viewer;
-use crate::app::App;
 use crate::database::to_json;
 use crate::error::{ApiError, ApiResult};
 use crate::history::EventFilter;
 use crate::http::{Call, Content, Route, blocking, typed_response};
-use crate::limits::{MAX_STREAMS, RECHECK_INTERVAL, SEND_TIMEOUT};
+use crate::limits::{MAX_STREAMS, MAX_STREAMS_PER_TOKEN, RECHECK_INTERVAL, SEND_TIMEOUT};
+use crate::quota::Slot;
 
 const MEDIA_TYPE: &str = "text/event-stream";
 /// The pause after each round, in which further changes are gathered. A transfer reports every frame.
@@ -62,18 +62,21 @@ pub fn routes() -> Vec<Route> {
 }
 
 /// Takes one of the slots that streams and consoles share.
-pub fn take_slot(app: &App) -> ApiResult<OwnedSemaphorePermit> {
-    let slot = app.stream_slots.clone().try_acquire_owned();
-    slot.map_err(|_| {
+pub fn take_slot(call: &Call) -> ApiResult<Slot<String>> {
+    let slot = call
+        .app
+        .stream_slots
+        .take(call.who.id.clone(), MAX_STREAMS_PER_TOKEN);
+    slot.ok_or_else(|| {
         ApiError::too_many(format!(
-            "{MAX_STREAMS} streams and consoles are open: close one"
+            "a token can have {MAX_STREAMS_PER_TOKEN} streams and consoles open, and all together {MAX_STREAMS}: close one"
         ))
     })
 }
 
 async fn open(call: Call, _: Body) -> ApiResult<Response> {
     let StreamQuery { only } = call.query()?;
-    let slot = take_slot(&call.app)?;
+    let slot = take_slot(&call)?;
     let resumed = call.parts.headers.get("last-event-id");
     let resumed = resumed.and_then(|it| it.to_str().ok()?.parse::<i64>().ok());
     let newest = *call.app.events.subscribe().borrow();

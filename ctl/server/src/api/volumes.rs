@@ -302,7 +302,7 @@ fn import(job: &mut Job, request: Import) -> ApiResult<VolumeChanged> {
 
 fn export(job: &mut Job, request: Export) -> ApiResult<Produced<Exported>> {
     require_own(job, &request.name, &request.boards)?;
-    let staged = job.app.images.stage(&format!("{}.img", request.name))?;
+    let staged = job.stage(&format!("{}.img", request.name))?;
     let request = ExportRequest {
         name: request.name,
         snapshot: request.snapshot,
@@ -314,7 +314,7 @@ fn export(job: &mut Job, request: Export) -> ApiResult<Produced<Exported>> {
     let plan = volumes::plan_export(&mut job.client, &request)?;
     let mut report = run_on_own(job, plan, &request.name)?;
     job.incomplete_if(report.damage.is_some());
-    let image = job.app.images.add_file(&job.who, staged, &job.client)?;
+    let image = job.keep(staged)?;
     report.file = image.name.clone().into();
     Ok(Produced { image, report })
 }
@@ -324,7 +324,7 @@ fn diff(job: &mut Job, request: Diff) -> ApiResult<Differences> {
     let file_name = format!("{}.diff", request.name);
     let staged = request
         .with_data
-        .then(|| job.app.images.stage(&file_name))
+        .then(|| job.stage(&file_name))
         .transpose()?;
     let request = DiffRequest {
         name: request.name,
@@ -336,7 +336,7 @@ fn diff(job: &mut Job, request: Diff) -> ApiResult<Differences> {
     };
     let plan = volumes::plan_diff(&mut job.client, &request)?;
     let difference = run_on_own(job, plan, &request.name)?;
-    let image = staged.map(|it| job.app.images.add_file(&job.who, it, &job.client));
+    let image = staged.map(|it| job.keep(it));
     Ok(Differences {
         difference,
         image: image.transpose()?,

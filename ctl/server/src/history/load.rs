@@ -132,7 +132,9 @@ impl LoadHistory {
                 }
             }
             let oldest = minute.saturating_sub(LOAD_RETENTION_S / MINUTE_S);
-            transaction.execute("DELETE FROM load WHERE minute < ?", [oldest])?;
+            // Dropping little more than was added keeps a clock that has jumped ahead from erasing everything.
+            let sql = "DELETE FROM load WHERE minute < min(?, (SELECT min(minute) + 2 FROM load))";
+            transaction.execute(sql, [oldest])?;
             transaction.commit()
         })
     }

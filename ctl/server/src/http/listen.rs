@@ -1,10 +1,9 @@
 //! Accepts connections, within limits, and with TLS if there is a certificate.
 
-use std::collections::HashMap;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -24,10 +23,11 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::guard::{Endpoints, Guard};
-use crate::app::{App, lock};
+use crate::app::App;
 use crate::database::to_json;
 use crate::error::ApiError;
 use crate::limits::{MAX_CONNECTIONS, MAX_CONNECTIONS_PER_ADDRESS, MAX_HEADER_BYTES, READ_TIMEOUT};
+use crate::quota::{Quota, Slot};
 
 /// How often the server looks whether it is to stop, and its pause when it has run out of descriptors.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -130,7 +130,7 @@ impl Listener {
             router: super::router(&app),
             tls: self.tls,
             guard: self.guard,
-            open: Mutex::default(),
+            open: Quota::new(MAX_CONNECTIONS),
             refusals: Semaphore::new(MAX_REFUSALS),
         });
         while !stop.is_cancelled() {
@@ -148,41 +148,20 @@ struct Acceptor {
     router: Router,
     tls: Option<TlsAcceptor>,
     guard: Arc<Guard>,
-    /// The number of open connections, by address.
-    open: Mutex<HashMap<IpAddr, usize>>,
+    open: Quota<IpAddr>,
     refusals: Semaphore,
 }
 
-/// Counts a connection until it is dropped.
-struct Slot<'a> {
-    acceptor: &'a Acceptor,
-    address: IpAddr,
-}
-
-impl Drop for Slot<'_> {
-    fn drop(&mut self) {
-        let mut open = lock(&self.acceptor.open);
-        open.entry(self.address).and_modify(|count| *count -= 1);
-        open.retain(|_, count| *count > 0);
-    }
-}
-
 impl Acceptor {
-    fn admit(&self, address: IpAddr) -> Result<Slot<'_>, ApiError> {
+    fn admit(&self, address: IpAddr) -> Result<Slot<IpAddr>, ApiError> {
         self.guard.check_peer(address)?;
-        let mut open = lock(&self.open);
-        let of_address = open.get(&address).copied().unwrap_or(0);
-        if open.values().sum::<usize>() >= MAX_CONNECTIONS
-            || of_address >= MAX_CONNECTIONS_PER_ADDRESS && !self.guard.speaks_for_many(address)
-        {
-            return Err(ApiError::too_many(
-                "too many connections are open: close some, and try again",
-            ));
-        }
-        open.insert(address, of_address + 1);
-        Ok(Slot {
-            acceptor: self,
-            address,
+        let share = match self.guard.speaks_for_many(address) {
+            true => MAX_CONNECTIONS,
+            false => MAX_CONNECTIONS_PER_ADDRESS,
+        };
+        let slot = self.open.take(address, share);
+        slot.ok_or_else(|| {
+            ApiError::too_many("too many connections are open: close some, and try again")
         })
     }
 
@@ -212,7 +191,7 @@ impl Acceptor {
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         endpoints: Endpoints,
-        admitted: Result<Slot<'_>, ApiError>,
+        admitted: Result<Slot<IpAddr>, ApiError>,
     ) -> io::Result<()> {
         let _slot = match admitted {
             Ok(slot) => slot,

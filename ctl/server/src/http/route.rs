@@ -235,7 +235,7 @@ impl Call {
             slot.map_err(|_| Code::Busy.error("too many requests wait for the boards: try again"))?;
         blocking(move || {
             let _slot = slot;
-            work(&self, &mut self.app.connector.client()?)
+            work(&self, &mut self.app.connector.client()?).map_err(|it| self.who.censor(it))
         })
         .await
     }

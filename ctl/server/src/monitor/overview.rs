@@ -10,7 +10,7 @@ use crate::access::Principal;
 use crate::database::to_json;
 use crate::host::LabBoard;
 
-/// The troubles whose sentences name no guest.
+/// The troubles whose sentences name no guest, unless they begin with one.
 const CLUSTER_TROUBLES: [TroubleId; 9] = [
     TroubleId::NotFounded,
     TroubleId::NoLeader,
@@ -104,14 +104,12 @@ impl Overview {
 }
 
 fn limit_status(status: &mut ClusterStatus, who: &Principal) {
-    let is_own = |text: &str| {
-        let subject = text
-            .strip_prefix("guest ")
-            .and_then(|it| it.split_once(':'));
-        subject.is_some_and(|(guest, _)| who.has_guest(guest))
+    let is_visible = |id: &TroubleId, text: &str| match text.strip_prefix("guest ") {
+        Some(rest) => rest.split_once(':').is_some_and(|it| who.has_guest(it.0)),
+        None => CLUSTER_TROUBLES.contains(id),
     };
     let troubles = status.trouble_ids.drain(..).zip(status.troubles.drain(..));
-    let troubles = troubles.filter(|(id, text)| CLUSTER_TROUBLES.contains(id) || is_own(text));
+    let troubles = troubles.filter(|(id, text)| is_visible(id, text));
     (status.trouble_ids, status.troubles) = troubles.unzip();
     status.notes.clear();
     status.services.clear();

@@ -2,17 +2,18 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Receiver;
+use std::sync::{Arc, OnceLock};
 
-use hearth_client::{CancelToken, Client, Code, Plan, Preview};
+use hearth_client::{CancelToken, Client, ClusterView, Code, Plan, Preview};
 use serde_json::Value;
 
 use super::{Task, TaskState};
 use crate::access::Principal;
 use crate::app::App;
 use crate::error::{ApiError, ApiResult};
-use crate::images::ImageDigest;
+use crate::images::{Image, ImageDigest, Staged};
 use crate::limits::CONFIRMATION_TIMEOUT;
 
 /// What a task does. It returns its answer as JSON.
@@ -27,6 +28,7 @@ pub struct Start {
     pub decisions: Receiver<bool>,
     pub review: bool,
     pub needs_lock: bool,
+    pub guest: Option<String>,
 }
 
 /// What an operation has at hand.
@@ -39,6 +41,16 @@ pub struct Job {
     /// Whether a plan that destroys nothing needs a confirmation, too.
     review: bool,
     is_incomplete: bool,
+    /// The guest that the request names.
+    guest: Option<String>,
+    space: Arc<SpaceWatch>,
+}
+
+/// Ends a task whose file is about to fill the server's disk. How large a sparse file gets is not known beforehand.
+#[derive(Default)]
+struct SpaceWatch {
+    is_on: AtomicBool,
+    exhausted: OnceLock<hearth_client::Error>,
 }
 
 impl Job {
@@ -53,6 +65,8 @@ impl Job {
     /// The plan itself stays on this thread, so what is confirmed is exactly what was shown.
     pub fn approve(&mut self, mut plan: Preview) -> ApiResult<()> {
         let needs_confirmation = self.review || !plan.destroys.is_empty();
+        let guest = self.guest.clone().filter(|_| needs_confirmation);
+        let planned_in = guest.as_ref().map(|_| self.client.view()).transpose()?;
         for line in plan.steps.iter_mut().chain(&mut plan.destroys) {
             *line = self.app.images.hide_paths(line);
         }
@@ -68,13 +82,28 @@ impl Job {
             false => Ok(true),
         };
         let why = match decision {
-            Ok(true) if !self.client.is_cancelled() => return Ok(()),
+            Ok(true) if !self.client.is_cancelled() => {
+                return guest
+                    .zip(planned_in)
+                    .map_or(Ok(()), |(name, view)| self.check_same_guest(&name, &view));
+            }
             Ok(_) => "cancelled",
             Err(_) => "the plan was not confirmed in time",
         };
         Err(Code::Cancelled
             .error(format!("{why}; nothing was changed"))
             .into())
+    }
+
+    /// A command executes its plan at once, so not every plan notices that its guest was started or replaced.
+    fn check_same_guest(&mut self, name: &str, planned_in: &ClusterView) -> ApiResult<()> {
+        if !self.client.view()?.has_new_instance(name, planned_in) {
+            return Ok(());
+        }
+        let why = format!(
+            "{name} may have been started or replaced since the plan was made: repeat the request"
+        );
+        Err(Code::StalePlan.error(why).into())
     }
 
     /// [Approves](Self::approve) a change that has one step and destroys nothing.
@@ -91,6 +120,19 @@ impl Job {
     /// recognised without this.
     pub fn incomplete_if(&mut self, is_incomplete: bool) {
         self.is_incomplete |= is_incomplete;
+    }
+
+    /// A place for a file that the task writes. The task fails before that fills the disk.
+    pub fn stage(&self, name: &str) -> ApiResult<Staged> {
+        self.app.images.check_space(1)?;
+        self.space.is_on.store(true, Ordering::Relaxed);
+        Ok(self.app.images.stage(name)?)
+    }
+
+    /// Adds that file to the images.
+    pub fn keep(&self, staged: Staged) -> ApiResult<Image> {
+        self.space.is_on.store(false, Ordering::Relaxed);
+        Ok(self.app.images.add_file(&self.who, staged, &self.client)?)
     }
 
     /// The file of an image that the task's owner can use.
@@ -121,7 +163,15 @@ pub fn run(app: &Arc<App>, start: Start, work: Work) {
 
 fn perform(app: &Arc<App>, start: Start, work: Work) -> ApiResult<(Value, bool)> {
     let (id, observer) = (start.id, app.clone());
+    let (space, cancel) = (Arc::<SpaceWatch>::default(), start.cancel.clone());
+    let watch = space.clone();
     let progress = move |event| {
+        if watch.is_on.load(Ordering::Relaxed)
+            && let Err(full) = observer.images.check_space(1)
+        {
+            watch.exhausted.get_or_init(|| full);
+            cancel.cancel();
+        }
         let tidy = |text: &str| observer.images.hide_paths(text);
         observer.tasks.update(id, |task| task.advance(event, tidy));
     };
@@ -138,8 +188,14 @@ fn perform(app: &Arc<App>, start: Start, work: Work) -> ApiResult<(Value, bool)>
         decisions: start.decisions,
         review: start.review,
         is_incomplete: false,
+        guest: start.guest,
+        space,
     };
-    let result = work(&mut job)?;
+    let result = work(&mut job).map_err(|error| job.who.censor(error));
+    if let Some(full) = job.space.exhausted.get().filter(|_| result.is_err()) {
+        return Err(full.clone().into());
+    }
+    let result = result?;
     let is_pending = result["complete"] == false || result["pending"] == true;
     Ok((result, job.is_incomplete || is_pending))
 }

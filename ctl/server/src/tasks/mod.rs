@@ -22,7 +22,7 @@ use crate::access::Principal;
 use crate::app::{App, hex, lock, now_ms, spawn};
 use crate::database::{Database, json_column, to_json};
 use crate::error::{ApiError, ApiResult};
-use crate::limits::{ADMIN_TASKS, KEPT_TASKS, MAX_PAGE, MAX_TASKS};
+use crate::limits::{ADMIN_TASKS, KEPT_TASKS, MAX_PAGE, MAX_TASKS, MAX_TASKS_PER_TOKEN};
 
 pub use job::{Job, Work};
 pub use types::{Task, TaskState};
@@ -85,6 +85,7 @@ pub fn start(app: &Arc<App>, who: &Principal, new: NewTask, work: Work) -> ApiRe
     let text = format!("started task {}: {}", task.id, task.title);
     app.audit(who, task.guest.as_deref(), task.board.as_deref(), &text);
     let (id, cancel, (decide, decisions)) = (task.id, CancelToken::default(), sync_channel(1));
+    let guest = task.guest.clone();
     let entry = Entry {
         task,
         owner: who.id.clone(),
@@ -101,6 +102,7 @@ pub fn start(app: &Arc<App>, who: &Principal, new: NewTask, work: Work) -> ApiRe
         decisions,
         review,
         needs_lock,
+        guest,
     };
     let shared = app.clone();
     if let Err(error) = spawn("task", move || job::run(&shared, start, work)) {
@@ -212,27 +214,32 @@ impl Tasks {
         lock(&self.entries)
             .values_mut()
             .for_each(|it| _ = it.cancel());
-        while self.unfinished() > 0 {
+        while self.unfinished(None) > 0 {
             std::thread::sleep(SHUTDOWN_POLL);
         }
     }
 
-    fn unfinished(&self) -> usize {
+    /// The unfinished tasks of `owner`, or of all.
+    fn unfinished(&self, owner: Option<&str>) -> usize {
         let entries = lock(&self.entries);
-        entries
+        let owned = entries
             .values()
-            .filter(|it| !it.task.state.is_finished())
-            .count()
+            .filter(|it| owner.is_none_or(|owner| owner == it.owner));
+        owned.filter(|it| !it.task.state.is_finished()).count()
     }
 
     fn check_capacity(&self, who: &Principal) -> ApiResult<()> {
         let limit = MAX_TASKS - if who.is_admin() { 0 } else { ADMIN_TASKS };
-        match self.unfinished() < limit {
-            true => Ok(()),
-            false => Err(ApiError::too_many(format!(
-                "{limit} tasks are running or await confirmation: wait for one, or cancel one"
-            ))),
-        }
+        let which = if self.unfinished(None) >= limit {
+            format!("{limit} tasks")
+        } else if !who.is_admin() && self.unfinished(Some(&who.id)) >= MAX_TASKS_PER_TOKEN {
+            format!("{MAX_TASKS_PER_TOKEN} tasks of this token")
+        } else {
+            return Ok(());
+        };
+        Err(ApiError::too_many(format!(
+            "{which} are running or await confirmation: wait for one, or cancel one"
+        )))
     }
 
     /// The task that `who` has started with this idempotency key.

@@ -1,6 +1,7 @@
 //! Gives the server this machine's network, boot files and lab.
 
 use std::io::{Write as _, stderr};
+use std::path::Path;
 
 use hearth_client::upgrade::UpgradeHost;
 use hearth_client::{Client, Code, Environment, Result, WithCode as _};
@@ -37,11 +38,11 @@ impl Host for ThisMachine {
         environment_for(self.lab_name())
     }
 
-    fn upgrade_host(&self) -> Result<Box<dyn UpgradeHost>> {
+    fn upgrade_host(&self, image: Option<&Path>) -> Result<Box<dyn UpgradeHost>> {
         Ok(Box::new(BootFiles {
             target: self.target.clone(),
             firmware: None,
-            image: BoardImage::find(None)?,
+            image: BoardImage::find(image)?,
             lab: self.lab_name(),
         }))
     }

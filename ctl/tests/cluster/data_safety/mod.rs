@@ -5,7 +5,7 @@
 //! `HEARTH_ROW=lock` runs only the rows with that word in their title.
 
 mod guard;
-mod rig;
+pub mod rig;
 mod rows;
 
 use std::sync::Mutex;

@@ -24,6 +24,9 @@ const LOCATE_AFTER: Duration = Duration::from_millis(400);
 /// How long [`read`] waits for a silent board.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Where [`read`] stops if a guest prints as fast as it is read. A board keeps less than this.
+const MAX_READ_BYTES: usize = 256 << 10;
+
 /// The output that a guest's board has kept.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ConsoleOutput {
@@ -45,7 +48,7 @@ pub fn read(client: &mut Client, guest: &str) -> Result<ConsoleOutput> {
     let mut console = Console::open(client, guest)?;
     let board = client.board_name(console.board);
     let mut output = Vec::new();
-    loop {
+    while output.len() < MAX_READ_BYTES {
         match console.exchange(client)? {
             Reply::Output(bytes) if bytes.is_empty() => break,
             Reply::Output(bytes) => output.extend(bytes),

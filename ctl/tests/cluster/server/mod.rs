@@ -1,0 +1,10 @@
+//! `hearth serve` against fake boards, as programs and browsers use it.
+
+mod access;
+mod images;
+mod limits;
+mod operations;
+mod page;
+mod rig;
+mod tasks;
+mod watching;

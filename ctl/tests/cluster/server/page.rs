@@ -1,0 +1,131 @@
+//! The web page in Chromium, and the API under a fuzzer. The scripts are in `tests/page`.
+
+use std::fmt::Write as _;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use cluster_proto::service::guest_agent::{GuestAgentReply, GuestAgentStatus};
+use nix::sys::signal::Signal;
+use serde_json::json;
+
+use super::rig::{CLUSTER, Site};
+use crate::NAMES;
+use crate::boards::{CONSOLE_OUTPUT, Migrations};
+
+/// What a hostile guest says wherever it can.
+const MARKUP: &str = "<img src=x onerror=alert(1)><script>alert(2)</script>";
+
+fn project() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+/// Runs a script, and carries out each order that it prints.
+fn drive(site: &mut Site, script: &str) {
+    let mut command = Command::new("node");
+    command
+        .arg(project().join("tests/page").join(script))
+        .args([&site.link(), MARKUP]);
+    let mut node = command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut replies = node.stdin.take().unwrap();
+    for order in BufReader::new(node.stdout.take().unwrap()).lines() {
+        let reply = obey(site, &order.unwrap().split(' ').collect::<Vec<_>>());
+        writeln!(replies, "{reply}").unwrap();
+    }
+    assert!(node.wait().unwrap().success(), "{script} has failed");
+}
+
+fn obey(site: &mut Site, order: &[&str]) -> String {
+    match *order {
+        ["token", ref words @ ..] => return site.tokens(words).trim().into(),
+        ["typed"] => return json!(String::from_utf8(site.boards.typed()).unwrap()).to_string(),
+        ["off", "all"] => NAMES.iter().for_each(|it| site.boards.off(it)),
+        ["on", "all"] => NAMES.iter().for_each(|it| site.boards.on(it)),
+        ["off", board] => site.boards.off(board),
+        ["on", board] => site.boards.on(board),
+        ["endless", "migrations"] => site.boards.moves(Migrations::Endless),
+        ["stop", "server"] => assert!(site.stop(Signal::SIGTERM)),
+        ["start", "server"] => site.resume(),
+        ["be", "hostile"] => be_hostile(site),
+        _ => panic!("unknown order {order:?}"),
+    }
+    "done".into()
+}
+
+/// Has guests say [`MARKUP`] on their consoles and by their agents, and boards in their logs and errors.
+fn be_hostile(site: &Site) {
+    let script = &mut site.boards.lock().script;
+    // It also sets the window's title, makes a link, and asks the terminal to type its position and colours.
+    let sequences = format!(
+        "\x1b]0;{MARKUP}\x07\x1b]8;;javascript:alert(3)\x07link\x1b]8;;\x07\x1b[6n\x1b[c\x1b]11;?\x07"
+    );
+    let output = format!("{sequences}\r\n{MARKUP} login: ");
+    script.consoles.output = Some([CONSOLE_OUTPUT, output.as_bytes()].concat());
+    writeln!(script.consoles.log, "[1.0] guest web: {MARKUP}").unwrap();
+    script.start_error = Some(MARKUP);
+    let addresses = [MARKUP, "10.7.0.99"].map(|it| json!({ "ip-address": it }));
+    let interfaces =
+        json!({ "return": [{ "name": MARKUP, "ip-addresses": addresses }] }).to_string();
+    script.guest_agent = Some(Box::new(move |request| {
+        GuestAgentReply::new(
+            GuestAgentStatus::Done,
+            1,
+            interfaces.as_bytes(),
+            request.offset,
+        )
+    }));
+}
+
+#[test]
+fn every_view_works_and_is_accessible() {
+    let service = "[[service]]\nname = 'www'\naddress = '10.7.0.50:80'\nto = ['web', 'db']\n";
+    let mut site = Site::of(&format!("{CLUSTER}{service}"), &[]);
+    site.boards.heat(58_400);
+    site.well();
+    drive(&mut site, "views.js");
+}
+
+#[test]
+fn the_page_says_when_it_is_empty_or_out_of_date() {
+    let mut site = Site::of(&CLUSTER[..CLUSTER.find("[[guest]]").unwrap()], &[]);
+    site.well();
+    drive(&mut site, "outages.js");
+}
+
+#[test]
+fn markup_from_a_guest_stays_text() {
+    let mut site = Site::start();
+    drive(&mut site, "hostile.js");
+}
+
+#[test]
+fn schemathesis_finds_no_fault() {
+    if std::env::var_os("HEARTH_LONG").is_none() {
+        return eprintln!("skipped: it takes minutes, so only `scripts/test long` runs it");
+    }
+    let set_up = Command::new(project().join("scripts/setup"))
+        .arg("schemathesis")
+        .status();
+    assert!(set_up.unwrap().success());
+    let site = Site::start();
+    let mut fuzzer = Command::new(project().join(".guests/schemathesis/bin/schemathesis"));
+    fuzzer
+        .arg("--config-file")
+        .arg(project().join("tests/page/schemathesis.toml"));
+    fuzzer.args([
+        "run",
+        &format!("http://{}/api/v1/openapi.json", site.address),
+    ]);
+    fuzzer.args([
+        "--seed",
+        &std::env::var("HEARTH_SEED").unwrap_or("1".into()),
+    ]);
+    fuzzer
+        .env("HEARTH_TOKEN", site.admin().secret)
+        .current_dir(site.boards.path(""));
+    assert!(fuzzer.status().unwrap().success());
+}

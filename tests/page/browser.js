@@ -1,0 +1,111 @@
+// Drives the page in Chromium. The Rust tests and the benchmark start the scripts beside this one, and play the boards.
+import assert from "node:assert/strict";
+import { existsSync, mkdirSync } from "node:fs";
+import { delimiter, join } from "node:path";
+import { createInterface } from "node:readline";
+import axe from "axe-core";
+import { chromium } from "playwright-core";
+
+/** Only a test that has failed waits this long. The machine may be busy with many emulated boards. */
+const TIMEOUT_MS = 400_000;
+const DESKTOP = { width: 1280, height: 800 };
+const PHONE = { width: 375, height: 740 };
+/** The folder that gets a picture of every view that is inspected, if any. */
+const PICTURES = process.env.HEARTH_SCREENSHOTS;
+
+/** Chromium, by HEARTH_CHROMIUM or the PATH. */
+function executable() {
+  const onPath = process.env.PATH.split(delimiter).map((folder) => join(folder, "chromium"));
+  const found = process.env.HEARTH_CHROMIUM ?? onPath.find(existsSync);
+  assert.ok(found, "there is no chromium in PATH: scripts/setup installs it");
+  return found;
+}
+
+/**
+ * Runs `scenario` with a tab for the server that `link` leads to. It fails if the page has thrown an exception, broken
+ * its security policy, opened a dialog of the browser, or asked another server for anything.
+ */
+export async function withPage(link, scenario, options = {}) {
+  const browser = await chromium.launch({ executablePath: executable(), args: ["--disable-gpu", "--disable-quic"] });
+  const context = await browser.newContext({
+    viewport: DESKTOP,
+    locale: "en-GB",
+    reducedMotion: "reduce",
+    permissions: ["clipboard-read", "clipboard-write"],
+    ...options,
+  });
+  context.setDefaultTimeout(Number(process.env.HEARTH_PAGE_TIMEOUT_MS ?? TIMEOUT_MS));
+  const page = await context.newPage();
+  const faults = [];
+  page.on("pageerror", (error) => faults.push(error.stack));
+  page.on("dialog", (dialog) => faults.push(`dialog: ${dialog.message()}`) && dialog.dismiss());
+  page.on("console", (line) => /Content Security|Trusted/i.test(line.text()) && faults.push(line.text()));
+  page.on("request", (it) => new URL(it.url()).origin === new URL(link).origin || faults.push(`request: ${it.url()}`));
+  try {
+    await scenario(page);
+    assert.deepEqual(faults, []);
+  } catch (error) {
+    console.error(faults.join("\n"), await page.locator("body").innerText());
+    throw error;
+  } finally {
+    await browser.close();
+    orders?.close();
+  }
+}
+
+/** Checks the present view: no accessibility violation, light or dark, and nothing wider than a phone. */
+export async function inspect(page, name) {
+  await page.locator(".loading", { hasText: "Loading" }).first().waitFor({ state: "detached" });
+  await page.evaluate(`window.axe || (() => {${axe.source}})()`);
+  for (const [variant, colorScheme, viewport] of [
+    ["phone", "dark", PHONE],
+    ["dark", "dark", DESKTOP],
+    ["light", "light", DESKTOP],
+  ]) {
+    // The colours of the dark theme are checked on the phone.
+    if (variant === "dark" && !PICTURES) continue;
+    await page.emulateMedia({ colorScheme });
+    await page.setViewportSize(viewport);
+    await page.locator(`html[data-theme=${colorScheme}]`).waitFor();
+    await page.evaluate(() => new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn))));
+    if (PICTURES) {
+      mkdirSync(PICTURES, { recursive: true });
+      await page.screenshot({ path: join(PICTURES, `${name}-${variant}.png`), fullPage: variant !== "phone" });
+    }
+    const { violations } = await page.evaluate(() => window.axe.run({ resultTypes: ["violations"] }));
+    const found = violations.flatMap(({ id, nodes }) => nodes.map((it) => `${id}: ${it.html}: ${it.failureSummary}`));
+    assert.deepEqual(found, [], `${name}, ${variant}`);
+    const width = await page.evaluate(() => document.documentElement.scrollWidth);
+    assert.ok(width <= viewport.width, `${name}, ${variant}: it is ${width} pixels wide`);
+  }
+}
+
+let orders, replies;
+
+/** Has the program that started this script do something to the boards or the server, and returns its reply. */
+export async function order(words) {
+  orders ??= createInterface({ input: process.stdin });
+  replies ??= orders[Symbol.asyncIterator]();
+  console.log(words);
+  const { value, done } = await replies.next();
+  assert.ok(!done, `no reply to ${words}`);
+  return value;
+}
+
+/** Finds things as a user does: by their role and their words. */
+export function finders(page) {
+  const byRole = (role) => (name, within = page) => within.getByRole(role, { name, exact: typeof name === "string" });
+  const button = byRole("button");
+  return {
+    button,
+    link: byRole("link"),
+    heading: byRole("heading"),
+    field: (label) => page.getByLabel(label, { exact: true }),
+    sees: (text, within = page) => within.getByText(text).first().waitFor(),
+    section: (name) => byRole("link")(new RegExp(`^${name}`), page.getByRole("navigation", { name: "Sections" })).click(),
+    answer: (verb) => button(verb, page.getByRole("dialog")).click(),
+    board: (name) => page.locator(`[data-board=${name}]`),
+    /** The name of the board on whose card a guest's chip is. */
+    boardOf: (guest) => page.locator(`[data-board]:has([data-guest=${guest}])`).getAttribute("data-board"),
+  };
+}

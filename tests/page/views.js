@@ -1,0 +1,116 @@
+// node views.js LINK, against fake boards: every view, at rest and busy, by mouse and by keyboard.
+import assert from "node:assert/strict";
+import { finders, inspect, order, withPage } from "./browser.js";
+
+const [loginLink] = process.argv.slice(2);
+
+await withPage(loginLink, async (page) => {
+  const { button, link, heading, field, sees, section, answer, board, boardOf } = finders(page);
+  const focused = () => page.evaluate(() => document.activeElement.ariaLabel ?? document.activeElement.textContent);
+  /** Presses Tab until something with this name has the focus, and then Enter. */
+  const reach = async (name) => {
+    for (let presses = 0; !(await focused()).trim().startsWith(name); presses++) {
+      assert.ok(presses < 60, `the keyboard does not reach ${name}`);
+      await page.keyboard.press("Tab");
+    }
+    await page.keyboard.press("Enter");
+  };
+  await page.goto(loginLink);
+  await heading("All is well").waitFor();
+  assert.ok(!page.url().includes("login"));
+  await sees("files stays down", board("gamma"));
+  await inspect(page, "overview");
+
+  await reach("Guests");
+  await field("Search").fill("10.7.0.2");
+  await link("web").waitFor({ state: "detached" });
+  await inspect(page, "guests");
+  await reach("db");
+  await sees("It reboots on another board");
+  await sees("db is running on");
+  await reach("Copy 10.7.0.21");
+  await button("Copied").waitFor();
+  assert.equal(await page.evaluate(() => navigator.clipboard.readText()), "10.7.0.21");
+  await reach("Protect its memory");
+  await sees("It keeps running on its standby");
+  await inspect(page, "guest");
+
+  await link("Console").click();
+  await sees("login:", page.locator(".xterm-rows"));
+  await page.keyboard.type("root");
+  await page.keyboard.press("Control+]");
+  assert.equal(await focused(), "Paste");
+  await reach("Full screen");
+  await page.locator(".console:fullscreen").waitFor();
+  await button("Full screen").click();
+  while (JSON.parse(await order("typed")) !== "root") await page.waitForTimeout(50);
+
+  await link("Storage").click();
+  await sees("beta: in sync");
+  await button("Take snapshot").click();
+  await field("Name").fill("monday");
+  await page.keyboard.press("Enter");
+  await button("Roll back to monday").waitFor();
+  await inspect(page, "storage");
+  await button("Delete monday").click();
+  await sees("This cannot be undone");
+  assert.equal(await focused(), "Cancel");
+  await inspect(page, "confirmation");
+  await page.keyboard.press("Escape");
+  await section("Tasks");
+  await sees("Cancelled");
+  await page.goBack();
+  await button("Delete monday").click();
+  await answer("Confirm");
+  await sees("None yet.");
+
+  await section("Services");
+  await sees("Serving");
+  await inspect(page, "services");
+
+  await section("Overview");
+  await link("gamma").click();
+  await sees("58.4 °C");
+  await sees("store");
+  await inspect(page, "board");
+  await button("Drain").click();
+  await answer("Drain");
+  await button("Undrain").click();
+  await button("Drain").waitFor();
+
+  await order("endless migrations");
+  await section("Overview");
+  const home = await boardOf("web");
+  await page.locator("[data-guest=web]").click();
+  await button("Migrate").click();
+  await answer("Migrate");
+  await heading(/^Migrating to/).waitFor();
+  await section("Overview");
+  await sees("arriving");
+  await inspect(page, "overview-busy");
+  await section("Tasks");
+  await inspect(page, "tasks");
+  await button("Cancel: Migrate web").click();
+  await section("Guests");
+  await link("web").click();
+  await button("Cancel migration").click();
+  await heading(/^Migrating to/).waitFor({ state: "detached" });
+  await sees(`on ${home}`);
+
+  await section("Events");
+  await field("Guest").selectOption("db");
+  await field("Search").fill("snapshot");
+  await page.locator(".events").getByText("Migrate").first().waitFor({ state: "detached" });
+  await sees("local started task 2: Take snapshot monday of db");
+  await inspect(page, "events");
+
+  await section("Overview");
+  await order("off gamma");
+  await sees("Offline", board("gamma"));
+  await sees("Check its power and its cable");
+  await page.locator(".shelf [data-guest=files]").waitFor();
+  await inspect(page, "overview-broken");
+  await page.locator("[data-guest=files]").click();
+  await heading("Why it does not run").waitFor();
+  await inspect(page, "guest-broken");
+});
