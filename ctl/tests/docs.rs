@@ -15,7 +15,7 @@ const FOLDERS: [&str; 8] = [
     "tests/",
 ];
 /// Folders that builds and fuzzers fill.
-const GENERATED: [&str; 3] = ["target", "corpus", "artifacts"];
+const GENERATED: [&str; 5] = ["target", "corpus", "artifacts", "node_modules", "generated"];
 /// A path in QEMU's documentation, which the qcow2 reader cites.
 const FOREIGN: &str = "docs/interop/";
 

@@ -102,7 +102,8 @@ export function finders(page) {
     heading: byRole("heading"),
     field: (label) => page.getByLabel(label, { exact: true }),
     sees: (text, within = page) => within.getByText(text).first().waitFor(),
-    section: (name) => byRole("link")(new RegExp(`^${name}`), page.getByRole("navigation", { name: "Sections" })).click(),
+    section: (name) =>
+      byRole("link")(new RegExp(`^${name}`), page.getByRole("navigation", { name: "Sections" })).click(),
     answer: (verb) => button(verb, page.getByRole("dialog")).click(),
     board: (name) => page.locator(`[data-board=${name}]`),
     /** The name of the board on whose card a guest's chip is. */

@@ -36,6 +36,8 @@ await withPage(loginLink, async (page) => {
 
   const second = await boardOf("nas");
   await page.locator("[data-guest=nas]").click();
+  await page.locator(".uplot canvas").waitFor();
+  await inspect(page, "lab-guest");
   await link("Console").click();
   await sees(`Connected, on ${second}`);
   await page.evaluate(() => navigator.clipboard.writeText("echo still $answer\n"));

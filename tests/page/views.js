@@ -19,6 +19,7 @@ await withPage(loginLink, async (page) => {
   await heading("All is well").waitFor();
   assert.ok(!page.url().includes("login"));
   await sees("files stays down", board("gamma"));
+  await sees("The loss of gamma would leave a guest down");
   await inspect(page, "overview");
 
   await reach("Guests");
@@ -75,6 +76,7 @@ await withPage(loginLink, async (page) => {
   await inspect(page, "board");
   await button("Drain").click();
   await answer("Drain");
+  await sees("files stays");
   await button("Undrain").click();
   await button("Drain").waitFor();
 
@@ -91,9 +93,9 @@ await withPage(loginLink, async (page) => {
   await section("Tasks");
   await inspect(page, "tasks");
   await button("Cancel: Migrate web").click();
+  await sees("is cancelled");
   await section("Guests");
   await link("web").click();
-  await button("Cancel migration").click();
   await heading(/^Migrating to/).waitFor({ state: "detached" });
   await sees(`on ${home}`);
 

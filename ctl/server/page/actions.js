@@ -57,7 +57,7 @@ export async function perform(method, address, body) {
 export async function watch(id) {
   update({ watched: [...state.watched.filter((it) => it !== id), id], refusal: "" });
   const task = await ending(id);
-  if (task.state === "succeeded") setTimeout(() => dismiss(id), LINGER_MS);
+  if (task.state === "succeeded" || task.state === "cancelled") setTimeout(() => dismiss(id), LINGER_MS);
   if (task.state === "cancelled" && !task.result) dismiss(id);
   return task.state === "succeeded";
 }

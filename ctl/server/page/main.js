@@ -48,7 +48,8 @@ function View() {
   const status = state.overview?.status;
   if (!status) {
     const title = state.overview?.unreachable ? "No board has answered yet" : "Asking the boards…";
-    return html`<${Heading} title="Overview" /><section class="card"><${Empty} icon="board" title=${title} /></section>`;
+    return html`<${Heading} title="Overview" /><section class="card"><${Empty} icon="board"
+      title=${title} /></section>`;
   }
   if (section === "guests" && name) return html`<${GuestView} key=${name} status=${status} name=${name} tab=${tab} />`;
   if (section === "guests") return html`<${GuestsView} status=${status} />`;
@@ -62,7 +63,8 @@ function View() {
 /** Says so when the server or the cluster is out of reach. */
 function Outage() {
   const outage = state.overview?.unreachable;
-  const since = (/** @type {number} */ unixMs) => (state.overview?.status ? `This is the state of ${time(unixMs)}. ` : "");
+  const since = (/** @type {number} */ unixMs) =>
+    (state.overview?.status ? `This is the state of ${time(unixMs)}. ` : "");
   const [title, text] =
     state.link === "lost"
       ? ["The server is out of reach.", `${since(state.heardAt)}Guests do not depend on it. Trying again…`]
@@ -70,7 +72,10 @@ function Outage() {
         ? ["The cluster is out of reach.", `${since(outage.since_unix_ms)}The server reports: ${outage.trouble}`]
         : [];
   return html`<div role="alert" class="outage-slot">
-    ${text && html`<p class="outage"><${Icon} name="alert" /><span><strong>${title}</strong> <${Sentence} text=${text} /></span></p>`}
+    ${text &&
+      html`<p class="outage">
+        <${Icon} name="alert" /><span><strong>${title}</strong> <${Sentence} text=${text} /></span>
+      </p>`}
   </div>`;
 }
 
@@ -86,7 +91,9 @@ function Sidebar({ user }) {
   return html`<header class="sidebar">
     <a class="brand" href="#/">
       <img src="/icon.svg" alt="" width="32" height="32" />
-      <span><strong>Hearth</strong><small>${state.overview?.cluster}${state.overview?.status?.lab && " · lab"}</small></span>
+      <span>
+        <strong>Hearth</strong><small>${state.overview?.cluster}${state.overview?.status?.lab && " · lab"}</small>
+      </span>
     </a>
     <nav aria-label="Sections">
       ${SECTIONS.filter((it) => seesCluster() || !it.needsCluster).map(({ id, label, icon }) => html`
@@ -99,7 +106,8 @@ function Sidebar({ user }) {
       <span><strong>${user.name}</strong><small>${user.role}</small></span>
       <button type="button" class="plain" aria-label="Dark theme" title="Dark theme" aria-pressed=${isDark}
         onClick=${() => chooseTheme(!isDark)}><${Icon} name="theme" /></button>
-      <button type="button" class="plain" aria-label="Sign out" title="Sign out" onClick=${signOut}><${Icon} name="leave" /></button>
+      <button type="button" class="plain" aria-label="Sign out" title="Sign out"
+        onClick=${signOut}><${Icon} name="leave" /></button>
     </div>
   </header>`;
 }
@@ -117,14 +125,16 @@ function App() {
     scrollTo(0, 0);
   }, [section, name]);
   if (state.user === null) return html`<${SignInView} />`;
-  if (state.user === undefined) return html`<main class="sign-in"><h1 class="hidden-text">Hearth</h1><${Outage} /></main>`;
+  if (state.user === undefined) {
+    return html`<main class="sign-in"><h1 class="hidden-text">Hearth</h1><${Outage} /></main>`;
+  }
   return html`
     <button type="button" class="skip" onClick=${focusHeading}>Skip to the content</button>
     <${Sidebar} user=${state.user} />
     <main>
       <${Outage} />
       <div class="view stack ${isCurrent() ? "" : "stale"}"><${View} /></div>
-      <${Tray} />
+      <${Tray} hidesTasks=${section === "tasks"} />
     </main>`;
 }
 
@@ -139,7 +149,8 @@ function chooseTheme(isDark) {
 }
 
 function applyTheme() {
-  document.documentElement.dataset.theme = localStorage.getItem(THEME_KEY) ?? (SYSTEM_IS_DARK.matches ? "dark" : "light");
+  document.documentElement.dataset.theme =
+    localStorage.getItem(THEME_KEY) ?? (SYSTEM_IS_DARK.matches ? "dark" : "light");
   update();
 }
 

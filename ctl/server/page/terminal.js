@@ -23,7 +23,13 @@ export class ConsoleTerminal {
     scrollback: SCROLLBACK_LINES,
     minimumContrastRatio: 4.5,
     // Firmware and boot loaders paint their background black.
-    theme: { background: "#14110f", black: "#14110f", foreground: "#ece7e1", cursor: "#fb923c", selectionBackground: "#fb923c55" },
+    theme: {
+      background: "#14110f",
+      black: "#14110f",
+      foreground: "#ece7e1",
+      cursor: "#fb923c",
+      selectionBackground: "#fb923c55",
+    },
     // A guest can mark text as a link. It stays text.
     linkHandler: { activate() {} },
   });
@@ -61,7 +67,9 @@ export class ConsoleTerminal {
     for (const id of [{ final: "n" }, { prefix: "?", final: "n" }, { final: "c" }, { prefix: ">", final: "c" }]) {
       parser.registerCsiHandler(id, () => true);
     }
-    for (const prefix of [undefined, "?"]) parser.registerCsiHandler({ prefix, intermediates: "$", final: "p" }, () => true);
+    for (const prefix of [undefined, "?"]) {
+      parser.registerCsiHandler({ prefix, intermediates: "$", final: "p" }, () => true);
+    }
     parser.registerDcsHandler({ intermediates: "$", final: "q" }, () => true);
     for (const colours of [4, 10, 11, 12]) parser.registerOscHandler(colours, () => true);
   }

@@ -65,7 +65,11 @@ impl App {
 
     /// Records what somebody has done, among the events and in the log.
     pub fn audit(&self, who: &Principal, guest: Option<&str>, board: Option<&str>, text: &str) {
-        let text = format!("{} {text}", who.name);
+        self.record(who, guest, board, format!("{} {text}", who.name));
+    }
+
+    /// The same for a whole sentence, where [`audit`](Self::audit) takes what follows the name.
+    pub fn record(&self, who: &Principal, guest: Option<&str>, board: Option<&str>, text: String) {
         self.log(&text);
         let time = self.connector.environment().unix_ms();
         if let Err(error) = self.events.add_action(&who.name, guest, board, text, time) {

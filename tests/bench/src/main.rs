@@ -8,7 +8,7 @@
 //!
 //! What Debian's programs get of network and disks ([`io_linux`]) is timed, with Hearth and without it in turn, and
 //! only the ratio is a figure: the network by this machine's clock, which whatever else it does disturbs, and the disks
-//! by their board's, which passes with instructions.
+//! by their board's, which passes with instructions. [`web`] times the API and the page on fake boards.
 
 mod bare;
 mod counter;
@@ -23,6 +23,7 @@ mod plot;
 mod protect;
 mod services;
 mod volumes;
+mod web;
 
 use std::any::Any;
 use std::panic;
@@ -30,12 +31,12 @@ use std::process::ExitCode;
 
 use figures::{
     ANNOUNCER, BALANCERS, BOOT, CHECKPOINTS, CONNECTIONS, DRBD, FIRMWARE, FRAMES, Figure, IO,
-    MIGRATE, MOVES, POOL, PROTECT, RATIOS, REPLICAS, SERVICES, TRAPS, VOLUMES,
+    MIGRATE, MOVES, POOL, PROTECT, RATIOS, REPLICAS, SERVICES, TRAPS, VOLUMES, WEB,
 };
 use io_linux::Clock;
 use measure::{Measured, Value};
 
-const USAGE: &str = "usage: scripts/bench boot|traps|firmware|io|frames|migrate|moves|protect|checkpoints|volumes|pool|replicas|drbd|services|connections|announcer|balancers|wall [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
+const USAGE: &str = "usage: scripts/bench boot|traps|firmware|io|frames|migrate|moves|protect|checkpoints|volumes|pool|replicas|drbd|services|connections|announcer|balancers|wall|web [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
 
 /// What can be counted.
 struct Subject {
@@ -44,7 +45,7 @@ struct Subject {
     measure: fn() -> Measured,
 }
 
-const SUBJECTS: [Subject; 18] = [
+const SUBJECTS: [Subject; 19] = [
     Subject {
         command: "boot",
         figures: &BOOT,
@@ -138,6 +139,11 @@ const SUBJECTS: [Subject; 18] = [
         command: "wall",
         figures: RATIOS,
         measure: || io_linux::all(Clock::Wall).into(),
+    },
+    Subject {
+        command: "web",
+        figures: &WEB,
+        measure: web::all,
     },
 ];
 

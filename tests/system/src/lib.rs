@@ -44,6 +44,7 @@ pub mod slots;
 pub mod status;
 pub mod uefi;
 pub mod verdict;
+pub mod web;
 pub mod writer;
 
 pub use board::Board;

@@ -72,13 +72,28 @@ impl Plan for DrainPlan {
                 "guests leave {name}; `hearth drain {name} --wait` waits for them"
             )));
         }
+        let (mut has_begun, mut is_undrained) = (false, false);
         let waited = wait_until(client, wait.timeout(), &mut |view| {
+            // The first view may be from before the drain.
+            let is_drained = view.state.board(self.board).is_some_and(|it| it.drained);
+            has_begun |= is_drained;
+            is_undrained = has_begun && !is_drained;
+            if is_undrained {
+                return Vec::new();
+            }
             let mut pending = shutdown_blockers(view, self.board);
             if pending.is_empty() {
                 pending.extend(obstacles::after_drain(view, self.board));
             }
             pending
         })?;
+        if is_undrained {
+            let done = format!("{name} was undrained before it was empty: guests may run on it");
+            return Ok(Done {
+                complete: Some(false),
+                ..Done::new(done)
+            });
+        }
         let incomplete = match waited {
             Waited::Cancelled(_) => format!(
                 "{name} is still being drained; `hearth undrain {name}` takes it back. Still there:"

@@ -80,7 +80,8 @@ export function Meter({ label, share, text }) {
   const width = `${Math.min(Math.max(share, 0), 1) * 100}%`;
   return html`<div class="meter">
     <span>${label}</span>
-    <span class="track" aria-hidden="true"><span class=${share >= NEARLY_FULL ? "full" : ""} style=${{ width }} /></span>
+    <span class="track" aria-hidden="true"><span class=${share >= NEARLY_FULL ? "full" : ""}
+      style=${{ width }} /></span>
     <span class="amount">${text}</span>
   </div>`;
 }
@@ -94,7 +95,8 @@ export function Progress({ label, percent }) {
 
 /** @param {{ rows: ([string, Children] | false | null | undefined)[] }} props */
 export function Facts({ rows }) {
-  return html`<dl class="facts">${rows.map((row) => row && html`<div><dt>${row[0]}</dt><dd>${row[1]}</dd></div>`)}</dl>`;
+  return html`<dl class="facts">${rows.map((row) => row &&
+    html`<div><dt>${row[0]}</dt><dd>${row[1]}</dd></div>`)}</dl>`;
 }
 
 /** @param {{ label: string, columns: string[], children: Children }} props An empty heading is that of buttons. */

@@ -23,7 +23,8 @@ export function BoardMeters({ board }) {
   const { busy_percent, memory_mib, memory_free_mib, storage } = board;
   return html`<div class="meters">
     <${Meter} label="CPU" share=${(busy_percent ?? 0) / 100} text=${percent(busy_percent)} />
-    <${Meter} label="Memory" share=${1 - memory_free_mib / (memory_mib || 1)} text="${size(memory_free_mib * MIB)} free" />
+    <${Meter} label="Memory" share=${1 - memory_free_mib / (memory_mib || 1)}
+      text="${size(memory_free_mib * MIB)} free" />
     ${storage && html`<${Meter} label="Disk" share=${1 - storage.free_bytes / (storage.bytes || 1)}
       text="${size(storage.free_bytes)} free" />`}
   </div>`;
@@ -68,7 +69,8 @@ export function LabControls({ name }) {
   const board = state.overview?.lab?.find((it) => it.name === name);
   if (!board || !operatesCluster()) return null;
   /** @param {string} action @param {string} label @param {"plug" | "cable"} icon @param {boolean} isRepair */
-  const button = (action, label, icon, isRepair) => html`<button type="button" class="small ${isRepair ? "primary" : ""}"
+  const button = (action, label, icon, isRepair) => html`<button type="button"
+    class="small ${isRepair ? "primary" : ""}"
     aria-label="${label}: ${name}" disabled=${state.link !== "live"}
     onClick=${() => perform("POST", path`/lab/${name}/${action}`)}><${Icon} name=${icon} />${label}</button>`;
   return html`<div class="buttons lab">

@@ -65,7 +65,8 @@ function options(target, showsWaiting) {
   const colour = (/** @type {string} */ name) => () => getComputedStyle(target).getPropertyValue(name);
   const value = (/** @type {unknown} */ _, /** @type {number | null} */ it) => percent(it);
   const line = { stroke: colour("--line"), width: 1 };
-  const axis = { stroke: colour("--muted"), font: `12px ${getComputedStyle(target).fontFamily}`, ticks: { show: false } };
+  const font = `12px ${getComputedStyle(target).fontFamily}`;
+  const axis = { stroke: colour("--muted"), font, ticks: { show: false } };
   const used = { label: "Used", stroke: colour("--ember"), fill: colour("--ember-wash"), width: 2, value };
   const waited = { label: "Waited for a core", stroke: colour("--busy"), width: 2, dash: [5, 3], value };
   return {

@@ -7,6 +7,9 @@ import { Badge, Problem, Progress, Sentence } from "./basics.js";
 import { Dialog } from "./dialog.js";
 import { Icon } from "./icons.js";
 
+/** More would cover the view. The earlier ones come back as these go. */
+const MAX_TOASTS = 2;
+
 /** @type {Record<Task["state"], import("../format.js").Condition>} */
 const CONDITIONS = {
   running: { label: "Running", tone: "busy" },
@@ -56,10 +59,12 @@ export function Plan({ plan }) {
 
 /** @param {{ label: string, onClick: () => void }} props */
 function CloseButton({ label, onClick }) {
-  return html`<button type="button" class="plain" aria-label=${label} onClick=${onClick}><${Icon} name="close" /></button>`;
+  return html`<button type="button" class="plain" aria-label=${label}
+    onClick=${onClick}><${Icon} name="close" /></button>`;
 }
 
-export function Tray() {
+/** @param {{ hidesTasks: boolean }} props The view of tasks would show them twice. */
+export function Tray({ hidesTasks }) {
   const tasks = state.watched.flatMap((id) => state.tasks.get(id) ?? []);
   const pending = tasks.find((task) => task.state === "awaiting_confirmation");
   const toast = (/** @type {Task} */ task) => html`<div class="toast" key=${task.id}>
@@ -80,10 +85,11 @@ export function Tray() {
   return html`
     <div class="tray" role="region" aria-label="Progress" aria-live="polite">
       ${state.refusal && html`<div class="toast">
-        <header><strong>Not done</strong><${CloseButton} label="Hide" onClick=${() => update({ refusal: "" })} /></header>
+        <header><strong>Not done</strong><${CloseButton} label="Hide"
+          onClick=${() => update({ refusal: "" })} /></header>
         <${Problem} text=${state.refusal} />
       </div>`}
-      ${tasks.filter((task) => task.state !== "awaiting_confirmation").map(toast)}
+      ${!hidesTasks && tasks.filter((task) => task.state !== "awaiting_confirmation").slice(-MAX_TOASTS).map(toast)}
     </div>
     ${pending?.plan && html`<${Dialog} key=${pending.id} title="${pending.title}?" verb="Confirm"
       kind=${pending.plan.destroys.length ? "danger" : "primary"}

@@ -63,7 +63,8 @@ function UploadProgress({ upload: { file, sent, image, error }, onRemove }) {
       <strong>${file.name}</strong>
       <button type="button" class="small" onClick=${onRemove}>${image || error ? "Choose another" : "Cancel"}</button>
     </header>
-    ${error ? html`<${Problem} text=${error} />` : html`<p class="muted">${image ? `Uploaded, ${size(file.size)}` : status}</p>`}
+    ${error ? html`<${Problem} text=${error} />`
+      : html`<p class="muted">${image ? `Uploaded, ${size(file.size)}` : status}</p>`}
     ${!image && !error && html`<${Progress} label="Upload" percent=${Math.floor((100 * sent) / (file.size || 1))} />`}
   </div>`;
 }

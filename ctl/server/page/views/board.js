@@ -29,14 +29,16 @@ export function BoardView({ status, name }) {
   const condition = boardCondition(board);
   const isHost = seesCluster() && !board.witness;
   const isHeard = condition.label !== "Offline";
-  const hardware = board.witness ? "Witness" : `${count(board.cores, "core")} · ${size(board.memory_mib * MIB)} for guests`;
+  const hardware =
+    board.witness ? "Witness" : `${count(board.cores, "core")} · ${size(board.memory_mib * MIB)} for guests`;
   const guests = status.guests.filter((it) => it.board === name).sort(byName);
   return html`
     <${Heading} title=${name} back=${back} subtitle=${html`<${Badge} ...${condition} /><span>${hardware}</span>`}>
       <${LabControls} name=${name} />
       ${operatesCluster() && !board.witness && html`<${BoardActions} board=${board} />`}
     <//>
-    ${!isHeard && html`<${Problem} text="No other board hears it. Check its power and its cable: it rejoins by itself." />`}
+    ${!isHeard && html`<${Problem}
+      text="No other board hears it. Check its power and its cable: it rejoins by itself." />`}
     ${board.alerts.map((it) => html`<${Problem} tone=${it.failure ? "bad" : "warn"} text=${it.text} />`)}
     ${board.slowed_by.map((why) => html`<${Problem} tone="warn" text="It is throttled: ${why}." />`)}
     <div class="columns">
@@ -79,7 +81,8 @@ function BoardActions({ board: { name, drained, disarmed } }) {
         <//>`}
     ${drained
       ? html`<${Action} kind="primary" onClick=${() => perform("POST", path`/boards/${name}/undrain`)}>Undrain<//>`
-      : html`<${Prompt} label="Drain" icon="move" title="Drain ${name}?" onSubmit=${() => perform("POST", path`/boards/${name}/drain`)}>
+      : html`<${Prompt} label="Drain" icon="move" title="Drain ${name}?"
+        onSubmit=${() => perform("POST", path`/boards/${name}/drain`)}>
           <p>Its guests migrate to other boards, one at a time, and none comes here until you undrain it.</p>
         <//>`}`;
 }
@@ -135,7 +138,8 @@ function Log({ name }) {
     follows.current = it.scrollHeight - it.scrollTop - it.clientHeight < FOLLOW_MARGIN;
   };
   return html`<${Card} title="Log">
-    ${loaded(log, ({ lines }) => html`<pre class="log" ref=${element} role="group" aria-label="Log of ${name}" tabindex="0"
+    ${loaded(log, ({ lines }) => html`<pre class="log" ref=${element} role="group"
+      aria-label="Log of ${name}" tabindex="0"
       onScroll=${scrolled}>${lines.join("\n") || "It has logged nothing."}</pre>`)}
   <//>`;
 }

@@ -28,7 +28,8 @@ export function EventsView({ query }) {
       setPages([]);
     },
   });
-  const choices = (/** @type {{ name: string }[]} */ all = []) => [["", "All"], ...[...all].sort(byName).map((it) => [it.name, it.name])];
+  const choices = (/** @type {{ name: string }[]} */ all = []) =>
+    [["", "All"], ...[...all].sort(byName).map((it) => [it.name, it.name])];
   const status = state.overview?.status;
   return html`
     <${Heading} title="Events" subtitle="What the cluster has decided, and who has changed what" />
@@ -41,8 +42,10 @@ export function EventsView({ query }) {
       ${loaded(list, ({ events }) => html`
         <${EventList} events=${events} />
         ${(pages.length > 0 || events.length === PAGE) && html`<div class="buttons">
-          <button type="button" disabled=${pages.length === 0} onClick=${() => setPages(pages.slice(0, -1))}>Newer</button>
-          <button type="button" disabled=${events.length < PAGE} onClick=${() => setPages([...pages, events[0].id])}>Older</button>
+          <button type="button" disabled=${pages.length === 0}
+            onClick=${() => setPages(pages.slice(0, -1))}>Newer</button>
+          <button type="button" disabled=${events.length < PAGE}
+            onClick=${() => setPages([...pages, events[0].id])}>Older</button>
         </div>`}`)}
     </section>`;
 }

@@ -52,7 +52,8 @@ export function GuestConsole({ guest }) {
       setNotice("The browser keeps the clipboard from this page. Paste with Ctrl-Shift-V.");
     }
   };
-  const toggleFullScreen = () => (document.fullscreenElement ? document.exitFullscreen() : frame.current?.requestFullscreen());
+  const toggleFullScreen = () =>
+    (document.fullscreenElement ? document.exitFullscreen() : frame.current?.requestFullscreen());
   const condition = board ? { label: `Connected, on ${board}`, tone: "good" }
     : board === null ? { label: "The guest does not run", tone: "idle" } : { label: "Connecting", tone: "busy" };
   return html`<section class="card console" ref=${frame} aria-label="Console">
@@ -69,7 +70,8 @@ export function GuestConsole({ guest }) {
     </header>
     <div class="screen"><div ref=${screen} /></div>
     <small role="status">
-      ${notice ? html`<${Sentence} text=${notice} />` : "The console follows the guest to other boards. Ctrl-] gives the keyboard back to the page."}
+      ${notice ? html`<${Sentence} text=${notice} />`
+        : "The console follows the guest to other boards. Ctrl-] gives the keyboard back to the page."}
     </small>
   </section>`;
 }

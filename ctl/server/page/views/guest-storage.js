@@ -56,16 +56,19 @@ function Volumes({ guest, list }) {
     <td>${used_bytes == null ? "–" : size(used_bytes)}</td>
     <td><div class="row">${copies(name)}</div></td>
     <td>${isOperator() && html`<div class="buttons">
-      <${Action} kind="small" label="Check ${name}" onClick=${() => perform("POST", path`/volumes/${name}/check`)}>Check<//>
+      <${Action} kind="small" label="Check ${name}"
+        onClick=${() => perform("POST", path`/volumes/${name}/check`)}>Check<//>
       ${!read_only && !name.endsWith("-efivars") && html`<${Prompt} kind="small" label="Grow" title="Grow ${name}"
-        onSubmit=${(/** @type {Fields} */ { gib }) => perform("POST", path`/volumes/${name}/grow`, { bytes: Math.ceil(Number(gib) * GIB) })}>
+        onSubmit=${(/** @type {Fields} */ { gib }) =>
+          perform("POST", path`/volumes/${name}/grow`, { bytes: Math.ceil(Number(gib) * GIB) })}>
         <${Input} label="New size in GiB" name="gib" type="number" step="any" min=${bytes / GIB} required
           hint="It has ${size(bytes)} now, and can never shrink. Grow the file system inside the guest afterwards." />
       <//>`}
     </div>`}</td>
   </tr>`;
   return html`
-    ${list.without.length > 0 && html`<${Problem} tone="warn" text="The copy on ${listed(list.without)} is out of reach." />`}
+    ${list.without.length > 0 && html`<${Problem} tone="warn"
+      text="The copy on ${listed(list.without)} is out of reach." />`}
     <${Table} label="Volumes" columns=${["Name", "Size", "Used", "Copies", ""]}>${[...volumes.values()].map(row)}<//>`;
 }
 
@@ -84,10 +87,12 @@ function Snapshots({ guest }) {
     <td>${unixS ? time(unixS * 1_000) : "–"}</td>
     <td>${boards.join(", ")}</td>
     <td>${isOperator() && html`<div class="buttons">
-      <${Action} kind="small" label="Roll back to ${name}" onClick=${() => perform("POST", base + path`/${name}/rollback`)}>
+      <${Action} kind="small" label="Roll back to ${name}"
+        onClick=${() => perform("POST", base + path`/${name}/rollback`)}>
         Roll back
       <//>
-      <${Action} kind="small risky" label="Delete ${name}" onClick=${() => perform("DELETE", base + path`/${name}`)}>Delete<//>
+      <${Action} kind="small risky" label="Delete ${name}"
+        onClick=${() => perform("DELETE", base + path`/${name}`)}>Delete<//>
     </div>`}</td>
   </tr>`;
   return html`<${Card} title="Snapshots" tools=${isOperator() && take}>

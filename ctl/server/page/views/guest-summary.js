@@ -9,6 +9,15 @@ import { RecentEvents } from "../parts/events.js";
 import { LoadCard } from "../parts/load.js";
 import { isOperator, state } from "../store.js";
 
+const MANAGERS = {
+  file: "cluster.toml",
+  api: "This page or the API",
+  command: "A command",
+  kubernetes: "Kubernetes",
+  group: "A group",
+  unknown: "–",
+};
+
 const WHY_REFRESH_MS = 15_000;
 
 /** @type {Record<Api<"FailoverOutcome">, string>} */
@@ -38,7 +47,7 @@ export function GuestSummary({ guest }) {
           ["CPU cap", guest.cpu_cap ? percent(guest.cpu_cap) : "None"],
           ["Priority", guest.priority],
           ["Recent failures", guest.failures],
-          ["Managed by", guest.group ? `Group ${guest.group}` : { file: "cluster.toml", api: "This page or the API", command: "A command", kubernetes: "Kubernetes", group: "A group", unknown: "–" }[guest.manager]],
+          ["Managed by", guest.group ? `Group ${guest.group}` : MANAGERS[guest.manager]],
         ]} />
       <//>
     </div>
@@ -64,10 +73,14 @@ function Protection({ guest }) {
   const { kind, ready, backup, lacks, checkpoints, first_copy_left_bytes } = guest.protection;
   const fate = state.overview?.losses.flatMap((it) => it.guests).find((it) => it.guest === guest.name);
   const set = (/** @type {string} */ wanted) => () => {
-    return perform("PUT", path`/guests/${guest.name}/protection`, { kind: wanted, ...(guest.board ? {} : { wait: "no" }) });
+    const request = { kind: wanted, ...(guest.board ? {} : { wait: "no" }) };
+    return perform("PUT", path`/guests/${guest.name}/protection`, request);
   };
   /** @type {import("../format.js").Condition} */
-  const condition = kind === "none" ? { label: "Off", tone: "idle" } : ready ? { label: "Ready", tone: "good" } : { label: "Not ready", tone: "warn" };
+  const condition =
+    kind === "none"
+      ? { label: "Off", tone: "idle" }
+      : { label: ready ? "Ready" : "Not ready", tone: ready ? "good" : "warn" };
   return html`<${Card} title="Protection" tools=${html`<${Badge} ...${condition} />`}>
     ${fate && html`<p><strong>If ${guest.board} is lost:</strong> ${FATES[fate.outcome]}</p>`}
     ${lacks && html`<${Problem} tone="warn" text=${lacks} />`}
@@ -98,7 +111,8 @@ function Why({ guest }) {
   return html`<${Card} title=${guest.board ? "Why it is here" : "Why it does not run"}>
     ${loaded(why, ({ summary, notes, boards }) => html`
       <p><${Sentence} text=${summary} /></p>
-      ${notes.length > 0 && html`<ul class="steps">${notes.map((it) => html`<li><${Sentence} text=${it} /></li>`)}</ul>`}
+      ${notes.length > 0 &&
+        html`<ul class="steps">${notes.map((it) => html`<li><${Sentence} text=${it} /></li>`)}</ul>`}
       <ul class="verdicts">
         ${boards.map((it) => html`<li class=${it.fits ? "good" : "idle"}>
           <span class="dot" /><span>${boardLink(it.board)} <${Sentence} text=${it.why} /></span>

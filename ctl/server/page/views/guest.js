@@ -5,7 +5,9 @@ import { path } from "../api.js";
 import { MIB, count, guestCondition, size } from "../format.js";
 import { useTitle } from "../hooks.js";
 import { html } from "../html.js";
-import { Action, Badge, Empty, Heading, Input, NAME_INPUT, Problem, Progress, Select, boardLink } from "../parts/basics.js";
+import {
+  Action, Badge, Empty, Heading, Input, NAME_INPUT, Problem, Progress, Select, boardLink,
+} from "../parts/basics.js";
 import { Dialog, Menu, Prompt } from "../parts/dialog.js";
 import { isOperator, operatesCluster } from "../store.js";
 import { GuestConsole } from "./guest-console.js";
@@ -30,7 +32,10 @@ export function GuestView({ status, name, tab = "" }) {
   ];
   const shown = tabs.find((it) => it.id === tab) ?? tabs[0];
   const subtitle = html`<${Badge} ...${guestCondition(guest)} />
-    <span>${guest.board && html`on ${boardLink(guest.board)} · `}${count(guest.vcpus, "vCPU")} · ${size(guest.memory_mib * MIB)}</span>`;
+    <span>
+      ${guest.board && html`on ${boardLink(guest.board)} · `}
+      ${count(guest.vcpus, "vCPU")} · ${size(guest.memory_mib * MIB)}
+    </span>`;
   return html`
     <${Heading} title=${name} back=${back} subtitle=${subtitle}>
       ${isOperator() && html`<${GuestActions} guest=${guest} status=${status} />`}
@@ -38,7 +43,8 @@ export function GuestView({ status, name, tab = "" }) {
     ${guest.trouble && html`<${Problem} tone="warn" text=${guest.trouble} />`}
     ${guest.moves_to && html`<${Migration} guest=${guest} />`}
     <nav class="tabs" aria-label="Guest">
-      ${tabs.map((it) => html`<a href=${path`#/guests/${name}/${it.id}`} aria-current=${it === shown ? "page" : undefined}>
+      ${tabs.map((it) => html`<a href=${path`#/guests/${name}/${it.id}`}
+        aria-current=${it === shown ? "page" : undefined}>
         ${it.label}
       </a>`)}
     </nav>
@@ -52,12 +58,15 @@ function Migration({ guest }) {
   return html`<section class="card">
     <header>
       <h2>Migrating to ${guest.moves_to}</h2>
-      ${isOperator() && html`<${Action} kind="small" onClick=${() => perform("DELETE", path`/guests/${guest.name}/migration`)}>
+      ${isOperator() && html`<${Action} kind="small"
+        onClick=${() => perform("DELETE", path`/guests/${guest.name}/migration`)}>
         Cancel migration
       <//>`}
     </header>
-    ${progress && html`<p class="muted">${progress.step}: ${size(progress.sent_bytes)} sent, ${size(progress.left_bytes)} left</p>`}
-    <${Progress} label="Migration" percent=${progress && total ? Math.round((100 * progress.sent_bytes) / total) : null} />
+    ${progress &&
+      html`<p class="muted">${progress.step}: ${size(progress.sent_bytes)} sent, ${size(progress.left_bytes)} left</p>`}
+    <${Progress} label="Migration"
+      percent=${progress && total ? Math.round((100 * progress.sent_bytes) / total) : null} />
   </section>`;
 }
 
@@ -69,7 +78,10 @@ function GuestActions({ guest, status }) {
   const isRunning = guest.phase_id === "running";
   const isStopped = guest.wanted === "stopped" && !guest.board;
   const others = status.boards.filter((it) => it.state === "in" && !it.drained && it.name !== guest.board);
-  const targets = [["", "The board that suits it best"], ...others.map((it) => [it.name, `${it.name} (${size(it.memory_free_mib * MIB)} free)`])];
+  const targets = [
+    ["", "The board that suits it best"],
+    ...others.map((it) => [it.name, `${it.name} (${size(it.memory_free_mib * MIB)} free)`]),
+  ];
   const clone = async (/** @type {Fields} */ { name = "" }) => {
     setCloning(false);
     await perform("POST", `${base}/clone`, { name });
@@ -81,7 +93,8 @@ function GuestActions({ guest, status }) {
     ${guest.wanted === "stopped" && html`<${Action} kind="primary" icon="play" onClick=${act("start")}>Start<//>`}
     ${guest.suspended && html`<${Action} kind="primary" icon="play" onClick=${act("wake")}>Wake<//>`}
     ${!isStopped && html`
-      <${Prompt} label="Shut down" icon="power" title="Shut ${guest.name} down?" disabled=${!isRunning} onSubmit=${act("shutdown")}>
+      <${Prompt} label="Shut down" icon="power" title="Shut ${guest.name} down?"
+        disabled=${!isRunning} onSubmit=${act("shutdown")}>
         <p>This presses its power button. It stays off until you start it.</p>
       <//>
       <${Prompt} label="Migrate" icon="move" title="Migrate ${guest.name}" disabled=${!isRunning || !!guest.moves_to}
@@ -98,7 +111,8 @@ function GuestActions({ guest, status }) {
         ${isStopped ? "Delete" : "Delete (stop it first)"}
       <//>`}
     <//>
-    ${isCloning && html`<${Dialog} title="Clone ${guest.name}" verb="Clone" onSubmit=${clone} onCancel=${() => setCloning(false)}>
+    ${isCloning && html`<${Dialog} title="Clone ${guest.name}" verb="Clone"
+      onSubmit=${clone} onCancel=${() => setCloning(false)}>
       <p>The clone gets its own addresses, and starts from the present contents of the volumes. No data is copied.</p>
       <${Input} label="Name of the clone" name="name" ...${NAME_INPUT} />
     <//>`}`;

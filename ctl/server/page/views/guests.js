@@ -16,7 +16,8 @@ export function GuestsView({ status }) {
   useTitle("Guests");
   const [search, setSearch] = useState("");
   const matches = (/** @type {Guest} */ guest) => {
-    const fields = [guest.name, guest.board, guestCondition(guest).label, ...addressesOf(guest).map((it) => it.address)];
+    const addresses = addressesOf(guest).map((it) => it.address);
+    const fields = [guest.name, guest.board, guestCondition(guest).label, ...addresses];
     return fields.join(" ").toLowerCase().includes(search.trim().toLowerCase());
   };
   const guests = status.guests.filter(matches).sort(byName);

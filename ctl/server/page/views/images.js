@@ -32,7 +32,8 @@ function Templates() {
       ${missing.length > 0 && html`<${Action} kind="small" onClick=${() => perform("POST", "/templates", { name })}>
         Copy to all
       <//>`}
-      <${Action} kind="small risky" label="Delete ${name}" onClick=${() => perform("DELETE", path`/templates/${name}`)}>Delete<//>
+      <${Action} kind="small risky" label="Delete ${name}"
+        onClick=${() => perform("DELETE", path`/templates/${name}`)}>Delete<//>
     </div>`}</td>
   </tr>`;
   return html`<${Card} title="Templates">
@@ -54,10 +55,12 @@ function Uploads() {
     <td>${time(added_unix_ms)} <small>by ${by}</small></td>
     <td><div class="buttons">
       <${Prompt} kind="small" label="Make template" title="Make a template of ${name}"
-        onSubmit=${(/** @type {import("../parts/dialog.js").Fields} */ fields) => perform("POST", "/templates", { name: fields.name, image: digest })}>
+        onSubmit=${(/** @type {import("../parts/dialog.js").Fields} */ fields) =>
+          perform("POST", "/templates", { name: fields.name, image: digest })}>
         <${Input} label="Name" name="name" placeholder="debian-13" ...${NAME_INPUT} />
       <//>
-      <${Action} kind="small risky" label="Delete ${name}" onClick=${() => perform("DELETE", path`/images/${digest}`)}>Delete<//>
+      <${Action} kind="small risky" label="Delete ${name}"
+        onClick=${() => perform("DELETE", path`/images/${digest}`)}>Delete<//>
     </div></td>
   </tr>`;
   return html`<${Card} title="Files on the server">

@@ -5,7 +5,9 @@ import { messageOf, path } from "../api.js";
 import { MIB, size } from "../format.js";
 import { useResource, useTitle } from "../hooks.js";
 import { html } from "../html.js";
-import { Card, Field, Heading, Input, NAME_INPUT, Problem, Select, Sentence, submitted, valueOf } from "../parts/basics.js";
+import {
+  Card, Field, Heading, Input, NAME_INPUT, Problem, Select, Sentence, submitted, valueOf,
+} from "../parts/basics.js";
 import { TaskBadge, TaskOutcome } from "../parts/tasks.js";
 import { DropZone, useUpload } from "../parts/upload.js";
 import { isAdmin, isCurrent, state } from "../store.js";
@@ -13,6 +15,10 @@ import { isAdmin, isCurrent, state } from "../store.js";
 /** @typedef {import("../parts/dialog.js").Fields} Fields */
 /** @typedef {{ image?: string, iso?: string, template?: string }} Source */
 
+const NO_DISKS =
+  'No board has a disk, and a guest from an image needs one. In a lab, set `disk_size = "32G"` under [lab].';
+const KEY_HINT =
+  "The text of ~/.ssh/id_ed25519.pub. A cloud image has no other way in. One that you have set up before needs none.";
 const DEFAULT_MEMORY_MIB = 1_024;
 const MEMORY_STEP_MIB = 128;
 /** What a board needs beside a guest's memory for its firmware, rounded up. */
@@ -41,8 +47,7 @@ export function NewGuestView({ status }) {
   const hasDisks = status.boards.some((board) => board.storage);
   return html`
     <${Heading} title="New guest" back=${["#/guests", "Guests"]} />
-    ${!hasDisks && html`<${Problem} tone="warn"
-      text="No board has a disk, and a guest from an image needs one. In a lab, set \`disk_size = "32G"\` under [lab]." />`}
+    ${!hasDisks && html`<${Problem} tone="warn" text=${NO_DISKS} />`}
     <form class="stack narrow" onSubmit=${submit}>
       <${Card} title="Image">${picker}<//>
       <fieldset class="stack" disabled=${isBusy}>
@@ -68,11 +73,14 @@ function useSource() {
   const templates = useResource("/templates");
   /** @type {import("../hooks.js").Resource<Api<"ImageList">>} */
   const images = useResource("/images", { revision: upload?.image?.digest });
-  const sourceOf = (/** @type {StoredImage} */ it) => (/\.iso$/i.test(it.name) ? { iso: it.digest } : { image: it.digest });
+  const sourceOf = (/** @type {StoredImage} */ it) =>
+    (/\.iso$/i.test(it.name) ? { iso: it.digest } : { image: it.digest });
   /** @type {[Source, string][]} */
   const known = [
-    ...(templates.data?.images ?? []).map((it) => /** @type {[Source, string]} */ ([{ template: it.name }, `Template ${it.name} (${size(it.bytes)})`])),
-    ...(images.data?.images ?? []).map((it) => /** @type {[Source, string]} */ ([sourceOf(it), `${it.name} (${size(it.bytes)})`])),
+    ...(templates.data?.images ?? []).map((it) =>
+      /** @type {[Source, string]} */ ([{ template: it.name }, `Template ${it.name} (${size(it.bytes)})`])),
+    ...(images.data?.images ?? []).map((it) =>
+      /** @type {[Source, string]} */ ([sourceOf(it), `${it.name} (${size(it.bytes)})`])),
   ];
   const options = [["", "None"], ...known.map(([source, text]) => [JSON.stringify(source), text])];
   const picker = html`
@@ -114,7 +122,8 @@ function useCreation(onRefusal) {
  * @param {Source} source
  */
 function request(fields, source) {
-  const number = (/** @type {string | undefined} */ text, factor = 1) => (text ? Math.ceil(Number(text) * factor) : undefined);
+  const number = (/** @type {string | undefined} */ text, factor = 1) =>
+    (text ? Math.ceil(Number(text) * factor) : undefined);
   const keys = (fields.key ?? "").split("\n").filter((line) => line.trim());
   // A private key that was pasted by mistake must neither be stored nor leave this browser.
   if (/PRIVATE KEY|PuTTY-User-Key/.test(fields.key ?? "")) keys.splice(0, keys.length, "PRIVATE KEY-");
@@ -137,13 +146,15 @@ function request(fields, source) {
 function Machine({ status }) {
   const usable = status.boards.filter((it) => it.state === "in" && !it.drained);
   const roomMib = Math.max(0, ...usable.map((it) => it.memory_free_mib - OVERHEAD_MIB));
-  const [suggested] = useState(Math.min(DEFAULT_MEMORY_MIB, Math.max(MEMORY_STEP_MIB, roomMib - (roomMib % MEMORY_STEP_MIB))));
+  const [suggested] = useState(
+    Math.min(DEFAULT_MEMORY_MIB, Math.max(MEMORY_STEP_MIB, roomMib - (roomMib % MEMORY_STEP_MIB))));
   /** @param {string} name @param {string} label @param {string} hint */
   const checkbox = (name, label, hint) => html`<label class="check">
     <input type="checkbox" name=${name} /><span>${label}<small>${hint}</small></span>
   </label>`;
   return html`<${Card} title="Machine">
-    <${Input} label="Name" name="name" placeholder="nas" hint="Lower-case letters, digits and hyphens." ...${NAME_INPUT} />
+    <${Input} label="Name" name="name" placeholder="nas"
+      hint="Lower-case letters, digits and hyphens." ...${NAME_INPUT} />
     <div class="pair">
       <${Input} label="Memory in MiB" name="memory" type="number" min="1" required defaultValue=${suggested}
         hint="Up to ${size(roomMib * MIB)} fit." />
@@ -151,7 +162,8 @@ function Machine({ status }) {
         hint="It takes only what is written." />
       <${Input} label="vCPUs" name="vcpus" type="number" min="1" max="8" required defaultValue="1" />
     </div>
-    ${checkbox("protect", "Keep running when its board fails", "A standby on another board takes as much memory again. Otherwise the guest reboots there.")}
+    ${checkbox("protect", "Keep running when its board fails",
+      "A standby on another board takes as much memory again. Otherwise the guest reboots there.")}
     <details>
       <summary>More options</summary>
       <div class="stack">
@@ -165,8 +177,9 @@ function Machine({ status }) {
 function Login() {
   const [key] = useState(localStorage.getItem(SSH_KEY) ?? "");
   return html`<${Card} title="Login">
-    <${Field} label="Public ssh key" hint="The text of ~/.ssh/id_ed25519.pub. A cloud image has no other way in. An image that you have used before needs none.">
-      ${(/** @type {object} */ own) => html`<textarea name="key" rows="3" spellcheck=${false} placeholder="ssh-ed25519 AAAA…"
+    <${Field} label="Public ssh key" hint=${KEY_HINT}>
+      ${(/** @type {object} */ own) => html`<textarea name="key" rows="3" spellcheck=${false}
+        placeholder="ssh-ed25519 AAAA…"
         defaultValue=${key} ...${own} />`}
     <//>
     <${Input} label="User" name="user" placeholder="hearth" />
@@ -179,7 +192,8 @@ function Creation({ task }) {
   useEffect(() => void element.current?.scrollIntoView({ block: "nearest" }), [task.state]);
   const cancel = html`<button type="button" class="small" onClick=${() => decide(task.id, "cancel")}>Cancel</button>`;
   return html`<div ref=${element}>
-    <${Card} title=${task.title} tools=${html`<span role="status"><${TaskBadge} task=${task} /></span>${!isFinished(task) && cancel}`}>
+    <${Card} title=${task.title}
+      tools=${html`<span role="status"><${TaskBadge} task=${task} /></span>${!isFinished(task) && cancel}`}>
       ${task.messages.map((text) => html`<p class="muted"><${Sentence} text=${text} /></p>`)}
       <${TaskOutcome} task=${task} />
     <//>

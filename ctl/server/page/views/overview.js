@@ -51,27 +51,41 @@ export function OverviewView({ status }) {
     <${RecentEvents} />`;
 }
 
+/**
+ * Whether the cluster and all its guests would survive the loss of a board, as a sentence.
+ * @param {ClusterStatus} status
+ */
+function margin(status) {
+  if (!status.quorum.survives_one_more_loss) return "The cluster has no board to spare.";
+  const costly = (state.overview?.losses ?? []).filter((loss) => loss.guests.some((it) => it.outcome === "waits"));
+  if (costly.length === 0) return "The cluster can lose any one board.";
+  const boards = costly.length === 1 ? costly[0].board : `one of ${costly.length} boards`;
+  return `The loss of ${boards} would leave a guest down.`;
+}
+
 /** @param {{ status: ClusterStatus }} props */
 function Health({ status }) {
-  const { troubles, trouble_ids, notes, quorum } = status;
+  const { troubles, trouble_ids, notes } = status;
   const rows = troubles.map((text, index) => {
     const advice = ADVICE[trouble_ids[index]];
     return html`<li><${Sentence} text=${text} />${advice && html`<small>${advice}</small>`}</li>`;
   });
   const isGrave = !status.leader || status.guests.some((guest) => guest.wanted === "running" && !guest.board);
+  const subject = troubles.length ? count(troubles.length, "thing needs", "things need") : "Another guest needs";
   /** @type {[Tone, import("../parts/icons.js").IconName, string]} */
   const [tone, icon, title] = !isCurrent()
     ? ["idle", "unknown", "The present state is unknown"]
     : status.well
       ? ["good", "check", "All is well"]
-      : [isGrave ? "bad" : "warn", "alert", troubles.length ? `${count(troubles.length, "thing needs", "things need")} attention` : "Another guest needs attention"];
-  const margin = quorum.survives_one_more_loss ? "The cluster can lose any one board." : "The cluster has no board to spare.";
+      : [isGrave ? "bad" : "warn", "alert", `${subject} attention`];
   return html`<section class="card health ${tone}">
     <span class="emblem"><${Icon} name=${icon} /></span>
     <div>
       <h2 aria-live="polite">${title}</h2>
       ${!isCurrent() && html`<p class="muted">What follows is the last state that was seen.</p>`}
-      ${isCurrent() && status.well && html`<p class="muted">Every guest that should run does, with all its copies. ${margin}</p>`}
+      ${isCurrent() && status.well && html`<p class="muted">
+        Every guest that should run does, with all its copies. ${margin(status)}
+      </p>`}
       ${rows.length > 0 && html`<ul class="troubles">${rows.slice(0, MAX_TROUBLES)}</ul>`}
       ${rows.length > MAX_TROUBLES && html`<details>
         <summary>${rows.length - MAX_TROUBLES} more</summary>
@@ -99,7 +113,8 @@ function Totals({ status }) {
     ["Free disk", disk ? size(sum((it) => it.storage?.free_bytes ?? 0)) : "–", disk ? `of ${size(disk)}` : ""],
   ];
   return html`<dl class="totals">
-    ${tiles.map(([name, value, whole]) => html`<div class="card"><dt>${name}</dt><dd>${value} <small>${whole}</small></dd></div>`)}
+    ${tiles.map(([name, value, whole]) =>
+      html`<div class="card"><dt>${name}</dt><dd>${value} <small>${whole}</small></dd></div>`)}
   </dl>`;
 }
 
@@ -109,7 +124,8 @@ function BoardCard({ board, guests }) {
   const isOffline = condition.label === "Offline";
   const own = guests.filter((guest) => guest.board === board.name);
   const arriving = guests.filter((guest) => guest.moves_to === board.name);
-  const roles = [board.witness && "witness", board.leads && "leader", board.temperature_c && `${Math.round(board.temperature_c)} °C`];
+  const temperature = board.temperature_c && `${Math.round(board.temperature_c)} °C`;
+  const roles = [board.witness && "witness", board.leads && "leader", temperature];
   return html`<section class="card board ${isOffline ? "offline" : ""}" data-board=${board.name}>
     <header>
       <h3><${Icon} name="board" />${boardLink(board.name)}</h3>

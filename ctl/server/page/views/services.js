@@ -4,7 +4,9 @@ import { path } from "../api.js";
 import { count, percent, words } from "../format.js";
 import { useTitle } from "../hooks.js";
 import { html } from "../html.js";
-import { Action, Badge, Card, Copyable, Empty, Heading, Input, NAME_INPUT, Problem, Table, boardLink, guestLink } from "../parts/basics.js";
+import {
+  Action, Badge, Card, Copyable, Empty, Heading, Input, NAME_INPUT, Problem, Table, boardLink, guestLink,
+} from "../parts/basics.js";
 import { Prompt } from "../parts/dialog.js";
 import { operatesCluster } from "../store.js";
 
@@ -18,7 +20,8 @@ const MAX_PORT = 65_535;
  */
 const TONES = {
   serving: "good", healthy: "good", steady: "good", ready: "good",
-  checking: "busy", starting: "busy", draining: "busy", growing: "busy", shrinking: "busy", rolling: "busy", deleting: "busy",
+  checking: "busy", starting: "busy", draining: "busy", growing: "busy", shrinking: "busy",
+  rolling: "busy", deleting: "busy",
   degraded: "warn", stopped: "idle",
 };
 
@@ -31,7 +34,9 @@ function stateBadge(id) {
 export function ServicesView({ status }) {
   useTitle("Services");
   return html`
-    <${Heading} title="Services" subtitle="Addresses that several guests serve">${operatesCluster() && html`<${NewService} />`}<//>
+    <${Heading} title="Services" subtitle="Addresses that several guests serve">
+      ${operatesCluster() && html`<${NewService} />`}
+    <//>
     ${status.services.length === 0 && html`<section class="card">
       <${Empty} icon="service" title="No services yet">
         <p>A service spreads the connections to one address over several guests, and outlives any board.</p>
@@ -46,7 +51,8 @@ function NewService() {
     const ports = [{ protocol: "tcp", port: Number(port), guest_port: Number(guestPort) }];
     return perform("POST", "/services", { name, address, ports, http, to: to.split(/[\s,]+/).filter(Boolean) });
   };
-  return html`<${Prompt} kind="primary" icon="plus" label="New service" title="New service" verb="Create" onSubmit=${create}>
+  return html`<${Prompt} kind="primary" icon="plus" label="New service" title="New service"
+    verb="Create" onSubmit=${create}>
     <${Input} label="Name" name="name" ...${NAME_INPUT} />
     <${Input} label="Address" name="address" required hint="An unused IPv4 address in the guests' subnet." />
     <div class="pair">
@@ -72,7 +78,8 @@ function ServiceCard({ service }) {
         ${announcer && html` · announced by ${boardLink(announcer)}`}
       </span>
     </p>
-    ${service.conflict && html`<${Problem} text="Another machine, ${service.conflict}, uses this address. Give one of them another." />`}
+    ${service.conflict && html`<${Problem}
+      text="Another machine, ${service.conflict}, uses this address. Give one of them another." />`}
     <${Table} label="Back ends of ${name}" columns=${["Back end", "Health", "Board", "Address", "Connections"]}>
       ${backends.map((it) => html`<tr key=${it.guest}>
         <th scope="row">${guestLink(it.guest)}</th>

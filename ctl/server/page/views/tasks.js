@@ -11,10 +11,13 @@ export function TasksView() {
   useTitle("Tasks");
   const tasks = [...state.tasks.values()].sort((a, b) => b.id - a.id);
   return html`
-    <${Heading} title="Tasks" subtitle=${isAdmin() ? "Changes made here or by the API" : "Changes made with your token"} />
+    <${Heading} title="Tasks"
+      subtitle=${isAdmin() ? "Changes made here or by the API" : "Changes made with your token"} />
     <section class="card">
       ${tasks.length === 0
-        ? html`<${Empty} icon="task" title="No tasks yet"><p>Every change shows here, with its plan and its progress.</p><//>`
+        ? html`<${Empty} icon="task" title="No tasks yet">
+          <p>Every change shows here, with its plan and its progress.</p>
+        <//>`
         : html`<ol class="tasks">${tasks.map((task) => html`<${Row} key=${task.id} task=${task} />`)}</ol>`}
     </section>`;
 }

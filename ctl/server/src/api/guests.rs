@@ -2,7 +2,7 @@
 
 use hearth_client::guests::lifecycle::{self, PowerRequest};
 use hearth_client::guests::shutdown::{ShutdownRequest, plan_shutdown};
-use hearth_client::migrate::{self, MigrateRequest, MigrationReport};
+use hearth_client::migrate::{self, MigrateRequest, MigrationOutcome, MigrationReport};
 use hearth_client::restore::{RestoreRequest, Restored, plan_restore};
 use hearth_client::save::{SaveReport, SaveRequest, plan_save};
 use hearth_client::scheduling::scale::{ScaleRequest, Scaled, plan_scale};
@@ -207,6 +207,13 @@ fn press_button(job: &mut Job, request: ShutdownRequest) -> ApiResult<Done> {
 fn migrate(job: &mut Job, request: MigrateRequest) -> ApiResult<MigrationReport> {
     let plan = migrate::plan_migrate(&mut job.client, &request)?;
     let report = job.run_sparing_strangers(plan)?;
+    // Whoever cancels the task means the migration. The server's own end leaves it to the cluster.
+    let is_withdrawn = job.client.is_cancelled() && !job.app.tasks.is_shutting_down();
+    if is_withdrawn && report.outcome == MigrationOutcome::Moving {
+        let mut client = job.app.connector.client_for_change()?;
+        let done = migrate::cancel(&mut client, &report.guest)?.done;
+        return Err(Code::Cancelled.error(done).into());
+    }
     job.incomplete_if(report.has_failed());
     Ok(report)
 }

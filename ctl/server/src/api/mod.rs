@@ -42,3 +42,40 @@ pub fn routes() -> Vec<Route> {
     ];
     subjects.iter().flat_map(|routes| routes()).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::{env, fs};
+
+    const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/api.md");
+    const TABLE_HEAD: &str = "| route | does | role | limited token |\n|---|---|---|---|\n";
+
+    #[test]
+    fn the_reference_lists_every_route() {
+        let page = fs::read_to_string(PAGE).unwrap();
+        let mut current = format!("{}{TABLE_HEAD}", page.split(TABLE_HEAD).next().unwrap());
+        for (path, operations) in crate::openapi()["paths"].as_object().unwrap() {
+            for (method, operation) in operations.as_object().unwrap() {
+                let limited = match operation["x-hearth-scope"].as_str() {
+                    Some("guest") => "their guest",
+                    Some("own") => "their own",
+                    _ => "",
+                };
+                current += &format!(
+                    "| `{} {}` | {} | {} | {limited} |\n",
+                    method.to_uppercase(),
+                    path.trim_start_matches(crate::http::API_PREFIX),
+                    operation["summary"].as_str().unwrap(),
+                    operation["x-hearth-role"].as_str().unwrap_or("no token"),
+                );
+            }
+        }
+        if env::var_os("HEARTH_UPDATE_DOCS").is_some() {
+            return fs::write(PAGE, current).unwrap();
+        }
+        assert!(
+            page == current,
+            "run `HEARTH_UPDATE_DOCS=1 cargo test -p hearth-server`"
+        );
+    }
+}

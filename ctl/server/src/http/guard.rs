@@ -217,11 +217,49 @@ mod tests {
             local: "192.0.2.1".parse().unwrap(),
             remote: from.parse().unwrap(),
         };
-        let header =
-            |(name, value): &(_, &str)| (HeaderName::from_static(name), value.parse().unwrap());
+        let header = |&(name, value): &(&'static str, &str)| {
+            (HeaderName::from_static(name), value.parse().unwrap())
+        };
         guard.check_peer(endpoints.remote).ok()?;
         let peer = guard.check(endpoints, &headers.iter().map(header).collect());
         Some(peer.ok()?.0.to_string())
+    }
+
+    #[test]
+    fn no_mixture_of_names_passes_for_another_site() {
+        const PIECES: [&str; 14] = [
+            "localhost",
+            "127.0.0.1",
+            "::1",
+            "evil.example",
+            "http://",
+            ":8266",
+            ":",
+            "@",
+            ".",
+            "/",
+            "[",
+            "]",
+            "#",
+            "%00",
+        ];
+        let guard = guard("127.0.0.1:8266", &[], &[]).unwrap();
+        let mut random = fastrand::Rng::with_seed(1);
+        for _ in 0..50_000 {
+            let pieces = (0..random.usize(1..6)).map(|_| PIECES[random.usize(..PIECES.len())]);
+            let text: String = pieces.collect();
+            if passes(&guard, "127.0.0.1", &[("host", &text)]).is_some() {
+                let name = text.trim_start_matches('[');
+                let is_local = ["localhost", "127.0.0.1", "::1"]
+                    .iter()
+                    .any(|it| name.starts_with(it));
+                let before_port = text.split(':').next().unwrap();
+                assert!(is_local && !before_port.contains("evil"), "{text}");
+            }
+            let headers = [("host", "localhost:8266"), ("origin", &text)];
+            let has_passed = passes(&guard, "127.0.0.1", &headers).is_some();
+            assert_eq!(has_passed, text == "http://localhost:8266", "{text}");
+        }
     }
 
     #[test]

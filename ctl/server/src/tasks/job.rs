@@ -228,9 +228,9 @@ fn conclude(app: &App, task: &mut Task, outcome: ApiResult<(Value, bool)>, cance
 fn report(app: &App, who: &Principal, task: &Task) {
     let how = match task.state {
         TaskState::Failed => "has failed",
-        TaskState::Cancelled => "was cancelled",
+        TaskState::Cancelled => "has ended early",
         _ => "is incomplete",
     };
-    let text = format!("had task {} ({}), which {how}", task.id, task.title);
-    app.audit(who, task.guest.as_deref(), task.board.as_deref(), &text);
+    let text = format!("task {} of {} {how}: {}", task.id, who.name, task.title);
+    app.record(who, task.guest.as_deref(), task.board.as_deref(), text);
 }

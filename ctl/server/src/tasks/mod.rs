@@ -219,6 +219,11 @@ impl Tasks {
         }
     }
 
+    /// Whether [`shut_down`](Self::shut_down) has begun.
+    pub fn is_shutting_down(&self) -> bool {
+        *lock(&self.admission)
+    }
+
     /// The unfinished tasks of `owner`, or of all.
     fn unfinished(&self, owner: Option<&str>) -> usize {
         let entries = lock(&self.entries);

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use test_kit::PowerButton;
 
 use super::rig::{Site, User};
+use crate::boards::Migrations;
 
 fn start_waiting(site: &Site) -> Value {
     site.boards.lock().script.power_button = PowerButton::Ignored;
@@ -174,6 +175,43 @@ fn a_task_is_cancelled_by_request_or_by_the_servers_end() {
 }
 
 #[test]
+fn cancelling_a_migrations_task_keeps_the_guest_where_it_is() {
+    let site = Site::start();
+    site.boards.moves(Migrations::Endless);
+    let admin = site.admin();
+    admin
+        .send("POST /guests/web/migration?timeout=0", &[], b"")
+        .expect(202);
+    let home = admin.awaits("/guests/web", |it| it["moves_to"].is_string())["board"].clone();
+    admin.change("POST /tasks/1/cancel", json!({}));
+    assert_eq!(admin.get("/tasks/1")["state"], "cancelled");
+    let guest = admin.awaits("/guests/web", |it| it["moves_to"].is_null());
+    assert_eq!(guest["board"], home);
+}
+
+#[test]
+fn a_drain_that_is_taken_back_does_not_report_an_empty_board() {
+    let site = Site::start();
+    let admin = site.admin();
+    admin
+        .send("POST /boards/gamma/drain?timeout=0", &[], b"")
+        .expect(202);
+    admin.awaits("/tasks/1", |it| {
+        it["activity"].to_string().contains("files stays")
+    });
+    admin.awaits("/status", |it| {
+        it["boards"][2]["guests"] == json!(["files"])
+    });
+    admin.does("POST /boards/gamma/undrain", json!({}));
+    let task = admin.awaits("/tasks/1", |it| it["state"] != "running");
+    assert_eq!(task["state"], "incomplete");
+    assert_eq!(
+        task["result"]["done"],
+        "gamma was undrained before it was empty: guests may run on it"
+    );
+}
+
+#[test]
 fn each_change_is_logged_with_who_made_it() {
     let site = Site::start();
     let (admin, otto) = (site.admin(), site.user("otto", &["--role=operator"]));
@@ -196,6 +234,6 @@ fn each_change_is_logged_with_who_made_it() {
         "otto started task 1: Stop web at once\n\
          root confirmed task 1: Stop web at once\n\
          otto started task 2: Take snapshot x root  [2J of db\n\
-         otto had task 2 (Take snapshot x root  [2J of db), which has failed\n"
+         task 2 of otto has failed: Take snapshot x root  [2J of db\n"
     );
 }

@@ -1,5 +1,6 @@
-//! The lab, its clock, and a first start of the tool.
+//! The lab, its clock, a first start of the tool, and its server.
 
 mod lab;
 mod quick;
 mod time;
+mod web;
