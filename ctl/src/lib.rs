@@ -21,7 +21,7 @@ mod witness;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use hearth_client::Code;
 use hearth_common::report;
 use hearth_lab::{self as lab, drill};
@@ -46,15 +46,14 @@ struct Arguments {
 
 /// What to do.
 #[derive(Subcommand)]
+#[command(defer = true)]
 enum Command {
     Apply(commands::apply::Arguments),
-    /// Turn failover on, for a board or everywhere.
-    Arm(commands::maintain::Arming),
+    Arm(commands::maintain::Arm),
     Balance(commands::balance::Arguments),
     Board(commands::board::Arguments),
     Completions(manual::Completions),
-    /// Turn failover off, for a board or everywhere.
-    Disarm(commands::maintain::Arming),
+    Disarm(commands::maintain::Disarm),
     Down(commands::up::Down),
     Drain(commands::maintain::Drain),
     Drill(drill::Arguments),
@@ -90,22 +89,42 @@ enum Command {
     Witness(witness::Arguments),
 }
 
+/// The command line with the options of all commands, for help and completions.
+fn whole_command_line() -> clap::Command {
+    let mut built = Arguments::command();
+    built.build();
+    // clap has copied the commands below `help` before it built them, so start again from the built ones.
+    let replace = |it: clap::Command| built.find_subcommand(it.get_name()).cloned().unwrap_or(it);
+    Arguments::command().mut_subcommands(replace)
+}
+
+/// Building the options of all commands would be most of a start's work, so only those of the named one are built.
+fn parse_arguments() -> Arguments {
+    let mut tool = Arguments::command();
+    let first = std::env::args_os().nth(1).unwrap_or_default();
+    if first != "--version" && tool.find_subcommand(first).is_none() {
+        tool = whole_command_line();
+    }
+    let parsed = Arguments::from_arg_matches_mut(&mut tool.get_matches_mut());
+    parsed.unwrap_or_else(|error| error.format(&mut tool).exit())
+}
+
 /// Does what the command line says.
 pub fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let arguments = parse_arguments();
     start_tracing(arguments.verbose);
     let json = arguments.json;
     let outcome = match &arguments.command {
         Command::Apply(command) => commands::apply::run(command),
-        Command::Arm(command) => commands::maintain::set_armed(command, true),
+        Command::Arm(command) => commands::maintain::set_armed(&command.arming, true),
         Command::Balance(command) => commands::balance::run(command),
         Command::Board(command) => commands::board::run(command, json),
         Command::Key(command) => commands::key::run(command),
         Command::Completions(command) => {
-            command.print(Arguments::command());
+            command.print(whole_command_line());
             return ExitCode::SUCCESS;
         }
-        Command::Disarm(command) => commands::maintain::set_armed(command, false),
+        Command::Disarm(command) => commands::maintain::set_armed(&command.arming, false),
         Command::Down(command) => commands::up::down(command).map_err(lab_error),
         Command::Drain(command) => commands::maintain::drain(command),
         Command::Events(command) => commands::events::run(command, json),

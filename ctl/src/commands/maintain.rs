@@ -47,7 +47,21 @@ The guests of a disarmed board do not fail over when it goes away, which suits a
 Without a board, the command applies to the whole cluster.
 A board that comes back after a reboot is still fenced, and then joins again.";
 
-/// Turn failover on or off, for a board or everywhere.
+/// Turn failover on, for a board or everywhere.
+#[derive(clap::Args)]
+pub struct Arm {
+    #[command(flatten)]
+    pub arming: Arming,
+}
+
+/// Turn failover off, for a board or everywhere.
+#[derive(clap::Args)]
+pub struct Disarm {
+    #[command(flatten)]
+    pub arming: Arming,
+}
+
+/// The options of `arm` and `disarm`.
 #[derive(clap::Args)]
 #[command(after_long_help = format!("{ARMING}\n\n{EXIT_CODES}"))]
 pub struct Arming {

@@ -73,13 +73,13 @@ fn milliseconds(span: Duration) -> f64 {
     span.as_secs_f64() * 1e3
 }
 
-/// The median time of `hearth --version`, by that of `true`. They take turns.
+/// The median time of `hearth status --help`, by that of `true`. They take turns.
 fn command_start_ratio() -> f64 {
     let programs = [tool(), PathBuf::from("/bin/true")];
     let mut times = [Vec::new(), Vec::new()];
     for turn in 0..2 * STARTS {
         let (begun, mut command) = (Instant::now(), Command::new(&programs[turn % 2]));
-        let status = command.arg("--version").stdout(Stdio::null()).status();
+        let status = command.args(["status", "--help"]).stdout(Stdio::null()).status();
         assert!(status.expect("a program").success());
         times[turn % 2].push(begun.elapsed());
     }
@@ -172,7 +172,7 @@ impl Site {
     fn stop(&self, guest: &str) -> f64 {
         let index = || self.boards.lock().state().index;
         let before = index();
-        let mut command = self.command(&["guest", "stop", guest, "--yes"]);
+        let mut command = self.command(&["guest", "stop", guest]);
         thread::scope(|scope| {
             let tool = scope.spawn(|| output_of(&mut command));
             while index() == before && !tool.is_finished() {
