@@ -29,7 +29,7 @@ await withPage(loginLink, async (page) => {
     const decided = Number(await order(`stop g${guest}`));
     const shown = await page.evaluate(async () => performance.timeOrigin + (await window.drawn));
     slowestMs = Math.max(slowestMs, shown - decided);
-    // The next change must not be one of this guest's later steps. The odd pause varies the phase of the server's polls.
+    // The next change must not be one of this guest's later steps. The odd pause shifts the phase of the polls.
     await page.locator(`[data-guest=g${guest}][title=Stopped]`).waitFor();
     await page.waitForTimeout(237);
   }

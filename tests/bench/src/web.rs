@@ -79,7 +79,10 @@ fn command_start_ratio() -> f64 {
     let mut times = [Vec::new(), Vec::new()];
     for turn in 0..2 * STARTS {
         let (begun, mut command) = (Instant::now(), Command::new(&programs[turn % 2]));
-        let status = command.args(["status", "--help"]).stdout(Stdio::null()).status();
+        let status = command
+            .args(["status", "--help"])
+            .stdout(Stdio::null())
+            .status();
         assert!(status.expect("a program").success());
         times[turn % 2].push(begun.elapsed());
     }

@@ -113,8 +113,8 @@ impl Monitor {
 
 /// Starts the threads, which run until `stop` is cancelled.
 pub fn start(app: &Arc<App>, stop: &CancelToken) -> io::Result<()> {
-    let threads: [(&str, fn(&Watcher)); 4] = [
-        ("follow", Watcher::follow),
+    let threads = [
+        ("follow", Watcher::follow as fn(&Watcher)),
         ("survey", Watcher::survey),
         ("record", Watcher::record),
         ("supervise", Watcher::supervise),

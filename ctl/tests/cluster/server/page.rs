@@ -127,5 +127,16 @@ fn schemathesis_finds_no_fault() {
     fuzzer
         .env("HEARTH_TOKEN", site.admin().secret)
         .current_dir(site.boards.path(""));
-    assert!(fuzzer.status().unwrap().success());
+    let mut fuzzer = fuzzer.spawn().unwrap();
+    // Otherwise plans and endless waits would soon take all slots, and the fuzzer would only meet that limit.
+    while fuzzer.try_wait().unwrap().is_none() {
+        let tasks = site.admin().get("/tasks?limit=200");
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        let tasks = tasks["tasks"].as_array().unwrap().iter();
+        for task in tasks.filter(|it| it["ended_unix_ms"].is_null()) {
+            let request = format!("POST /tasks/{}/cancel?timeout=0", task["id"]);
+            site.admin().send(&request, &[], b"");
+        }
+    }
+    assert!(fuzzer.wait().unwrap().success());
 }

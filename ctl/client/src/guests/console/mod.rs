@@ -147,7 +147,8 @@ impl Console {
     /// Sends queued input, and fetches new output.
     ///
     /// # Errors
-    /// The transport has failed, or the guest no longer exists. A silent board is not an error, since the guest may fail over.
+    /// The transport has failed, or the guest no longer exists. A silent board is not an error, since the
+    /// guest may fail over.
     pub fn poll(&mut self, client: &mut Client) -> Result<ConsoleUpdate> {
         let mut update = ConsoleUpdate::default();
         let pending = self.input.pending();
