@@ -94,3 +94,11 @@ export function addressesOf(guest) {
 export function words(id) {
   return id.charAt(0).toUpperCase() + id.slice(1).replaceAll("_", " ");
 }
+
+/**
+ * Whether a file on the server may be a disk. A saved guest and a difference between snapshots are none.
+ * @param {string} name
+ */
+export function isDisk(name) {
+  return !/\.(hearth|diff)$/.test(name);
+}

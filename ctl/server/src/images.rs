@@ -2,6 +2,9 @@
 //!
 //! Each is `images/DIGEST/NAME`. The name is kept because an ISO's volume is called after its file. A token can use
 //! only the images that it has added itself, unless it is an admin's.
+//!
+//! Each task that makes a file has its own entry, and a deletion takes one. Otherwise deleting an old backup would also
+//! delete a newer one with the same bytes.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -116,7 +119,8 @@ impl ImageStore {
             })
         };
         for image in entries.filter_map(stray) {
-            let sql = "INSERT INTO images SELECT ?1, '', ?2 WHERE NOT EXISTS (SELECT 1 FROM images WHERE digest = ?1)";
+            let sql = "INSERT INTO images SELECT ?1, '', 0, ?2
+                       WHERE NOT EXISTS (SELECT 1 FROM images WHERE digest = ?1)";
             self.database
                 .execute(sql, params![image.digest.0, to_json(&image)])?;
         }
@@ -126,7 +130,7 @@ impl ImageStore {
     /// The images that `who` can use, the newest first.
     pub fn list(&self, who: &Principal) -> Result<Vec<Image>> {
         let sql = "SELECT image, max(rowid) AS newest FROM images WHERE ?1 IS NULL OR owner = ?1
-                   GROUP BY digest ORDER BY newest DESC";
+                   GROUP BY digest, task ORDER BY newest DESC";
         (self.database).rows(sql, [who.owner_filter()], |row| json_column(row, 0))
     }
 
@@ -141,10 +145,13 @@ impl ImageStore {
         })
     }
 
-    /// Takes an image from `who`, or from everybody if that is an admin. The file goes when nobody has it.
+    /// Takes the oldest entry of an image from `who`, or from everybody if that is an admin. The file goes with its
+    /// last entry.
     pub fn delete(&self, who: &Principal, digest: &ImageDigest) -> Result<()> {
         let _changing = lock(&self.changing);
-        let sql = "DELETE FROM images WHERE digest = ?1 AND (?2 IS NULL OR owner = ?2)";
+        let sql = "DELETE FROM images WHERE digest = ?1 AND (?2 IS NULL OR owner = ?2) AND task = (
+                       SELECT task FROM images WHERE digest = ?1 AND (?2 IS NULL OR owner = ?2)
+                       GROUP BY task ORDER BY max(rowid) LIMIT 1)";
         (self.database).execute(sql, params![digest.0, who.owner_filter()])?;
         let sql = "SELECT 1 FROM images WHERE digest = ?";
         let folder = self.folder_of(digest);
@@ -182,8 +189,14 @@ impl ImageStore {
         }
     }
 
-    /// Adds a staged file that something else has written.
-    pub fn add_file(&self, who: &Principal, staged: Staged, task: &Environment) -> Result<Image> {
+    /// Adds a staged file that task `id` has written.
+    pub fn add_file(
+        &self,
+        who: &Principal,
+        staged: Staged,
+        id: u32,
+        task: &Environment,
+    ) -> Result<Image> {
         let failed = |error| Error::file("read", &staged.path, error);
         let mut file = File::open(&staged.path).map_err(failed)?;
         let total = file.metadata().map_err(failed)?.len();
@@ -197,10 +210,16 @@ impl ImageStore {
             done += length as u64;
             meter.show_part(done, total);
         }
-        self.add(who, staged, ImageDigest::of(hasher))
+        self.add(who, staged, id, ImageDigest::of(hasher))
     }
 
-    fn add(&self, who: &Principal, staged: Staged, digest: ImageDigest) -> Result<Image> {
+    fn add(
+        &self,
+        who: &Principal,
+        staged: Staged,
+        task: u32,
+        digest: ImageDigest,
+    ) -> Result<Image> {
         let failed = |error| Error::file("write", &self.folder, error);
         let sync = |path: &Path| File::open(path).and_then(|it| it.sync_all());
         // After a power cut, a file that has its digest's name must have its contents, too.
@@ -220,8 +239,8 @@ impl ImageStore {
         };
         moved.and_then(|()| sync(&self.folder)).map_err(failed)?;
         self.database.execute(
-            "INSERT OR REPLACE INTO images VALUES (?, ?, ?)",
-            params![image.digest.0, who.id, to_json(&image)],
+            "INSERT OR REPLACE INTO images VALUES (?, ?, ?, ?)",
+            params![image.digest.0, who.id, task, to_json(&image)],
         )?;
         Ok(image)
     }
@@ -323,7 +342,7 @@ impl<'a> Upload<'a> {
                 digest.0, expected.0
             )));
         }
-        self.store.add(who, self.staged, digest)
+        self.store.add(who, self.staged, 0, digest)
     }
 }
 

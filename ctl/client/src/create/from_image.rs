@@ -292,6 +292,16 @@ fn refuse_existing(
     let mut taken = Vec::new();
     for volume in &files.new_volumes {
         let name = volume_name(volume.name.as_str())?;
+        let mut copies = disks.iter().filter_map(|it| it.1.volume(&name));
+        if copies.any(|it| !it.ready) {
+            return Err(refusal(
+                Code::AlreadyExists,
+                format!(
+                    "volume {name} is still being created. If that was interrupted, repeat this in a minute, and if it \
+                     is still there, remove it with `hearth volume remove {name}`"
+                ),
+            ));
+        }
         let holders = disks
             .iter()
             .filter(|it| it.1.volume(&name).is_some())

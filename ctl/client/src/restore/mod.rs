@@ -161,7 +161,8 @@ fn prepare<'a>(
     let view = client.view()?;
     let id = view.guest_named(&request.guest).map_err(|error| error.map_message(|why| format!(
                 "{why}. A restore needs the guest: copy its [[guest]] table into the configuration, run `hearth \
-                 apply`, and restore with --force"
+                 apply`, and restore with --force. If it was made from an image, create it again as it was, with an \
+                 ssh key if it had one"
     )))?;
     let disks = check_matches(client, &view, id, contents, &request.file)?;
     let identity = Identity::saved(contents).losses(&view, id)?;

@@ -31,6 +31,8 @@ pub struct VolumeRestore {
 struct RestoredVolume {
     name: Label,
     stored: StoredVolume,
+    /// A volume that has grown since keeps its size, since its replicas on other boards cannot shrink.
+    bytes: u64,
     is_thin: bool,
     current: Option<CurrentVolume>,
 }
@@ -88,10 +90,15 @@ impl VolumeRestore {
         check_current_data(client, view, guest, board)?;
         let disk = disk(client, view, board)?.ok_or_else(|| no_disk(view, board))?;
         let (mut volumes, mut needed) = (Vec::new(), 0);
-        let fits_whole = stored.iter().map(|it| it.bytes).sum::<u64>() <= disk.free_bytes;
         // Long names are cut, so two volumes could otherwise get the same one.
         let mut taken = names_of(&view.state, guest);
+        let size_of = |name: &Label, stored: &StoredVolume| {
+            stored.bytes.max(disk.volume(name).map_or(0, |it| it.bytes))
+        };
+        let sizes = taken.iter().zip(stored).map(|it| size_of(it.0, it.1));
+        let fits_whole = sizes.sum::<u64>() <= disk.free_bytes;
         for (name, stored) in taken.clone().into_iter().zip(stored.clone()) {
+            let bytes = size_of(&name, &stored);
             let current = disk.volume(&name).map(|it| CurrentVolume {
                 bytes: it.bytes,
                 staged_as: disk.unused_name(&name, "restoring", &taken),
@@ -117,11 +124,12 @@ impl VolumeRestore {
                     )?
                     .data_bytes
                 }
-                false => stored.bytes,
+                false => bytes,
             };
             volumes.push(RestoredVolume {
                 name,
                 stored,
+                bytes,
                 is_thin,
                 current,
             });
@@ -176,7 +184,7 @@ impl VolumeRestore {
             created.push(name.clone());
             Job::new(
                 name,
-                mib(volume.stored.bytes)?,
+                mib(volume.bytes)?,
                 Task::from_image(image, volume.is_thin),
             )
             .run(client, view, &[board])
@@ -302,6 +310,7 @@ mod tests {
                     from: 0,
                     bytes,
                 },
+                bytes,
                 is_thin: false,
                 current: Some(CurrentVolume {
                     bytes,

@@ -2,7 +2,7 @@
 import { useState } from "preact/hooks";
 import { perform } from "../actions.js";
 import { path } from "../api.js";
-import { listed, size, time } from "../format.js";
+import { isDisk, listed, size, time } from "../format.js";
 import { taskRevision, useResource, useTitle } from "../hooks.js";
 import { html } from "../html.js";
 import { Action, Card, Heading, Input, NAME_INPUT, Table, loaded } from "../parts/basics.js";
@@ -49,16 +49,16 @@ function Uploads() {
   const upload = useUpload(file);
   /** @type {import("../hooks.js").Resource<Api<"ImageList">>} */
   const list = useResource("/images", { revision: `${taskRevision()} ${upload?.image?.digest}` });
-  const row = (/** @type {StoredImage} */ { digest, name, bytes, by, added_unix_ms }) => html`<tr key=${digest}>
+  const row = (/** @type {StoredImage} */ { digest, name, bytes, by, added_unix_ms }) => html`<tr>
     <th scope="row">${name}<br /><small title=${digest}>${digest.slice(0, SHORT_DIGEST)}</small></th>
     <td>${size(bytes)}</td>
     <td>${time(added_unix_ms)} <small>by ${by}</small></td>
     <td><div class="buttons">
-      <${Prompt} kind="small" label="Make template" title="Make a template of ${name}"
+      ${isDisk(name) && html`<${Prompt} kind="small" label="Make template" title="Make a template of ${name}"
         onSubmit=${(/** @type {import("../parts/dialog.js").Fields} */ fields) =>
           perform("POST", "/templates", { name: fields.name, image: digest })}>
         <${Input} label="Name" name="name" placeholder="debian-13" ...${NAME_INPUT} />
-      <//>
+      <//>`}
       <${Action} kind="small risky" label="Delete ${name}"
         onClick=${() => perform("DELETE", path`/images/${digest}`)}>Delete<//>
     </div></td>

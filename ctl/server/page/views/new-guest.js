@@ -2,7 +2,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { decide, ending, isFinished, startTask, watch } from "../actions.js";
 import { messageOf, path } from "../api.js";
-import { MIB, size } from "../format.js";
+import { MIB, isDisk, size } from "../format.js";
 import { useResource, useTitle } from "../hooks.js";
 import { html } from "../html.js";
 import {
@@ -79,7 +79,7 @@ function useSource() {
   const known = [
     ...(templates.data?.images ?? []).map((it) =>
       /** @type {[Source, string]} */ ([{ template: it.name }, `Template ${it.name} (${size(it.bytes)})`])),
-    ...(images.data?.images ?? []).map((it) =>
+    ...(images.data?.images ?? []).filter((it) => isDisk(it.name)).map((it) =>
       /** @type {[Source, string]} */ ([sourceOf(it), `${it.name} (${size(it.bytes)})`])),
   ];
   const options = [["", "None"], ...known.map(([source, text]) => [JSON.stringify(source), text])];

@@ -204,12 +204,12 @@ fn from_image(job: &mut Job, new: NewGuest) -> ApiResult<CreatedFromImage> {
     job.approve(plan.preview())?;
     let lab = job.app.host.lab().filter(|_| request.save);
     let before = lab.map(|_| configuration_digest(&job.client)).transpose()?;
-    let answer = plan.execute(&mut job.client)?;
+    let mut answer = plan.execute(&mut job.client)?;
     if let Some((lab, before)) = lab.zip(before) {
         lab.record_edit(&job.client, &before);
     }
     if !request.save {
-        mark_as_ours(job, &answer.created);
+        mark_as_ours(job, &mut answer.created);
     }
     Ok(answer)
 }
@@ -229,8 +229,8 @@ fn from_kernel(job: &mut Job, new: NewKernelGuest) -> ApiResult<Created> {
     job.approve(plan.preview())?;
     // A volume of that name may have appeared while the plan awaited its confirmation.
     require_new_volumes(job, &new.disks)?;
-    let created = plan.execute(&mut job.client)?;
-    mark_as_ours(job, &created);
+    let mut created = plan.execute(&mut job.client)?;
+    mark_as_ours(job, &mut created);
     Ok(created)
 }
 
@@ -333,7 +333,7 @@ fn path_text(path: Option<PathBuf>) -> Option<String> {
 }
 
 /// Has `hearth apply` leave a new guest alone. The guest exists either way, so a failure is only noted.
-fn mark_as_ours(job: &mut Job, created: &Created) {
+fn mark_as_ours(job: &mut Job, created: &mut Created) {
     let operation = Operation::SetManager {
         guest: GuestId(created.number),
         manager: Manager::Api,
@@ -342,5 +342,7 @@ fn mark_as_ours(job: &mut Job, created: &Created) {
         job.client.note(format!(
             "`hearth apply` may offer to remove this guest: {error}"
         ));
+    } else if let Some(explanation) = &mut created.explanation {
+        explanation.manager = Manager::Api.into();
     }
 }

@@ -77,10 +77,7 @@ fn power_routes() -> Vec<Route> {
             "delete_guest",
             "DELETE /guests/{guest}",
             Cluster(Operator),
-            |job, OneGuest { guest }| {
-                let plan = lifecycle::plan_delete(&mut job.client, &guest)?;
-                job.run(plan)
-            },
+            delete,
         )
         .summary("Delete guest {guest}")
         .description("It must be stopped. Its volumes stay."),
@@ -201,6 +198,17 @@ fn power(job: &mut Job, request: PowerRequest) -> ApiResult<Done> {
 
 fn press_button(job: &mut Job, request: ShutdownRequest) -> ApiResult<Done> {
     let plan = plan_shutdown(&mut job.client, &request)?;
+    job.run(plan)
+}
+
+fn delete(job: &mut Job, OneGuest { guest }: OneGuest) -> ApiResult<Done> {
+    let plan = lifecycle::plan_delete(&mut job.client, &guest)?;
+    // The cluster would refuse too, but only after the confirmation.
+    let view = job.client.view()?;
+    if view.is_owned(view.guest_named(&guest)?) {
+        let why = format!("{guest} runs: shut it down before you delete it");
+        return Err(Code::Conflict.error(why).into());
+    }
     job.run(plan)
 }
 

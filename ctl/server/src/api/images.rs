@@ -239,14 +239,30 @@ async fn download(call: Call, _: Body) -> ApiResult<Response> {
 }
 
 fn delete(job: &mut Job, OneImage { digest }: OneImage) -> ApiResult<Done> {
-    let (Image { name, bytes, .. }, _) = job.app.images.find(&job.who, &digest)?;
-    job.approve(Preview {
-        destroys: vec![format!(
+    let entries = |job: &Job| -> ApiResult<Vec<Image>> {
+        let all = job.app.images.list(&job.who)?.into_iter();
+        Ok(all.filter(|it| it.digest == digest).collect())
+    };
+    let (newest, _) = job.app.images.find(&job.who, &digest)?;
+    let planned = entries(job)?;
+    let Image { name, bytes, .. } = planned.last().unwrap_or(&newest);
+    let mut plan = Preview::step(format!("delete image {}", digest.as_str()));
+    match planned.len() {
+        0 | 1 => plan.destroys.push(format!(
             "the server's file {name} is lost ({}); guests and templates that were made from it keep their contents",
-            Size(bytes)
-        )],
-        ..Preview::step(format!("delete image {}", digest.as_str()))
-    })?;
+            Size(*bytes)
+        )),
+        count => plan.steps.push(format!(
+            "it was added {count} times: {name}, the oldest, goes, and the file stays as {}",
+            newest.name
+        )),
+    }
+    job.require_review();
+    job.approve(plan)?;
+    if entries(job)?.len() < planned.len() {
+        let why = format!("{name} has been deleted since the plan was made: repeat the request");
+        return Err(Code::StalePlan.error(why).into());
+    }
     job.app.images.delete(&job.who, &digest)?;
     Ok(Done::new(format!("deleted {name}")))
 }

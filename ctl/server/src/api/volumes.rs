@@ -7,13 +7,14 @@ use hearth_client::volumes::{
     ExportRequest, Exported, GrowRequest, ImportRequest, SnapshotRequest, VolumeChanged,
 };
 use hearth_client::{ClusterView, LossKind, Plan, Planned, Wait};
+use hearth_pack::ImageSource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::images::Produced;
 use crate::access::Access::{Cluster, Guest, Own};
 use crate::access::Role::{Admin, Operator, Viewer};
-use crate::error::ApiResult;
+use crate::error::{ApiError, ApiResult};
 use crate::http::Route;
 use crate::images::{Image, ImageDigest};
 use crate::tasks::Job;
@@ -296,13 +297,31 @@ fn import(job: &mut Job, request: Import) -> ApiResult<VolumeChanged> {
         raw: request.raw,
         boards: request.boards,
     };
+    // The command only warns, but a program reads no warnings.
+    let source = ImageSource::file(&request.image, request.raw);
+    if let Some(note) = job
+        .client
+        .open_image(&source, None)?
+        .note()
+        .filter(|_| !request.raw)
+    {
+        let why = note.replace(", and is stored as it is", "");
+        return Err(ApiError::invalid(format!(
+            "{why}. `\"raw\": true` imports it as it is"
+        )));
+    }
     let plan = volumes::plan_import(&mut job.client, &request)?;
     job.run(plan)
 }
 
 fn export(job: &mut Job, request: Export) -> ApiResult<Produced<Exported>> {
     require_own(job, &request.name, &request.boards)?;
-    let staged = job.stage(&format!("{}.img", request.name))?;
+    let suffix = request.snapshot.as_ref().map(|it| format!("-{it}"));
+    let staged = job.stage(&format!(
+        "{}{}.img",
+        request.name,
+        suffix.unwrap_or_default()
+    ))?;
     let request = ExportRequest {
         name: request.name,
         snapshot: request.snapshot,

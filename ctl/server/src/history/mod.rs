@@ -44,7 +44,8 @@ CREATE TABLE tasks (
 CREATE TABLE images (
     digest TEXT NOT NULL,
     owner TEXT NOT NULL,
+    task INTEGER NOT NULL,   -- the one that has made it; 0 for an upload
     image TEXT NOT NULL,     -- JSON
-    PRIMARY KEY (digest, owner)
+    PRIMARY KEY (digest, owner, task)
 );
 ";

@@ -65,11 +65,13 @@ pub struct TlsFiles {
 
 impl TlsFiles {
     fn acceptor(&self) -> Result<TlsAcceptor> {
-        let unreadable = |path: &Path, error| Error::file("read PEM from", path, error);
+        let unreadable = |what: &str, path: &Path, error| {
+            Error::file(&format!("read {what} as PEM from"), path, error)
+        };
         let chain = CertificateDer::pem_file_iter(&self.certificate).and_then(Iterator::collect);
-        let chain = chain.map_err(|error| unreadable(&self.certificate, error))?;
-        let key =
-            PrivateKeyDer::from_pem_file(&self.key).map_err(|it| unreadable(&self.key, it))?;
+        let chain = chain.map_err(|error| unreadable("a certificate", &self.certificate, error))?;
+        let key = PrivateKeyDer::from_pem_file(&self.key)
+            .map_err(|it| unreadable("a private key", &self.key, it))?;
         #[expect(
             deprecated,
             reason = "the post-quantum provider is a C library that takes minutes to compile"

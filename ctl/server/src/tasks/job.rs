@@ -132,7 +132,10 @@ impl Job {
     /// Adds that file to the images.
     pub fn keep(&self, staged: Staged) -> ApiResult<Image> {
         self.space.is_on.store(false, Ordering::Relaxed);
-        Ok(self.app.images.add_file(&self.who, staged, &self.client)?)
+        Ok(self
+            .app
+            .images
+            .add_file(&self.who, staged, self.id, &self.client)?)
     }
 
     /// The file of an image that the task's owner can use.

@@ -88,6 +88,39 @@ fn an_image_belongs_to_whoever_added_it() {
 }
 
 #[test]
+fn a_web_page_replaces_no_volume() {
+    let site = Site::start();
+    let admin = site.admin();
+    let image = admin.upload(b"<html>404</html>");
+    admin
+        .change("POST /volumes/orphan/import", json!({ "image": image }))
+        .refused(400, "disk.img is a web page. If you meant");
+    admin.plans(
+        "POST /volumes/orphan/import",
+        json!({ "image": image, "raw": true }),
+    );
+}
+
+#[test]
+fn deleting_an_old_backup_leaves_a_newer_one_with_the_same_bytes() {
+    let site = Site::start();
+    let admin = site.admin();
+    let export = || admin.does("POST /volumes/orphan/export", json!({}))["image"]["digest"].clone();
+    let (old, new) = (export(), export());
+    assert_eq!(old, new);
+    let path = format!("/images/{}", old.as_str().unwrap());
+    let (delete, download) = (format!("DELETE {path}"), format!("GET {path}"));
+    let twice = &admin.plans(&delete, json!({}))["id"];
+    admin.confirms(&delete, json!({}));
+    admin
+        .change(&format!("POST /tasks/{twice}/confirm"), json!({}))
+        .refused(409, "since the plan was made");
+    assert!(admin.send(&download, &[], b"").body == volume_bytes("orphan"));
+    admin.confirms(&delete, json!({}));
+    admin.send(&download, &[], b"").expect(404);
+}
+
+#[test]
 fn an_error_names_an_image_and_not_the_servers_path() {
     let site = Site::start();
     let request = json!({ "name": "nas", "image": site.admin().upload(&volume_bytes("no loader")), "memory_mib": 128 });

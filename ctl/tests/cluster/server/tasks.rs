@@ -69,6 +69,9 @@ fn nothing_is_destroyed_before_its_plan_is_confirmed() {
 fn a_plan_for_a_guest_is_not_applied_to_its_successor() {
     let site = Site::start();
     let admin = site.admin();
+    admin
+        .change("DELETE /guests/web", json!({}))
+        .refused(409, "shut it down before");
     admin.confirms("POST /guests/web/stop", json!({}));
     let stale = &admin.plans("DELETE /guests/web", json!({}))["id"];
     admin.confirms("DELETE /guests/web", json!({}));

@@ -157,6 +157,29 @@ fn a_thin_volume_is_restored_as_one() {
 }
 
 #[test]
+fn a_volume_that_has_grown_keeps_its_size_in_a_restore() {
+    const GROWN: usize = 6 << 20;
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    rig.disk(ALPHA, |it| {
+        it.volumes.get_mut("data").unwrap().bytes.resize(GROWN, 7)
+    });
+    let request = request!("guest": "db", "file": rig.path("db.hearth"), "force": true);
+    let plan = plan_restore(client, request).unwrap();
+    let cluster = rig.fake.cluster.clone();
+    rig.at("are those of the file", move |cancel| {
+        let cluster = cluster.lock();
+        let bytes = &cluster.boards[ALPHA].disk.as_ref().unwrap().volumes["data"].bytes;
+        assert_eq!((bytes.len(), bytes.last()), (GROWN, Some(&0)));
+        cancel.cancel();
+    });
+    assert!(matches!(
+        plan.execute(client),
+        Ok(Cancellable::Cancelled(_))
+    ));
+}
+
+#[test]
 fn a_restore_without_its_guest_says_how_to_get_one() {
     let rig = Rig::start();
     let request = request!("guest": "gone", "file": rig.path("db.hearth"));
