@@ -1,8 +1,6 @@
 //! The parts of a running server, which all requests and threads share.
 
-use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::SystemTime;
+use std::sync::Arc;
 
 use hearth_client::{ConfigSource, Result};
 use tokio::sync::Semaphore;
@@ -14,7 +12,7 @@ use crate::database::Database;
 use crate::history::{self, EventLog, LoadHistory};
 use crate::host::Host;
 use crate::images::ImageStore;
-use crate::limits::{MAX_QUERIES, MAX_STREAMS, MAX_UPLOADS, STACK_BYTES};
+use crate::limits::{MAX_QUERIES, MAX_STREAMS, MAX_UPLOADS};
 use crate::monitor::Monitor;
 use crate::quota::Quota;
 use crate::state::StateFolder;
@@ -76,30 +74,4 @@ impl App {
             self.log(&error.message);
         }
     }
-}
-
-/// Locks a mutex even if a thread has panicked with it, so that one failed request does not fail all later ones.
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Starts a thread whose stack is large enough for the client library.
-pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    let builder = std::thread::Builder::new().name(name.into());
-    builder.stack_size(STACK_BYTES).spawn(work).map(drop)
-}
-
-/// This machine's time of day, in milliseconds since 1970.
-pub fn now_ms() -> i64 {
-    let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX)
-}
-
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// The same as [`now_ms`] in seconds, which last until 2106.
-pub fn now_s() -> u32 {
-    u32::try_from(now_ms() / 1_000).unwrap_or(0)
 }

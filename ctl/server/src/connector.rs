@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use hearth_client::{Client, ClusterConfig, ConfigSource, Environment, Result};
 
-use crate::app::lock;
+use crate::threads::lock;
 
 pub struct Connector {
     source: ConfigSource,

@@ -11,9 +11,10 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::sync::{broadcast, mpsc};
 
-use crate::app::{App, lock, spawn};
+use crate::app::App;
 use crate::error::{ApiError, ApiResult};
 use crate::limits::{MAX_CONSOLES, SCROLLBACK_BYTES};
+use crate::threads::{lock, spawn};
 
 /// The pieces of output that a socket may lag behind, each of at most one datagram.
 const OUTPUT_QUEUE: usize = 1_024;

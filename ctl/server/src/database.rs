@@ -10,10 +10,9 @@ use std::time::Duration;
 use hearth_client::{Code, Error, Result};
 use rusqlite::types::Type;
 use rusqlite::{Connection, ErrorCode, Params, Row};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::app::lock;
+use crate::threads::lock;
 
 /// The version of both databases' tables, kept in `user_version`.
 const SCHEMA_VERSION: u32 = 1;
@@ -94,9 +93,4 @@ fn failure(path: &Path, error: &rusqlite::Error) -> Error {
 pub fn json_column<T: DeserializeOwned>(row: &Row<'_>, index: usize) -> rusqlite::Result<T> {
     serde_json::from_str(&row.get::<_, String>(index)?)
         .map_err(|error| rusqlite::Error::FromSqlConversionFailure(index, Type::Text, error.into()))
-}
-
-/// Serialises a value. That fails only for maps whose keys are not strings, and the server has none.
-pub fn to_json(value: &impl Serialize) -> String {
-    serde_json::to_string(value).unwrap_or_default()
 }

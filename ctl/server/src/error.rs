@@ -1,13 +1,9 @@
 //! Errors as the API reports them: an HTTP status, and the same JSON as the commands print.
 
-use axum::http::{HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::StatusCode;
 use hearth_client::{Code, ConfigProblem, Error};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-use crate::http::json_response;
-use crate::limits::LOGIN_WINDOW;
 
 pub type ApiResult<T> = Result<T, ApiError>;
 
@@ -98,19 +94,5 @@ impl From<Error> for ApiError {
             problems: error.problems,
             ..Self::new(status, error.code.as_str(), error.message)
         }
-    }
-}
-
-impl IntoResponse for ApiError {
-    fn into_response(self) -> Response {
-        let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let mut response = json_response(status, &self);
-        let headers = response.headers_mut();
-        if status == StatusCode::UNAUTHORIZED {
-            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-        } else if status == StatusCode::TOO_MANY_REQUESTS {
-            headers.insert(header::RETRY_AFTER, LOGIN_WINDOW.as_secs().into());
-        }
-        response
     }
 }

@@ -21,9 +21,11 @@ use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
 use crate::access::Principal;
-use crate::app::{hex, lock, now_ms};
-use crate::database::{Database, json_column, to_json};
+use crate::clock::now_ms;
+use crate::database::{Database, json_column};
+use crate::encoding::{hex, to_json};
 use crate::limits::{MAX_NAME_BYTES, RESERVED_DISK_BYTES};
+use crate::threads::lock;
 
 const DIGEST_PREFIX: &str = "sha256:";
 /// The subfolder for files that are not complete yet.

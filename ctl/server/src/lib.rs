@@ -7,7 +7,7 @@
 //!
 //! | subject | modules |
 //! |---|---|
-//! | vocabulary | `limits`, `quota`, `error`, `host`, `app` |
+//! | vocabulary | `limits`, `quota`, `error`, `host`, `clock`, `encoding`, `threads`, `app` |
 //! | from socket to handler | `http` |
 //! | who may do what | `access` |
 //! | the routes | `api` |
@@ -18,9 +18,11 @@
 mod access;
 mod api;
 mod app;
+mod clock;
 mod connector;
 mod consoles;
 mod database;
+mod encoding;
 mod error;
 mod history;
 mod host;
@@ -31,6 +33,7 @@ mod monitor;
 mod quota;
 mod state;
 mod tasks;
+mod threads;
 
 use std::sync::Arc;
 
@@ -94,7 +97,8 @@ impl Server {
             .build()
             .map_err(failed)?;
         monitor::start(&self.app, stop).map_err(failed)?;
-        let served = runtime.block_on(self.listener.serve(self.app.clone(), stop));
+        let router = http::router(&self.app, api::routes());
+        let served = runtime.block_on(self.listener.serve(router, stop));
         self.app.tasks.shut_down();
         // Open streams and consoles would never end by themselves.
         runtime.shutdown_background();

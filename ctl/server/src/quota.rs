@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::{Arc, Mutex};
 
-use crate::app::lock;
+use crate::threads::lock;
 
 type Counts<K> = Arc<Mutex<HashMap<K, usize>>>;
 

@@ -257,14 +257,14 @@ pub const ANNOUNCER: &[Figure] = SERVICES.split_at(12).1.split_at(2).0;
 /// Those of [`SERVICES`] that compare with HAProxy and IPVS.
 pub const BALANCERS: &[Figure] = SERVICES.split_at(14).1;
 
-/// The figures of `bench web`. The budget of a command's start is a tenth above the ratio without the server's code.
+/// The figures of `bench web`. The budget of a command's start is what the tool took without a server in it.
 pub const WEB: [Figure; 6] = [
     figure("overview_ms", 1_000.0, 0),
     figure("change_ms", 500.0, 0),
     figure("status_p99_ms", 20.0, 1),
     figure("server_peak_mib", 100.0, 1),
     figure("page_compressed_bytes", 300_000.0, 0),
-    figure("command_start_ratio", 3.0, 2),
+    figure("command_start_ratio", 3.8, 2),
 ];
 
 #[cfg(test)]

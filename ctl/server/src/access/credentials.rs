@@ -12,8 +12,9 @@ use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 
 use super::{Principal, Role};
-use crate::app::{hex, now_ms};
-use crate::database::{Database, json_column, to_json};
+use crate::clock::now_ms;
+use crate::database::{Database, json_column};
+use crate::encoding::{hex, to_json};
 use crate::limits::{LINK_LIFETIME, MAX_SESSIONS_PER_TOKEN, SESSION_LIFETIME};
 use crate::state::StateFolder;
 

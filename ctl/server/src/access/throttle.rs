@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Mutex;
 use std::time::Instant;
 
-use crate::app::lock;
 use crate::limits::{LOGIN_WINDOW, MAX_FAILED_LOGINS, MAX_THROTTLED_ADDRESSES};
+use crate::threads::lock;
 
 /// The key of all addresses for which the table has no room.
 const OVERFLOW: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);

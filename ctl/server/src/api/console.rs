@@ -13,7 +13,7 @@ use super::stream::take_slot;
 use crate::access::Access::Guest;
 use crate::access::Role::Operator;
 use crate::consoles::{self, Attachment, ConsoleMessage, Output};
-use crate::database::to_json;
+use crate::encoding::to_json;
 use crate::error::{ApiError, ApiResult};
 use crate::http::{Call, Content, NoQuery, Route, blocking, schema_of};
 use crate::limits::{MAX_INPUT_BYTES, RECHECK_INTERVAL, SEND_TIMEOUT};

@@ -1,7 +1,7 @@
 //! The routes. Each module lists its own, with the role that it takes.
 //!
-//! Most are a few lines that pass a request of the client library to its `plan_…` function. Where that request names a
-//! file, the API has a type of its own that names an image instead.
+//! Most are a few lines that pass a request of the client library to its `plan_…` function. Where that request names
+//! a file, the API has a type of its own that names an image instead.
 
 mod boards;
 mod cluster;

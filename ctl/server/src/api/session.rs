@@ -14,7 +14,7 @@ use crate::access::Access::Own;
 use crate::access::Principal;
 use crate::access::Role::Viewer;
 use crate::app::App;
-use crate::database::to_json;
+use crate::encoding::to_json;
 use crate::error::ApiResult;
 use crate::http::{
     Call, Content, NoQuery, Route, blocking, json_response, schema_of, typed_response,

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::Access::{Cluster, Guest, Own};
 use crate::access::Role::Viewer;
-use crate::app::now_s;
+use crate::clock::now_s;
 use crate::error::{ApiError, ApiResult};
 use crate::history::{Event, EventFilter, LoadCurve, Subject};
 use crate::http::{Call, Content, NoQuery, Route, schema_of, typed_response};

@@ -13,7 +13,7 @@ use tokio::time::{interval, sleep};
 
 use crate::access::Access::Own;
 use crate::access::Role::Viewer;
-use crate::database::to_json;
+use crate::encoding::to_json;
 use crate::error::{ApiError, ApiResult};
 use crate::history::EventFilter;
 use crate::http::{Call, Content, Route, blocking, typed_response};

@@ -10,7 +10,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::database::{Database, json_column, to_json};
+use crate::database::{Database, json_column};
+use crate::encoding::to_json;
 use crate::limits::{KEPT_EVENTS, MAX_PAGE};
 
 /// A board dates its alerts by its own uptime, so the time of day that they get differs a little each time.

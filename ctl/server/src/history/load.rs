@@ -9,9 +9,9 @@ use rusqlite::{OptionalExtension as _, params};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::app::lock;
 use crate::database::Database;
 use crate::limits::LOAD_RETENTION_S;
+use crate::threads::lock;
 
 /// How far back the samples in memory reach, and the step of a curve of them, in seconds.
 const RECENT_S: u32 = 600;

@@ -19,12 +19,11 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::ring;
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::pem::{self, PemObject as _};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::guard::{Endpoints, Guard};
-use crate::app::App;
-use crate::database::to_json;
+use crate::encoding::to_json;
 use crate::error::ApiError;
 use crate::limits::{MAX_CONNECTIONS, MAX_CONNECTIONS_PER_ADDRESS, MAX_HEADER_BYTES, READ_TIMEOUT};
 use crate::quota::{Quota, Slot};
@@ -70,6 +69,13 @@ impl TlsFiles {
         };
         let chain = CertificateDer::pem_file_iter(&self.certificate).and_then(Iterator::collect);
         let chain = chain.map_err(|error| unreadable("a certificate", &self.certificate, error))?;
+        if Vec::is_empty(&chain) {
+            return Err(unreadable(
+                "a certificate",
+                &self.certificate,
+                pem::Error::NoItemsFound,
+            ));
+        }
         let key = PrivateKeyDer::from_pem_file(&self.key)
             .map_err(|it| unreadable("a private key", &self.key, it))?;
         #[expect(
@@ -126,10 +132,10 @@ impl Listener {
         &self.url
     }
 
-    pub async fn serve(self, app: Arc<App>, stop: &CancelToken) -> io::Result<()> {
+    pub async fn serve(self, router: Router, stop: &CancelToken) -> io::Result<()> {
         let listener = tokio::net::TcpListener::from_std(self.socket)?;
         let acceptor = Arc::new(Acceptor {
-            router: super::router(&app),
+            router,
             tls: self.tls,
             guard: self.guard,
             open: Quota::new(MAX_CONNECTIONS),

@@ -17,14 +17,15 @@ use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, Request};
 use axum::http::{HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse as _, Response};
+use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
 use hearth_client::Code;
 use serde::Serialize;
 
 use crate::app::App;
-use crate::database::to_json;
+use crate::encoding::to_json;
 use crate::error::ApiError;
+use crate::limits::LOGIN_WINDOW;
 
 pub use call::{Call, blocking};
 pub use guard::Peer;
@@ -34,9 +35,9 @@ pub use route::{Content, NoQuery, Route, schema_of};
 /// What the paths of all routes begin with.
 pub const API_PREFIX: &str = "/api/v1";
 
-fn router(app: &Arc<App>) -> Router {
+pub fn router(app: &Arc<App>, routes: Vec<Route>) -> Router {
     let mut router = page::router();
-    for route in crate::api::routes() {
+    for route in routes {
         let (app, path) = (app.clone(), format!("{API_PREFIX}{}", route.path));
         let method = MethodFilter::try_from(route.method.clone()).expect("a standard method");
         let route = Arc::new(route);
@@ -71,4 +72,18 @@ pub fn typed_response(content_type: &'static str, body: impl Into<Body>) -> Resp
     let value = HeaderValue::from_static(content_type);
     response.headers_mut().insert(header::CONTENT_TYPE, value);
     response
+}
+
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let mut response = json_response(status, &self);
+        let headers = response.headers_mut();
+        if status == StatusCode::UNAUTHORIZED {
+            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        } else if status == StatusCode::TOO_MANY_REQUESTS {
+            headers.insert(header::RETRY_AFTER, LOGIN_WINDOW.as_secs().into());
+        }
+        response
+    }
 }

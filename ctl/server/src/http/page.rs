@@ -14,7 +14,7 @@ use flate2::write::GzEncoder;
 use sha2::{Digest as _, Sha256};
 
 use super::typed_response;
-use crate::app::hex;
+use crate::encoding::hex;
 
 /// The path below `page/` and the text of each file, which `build.rs` lists.
 const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/page.rs"));

@@ -22,7 +22,9 @@ use hearth_client::status::{BoardLoss, StatusDetails};
 use hearth_client::{CancelToken, Client, ClusterView, Result};
 use tokio::sync::watch;
 
-use crate::app::{App, lock, now_ms, now_s, spawn};
+use crate::app::App;
+use crate::clock::{now_ms, now_s};
+use crate::threads::{lock, spawn};
 
 pub use overview::{Outage, Overview, Published};
 

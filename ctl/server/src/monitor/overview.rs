@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::access::Principal;
-use crate::database::to_json;
+use crate::encoding::to_json;
 use crate::host::LabBoard;
 
 /// The troubles whose sentences name no guest, unless they begin with one.

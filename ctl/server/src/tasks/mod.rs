@@ -19,10 +19,13 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
 
 use crate::access::Principal;
-use crate::app::{App, hex, lock, now_ms, spawn};
-use crate::database::{Database, json_column, to_json};
+use crate::app::App;
+use crate::clock::now_ms;
+use crate::database::{Database, json_column};
+use crate::encoding::{hex, to_json};
 use crate::error::{ApiError, ApiResult};
 use crate::limits::{ADMIN_TASKS, KEPT_TASKS, MAX_PAGE, MAX_TASKS, MAX_TASKS_PER_TOKEN};
+use crate::threads::{lock, spawn};
 
 pub use job::{Job, Work};
 pub use types::{Task, TaskState};

@@ -31,7 +31,10 @@ fn it_listens_on_a_network_only_with_tls_or_a_proxy() {
             "--tls-key=kernel",
         ],
     );
-    assert!(refusal.contains("cannot read a certificate as PEM from kernel"), "{refusal}");
+    assert!(
+        refusal.contains("cannot read a certificate as PEM from kernel"),
+        "{refusal}"
+    );
 }
 
 #[test]
