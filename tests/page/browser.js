@@ -80,6 +80,18 @@ export async function inspect(page, name) {
   }
 }
 
+/** Does `action`, and waits until `selector` has matched. Polling could miss something that shows only briefly. */
+export async function glimpse(page, selector, action) {
+  await page.evaluate((wanted) => {
+    window.glimpsed = new Promise((resolve) => {
+      const observer = new MutationObserver(() => document.querySelector(wanted) && resolve(observer.disconnect()));
+      observer.observe(document, { subtree: true, childList: true, attributes: true });
+    });
+  }, selector);
+  await action();
+  await page.evaluate(() => window.glimpsed);
+}
+
 let orders, replies;
 
 /** Has the program that started this script do something to the boards or the server, and returns its reply. */

@@ -1,7 +1,7 @@
 // node first-day.js LINK IMAGE, against a lab: make a guest from an image, type at its console, pull its board's plug,
 // and see it go on.
 import assert from "node:assert/strict";
-import { finders, inspect, withPage } from "./browser.js";
+import { finders, glimpse, inspect, withPage } from "./browser.js";
 
 const [loginLink, image] = process.argv.slice(2);
 
@@ -16,8 +16,7 @@ await withPage(loginLink, async (page) => {
   await field("Name").fill("nas");
   await field("Memory in MiB").fill("192");
   await page.getByLabel("Keep running when its board fails").check();
-  await button("Create guest").click();
-  await page.getByRole("progressbar", { name: "Create guest nas" }).waitFor();
+  await glimpse(page, "[role=progressbar][aria-label='Create guest nas']", () => button("Create guest").click());
 
   await sees("/ #", screen);
   await page.keyboard.type("answer=$((6 * 7)); echo set $answer\n");

@@ -1,6 +1,6 @@
 // node views.js LINK, against fake boards: every view, at rest and busy, by mouse and by keyboard.
 import assert from "node:assert/strict";
-import { finders, inspect, order, withPage } from "./browser.js";
+import { finders, glimpse, inspect, order, withPage } from "./browser.js";
 
 const [loginLink] = process.argv.slice(2);
 
@@ -29,8 +29,7 @@ await withPage(loginLink, async (page) => {
   await reach("db");
   await sees("It reboots on another board");
   await sees("db is running on");
-  await reach("Copy 10.7.0.21");
-  await button("Copied").waitFor();
+  await glimpse(page, "[aria-label=Copied]", () => reach("Copy 10.7.0.21"));
   assert.equal(await page.evaluate(() => navigator.clipboard.readText()), "10.7.0.21");
   await reach("Protect its memory");
   await sees("It keeps running on its standby");
