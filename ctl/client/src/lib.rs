@@ -47,7 +47,7 @@
 //! | boards and guests | [`boards`], [`guests`], [`migrate`], [`scheduling`], [`protection`], [`replicas`] |
 //! | guests' files and data | [`create`], [`clone`], [`volumes`], [`snapshots`], [`templates`], [`save`], [`restore`] |
 //! | inside a guest | [`guest_agent`] |
-//! | the whole cluster | [`startup`], [`apply`], [`lock`], [`upgrade`] |
+//! | the whole cluster | [`startup`], [`power`], [`apply`], [`lock`], [`upgrade`] |
 //! | load balancing | [`services`], [`groups`] |
 //! | vocabulary | [`ids`], [`words`] |
 
@@ -83,6 +83,7 @@ pub mod migrate;
 mod partial_file;
 mod plan;
 mod planned;
+pub mod power;
 mod progress;
 pub mod protection;
 pub mod replicas;

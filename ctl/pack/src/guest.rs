@@ -199,6 +199,7 @@ pub fn read_guest(
     if let Some(name) = &name {
         note_twice(&mut keys, name, &mut shared.names, "guest");
     }
+    keys.skip("backup");
     read_machine(keys, name.map(|name| name.value), Role::Guest, shared)
 }
 

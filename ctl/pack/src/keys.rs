@@ -200,6 +200,11 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         }
     }
 
+    /// Accepts `key`, which is read elsewhere.
+    pub fn skip(&mut self, key: &'static str) {
+        self.get(key);
+    }
+
     /// Whether the value of `key` is the text `word`.
     pub fn is_word(&mut self, key: &'static str, word: &str) -> bool {
         let value = self.get(key);

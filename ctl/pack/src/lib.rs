@@ -8,6 +8,7 @@
 //! - `operations`: the entry points. `plan` parses and checks the text, using the table reader in `keys`.
 //! - `boards`, `guest`, `disks`, `network`, [`protect`], `group`, `service`: one part of the configuration each.
 //! - `start`, `machine`, [`cloud`], `iso`, `firmware_disks`, `pins`: how a guest boots, and what UEFI needs for that.
+//! - [`backup`], [`notify`]: what only the tool and the server act on.
 //! - `address_map`, `capacity`, `state`: checks across these parts.
 //! - `images` and [`content`]: the files that guests start from, and their formats.
 //! - [`ImageStore`] fetches and unpacks disk images, [`boot`] inspects them, and [`uefi`] finds firmware.
@@ -17,6 +18,7 @@
 
 mod address_map;
 mod archive;
+pub mod backup;
 mod balancing;
 mod boards;
 pub mod boot;
@@ -49,6 +51,7 @@ mod network;
 mod new_volume;
 mod nic;
 mod nic_address;
+pub mod notify;
 mod operations;
 mod packed;
 pub mod parse;

@@ -18,6 +18,7 @@ use hearth_common::units::Unit;
 use toml::de::DeTable;
 
 use super::address_map::AddressMap;
+use super::backup::{self, BackupConfig};
 use super::boards::{
     ReadBoard, choose_board, in_order, limit_witnesses, number_boards, read_boards, read_links,
 };
@@ -29,6 +30,7 @@ use super::keys::{Keys, Located};
 use super::lock::Lock;
 use super::network::{Macs, check_listed};
 use super::nic_address::DhcpOptions;
+use super::notify::{self, NotifyConfig};
 use super::pins::FirmwareStore;
 use super::planned::{GuestFiles, Plan};
 use super::progress::{Observer, Progress};
@@ -40,6 +42,7 @@ const EXAMPLE_CLUSTER: &str = "[cluster]";
 const EXAMPLE_BOARD: &str = "[[board]]";
 const EXAMPLE_WITNESS: &str = "[[witness]]";
 const EXAMPLE_GUEST: &str = "[[guest]]";
+const EXAMPLE_BACKUP: &str = "[backup]";
 const EXAMPLE_LAB: &str = "[lab]";
 
 /// Reads and checks `source`, for the board called `board` or the only one.
@@ -78,6 +81,10 @@ pub struct Outline {
     pub lock: Lock,
     /// The defaults for NICs with an address.
     pub dhcp: DhcpOptions,
+    /// How its guests are backed up.
+    pub backup: BackupConfig,
+    /// Who is told of trouble.
+    pub notify: NotifyConfig,
 }
 
 impl Outline {
@@ -142,6 +149,13 @@ pub fn outline(source: &Source) -> Result<Outline, Vec<Problem>> {
     let boards = keys.tables("board", EXAMPLE_BOARD);
     let witnesses = keys.tables("witness", EXAMPLE_WITNESS);
     limit_witnesses(&mut keys, &boards, &witnesses);
+    let backup_table = keys.table("backup", EXAMPLE_BACKUP);
+    let notify_tables = notify::tables(&mut keys);
+    // Their mistakes are for those who read the guests.
+    let guests = Keys::new(&document, 0..0, "the file", &mut Vec::new()).tables("guest", "");
+    let folder = source.path.parent().unwrap_or(Path::new(""));
+    let backup = backup::read(backup_table.as_ref(), &guests, folder, &mut problems);
+    let notify = notify::read(&notify_tables, folder, &mut problems);
     let cluster = cluster.map(|table| read_cluster(&table, &mut problems));
     let (mut boards, mut witnesses) =
         read_boards(&boards, &witnesses, &mut Macs::default(), &mut problems);
@@ -156,6 +170,8 @@ pub fn outline(source: &Source) -> Result<Outline, Vec<Problem>> {
             pace: cluster.pace,
             lock,
             dhcp: cluster.dhcp,
+            backup,
+            notify,
         })
     });
     match made {
@@ -180,6 +196,14 @@ pub fn load_guest(
     let tables = keys.tables("guest", EXAMPLE_GUEST);
     limit(&mut keys, &tables, 1, ("this file", "guest"));
     keys.require("guest", "[[guest]] and below it name, memory and kernel");
+    if let Some((key, _)) = tables
+        .first()
+        .and_then(|it| it.value.get_key_value("backup"))
+    {
+        let help =
+            "[backup] in cluster.toml covers this guest; for other settings, move the guest there";
+        keys.problem(key.span(), "`backup` has no effect in this file", help);
+    }
     keys.finish();
     let hosts = (0..).zip(&outline.boards).filter(|it| !it.1.witness);
     let hosts: Vec<_> = hosts
@@ -271,7 +295,13 @@ fn read(
     }
     // How a lab runs these boards is nothing to a package.
     keys.table("lab", EXAMPLE_LAB);
+    let backup_table = keys.table("backup", EXAMPLE_BACKUP);
+    let notify_tables = notify::tables(&mut keys);
     keys.finish();
+    let folder = path.parent().unwrap_or(Path::new(""));
+    // These are no part of a package either, but this is where people look for their mistakes.
+    backup::read(backup_table.as_ref(), &guest_tables, folder, problems);
+    notify::read(&notify_tables, folder, problems);
 
     let cluster = cluster_table.map(|table| read_cluster(&table, problems));
     let mut macs = Macs::default();
@@ -280,7 +310,6 @@ fn read(
     number_boards(&mut boards, &mut witnesses, lock, problems);
     let links = read_links(&boards, problems);
     let cluster_name = cluster.as_ref().and_then(|cluster| cluster.name.as_ref());
-    let folder = path.parent().unwrap_or(Path::new(""));
     let mut shared = Shared::new(folder, (cluster_name, lock), &boards, macs, images);
     shared.firmware = Some(FirmwareStore::beside(path));
     shared.dhcp = cluster

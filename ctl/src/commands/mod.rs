@@ -5,9 +5,11 @@
 
 mod applied;
 pub mod apply;
+pub mod backup;
 pub mod balance;
 pub mod board;
 mod clone;
+pub mod config;
 mod confirm;
 mod console;
 mod create;
@@ -23,6 +25,7 @@ pub mod maintain;
 pub mod metrics;
 pub mod migrate;
 pub mod new;
+pub mod notify;
 pub mod output;
 pub mod protect;
 mod quick;
@@ -31,6 +34,7 @@ mod save;
 pub mod scale;
 pub mod serve;
 pub mod service;
+pub mod shutdown;
 mod snapshot;
 mod ssh;
 pub mod status;

@@ -1,0 +1,1 @@
+//! Shuts the whole cluster down.

@@ -1,0 +1,13 @@
+//! `hearth config`.
+
+use hearth_client::{Code, Result};
+
+use super::Output;
+
+/// Not built yet.
+#[derive(clap::Args)]
+pub struct Arguments {}
+
+pub fn run(_: &Arguments) -> Result<Output> {
+    Err(Code::Failed.error("`hearth config` is not built yet"))
+}
