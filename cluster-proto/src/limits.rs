@@ -35,6 +35,8 @@ pub const IMAGES: usize = IMAGES_PER_GUEST * BASE_GUESTS;
 pub const IMAGE_COPIES: usize = 2;
 /// The largest image of a guest with firmware that boards keep in their pools.
 pub const ARCHIVED_IMAGE_BYTES: u32 = 4 << 20;
+/// The largest image that holds the configuration's text, in bytes.
+pub const CONFIGURATION_BYTES: u32 = 1 << 20;
 /// Boards that have a replicated volume, at least.
 pub const MIN_REPLICAS: usize = 2;
 /// Boards that have a replicated volume, at most.
@@ -194,6 +196,7 @@ const _: () = {
         "sets of boards are 64-bit masks"
     );
     assert!(VOTER_SLOTS <= BOARDS);
+    assert!(CONFIGURATION_BYTES <= ARCHIVED_IMAGE_BYTES);
     assert!(GUESTS <= GuestSet::SLOTS && GUESTS * MAX_DISKS <= VOLUMES);
     assert!(
         (GROUP_SIZE_MAX as usize + 1) * MAX_GUEST_VOLUMES <= DISCARDED_VOLUMES,

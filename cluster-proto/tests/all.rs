@@ -1,6 +1,7 @@
 //! All of these tests in one program: the protocol is compiled and linked once for them.
 
 mod agent;
+mod backups;
 mod client;
 mod codec;
 mod conversion;

@@ -30,6 +30,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 timeout_s,
                 force,
             } => self.request_shutdown(*guest, *then, *timeout_s, *force),
+            Operation::RecordBackup { guest, record } => self.record_backup(*guest, record),
+            Operation::KeepConfiguration { digest } => self.keep_configuration(digest),
             Operation::DeleteGuest { guest } => self.delete_guest(*guest),
             Operation::Want { guest, wanted } => {
                 self.set_wanted(*guest, *wanted, EventKind::want(*wanted))

@@ -159,7 +159,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         })
     }
 
-    /// Whether a guest or a volume names an image.
+    /// Whether an image is needed: a guest or a volume names it, or it holds the configuration.
     #[must_use]
     pub fn names_image(&self, digest: &Digest) -> bool {
         let named = |image: &Digest| image == digest;
@@ -167,6 +167,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let mut volumes = self.volumes.all();
         guests.any(|spec| named(&spec.kernel) || named(&spec.initrd))
             || volumes.any(|volume| named(&volume.image))
+            || self.configuration().is_some_and(named)
     }
 
     /// The boards that can be counted on to hold an image: they are in, and not about to be switched off.

@@ -13,6 +13,7 @@ mod announcers;
 pub mod apply;
 mod apply_operation;
 mod backends;
+mod backups;
 mod balancing;
 mod boards;
 pub mod class;
@@ -64,7 +65,7 @@ use fault::Fault;
 use groups::Group;
 use membership::Membership;
 use options::GuestOptions;
-use records::{Board, CompletedRequest, Guest, Phase, RequestId};
+use records::{Board, CompletedRequest, Digest, Guest, Phase, RequestId};
 use services::Service;
 use settings::{ClusterSettings, GuestExtensions};
 use timestamps::LogTimestamp;
@@ -110,7 +111,7 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     pub terms: ClusterSettings,
     /// The guests' extensions (devices, replicas, protection), by slot.
     pub outfits: [GuestExtensions; G],
-    /// Guests' addresses, managers, machine options and shutdowns, by slot.
+    /// Guests' addresses, managers, machine options, shutdowns and backup records, by slot.
     pub options: [GuestOptions; G],
     /// The services, by slot.
     pub services: [Option<Service>; SERVICES],
@@ -126,6 +127,8 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     pub discarded: Ring<u64, DISCARDED_VOLUMES>,
     /// By how much [`Self::guest_slots`] exceeds the base limit.
     pub extra_guest_slots: u16,
+    /// The image that holds the configuration's text.
+    pub configuration: Option<Digest>,
     /// A deliberate fault for tests of replicated volumes. It is not replicated.
     pub fault: Fault,
 }
@@ -223,6 +226,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 disks: BoardDisks::NONE,
                 discarded: Ring::new(),
                 extra_guest_slots: 0,
+                configuration: None,
                 fault: Fault::NONE,
             }
         }
@@ -255,6 +259,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.disks = BoardDisks::NONE;
         self.discarded.clear();
         self.extra_guest_slots = 0;
+        self.configuration = None;
     }
 
     /// The board `board`, if there is one.
@@ -370,12 +375,14 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
             disks,
             discarded,
             extra_guest_slots,
+            configuration,
             fault,
         } = source;
         (self.index, self.term, self.disarmed) = (*index, *term, *disarmed);
         (self.seats, self.seats_at, self.fault) = (*seats, *seats_at, *fault);
         (self.unreachable, self.disks) = (*unreachable, *disks);
         self.extra_guest_slots = *extra_guest_slots;
+        self.configuration = *configuration;
         self.boards.clone_from_slice(boards);
         self.guests.clone_from_slice(guests);
         self.outfits.clone_from_slice(outfits);

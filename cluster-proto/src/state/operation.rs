@@ -1,6 +1,7 @@
 //! The commands that operators can submit to the log.
 
 use super::addresses::NicAddresses;
+use super::backups::BackupRecord;
 use super::class::Class;
 use super::groups::{GroupSpec, Template};
 use super::machine_options::{MachineOptions, PowerOffAction};
@@ -350,6 +351,18 @@ tagged! {
             /// Whether its plug is pulled after that time, or at once if it has no button.
             force: bool,
         },
+        /// Replaces a guest's backup record.
+        45 => RecordBackup {
+            /// The guest.
+            guest: GuestId,
+            /// The whole record.
+            record: BackupRecord,
+        },
+        /// Names the image that holds the configuration's text. The previous one is no longer kept.
+        46 => KeepConfiguration {
+            /// An image that a board holds, of at most [`CONFIGURATION_BYTES`](crate::limits::CONFIGURATION_BYTES).
+            digest: Digest,
+        },
     }
 }
 
@@ -414,7 +427,9 @@ impl Operation {
             | Self::PlaceReplicas { .. }
             | Self::CreateMachine { .. }
             | Self::SetPowerOffAction { .. }
-            | Self::Shutdown { .. } => SERVICES_SINCE,
+            | Self::Shutdown { .. }
+            | Self::RecordBackup { .. }
+            | Self::KeepConfiguration { .. } => SERVICES_SINCE,
             _ => VERSION,
         }
     }

@@ -2,6 +2,7 @@
 
 use super::ClusterState;
 use super::addresses::NicAddresses;
+use super::backups::BackupRecord;
 use super::events::EventKind;
 use super::machine_options::{MachineOptions, PowerOffAction, VARIABLES_SERIAL};
 use super::records::{Denied, GuestSpec, NO_IMAGE, Volume};
@@ -24,6 +25,8 @@ choice! {
         Api = 3,
         /// A Kubernetes controller.
         Kubernetes = 4,
+        /// A trial restore, which removes the guest again.
+        Trial = 5,
     }
 }
 
@@ -42,6 +45,8 @@ record! {
         machine: MachineOptions,
         /// The shutdown in flight.
         shutdown: Option<Shutdown>,
+        /// Its latest backups and trial restores.
+        backup: BackupRecord,
     }
 }
 
@@ -54,6 +59,7 @@ impl GuestOptions {
         volumes: VolumeOptionList::new(),
         machine: MachineOptions::KERNEL,
         shutdown: None,
+        backup: BackupRecord::NONE,
     };
 }
 

@@ -21,7 +21,8 @@ const FIRST_SERVICE: usize = FIRST_ANNOUNCEMENT + SERVICES;
 const FIRST_GROUP: usize = FIRST_SERVICE + SERVICES;
 const DISKS: usize = FIRST_GROUP + GROUPS;
 const EXTRA_GUEST_SLOTS: usize = DISKS + 1;
-const FIRST_DISCARDED: usize = EXTRA_GUEST_SLOTS + 1;
+const CONFIGURATION: usize = EXTRA_GUEST_SLOTS + 1;
+const FIRST_DISCARDED: usize = CONFIGURATION + 1;
 /// Discarded volumes in one item.
 const DISCARDED_RUN: usize = 64;
 pub(super) const FIRST_OPTIONS: usize = FIRST_DISCARDED + DISCARDED_VOLUMES.div_ceil(DISCARDED_RUN);
@@ -50,6 +51,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             FIRST_GROUP..DISKS => put_some(self.groups[item - FIRST_GROUP].as_ref(), to),
             DISKS => put_unless(Some(&self.disks), &BoardDisks::NONE, to),
             EXTRA_GUEST_SLOTS => put_unless(Some(&self.extra_guest_slots), &0, to),
+            CONFIGURATION => put_some(self.configuration.as_ref(), to),
             FIRST_DISCARDED..FIRST_OPTIONS => {
                 let rest = self
                     .discarded
@@ -95,6 +97,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             EXTRA_GUEST_SLOTS => {
                 self.extra_guest_slots = self.extra_guest_slots.max(Wire::get(from)?)
             }
+            CONFIGURATION => self.configuration = Some(Wire::get(from)?),
             FIRST_DISCARDED..FIRST_OPTIONS => {
                 while from.left() > 0 {
                     self.discarded.push(Wire::get(from)?);

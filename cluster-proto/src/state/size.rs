@@ -3,6 +3,7 @@
 //! `cluster-proto/tests/limits` compares it with guests and volumes that are as long as they can be.
 
 use super::announcers::Announcement;
+use super::backups::BackupRecord;
 use super::events::Event;
 use super::groups::Group;
 use super::images::Image;
@@ -20,7 +21,7 @@ use crate::values::Name;
 use crate::values::devices::{MAX_DISKS, MAX_GUEST_DISKS, MAX_NICS};
 
 /// The items that a state has once.
-const HEAD_BYTES: usize = 256;
+const HEAD_BYTES: usize = 256 + ITEM_HEAD + size_of::<Digest>();
 /// A guest's extensions without its device spec.
 const EXTENSION_BYTES: usize = 192;
 /// The addresses of a guest's NICs, each with its prefix, gateway and name servers.
@@ -35,7 +36,8 @@ const OPTIONS_BYTES: usize = ADDRESSES_BYTES
     + 2
     + VOLUME_OPTIONS_BYTES
     + size_of::<MachineOptions>()
-    + size_of::<Shutdown>();
+    + size_of::<Shutdown>()
+    + size_of::<BackupRecord>();
 
 /// Lengths and options can take more bytes in the encoding than in memory, but not an eighth of any record.
 const fn item_bytes<T>() -> usize {

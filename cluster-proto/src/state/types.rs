@@ -3,6 +3,7 @@
 pub use super::addresses::{AddressRange, GuestNic, NicAddress, NicAddresses};
 pub use super::announcers::Announcement;
 pub use super::backends::BackendChange;
+pub use super::backups::{BackupRecord, TrialOutcome};
 pub use super::class::{Class, Incompatibility};
 pub use super::command::{Command, Entry, Observation};
 pub use super::disks::{BoardDisks, DiskSummary};

@@ -49,7 +49,7 @@ fn a_snapshot_has_everything_whatever_the_readers_capacity() {
 /// Journals hold these bytes, and boards of different builds must derive the same members.
 #[test]
 fn the_encoding_is_the_golden_one() {
-    assert_eq!(busy().0.checksum(), 0x4544_4d4f_7669_0444);
+    assert_eq!(busy().0.checksum(), 0x86df_42b8_7e27_03b2);
 }
 
 #[test]

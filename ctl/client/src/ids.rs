@@ -107,6 +107,7 @@ identifiers! {
         Command = "command",
         Api = "api",
         Kubernetes = "kubernetes",
+        Trial = "trial",
     }
 }
 

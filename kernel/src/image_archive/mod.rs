@@ -1,4 +1,5 @@
-//! Keeps the firmware and seeds of guests in the board's pool, so that they outlast a power cut of all boards.
+//! Keeps guests' firmware and seeds, and the configuration's text, in the board's pool, so that they outlast a power
+//! cut of all boards.
 //!
 //! This file decides what to load, store and delete, and `transfer` does that for one image at a time.
 //! `docs/internals/firmware.md` has the rules.
@@ -208,11 +209,15 @@ fn read_catalog(pool: &BoardPool) -> Vec<Entry> {
     entries
 }
 
-/// Adds the images that this board has fetched, or lacks although it has a copy of their guest's volumes.
+/// Adds the configuration, and the guests' images that this board has fetched, or lacks although it has a copy of their
+/// guest's volumes.
 fn add_wanted(entries: &mut Vec<Entry>, context: &ArchiveContext<'_>) {
     let Some(cluster) = context.cluster else {
         return;
     };
+    if let Some(digest) = cluster.configuration() {
+        add(entries, *digest, Condition::Missing);
+    }
     for (guest, ..) in cluster.guests() {
         let has_volumes = || {
             cluster

@@ -43,6 +43,7 @@ fn maker(manager: ManagerId) -> &'static str {
         ManagerId::Command => "a command",
         ManagerId::Api => "the API",
         ManagerId::Kubernetes => "Kubernetes",
+        ManagerId::Trial => "a trial restore",
         ManagerId::Unknown => "something else",
     }
 }

@@ -268,3 +268,18 @@ fn a_kernel_is_not_stored() {
     lab.run_ms(600);
     assert!((0..3).all(|board| dataset(&lab, board).is_none()));
 }
+
+#[test]
+fn the_configuration_outlasts_a_power_cut_and_the_board_that_received_it() {
+    let mut lab = boards();
+    upload(&mut lab);
+    lab.execute(Operation::KeepConfiguration { digest: digest() });
+    wait_until_stored(&mut lab, &[0, 1, 2]);
+    (0..3).for_each(|board| lab.reboot(board));
+    lab.boards[0].kill();
+    lab.run_until("the others have read it from their pools", |lab| {
+        (1..3).all(|board| lab.state(board, |it| it.tenure(BoardId(0)).0 == 0))
+            && holders(lab, 1) == BoardSet(0b110)
+    });
+    assert_eq!(lab.state(1, |it| it.configuration), Some(digest()));
+}

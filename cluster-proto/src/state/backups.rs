@@ -1,0 +1,91 @@
+//! What the cluster remembers for its operator: when each guest was backed up, and the text of its configuration.
+//!
+//! No decision of the cluster depends on either. They are here so that they outlive the operator's machine.
+
+use super::ClusterState;
+use super::records::{Denied, Digest, NO_NUMBER};
+use crate::ids::GuestId;
+use crate::limits::CONFIGURATION_BYTES;
+use crate::wire::codec::{choice, record};
+
+choice! {
+    /// How an attempt to boot a guest's backup has ended.
+    TrialOutcome {
+        /// There has been no attempt.
+        None = 0,
+        /// The backup booted.
+        Passed = 1,
+        /// It could not be restored, or did not boot.
+        Failed = 2,
+        /// It could not be tried.
+        Skipped = 3,
+    }
+}
+
+record! {
+    /// A guest's latest backups and trial restores. Times are seconds since 1970 (UTC), and zero means never.
+    #[derive(Copy)]
+    BackupRecord {
+        /// When backups of this guest were first expected.
+        since: u32,
+        /// The last complete backup.
+        succeeded_at: u32,
+        /// The last failed backup.
+        failed_at: u32,
+        /// The last trial restore.
+        trial_at: u32,
+        /// How that trial ended.
+        trial: TrialOutcome,
+        /// The last trial restore that passed.
+        trial_passed_at: u32,
+    }
+}
+
+impl BackupRecord {
+    /// That of a guest of which no backup is expected.
+    pub const NONE: Self = Self {
+        since: 0,
+        succeeded_at: 0,
+        failed_at: 0,
+        trial_at: 0,
+        trial: TrialOutcome::None,
+        trial_passed_at: 0,
+    };
+}
+
+impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
+    /// A guest's backup record; [`BackupRecord::NONE`] if it has none, or does not exist.
+    #[must_use]
+    pub fn backup_record(&self, id: GuestId) -> BackupRecord {
+        self.options
+            .get(id.at())
+            .map_or(BackupRecord::NONE, |it| it.backup)
+    }
+
+    pub(super) fn record_backup(
+        &mut self,
+        id: GuestId,
+        record: &BackupRecord,
+    ) -> Result<u16, Denied> {
+        self.options_mut(id)?.backup = *record;
+        Ok(id.0)
+    }
+
+    /// The image that holds the text of the configuration that was applied last.
+    #[must_use]
+    pub fn configuration(&self) -> Option<&Digest> {
+        self.configuration.as_ref()
+    }
+
+    /// # Errors
+    /// `Unknown` if no board holds the image, `Invalid` if it exceeds [`CONFIGURATION_BYTES`].
+    pub(super) fn keep_configuration(&mut self, digest: &Digest) -> Result<u16, Denied> {
+        let image = self.images.iter().find(|it| it.digest == *digest);
+        let held = image.filter(|it| !it.holders().is_empty());
+        if held.ok_or(Denied::Unknown)?.size > u64::from(CONFIGURATION_BYTES) {
+            return Err(Denied::Invalid);
+        }
+        self.configuration = Some(*digest);
+        Ok(NO_NUMBER)
+    }
+}

@@ -1,0 +1,127 @@
+//! Backup records, and the configuration that the cluster keeps.
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::limits::{CONFIGURATION_BYTES, PAYLOAD};
+use cluster_proto::state::ClusterState;
+use cluster_proto::state::page::Cursor;
+use cluster_proto::state::types::*;
+use cluster_proto::wire::codec::Writer;
+
+use crate::scene::{DESTINATION, GUEST, SOURCE, Scene};
+
+const RECORD: BackupRecord = BackupRecord {
+    since: 1,
+    succeeded_at: 2,
+    failed_at: 3,
+    trial_at: 5,
+    trial: TrialOutcome::Skipped,
+    trial_passed_at: 4,
+};
+
+fn record(scene: &mut Scene, guest: GuestId) -> Outcome {
+    scene.order(Operation::RecordBackup {
+        guest,
+        record: RECORD,
+    })
+}
+
+fn hold(scene: &mut Scene, digest: Digest, size: u32, board: BoardId) {
+    scene.order(Operation::HoldImage {
+        digest,
+        size: size.into(),
+        board,
+        holds: true,
+    });
+}
+
+fn keep(scene: &mut Scene, digest: Digest) -> Outcome {
+    scene.order(Operation::KeepConfiguration { digest })
+}
+
+fn refused(why: Denied) -> Outcome {
+    Outcome::Refused { why }
+}
+
+/// The state as a reader of that version gets it from a snapshot or journal.
+fn reread(scene: &Scene, version: u8) -> ClusterState<4, 4, 2> {
+    let (mut state, mut at) = (ClusterState::new(), Cursor::START);
+    while at != Cursor::END {
+        let mut buffer = [0; PAYLOAD];
+        let mut page = Writer::new(&mut buffer);
+        at = scene.0.write_page_for(version, at, &mut page);
+        state.read_page(page.bytes()).unwrap();
+    }
+    state
+}
+
+#[test]
+fn a_record_stays_with_its_guest_until_that_is_deleted() {
+    let mut scene = Scene::new();
+    let events = scene.0.events.len();
+    assert_eq!(record(&mut scene, GUEST), Outcome::Done { number: 0 });
+    assert_eq!(record(&mut scene, GuestId(3)), refused(Denied::Unknown));
+    assert_eq!(scene.0.events.len(), events);
+
+    let mut spec = scene.guest().spec.clone();
+    (spec.name, spec.wanted) = ("shop".try_into().unwrap(), Wanted::Stopped);
+    scene.order(Operation::revise(GUEST, spec.clone(), false));
+    (spec.name, spec.memory_mib) = ("next".try_into().unwrap(), 500);
+    let by = GuestId(scene.0.create_guest(&spec).unwrap());
+    scene.order(Operation::Replace {
+        guest: GUEST,
+        by,
+        now: true,
+    });
+    scene.fence(SOURCE);
+    let spec = &scene.guest().spec;
+    assert_eq!((spec.name.as_str(), spec.memory_mib), ("shop", 500));
+    assert_eq!(scene.0.backup_record(GUEST), RECORD);
+
+    scene.order(Operation::DeleteGuest { guest: GUEST });
+    assert_eq!(scene.add("other"), GUEST);
+    assert_eq!(scene.0.backup_record(GUEST), BackupRecord::NONE);
+}
+
+#[test]
+fn snapshots_of_version_7_have_both() {
+    let mut scene = Scene::new();
+    hold(&mut scene, [1; 32], 100, SOURCE);
+    record(&mut scene, GUEST);
+    keep(&mut scene, [1; 32]);
+    assert_eq!(scene.0.terms.version, 7);
+    assert_eq!(reread(&scene, 7), scene.0);
+    assert_eq!(scene.0.clone(), scene.0);
+    let older = reread(&scene, 6);
+    assert_eq!(older.backup_record(GUEST), BackupRecord::NONE);
+    assert_eq!(older.configuration(), None);
+}
+
+#[test]
+fn only_the_newest_configuration_is_copied() {
+    let mut scene = Scene::new();
+    let (first, second) = ([1; 32], [2; 32]);
+    hold(&mut scene, first, CONFIGURATION_BYTES, SOURCE);
+    assert_eq!(scene.0.next_holder(&first), None);
+    keep(&mut scene, first);
+    assert_eq!(scene.0.next_holder(&first), Some(DESTINATION));
+    hold(&mut scene, first, CONFIGURATION_BYTES, DESTINATION);
+    assert_eq!(scene.0.next_holder(&first), None);
+    scene.fence(DESTINATION);
+    assert_eq!(scene.0.copies(&first), BoardSet::of(SOURCE));
+    assert_eq!(scene.0.next_holder(&first), Some(BoardId(2)));
+
+    hold(&mut scene, second, 100, SOURCE);
+    keep(&mut scene, second);
+    assert!(scene.0.names_image(&second) && !scene.0.names_image(&first));
+}
+
+#[test]
+fn a_missing_or_oversized_image_replaces_no_configuration() {
+    let mut scene = Scene::new();
+    hold(&mut scene, [1; 32], 100, SOURCE);
+    hold(&mut scene, [2; 32], CONFIGURATION_BYTES + 1, SOURCE);
+    keep(&mut scene, [1; 32]);
+    assert_eq!(keep(&mut scene, [2; 32]), refused(Denied::Invalid));
+    assert_eq!(keep(&mut scene, [3; 32]), refused(Denied::Unknown));
+    assert_eq!(scene.0.configuration(), Some(&[1; 32]));
+}
