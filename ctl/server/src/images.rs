@@ -67,7 +67,7 @@ impl ImageDigest {
 }
 
 /// A file on the server.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Image {
     /// What requests call it.
     pub digest: ImageDigest,
@@ -147,10 +147,25 @@ impl ImageStore {
         })
     }
 
+    /// The entries of one image that `who` can use, the newest first.
+    pub fn entries(&self, who: &Principal, digest: &ImageDigest) -> Result<Vec<Image>> {
+        let mut entries = self.list(who)?;
+        entries.retain(|it| it.digest == *digest);
+        Ok(entries)
+    }
+
     /// Takes the oldest entry of an image from `who`, or from everybody if that is an admin. The file goes with its
     /// last entry.
-    pub fn delete(&self, who: &Principal, digest: &ImageDigest) -> Result<()> {
+    ///
+    /// # Errors
+    /// [`Code::StalePlan`] unless the `planned` [entries](Self::entries) are still the oldest ones.
+    pub fn delete(&self, who: &Principal, digest: &ImageDigest, planned: &[Image]) -> Result<()> {
         let _changing = lock(&self.changing);
+        if planned.is_empty() || !self.entries(who, digest)?.ends_with(planned) {
+            return Err(Code::StalePlan.error(
+                "the image has been deleted since the plan was made, or uploaded again: repeat the request",
+            ));
+        }
         let sql = "DELETE FROM images WHERE digest = ?1 AND (?2 IS NULL OR owner = ?2) AND task = (
                        SELECT task FROM images WHERE digest = ?1 AND (?2 IS NULL OR owner = ?2)
                        GROUP BY task ORDER BY max(rowid) LIMIT 1)";
@@ -370,6 +385,38 @@ fn safe_name(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_planned_entry_is_deleted() {
+        let folder = tempfile::tempdir().unwrap();
+        let database = Database::open(&folder.path().join("db"), crate::history::SCHEMA).unwrap();
+        let store = ImageStore::open(folder.path().join("images"), database.into()).unwrap();
+        let who = Principal {
+            id: "1".into(),
+            name: "root".into(),
+            role: crate::Role::Admin,
+            guests: Vec::new(),
+        };
+        let add = |name: &str, task| {
+            let staged = store.stage(name).unwrap();
+            fs::write(&staged.path, "the same bytes").unwrap();
+            let image = store.add_file(&who, staged, task, &Environment::default());
+            image.unwrap().digest
+        };
+        let digest = add("monday", 1);
+        let entries = || store.entries(&who, &digest).unwrap();
+        let planned = entries();
+
+        // A later entry does not disturb the plan. A second task with the same plan must not take that entry.
+        add("tuesday", 2);
+        store.delete(&who, &digest, &planned).unwrap();
+        let repeated = store.delete(&who, &digest, &planned);
+        assert_eq!(repeated.unwrap_err().code, Code::StalePlan);
+        assert_eq!(store.find(&who, &digest).unwrap().0.name, "tuesday");
+
+        store.delete(&who, &digest, &entries()).unwrap();
+        assert!(store.file_of(&digest).is_none());
+    }
 
     #[test]
     fn a_name_cannot_leave_its_folder() {

@@ -239,12 +239,8 @@ async fn download(call: Call, _: Body) -> ApiResult<Response> {
 }
 
 fn delete(job: &mut Job, OneImage { digest }: OneImage) -> ApiResult<Done> {
-    let entries = |job: &Job| -> ApiResult<Vec<Image>> {
-        let all = job.app.images.list(&job.who)?.into_iter();
-        Ok(all.filter(|it| it.digest == digest).collect())
-    };
     let (newest, _) = job.app.images.find(&job.who, &digest)?;
-    let planned = entries(job)?;
+    let planned = job.app.images.entries(&job.who, &digest)?;
     let Image { name, bytes, .. } = planned.last().unwrap_or(&newest);
     let mut plan = Preview::step(format!("delete image {}", digest.as_str()));
     match planned.len() {
@@ -259,11 +255,7 @@ fn delete(job: &mut Job, OneImage { digest }: OneImage) -> ApiResult<Done> {
     }
     job.require_review();
     job.approve(plan)?;
-    if entries(job)?.len() < planned.len() {
-        let why = format!("{name} has been deleted since the plan was made: repeat the request");
-        return Err(Code::StalePlan.error(why).into());
-    }
-    job.app.images.delete(&job.who, &digest)?;
+    job.app.images.delete(&job.who, &digest, &planned)?;
     Ok(Done::new(format!("deleted {name}")))
 }
 
