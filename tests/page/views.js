@@ -114,4 +114,12 @@ await withPage(loginLink, async (page) => {
   await page.locator("[data-guest=files]").click();
   await heading("Why it does not run").waitFor();
   await inspect(page, "guest-broken");
+
+  await section("Overview");
+  await sees("cannot be delivered to phone: cannot read");
+  await section("Events");
+  await link("Notifications").click();
+  await sees("gamma was lost");
+  await sees("Failing");
+  await inspect(page, "notifications");
 });

@@ -15,6 +15,7 @@ import { GuestView } from "./views/guest.js";
 import { GuestsView } from "./views/guests.js";
 import { ImagesView } from "./views/images.js";
 import { NewGuestView } from "./views/new-guest.js";
+import { NotificationsView } from "./views/notifications.js";
 import { OverviewView } from "./views/overview.js";
 import { ServicesView } from "./views/services.js";
 import { SignInView } from "./views/sign-in.js";
@@ -45,6 +46,7 @@ function View() {
   const { section, name, tab, query } = route();
   if (section === "events") return html`<${EventsView} key=${location.hash} query=${query} />`;
   if (section === "tasks") return html`<${TasksView} />`;
+  if (section === "notifications" && seesCluster()) return html`<${NotificationsView} />`;
   const status = state.overview?.status;
   if (!status) {
     const title = state.overview?.unreachable ? "No board has answered yet" : "Asking the boards…";
@@ -82,7 +84,7 @@ function Outage() {
 /** @param {{ user: User }} props */
 function Sidebar({ user }) {
   const { section } = route();
-  const current = { boards: "", new: "guests" }[section] ?? section;
+  const current = { boards: "", new: "guests", notifications: "events" }[section] ?? section;
   const running = [...state.tasks.values()].filter((task) => !isFinished(task)).length;
   const troubles = isCurrent() ? state.overview?.status?.troubles.length : 0;
   /** @type {Record<string, number | undefined>} */

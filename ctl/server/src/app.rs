@@ -14,6 +14,7 @@ use crate::host::Host;
 use crate::images::ImageStore;
 use crate::limits::{MAX_QUERIES, MAX_STREAMS, MAX_UPLOADS};
 use crate::monitor::Monitor;
+use crate::notify::Outbox;
 use crate::quota::Quota;
 use crate::state::StateFolder;
 use crate::tasks::Tasks;
@@ -28,6 +29,7 @@ pub struct App {
     pub load: LoadHistory,
     pub tasks: Tasks,
     pub images: ImageStore,
+    pub outbox: Outbox,
     pub consoles: Consoles,
     pub query_slots: Arc<Semaphore>,
     /// Streams and consoles, by their token's id.
@@ -47,6 +49,7 @@ impl App {
             load: LoadHistory::new(database.clone()),
             tasks: Tasks::open(database.clone())?,
             images: ImageStore::open(folder.images_path(), database)?,
+            outbox: Outbox::open(&folder.notifications_path())?,
             consoles: Consoles::default(),
             query_slots: Arc::new(Semaphore::new(MAX_QUERIES)),
             stream_slots: Quota::new(MAX_STREAMS),

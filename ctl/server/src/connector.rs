@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
 
 use hearth_client::{Client, ClusterConfig, ConfigSource, Environment, Result};
+use hearth_pack::Outline;
 
 use crate::threads::lock;
 
@@ -47,6 +48,11 @@ impl Connector {
 
     pub fn cluster_name(&self) -> String {
         lock(&self.state).config.outline.cluster.to_string()
+    }
+
+    /// Reads something from the last configuration without mistakes.
+    pub fn outline<T>(&self, read: impl FnOnce(&Outline) -> T) -> T {
+        read(&lock(&self.state).config.outline)
     }
 
     /// Changes when clients should be replaced, because boards or keys may differ.

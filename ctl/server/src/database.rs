@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 
 use crate::threads::lock;
 
-/// The version of both databases' tables, kept in `user_version`.
+/// The version of all databases' tables, kept in `user_version`.
 const SCHEMA_VERSION: u32 = 1;
 /// How long to wait for another process, such as `hearth token`.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);

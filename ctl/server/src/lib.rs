@@ -12,6 +12,7 @@
 //! | who may do what | `access` |
 //! | the routes | `api` |
 //! | talking to boards | `connector`, `monitor`, `tasks`, `consoles` |
+//! | what it does unasked | `notify` |
 //! | what is stored | `state`, `database`, `history`, `images` |
 #![forbid(unsafe_code)]
 
@@ -30,6 +31,7 @@ mod http;
 mod images;
 mod limits;
 mod monitor;
+mod notify;
 mod quota;
 mod state;
 mod tasks;
@@ -42,12 +44,22 @@ use hearth_client::{CancelToken, Code, ConfigSource, Result};
 pub use access::{Credentials, NewToken, Role, TokenInfo};
 pub use host::{Host, Lab, LabAction, LabBoard};
 pub use http::{Listen, TlsFiles};
+pub use notify::{TestedTarget, test_notifications};
 pub use state::StateFolder;
 
 use app::App;
 use http::Listener;
 use limits::WORKER_THREADS;
 use state::ServerLock;
+
+/// What a server does besides answering requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Duties {
+    /// Nothing, so that it can run beside the one that has the duties.
+    None,
+    /// It sends notifications and heartbeats.
+    All,
+}
 
 /// A server that has its socket and its state folder. It starts no thread before [`run`](Self::run).
 pub struct Server {
@@ -88,7 +100,7 @@ impl Server {
     ///
     /// # Errors
     /// Threads cannot be started.
-    pub fn run(self, stop: &CancelToken) -> Result<()> {
+    pub fn run(self, duties: Duties, stop: &CancelToken) -> Result<()> {
         let failed = |error| Code::Failed.error(format!("cannot start the server: {error}"));
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(WORKER_THREADS)
@@ -97,6 +109,9 @@ impl Server {
             .build()
             .map_err(failed)?;
         monitor::start(&self.app, stop).map_err(failed)?;
+        if duties == Duties::All {
+            notify::start(&self.app, stop).map_err(failed)?;
+        }
         let router = http::router(&self.app, api::routes());
         let served = runtime.block_on(self.listener.serve(router, stop));
         self.app.tasks.shut_down();

@@ -77,6 +77,17 @@ pub const MAX_PAGE: u32 = 1_000;
 /// How long load is kept, in seconds.
 pub const LOAD_RETENTION_S: u32 = 7 * 24 * 3_600;
 
+/// The notifications that wait for one target. A further one drops the oldest.
+pub const MAX_WAITING_NOTIFICATIONS: u32 = 100;
+/// The deliveries that are kept once they no longer wait.
+pub const KEPT_NOTIFICATIONS: u32 = 1_000;
+/// How long a webhook or `sendmail` may take.
+pub const DELIVERY_TIMEOUT: Duration = Duration::from_secs(20);
+/// The pause after a target's first failure. It doubles with each further one.
+pub const FIRST_RETRY: Duration = Duration::from_secs(2);
+/// The longest such pause.
+pub const LONGEST_RETRY: Duration = Duration::from_mins(5);
+
 /// The threads that serve HTTP. Whatever blocks has other threads.
 pub const WORKER_THREADS: usize = 2;
 /// The stack of a thread that calls the client library, which is that of a program's main thread.

@@ -1,4 +1,4 @@
-//! The folder in which a server keeps its tokens, history and images.
+//! The folder in which a server keeps its tokens, history, notifications and images.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::Write as _;
@@ -66,6 +66,10 @@ impl StateFolder {
 
     pub(crate) fn history_path(&self) -> PathBuf {
         self.0.join("history.db")
+    }
+
+    pub(crate) fn notifications_path(&self) -> PathBuf {
+        self.0.join("notifications.db")
     }
 
     pub(crate) fn images_path(&self) -> PathBuf {

@@ -5,7 +5,7 @@ import { useResource, useTitle } from "../hooks.js";
 import { html } from "../html.js";
 import { Heading, Input, Select, loaded, valueOf } from "../parts/basics.js";
 import { EventList } from "../parts/events.js";
-import { state } from "../store.js";
+import { seesCluster, state } from "../store.js";
 
 const PAGE = 100;
 
@@ -32,7 +32,9 @@ export function EventsView({ query }) {
     [["", "All"], ...[...all].sort(byName).map((it) => [it.name, it.name])];
   const status = state.overview?.status;
   return html`
-    <${Heading} title="Events" subtitle="What the cluster has decided, and who has changed what" />
+    <${Heading} title="Events" subtitle="What the cluster has decided, and who has changed what">
+      ${seesCluster() && html`<a class="button" href="#/notifications">Notifications</a>`}
+    <//>
     <section class="card">
       <div class="filters">
         <${Input} label="Search" type="search" placeholder="Any text" ...${bind("search")} />

@@ -9,6 +9,7 @@ import { RecentEvents } from "../parts/events.js";
 import { Icon } from "../parts/icons.js";
 import { isCurrent, state } from "../store.js";
 import { NewGuestButton } from "./guests.js";
+import { FailingTargets } from "./notifications.js";
 
 const MAX_TROUBLES = 5;
 const MOVE_MS = 700;
@@ -37,6 +38,7 @@ export function OverviewView({ status }) {
   return html`
     <${Heading} title="Overview"><${NewGuestButton} /><//>
     <${Health} status=${status} />
+    <${FailingTargets} />
     <${Totals} status=${status} />
     <div ref=${area} class="stack">
       <h2 class="hidden-text">Boards</h2>

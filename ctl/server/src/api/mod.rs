@@ -9,6 +9,7 @@ mod console;
 mod create;
 mod guests;
 mod images;
+mod notifications;
 mod services;
 mod session;
 mod status;
@@ -30,6 +31,7 @@ pub fn routes() -> Vec<Route> {
         session::routes,
         status::routes,
         stream::routes,
+        notifications::routes,
         tasks::routes,
         guests::routes,
         create::routes,

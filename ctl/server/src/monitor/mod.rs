@@ -24,6 +24,7 @@ use tokio::sync::watch;
 
 use crate::app::App;
 use crate::clock::{now_ms, now_s};
+use crate::notify::TargetStatus;
 use crate::threads::{lock, spawn};
 
 pub use overview::{Outage, Overview, Published};
@@ -78,6 +79,12 @@ impl Monitor {
 
     pub fn subscribe(&self) -> watch::Receiver<Arc<Published>> {
         self.published.subscribe()
+    }
+
+    pub fn set_notify_targets(&self, targets: Vec<TargetStatus>) {
+        if targets != self.latest().overview.notify {
+            self.update(|inputs| inputs.overview.notify = targets);
+        }
     }
 
     fn view(&self) -> Option<Arc<ClusterView>> {

@@ -9,6 +9,7 @@ use serde::Serialize;
 use crate::access::Principal;
 use crate::encoding::to_json;
 use crate::host::LabBoard;
+use crate::notify::TargetStatus;
 
 /// The troubles whose sentences name no guest, unless they begin with one.
 const CLUSTER_TROUBLES: [TroubleId; 9] = [
@@ -36,6 +37,8 @@ pub struct Overview {
     pub losses: Vec<BoardLoss>,
     /// The boards' plugs and cables, if they run in a lab.
     pub lab: Option<Vec<LabBoard>>,
+    /// The targets of this server's notifications.
+    pub notify: Vec<TargetStatus>,
 }
 
 /// The server's loss of contact with the cluster.
@@ -93,6 +96,7 @@ impl Overview {
     pub fn limited_to(&self, who: &Principal) -> Self {
         let mut limited = self.clone();
         limited.lab = None;
+        limited.notify.clear();
         for loss in &mut limited.losses {
             loss.guests.retain(|it| who.has_guest(&it.guest));
         }

@@ -12,7 +12,7 @@ use std::{env, fmt, thread};
 use hearth_client::{CancelToken, Code, Result, WithCode as _};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::EXIT_CODES;
-use hearth_server::{Credentials, Listen, Server, StateFolder, TlsFiles};
+use hearth_server::{Credentials, Duties, Listen, Server, StateFolder, TlsFiles};
 use serde::Serialize;
 
 use super::{Output, Target};
@@ -27,6 +27,8 @@ The API does all that the commands do to a running cluster; /api/v1/openapi.json
 token (`hearth token create`), and the cluster's key never leaves this machine. The same address serves the web page. \
 Guests and failover do not depend on this server.
 
+It also keeps the schedule of [backup], and reports trouble to each [[notify]] of the configuration.
+
 It listens on this machine only, unless it has a certificate or a proxy with one:
   hearth serve --listen 0.0.0.0:8266 --tls-cert cert.pem --tls-key key.pem --url https://hearth.example.org:8266
   hearth serve --proxy 127.0.0.1 --url https://hearth.example.org
@@ -35,7 +37,8 @@ It runs until Ctrl-C or SIGTERM, and then cancels its tasks and lets them clean 
 
 const WEB: &str = "\
 Starts a server on this machine (see `hearth serve --help`), and opens a link that signs in once, as an admin. The \
-link is valid for ten minutes. If a server runs already, this only makes a new link to it.";
+link is valid for ten minutes. If a server runs already, this only makes a new link to it. Unlike `hearth serve`, it \
+makes no scheduled backups and sends no notifications.";
 
 /// Serve the HTTP API and the web page.
 #[derive(clap::Args)]
@@ -153,7 +156,7 @@ pub fn serve(arguments: &Serve, json: bool) -> Result<Output> {
         link: None,
         started: true,
     };
-    run(server, &serving, json)
+    run(server, Duties::All, &serving, json)
 }
 
 pub fn web(arguments: &Web, json: bool) -> Result<Output> {
@@ -188,7 +191,7 @@ pub fn web(arguments: &Web, json: bool) -> Result<Output> {
         other => other?,
     };
     let serving = offer_link(server.url().into(), true)?;
-    run(server, &serving, json)
+    run(server, Duties::None, &serving, json)
 }
 
 /// The network is chosen once. If the lab ends later, the server must not turn to real boards at the same addresses.
@@ -199,7 +202,7 @@ fn bind(target: &Target, folder: &StateFolder, listen: &Listen) -> Result<Server
 }
 
 /// Serves until the first signal, and ends the process at the second.
-fn run(server: Server, serving: &Serving, json: bool) -> Result<Output> {
+fn run(server: Server, duties: Duties, serving: &Serving, json: bool) -> Result<Output> {
     // Threads inherit the blocked signals, so none may be started before this.
     let interrupt = Interrupt::catch()?;
     let stop = CancelToken::default();
@@ -216,7 +219,7 @@ fn run(server: Server, serving: &Serving, json: bool) -> Result<Output> {
         }
     });
     Output::of(serving).emit(json);
-    server.run(&stop)?;
+    server.run(duties, &stop)?;
     Ok(Output::message(
         "the server has stopped; guests keep running",
     ))

@@ -20,7 +20,8 @@ const ROUTES: [(&str, bool, &str); 6] = [
     (
         "viewer",
         false,
-        "explain board_load top inventory metrics board_log get_balance list_volumes list_templates list_services list_groups",
+        "explain board_load top inventory metrics board_log get_balance list_volumes list_templates list_services \
+         list_groups list_notifications",
     ),
     (
         "operator",

@@ -3,6 +3,7 @@
 mod access;
 mod images;
 mod limits;
+mod notify;
 mod operations;
 mod page;
 mod rig;

@@ -83,7 +83,8 @@ fn be_hostile(site: &Site) {
 #[test]
 fn every_view_works_and_is_accessible() {
     let service = "[[service]]\nname = 'www'\naddress = '10.7.0.50:80'\nto = ['web', 'db']\n";
-    let mut site = Site::of(&format!("{CLUSTER}{service}"), &[]);
+    let notify = "[[notify]]\nname = 'phone'\nkind = 'ntfy'\nurl_file = 'missing.url'\n";
+    let mut site = Site::of(&format!("{CLUSTER}{service}{notify}"), &[]);
     site.boards.heat(58_400);
     site.well();
     drive(&mut site, "views.js");

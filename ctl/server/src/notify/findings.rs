@@ -1,0 +1,267 @@
+//! Reads what is worth a notification from the status and from events.
+
+use std::time::Duration;
+
+use hearth_client::boards::health::Throttle;
+use hearth_client::events::EventRecord;
+use hearth_client::ids::{ReasonId, TroubleId};
+use hearth_client::status::{BoardStatus, ClusterStatus};
+use hearth_pack::Size;
+use serde::{Deserialize, Serialize};
+
+use super::kind::{AT_ONCE, CRASHES, Kind, PATIENT};
+
+/// A Raspberry Pi slows its cores down from this temperature on.
+const HOT_CELSIUS: f64 = 80.0;
+
+/// One thing that is wrong, or has happened.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Finding {
+    pub kind: Kind,
+    /// Tells it from others of its kind, and stays the same while its wording changes.
+    pub subject: String,
+    pub title: String,
+    pub text: String,
+    pub board: Option<String>,
+    pub guest: Option<String>,
+    /// How long it may last before it is reported.
+    pub grace: Duration,
+    /// Whether only `board` can tell, so that its silence does not mean that this is over.
+    pub needs_board: bool,
+    /// Whether it counts as an occurrence even right after another.
+    pub is_counted: bool,
+}
+
+impl Finding {
+    pub fn new(
+        kind: Kind,
+        subject: &str,
+        title: impl Into<String>,
+        text: impl Into<String>,
+    ) -> Self {
+        Self {
+            kind,
+            subject: subject.into(),
+            title: title.into(),
+            text: text.into(),
+            board: None,
+            guest: None,
+            grace: kind.grace(),
+            needs_board: false,
+            is_counted: false,
+        }
+    }
+
+    fn of_guest(kind: Kind, guest: &str, title: &str, text: impl Into<String>) -> Self {
+        Self {
+            guest: Some(guest.into()),
+            ..Self::new(kind, guest, format!("{guest} {title}"), text)
+        }
+    }
+
+    fn of_board(kind: Kind, board: &str, title: &str, text: impl Into<String>) -> Self {
+        Self {
+            board: Some(board.into()),
+            needs_board: kind != Kind::BoardLost,
+            ..Self::new(kind, board, format!("{board} {title}"), text)
+        }
+    }
+
+    /// Tells it from others of the same board or guest.
+    fn about(mut self, detail: &str) -> Self {
+        self.subject = format!("{} {detail}", self.subject);
+        self
+    }
+
+    fn with_grace(self, grace: Duration) -> Self {
+        Self { grace, ..self }
+    }
+
+    pub fn key(&self) -> String {
+        format!("{:?} {}", self.kind, self.subject)
+    }
+}
+
+/// All that lasts. Each of the status' troubles yields one, so nothing keeps the cluster from being well unreported.
+pub fn in_status(status: &ClusterStatus) -> Vec<Finding> {
+    let troubles = status.trouble_ids.iter().zip(&status.troubles);
+    let mut all: Vec<_> = troubles
+        .filter_map(|(id, text)| of_trouble(status, *id, text))
+        .collect();
+    all.extend(status.boards.iter().flat_map(of_board));
+    for guest in status.guests.iter().filter(|it| it.failures >= CRASHES) {
+        let text = format!(
+            "{} has failed {} times in a row",
+            guest.name, guest.failures
+        );
+        all.push(crashing(&guest.name, text));
+    }
+    all
+}
+
+fn crashing(guest: &str, text: String) -> Finding {
+    Finding::of_guest(Kind::GuestCrashing, guest, "keeps crashing", text)
+}
+
+/// Only the sentence says whom a trouble concerns.
+fn of_trouble(status: &ClusterStatus, id: TroubleId, text: &str) -> Option<Finding> {
+    if let Some((guest, _)) = text
+        .strip_prefix("guest ")
+        .and_then(|it| it.split_once(':'))
+    {
+        let (kind, title) = match id {
+            TroubleId::Unplaceable
+            | TroubleId::AwaitingVolumes
+            | TroubleId::ImageLost
+            | TroubleId::WaitsForSpace => (Kind::GuestDown, "cannot run"),
+            TroubleId::ReplicasDegraded | TroubleId::Unprotected => {
+                (Kind::Degraded, "lacks a copy")
+            }
+            _ => (Kind::NotWell, "is not well"),
+        };
+        return Some(Finding::of_guest(kind, guest, title, text));
+    }
+    let words = || text.split([' ', ',', ':']);
+    let board = words().find_map(|word| status.boards.iter().find(|it| it.name == word));
+    let general = |kind, title| Finding::new(kind, id.as_str(), title, text);
+    Some(match (id, board) {
+        // The board's row has them with their kinds.
+        (TroubleId::BoardAlert, _) => return None,
+        (TroubleId::BoardSilent, Some(board)) => {
+            let lost = Finding::of_board(Kind::BoardLost, &board.name, "was lost", text);
+            // An upgrade drains a board before it restarts it.
+            if board.drained {
+                lost.with_grace(PATIENT)
+            } else {
+                lost
+            }
+        }
+        (TroubleId::DiskDamage, Some(board)) => {
+            let volume = words().skip_while(|it| *it != "volume").nth(1);
+            Finding::of_board(Kind::Damage, &board.name, "has damage on its disk", text)
+                .about(volume.unwrap_or_default())
+        }
+        (TroubleId::ServiceDown | TroubleId::GroupDegraded, _) => {
+            let name = text.split(':').next().unwrap_or_default();
+            Finding::new(Kind::ServiceDown, name, format!("{name} is not well"), text)
+        }
+        (TroubleId::NoLeader | TroubleId::NotFounded, _) => {
+            general(Kind::NoLeader, "the cluster has no leader")
+        }
+        (TroubleId::LinkFault | TroubleId::NoLease, _) => {
+            general(Kind::Network, "boards do not hear each other")
+        }
+        (TroubleId::QuorumAtRisk | TroubleId::BoardJoining, _) => {
+            general(Kind::Degraded, "the cluster lacks a voter")
+        }
+        _ => general(Kind::NotWell, "the cluster is not well"),
+    })
+}
+
+fn of_board(board: &BoardStatus) -> Vec<Finding> {
+    let name = &board.name;
+    let mut all = Vec::new();
+    for alert in &board.alerts {
+        let (kind, title) = match alert.failure {
+            true => (Kind::BoardFailure, "reports a failure"),
+            false => (Kind::BoardWarning, "reports a fault"),
+        };
+        all.push(Finding::of_board(kind, name, title, alert.to_string()).about(&alert.kind));
+    }
+    if let Some(pool) = board.storage.as_ref().filter(|it| it.nearly_full) {
+        let (percent, free) = (pool.full_percent(), Size(pool.free_bytes));
+        let text = format!("the pool of {name} is {percent} % full, with {free} left");
+        all.push(Finding::of_board(
+            Kind::PoolFull,
+            name,
+            "is running out of disk space",
+            text,
+        ));
+    }
+    let is_slowed_by = |cause| board.slowed_by_ids.contains(&cause);
+    let is_hot =
+        |celsius: &f64| *celsius >= HOT_CELSIUS || is_slowed_by(Throttle::TemperatureLimit);
+    if let Some(celsius) = board.temperature_c.filter(is_hot) {
+        let text = format!(
+            "{name} is at {celsius:.0} degrees Celsius, and slows its cores down to stay below its limit"
+        );
+        all.push(Finding::of_board(Kind::Hot, name, "is hot", text));
+    }
+    // A dip is over before anybody asks, but the firmware remembers it until the board reboots.
+    if is_slowed_by(Throttle::UnderVoltage)
+        || board
+            .slowed_earlier_by_ids
+            .contains(&Throttle::UnderVoltage)
+    {
+        let text =
+            format!("the supply voltage of {name} has been too low since it booted, at least once");
+        all.push(Finding::of_board(
+            Kind::Underpowered,
+            name,
+            "is underpowered",
+            text,
+        ));
+    }
+    all
+}
+
+/// What an event adds. It may be over before any status shows it.
+pub fn in_event(event: &EventRecord, status: &ClusterStatus) -> Option<Finding> {
+    let (board, guest) = (event.board.as_deref(), event.guest.as_deref());
+    let reason = event.reason_id.unwrap_or_default();
+    let is_loss = matches!(
+        reason,
+        ReasonId::Silent | ReasonId::Leaseless | ReasonId::Rebooted
+    );
+    let failed_over =
+        |guest, text| Finding::of_guest(Kind::GuestFailedOver, guest, "has failed over", text);
+    Some(match (event.what.as_str(), board, guest) {
+        ("fenced", Some(board), _) if is_loss => {
+            if status
+                .boards
+                .iter()
+                .any(|it| it.name == board && it.drained)
+            {
+                return None;
+            }
+            let text = format!("{board} was fenced: {}", event.reason);
+            Finding::of_board(Kind::BoardLost, board, "was lost", text).with_grace(AT_ONCE)
+        }
+        ("left", Some(board), Some(guest)) if is_loss => {
+            failed_over(guest, format!("{guest} was on {board}"))
+        }
+        ("continued", _, Some(guest)) => Finding {
+            // It has a board only if no lost board explains it.
+            board: board.filter(|_| !is_loss).map(String::from),
+            ..failed_over(guest, format!("{guest} has resumed from its standby"))
+        },
+        ("left", _, Some(guest))
+            if matches!(
+                reason,
+                ReasonId::Crashed | ReasonId::Hung | ReasonId::StartFailed
+            ) =>
+        {
+            let text = format!("{guest} keeps failing; the last time, {}", event.reason);
+            Finding {
+                is_counted: true,
+                ..crashing(guest, text).with_grace(Duration::MAX)
+            }
+        }
+        ("founded", ..) if reason == ReasonId::Rebooted => Finding::new(
+            Kind::ClusterRestarted,
+            "",
+            "the cluster has restarted",
+            &event.text,
+        ),
+        ("damaged", Some(board), _) if event.reason == "repaired" => Finding {
+            is_counted: true,
+            ..Finding::of_board(
+                Kind::DamageRepaired,
+                board,
+                "has repaired damage on its disk",
+                &event.text,
+            )
+        },
+        _ => return None,
+    })
+}
