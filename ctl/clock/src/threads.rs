@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
 
 use super::service::{AHEAD, Service, ThreadSample};
 
@@ -12,6 +13,9 @@ const SEARCH: u32 = 16;
 const FIRST: u32 = 256;
 /// What is read of a file; the parts that count stand at its beginning.
 const LENGTH: usize = 256;
+/// A thread that has spent this many ticks of 10 ms in the kernel, and none in its own code, is held up by this
+/// machine. Under a hypervisor the first touch of a huge page takes milliseconds, and a board touches hundreds.
+const KERNEL_TICKS_MAX: u64 = 2;
 
 /// Whether this system tells how it serves threads: some kernels and containers do not, or tell zeros.
 pub fn has_schedstat() -> bool {
@@ -30,11 +34,25 @@ struct Account {
     turns: u64,
 }
 
+/// What `stat` says of a thread (proc_pid_stat(5)).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Stat {
+    state: u8,
+    /// Time spent in its own code, in ticks.
+    user: u64,
+    /// Time spent in the kernel, in ticks.
+    kernel: u64,
+}
+
 #[derive(Debug)]
 struct Thread {
     account: File,
     state: File,
+    /// The file that names the system call in which it sleeps.
+    system_call: PathBuf,
     before: Account,
+    /// When it last ran its own code, or slept.
+    at_last_progress: Stat,
     service: Service,
 }
 
@@ -84,32 +102,46 @@ impl Threads {
 }
 
 impl Thread {
-    fn open(folder: &std::path::Path, real: u64, lab: u64) -> io::Result<Self> {
+    fn open(folder: &Path, real: u64, lab: u64) -> io::Result<Self> {
         let account = File::open(folder.join("schedstat"))?;
         let before = read_account(&account)?;
         Ok(Self {
             state: File::open(folder.join("stat"))?,
             service: Service::new(real, before.waited, lab),
+            system_call: folder.join("syscall"),
             account,
             before,
+            at_last_progress: Stat::default(),
         })
     }
 
     fn sample(&mut self, may_stop: bool) -> io::Result<ThreadSample> {
         let account = read_account(&self.account)?;
-        let served = ThreadSample::Served(account.waited);
-        if account != self.before {
-            self.before = account;
-            return Ok(served);
-        }
+        let has_run = std::mem::replace(&mut self.before, account) != account;
         let mut text = [0; LENGTH];
         let length = self.state.read_at(&mut text, 0)?;
-        Ok(match state(&text[..length]) {
-            // Running or waiting for a core (proc_pid_stat(5)).
-            Some(b'R') => ThreadSample::Waiting,
-            Some(b'T' | b't') if !may_stop => ThreadSample::Waiting,
-            _ => served,
+        let now = stat(&text[..length]).ok_or(io::ErrorKind::InvalidData)?;
+        if now.state != b'R' || now.user != self.at_last_progress.user {
+            self.at_last_progress = now;
+        }
+        let in_kernel = now.kernel.saturating_sub(self.at_last_progress.kernel);
+        let is_waiting = match now.state {
+            // Running or waiting for a core.
+            b'R' => !has_run || in_kernel >= KERNEL_TICKS_MAX,
+            b'D' => self.waits_for_memory(),
+            b'T' | b't' => !has_run && !may_stop,
+            _ => false,
+        };
+        Ok(match is_waiting {
+            true => ThreadSample::Waiting,
+            false => ThreadSample::Served(account.waited),
         })
+    }
+
+    /// True if it sleeps outside a system call, which is in a page fault. Waiting for a file is the board's own disk
+    /// at work, and takes the lab's time.
+    fn waits_for_memory(&self) -> bool {
+        fs::read(&self.system_call).is_ok_and(|it| it.starts_with(b"-1 "))
     }
 }
 
@@ -129,10 +161,16 @@ fn account(text: &[u8]) -> Option<Account> {
     })
 }
 
-/// The letter behind the program's name, which is in brackets and may hold any itself.
-fn state(text: &[u8]) -> Option<u8> {
+/// The fields follow the program's name, which is in brackets and may hold any itself.
+fn stat(text: &[u8]) -> Option<Stat> {
     let end = text.iter().rposition(|byte| *byte == b')')?;
-    text.get(end + 2).copied()
+    let text = std::str::from_utf8(&text[end + 1..]).ok()?;
+    let mut fields = text.split_ascii_whitespace();
+    Some(Stat {
+        state: fields.next()?.bytes().next()?,
+        user: fields.nth(10)?.parse().ok()?,
+        kernel: fields.next()?.parse().ok()?,
+    })
 }
 
 #[cfg(test)]
@@ -149,8 +187,43 @@ mod tests {
         };
         assert_eq!(read, Some(wanted));
         assert_eq!(account(b"1 2\n"), None);
-        assert_eq!(state(b"77 (a) R b) S 1 2 3"), Some(b'S'));
-        assert_eq!(state(b"77 (cut"), None);
+        let wanted = Stat {
+            state: b'S',
+            user: 11,
+            kernel: 12,
+        };
+        let text = b"77 (a) R b) S 1 2 3 4 5 6 7 8 9 10 11 12 13";
+        assert_eq!((stat(text), stat(b"77 (cut")), (Some(wanted), None));
+    }
+
+    #[test]
+    fn a_thread_that_runs_only_in_the_kernel_or_waits_for_memory_is_not_served() {
+        let folder = tempfile::tempdir().unwrap();
+        let write = |name, text: String| fs::write(folder.path().join(name), text).unwrap();
+        write("schedstat", "0 0 0".into());
+        write("stat", String::new());
+        let mut thread = Thread::open(folder.path(), 0, 0).unwrap();
+        let looks = [
+            ('R', 1, 0, "running", true),
+            ('R', 1, 1, "running", true),
+            ('R', 1, 2, "running", false),
+            ('R', 1, 9, "running", false),
+            ('R', 2, 9, "running", true),
+            ('S', 2, 20, "271 0x1", true),
+            ('R', 2, 21, "running", true),
+            ('D', 2, 21, "75 0x1", true),
+            ('D', 2, 21, "-1 0x7ffd 0x55aa", false),
+        ];
+        for (ran, (state, user, kernel, call, is_served)) in (1..).zip(looks) {
+            write("schedstat", format!("{ran} 0 1"));
+            write(
+                "stat",
+                format!("7 (qemu) {state} 1 1 1 1 1 1 1 1 1 1 {user} {kernel} 0"),
+            );
+            write("syscall", call.into());
+            let seen = thread.sample(false).unwrap();
+            assert_eq!(seen != ThreadSample::Waiting, is_served, "look {ran}");
+        }
     }
 
     #[test]
