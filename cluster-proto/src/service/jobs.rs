@@ -159,9 +159,22 @@ tagged! {
             base: Option<u64>,
             /// What is sent.
             mode: ExportMode,
+            /// The part that is read; `None` for all of it. It needs a pool.
+            window: Option<ChunkWindow>,
             /// As for an import.
             cluster: u32,
         },
+    }
+}
+
+record! {
+    /// A part of a volume, in [chunks](super::contents::CHUNK). What lies beyond the volume's end is ignored.
+    #[derive(Copy)]
+    ChunkWindow {
+        /// The first chunk.
+        first: u32,
+        /// The chunk after the last.
+        end: u32,
     }
 }
 

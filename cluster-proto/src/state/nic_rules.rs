@@ -27,6 +27,10 @@ record! {
 }
 
 impl NicRules {
+    /// As a `vlan`, it leads nowhere: the NIC reaches only its board's DHCP server. IEEE 802.1Q keeps this number off
+    /// every wire. Since protocol version 7.
+    pub const NOWHERE: u16 = VLAN_MAX + 1;
+
     /// True if there is no exception.
     #[must_use]
     pub fn is_default(&self) -> bool {
@@ -42,6 +46,6 @@ impl NicRules {
             && (MULTICAST_MIN..=MULTICAST_MAX).contains(&multicast)
             && self
                 .vlan
-                .is_none_or(|vlan| (1..=VLAN_MAX).contains(&vlan) && !self.trunk)
+                .is_none_or(|vlan| (1..=Self::NOWHERE).contains(&vlan) && !self.trunk)
     }
 }

@@ -17,6 +17,9 @@ use super::{Loss, NotForwarded, Reach, Switch, Ticks, Untagged};
 use crate::frame::vlan::HeaderBuffer;
 use crate::frame::{Frame, MAX_WIRE, Mac, Offload, Vlan};
 
+/// A NIC in this VLAN neither sends nor receives, apart from its board's DHCP. IEEE 802.1Q reserves the number.
+const NOWHERE: Vlan = Vlan::new(4095);
+
 /// The closed VLANs, a bit for each number: a provider's is closed with the other of that number.
 pub(super) struct Closed([AtomicU64; Self::WORDS]);
 
@@ -112,6 +115,7 @@ impl Switch {
             from => self.vlans(from),
         };
         let vlan = match (nic, &tags[..]) {
+            (Vlans::One(NOWHERE), _) => return Err(NotForwarded::Lost(Loss::Tag)),
             (Vlans::One(vlan), [] | [Vlan::NONE]) => vlan,
             (Vlans::One(_), _) => return Err(NotForwarded::Lost(Loss::Tag)),
             (Vlans::Open, _) if is_closed => return Err(NotForwarded::Lost(Loss::Tag)),
@@ -157,7 +161,7 @@ impl Switch {
             left &= left - 1;
             let is_in = match self.vlans(port) {
                 Vlans::Open => !is_closed,
-                Vlans::One(its) => its == vlan,
+                Vlans::One(its) => its == vlan && its != NOWHERE,
                 Vlans::All => true,
             };
             ports |= u64::from(is_in) << port.0;

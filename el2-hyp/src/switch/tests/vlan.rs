@@ -102,6 +102,22 @@ fn a_vlan_has_tags_outside_and_none_within() {
 }
 
 #[test]
+fn a_nic_that_leads_nowhere_reaches_nobody_and_is_not_reached() {
+    let t = Tags::new();
+    let [cut_off, _] = [14, 15].map(|n| nic(&t.s, n, one(4095), Sources::Own));
+    for to in [Mac::BROADCAST, guest(0), guest(13), guest(15), outside(1)] {
+        assert_eq!(t.got(cut_off, &frame(to, guest(14))), BTreeMap::new());
+    }
+    for (from, source) in [(UPLINK, outside(1)), (t.trunk, guest(13))] {
+        for to in [Mac::BROADCAST, guest(14)] {
+            for bytes in [frame(to, source), in_vlan(&frame(to, source), 4095)] {
+                assert!(!t.got(from, &bytes).contains_key(&cut_off));
+            }
+        }
+    }
+}
+
+#[test]
 fn nobody_comes_into_a_vlan_from_without() {
     let t = Tags::new();
     let (s, ordinary, [a, _]) = (&t.s, t.s.nics[0], t.twenty);

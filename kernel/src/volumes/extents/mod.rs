@@ -282,12 +282,14 @@ impl<D: DiskDriver> Jobs for ExtentJobs<D> {
                 origin: Origin::Volume { name },
                 base: None,
                 mode: ExportMode::Verified,
+                window: None,
                 ..
             } => (VolumeTask::Read, name, 0),
             JobTask::Export {
                 origin: Origin::Volume { name },
                 base: None,
                 mode: ExportMode::Salvage,
+                window: None,
                 ..
             } => (VolumeTask::Salvage, name, 0),
             _ => return self.results.add(request.id, Err(JobError::NeedsPool)),

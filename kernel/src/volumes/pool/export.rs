@@ -1,7 +1,7 @@
 //! Walks a dataset, or its difference from a snapshot, and reads ahead what has to be sent.
 
 use cluster_proto::manifest::MAX_GUEST_VOLUMES;
-use cluster_proto::service::jobs::{ExportMode, JobError, Origin};
+use cluster_proto::service::jobs::{ChunkWindow, ExportMode, JobError, Origin};
 use cluster_proto::service::volume_stream::Record;
 use storage::dataset_info::find_snapshot;
 use storage::requests::{Client, Requests, Sectors};
@@ -28,6 +28,8 @@ pub struct Export {
     depth: usize,
     /// The next chunk to look at.
     cursor: u32,
+    /// The chunk at which the walk ends, unless the sources end before.
+    end: u32,
     /// A [`Record::Changed`] that has not been sent, and may still grow.
     changed: Option<Record>,
 }
@@ -70,12 +72,24 @@ impl Export {
             mode,
             depth,
             cursor: 0,
+            end: u32::MAX,
             changed: None,
         })
     }
 
+    /// Limits it to a part of what is read.
+    pub fn within(mut self, window: Option<ChunkWindow>) -> Self {
+        if let Some(ChunkWindow { first, end }) = window {
+            (self.cursor, self.end) = (first, end);
+        }
+        self
+    }
+
     /// The source of a chunk, and the chunk's first block there.
     fn locate(&self, mut chunk: u32) -> Option<(&Source, u32)> {
+        if chunk >= self.end {
+            return None;
+        }
         for source in &self.sources {
             match chunk.checked_sub(source.blocks.div_ceil(CHUNK_BLOCKS)) {
                 Some(rest) => chunk = rest,
@@ -109,6 +123,7 @@ impl Export {
         })?;
         // A chunk that is only partly a hole, or only partly unchanged, is sent whole.
         let whole_chunks = (changed.blocks().end.min(blocks) - first) / CHUNK_BLOCKS;
+        let whole_chunks = whole_chunks.min(self.end - self.cursor);
         match (changed, whole_chunks) {
             (Changed::ToZeros(_), 1..) if self.base.is_some() => {
                 self.note_change(whole_chunks, true)

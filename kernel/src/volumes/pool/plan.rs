@@ -189,8 +189,13 @@ impl Planner<'_> {
                 is_resumable: true,
             }),
             JobTask::Export {
-                origin, base, mode, ..
-            } => Export::new(self.pool(), &origin, base, mode, STREAM_DEPTH).map(Work::Export),
+                origin,
+                base,
+                mode,
+                window,
+                ..
+            } => Export::new(self.pool(), &origin, base, mode, STREAM_DEPTH)
+                .map(|export| Work::Export(export.within(window))),
         }
     }
 

@@ -262,6 +262,7 @@ impl Tool {
             origin,
             base,
             mode,
+            window: None,
             cluster: key().cluster,
         })
     }
