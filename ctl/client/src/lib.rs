@@ -46,6 +46,7 @@
 //! | queries | [`status`], [`why`], [`events`], [`metrics`], [`inventory`] |
 //! | boards and guests | [`boards`], [`guests`], [`migrate`], [`scheduling`], [`protection`], [`replicas`] |
 //! | guests' files and data | [`create`], [`clone`], [`volumes`], [`snapshots`], [`templates`], [`save`], [`restore`] |
+//! | after a loss | [`backup`], [`kept_config`] |
 //! | inside a guest | [`guest_agent`] |
 //! | the whole cluster | [`startup`], [`power`], [`apply`], [`lock`], [`upgrade`] |
 //! | load balancing | [`services`], [`groups`] |
@@ -56,6 +57,7 @@
 extern crate self as hearth_client;
 
 pub mod apply;
+pub mod backup;
 pub mod boards;
 mod bulk;
 pub mod clock;
@@ -76,6 +78,7 @@ pub mod guest_agent;
 pub mod guests;
 pub mod ids;
 pub mod inventory;
+pub mod kept_config;
 mod load;
 pub mod lock;
 pub mod metrics;

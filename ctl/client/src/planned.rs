@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::words::listed;
-use crate::{Client, Code, Done, Error, Preview, Result, Wait};
+use crate::{Code, Done, Environment, Error, Preview, Result, Wait};
 
 /// A request, and what carrying it out does and destroys.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -56,7 +56,7 @@ impl<R> Planned<R> {
 
 /// The last check before an execution changes anything: it has not been cancelled, and the `planned` losses cover all
 /// `actual` ones.
-pub(crate) fn authorize(client: &Client, planned: &[Loss], actual: &[Loss]) -> Result<()> {
+pub(crate) fn authorize(client: &Environment, planned: &[Loss], actual: &[Loss]) -> Result<()> {
     if client.is_cancelled() {
         return Err(refusal(Code::Cancelled, "cancelled"));
     }
@@ -135,6 +135,8 @@ pub enum LossKind {
     Group,
     /// A service and its connections.
     Service,
+    /// Backups in a repository.
+    Backup,
     /// A file on the client's machine.
     File,
 }

@@ -159,6 +159,16 @@ pub struct TrialPolicy {
     pub timeout: Duration,
 }
 
+impl Default for TrialPolicy {
+    fn default() -> Self {
+        Self {
+            interval: Some(seconds(7 * DAY)),
+            line: "login:".into(),
+            timeout: seconds(10 * MINUTE),
+        }
+    }
+}
+
 /// How one guest is backed up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupPolicy {
@@ -182,6 +192,25 @@ pub struct BackupConfig {
 }
 
 impl BackupConfig {
+    /// For a repository whose configuration is not at hand: nothing is due, and every backup stays.
+    pub fn for_reading(repository: RepositoryConfig) -> Self {
+        let policy = BackupPolicy {
+            repository,
+            schedule: Schedule::Manual,
+            keep: Retention {
+                last: u32::MAX,
+                daily: 0,
+                weekly: 0,
+                monthly: 0,
+            },
+            trial: TrialPolicy::default(),
+        };
+        Self {
+            default: Some(policy),
+            guests: BTreeMap::new(),
+        }
+    }
+
     /// How that guest is backed up, if it is.
     pub fn policy(&self, guest: &str) -> Option<&BackupPolicy> {
         self.guests
@@ -351,11 +380,7 @@ fn read_retention(keys: &mut Keys<'_, '_, '_>, inherited: Option<Retention>) -> 
 }
 
 fn read_trial(keys: &mut Keys<'_, '_, '_>, inherited: Option<&TrialPolicy>) -> TrialPolicy {
-    let otherwise = inherited.cloned().unwrap_or(TrialPolicy {
-        interval: Some(seconds(7 * DAY)),
-        line: "login:".into(),
-        timeout: seconds(10 * MINUTE),
-    });
+    let otherwise = inherited.cloned().unwrap_or_default();
     let interval = keys.parsed("trial", "trial = \"weekly\"", |text| match text {
         "daily" => Ok(Some(seconds(DAY))),
         "weekly" => Ok(Some(seconds(7 * DAY))),

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use hearth_common::report::Failure;
 
-use super::content::{Content, Packaging, Unusable, Use};
+use super::content::{Content, Packaging, ReadAt, Unusable, Use};
 
 /// An image of a disk, raw or qcow2, which holds something.
 pub struct DiskImage {
@@ -53,6 +53,15 @@ impl DiskImage {
             path: path.to_path_buf(),
             packaging: None,
         })
+    }
+
+    /// A raw image of `length` bytes that `reader` supplies. Messages call it `name`.
+    pub fn from_reader(name: &str, length: u64, reader: Box<dyn ReadAt>) -> Self {
+        Self {
+            content: Content::elsewhere(reader, length),
+            path: name.into(),
+            packaging: None,
+        }
     }
 
     /// What the operator should know of it.

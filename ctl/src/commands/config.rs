@@ -1,13 +1,78 @@
 //! `hearth config`.
 
-use hearth_client::{Code, Result};
+use std::net::SocketAddrV4;
+use std::path::PathBuf;
 
-use super::Output;
+use hearth_client::kept_config::{PullRequest, pull};
+use hearth_client::{Environment, Result};
+use hearth_common::report::EXIT_CODES;
 
-/// Not built yet.
+use super::target::{environment_for, parse_address};
+use super::{Output, cancel_on_interrupt, cancel_token};
+use crate::render;
+
+/// Get a lost configuration back from its cluster.
 #[derive(clap::Args)]
-pub struct Arguments {}
+#[command(after_long_help = EXIT_CODES)]
+pub struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+}
 
-pub fn run(_: &Arguments) -> Result<Output> {
-    Err(Code::Failed.error("`hearth config` is not built yet"))
+#[derive(clap::Subcommand)]
+enum Command {
+    /// Write the configuration that was applied last, its lock, and the kernels and images that it names.
+    ///
+    /// It needs only the key. No file is replaced. Files that were outside the configuration's folder go into files/,
+    /// and their paths are changed to match. Passwords, webhooks' URLs and the images that volumes were made from are
+    /// not in the cluster.
+    Pull {
+        /// The cluster's name.
+        name: String,
+        /// The address of one of its boards; may be given several times.
+        #[arg(long, required = true, value_name = "ADDRESS[:PORT]", value_parser = address)]
+        from: Vec<SocketAddrV4>,
+        /// The cluster's key.
+        #[arg(long, value_name = "FILE", default_value = "cluster.key")]
+        key: PathBuf,
+        /// The configuration to write; the other files go beside it.
+        #[arg(long, value_name = "FILE", default_value = "cluster.toml")]
+        to: PathBuf,
+        /// The lab that runs the boards; by default this machine's network is used.
+        #[arg(long, value_name = "LAB", env = "HEARTH_LAB")]
+        lab: Option<String>,
+    },
+}
+
+fn address(text: &str) -> Result<SocketAddrV4, &'static str> {
+    parse_address(text).ok_or("write it like this: 10.7.0.1, or 10.7.0.1:7266")
+}
+
+/// Pulls a configuration.
+pub fn run(arguments: &Arguments) -> Result<Output> {
+    let Command::Pull {
+        name,
+        from,
+        key,
+        to,
+        lab,
+    } = &arguments.command;
+    let request = PullRequest {
+        cluster: name.clone(),
+        from: from.clone(),
+        key: key.clone(),
+        to: if to.is_dir() {
+            to.join("cluster.toml")
+        } else {
+            to.clone()
+        },
+    };
+    let environment = Environment {
+        progress: render::progress::to_stderr(),
+        cancel: cancel_token(),
+        ..environment_for(lab.clone())
+    };
+    cancel_on_interrupt()?;
+    let pulled = pull(&request, environment)?;
+    Ok(Output::of(&pulled).failed_if(!pulled.missing.is_empty()))
 }

@@ -43,12 +43,16 @@ pub struct Target {
 
 /// `BOARD=ADDRESS`, perhaps with a port.
 fn parse_board_address(text: &str) -> Result<(String, SocketAddrV4), String> {
-    let parts = text.split_once('=').and_then(|(board, address)| {
-        let whole = address.parse().ok();
-        let bare = || Some(SocketAddrV4::new(address.parse::<Ipv4Addr>().ok()?, PORT));
-        Some((board.to_string(), whole.or_else(bare)?))
-    });
+    let parts = text.split_once('=');
+    let parts =
+        parts.and_then(|(board, address)| Some((board.to_string(), parse_address(address)?)));
     parts.ok_or_else(|| "write it like this: alpha=10.7.0.1, or alpha=10.7.0.1:7266".to_string())
+}
+
+/// A board's address, perhaps with a port.
+pub fn parse_address(text: &str) -> Option<SocketAddrV4> {
+    let bare = || Some(SocketAddrV4::new(text.parse::<Ipv4Addr>().ok()?, PORT));
+    text.parse().ok().or_else(bare)
 }
 
 impl Target {

@@ -1,5 +1,6 @@
 //! The client library's answers and progress events as text. Nothing here talks to a cluster.
 
+pub mod backups;
 mod events;
 mod groups;
 mod migrate;

@@ -12,6 +12,7 @@ use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{Digest, Reason, ReplicaObstacle};
 
 use crate::disk::Disk;
+use crate::export::Export;
 use crate::import::Import;
 use crate::jobs::DiskJobs;
 
@@ -86,6 +87,7 @@ pub struct FakeBoard {
     /// Takes the place of that disk. Survives a reboot.
     pub jobs: Option<Box<dyn DiskJobs>>,
     pub(crate) import: Option<Import>,
+    pub(crate) export: Option<Export>,
     /// The damage that it has found on its disk. Survives a reboot.
     pub damage: DamageLog,
 }

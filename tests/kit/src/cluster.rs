@@ -246,6 +246,9 @@ impl Cluster {
             }
             Some(board) if datagram.to.port == BULK_PORT => {
                 let (fake, key) = (&mut self.boards[board], &self.specs[board].setup.key);
+                if let Some(export) = &mut fake.export {
+                    export.receive(self.now, key, bytes);
+                }
                 if let Some(jobs) = &fake.jobs {
                     jobs.receive(bytes);
                 } else if let (Some(import), Some(disk)) = (&mut fake.import, &mut fake.disk)
@@ -269,11 +272,22 @@ impl Cluster {
 
     fn poll_board(&mut self, board: usize) {
         let now = self.now;
+        let from = Endpoint {
+            port: BULK_PORT,
+            ..self.network.endpoints()[board]
+        };
+        let FakeBoard { export, disk, .. } = &mut self.boards[board];
+        if let Some((export, pool)) = export
+            .as_mut()
+            .zip(disk.as_mut().and_then(|it| it.pool.as_mut()))
+        {
+            let to = Destination::One(export.tool);
+            export.poll(now, &self.specs[board].setup.key, &mut |frame| {
+                pool.exported_bytes += frame.len();
+                self.network.send(now, from, to, frame);
+            });
+        }
         if let Some(jobs) = &self.boards[board].jobs {
-            let from = Endpoint {
-                port: BULK_PORT,
-                ..self.network.endpoints()[board]
-            };
             jobs.poll(now, &mut |to, frame| {
                 self.network.send(now, from, Destination::One(to), frame)
             });

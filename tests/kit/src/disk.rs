@@ -55,6 +55,10 @@ pub struct Pool {
     pub report: DiskReport,
     /// Selects the jobs that fail.
     pub fails: Option<fn(&JobTask) -> bool>,
+    /// The chunks that fail their checksums when they are exported, in whichever volume.
+    pub damaged_chunks: BTreeSet<u32>,
+    /// The bytes of all frames that its exports have sent.
+    pub exported_bytes: usize,
     /// Changes to running guests' volumes that their other copies have yet to get.
     pub(crate) unreplicated: BTreeMap<GuestId, Vec<JobTask>>,
 }
@@ -65,6 +69,8 @@ impl Default for Pool {
             templates: Vec::new(),
             report: DiskReport::new(DiskFormat::Pool),
             fails: None,
+            damaged_chunks: BTreeSet::new(),
+            exported_bytes: 0,
             unreplicated: BTreeMap::new(),
         }
     }
@@ -220,11 +226,13 @@ impl Disk {
                 let replacement = self.volumes.remove(request.others[0].as_str());
                 let is_thin = replacement.is_some_and(|it| it.is_thin);
                 self.put(&request.others[1], former);
+                let snapshots = self.volumes[&name].snapshots.clone();
                 self.volumes.insert(
                     name,
                     Volume {
                         bytes,
                         is_thin,
+                        snapshots,
                         ..Volume::default()
                     },
                 );

@@ -30,6 +30,7 @@ use cluster_proto::state::types::{Digest, Protection, Reason, ReplicaObstacle};
 use crate::FullState;
 use crate::board::{FakeBoard, FakeGuest, OutgoingMigration, StoredImage};
 use crate::disk::Disk;
+use crate::export::Export;
 use crate::import::Import;
 use crate::network::{BULK_PORT, address_of};
 use crate::script::{CONSOLE_OUTPUT, Migrations, PowerButton, Script, Standbys};
@@ -437,10 +438,20 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
                 resume: ResumePoint::default(),
             };
         }
+        if let (true, Destination::One(tool)) = (has_streams, tool)
+            && let Some(export) = Export::new(request, tool, disk)
+        {
+            self.board.export.take_if(|it| it.job != request.id);
+            return export.map_or_else(JobStatus::from, |export| {
+                self.board.export.get_or_insert(export);
+                JobStatus::Running { done: 0 }
+            });
+        }
         disk.run_job(request)
     }
 
     fn cancel_job(&mut self, id: u64) -> JobStatus {
+        self.board.export.take_if(|it| it.job == id);
         self.board
             .jobs
             .as_ref()

@@ -18,6 +18,7 @@
 mod board;
 mod cluster;
 mod disk;
+mod export;
 mod host;
 mod images;
 mod import;
@@ -26,6 +27,7 @@ mod network;
 mod operator;
 mod pool;
 mod replicas;
+mod restic;
 mod script;
 mod shared;
 mod spec;
@@ -42,6 +44,7 @@ pub use disk::{Disk, Pool, Snapshot, Volume};
 pub use images::truncated_qcow2;
 pub use jobs::DiskJobs;
 pub use network::{Datagram, Network, board_endpoint};
+pub use restic::{REPOSITORY_PASSWORD, create_repository};
 pub use script::{
     CONSOLE_OUTPUT, Consoles, Migrations, PowerButton, Resync, Script, Standbys, Switches,
 };

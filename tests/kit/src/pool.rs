@@ -239,7 +239,7 @@ impl Disk {
     }
 }
 
-fn contents<'a>(
+pub(crate) fn contents<'a>(
     pool: &'a Pool,
     volumes: &'a BTreeMap<String, Volume>,
     origin: &Origin,

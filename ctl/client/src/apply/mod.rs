@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 use crate::load::check_configuration;
 use crate::planned::{Loss, authorize, stale_plan};
 use crate::volumes::provision::Compared;
-use crate::{Client, Code, Plan, Preview, Result, WithCode as _, lock};
+use crate::{Client, Code, Plan, Preview, Result, WithCode as _, kept_config, lock};
 use prepare::Prepared;
 
 pub(crate) use images::upload_lost;
@@ -124,6 +124,6 @@ impl Plan for ApplyPlan {
             return Err(stale_plan(change));
         }
         authorize(client, &self.destroys, &prepared.losses())?;
-        prepared.run(client)
+        prepared.run(client).inspect(|_| kept_config::keep(client))
     }
 }

@@ -150,7 +150,7 @@ fn kernel_address(command_line: &str) -> Option<NicAddress> {
     .filter(NicAddress::is_valid)
 }
 
-fn random_mac() -> Result<Mac> {
+pub fn random_mac() -> Result<Mac> {
     let mut octets = [LOCAL_UNICAST; 6];
     octets[1..].copy_from_slice(&secret::random_number().code(Code::Failed)?.to_le_bytes()[..5]);
     Ok(Mac::new(octets).expect("the first byte makes it valid"))

@@ -44,7 +44,7 @@ impl CloneDefinition {
         let volumes = original
             .volumes
             .iter()
-            .map(|it| clone_name(it, original, name.as_str()));
+            .map(|it| clone_name(it, (&original.name, &original.volumes), name.as_str()));
         let mut volumes = volumes.collect::<Result<Vec<_>>>()?;
         if guest.machine.has_firmware() {
             guest.machine.uuid = Uuid::random().code(Code::Failed)?.0;
@@ -138,9 +138,13 @@ fn definition_of(client: &mut Client, original: &GuestVolumes) -> Result<GuestDe
 }
 
 /// For a clone `test` of `nas`, both `nas-data` and `data` become `test-data`, unless `nas` has both.
-fn clone_name(volume: &Label, original: &GuestVolumes, clone: &str) -> Result<Label> {
-    let stem = volume.as_str().strip_prefix(&format!("{}-", original.name));
-    let stem = stem.filter(|stem| original.volumes.iter().all(|it| it.as_str() != *stem));
+pub fn clone_name(
+    volume: &Label,
+    (original, volumes): (&str, &[Label]),
+    clone: &str,
+) -> Result<Label> {
+    let stem = volume.as_str().strip_prefix(&format!("{original}-"));
+    let stem = stem.filter(|stem| volumes.iter().all(|it| it.as_str() != *stem));
     let name = format!("{clone}-{}", stem.unwrap_or(volume.as_str()));
     volume_name(&name).map_err(|error| {
         error.map_message(|why| format!("its volume would be called {name}, but {why}"))
@@ -148,7 +152,7 @@ fn clone_name(volume: &Label, original: &GuestVolumes, clone: &str) -> Result<La
 }
 
 /// Names the UEFI variables, which come last, as a configuration would, so that `apply` can take the clone over.
-fn name_variables(originals: &[Label], clones: &mut [Label]) {
+pub fn name_variables(originals: &[Label], clones: &mut [Label]) {
     let derived = |volume: &Label| Label::new(variables_name(volume.as_str())?.as_str());
     let namesake = originals
         .iter()
@@ -161,7 +165,7 @@ fn name_variables(originals: &[Label], clones: &mut [Label]) {
     }
 }
 
-fn manifest_name(name: &Label) -> Result<Name> {
+pub fn manifest_name(name: &Label) -> Result<Name> {
     Name::new(name.as_str())
         .map_err(|why| why.to_string())
         .code(Code::InvalidRequest)

@@ -3,8 +3,8 @@
 //! `definition` derives the clone's configuration, `addresses` gives it its own place on the network, and `volumes`
 //! clones its data. A clone that fails or is cancelled leaves nothing behind.
 
-mod addresses;
-mod definition;
+pub(crate) mod addresses;
+pub(crate) mod definition;
 mod volumes;
 
 use std::net::Ipv4Addr;

@@ -362,7 +362,16 @@ impl Client {
 
     /// Queries the devices with which that board would start the guest; `None` if it does not answer.
     pub fn device_spec(&mut self, board: BoardId, guest: GuestId) -> Result<Option<DeviceSpec>> {
-        let reported = self.query(
+        Ok(self.ask_device_spec(board, guest)?.flatten())
+    }
+
+    /// The same, with an outer `None` if the board does not answer.
+    pub(crate) fn ask_device_spec(
+        &mut self,
+        board: BoardId,
+        guest: GuestId,
+    ) -> Result<Option<Option<DeviceSpec>>> {
+        self.query(
             board,
             &ServiceMessage::AskGear { guest },
             |message| match message {
@@ -372,8 +381,7 @@ impl Client {
                 } if of == guest => Some(DeviceSpec::get(&mut Reader::new(device_spec)).ok()),
                 _ => None,
             },
-        );
-        Ok(reported?.flatten())
+        )
     }
 
     /// Sends a service message repeatedly until `answer` accepts a reply from that board; `None` after a short timeout.

@@ -1,5 +1,7 @@
 //! Connects to a cluster, also while its key is being rotated or `cluster.lock` is missing.
 
+use std::net::SocketAddrV4;
+
 use cluster_proto::ids::BoardId;
 use cluster_proto::manifest::MAX_BOARDS;
 use cluster_proto::service::ServiceMessage;
@@ -62,11 +64,8 @@ impl Client {
         for (board, address) in boards.filter(|it| it.1.is_some()) {
             probe.outline.boards = vec![board.clone(); MAX_BOARDS];
             for key in keys.iter().flatten() {
-                probe.addresses = vec![*address; MAX_BOARDS];
-                if let Some(number) =
-                    Self::new(&probe, key, &self.environment)?.answering_number()?
-                {
-                    probe.addresses.fill(None);
+                if let Some(number) = Self::greet(&probe, *address, key, &self.environment)? {
+                    probe.addresses = vec![None; MAX_BOARDS];
                     probe.addresses[number.at()] = *address;
                     return Self::new(&probe, key, &self.environment)?.view();
                 }
@@ -76,11 +75,35 @@ impl Client {
         self.view()
     }
 
-    /// The first board number under which anything answers.
-    fn answering_number(&mut self) -> Result<Option<BoardId>> {
-        self.answering()?;
+    /// The number of the board at `address`, if one of this cluster answers there. `config` has [`MAX_BOARDS`] boards.
+    pub(crate) fn number_at(
+        config: &ClusterConfig,
+        address: SocketAddrV4,
+        environment: &Environment,
+    ) -> Result<Option<BoardId>> {
+        for key in [Some(config.key), config.former_key].iter().flatten() {
+            if let Some(number) = Self::greet(config, Some(address), key, environment)? {
+                return Ok(Some(number));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The first board number under which anything answers at `address`.
+    fn greet(
+        config: &ClusterConfig,
+        address: Option<SocketAddrV4>,
+        key: &[u8; 32],
+        environment: &Environment,
+    ) -> Result<Option<BoardId>> {
+        let probe = ClusterConfig {
+            addresses: vec![address; MAX_BOARDS],
+            ..config.clone()
+        };
+        let mut client = Self::new(&probe, key, environment)?;
+        client.answering()?;
         for number in (0..).map(BoardId).take(MAX_BOARDS) {
-            if self.send(number, &ServiceMessage::AskTime {})? {
+            if client.send(number, &ServiceMessage::AskTime {})? {
                 return Ok(Some(number));
             }
         }

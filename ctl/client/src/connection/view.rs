@@ -46,6 +46,7 @@ impl BoardReport {
 }
 
 /// The cluster as a client has seen it at one instant.
+#[derive(Clone)]
 pub struct ClusterView {
     /// The cluster state, as far as `source` has applied the log.
     pub state: Box<FullClusterState>,

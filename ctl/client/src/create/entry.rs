@@ -4,7 +4,7 @@ use cluster_proto::guest_from_manifest::{
     default_device_spec, device_spec_of, guest_spec, guest_volume, replica_rules,
 };
 use cluster_proto::ids::{BoardSet, GuestId};
-use cluster_proto::manifest::{Guest, ImageNumber, MachineOptions, Nic, addresses_of};
+use cluster_proto::manifest::{Guest, Image, ImageNumber, MachineOptions, Nic, addresses_of};
 use cluster_proto::state::types::{
     self, Digest, GuestSpec, Manager, Operation, Protection, ReplicaRules, Volume,
     VolumeOptionList, Wanted,
@@ -90,16 +90,19 @@ pub fn rehearse_guest(
     files: &GuestFiles,
     purpose: Purpose,
 ) -> Result<GuestId> {
-    // The images are not uploaded yet.
     for found in files.all() {
-        let (digest, size) = (found.image.digest.0, found.image.length.into());
-        let held = BoardSet(0);
-        if !goal.images.iter().any(|it| it.digest == digest) {
-            // If the table is full, creating the guest fails below.
-            let _ = goal.images.push(types::Image { digest, size, held });
-        }
+        assume_image(goal, &found.image);
     }
     GuestEntry::of(files).submit(&mut |it| rehearse(goal, it), purpose)
+}
+
+/// Enters an image that is not uploaded yet into a private copy of the cluster state.
+pub fn assume_image(goal: &mut FullClusterState, image: &Image) {
+    let (digest, size, held) = (image.digest.0, image.length.into(), BoardSet(0));
+    if !goal.images.iter().any(|it| it.digest == digest) {
+        // If the table is full, creating the guest fails.
+        let _ = goal.images.push(types::Image { digest, size, held });
+    }
 }
 
 pub fn spec_of(files: &GuestFiles) -> Result<GuestSpec> {

@@ -261,6 +261,10 @@ impl Prepared {
                     manager: Manager::File,
                 },
             )?;
+            // Otherwise a configuration that is pulled would remove this guest.
+            if view.state.configuration().is_some() {
+                crate::kept_config::keep(client);
+            }
         }
         let (name, path) = (&self.files.guest.name, path.display());
         let is_durable = view

@@ -1,5 +1,9 @@
-//! Reads a small image from a board, with the requests that boards use among themselves.
+//! Reads an image from a board, with the requests that boards use among themselves.
 
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
 use std::time::Duration;
 
 use cluster_proto::ids::BoardId;
@@ -7,7 +11,7 @@ use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::fetch::{Fetch, State, Store};
 use cluster_proto::state::types::{Digest, Image};
 
-use crate::{Client, ClusterView, Code, Result};
+use crate::{Client, ClusterView, Code, Error, Result};
 
 /// The largest image that is read into memory. Firmware and seeds are smaller.
 const MAX_BYTES: u64 = 16 << 20;
@@ -27,37 +31,81 @@ impl Store for Buffer {
     }
 }
 
-/// The bytes of an image, checked against its digest. Fails with [`Code::NotFound`] if no answering board holds it.
-pub fn download(client: &mut Client, view: &ClusterView, digest: &Digest) -> Result<Vec<u8>> {
-    let mut code = Code::NotFound;
-    if let Some(image) = view
-        .state
-        .images
-        .iter()
-        .find(|it| it.digest == *digest && (1..=MAX_BYTES).contains(&it.size))
-    {
-        let boards = Vec::from_iter(
-            image
-                .holders()
-                .iter()
-                .filter(|it| view.report(*it).is_some()),
-        );
-        for board in boards.repeat(ATTEMPTS) {
-            code = Code::Unreachable;
-            if let Some(bytes) = from_board(client, board, image)? {
-                return Ok(bytes);
-            }
+/// A file, and the first error in writing it.
+struct FileStore<'a>(&'a File, io::Result<()>);
+
+impl Store for FileStore<'_> {
+    fn write(&mut self, _: &Digest, from: u32, bytes: &[u8]) {
+        if self.1.is_ok() {
+            self.1 = self.0.write_all_at(bytes, from.into());
         }
     }
-    Err(code.error("no board supplies a guest's firmware or cloud-init seed: see `hearth status`, and try again"))
+
+    fn read(&self, _: &Digest, from: u32, to: &mut [u8]) -> bool {
+        self.0.read_exact_at(to, from.into()).is_ok()
+    }
 }
 
-fn from_board(client: &mut Client, board: BoardId, image: &Image) -> Result<Option<Vec<u8>>> {
+/// The bytes of an image, checked against its digest. Fails with [`Code::NotFound`] if no answering board holds it.
+pub fn download(client: &mut Client, view: &ClusterView, digest: &Digest) -> Result<Vec<u8>> {
+    let image = find(view, digest, MAX_BYTES).ok_or_else(|| unavailable(Code::NotFound))?;
+    let mut buffer = Buffer(vec![0; image.size as usize]);
+    from_any_board(client, view, image, &mut buffer).map(|()| buffer.0)
+}
+
+/// The same for an image of any size, which is written to an empty file. It must be open for reading too.
+pub fn download_to(
+    client: &mut Client,
+    view: &ClusterView,
+    digest: &Digest,
+    (file, path): (&File, &Path),
+) -> Result<()> {
+    let image = find(view, digest, u32::MAX.into()).ok_or_else(|| unavailable(Code::NotFound))?;
+    let mut store = FileStore(file, Ok(()));
+    let fetched = from_any_board(client, view, image, &mut store);
+    store.1.map_err(|error| Error::file("write", path, error))?;
+    fetched
+}
+
+fn find<'a>(view: &'a ClusterView, digest: &Digest, max_bytes: u64) -> Option<&'a Image> {
+    let mut images = view.state.images.iter();
+    images.find(|it| it.digest == *digest && (1..=max_bytes).contains(&it.size))
+}
+
+fn unavailable(code: Code) -> Error {
+    code.error(
+        "no board supplies an image that a guest starts from: see `hearth status`, and try again",
+    )
+}
+
+fn from_any_board(
+    client: &mut Client,
+    view: &ClusterView,
+    image: &Image,
+    store: &mut impl Store,
+) -> Result<()> {
+    let answers = |board: &BoardId| view.report(*board).is_some();
+    let boards = Vec::from_iter(image.holders().iter().filter(answers));
+    for board in boards.repeat(ATTEMPTS) {
+        if from_board(client, board, image, store)? {
+            return Ok(());
+        }
+    }
+    Err(unavailable(match boards.is_empty() {
+        true => Code::NotFound,
+        false => Code::Unreachable,
+    }))
+}
+
+/// Returns true if all of the image has arrived, and matches its digest.
+fn from_board(
+    client: &mut Client,
+    board: BoardId,
+    image: &Image,
+    store: &mut impl Store,
+) -> Result<bool> {
     let mut fetch = Fetch::new(image.digest, image.size as u32, client.now());
-    let (mut buffer, meter) = (
-        Buffer(vec![0; image.size as usize]),
-        client.meter("reading an image from a board"),
-    );
+    let meter = client.meter("reading an image from a board");
     while !fetch.is_stuck(client.now()) {
         if client.is_cancelled() {
             return Err(Code::Cancelled.error("cancelled while reading an image from a board"));
@@ -75,12 +123,12 @@ fn from_board(client: &mut Client, board: BoardId, image: &Image) -> Result<Opti
         }) = ServiceMessage::get(&message)
             && digest == image.digest
         {
-            match fetch.take(number, bytes, client.now(), &mut buffer) {
+            match fetch.take(number, bytes, client.now(), store) {
                 State::Going => {}
-                State::Whole => return Ok(Some(buffer.0)),
+                State::Whole => return Ok(true),
                 State::Wrong => break,
             }
         }
     }
-    Ok(None)
+    Ok(false)
 }

@@ -1,7 +1,7 @@
 //! The firmware and the seed of a guest that starts by UEFI. Neither has a file that the configuration names, so they
 //! are read back from the boards: to save the guest, to find its user, and to keep its [`pins`].
 
-mod download;
+pub mod download;
 pub mod pins;
 
 use cluster_proto::ids::GuestId;

@@ -43,6 +43,23 @@ pub fn claimed_addresses(
     }
 }
 
+/// True if the guest's agent has answered. The board asks it in the background, so this is worth repeating.
+pub fn is_answering(client: &mut Client, view: &ClusterView, guest: GuestId) -> Result<bool> {
+    let Some(port) = AgentPort::open(view, guest)? else {
+        return Ok(false);
+    };
+    let deadline = client.deadline(TIMEOUT);
+    loop {
+        let reply = port.ask(client, GuestAgentCommand::Interfaces, 0)?;
+        match reply.map(|it| it.status) {
+            Some(GuestAgentStatus::Done) => return Ok(true),
+            Some(GuestAgentStatus::Pending)
+                if !deadline.has_passed() && !client.pause(POLL_INTERVAL) => {}
+            _ => return Ok(false),
+        }
+    }
+}
+
 /// Returns the agent's answer, which is empty if none will come; or `None` if it is worth asking again.
 fn read_interfaces(client: &mut Client, port: &AgentPort) -> Result<Option<Vec<u8>>> {
     let (mut answer, mut serial) = (Vec::new(), None);

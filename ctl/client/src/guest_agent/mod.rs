@@ -7,7 +7,7 @@ pub mod answers;
 mod freeze;
 mod port;
 
-pub(crate) use addresses::claimed_addresses;
+pub(crate) use addresses::{claimed_addresses, is_answering};
 pub use answers::ClaimedAddress;
 pub use freeze::FreezeOutcome;
 pub(crate) use freeze::while_frozen;

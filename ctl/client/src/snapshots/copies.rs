@@ -15,6 +15,9 @@ use crate::volumes::{Disk, SnapshotInfo, VolumeInfo, source};
 use crate::words::listed;
 use crate::{Client, ClusterView, Code, Error, Result};
 
+/// How the names of backups' snapshots begin. No other snapshot may have such a name.
+pub const BACKUP_PREFIX: &str = "auto-backup";
+
 /// The volumes that a guest writes to, as the boards list them.
 pub struct GuestVolumes {
     pub view: ClusterView,
@@ -184,12 +187,23 @@ impl GuestVolumes {
                 "only boards name snapshots `{DIVERGED_PREFIX}…`, to report lost writes: choose another name"
             )));
         }
+        if name.as_str().starts_with(BACKUP_PREFIX) {
+            return Err(Code::InvalidRequest.error(format!(
+                "backups name their snapshots `{BACKUP_PREFIX}…`, and delete them: choose another name"
+            )));
+        }
         if self.snapshots().any(|it| it.name == name.as_str()) {
             return Err(Code::AlreadyExists.error(format!(
                 "{guest} has a snapshot {name} already: choose another name, or delete it first (`hearth guest \
                  snapshot {guest} {name} --delete`)"
             )));
         }
+        self.check_snapshot_count(board)
+    }
+
+    /// Checks that the copy on `board` can get one more snapshot.
+    pub fn check_snapshot_count(&self, board: BoardId) -> Result<()> {
+        let guest = &self.name;
         if self.on(board).any(|it| it.snapshots.len() >= MAX_SNAPSHOTS) {
             return Err(Code::NoSpace.error(format!(
                 "{guest} has {MAX_SNAPSHOTS} snapshots, and this takes another: delete one first (`hearth guest \

@@ -194,7 +194,7 @@ pub(crate) fn take(
 }
 
 /// A guest that was started between two boards' jobs may have given one snapshot different contents on each.
-pub(super) fn check_not_started(client: &mut Client, before: &GuestVolumes) -> Result<()> {
+pub(crate) fn check_not_started(client: &mut Client, before: &GuestVolumes) -> Result<()> {
     let epoch = |view: &ClusterView| view.state.epoch(before.guest);
     if before.view.is_owned(before.guest) || epoch(&client.view()?) == epoch(&before.view) {
         return Ok(());

@@ -25,7 +25,7 @@ pub fn clean_up(client: &mut Client, view: &ClusterView, names: &[Label], board:
 }
 
 /// Removes an unused volume if it exists. Its board may first have to learn that it is unused, or finish another job.
-fn remove_when_released(
+pub fn remove_when_released(
     client: &mut Client,
     view: &ClusterView,
     name: &Label,
@@ -34,7 +34,7 @@ fn remove_when_released(
     let deadline = client.deadline(RELEASE_TIMEOUT);
     loop {
         let disk = disk(client, view, board)?.ok_or_else(|| no_disk(view, board))?;
-        let removed = match disk.volume(name) {
+        let removed = match disk.volume_or_remains(name) {
             None => return Ok(()),
             Some(it) if it.used => {
                 Err(Code::Busy.error(format!("{} still uses {name}", disk.board)))

@@ -8,7 +8,7 @@ use std::time::Duration;
 use cluster_proto::bulk::frame::Body;
 use cluster_proto::bulk::{MIN_WINDOW, Receiver};
 use cluster_proto::service::contents::CHUNK;
-use cluster_proto::service::jobs::{ExportMode, JobError, JobStatus, JobTask, Origin};
+use cluster_proto::service::jobs::{ChunkWindow, ExportMode, JobError, JobStatus, JobTask, Origin};
 use cluster_proto::service::volume_stream::{Decoder, Record, TIMEOUT, is_zero, stream_of};
 use el2_hyp::volume::Label;
 use schemars::JsonSchema;
@@ -76,6 +76,9 @@ pub enum Dataset {
     Template,
 }
 
+/// Takes each record's offset and length in bytes, and its data, which is a whole chunk or empty.
+type Sink<'a> = dyn FnMut(u64, u64, &[u8]) -> Result<()> + 'a;
+
 /// What to read.
 pub struct Download<'a> {
     pub name: &'a Label,
@@ -88,7 +91,8 @@ pub struct Download<'a> {
 }
 
 impl Download<'_> {
-    /// Writes the data to `to`. With a base, it returns the ranges that differ, in order.
+    /// Writes the data to `to`. It returns the ranges that differ from a base, in order; without one, and in the mode
+    /// `Ranges`, those that hold data.
     pub fn run(
         &self,
         client: &mut Client,
@@ -103,19 +107,62 @@ impl Download<'_> {
         client: &mut Client,
         to: Option<&Destination<'_>>,
     ) -> Result<Result<Vec<ChangedRange>>> {
+        let size = self.copy.bytes;
+        to.map_or(Ok(()), |to| to.extend(size))?;
+        let meter = client.meter(format!("reading {}", self.name));
+        let ranges = self.stream(client, None, &mut |offset, bytes, data| {
+            meter.show_part(offset + bytes, size);
+            to.filter(|_| !is_zero(data))
+                .map_or(Ok(()), |to| to.write(offset, data, size))
+        })?;
+        if ranges.is_ok() {
+            to.map_or(Ok(()), Destination::sync)?;
+        }
+        Ok(ranges)
+    }
+
+    /// Fills `buffer` with the bytes from `offset` on, which is a multiple of [`CHUNK`].
+    pub fn read_part(&self, client: &mut Client, offset: u64, buffer: &mut [u8]) -> Result<()> {
+        // A volume has fewer than 2^32 chunks.
+        let window = ChunkWindow {
+            first: (offset / CHUNK as u64) as u32,
+            end: (offset + buffer.len() as u64).div_ceil(CHUNK as u64) as u32,
+        };
+        let board = client.board_name(self.copy.board);
+        buffer.fill(0);
+        let mut store = |at: u64, bytes: u64, data: &[u8]| {
+            if data.is_empty() {
+                return Ok(());
+            }
+            let part = at
+                .checked_sub(offset)
+                .and_then(|at| buffer.get_mut(at as usize..)?.get_mut(..bytes as usize));
+            let part = part.ok_or_else(|| malformed(&board))?;
+            part.copy_from_slice(&data[..part.len()]);
+            Ok(())
+        };
+        self.stream(client, Some(window), &mut store)?.map(drop)
+    }
+
+    fn stream(
+        &self,
+        client: &mut Client,
+        window: Option<ChunkWindow>,
+        sink: &mut Sink<'_>,
+    ) -> Result<Result<Vec<ChangedRange>>> {
         let (board, name) = (self.copy.board, wire_name(self.name));
         let origin = match self.dataset {
             Dataset::Snapshot(id) => Origin::Snapshot { volume: name, id },
             Dataset::Volume => Origin::Volume { name },
             Dataset::Template => Origin::Template { name },
         };
-        to.map_or(Ok(()), |to| to.extend(self.copy.bytes))?;
         let job = BoardJob::new(
             board,
             JobTask::Export {
                 origin,
                 base: self.base,
                 mode: self.mode,
+                window,
                 cluster: client.key().cluster,
             },
         )?;
@@ -125,14 +172,12 @@ impl Download<'_> {
                 error: error @ (JobError::NoDisk | JobError::NeedsPool),
             } => return Ok(Err(task_error(client, board, error))),
             JobStatus::Failed { error } => Err(task_error(client, board, error)),
-            _ => self.receive(client, job.request.id, to),
+            _ => self.receive(client, job.request.id, sink),
         };
         job.cancel(client);
-        let Some(ranges) = received? else {
-            return Ok(Err(stream_blocked(client, board)));
-        };
-        to.map_or(Ok(()), Destination::sync)?;
-        Ok(Ok(merged(ranges)))
+        Ok(received?
+            .map(merged)
+            .ok_or_else(|| stream_blocked(client, board)))
     }
 
     /// Returns `None` if the stream does not arrive.
@@ -140,20 +185,17 @@ impl Download<'_> {
         &self,
         client: &mut Client,
         job: u64,
-        to: Option<&Destination<'_>>,
+        sink: &mut Sink<'_>,
     ) -> Result<Option<Vec<ChangedRange>>> {
         let VolumeCopy { board, bytes: size } = self.copy;
-        let (key, meter) = (
-            client.stream_key(stream_of(job)),
-            client.meter(format!("reading {}", self.name)),
-        );
+        let key = client.stream_key(stream_of(job));
         let (mut receiver, mut decoder) = (
             Receiver::new(new_ring(), client.now()),
             Decoder::new(vec![0; CHUNK]),
         );
         let (connected_by, board_name) =
             (client.deadline(CONNECT_TIMEOUT), client.board_name(board));
-        let malformed = || Code::Failed.error(format!("{board_name} has sent a malformed stream"));
+        let malformed = || malformed(&board_name);
         let (mut ranges, mut records, mut unacked) = (Vec::new(), 0u64, 0);
         while !client.is_cancelled() {
             let frame = client.receive_bulk(if unacked == 0 { MAX_WAIT } else { ACK_DELAY })?;
@@ -179,17 +221,14 @@ impl Download<'_> {
                 };
                 let offset = size.min(u64::from(first) * CHUNK as u64);
                 let bytes = (size - offset).min(u64::from(count) * CHUNK as u64);
-                if self.base.is_some() && bytes > 0 {
+                if (self.base.is_some() || self.mode == ExportMode::Ranges) && bytes > 0 {
                     ranges.push(ChangedRange {
                         offset,
                         bytes,
                         zero,
                     });
                 }
-                if let Some(to) = to.filter(|_| !is_zero(data)) {
-                    to.write(offset, data, size)?;
-                }
-                meter.show_part(offset + bytes, size);
+                sink(offset, bytes, data)?;
                 records += 1;
                 decoder.clear();
                 receiver.deliver(&mut decoder).map_err(|_| malformed())?;
@@ -210,6 +249,10 @@ impl Download<'_> {
         }
         Err(Code::Cancelled.error("cancelled: no file was written"))
     }
+}
+
+fn malformed(board: &str) -> Error {
+    Code::Failed.error(format!("{board} has sent a malformed stream"))
 }
 
 /// Sorts ranges, and joins neighbours of the same kind.

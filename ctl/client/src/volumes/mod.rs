@@ -17,7 +17,7 @@ pub(crate) mod copies;
 mod create;
 mod diff;
 pub(crate) mod disks;
-mod download;
+pub(crate) mod download;
 pub(crate) mod drop_replica;
 mod export;
 pub(crate) mod fill;

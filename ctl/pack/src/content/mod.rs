@@ -93,6 +93,17 @@ enum Bytes {
     Made(Vec<u8>),
     /// Here and there in the file.
     Qcow2(Box<Qcow2>),
+    /// Not in a file.
+    Elsewhere(Box<dyn ReadAt>),
+}
+
+/// Bytes that are in no file. Most reads follow one another.
+pub trait ReadAt: Send {
+    /// Fills `bytes` with those from the offset `from` on.
+    ///
+    /// # Errors
+    /// They cannot be had, or end before.
+    fn read_at(&mut self, bytes: &mut [u8], from: u64) -> io::Result<()>;
 }
 
 impl Content {
@@ -148,6 +159,16 @@ impl Content {
     pub fn part(file: File, from: u64, length: u64) -> Self {
         Self {
             bytes: Bytes::Part(file, from),
+            length,
+            wrapping: Vec::new(),
+            note: None,
+        }
+    }
+
+    /// `length` bytes that are in no file.
+    pub(crate) fn elsewhere(reader: Box<dyn ReadAt>, length: u64) -> Self {
+        Self {
+            bytes: Bytes::Elsewhere(reader),
             length,
             wrapping: Vec::new(),
             note: None,
@@ -221,6 +242,7 @@ impl Content {
             Bytes::File(file) => file.read_exact_at(buffer, offset),
             Bytes::Part(file, from) => file.read_exact_at(buffer, from.saturating_add(offset)),
             Bytes::Qcow2(image) => image.read_at(buffer, offset),
+            Bytes::Elsewhere(reader) => reader.read_at(buffer, offset),
             Bytes::Made(bytes) => {
                 let rest = usize::try_from(offset).ok().and_then(|at| bytes.get(at..));
                 let part = rest.and_then(|rest| rest.get(..buffer.len()));

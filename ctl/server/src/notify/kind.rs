@@ -163,7 +163,9 @@ impl Kind {
             }
             Self::ClusterRestarted => "if the power was not cut, check the boards' supply.",
             Self::BoardLost => "check the power and the cable of {board}. It rejoins by itself.",
-            Self::BoardFailure | Self::BoardWarning => "`hearth board log {board}` has the details.",
+            Self::BoardFailure | Self::BoardWarning => {
+                "`hearth board log {board}` has the details."
+            }
             Self::Damage => "do not delete any backup until this is repaired.",
             Self::DamageRepaired => "replace the disk of {board} if this goes on.",
             Self::GuestCrashing => {

@@ -1,11 +1,13 @@
 //! Plans, executes and cancels long operations through the library, against fake boards in virtual time.
 
+mod backups;
 mod clones;
 mod cluster;
 mod firmware;
 mod founding;
 mod guest_agent;
 mod guests;
+mod kept_config;
 mod members;
 mod new_volumes;
 mod pools;

@@ -206,7 +206,7 @@ impl Rig {
         Client::connect(ClusterConfig::load(&source).unwrap(), self.environment()).unwrap()
     }
 
-    fn environment(&self) -> Environment {
+    pub fn environment(&self) -> Environment {
         let cancel = CancelToken::default();
         let (token, trigger) = (cancel.clone(), self.trigger.clone());
         let progress = move |event: Progress| {

@@ -1,0 +1,239 @@
+//! The backups in a repository, as restic's snapshots and their tags describe them.
+
+use std::fmt;
+
+use jiff::Timestamp;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::restic::Restic;
+use crate::words::listed;
+use crate::{Code, Environment, Result};
+
+/// The tag of all snapshots that Hearth makes. It leaves others alone.
+const OWN_TAG: &str = "hearth";
+/// The tag that a snapshot gets last, once every file is accounted for.
+pub const COMPLETE_TAG: &str = "complete";
+
+/// A complete backup of a guest, or of the site's configuration.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Backup {
+    /// The guest's name; absent for the site's groups, services and configuration.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub guest: Option<String>,
+    /// Counts the backups under that name from 1. It gives their order, whatever the clock has done.
+    pub number: u32,
+    /// The number of the first backup of the same guest. An earlier guest of that name has another.
+    pub series: u32,
+    /// The moment that it holds, in seconds since 1970.
+    pub time: u64,
+    /// The size of its volumes' and images' segments that are not all zeros.
+    pub data_bytes: u64,
+    /// True if the guest's file systems were frozen for it.
+    pub frozen: bool,
+    /// The name of the cluster that made it.
+    pub cluster: String,
+    /// Where it is.
+    pub repository: String,
+    /// The ID of restic's snapshot.
+    pub id: String,
+    /// The ID of the volumes' snapshot that was read; for a site, a digest of what it holds.
+    #[serde(skip)]
+    pub(super) source: u64,
+}
+
+impl Backup {
+    /// The arguments that give restic's snapshot these properties.
+    pub(super) fn arguments(&self) -> Vec<String> {
+        let subject = self.guest.as_ref().map(|it| format!("guest={it}"));
+        let mut tags = format!(
+            "{OWN_TAG},{},number={},series={},source={:016x},bytes={}",
+            subject.as_deref().unwrap_or("site"),
+            self.number,
+            self.series,
+            self.source,
+            self.data_bytes
+        );
+        if self.frozen {
+            tags += ",frozen";
+        }
+        let time = Timestamp::from_second(self.time.cast_signed()).unwrap_or_default();
+        vec![
+            format!("--host={}", self.cluster),
+            format!("--tag={tags}"),
+            format!("--time={}", time.strftime("%F %T")),
+        ]
+    }
+}
+
+impl fmt::Display for Backup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let subject = self.guest.as_deref().unwrap_or("the site");
+        write!(f, "backup {} of {subject}", self.number)
+    }
+}
+
+/// Which of a guest's backups is meant. The default is the newest.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Selection {
+    /// The backup with this number.
+    pub number: Option<u32>,
+    /// The newest one from before this time, in seconds since 1970.
+    pub before: Option<u64>,
+}
+
+/// A line of `restic snapshots --json`.
+#[derive(Deserialize)]
+struct Snapshot {
+    id: String,
+    time: String,
+    #[serde(default)]
+    hostname: String,
+    #[serde(default)]
+    tags: Vec<String>,
+}
+
+impl Snapshot {
+    fn has(&self, tag: &str) -> bool {
+        self.tags.iter().any(|it| it == tag)
+    }
+
+    fn value(&self, key: &str) -> Option<&str> {
+        let mut tags = self.tags.iter();
+        tags.find_map(|it| it.strip_prefix(key)?.strip_prefix('='))
+    }
+
+    fn to_backup(&self, repository: &str) -> Option<Backup> {
+        let is_name = |it: &&str| el2_hyp::volume::Label::new(it).is_some();
+        let guest = self.value("guest").filter(is_name);
+        let is_id = !self.id.is_empty() && self.id.bytes().all(|it| it.is_ascii_hexdigit());
+        let is_own = self.has(OWN_TAG) && is_name(&self.hostname.as_str());
+        if !is_own || !is_id || guest.is_some() == self.has("site") {
+            return None;
+        }
+        Some(Backup {
+            guest: guest.map(String::from),
+            number: self.value("number")?.parse().ok()?,
+            series: self.value("series")?.parse().ok()?,
+            time: self
+                .time
+                .parse::<Timestamp>()
+                .ok()?
+                .as_second()
+                .try_into()
+                .ok()?,
+            data_bytes: self.value("bytes")?.parse().ok()?,
+            frozen: self.has("frozen"),
+            cluster: self.hostname.clone(),
+            repository: repository.into(),
+            id: self.id.clone(),
+            source: u64::from_str_radix(self.value("source")?, 16).ok()?,
+        })
+    }
+}
+
+/// What one or more repositories hold.
+#[derive(Clone, Default)]
+pub struct Catalog {
+    /// By guest, and then oldest first.
+    pub complete: Vec<Backup>,
+    /// The passes of backups that are in flight, or have failed.
+    pub partial: Vec<Backup>,
+}
+
+impl Catalog {
+    /// Adds the snapshots of a repository.
+    pub fn read(&mut self, restic: &Restic) -> Result<()> {
+        let output = restic.run(&["snapshots", "--json", "--no-lock", "--tag", OWN_TAG])?;
+        let snapshots: Option<Vec<Snapshot>> = serde_json::from_slice(&output)
+            .map_err(|why| Code::Failed.error(format!("cannot read restic's list: {why}")))?;
+        for snapshot in snapshots.unwrap_or_default() {
+            let list = match snapshot.has(COMPLETE_TAG) {
+                true => &mut self.complete,
+                false => &mut self.partial,
+            };
+            list.extend(snapshot.to_backup(&restic.config.location));
+        }
+        self.complete
+            .sort_by_key(|it| (it.guest.clone(), it.number, it.time));
+        Ok(())
+    }
+
+    /// Leaves only what that cluster has made.
+    pub fn retain_cluster(&mut self, cluster: &str) {
+        self.complete.retain(|it| it.cluster == cluster);
+        self.partial.retain(|it| it.cluster == cluster);
+    }
+
+    /// The names of the clusters that have backups here.
+    pub fn clusters(&self) -> Vec<String> {
+        let mut names: Vec<_> = self.complete.iter().map(|it| it.cluster.clone()).collect();
+        names.sort();
+        names.dedup();
+        names
+    }
+
+    /// The backups of a guest, or with `None` those of the site, oldest first.
+    pub fn of<'a>(&'a self, guest: Option<&'a str>) -> impl DoubleEndedIterator<Item = &'a Backup> {
+        let all = self.complete.iter();
+        all.filter(move |it| it.guest.as_deref() == guest)
+    }
+
+    /// The backup that `selection` means.
+    pub fn select(&self, guest: Option<&str>, selection: &Selection) -> Result<Backup> {
+        let matches = |it: &&Backup| {
+            selection.number.is_none_or(|number| it.number == number)
+                && selection.before.is_none_or(|time| it.time < time)
+        };
+        // Numbers count within one repository, and a guest may have been given another.
+        let mut newest: Vec<&Backup> = Vec::new();
+        for backup in self.of(guest).filter(matches).rev() {
+            if newest.iter().all(|it| it.repository != backup.repository) {
+                newest.push(backup);
+            }
+        }
+        let found = newest.into_iter().max_by_key(|it| it.time);
+        found.cloned().ok_or_else(|| self.no_backup(guest))
+    }
+
+    fn no_backup(&self, guest: Option<&str>) -> crate::Error {
+        let subject = guest.unwrap_or("the site");
+        if self.of(guest).next().is_some() {
+            return Code::NotFound.error(format!(
+                "{subject} has no such backup: `hearth backup list` shows those that it has"
+            ));
+        }
+        let mut guests: Vec<_> = self
+            .complete
+            .iter()
+            .flat_map(|it| it.guest.clone())
+            .collect();
+        guests.dedup();
+        Code::NotFound.error(match guests.is_empty() {
+            true => format!("there is no backup of {subject}, nor of any guest"),
+            false => format!(
+                "there is no backup of {subject}; there are backups of {}",
+                listed(&guests, "and")
+            ),
+        })
+    }
+
+    /// A warning if `chosen` hides the backups of an earlier guest or site of the same name.
+    pub fn earlier_series(&self, chosen: &Backup, environment: &Environment) -> Option<String> {
+        let same = |it: &&Backup| it.repository == chosen.repository;
+        let mut all = self.of(chosen.guest.as_deref()).filter(same);
+        let earlier = all.rfind(|it| it.series < chosen.series)?;
+        let (subject, option) = match &chosen.guest {
+            Some(name) => (
+                format!("guest {name}"),
+                format!("--number {}", earlier.number),
+            ),
+            None => ("site".into(), "--before".into()),
+        };
+        Some(format!(
+            "an earlier {subject} has backups until {}; {option} chooses those",
+            environment.clock.format(earlier.time * 1000)
+        ))
+    }
+}

@@ -1,0 +1,41 @@
+//! Backups of guests in a restic repository. `docs/internals/backup.md` has the design.
+//!
+//! In reading order:
+//! - `restic` runs the program, and `catalog` lists the backups that are complete.
+//! - `contents` says which files a backup has, and `site` describes guests, groups and services in one of them.
+//! - `run` makes backups: it takes a `snapshot`, `volume_reader` reads what has changed, and `stage` hands that to
+//!   restic. `record` notes the outcome in the cluster state.
+//! - `stored` reads a backup back and checks it. `restore` and `trial` build on that.
+//! - [`Store`] does what needs no cluster: it creates, lists, verifies and prunes repositories.
+//! - [`schedule`] and `retention` decide what is due and what stays. They are pure.
+
+mod catalog;
+mod contents;
+mod prune;
+mod record;
+mod restic;
+mod restore;
+mod retention;
+mod run;
+pub mod schedule;
+mod scratch;
+mod site;
+mod snapshot;
+mod stage;
+mod store;
+mod stored;
+mod trial;
+mod verify;
+mod volume_reader;
+
+pub use catalog::{Backup, Selection};
+pub use jiff::tz::TimeZone;
+pub use prune::{PruneRequest, Pruned, plan_prune};
+pub use restore::{
+    FileFormat, RestoreRequest, RestoreSiteRequest, RestoreToFilesRequest, Restored, RestoredGuest,
+    WrittenFiles, plan_restore, plan_restore_site,
+};
+pub use run::{BackedUp, BackupRequest, GuestBackup, plan_backup};
+pub use store::{BackupList, Store, list};
+pub use trial::{TrialRequest, TrialResult, Tried};
+pub use verify::{Verified, VerifyRequest};

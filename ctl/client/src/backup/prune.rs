@@ -1,0 +1,170 @@
+//! Removes the backups that the retention does not keep, and frees their space.
+//!
+//! restic does both under its exclusive lock, which excludes every pass of a backup. Between two passes nothing that a
+//! backup relies on is removed: its parent is the newest of its series, and its passes are young.
+
+use std::collections::BTreeMap;
+
+use jiff::tz::TimeZone;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::catalog::{Backup, Catalog};
+use super::retention::kept;
+use super::store::Store;
+use crate::planned::{Planned, authorize};
+use crate::{Client, Loss, LossKind, Plan, Preview, Result, SnapshotName};
+
+/// The passes of a backup are abandoned when it began this many seconds ago.
+const ABANDONED_AFTER_S: u64 = 7 * 86_400;
+/// The snapshots that one command line names.
+const FORGET_BATCH: usize = 500;
+
+/// Asks to prune the repositories.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PruneRequest {
+    /// Guests whose backups are all removed. Otherwise those of a deleted guest stay for ever.
+    #[serde(default)]
+    pub forget: Vec<String>,
+}
+
+/// What was pruned.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Pruned {
+    /// The backups that were removed.
+    pub removed: Vec<Backup>,
+    /// The number of those that stay.
+    pub kept: usize,
+}
+
+/// Plans to prune a client's repositories.
+///
+/// # Errors
+/// Those of [`Store::plan_prune`].
+pub fn plan_prune(client: &Client, request: &PruneRequest) -> Result<Planned<PruneRequest>> {
+    Store::of(client).plan_prune(request)
+}
+
+impl Plan for Planned<PruneRequest> {
+    type Output = Pruned;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Pruned> {
+        Store::of(client).prune(&self)
+    }
+}
+
+impl Store {
+    /// Lists the backups that pruning removes. Days begin at midnight in this machine's time zone.
+    ///
+    /// # Errors
+    /// A repository cannot be read, or a guest that is to be forgotten has no backup.
+    pub fn plan_prune(&self, request: &PruneRequest) -> Result<Planned<PruneRequest>> {
+        let catalog = self.catalog()?;
+        let expired = self.expired(&catalog, request)?;
+        let step = format!(
+            "{} of {} backups stay",
+            catalog.complete.len() - expired.len(),
+            catalog.complete.len()
+        );
+        Ok(Planned::new(
+            request,
+            step,
+            expired.iter().map(|it| self.loss(it)).collect(),
+        ))
+    }
+
+    /// Carries a plan out.
+    ///
+    /// # Errors
+    /// It would remove a backup that the plan does not list, or restic fails.
+    pub fn prune(&self, plan: &Planned<PruneRequest>) -> Result<Pruned> {
+        let catalog = self.catalog()?;
+        let removed = self.expired(&catalog, &plan.request)?;
+        let losses: Vec<_> = removed.iter().map(|it| self.loss(it)).collect();
+        authorize(&self.environment, &plan.destroys, &losses)?;
+        let now = self.environment.unix_ms() / 1000;
+        let is_abandoned = |pass: &&Backup| {
+            let is_later =
+                |it: &Backup| it.repository == pass.repository && it.number >= pass.number;
+            pass.time + ABANDONED_AFTER_S < now || catalog.of(pass.guest.as_deref()).any(is_later)
+        };
+        let unwanted = Vec::from_iter(
+            removed
+                .iter()
+                .chain(catalog.partial.iter().filter(is_abandoned)),
+        );
+        for config in self.repositories()? {
+            let restic = self.restic(&config.location)?;
+            let here = unwanted
+                .iter()
+                .filter(|it| it.repository == config.location);
+            let ids: Vec<_> = here.map(|it| it.id.as_str()).collect();
+            self.environment
+                .step(format!("pruning {}", config.location));
+            for batch in ids.chunks(FORGET_BATCH) {
+                restic.run(&[&["forget"], batch].concat())?;
+            }
+            restic.run(&["prune"])?;
+        }
+        Ok(Pruned {
+            kept: catalog.complete.len() - removed.len(),
+            removed,
+        })
+    }
+
+    /// Each series is thinned out by itself, so a new guest never pushes out an earlier one of its name.
+    fn expired(&self, catalog: &Catalog, request: &PruneRequest) -> Result<Vec<Backup>> {
+        for guest in &request.forget {
+            catalog.select(Some(guest), &Default::default())?;
+        }
+        let mut series = BTreeMap::<_, Vec<&Backup>>::new();
+        for backup in catalog.complete.iter().rev() {
+            let key = (&backup.guest, &backup.repository, backup.series);
+            series.entry(key).or_default().push(backup);
+        }
+        let (now, zone) = (self.environment.unix_ms() / 1000, TimeZone::system());
+        let mut expired = Vec::new();
+        for ((guest, ..), backups) in series {
+            let Some(guest) = guest else {
+                // The site is backed up only when it changes, and a guest's backup of any age may need it.
+                continue;
+            };
+            let times: Vec<_> = backups.iter().map(|it| it.time).collect();
+            let stays = match self.config.policy(guest) {
+                _ if request.forget.contains(guest) => vec![false; times.len()],
+                Some(policy) => kept(&times, policy.keep, now, &zone),
+                None => continue,
+            };
+            expired.extend(
+                backups
+                    .into_iter()
+                    .zip(stays)
+                    .rev()
+                    .filter(|it| !it.1)
+                    .map(|it| it.0.clone()),
+            );
+        }
+        Ok(expired)
+    }
+
+    fn loss(&self, backup: &Backup) -> Loss {
+        let time = self.environment.clock.format(backup.time * 1000);
+        let text = format!("{backup} ({time}) is removed");
+        Loss {
+            snapshots: vec![SnapshotName {
+                name: backup.id.clone(),
+                id: backup.source,
+            }],
+            ..Loss::new(
+                LossKind::Backup,
+                backup.guest.as_deref().unwrap_or_default(),
+                text,
+            )
+        }
+    }
+}

@@ -1,0 +1,342 @@
+//! Runs the program `restic` on one repository.
+//!
+//! Secrets reach it by its environment and by files, never by its arguments, and are removed from what it reports.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _, Seek as _};
+use std::path::{self, Path};
+use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use hearth_pack::backup::RepositoryConfig;
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::{Code, Environment, Error, Progress, Result};
+
+/// restic is a process of this machine, so all waits here go by this machine's clock.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// How long restic may take to remove its lock after it was interrupted.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to wait for another program's lock on the repository.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// How much of restic's standard error is read, and how many of its lines an error repeats.
+const MAX_ERROR_BYTES: u64 = 64 << 10;
+const MAX_ERROR_LINES: usize = 4;
+/// The most that is read of its standard output.
+const MAX_OUTPUT_BYTES: u64 = 256 << 20;
+/// Shorter values of the environment file, such as a region or a number, are left in errors.
+const MIN_SECRET_BYTES: usize = 6;
+/// What would override the repository or its password, or add progress lines to the output.
+const IGNORED_VARIABLES: [&str; 4] = [
+    "RESTIC_PASSWORD",
+    "RESTIC_PASSWORD_COMMAND",
+    "RESTIC_REPOSITORY_FILE",
+    "RESTIC_PROGRESS_FPS",
+];
+
+/// One repository.
+#[derive(Clone)]
+pub struct Restic {
+    pub config: RepositoryConfig,
+    pub environment: Environment,
+    /// The lines of the environment file.
+    variables: Vec<(String, String)>,
+}
+
+/// A running restic. Dropping it interrupts it.
+pub struct Running {
+    child: Child,
+    errors: File,
+}
+
+impl Restic {
+    /// Reads the files with the secrets. The repository is not touched yet.
+    pub fn open(config: &RepositoryConfig, environment: &Environment) -> Result<Self> {
+        let password = &config.password_file;
+        let has_password = fs::read(password).map(|it| !it.trim_ascii().is_empty());
+        if !has_password.as_ref().is_ok_and(|it| *it) {
+            let why = has_password.map_or_else(|it| it.to_string(), |_| "it is empty".into());
+            return Err(Code::File.error(format!(
+                "cannot read the backups' password from {}: {why}. Put it back; for a new repository, `hearth backup \
+                 init` makes one",
+                password.display()
+            )));
+        }
+        let variables = config.environment_file.as_deref().map(read_variables);
+        Ok(Self {
+            config: config.clone(),
+            environment: environment.clone(),
+            variables: variables.transpose()?.unwrap_or_default(),
+        })
+    }
+
+    /// Runs a command to its end, and returns its standard output. It waits while another program has the
+    /// repository's lock.
+    pub fn run(&self, arguments: &[&str]) -> Result<Vec<u8>> {
+        self.run_in(None, arguments)
+    }
+
+    /// The same, in a working directory.
+    pub fn run_in(&self, folder: Option<&Path>, arguments: &[&str]) -> Result<Vec<u8>> {
+        let started = Instant::now();
+        for attempt in 0.. {
+            match self.run_once(folder, arguments) {
+                Err(error) if error.code == Code::Busy && started.elapsed() < LOCK_TIMEOUT => {}
+                result => return result,
+            }
+            if attempt == 1 {
+                let text = "another program is using the repository".into();
+                (self.environment.progress)(Progress::Waiting { text });
+            }
+            let resume_at = Instant::now() + LOCK_RETRY_INTERVAL;
+            while attempt > 0 && Instant::now() < resume_at && !self.environment.is_cancelled() {
+                thread::sleep(POLL_INTERVAL);
+            }
+            // This removes only the locks of programs that are gone.
+            self.run_once(None, &["unlock"])?;
+        }
+        unreachable!("the loop ends by returning")
+    }
+
+    /// Runs a command once. It fails with [`Code::Busy`] if the repository is locked.
+    pub fn run_once(&self, folder: Option<&Path>, arguments: &[&str]) -> Result<Vec<u8>> {
+        let mut output = tempfile::tempfile().map_err(temporary_file)?;
+        let copy = output.try_clone().map_err(temporary_file)?;
+        self.run_into(folder, arguments, copy)?;
+        let mut bytes = Vec::new();
+        output.rewind().map_err(temporary_file)?;
+        let read = output.take(MAX_OUTPUT_BYTES).read_to_end(&mut bytes);
+        read.map(|_| bytes).map_err(temporary_file)
+    }
+
+    /// Runs a command once, with a file as its standard output.
+    pub fn run_into(&self, folder: Option<&Path>, arguments: &[&str], output: File) -> Result<()> {
+        self.finish(self.spawn(folder, arguments, output.into())?)
+    }
+
+    /// Starts a command whose output the caller reads. [`Self::finish`] says how it has ended.
+    pub fn stream(&self, arguments: &[&str]) -> Result<(Running, ChildStdout)> {
+        let mut running = self.spawn(None, arguments, Stdio::piped())?;
+        let output = running.child.stdout.take().expect("it is piped");
+        Ok((running, output))
+    }
+
+    /// Waits for a command's end.
+    pub fn finish(&self, mut running: Running) -> Result<()> {
+        loop {
+            let status = running.child.try_wait().map_err(cannot_run)?;
+            if status.is_some_and(|it| it.success()) {
+                return Ok(());
+            }
+            // Ctrl-C reaches restic too, and must not look like its failure.
+            thread::sleep(POLL_INTERVAL);
+            if self.environment.is_cancelled() {
+                return Err(Code::Cancelled.error("cancelled"));
+            }
+            if let Some(status) = status {
+                return Err(self.failure(&mut running.errors, status));
+            }
+        }
+    }
+
+    fn spawn(&self, folder: Option<&Path>, arguments: &[&str], output: Stdio) -> Result<Running> {
+        tracing::debug!(?arguments, "running restic");
+        let password = path::absolute(&self.config.password_file).map_err(cannot_run)?;
+        let errors = tempfile::tempfile().map_err(temporary_file)?;
+        let mut command = Command::new("restic");
+        for name in IGNORED_VARIABLES {
+            command.env_remove(name);
+        }
+        if let Some(folder) = folder {
+            command.current_dir(folder);
+        }
+        let child = command
+            .args(arguments)
+            .env("RESTIC_REPOSITORY", &self.config.location)
+            .env("RESTIC_PASSWORD_FILE", password)
+            .envs(self.variables.iter().map(|it| (&it.0, &it.1)))
+            // It takes `--time` as local time.
+            .env("TZ", "UTC")
+            .stdin(Stdio::null())
+            .stdout(output)
+            .stderr(errors.try_clone().map_err(temporary_file)?)
+            .spawn();
+        Ok(Running {
+            child: child.map_err(cannot_run)?,
+            errors,
+        })
+    }
+
+    fn failure(&self, errors: &mut File, status: ExitStatus) -> Error {
+        let mut bytes = Vec::new();
+        // Without its words, the error still has the exit status.
+        let _ = errors
+            .rewind()
+            .and_then(|()| errors.take(MAX_ERROR_BYTES).read_to_end(&mut bytes));
+        let mut text = String::from_utf8_lossy(&bytes).into_owned();
+        let secrets = self.variables.iter().map(|it| &it.1);
+        for secret in secrets.filter(|it| it.len() >= MIN_SECRET_BYTES) {
+            text = text.replace(secret, "***");
+        }
+        let (code, advice) = diagnose(&text);
+        let summary = summarize(&text).unwrap_or_else(|| status.to_string());
+        let location = &self.config.location;
+        code.error(format!("restic failed on {location} ({summary}){advice}"))
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let started = Instant::now();
+        let is_running = |child: &mut Child| matches!(child.try_wait(), Ok(None));
+        // It may end by itself at any moment, so none of these errors matters.
+        if is_running(&mut self.child) {
+            let _ = kill_process(Pid::from_child(&self.child), Signal::INT);
+        }
+        while is_running(&mut self.child) && started.elapsed() < EXIT_TIMEOUT {
+            thread::sleep(POLL_INTERVAL);
+        }
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// The code of a failure, and what to do about it. Only recent releases of restic have distinct exit codes.
+fn diagnose(text: &str) -> (Code, &'static str) {
+    let has = |parts: &[&str]| parts.iter().any(|it| text.contains(it));
+    if has(&["repository is already locked"]) {
+        (Code::Busy, ": try again when that program has ended")
+    } else if has(&["wrong password"]) {
+        (
+            Code::Refused,
+            ": `password_file` must name the file that this repository was created with",
+        )
+    } else if has(&["no space left", "disk quota exceeded"]) {
+        (
+            Code::NoSpace,
+            ": free some space there, or keep fewer backups and run `hearth backup prune`",
+        )
+    } else if has(&["already exists", "already initialized"]) {
+        (Code::AlreadyExists, "")
+    } else if has(&[
+        "Is there a repository at",
+        "unable to open repo",
+        "unable to start the sftp",
+    ]) {
+        (
+            Code::Unreachable,
+            ": check that it is mounted or can be reached; `hearth backup init` creates a new one",
+        )
+    } else if has(&[
+        "ciphertext verification failed",
+        // restic says so too when it lacks a blob of the parent.
+        "at least one source file could not be read",
+        "not found in",
+        "repository contains errors",
+    ]) {
+        (
+            Code::Damaged,
+            ": the repository is damaged; see `hearth backup verify`",
+        )
+    } else {
+        (Code::Failed, "")
+    }
+}
+
+/// The first distinct lines of restic's errors, as one line of plain text.
+fn summarize(text: &str) -> Option<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for line in text
+        .lines()
+        .take_while(|it| !it.starts_with("Is there a repository"))
+    {
+        // Each retry repeats its cause behind another delay, and a stack trace may follow.
+        let line = line
+            .split_once(", retrying after ")
+            .map_or(line, |(_, rest)| {
+                rest.split_once(": ").map_or(rest, |it| it.1)
+            });
+        let is_trace = line.starts_with(['\t', ' ']) || !line.trim().contains(' ');
+        let line = line.trim().replace(char::is_control, " ");
+        if !is_trace && !lines.contains(&line) && lines.len() < MAX_ERROR_LINES {
+            lines.push(line);
+        }
+    }
+    (!lines.is_empty()).then(|| lines.join("; "))
+}
+
+/// Reads `NAME=value` lines as systemd and shells have them. An error names a line by its number only.
+fn read_variables(path: &Path) -> Result<Vec<(String, String)>> {
+    let text = hearth_common::source::read(path).map_err(|why| Error::file("read", path, why))?;
+    let lines = (1..).zip(text.lines().map(str::trim));
+    let settings = lines.filter(|it| !it.1.is_empty() && !it.1.starts_with('#'));
+    settings
+        .map(|(number, line)| {
+            parse_variable(line).ok_or_else(|| {
+                let path = path.display();
+                Code::File.error(format!(
+                    "line {number} of {path} is not of the form NAME=value"
+                ))
+            })
+        })
+        .collect()
+}
+
+fn parse_variable(line: &str) -> Option<(String, String)> {
+    let (name, value) = line
+        .strip_prefix("export ")
+        .unwrap_or(line)
+        .split_once('=')?;
+    let (name, value) = (name.trim(), value.trim());
+    let is_name = !name.is_empty()
+        && name
+            .chars()
+            .all(|it| it.is_ascii_alphanumeric() || it == '_');
+    let unquote = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
+    let value = unquote('"').or_else(|| unquote('\'')).unwrap_or(value);
+    (is_name && !value.contains('\0')).then(|| (name.into(), value.into()))
+}
+
+fn cannot_run(error: io::Error) -> Error {
+    Code::Unsupported.error(format!(
+        "cannot run restic: {error}. Backups need version 0.14 or later (`apt install restic`)"
+    ))
+}
+
+fn temporary_file(error: io::Error) -> Error {
+    Error::file("write to", &std::env::temp_dir(), error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variables_are_read_as_people_write_them() {
+        let pair = |name: &str, value: &str| Some((name.into(), value.into()));
+        assert_eq!(
+            parse_variable("export KEY = \"a=b c\""),
+            pair("KEY", "a=b c")
+        );
+        assert_eq!(parse_variable("KEY='x'"), pair("KEY", "x"));
+        assert_eq!(parse_variable("KEY=\""), pair("KEY", "\""));
+        assert_eq!(
+            [parse_variable("secret"), parse_variable("a b=c")],
+            [None, None]
+        );
+    }
+
+    #[test]
+    fn retries_and_stack_traces_are_left_out_of_an_error() {
+        let text = "Save(<data/1>) returned error, retrying after 1s: no space left on device\n\
+                    Save(<data/2>) returned error, retrying after 2s: no space left on device\n\
+                    Fatal: unable to save\nmain.runBackup\n\t/cmd/restic/cmd_backup.go:1 +0x1\n";
+        assert_eq!(
+            summarize(text).unwrap(),
+            "no space left on device; Fatal: unable to save"
+        );
+        assert_eq!(diagnose(text).0, Code::NoSpace);
+    }
+}

@@ -1,0 +1,243 @@
+//! Gives a guest's volumes the contents of a backup, and keeps their present state as a snapshot.
+//!
+//! The guest keeps running until all volumes have arrived beside its own, on one board. That copy is then declared the
+//! one that counts, and the others are resynced from it.
+
+use cluster_proto::ids::BoardId;
+use cluster_proto::state::types::{Operation, Wanted};
+use el2_hyp::volume::Label;
+
+use super::blueprint::{Blueprint, PlannedVolume};
+use super::new_guest::{Displaced, import};
+use super::placement::Capacity;
+use super::{resume, stop};
+use crate::backup::stored::Stored;
+use crate::planned::{refusal, stale_plan};
+use crate::snapshots::copies::{CurrentCopies, GuestVolumes};
+use crate::snapshots::take::{check_not_started, take};
+use crate::submit::submit;
+use crate::volumes::cleanup::clean_up;
+use crate::volumes::disks::disk_of;
+use crate::{Client, Code, Loss, LossKind, Result, VolumeSize, lock};
+
+/// A restore in place that has passed all checks.
+pub struct InPlace {
+    guest: GuestVolumes,
+    /// The board that gets the volumes.
+    board: BoardId,
+    /// Each has its present size, since the copies on other boards cannot shrink.
+    volumes: Vec<(PlannedVolume, u64, Displaced)>,
+    /// The snapshot that keeps the present state.
+    keep_as: Label,
+}
+
+impl InPlace {
+    /// Returns `None` if the guest of that name is another machine, or has no current copy of the backup's volumes.
+    pub fn check(
+        client: &mut Client,
+        blueprint: &Blueprint,
+        capacity: &mut Capacity,
+    ) -> Result<Option<Self>> {
+        let guest = GuestVolumes::query(client, blueprint.name())?;
+        let state = &guest.view.state;
+        let addresses = blueprint.guest.nics.iter().map(|it| it.mac.octets());
+        let is_same_machine = state.machine_options(guest.guest).uuid
+            == blueprint.guest.machine.uuid
+            && addresses
+                .zip(lock::addresses(state, guest.guest))
+                .all(|it| it.0 == it.1);
+        let own: Vec<_> = blueprint
+            .volumes
+            .iter()
+            .filter(|it| !it.stored.shared)
+            .collect();
+        if !is_same_machine
+            || own.is_empty()
+            || !own.iter().all(|it| guest.volumes.contains(&it.name))
+        {
+            return Ok(None);
+        }
+        let current = match guest.current(None) {
+            Err(error) if error.code == Code::Unsupported || guest.view.is_owned(guest.guest) => {
+                return Err(error);
+            }
+            Err(_) => return Ok(None),
+            Ok(current) => current,
+        };
+        if state.successor(guest.guest).is_some() {
+            let why = format!(
+                "{} has a change waiting: run `hearth apply --restart` first",
+                guest.name
+            );
+            return Err(refusal(Code::Conflict, why));
+        }
+        let (board, keep_as) = (current.primary, guest.unused_name("before-restore"));
+        guest.check_forceable(current)?;
+        guest.check_new_snapshot(board, &keep_as)?;
+        let (mut volumes, mut taken) = (Vec::new(), Vec::new());
+        for volume in own {
+            let present = guest
+                .disk(board)?
+                .volume(&volume.name)
+                .expect("the current copy has them all");
+            if present.bytes < volume.stored.bytes {
+                return Ok(None);
+            }
+            let mut planned = PlannedVolume {
+                is_thin: present.thin,
+                ..volume.clone()
+            };
+            planned.stored.bytes = present.bytes;
+            let disk = disk_of(&capacity.disks, board).unwrap_or(guest.disk(board)?);
+            disk.check_space(
+                planned.needed_bytes(),
+                "beside the guest's present volumes, which are kept",
+            )?;
+            capacity.reserve(board, &planned);
+            planned.stored.bytes = volume.stored.bytes;
+            volumes.push((
+                planned,
+                present.bytes,
+                Displaced::new(&volume.name, capacity, &mut taken),
+            ));
+        }
+        Ok(Some(Self {
+            guest,
+            board,
+            volumes,
+            keep_as,
+        }))
+    }
+
+    pub fn name(&self) -> &str {
+        &self.guest.name
+    }
+
+    /// True if the guest is meant to run.
+    pub fn starts(&self) -> bool {
+        let guest = self.guest.view.state.guest(self.guest.guest);
+        guest.is_some_and(|it| it.wanted == Wanted::Running)
+    }
+
+    pub fn losses(&self) -> Vec<Loss> {
+        let GuestVolumes {
+            view, guest, name, ..
+        } = &self.guest;
+        let sizes: Vec<_> = self
+            .volumes
+            .iter()
+            .map(|it| VolumeSize::new(&it.0.name, Some(it.1)))
+            .collect();
+        let text = format!(
+            "what {name} has written to {} since the backup is rolled back, and kept as snapshot {}",
+            VolumeSize::list(&sizes),
+            self.keep_as
+        );
+        let running = view.state.guest(*guest).filter(|_| view.is_owned(*guest));
+        let memory = running.map(|it| Loss::memory(&it.spec));
+        memory
+            .into_iter()
+            .chain([Loss::new(LossKind::Rollback, name, text).of(&sizes)])
+            .collect()
+    }
+
+    /// Restores the volumes, and leaves the guest stopped. Returns what keeps its former state.
+    pub fn run(&self, client: &mut Client, stored: &Stored) -> Result<Vec<String>> {
+        let (view, name) = (&self.guest.view, self.name());
+        let mut has_stopped = false;
+        let prepared = self
+            .volumes
+            .iter()
+            .try_for_each(|(volume, bytes, displaced)| {
+                import(
+                    client,
+                    (view, stored),
+                    volume,
+                    (&displaced.staged_as, *bytes),
+                    &[self.board],
+                )
+            })
+            .and_then(|()| {
+                has_stopped = true;
+                client.step(format!("stopping {name}"));
+                stop(client, name)
+            })
+            .and_then(|()| self.keep_present_state(client));
+        let was_cancelled = client.is_cancelled();
+        let result = match prepared {
+            Ok(()) => self.exchange_all(client),
+            Err(error) => {
+                let staged: Vec<_> = self
+                    .volumes
+                    .iter()
+                    .map(|it| it.2.staged_as.clone())
+                    .collect();
+                clean_up(client, view, &staged, self.board);
+                if has_stopped && self.starts() {
+                    resume(client, name);
+                }
+                Err(error)
+            }
+        };
+        if was_cancelled {
+            client.cancel.cancel();
+        }
+        result.map(|()| vec![format!("snapshot {}", self.keep_as)])
+    }
+
+    /// Makes the board's copy the one that counts, and takes the snapshot there.
+    fn keep_present_state(&self, client: &mut Client) -> Result<()> {
+        let guest = GuestVolumes::query(client, self.name())?;
+        let current = guest.current(None)?;
+        let is_current = current.targets.has(self.board)
+            || guest.view.state.in_sync(guest.guest).has(self.board);
+        if guest.view.is_owned(guest.guest) || !is_current {
+            return Err(stale_plan(
+                "the guest's current copy is now on another board",
+            ));
+        }
+        guest.check_forceable(current)?;
+        let board = self.board;
+        if guest.view.state.replicas(guest.guest).is_some() {
+            submit(
+                client,
+                Operation::Force {
+                    guest: guest.guest,
+                    board,
+                },
+            )?;
+        }
+        let targets = match current.targets.has(board) {
+            true => current.targets,
+            false => cluster_proto::ids::BoardSet::of(board),
+        };
+        take(
+            client,
+            &guest,
+            CurrentCopies {
+                primary: board,
+                targets,
+                ..current
+            },
+            &self.keep_as,
+            true,
+        )?;
+        check_not_started(client, &guest)
+    }
+
+    fn exchange_all(&self, client: &mut Client) -> Result<()> {
+        let (view, name, kept) = (&self.guest.view, self.name(), &self.keep_as);
+        for (volume, _, displaced) in &self.volumes {
+            displaced.exchange(client, view, &volume.name, self.board).map_err(|error| {
+                error.map_message(|why| format!(
+                    "{why}. Only some volumes of {name} may be restored, so it stays stopped: repeat the restore, or \
+                     undo it with `hearth guest rollback {name} {kept}`"
+                ))
+            })?;
+        }
+        // The snapshot has their contents.
+        let displaced: Vec<_> = self.volumes.iter().map(|it| it.2.kept_as.clone()).collect();
+        clean_up(client, view, &displaced, self.board);
+        Ok(())
+    }
+}

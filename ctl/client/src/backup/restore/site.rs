@@ -1,0 +1,317 @@
+//! Brings back all guests, groups and services that a cluster lacks. It can be interrupted and repeated.
+
+use cluster_proto::ids::BoardId;
+use cluster_proto::service::jobs::ImportTarget;
+use cluster_proto::state::types::{Backends, GroupSpec, Manager, Operation, ServiceSpec, Template};
+use hearth_pack::FullClusterState;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::blueprint::Blueprint;
+use super::new_guest::upload;
+use super::placement::Capacity;
+use super::{GuestRestore, Restored};
+use crate::backup::catalog::{Backup, Catalog, Selection};
+use crate::backup::record::record_time;
+use crate::backup::site::Site;
+use crate::backup::store::Store;
+use crate::backup::stored::Stored;
+use crate::connection::require_services;
+use crate::create::entry::Purpose;
+use crate::planned::{Planned, authorize};
+use crate::snapshots::copies::GuestVolumes;
+use crate::standalone::find_guest;
+use crate::submit::submit;
+use crate::volumes::disks::mib;
+use crate::volumes::job::{Job, Task};
+use crate::{Client, Code, Plan, Preview, Result};
+
+/// Asks to restore a whole site.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RestoreSiteRequest {
+    /// Use the newest backups from before this time, in seconds since 1970.
+    pub before: Option<u64>,
+    /// The cluster that made the backups, if that had another name.
+    pub from_cluster: Option<String>,
+    /// Do not start the guests.
+    #[serde(default)]
+    pub stopped: bool,
+}
+
+/// Plans to restore a site. What cannot be restored is a step that says so, and does not hold up the rest.
+///
+/// # Errors
+/// A repository cannot be read, or has no backup of a site.
+pub fn plan_restore_site(
+    client: &mut Client,
+    request: &RestoreSiteRequest,
+) -> Result<Planned<RestoreSiteRequest>> {
+    let backups = SiteBackups::open(client, request)?;
+    let capacity = &mut Capacity::query(client)?;
+    require_services(&capacity.view, "backups")?;
+    let site = &backups.stored.site;
+    let mut plan = Planned::lossless(request.clone());
+    for name in backups.guests() {
+        match backups.check_guest(client, name, capacity) {
+            Ok(None) => plan
+                .steps
+                .push(format!("{name} is here already, and is left alone")),
+            Ok(Some(restore)) => {
+                plan.steps.extend(restore.steps());
+                plan.steps.extend(
+                    backups
+                        .catalog
+                        .earlier_series(&restore.stored.backup, client),
+                );
+                plan.destroys.extend(restore.losses());
+            }
+            Err(error) if error.code == Code::Cancelled => return Err(error),
+            Err(error) => plan
+                .steps
+                .push(format!("{name} cannot be restored: {error}")),
+        }
+    }
+    let state = &capacity.view.state;
+    let groups = site
+        .groups
+        .iter()
+        .filter(|it| state.group_named(&it.spec.name).is_none());
+    plan.steps
+        .extend(groups.map(|it| format!("group {} is created, with new members", it.spec.name)));
+    let services = site
+        .services
+        .iter()
+        .filter(|it| state.service_named(&it.name).is_none());
+    plan.steps
+        .extend(services.map(|it| format!("service {} is created", it.name)));
+    plan.steps.extend(
+        backups
+            .catalog
+            .earlier_series(&backups.stored.backup, client),
+    );
+    Ok(plan)
+}
+
+impl Plan for Planned<RestoreSiteRequest> {
+    type Output = Restored;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Restored> {
+        let backups = SiteBackups::open(client, &self.request)?;
+        let (site, mut answer) = (&backups.stored.site, Restored::default());
+        let mut attempt = |client: &mut Client, what: &str, result: Result<bool>| {
+            if client.is_cancelled() {
+                return Err(
+                    Code::Cancelled.error("cancelled: repeating the command restores the rest")
+                );
+            }
+            Ok(result.unwrap_or_else(|error| {
+                answer.failed.push(format!("{what}: {error}"));
+                false
+            }))
+        };
+        for name in backups.guests() {
+            let restored = Capacity::query(client).and_then(|mut capacity| {
+                let Some(restore) = backups.check_guest(client, name, &mut capacity)? else {
+                    return Ok(false);
+                };
+                authorize(client, &self.destroys, &restore.losses())?;
+                answer
+                    .guests
+                    .push(restore.run(client, !self.request.stopped)?);
+                Ok(true)
+            });
+            attempt(client, &format!("guest {name}"), restored)?;
+        }
+        for (at, group) in site.groups.iter().enumerate() {
+            let (what, created) = (
+                format!("group {}", group.spec.name),
+                backups.restore_group(client, at),
+            );
+            if attempt(client, &what, created)? {
+                answer.others.push(what);
+            }
+        }
+        for service in &site.services {
+            let (what, created) = (
+                format!("service {}", service.name),
+                restore_service(client, site, service),
+            );
+            if attempt(client, &what, created)? {
+                answer.others.push(what);
+            }
+        }
+        answer
+            .guests
+            .iter_mut()
+            .try_for_each(|it| it.wait(client))?;
+        Ok(answer)
+    }
+}
+
+/// The backup of a site, and the catalog in which its guests' are.
+struct SiteBackups {
+    store: Store,
+    catalog: Catalog,
+    selection: Selection,
+    stored: Stored,
+}
+
+impl SiteBackups {
+    fn open(client: &Client, request: &RestoreSiteRequest) -> Result<Self> {
+        let store = Store::of(client).made_by(request.from_cluster.as_deref());
+        let catalog = store.catalog()?;
+        let selection = Selection {
+            number: None,
+            before: request.before,
+        };
+        let stored = store.open(catalog.select(None, &selection)?)?;
+        Ok(Self {
+            store,
+            catalog,
+            selection,
+            stored,
+        })
+    }
+
+    /// The names of the guests that are to be backed up, or were: the most important first.
+    fn guests(&self) -> Vec<&str> {
+        let site = &self.stored.site;
+        let mut guests: Vec<_> = site.standalone().map(|at| &site.guests[at]).collect();
+        guests.sort_by_key(|it| std::cmp::Reverse(it.priority));
+        let is_excluded = |name: &str| {
+            self.store.config.guests.get(name) == Some(&None)
+                && self.catalog.of(Some(name)).next().is_none()
+        };
+        guests
+            .into_iter()
+            .map(|it| it.name.as_str())
+            .filter(|it| !is_excluded(it))
+            .collect()
+    }
+
+    /// Returns `None` for a guest that needs no restore.
+    fn check_guest(
+        &self,
+        client: &mut Client,
+        name: &str,
+        capacity: &mut Capacity,
+    ) -> Result<Option<GuestRestore>> {
+        let exists = capacity.view.guest_named(name).is_ok();
+        let backup = match self.catalog.select(Some(name), &self.selection) {
+            Err(_) if exists => return Ok(None),
+            backup => backup?,
+        };
+        if exists && self.is_intact(client, name, &backup)? {
+            return Ok(None);
+        }
+        GuestRestore::in_its_place(client, self.store.open(backup)?, capacity).map(Some)
+    }
+
+    /// True if the cluster's guest is the one that `backup` was made of, or was restored from it, and has its volumes.
+    fn is_intact(&self, client: &mut Client, name: &str, backup: &Backup) -> Result<bool> {
+        let guest = GuestVolumes::query(client, name)?;
+        let succeeded_at = guest.view.state.backup_record(guest.guest).succeeded_at;
+        let mut series = self
+            .catalog
+            .of(Some(name))
+            .filter(|it| it.series == backup.series);
+        let is_same = series
+            .any(|it| record_time(it.time) == succeeded_at || !guest.holders(it.source).is_empty());
+        let has_volumes = guest
+            .volumes
+            .iter()
+            .all(|name| guest.disks.iter().any(|it| it.1.volume(name).is_some()));
+        Ok(is_same && has_volumes)
+    }
+
+    /// Creates a group unless the cluster has one of that name, and returns whether it has.
+    fn restore_group(&self, client: &mut Client, at: usize) -> Result<bool> {
+        let (stored, capacity) = (&self.stored, Capacity::query(client)?);
+        let group = &stored.site.groups[at];
+        for volume in &stored.contents.volumes {
+            let lacking = capacity
+                .disks
+                .iter()
+                .filter(|it| it.1.template(&volume.label()).is_none());
+            let boards: Vec<BoardId> = lacking.map(|it| it.0).collect();
+            if !boards.is_empty() {
+                let (image, time) = (stored.disk_image(volume)?, stored.backup.time);
+                let task = Task::Import {
+                    image,
+                    target: ImportTarget::Template { time },
+                };
+                Job::new(&volume.label(), mib(volume.bytes)?, task).run(
+                    client,
+                    &capacity.view,
+                    &boards,
+                )?;
+            }
+        }
+        if capacity.view.state.group_named(&group.spec.name).is_some() {
+            return Ok(false);
+        }
+        let blueprint = Blueprint::of(stored, group.template.at(), &capacity.view)?;
+        upload(client, stored, blueprint.name())?;
+        let guest = blueprint.submit(&mut |it| submit(client, it), Purpose::Template)?;
+        let spec = GroupSpec {
+            manager: Manager::Command,
+            ..group.spec.clone()
+        };
+        let created = submit(
+            client,
+            Operation::CreateGroup {
+                spec,
+                template: Template::Adopt { guest },
+            },
+        );
+        if created.is_err() {
+            // If this fails too, the next `apply` removes it.
+            let _ = submit(client, Operation::DeleteGuest { guest });
+        }
+        created.map(|_| true)
+    }
+}
+
+/// Creates a service unless the cluster has one of that name, and returns whether it has.
+fn restore_service(client: &mut Client, site: &Site, spec: &ServiceSpec) -> Result<bool> {
+    let state = client.view()?.state;
+    if state.service_named(&spec.name).is_some() {
+        return Ok(false);
+    }
+    let backends = backends(&state, site, spec.backends).ok_or_else(|| {
+        Code::NotFound.error("its back ends are missing: restore them, and repeat this")
+    })?;
+    // Services on one address share their Ethernet address.
+    let neighbour = state
+        .services()
+        .find(|it| (it.1.spec.address, it.1.spec.vlan) == (spec.address, spec.vlan));
+    let spec = ServiceSpec {
+        backends,
+        mac: neighbour.map_or(spec.mac, |it| it.1.spec.mac),
+        manager: Manager::Command,
+        ..spec.clone()
+    };
+    submit(client, Operation::CreateService { spec }).map(|_| true)
+}
+
+/// The same back ends in this cluster; `None` unless it has them all.
+fn backends(state: &FullClusterState, site: &Site, backends: Backends) -> Option<Backends> {
+    Some(match backends {
+        Backends::Group { group } => Backends::Group {
+            group: state.group_named(&site.groups.get(group.at())?.spec.name)?,
+        },
+        Backends::Guests { guests } => {
+            let here = guests
+                .iter()
+                .map(|it| Some(find_guest(state, site.guests.get(it.at())?.name.as_str())?.0));
+            Backends::Guests {
+                guests: here.collect::<Option<_>>()?,
+            }
+        }
+    })
+}

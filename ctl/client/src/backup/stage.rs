@@ -1,0 +1,347 @@
+//! Hands a backup's files to restic, although only those that have changed are on this machine.
+//!
+//! restic does not read a file whose name, size and time are those in the parent snapshot. So a sparse *placeholder*
+//! stands for each of these. If restic read one all the same, it would store zeros. That is why a pass counts only if
+//! restic's own figures show that it took exactly the placeholders from the parent, and read exactly the other files.
+//!
+//! Large backups take several passes, each the parent of the next, which bounds the space that is needed here.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use serde::Deserialize;
+
+use super::catalog::{Backup, COMPLETE_TAG};
+use super::contents::{CONTENTS_FILE, Contents, SEGMENT_BYTES, SEGMENTS_PER_FOLDER, StoredVolume};
+use super::restic::Restic;
+use super::scratch::{Scratch, scratch_error};
+use crate::{Code, Error, Result};
+
+/// New data is handed to restic whenever there is this much.
+const PASS_BYTES: u64 = 1 << 30;
+/// Up to this many segments of zeros in a row are one link.
+const ZERO_RUN_SEGMENTS: u32 = 16;
+const _: () = assert!(SEGMENTS_PER_FOLDER.is_multiple_of(ZERO_RUN_SEGMENTS));
+/// The time of all files that are named after their contents, in seconds since 1970.
+const FIXED_TIME: Duration = Duration::from_secs(1_000_000_000);
+
+/// A backup that is being put together.
+pub struct Stage<'a> {
+    restic: &'a Restic,
+    scratch: Scratch,
+    /// What the snapshots are tagged with.
+    backup: Backup,
+    /// The snapshot that has the contents of all placeholders.
+    parent: Option<String>,
+    placeholders: u64,
+    placeholder_bytes: u64,
+    /// The files that restic has yet to read, and their sizes.
+    unread: Vec<(PathBuf, u64)>,
+    /// The snapshots of the passes so far. They are forgotten when this is dropped.
+    passes: Vec<String>,
+    /// What restic has added to the repository, before compression.
+    pub added_bytes: u64,
+    pass_bytes: u64,
+}
+
+/// The last line of `restic backup --json`.
+#[derive(Deserialize)]
+struct Summary {
+    files_new: u64,
+    files_changed: u64,
+    files_unmodified: u64,
+    total_bytes_processed: u64,
+    data_added: u64,
+    snapshot_id: String,
+}
+
+impl<'a> Stage<'a> {
+    pub fn new(restic: &'a Restic, backup: Backup, parent: Option<&Backup>) -> Result<Self> {
+        Ok(Self {
+            restic,
+            scratch: Scratch::new()?,
+            backup,
+            parent: parent.map(|it| it.id.clone()),
+            placeholders: 0,
+            placeholder_bytes: 0,
+            unread: Vec::new(),
+            passes: Vec::new(),
+            added_bytes: 0,
+            pass_bytes: PASS_BYTES,
+        })
+    }
+
+    /// True until a pass has taken the place of the parent that this began with.
+    pub fn has_first_parent(&self) -> bool {
+        self.passes.is_empty() && self.parent.is_some()
+    }
+
+    /// Keeps a file of the [first parent](Self::has_first_parent).
+    pub fn reuse(&mut self, path: &str, bytes: u64) -> Result<()> {
+        assert!(self.has_first_parent());
+        let path = self.prepare(path)?;
+        self.put_placeholder(&path, bytes)
+    }
+
+    /// Adds a file that is named after its contents, and that the parent does not have.
+    pub fn add(&mut self, path: &str, bytes: &[u8]) -> Result<()> {
+        self.add_with(path, |path| {
+            fs::write(path, bytes).map_err(|error| scratch_error(path, error))
+        })
+    }
+
+    /// The same for a file that `write` creates.
+    pub fn add_with(&mut self, path: &str, write: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
+        let path = self.prepare(path)?;
+        write(&path)?;
+        let finish = |file: File| {
+            file.set_modified(SystemTime::UNIX_EPOCH + FIXED_TIME)?;
+            file.metadata()
+        };
+        let metadata = File::open(&path).and_then(finish);
+        let bytes = metadata.map_err(|error| scratch_error(&path, error))?.len();
+        self.unread.push((path, bytes));
+        if self.unread_bytes() >= self.pass_bytes {
+            self.pass()?;
+            for (path, bytes) in std::mem::take(&mut self.unread) {
+                self.put_placeholder(&path, bytes)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the list of all files, which must be there by now, and `texts` for people to read. Then it marks the backup
+    /// as complete.
+    pub fn finish(&mut self, contents: &Contents, texts: &[(&str, Vec<u8>)]) -> Result<Backup> {
+        let staged_bytes = self.placeholder_bytes + self.unread_bytes();
+        if staged_bytes != contents.data_bytes() {
+            return Err(incomplete(format!(
+                "{staged_bytes} bytes were read instead of {}",
+                contents.data_bytes()
+            )));
+        }
+        let mut zeros = Vec::new();
+        for volume in &contents.volumes {
+            self.link_zeros(volume, &mut zeros)?;
+        }
+        for bytes in zeros {
+            self.add_always(&format!("zeros/{bytes}"), |file| file.set_len(bytes))?;
+        }
+        let listing = serde_json::to_vec_pretty(contents).expect("it has only strings and numbers");
+        for (name, text) in [(CONTENTS_FILE, listing)].iter().chain(texts) {
+            self.add_always(name, |mut file| file.write_all(text))?;
+        }
+        self.backup.data_bytes = contents.data_bytes();
+        let id = self.pass()?;
+        self.restic.run(&["tag", "--add", COMPLETE_TAG, &id])?;
+        // Tagging has replaced that snapshot by one with another ID.
+        self.passes.pop();
+        Ok(self.backup.clone())
+    }
+
+    /// Adds a file that restic reads whatever the parent has.
+    fn add_always(
+        &mut self,
+        path: &str,
+        write: impl FnOnce(&File) -> io::Result<()>,
+    ) -> Result<()> {
+        let path = self.prepare(path)?;
+        let written =
+            File::create(&path).and_then(|file| write(&file).and_then(|()| file.metadata()));
+        let bytes = written.map_err(|error| scratch_error(&path, error))?.len();
+        self.unread.push((path, bytes));
+        Ok(())
+    }
+
+    /// Fills a volume's gaps with links to files of zeros, so that `cat` gives all of it. `sizes` gathers those files.
+    fn link_zeros(&self, volume: &StoredVolume, sizes: &mut Vec<u64>) -> Result<()> {
+        let mut number = 0;
+        while number < volume.segment_count() {
+            let run = number..number + ZERO_RUN_SEGMENTS;
+            let is_whole_run = number.is_multiple_of(ZERO_RUN_SEGMENTS)
+                && u64::from(run.end) * SEGMENT_BYTES <= volume.bytes
+                && volume.segments.range(run.clone()).next().is_none();
+            let end = if is_whole_run { run.end } else { number + 1 };
+            if !volume.segments.contains_key(&number) {
+                let bytes: u64 = (number..end).map(|it| volume.segment_bytes(it)).sum();
+                let path = self.prepare(&volume.path(number, "zeros"))?;
+                symlink(format!("../../../zeros/{bytes}"), &path)
+                    .map_err(|error| scratch_error(&path, error))?;
+                if !sizes.contains(&bytes) {
+                    sizes.push(bytes);
+                }
+            }
+            number = end;
+        }
+        Ok(())
+    }
+
+    /// The place of a file, in a folder that exists.
+    fn prepare(&self, path: &str) -> Result<PathBuf> {
+        let path = self.scratch.path().join(path);
+        let folder = path.parent().unwrap_or(self.scratch.path());
+        fs::create_dir_all(folder).map_err(|error| scratch_error(folder, error))?;
+        Ok(path)
+    }
+
+    fn put_placeholder(&mut self, path: &Path, bytes: u64) -> Result<()> {
+        let create = |file: File| {
+            file.set_len(bytes)?;
+            file.set_modified(SystemTime::UNIX_EPOCH + FIXED_TIME)
+        };
+        let created = File::create(path).and_then(create);
+        created.map_err(|error| scratch_error(path, error))?;
+        self.placeholders += 1;
+        self.placeholder_bytes += bytes;
+        Ok(())
+    }
+
+    fn unread_bytes(&self) -> u64 {
+        self.unread.iter().map(|it| it.1).sum()
+    }
+
+    /// Has restic make a snapshot of the folder, checks its figures, and returns its ID.
+    fn pass(&mut self) -> Result<String> {
+        let meter = self.restic.environment.meter("repository");
+        meter.status(format!(
+            "storing {}",
+            hearth_pack::Size(self.unread_bytes())
+        ));
+        let mut arguments = self.backup.arguments();
+        let parent = self.parent.as_ref().map(|id| format!("--parent={id}"));
+        arguments.push(parent.unwrap_or("--force".into()));
+        let fixed = ["backup", ".", "--json", "--quiet", "--ignore-inode"];
+        let arguments = Vec::from_iter(
+            fixed
+                .into_iter()
+                .chain(arguments.iter().map(String::as_str)),
+        );
+        let output = self.restic.run_in(Some(self.scratch.path()), &arguments)?;
+        let mut lines = output.split(|it| *it == b'\n');
+        let summary = lines.find_map(|it| serde_json::from_slice::<Summary>(it).ok());
+        let summary = summary.ok_or_else(|| incomplete("restic gave no summary".into()))?;
+        self.passes.push(summary.snapshot_id.clone());
+        self.added_bytes += summary.data_added;
+        let expected = (self.placeholders, self.unread.len() as u64);
+        let counted = (
+            summary.files_unmodified,
+            summary.files_new + summary.files_changed,
+        );
+        if counted != expected
+            || summary.total_bytes_processed != self.placeholder_bytes + self.unread_bytes()
+        {
+            return Err(incomplete(format!(
+                "restic has kept {} files and read {}, instead of {} and {}",
+                counted.0, counted.1, expected.0, expected.1
+            )));
+        }
+        self.parent = Some(summary.snapshot_id.clone());
+        Ok(summary.snapshot_id)
+    }
+}
+
+impl Drop for Stage<'_> {
+    fn drop(&mut self) {
+        if self.passes.is_empty() {
+            return;
+        }
+        let ids = self.passes.iter().map(String::as_str);
+        // They are never listed, so it does no harm if they stay until the next pruning.
+        let _ = self
+            .restic
+            .run_once(None, &Vec::from_iter(["forget"].into_iter().chain(ids)));
+    }
+}
+
+fn incomplete(why: String) -> Error {
+    Code::Damaged.error(format!(
+        "the backup is incomplete, and does not count: {why}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use hearth_pack::backup::RepositoryConfig;
+
+    use super::super::catalog::Catalog;
+    use super::super::contents::{FORMAT, segment_digest};
+    use super::*;
+
+    #[test]
+    fn a_backup_of_several_passes_is_one_snapshot_that_cat_restores() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name: &str| folder.path().join(name);
+        test_kit::create_repository(&path("repository"));
+        fs::write(path("password"), test_kit::REPOSITORY_PASSWORD).unwrap();
+        fs::write(
+            path("env"),
+            format!("RESTIC_CACHE_DIR={}", path("cache").display()),
+        )
+        .unwrap();
+        let config = RepositoryConfig {
+            location: path("repository").display().to_string(),
+            password_file: path("password"),
+            environment_file: Some(path("env")),
+        };
+        let restic = Restic::open(&config, &Default::default()).unwrap();
+        let backup = Backup {
+            guest: Some("db".into()),
+            cluster: "home".into(),
+            ..Backup::default()
+        };
+        let mut stage = Stage::new(&restic, backup, None).unwrap();
+        stage.pass_bytes = 2 * SEGMENT_BYTES;
+        // It has a whole run of zeros, single segments of them, and a short one at its end.
+        let mut disk = vec![0; (35 * SEGMENT_BYTES + (1 << 20)) as usize];
+        let mut volume = StoredVolume {
+            name: "data".into(),
+            bytes: disk.len() as u64,
+            thin: true,
+            shared: false,
+            segments: Default::default(),
+        };
+        for number in [0, 1, 3, 32, 34] {
+            let segment = disk
+                .chunks_mut(SEGMENT_BYTES as usize)
+                .nth(number as usize)
+                .unwrap();
+            segment[..4].copy_from_slice(&u32::to_le_bytes(number + 1));
+            let digest = segment_digest(segment);
+            stage.add(&volume.path(number, &digest), segment).unwrap();
+            volume.segments.insert(number, digest);
+        }
+        assert_eq!(stage.passes.len(), 2);
+        let (volumes, images) = (vec![volume], Default::default());
+        stage
+            .finish(
+                &Contents {
+                    format: FORMAT,
+                    volumes,
+                    images,
+                    manifest: String::new(),
+                },
+                &[],
+            )
+            .unwrap();
+        drop(stage);
+
+        let mut catalog = Catalog::default();
+        catalog.read(&restic).unwrap();
+        assert_eq!((catalog.complete.len(), catalog.partial.len()), (1, 0));
+        restic
+            .run_in(
+                Some(folder.path()),
+                &["restore", "latest", "--target", "out"],
+            )
+            .unwrap();
+        let mut cat = std::process::Command::new("sh");
+        let output = cat
+            .args(["-c", "cat volumes/data/*/*"])
+            .current_dir(path("out"))
+            .output();
+        assert!(output.unwrap().stdout == disk);
+    }
+}

@@ -1,0 +1,245 @@
+//! Reads a backup from its repository, and checks every file against the digest in its name.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::Path;
+use std::process::ChildStdout;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::thread;
+use std::time::Duration;
+
+use hearth_pack::content::ReadAt;
+use hearth_pack::{DiskImage, FoundImage};
+
+use super::catalog::Backup;
+use super::contents::{Contents, SEGMENT_BYTES, StoredVolume, image_path, segment_digest};
+use super::restic::{Restic, Running};
+use super::scratch::scratch_error;
+use super::site::Site;
+use crate::{Code, Error, Result};
+
+/// The segments that are read ahead of a board.
+const READ_AHEAD_SEGMENTS: usize = 4;
+const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A backup that is open for reading. It takes no lock, so the repository may be read-only; what is pruned meanwhile
+/// fails to be read.
+pub struct Stored {
+    pub restic: Restic,
+    pub backup: Backup,
+    pub contents: Contents,
+    pub site: Site,
+}
+
+impl Stored {
+    pub fn open(restic: Restic, backup: Backup) -> Result<Self> {
+        let contents = Contents::read(&restic, &backup)?;
+        Ok(Self {
+            site: Site::decode(&contents.manifest)?,
+            restic,
+            backup,
+            contents,
+        })
+    }
+
+    /// Describes it for a plan.
+    pub fn describe(&self) -> String {
+        let time = self
+            .restic
+            .environment
+            .clock
+            .format(self.backup.time * 1000);
+        format!("{} ({time})", self.backup)
+    }
+
+    /// The position of its guest in [`Self::site`].
+    pub fn position(&self) -> Result<usize> {
+        let position = self
+            .backup
+            .guest
+            .as_deref()
+            .and_then(|it| self.site.position(it));
+        position.ok_or_else(|| damaged(&self.backup, "its manifest lacks the guest"))
+    }
+
+    /// Starts to read the segments of a volume that are not all zeros, in order.
+    pub fn segments(&self, volume: &StoredVolume) -> Segments {
+        Segments {
+            restic: self.restic.clone(),
+            backup: self.backup.clone(),
+            volume: volume.clone(),
+            stream: None,
+            next: 0,
+        }
+    }
+
+    /// A volume as an image for a board. It has read its first segment, since restic may take longer to start than a
+    /// board waits.
+    pub fn disk_image(&self, volume: &StoredVolume) -> Result<DiskImage> {
+        let mut segments = self.segments(volume);
+        let current = segments.next()?;
+        let reader = Box::new(SegmentImage { segments, current });
+        Ok(DiskImage::from_reader(&volume.name, volume.bytes, reader))
+    }
+
+    /// Writes an image to an empty file, which is at `path`.
+    pub fn write_image(&self, sha256: &str, file: File, path: &Path) -> Result<FoundImage> {
+        let arguments = [
+            "dump",
+            "--no-lock",
+            &self.backup.id,
+            &format!("/{}", image_path(sha256)),
+        ];
+        self.restic.run_into(None, &arguments, file)?;
+        let found = FoundImage::plain(path).map_err(|why| why.into_failure(path))?;
+        match found.image.digest.to_string() == sha256 {
+            true => Ok(found),
+            false => Err(damaged(
+                &self.backup,
+                format!("image {sha256} has other contents"),
+            )),
+        }
+    }
+
+    /// Writes all images into a folder, and returns them by their SHA-256.
+    pub fn fetch_images(&self, folder: &Path) -> Result<BTreeMap<String, FoundImage>> {
+        let fetch = |sha256: &String| {
+            let path = folder.join(sha256);
+            let file = File::create_new(&path).map_err(|error| scratch_error(&path, error))?;
+            Ok((sha256.clone(), self.write_image(sha256, file, &path)?))
+        };
+        self.contents.images.keys().map(fetch).collect()
+    }
+}
+
+/// The segments of one volume.
+pub struct Segments {
+    restic: Restic,
+    backup: Backup,
+    volume: StoredVolume,
+    stream: Option<Stream>,
+    /// The segments before this one have been returned.
+    next: u32,
+}
+
+/// A `restic dump` of a volume's folder. The channel is dropped first, so that the thread closes restic's pipe.
+struct Stream {
+    files: Receiver<io::Result<Vec<u8>>>,
+    running: Running,
+}
+
+impl Segments {
+    /// The next segment's number and bytes; `None` after the last one.
+    pub fn next(&mut self) -> Result<Option<(u32, Vec<u8>)>> {
+        let Some((&number, digest)) = self.volume.segments.range(self.next..).next() else {
+            self.stream = None;
+            return Ok(None);
+        };
+        let stream = self.stream.take().map_or_else(|| self.start(), Ok)?;
+        let received = loop {
+            match stream.files.recv_timeout(CANCEL_CHECK_INTERVAL) {
+                _ if self.restic.environment.is_cancelled() => {
+                    return Err(Code::Cancelled.error("cancelled"));
+                }
+                Err(RecvTimeoutError::Timeout) => {}
+                received => break received,
+            }
+        };
+        let place = format!("segment {number} of volume {}", self.volume.name);
+        let Ok(Ok(bytes)) = received else {
+            self.restic.finish(stream.running)?;
+            return Err(damaged(&self.backup, format!("{place} is missing")));
+        };
+        if bytes.len() as u64 != self.volume.segment_bytes(number)
+            || segment_digest(&bytes) != *digest
+        {
+            return Err(damaged(&self.backup, format!("{place} has other contents")));
+        }
+        (self.stream, self.next) = (Some(stream), number + 1);
+        Ok(Some((number, bytes)))
+    }
+
+    fn start(&self) -> Result<Stream> {
+        let folder = format!("/{}", self.volume.folder());
+        let (running, output) =
+            self.restic
+                .stream(&["dump", "--no-lock", &self.backup.id, &folder])?;
+        let (sender, files) = sync_channel(READ_AHEAD_SEGMENTS);
+        thread::spawn(move || {
+            if let Err(error) = unpack(output, &sender) {
+                // Nobody may be listening any more.
+                let _ = sender.send(Err(error));
+            }
+        });
+        Ok(Stream { files, running })
+    }
+}
+
+/// Sends the regular files of a tar archive, until nobody listens.
+fn unpack(archive: ChildStdout, to: &SyncSender<io::Result<Vec<u8>>>) -> io::Result<()> {
+    for entry in tar::Archive::new(io::BufReader::new(archive)).entries()? {
+        let entry = entry?;
+        if entry.header().entry_type().is_file() {
+            let (size, mut bytes) = (entry.size(), Vec::with_capacity(SEGMENT_BYTES as usize));
+            entry.take(SEGMENT_BYTES).read_to_end(&mut bytes)?;
+            if bytes.len() as u64 != size {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            if to.send(Ok(bytes)).is_err() {
+                break;
+            }
+        }
+    }
+    Ok(())
+}
+
+struct SegmentImage {
+    segments: Segments,
+    current: Option<(u32, Vec<u8>)>,
+}
+
+impl SegmentImage {
+    /// The bytes of a segment that holds data. An earlier one than the last starts the stream again.
+    fn seek(&mut self, number: u32) -> Result<&[u8]> {
+        if self.current.as_ref().is_none_or(|it| it.0 > number) {
+            (self.segments.stream, self.segments.next, self.current) = (None, 0, None);
+        }
+        while self.current.as_ref().is_none_or(|it| it.0 < number) {
+            // A failure ends the stream, so the next call has to start again too.
+            self.current = None;
+            self.current = self.segments.next()?;
+        }
+        Ok(self.current.as_ref().map_or(&[], |it| &it.1))
+    }
+}
+
+impl ReadAt for SegmentImage {
+    fn read_at(&mut self, mut bytes: &mut [u8], mut from: u64) -> io::Result<()> {
+        if from.saturating_add(bytes.len() as u64) > self.segments.volume.bytes {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        while !bytes.is_empty() {
+            let (number, at) = (
+                (from / SEGMENT_BYTES) as u32,
+                (from % SEGMENT_BYTES) as usize,
+            );
+            let part;
+            (part, bytes) = bytes.split_at_mut(bytes.len().min(SEGMENT_BYTES as usize - at));
+            if self.segments.volume.segments.contains_key(&number) {
+                let segment = self.seek(number).map_err(io::Error::other)?;
+                part.copy_from_slice(&segment[at..][..part.len()]);
+            } else {
+                part.fill(0);
+            }
+            from += part.len() as u64;
+        }
+        Ok(())
+    }
+}
+
+fn damaged(backup: &Backup, why: impl std::fmt::Display) -> Error {
+    Code::Damaged.error(format!(
+        "{backup} is damaged: {why}. `hearth backup list` shows earlier ones"
+    ))
+}

@@ -1,0 +1,298 @@
+//! Tries a restore: the newest backup boots as a guest that reaches nobody, and is removed again.
+
+use std::time::Duration;
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::placement::{Verdict, verdict};
+use cluster_proto::state::types::{Manager, Operation, TrialOutcome, VolumeKind, Wanted};
+use el2_hyp::volume::Label;
+use hearth_pack::backup::TrialPolicy;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::catalog::Selection;
+use super::record;
+use super::restore::blueprint::Blueprint;
+use super::restore::new_guest::{NewGuest, upload};
+use super::restore::placement::Capacity;
+use super::restore::{stop, want};
+use super::scratch::exclude_others;
+use super::store::{Store, policy_of};
+use super::stored::Stored;
+use crate::connection::require_services;
+use crate::guest_agent::is_answering;
+use crate::guests::console::Console;
+use crate::guests::lifecycle::wait_running;
+use crate::planned::Planned;
+use crate::submit::submit;
+use crate::volumes::cleanup::remove_when_released;
+use crate::volumes::volume_name;
+use crate::{Client, Code, Error, Plan, Preview, Result, why};
+
+/// What a pool must have left for a thin trial's writes, and for those of other thin volumes, in bytes.
+const THIN_MARGIN_BYTES: u64 = 1 << 30;
+/// How often the agent is asked.
+const AGENT_INTERVAL: Duration = Duration::from_secs(2);
+/// How much of the console's end is kept, in bytes. It is longer than any `trial_line`.
+const CONSOLE_TAIL_BYTES: usize = 512;
+/// The longest part of a guest's name in that of its trial, which leaves space for the volumes' numbers.
+const NAME_BYTES: usize = 48;
+
+/// Asks to try the restore of a guest's newest backup.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TrialRequest {
+    /// The guest's name.
+    pub guest: String,
+}
+
+/// How a trial has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum TrialResult {
+    /// The backup has booted.
+    Passed,
+    /// It could not be restored, or did not boot.
+    Failed,
+    /// The cluster had no memory or space to spare.
+    Skipped,
+}
+
+/// A restore that was tried.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Tried {
+    /// The guest's name.
+    pub guest: String,
+    /// The backup's number, if one was found.
+    pub number: Option<u32>,
+    /// How it has ended.
+    pub result: TrialResult,
+    /// Why. It may quote the guest's console.
+    pub reason: String,
+}
+
+impl Plan for Planned<TrialRequest> {
+    type Output = Tried;
+
+    fn preview(&self) -> Preview {
+        Preview::step(format!(
+            "the newest backup of {} is booted, and removed again",
+            self.request.guest
+        ))
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Tried> {
+        let guest = self.request.guest;
+        let policy = policy_of(&client.outline.backup, &guest)?.trial.clone();
+        let view = client.view()?;
+        view.guest_named(&guest)?;
+        require_services(&view, "backups")?;
+        let _exclusive = exclude_others(client)?;
+        remove_trials(client);
+        let stored = Store::of(client)
+            .find(&guest, &Selection::default())
+            .map(|it| it.0);
+        let number = stored.as_ref().ok().map(|it| it.backup.number);
+        let outcome = stored.and_then(|stored| attempt(client, &stored, &policy));
+        let was_cancelled = client.is_cancelled();
+        remove_trials(client);
+        let (result, reason) = match outcome {
+            _ if was_cancelled => (TrialResult::Skipped, "it was cancelled".into()),
+            Ok(ended) => ended,
+            Err(error) => (TrialResult::Failed, error.message),
+        };
+        let now = record::now(client);
+        record::update(client, &guest, |it| {
+            it.trial_at = now;
+            (it.trial, it.trial_passed_at) = match result {
+                TrialResult::Passed => (TrialOutcome::Passed, now),
+                // Only a trial that passes clears a failure.
+                TrialResult::Skipped if it.trial != TrialOutcome::Failed => {
+                    (TrialOutcome::Skipped, it.trial_passed_at)
+                }
+                _ => (TrialOutcome::Failed, it.trial_passed_at),
+            };
+        })?;
+        match was_cancelled {
+            true => Err(Code::Cancelled.error("cancelled: the trial is removed")),
+            false => Ok(Tried {
+                guest,
+                number,
+                result,
+                reason,
+            }),
+        }
+    }
+}
+
+fn attempt(
+    client: &mut Client,
+    stored: &Stored,
+    policy: &TrialPolicy,
+) -> Result<(TrialResult, String)> {
+    let trial = match place(client, stored)? {
+        Ok(trial) => trial,
+        Err(why) => return Ok((TrialResult::Skipped, why.message)),
+    };
+    client.step(format!(
+        "restoring {} as {}",
+        stored.describe(),
+        trial.name()
+    ));
+    // The guest comes first here: it is what tells the next trial which volumes a killed one has left.
+    upload(client, stored, trial.name())?;
+    let guest = trial.create(client)?;
+    trial.import_all(client, stored, &mut Vec::new())?;
+    want(client, trial.name(), Wanted::Running)?;
+    client.step(format!("booting {}", trial.name()));
+    watch(client, guest, trial.name(), policy)
+}
+
+/// Plans the trial on a board that has its memory and space to spare. The inner error says why there is none.
+fn place(client: &mut Client, stored: &Stored) -> Result<Result<NewGuest>> {
+    let boards = Capacity::query(client)?;
+    let original = stored.backup.guest.as_deref().unwrap_or_default();
+    let stem = original
+        .get(..NAME_BYTES)
+        .unwrap_or(original)
+        .trim_end_matches('-');
+    let mut names = (1..).map(|it| match it {
+        1 => format!("trial-{stem}"),
+        _ => format!("trial{it}-{stem}"),
+    });
+    let is_free = |name: &String| {
+        let volumes = boards
+            .disks
+            .iter()
+            .flat_map(|it| &it.1.volumes)
+            .map(|it| it.name.as_str());
+        let mut volumes = volumes.chain(
+            boards
+                .view
+                .state
+                .volumes
+                .iter()
+                .flatten()
+                .map(|it| it.name.as_str()),
+        );
+        boards.view.guest_named(name).is_err()
+            && !volumes.any(|it| it.starts_with(&format!("{name}-")))
+    };
+    let name = volume_name(&names.find(is_free).unwrap_or_default())?;
+    let mut hosts = crate::volumes::disks::hosts(&boards.view);
+    hosts.sort_by_key(|it| std::cmp::Reverse(boards.free_mib(*it)));
+    let mut obstacles = Vec::new();
+    // Reserving all of its space is preferred to any thin trial.
+    for (is_thin, board) in [false, true]
+        .into_iter()
+        .flat_map(|thin| hosts.iter().map(move |it| (thin, *it)))
+    {
+        let mut blueprint = Blueprint::of(stored, stored.position()?, &boards.view)?;
+        blueprint.isolate(&name)?;
+        match place_on(client, blueprint, (board, is_thin), boards.clone()) {
+            Ok(trial) => return Ok(Ok(trial)),
+            Err(why) if is_thin => {
+                obstacles.push(format!("{}: {why}", boards.view.board_name(board)))
+            }
+            Err(_) => {}
+        }
+    }
+    Ok(Err(Code::NoSpace.error(format!(
+        "no board can spare what it needs ({})",
+        obstacles.join("; ")
+    ))))
+}
+
+fn place_on(
+    client: &Client,
+    mut blueprint: Blueprint,
+    (board, is_thin): (BoardId, bool),
+    mut capacity: Capacity,
+) -> Result<NewGuest> {
+    blueprint.guest.allowed = 1 << board.0;
+    blueprint
+        .volumes
+        .iter_mut()
+        .for_each(|it| it.is_thin = is_thin);
+    for (_, disk) in capacity.disks.iter_mut().filter(|_| is_thin) {
+        disk.free_bytes = disk.free_bytes.saturating_sub(THIN_MARGIN_BYTES);
+    }
+    let trial = NewGuest::check(client, blueprint, None, &mut capacity)?;
+    let view = &capacity.view;
+    match verdict(&view.state, view.guest_named(trial.name())?, board) {
+        Verdict::Fits { .. } => Ok(trial),
+        obstacle => Err(Code::NoSpace.error(view.verdict_text(board, &obstacle))),
+    }
+}
+
+/// Waits until the guest's agent answers, or its console has the line.
+fn watch(
+    client: &mut Client,
+    guest: GuestId,
+    name: &str,
+    policy: &TrialPolicy,
+) -> Result<(TrialResult, String)> {
+    let (deadline, line) = (client.deadline(policy.timeout), &policy.line);
+    let explain = |client: &mut Client| {
+        Ok::<_, Error>(why::explain(&client.view()?, guest).map(|it| it.in_short()))
+    };
+    if !wait_running(client, guest, Some(policy.timeout))? {
+        let why = explain(client)?.unwrap_or_default();
+        return Ok((TrialResult::Failed, format!("it did not start: {why}")));
+    }
+    let (mut console, mut tail) = (Console::open(client, name)?, Vec::new());
+    let mut ask_agent = client.deadline(AGENT_INTERVAL);
+    while !deadline.has_passed() && !client.pause(console.poll_delay()) {
+        tail.extend(console.poll(client)?.output);
+        if tail.windows(line.len()).any(|it| it == line.as_bytes()) {
+            return Ok((TrialResult::Passed, format!("its console showed {line:?}")));
+        }
+        tail.drain(..tail.len().saturating_sub(CONSOLE_TAIL_BYTES));
+        if ask_agent.has_passed() {
+            let view = client.view()?;
+            if is_answering(client, &view, guest)? {
+                return Ok((TrialResult::Passed, "its agent answered".into()));
+            }
+            ask_agent = client.deadline(AGENT_INTERVAL);
+        }
+    }
+    let text = String::from_utf8_lossy(&tail);
+    let last = text
+        .lines()
+        .rfind(|it| !it.trim().is_empty())
+        .unwrap_or_default();
+    let reason = format!(
+        "within {} s no agent answered, and its console did not show {line:?}; its last line was {:?}. If it is up by \
+         then, set `trial_line`",
+        policy.timeout.as_secs(),
+        last.trim()
+    );
+    Ok((TrialResult::Failed, reason))
+}
+
+/// Removes all trials and their volumes, also those of a tool that was killed. The caller has excluded other trials.
+pub fn remove_trials(client: &mut Client) {
+    let removed = client.uncancellable(|client| {
+        let view = client.view()?;
+        let mut trials = view
+            .state
+            .guests()
+            .filter(|it| view.state.manager(it.0) == Manager::Trial);
+        trials.try_for_each(|(guest, _, it)| {
+            stop(client, &it.spec.name)?;
+            let volumes = view
+                .state
+                .volumes_of(guest)
+                .filter(|it| it.kind == VolumeKind::Local);
+            for (name, board) in volumes.filter_map(|it| Some((Label::new(&it.name)?, it.board))) {
+                remove_when_released(client, &view, &name, board)?;
+            }
+            submit(client, Operation::DeleteGuest { guest }).map(drop)
+        })
+    });
+    if let Err(why) = removed {
+        client.note(format!(
+            "{why}; the next backup or trial removes what is left of this one"
+        ));
+    }
+}

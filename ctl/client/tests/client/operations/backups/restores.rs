@@ -1,0 +1,322 @@
+//! Restores in place, beside, to files and of a whole site, and trials.
+
+use cluster_proto::manifest::NicRules;
+use cluster_proto::service::jobs::JobTask;
+use cluster_proto::state::types::{Operation, TrialOutcome, Wanted};
+use hearth_client::backup::{
+    RestoreRequest, Restored, TrialRequest, TrialResult, Tried, plan_restore, plan_restore_site,
+};
+use hearth_client::{Code, LossKind, Planned};
+
+use super::*;
+
+impl Site {
+    fn restore(&mut self, request: &RestoreRequest) -> Result<Restored> {
+        stored(Ok(plan_restore(&mut self.client, request)?)).execute(&mut self.client)
+    }
+
+    fn try_restore(&mut self, guest: &str) -> Tried {
+        let request = TrialRequest {
+            guest: guest.into(),
+        };
+        stored(Planned::lossless(request).execute(&mut self.client))
+    }
+
+    fn mac(&mut self, guest: &str) -> [u8; 6] {
+        let view = self.client.view().unwrap();
+        view.state
+            .guest(view.guest_named(guest).unwrap())
+            .unwrap()
+            .spec
+            .mac
+    }
+}
+
+/// A site in which `db` has written "news" since its backup, and what that backup holds.
+fn changed_since_backup() -> (Site, Vec<u8>) {
+    let mut site = Site::new();
+    site.back_up("db");
+    let then = site.bytes(ALPHA, "data");
+    site.write(0, "news");
+    (site, then)
+}
+
+#[test]
+fn in_its_place_the_present_state_stays_as_a_snapshot() {
+    let (site, then) = &mut changed_since_backup();
+    let plan = stored(plan_restore(&mut site.client, request!("guest": "db")));
+    let kinds: Vec<_> = plan.destroys.iter().map(|it| it.kind).collect();
+    assert_eq!(kinds, [LossKind::Memory, LossKind::Rollback]);
+    // The plan has named the first backup.
+    site.back_up("db");
+    let restored = stored(plan.execute(&mut site.client)).guests.remove(0);
+    assert!(
+        restored.running && restored.number == 1 && restored.kept == ["snapshot before-restore-1"]
+    );
+    let owner = site.owner("db");
+    assert!(site.bytes(owner, "data") == *then);
+    let kept = site.rig.disk(owner, |it| {
+        it.volumes["data"].snapshots.last().unwrap().clone()
+    });
+    assert!(kept.name == "before-restore-1" && kept.bytes.starts_with(b"news"));
+    assert_eq!(site.rig.volumes().len(), VOLUMES.len());
+    assert_eq!(site.back_up_and_compare().read_bytes, SEGMENT as u64);
+}
+
+#[test]
+fn a_restore_that_fails_or_is_cancelled_changes_nothing() {
+    let (site, _) = &mut changed_since_backup();
+    let before = site.rig.volumes();
+    site.rig.cancel_at("stopping db");
+    assert_fails(site.restore(request!("guest": "db")), Code::Cancelled);
+    site.client.cancel_token().reset();
+    assert!(site.rig.volumes() == before && site.rig.runs(DB));
+
+    for board in [ALPHA, BETA] {
+        site.rig.pool(board, |it| {
+            it.fails = Some(|task| matches!(task, JobTask::Snapshot { .. }))
+        });
+    }
+    assert_fails(site.restore(request!("guest": "db")), Code::DiskFailed);
+    fs::write(
+        site.home.join("hook"),
+        "case \"$4\" in /volumes/*) exit 1; esac",
+    )
+    .unwrap();
+    fs::write(
+        site.home.join("restic"),
+        WRAPPER.replace("\nhook\n", "\nhook \"$@\"\n"),
+    )
+    .unwrap();
+    assert_fails(
+        site.restore(request!("guest": "db", "name": "copy")),
+        Code::Failed,
+    );
+    assert_fails(
+        site.restore(request!("guest": "db", "backup": { "number": 7 })),
+        Code::NotFound,
+    );
+    assert_fails(
+        site.restore(request!("guest": "db", "name": "files")),
+        Code::AlreadyExists,
+    );
+    assert!(site.rig.volumes() == before && site.rig.runs(DB));
+}
+
+#[test]
+fn beside_the_original_it_has_its_own_volumes_and_addresses() {
+    let (site, then) = &mut changed_since_backup();
+    assert!(
+        site.restore(request!("guest": "db", "name": "old"))
+            .unwrap()
+            .guests[0]
+            .running
+    );
+    let owner = site.owner("old");
+    assert!(site.bytes(owner, "old-data") == *then && site.rig.has("alpha/data: news"));
+    assert_ne!(site.mac("old"), site.mac("db"));
+    assert!(apply(&mut site.client, false).unwrap().changes.is_empty());
+}
+
+#[test]
+fn a_deleted_guest_comes_back_and_the_volumes_that_it_left_are_kept() {
+    let (site, _) = &mut changed_since_backup();
+    let mac = site.mac("db");
+    site.rig.want(DB, Wanted::Stopped);
+    site.rig
+        .fake
+        .cluster
+        .lock()
+        .submit(Operation::DeleteGuest { guest: DB });
+    let restored = site
+        .restore(request!("guest": "db"))
+        .unwrap()
+        .guests
+        .remove(0);
+    assert!(restored.running && restored.kept == ["volume data-before-1"] && site.mac("db") == mac);
+    for volume in [
+        "alpha/data: rows",
+        "beta/data: rows",
+        "beta/data-before-1: news",
+    ] {
+        assert!(site.rig.has(volume), "{volume}");
+    }
+    site.back_up("db");
+    assert!(site.backups("db").iter().all(|it| it.series == 1));
+}
+
+#[test]
+fn a_guest_whose_only_board_is_dead_is_restored_on_another() {
+    let site = &mut Site::new();
+    site.back_up("files");
+    site.rig.power(GAMMA, false);
+    assert!(site.restore(request!("guest": "files")).unwrap().guests[0].running);
+    let owner = site.owner("files");
+    assert!(owner != GAMMA && site.bytes(owner, "store").starts_with(b"mail"));
+}
+
+#[test]
+fn files_need_no_cluster() {
+    let (site, then) = &mut changed_since_backup();
+    let write = |to: &str| {
+        site.store()
+            .restore_to_files(request!("guest": "db", "to": site.home.join(to)))
+    };
+    stored(write("db.img"));
+    assert!(fs::read(site.home.join("db.img")).unwrap() == *then);
+    assert_fails(write("db.img"), Code::AlreadyExists);
+    write("db.qcow2").unwrap();
+    site.shell("qemu-img compare -f raw -F qcow2 db.img db.qcow2; mkdir all");
+    assert_eq!(write("all").unwrap().files.len(), 4);
+    assert_eq!(
+        fs::read(site.home.join("all/cluster.toml")).unwrap(),
+        fs::read(site.rig.path("cluster.toml")).unwrap()
+    );
+}
+
+const WEB: &str = "\
+[[group]]
+name = 'web'
+size = 1
+memory = 16
+kernel = 'count.elf'
+nic = [{}]
+addresses = '10.7.0.21-10.7.0.29/24'
+[[guest]]
+name = 'shop'
+memory = 16
+kernel = 'count.elf'
+nic = [{ address = '10.7.0.11/24' }]
+[[service]]
+name = 'www'
+address = '10.7.0.50:80'
+to = 'group:web'
+[[service]]
+name = 'till'
+address = '10.7.0.50:81'
+to = ['shop']
+";
+
+#[test]
+fn a_site_comes_back_on_a_cluster_with_another_key() {
+    let old = &mut Site::with("", WEB);
+    assert!(old.run(&[]).unwrap().failed.is_empty());
+    // The new boards were packed with two of the guests, which have begun afresh and have been backed up already.
+    let new = &mut Site::attach(Rig::with_pools(), old.home.clone(), "");
+    assert_ne!(new.client.config().key, old.client.config().key);
+    let before = old.client.unix_ms() / 1000 + 1;
+    new.rig
+        .fake
+        .cluster
+        .sleep(std::time::Duration::from_secs(60));
+    new.rig.write(&[GAMMA], "store", "anew");
+    new.back_up("files");
+    let plan = plan_restore_site(&mut new.client, request!()).unwrap();
+    assert!(
+        plan.steps
+            .last()
+            .unwrap()
+            .starts_with("an earlier site has backups"),
+        "{:?}",
+        plan.steps
+    );
+
+    let plan = stored(plan_restore_site(
+        &mut new.client,
+        request!("before": before),
+    ));
+    let restored = stored(plan.clone().execute(&mut new.client));
+    assert_eq!(restored.failed, [""; 0]);
+    assert_eq!(
+        restored.others,
+        ["group web", "service www", "service till"]
+    );
+    assert!(restored.guests.len() == 3 && restored.guests.iter().all(|it| it.running));
+    let owner = new.owner("db");
+    assert!(
+        new.bytes(owner, "data") == old.bytes(ALPHA, "data") && new.rig.has("gamma/store: mail")
+    );
+    assert_eq!(
+        [new.mac("db"), new.mac("shop")],
+        [old.mac("db"), old.mac("shop")]
+    );
+    let state = new.client.view().unwrap().state;
+    let addresses: Vec<_> = state
+        .guests()
+        .filter_map(|it| Some(state.nic_address(it.0, 0)?.address[3]))
+        .collect();
+    assert!(
+        addresses.contains(&11) && addresses.contains(&21),
+        "{addresses:?}"
+    );
+    assert!(apply(&mut new.client, false).unwrap().changes.is_empty());
+}
+
+#[test]
+fn repeating_the_restore_of_a_site_leaves_its_guests_alone() {
+    let (site, _) = &mut changed_since_backup();
+    let plan = plan_restore_site(&mut site.client, request!()).unwrap();
+    assert_eq!(plan.execute(&mut site.client).unwrap(), Restored::default());
+    assert!(site.rig.has("alpha/data: news"));
+}
+
+#[test]
+fn a_trial_boots_without_a_network_and_leaves_nothing() {
+    let (site, then) = &mut changed_since_backup();
+    let (before, cluster, then) = (
+        site.rig.volumes(),
+        site.rig.fake.cluster.clone(),
+        then.clone(),
+    );
+    let (sender, seen) = std::sync::mpsc::channel();
+    site.rig.at("booting trial-db", move |_| {
+        let cluster = cluster.lock();
+        let (state, mut disks) = (
+            cluster.state(),
+            cluster.boards.iter().flat_map(|it| &it.disk),
+        );
+        let vlans = state
+            .guests()
+            .filter_map(|it| state.device_spec(it.0)?.rules.first()?.vlan);
+        let is_whole = disks.any(|it| {
+            it.volumes
+                .get("trial-db-1")
+                .is_some_and(|it| it.bytes == then)
+        });
+        sender.send((Vec::from_iter(vlans), is_whole)).unwrap();
+    });
+    let tried = site.try_restore("db");
+    assert_eq!(tried.result, TrialResult::Passed, "{tried:?}");
+    assert_eq!(seen.try_recv().unwrap(), (vec![NicRules::NOWHERE], true));
+    let state = site.client.view().unwrap().state;
+    assert!(state.guests().count() == 2 && site.rig.volumes() == before);
+    assert_eq!(state.backup_record(DB).trial, TrialOutcome::Passed);
+}
+
+#[test]
+fn a_trial_fails_without_its_line_and_is_skipped_without_room() {
+    let site = &mut Site::with("trial_line = 'ready'\ntrial_timeout = '20s'", "");
+    site.back_up("db");
+    let tried = site.try_restore("db");
+    assert!(
+        tried.result == TrialResult::Failed && tried.reason.contains("\"login:\""),
+        "{tried:?}"
+    );
+    for board in [ALPHA, BETA, GAMMA] {
+        site.rig.put(
+            board,
+            "ballast",
+            "full",
+            if board == GAMMA { 60 } else { 45 },
+        );
+    }
+    let tried = site.try_restore("db");
+    assert!(
+        tried.result == TrialResult::Skipped && tried.reason.contains("free space"),
+        "{tried:?}"
+    );
+    assert_eq!(
+        site.client.view().unwrap().state.backup_record(DB).trial,
+        TrialOutcome::Failed
+    );
+}

@@ -1,0 +1,55 @@
+//! A configuration that is pulled from its cluster.
+
+use std::fs;
+
+use hearth_client::kept_config::{PullRequest, pull};
+use hearth_client::{Client, ClusterConfig, Code, ConfigSource};
+
+use super::rig::*;
+
+#[test]
+fn with_the_key_alone_apply_finds_nothing_to_change() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    let folder = tempfile::tempdir().unwrap();
+    let request = PullRequest {
+        cluster: "home".into(),
+        from: rig.fake.cluster.addresses(),
+        key: folder.path().join("cluster.key"),
+        to: folder.path().join("cluster.toml"),
+    };
+    fs::copy(rig.path("cluster.key"), &request.key).unwrap();
+    assert_fails(pull(&request, rig.environment()), Code::NotFound);
+
+    fs::write(rig.path("efi.fd"), [1; 40_000]).unwrap();
+    fs::write(rig.path("anna.pub"), "ssh-ed25519 AAAAC3").unwrap();
+    fs::write(rig.path("tools.img"), "tools").unwrap();
+    rig.add_guest(
+        "kiosk",
+        &format!("image = '{}'", rig.path("tools.img").display()),
+    );
+    rig.append(
+        "# The NAS.\n[[guest]]\nname = 'nas'\nmemory = 128\nfirmware = 'efi.fd'\n\
+         disk = [{ volume = 'root', size = 2 }]\ncloud.ssh_keys = ['anna.pub']\n",
+    );
+    apply(client, false).unwrap();
+    rig.volumes();
+    let other = PullRequest {
+        cluster: "shop".into(),
+        ..request.clone()
+    };
+    assert_fails(pull(&other, rig.environment()), Code::Unreachable);
+    fs::write(&request.to, "# mine").unwrap();
+    assert_fails(pull(&request, rig.environment()), Code::AlreadyExists);
+    fs::remove_file(&request.to).unwrap();
+
+    assert_eq!(stored(pull(&request, rig.environment())).missing, [""; 0]);
+    let text = fs::read_to_string(&request.to).unwrap();
+    assert!(
+        text.contains("# The NAS.") && text.contains("files/0/tools.img"),
+        "{text}"
+    );
+    let config = ClusterConfig::load(&ConfigSource::new(&request.to)).unwrap();
+    let pulled = &mut Client::connect(config, rig.environment()).unwrap();
+    assert_eq!(apply(pulled, false).unwrap().changes, []);
+}

@@ -1,0 +1,199 @@
+//! `hearth backup`.
+
+mod repository;
+mod restore;
+
+use hearth_client::backup::{
+    BackedUp, BackupRequest, PruneRequest, Pruned, Store, TimeZone, TrialRequest, TrialResult,
+    Tried, VerifyRequest, plan_backup, schedule,
+};
+use hearth_client::{Client, Planned, Result};
+use hearth_common::report::EXIT_CODES;
+
+use super::confirm::{Prompt, confirmed};
+use super::execute::{declined, run_plan};
+use super::{Output, Target, cancel_on_interrupt};
+use crate::render::backups::Scheduled;
+use repository::RepositoryOptions;
+
+const ABOUT: &str = "\
+[backup] in cluster.toml names the repository, and `hearth backup init` creates it. From then on `hearth serve` backs \
+every guest up each night; so does `hearth backup run --due` from cron. The program restic must be installed, and can \
+read the backups by itself.";
+
+/// Back guests up to a restic repository, and restore them.
+#[derive(clap::Args)]
+#[command(after_help = ABOUT, after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
+pub struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    /// Create the repository, and a password for it unless its file exists.
+    Init {
+        #[command(flatten)]
+        repository: RepositoryOptions,
+    },
+    /// Back guests up now. Only what has changed is read from the boards.
+    Run {
+        /// The guests; by default all.
+        guests: Vec<String>,
+        /// Read everything from the boards again.
+        #[arg(long)]
+        full: bool,
+        /// Do what `hearth serve` would: the backups that are due, then pruning, then the trials that are due.
+        #[arg(long, conflicts_with_all = ["guests", "full"])]
+        due: bool,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// List the complete backups.
+    List {
+        /// Only this guest's.
+        guest: Option<String>,
+        #[command(flatten)]
+        repository: RepositoryOptions,
+    },
+    /// Check the repository, and read each guest's newest backup whole.
+    Verify {
+        /// Only this guest's.
+        guest: Option<String>,
+        /// Read the earlier backups too.
+        #[arg(long)]
+        all: bool,
+        #[command(flatten)]
+        repository: RepositoryOptions,
+    },
+    /// Remove the backups that the retention does not keep, and free their space.
+    Prune {
+        /// Also remove all backups of this guest; may be given several times.
+        #[arg(long, value_name = "GUEST")]
+        forget: Vec<String>,
+        /// Do not ask. The plan is printed all the same.
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        repository: RepositoryOptions,
+    },
+    Restore(restore::Arguments),
+    /// Boot a guest's newest backup as a guest that reaches nobody, and remove that again.
+    Try {
+        /// The guest.
+        guest: String,
+        #[command(flatten)]
+        target: Target,
+    },
+}
+
+/// Runs one of the commands for backups.
+pub fn run(arguments: &Arguments) -> Result<Output> {
+    match &arguments.command {
+        Command::Init { repository } => Ok(Output::done(&repository.store()?.init()?)),
+        Command::Run {
+            due: true, target, ..
+        } => target.change(run_due),
+        Command::Run {
+            guests,
+            full,
+            target,
+            ..
+        } => target.change(|client| {
+            let answer = back_up(client, guests.clone(), *full)?;
+            Ok(Output::of(&answer).failed_if(!answer.failed.is_empty()))
+        }),
+        Command::List { guest, repository } => {
+            Ok(Output::of(&repository.store()?.list(guest.as_deref())?))
+        }
+        Command::Verify {
+            guest,
+            all,
+            repository,
+        } => {
+            let (store, guest) = (repository.store()?, guest.clone());
+            cancel_on_interrupt()?;
+            let answer = store.verify(&VerifyRequest { guest, all: *all })?;
+            Ok(Output::of(&answer).failed_if(!answer.problems.is_empty()))
+        }
+        Command::Prune {
+            forget,
+            yes,
+            repository,
+        } => {
+            let pruned = prune(&repository.store()?, forget.clone(), *yes)?;
+            Ok(pruned.as_ref().map_or_else(declined, Output::of))
+        }
+        Command::Restore(restore) => restore.run(),
+        Command::Try { guest, target } => target.change(|client| {
+            let answer = try_restore(client, guest.clone())?;
+            Ok(Output::of(&answer).failed_if(answer.result != TrialResult::Passed))
+        }),
+    }
+}
+
+fn back_up(client: &mut Client, guests: Vec<String>, full: bool) -> Result<BackedUp> {
+    let plan = plan_backup(client, &BackupRequest { guests, full })?;
+    run_plan(client, plan)
+}
+
+fn try_restore(client: &mut Client, guest: String) -> Result<Tried> {
+    run_plan(client, Planned::lossless(TrialRequest { guest }))
+}
+
+/// Returns `None` if the user declines.
+fn prune(store: &Store, forget: Vec<String>, yes: bool) -> Result<Option<Pruned>> {
+    let plan = store.plan_prune(&PruneRequest { forget })?;
+    let lines = plan
+        .destroys
+        .iter()
+        .map(ToString::to_string)
+        .chain(plan.steps.clone());
+    let prompt = Prompt {
+        question: "Remove them?",
+        unattended: "--yes carries it out",
+    };
+    if !plan.destroys.is_empty() && !confirmed(&Vec::from_iter(lines), prompt, yes)? {
+        return Ok(None);
+    }
+    cancel_on_interrupt()?;
+    store.prune(&plan).map(Some)
+}
+
+fn run_due(client: &mut Client) -> Result<Output> {
+    // A configuration without a repository is a mistake here, and not a night with nothing to do.
+    plan_backup(client, &BackupRequest::default())?;
+    let due = |client: &mut Client| {
+        let (state, now) = (client.view()?.state, client.unix_ms() / 1000);
+        Result::<_>::Ok(schedule::due(
+            &state,
+            &client.outline.backup,
+            now,
+            &TimeZone::system(),
+        ))
+    };
+    let (guests, mut answer) = (due(client)?.backups, Scheduled::default());
+    if !guests.is_empty() {
+        let backed_up = back_up(client, guests, false)?;
+        if !backed_up.guests.is_empty() {
+            match prune(&Store::of(client), Vec::new(), true) {
+                Ok(pruned) => answer.pruned = pruned,
+                Err(error) => answer.prune_error = Some(error),
+            }
+        }
+        answer.backed_up = Some(backed_up);
+    }
+    for guest in due(client)?.trials {
+        answer.trials.push(try_restore(client, guest)?);
+    }
+    let has_failed = answer
+        .backed_up
+        .as_ref()
+        .is_some_and(|it| !it.failed.is_empty())
+        || answer.prune_error.is_some()
+        || answer
+            .trials
+            .iter()
+            .any(|it| it.result == TrialResult::Failed);
+    Ok(Output::of(&answer).failed_if(has_failed))
+}

@@ -1,0 +1,64 @@
+//! The options that say which backups are meant, for commands that need no cluster.
+
+use std::path::{Path, PathBuf};
+
+use hearth_client::backup::Store;
+use hearth_client::{Code, Environment, Result, WithCode as _};
+use hearth_pack::backup::{
+    BackupConfig, DEFAULT_PASSWORD_FILE, RepositoryConfig, repository_location,
+};
+
+use crate::commands::target::environment_for;
+use crate::commands::{Target, cancel_token};
+use crate::render;
+
+/// Where the backups are.
+#[derive(clap::Args)]
+pub struct RepositoryOptions {
+    /// The cluster that has made the backups, if that had another name.
+    #[arg(long, value_name = "NAME")]
+    pub from_cluster: Option<String>,
+    /// Use this repository and no cluster.toml, as when that is lost.
+    #[arg(long, value_name = "LOCATION")]
+    pub repository: Option<String>,
+    /// The file with that repository's password; by default backup.key.
+    #[arg(long, value_name = "FILE", requires = "repository")]
+    password_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub target: Target,
+}
+
+impl RepositoryOptions {
+    /// The repositories. Neither the key nor a board is needed.
+    pub fn store(&self) -> Result<Store> {
+        let (config, cluster) = match &self.repository {
+            Some(location) => {
+                let repository = RepositoryConfig {
+                    location: repository_location(location, Path::new(""))
+                        .code(Code::InvalidRequest)?,
+                    password_file: self
+                        .password_file
+                        .clone()
+                        .unwrap_or(DEFAULT_PASSWORD_FILE.into()),
+                    environment_file: None,
+                };
+                (BackupConfig::for_reading(repository), None)
+            }
+            None => {
+                let outline = self.target.source().outline()?;
+                (outline.backup, Some(outline.cluster.to_string()))
+            }
+        };
+        let environment = Environment {
+            progress: render::progress::to_stderr(),
+            cancel: cancel_token(),
+            ..environment_for(None)
+        };
+        Ok(Store {
+            config,
+            cluster,
+            environment,
+        }
+        .made_by(self.from_cluster.as_deref()))
+    }
+}

@@ -1,0 +1,209 @@
+//! The answers about backups, and about a configuration that was pulled from its cluster.
+
+use std::fmt;
+
+use hearth_client::Error;
+use hearth_client::backup::{
+    BackedUp, BackupList, Pruned, Restored, TrialResult, Tried, Verified, WrittenFiles,
+};
+use hearth_client::kept_config::Pulled;
+use hearth_client::words::listed;
+use hearth_pack::Size;
+use serde::Serialize;
+
+use super::time::LocalTime;
+use super::{Render, row, table};
+
+/// restic abbreviates its IDs to so many digits.
+const SHORT_ID_DIGITS: usize = 8;
+
+/// What `hearth backup run --due` has done.
+#[derive(Default, Serialize)]
+pub struct Scheduled {
+    pub backed_up: Option<BackedUp>,
+    pub pruned: Option<Pruned>,
+    pub prune_error: Option<Error>,
+    pub trials: Vec<Tried>,
+}
+
+/// It is empty if nothing was due, so that cron sends no mail.
+impl Render for Scheduled {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.backed_up.iter().try_for_each(|it| it.render(f))?;
+        self.pruned.iter().try_for_each(|it| it.render(f))?;
+        self.prune_error
+            .iter()
+            .try_for_each(|it| writeln!(f, "pruning has FAILED: {it}"))?;
+        self.trials.iter().try_for_each(|it| it.render(f))
+    }
+}
+
+impl Render for BackedUp {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for it in &self.guests {
+            let (data, read, added) = (
+                Size(it.data_bytes),
+                Size(it.read_bytes),
+                Size(it.added_bytes),
+            );
+            let freeze = it.freeze.map(|it| format!("; {it}")).unwrap_or_default();
+            writeln!(
+                f,
+                "backup {} of {} holds {data}: read {read} from the boards, stored {added}{freeze}",
+                it.number, it.guest
+            )?;
+        }
+        for (name, error) in &self.failed {
+            writeln!(f, "the backup of {name} has FAILED: {error}")?;
+        }
+        match self.guests.is_empty() && self.failed.is_empty() {
+            true => writeln!(f, "there is no guest to back up"),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Render for BackupList {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let local = LocalTime::now();
+        let mut rows = vec![row![
+            "GUEST",
+            "NUMBER",
+            "TAKEN",
+            "DATA",
+            "FROZEN",
+            "RESTIC ID",
+            "REPOSITORY",
+            "NOTE"
+        ]];
+        for backup in &self.backups {
+            let Some(guest) = &backup.guest else { continue };
+            let is_earlier = self.backups.iter().any(|it| {
+                (&it.guest, &it.repository) == (&backup.guest, &backup.repository)
+                    && it.series > backup.series
+            });
+            rows.push(row![
+                guest,
+                backup.number,
+                local.show(backup.time * 1000),
+                Size(backup.data_bytes),
+                if backup.frozen { "yes" } else { "no" },
+                backup.id.get(..SHORT_ID_DIGITS).unwrap_or(&backup.id),
+                backup.repository,
+                if is_earlier {
+                    "an earlier guest of this name"
+                } else {
+                    ""
+                },
+            ]);
+        }
+        let Some(first) = self.backups.iter().find(|it| it.guest.is_some()) else {
+            return writeln!(
+                f,
+                "found no backup of a guest; `hearth backup run` makes one"
+            );
+        };
+        table::drop_if_all(&mut rows, "REPOSITORY", &first.repository);
+        table::drop_if_all(&mut rows, "NOTE", "");
+        table::write(f, &rows)
+    }
+}
+
+impl Render for Verified {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for backup in &self.sound {
+            writeln!(f, "{backup} is sound ({})", Size(backup.data_bytes))?;
+        }
+        self.problems
+            .iter()
+            .try_for_each(|it| writeln!(f, "FAILED: {it}"))?;
+        match self.sound.is_empty() && self.problems.is_empty() {
+            true => writeln!(f, "the repository is sound, and has no backup"),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Render for Pruned {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "backups removed: {}; kept: {}",
+            self.removed.len(),
+            self.kept
+        )
+    }
+}
+
+impl Render for Restored {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let local = LocalTime::now();
+        for it in &self.guests {
+            let (name, time) = (&it.guest, local.show(it.time * 1000));
+            let state = match (it.running, it.pending) {
+                (true, _) => "runs".into(),
+                (_, true) => format!("does not run yet (see `hearth why {name}`)"),
+                _ => "is stopped".into(),
+            };
+            writeln!(
+                f,
+                "{name} is restored from backup {} ({time}), and {state}",
+                it.number
+            )?;
+            if !it.kept.is_empty() {
+                writeln!(f, "its former state is kept as {}", listed(&it.kept, "and"))?;
+            }
+        }
+        self.others
+            .iter()
+            .try_for_each(|it| writeln!(f, "{it} is restored"))?;
+        self.failed
+            .iter()
+            .try_for_each(|it| writeln!(f, "FAILED: {it}"))?;
+        match self.guests.is_empty() && self.others.is_empty() && self.failed.is_empty() {
+            true => writeln!(f, "the cluster lacks nothing that the backups have"),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Render for WrittenFiles {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let time = LocalTime::now().show(self.backup.time * 1000);
+        writeln!(f, "wrote {} ({time}) to", self.backup)?;
+        self.files
+            .iter()
+            .try_for_each(|it| writeln!(f, "  {}", it.display()))
+    }
+}
+
+impl Render for Tried {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verdict = match self.result {
+            TrialResult::Passed => "has passed",
+            TrialResult::Failed => "has FAILED",
+            TrialResult::Skipped => "was skipped",
+        };
+        let backup = self
+            .number
+            .map(|it| format!("backup {it} of "))
+            .unwrap_or_default();
+        writeln!(
+            f,
+            "the trial restore of {backup}{} {verdict}: {}",
+            self.guest, self.reason
+        )
+    }
+}
+
+impl Render for Pulled {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.files
+            .iter()
+            .try_for_each(|it| writeln!(f, "wrote {}", it.display()))?;
+        self.missing
+            .iter()
+            .try_for_each(|it| writeln!(f, "no board has {it}: put it back yourself"))?;
+        writeln!(f, "`hearth apply --dry-run` compares it with the cluster")
+    }
+}
