@@ -267,6 +267,16 @@ pub const WEB: [Figure; 6] = [
     figure("command_start_ratio", 3.8, 2),
 ];
 
+/// The figures of `bench backup`.
+pub const BACKUP: [Figure; 6] = [
+    figure("incremental_ratio", 1.1, 3),
+    figure("unchanged_bytes", 1_048_576.0, 0),
+    figure("unchanged_seconds", 5.0, 1),
+    figure("peak_mib_32_gib", 512.0, 0),
+    figure("peak_mib_320_gib", 512.0, 0),
+    at_least("backup_guest_ratio", 0.8),
+];
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,8 +8,10 @@
 //!
 //! What Debian's programs get of network and disks ([`io_linux`]) is timed, with Hearth and without it in turn, and
 //! only the ratio is a figure: the network by this machine's clock, which whatever else it does disturbs, and the disks
-//! by their board's, which passes with instructions. [`web`] times the API and the page on fake boards.
+//! by their board's, which passes with instructions. [`web`] times the API and the page on fake boards, and
+//! [`backup`] watches backups in a lab.
 
+mod backup;
 mod bare;
 mod counter;
 mod drbd;
@@ -30,13 +32,13 @@ use std::panic;
 use std::process::ExitCode;
 
 use figures::{
-    ANNOUNCER, BALANCERS, BOOT, CHECKPOINTS, CONNECTIONS, DRBD, FIRMWARE, FRAMES, Figure, IO,
-    MIGRATE, MOVES, POOL, PROTECT, RATIOS, REPLICAS, SERVICES, TRAPS, VOLUMES, WEB,
+    ANNOUNCER, BACKUP, BALANCERS, BOOT, CHECKPOINTS, CONNECTIONS, DRBD, FIRMWARE, FRAMES, Figure,
+    IO, MIGRATE, MOVES, POOL, PROTECT, RATIOS, REPLICAS, SERVICES, TRAPS, VOLUMES, WEB,
 };
 use io_linux::Clock;
 use measure::{Measured, Value};
 
-const USAGE: &str = "usage: scripts/bench boot|traps|firmware|io|frames|migrate|moves|protect|checkpoints|volumes|pool|replicas|drbd|services|connections|announcer|balancers|wall|web [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
+const USAGE: &str = "usage: scripts/bench boot|traps|firmware|io|frames|migrate|moves|protect|checkpoints|volumes|pool|replicas|drbd|services|connections|announcer|balancers|wall|web|backup [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
 
 /// What can be counted.
 struct Subject {
@@ -45,7 +47,7 @@ struct Subject {
     measure: fn() -> Measured,
 }
 
-const SUBJECTS: [Subject; 19] = [
+const SUBJECTS: [Subject; 20] = [
     Subject {
         command: "boot",
         figures: &BOOT,
@@ -144,6 +146,11 @@ const SUBJECTS: [Subject; 19] = [
         command: "web",
         figures: &WEB,
         measure: web::all,
+    },
+    Subject {
+        command: "backup",
+        figures: &BACKUP,
+        measure: backup::all,
     },
 ];
 

@@ -19,6 +19,7 @@
 //! guest), [`programs`] of this machine, [`json`] (what the tool tells programs), [`card`] (what is on a board's SD
 //! card), [`loader`] (who boots a board of a lab from one).
 
+mod backup;
 pub mod board;
 pub mod campaign;
 pub mod card;

@@ -1,5 +1,6 @@
 //! Disks, local volumes and replicated volumes.
 
+mod backup;
 mod io_card;
 mod io_volume;
 mod limits;

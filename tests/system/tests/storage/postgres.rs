@@ -9,7 +9,7 @@ use std::thread;
 
 use system::client::Connection;
 use system::cluster::BOARDS;
-use system::cluster_disks::Format;
+use system::cluster_disks::{Disks, Format};
 use system::postgres::Session;
 use system::programs::{fsck, hearth};
 use system::replicas::{GUEST, WHOLE};
@@ -425,4 +425,54 @@ fn postgresql_waits_on_full_pools_and_loses_nothing() {
     cluster.is_in_sync();
     scene.outlives(Loss::Owner);
     scene.ends_sound();
+}
+
+#[test]
+fn postgresql_is_backed_up_under_load_and_comes_up_on_a_new_cluster() {
+    let mut scene = Scene::new("postgres_backup", Format::Pool);
+    let mut session = Session::new(scene.connects()).expect("a session");
+    scene.cluster.is_in_sync();
+    scene.cluster.gets_repository("");
+    // The second backup is incremental.
+    for _ in 0..2 {
+        assert!(
+            (0..COMMITS[0]).all(|_| scene.client.commit(&mut session)),
+            "the connection broke"
+        );
+        scene.client.finds_all(&mut session);
+        scene.cluster.backs_up(GUEST);
+    }
+    let repository = scene.cluster.folder().join("repository");
+    let Scene {
+        cluster,
+        client: mut told,
+        ..
+    } = scene;
+    drop((session, cluster));
+
+    let disks = Disks::holding(96, Format::Pool);
+    let new = Cluster::on_disks(
+        "postgres_restored",
+        &Package::default().on(&BOARDS),
+        768,
+        disks,
+    );
+    let key = |folder: &std::path::Path| fs::read(folder.join("cluster.key")).expect("a key");
+    assert_ne!(
+        key(new.folder()),
+        key(repository.parent().expect("a folder"))
+    );
+    new.uses_repository(&repository.display().to_string(), "", "");
+    assert!(new.until(WHOLE, || new.run(&["status", "--check"]).status.success()));
+    new.good(&["backup", "restore", "--all"]);
+    new.wait_for_line(new.owner(GUEST), WORKS);
+    let mut session = Session::new(new.connect("10.7.0.11:5432")).expect("a session");
+    told.finds_all(&mut session);
+    session.ask(INDEXES).expect("sound indexes");
+    new.is_in_sync();
+    let (commits, transactions) = (told.acknowledged.len(), told.transactions);
+    saw!(
+        "postgres_backup",
+        "all {commits} commits are on the new cluster, with {transactions} of pgbench"
+    );
 }

@@ -17,14 +17,16 @@ use super::Row;
 use super::Step::{self, *};
 
 /// The commands that have no row, in lists by reason.
-pub const NO_ROW: [&str; 4] = [
+pub const NO_ROW: [&str; 5] = [
     // They change nothing.
     "board log, completions, events, guest list, manual, metrics, service list, show, status, symbolize, top, \
-     image list, inventory, volume list, why",
+     image list, inventory, notify, volume list, why",
     // They pass keys or votes on, and store nothing of a guest.
     "guest console, guest ssh, witness",
     // The server runs the same plans as the commands, and has tests of its own.
     "serve, token, web",
+    // Backups need streams, which these boards lack. The client library's tests have them, and `config pull`.
+    "backup, guest.backup, config",
     // They need QEMU or the real replication engine, so the system tests have them.
     "down, drill, lab, up, volume check",
 ];

@@ -1,0 +1,264 @@
+//! The figures of backups, on three boards in a lab: what leaves them, what a guest notices, and the tool's memory.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::process::Stdio;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use hearth_client::backup::BackedUp;
+use serde_json::Value;
+use system::cluster::BOARDS;
+use system::console::Console;
+use system::replicas::{GUEST, WHOLE};
+use system::{Cluster, Guest, Package, json, paths};
+
+use crate::measure::Measured;
+
+const MIB: u64 = 1 << 20;
+const SEGMENT_MIB: u64 = 4;
+/// The random data in each of the large volumes.
+const DATA_MIB: u64 = 1 << 10;
+/// The segments that change between two backups. None is next to another.
+const CHANGED_SEGMENTS: u64 = 16;
+/// The size of PostgreSQL's volume. What its file system leaves is random, so that a backup has enough to read.
+const DATABASE_MIB: u64 = 512;
+const TRANSACTIONS: u32 = 1_200;
+/// How often pgbench is timed alone and beside a backup, in turn.
+const ROUNDS: usize = 2;
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Measures all figures of `bench backup` once.
+pub fn all() -> Measured {
+    transfers().and(beside_pgbench())
+}
+
+/// Boards with disks of that size and a repository made by `hearth backup init`. A file of random bytes lies beside it.
+fn cluster(name: &str, guests: Vec<Guest>, disk_size: &str, random_mib: u64) -> Cluster {
+    // The disks of an earlier run would keep its volumes.
+    let _ = fs::remove_dir_all(paths::results().join(name));
+    let package = Package::of(guests)
+        .on(&BOARDS)
+        .in_lab(&format!("disk_size = {disk_size:?}\n"));
+    let cluster = Cluster::new(name, &package);
+    let image = format!("--image={}", paths::image().display());
+    cluster.good(&[
+        "lab",
+        "up",
+        "cluster.toml",
+        "--folder=lab",
+        "--smp=1",
+        "--memory=768",
+        &image,
+    ]);
+    let path = |name| cluster.folder().join(name);
+    let mut random = File::open("/dev/urandom")
+        .expect("random bytes")
+        .take(random_mib * MIB);
+    io::copy(
+        &mut random,
+        &mut File::create(path("random.img")).expect("a file"),
+    )
+    .expect("space");
+    cluster.uses_repository(&path("repository").display().to_string(), "", "");
+    cluster.good(&["backup", "init"]);
+    cluster.good(&["drill", "until", GUEST, "--led", "--members", "3"]);
+    cluster
+}
+
+/// Removes the gigabytes that a cluster has left.
+fn remove(cluster: Cluster) {
+    let folder = cluster.folder().to_owned();
+    drop(cluster);
+    fs::remove_dir_all(folder).expect("its folder");
+}
+
+fn transfers() -> Measured {
+    let shell = Guest::debian_on("fio.ext4", GUEST, "shell")
+        .quick()
+        .stopped();
+    let large = Guest::bare_metal("dirty", 1).named("large").stopped();
+    let guests =
+        [(shell, "data"), (large, "large")].map(|it| it.0.with_volumes_on("alpha").volume(it.1));
+    let cluster = cluster("bench-backup", guests.into(), "3G", DATA_MIB);
+    cluster.good(&["image", "add", "random", "random.img"]);
+    for (volume, size) in [("data", "--size=32G"), ("large", "--size=320G")] {
+        cluster.good(&["volume", "create", volume, "--template=random", size]);
+    }
+    let [small, large] = [GUEST, "large"].map(|it| observe(&cluster, it));
+    assert!(
+        [&small, &large]
+            .iter()
+            .all(|it| it.read_bytes == DATA_MIB * MIB)
+    );
+
+    cluster.good(&["guest", "start", GUEST, "--wait"]);
+    let mut console = Console::of_shell(&cluster, GUEST);
+    let (last, step) = (CHANGED_SEGMENTS - 1, 3 * SEGMENT_MIB * MIB / 4096);
+    let write =
+        format!("dd if=/dev/urandom of=/dev/vdb bs=4096 count=1 seek=$((n * {step})) conv=fsync");
+    console.run(
+        &cluster,
+        &format!("for n in $(seq 0 {last}); do {write}; done"),
+    );
+    let [changed, unchanged] = [(); 2].map(|()| observe(&cluster, GUEST));
+    drop(console);
+    remove(cluster);
+    Measured {
+        values: vec![
+            (
+                "incremental_ratio",
+                changed.sent_bytes as f64 / (CHANGED_SEGMENTS * SEGMENT_MIB * MIB) as f64,
+            ),
+            ("unchanged_bytes", unchanged.sent_bytes as f64),
+            ("unchanged_seconds", unchanged.seconds),
+            ("peak_mib_32_gib", small.peak_mib),
+            ("peak_mib_320_gib", large.peak_mib),
+        ],
+        extra: vec![
+            ("first_backup_seconds", format!("{:.0}", small.seconds)),
+            ("unchanged_peak_mib", format!("{:.1}", unchanged.peak_mib)),
+        ],
+    }
+}
+
+/// One backup, seen from outside.
+struct Observed {
+    /// What the tool says that it has read.
+    read_bytes: u64,
+    /// All frames that the lab's switch has passed to this machine, with their headers.
+    sent_bytes: u64,
+    /// By this machine's clock.
+    seconds: f64,
+    /// The most memory that the tool has had, plus the most that one restic has had.
+    peak_mib: f64,
+}
+
+fn observe(cluster: &Cluster, guest: &str) -> Observed {
+    let sent = || {
+        let links: Vec<Value> = json::field(cluster.good(&["lab", "links", "--json"]), "/links");
+        let own = links
+            .iter()
+            .find(|it| it["name"] == "lab")
+            .expect("the clients' link");
+        own["to"]["counters"]["bytes"].as_u64().expect("a number")
+    };
+    let (before, started) = (sent(), Instant::now());
+    let mut command = cluster.command(&["backup", "run", guest, "--json"]);
+    let mut tool = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .expect("the tool");
+    let (process, mut own, mut restic) = (tool.id(), 0, 0);
+    while tool.try_wait().expect("its status").is_none() {
+        own = peak_kib(&process.to_string()).max(own);
+        let children = fs::read_to_string(format!("/proc/{process}/task/{process}/children"));
+        restic = children
+            .unwrap_or_default()
+            .split_whitespace()
+            .map(peak_kib)
+            .fold(restic, u64::max);
+        thread::sleep(SAMPLE_INTERVAL);
+    }
+    let seconds = started.elapsed().as_secs_f64();
+    let answer: BackedUp = json::parse(String::from_utf8_lossy(
+        &tool.wait_with_output().expect("its answer").stdout,
+    ));
+    assert!(answer.failed.is_empty() && restic > 0, "{answer:?}");
+    Observed {
+        read_bytes: answer.guests[0].read_bytes,
+        sent_bytes: sent() - before,
+        seconds,
+        peak_mib: (own + restic) as f64 / 1024.0,
+    }
+}
+
+/// The most memory that a process has had so far; 0 once it has ended.
+fn peak_kib(process: &str) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
+    let line = status.lines().find_map(|it| it.strip_prefix("VmHWM:"));
+    line.and_then(|it| it.split_whitespace().next()?.parse().ok())
+        .unwrap_or(0)
+}
+
+fn beside_pgbench() -> Measured {
+    let guest = Guest::debian_on("postgres.ext4", GUEST, "postgres-alone,orders").quick();
+    let cluster = cluster(
+        "bench-backup-pgbench",
+        vec![guest.volume_on_two("data")],
+        "1G",
+        DATABASE_MIB,
+    );
+    cluster.good(&["volume", "create", "data", "--from=random.img"]);
+    cluster.settles(GUEST);
+    let (mut console, time) = (Console::of(&cluster, GUEST), cluster.time());
+    let is_ready = cluster.until(4 * WHOLE, || console.text().contains("takes orders"));
+    assert!(is_ready, "{}", console.text());
+    cluster.is_in_sync();
+    let mut pgbench = || {
+        let done = |console: &Console| {
+            console
+                .text()
+                .matches(&format!("has done {TRANSACTIONS}"))
+                .count()
+        };
+        let (before, started) = (done(&console), time.now());
+        console.types(&format!("pgbench-{TRANSACTIONS}"));
+        assert!(
+            time.until(WHOLE, || done(&console) > before),
+            "{}",
+            console.text()
+        );
+        (time.now() - started).as_secs_f64()
+    };
+    // The first run fills the caches, and the first backup stores the images, which is no reading of volumes.
+    pgbench();
+    cluster.backs_up(GUEST);
+    let (mut alone, mut beside) = (0.0, 0.0);
+    for _ in 0..ROUNDS {
+        alone += pgbench();
+        beside += while_reading(&cluster, &mut pgbench);
+    }
+    drop(console);
+    remove(cluster);
+    let transactions = f64::from(TRANSACTIONS) * ROUNDS as f64;
+    Measured {
+        values: vec![("backup_guest_ratio", alone / beside)],
+        extra: vec![(
+            "pgbench_per_second_alone",
+            format!("{:.0}", transactions / alone),
+        )],
+    }
+}
+
+/// Runs `load` while a full backup reads the volume, from the start of that to the end of `load`.
+fn while_reading(cluster: &Cluster, load: impl FnOnce() -> f64) -> f64 {
+    let scratch = cluster.folder().join("scratch");
+    fs::create_dir_all(&scratch).expect("a folder");
+    let staged_mib = || {
+        let stages = fs::read_dir(&scratch).expect("its folder").flatten();
+        let folders = stages.flat_map(|it| fs::read_dir(it.path().join("volumes/data/00000")));
+        folders.flatten().count() as u64 * SEGMENT_MIB
+    };
+    let mut command = cluster.command(&["backup", "run", "--full"]);
+    command
+        .env("HEARTH_SCRATCH", &scratch)
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    let mut tool = command.spawn().expect("the tool");
+    assert!(
+        cluster.until(WHOLE, || staged_mib() > 0),
+        "the backup does not begin"
+    );
+    let seconds = load();
+    assert!(
+        (1..DATABASE_MIB).contains(&staged_mib()),
+        "the backup has ended before pgbench"
+    );
+    let interrupted = std::process::Command::new("kill")
+        .args(["-INT", &tool.id().to_string()])
+        .status();
+    assert!(interrupted.expect("kill").success() && !tool.wait().expect("its end").success());
+    seconds
+}
