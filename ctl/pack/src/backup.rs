@@ -192,7 +192,7 @@ pub struct BackupConfig {
 }
 
 impl BackupConfig {
-    /// For a repository whose configuration is not at hand: nothing is due, and every backup stays.
+    /// For a repository whose configuration is not at hand: nothing is due, and no retention is set.
     pub fn for_reading(repository: RepositoryConfig) -> Self {
         let policy = BackupPolicy {
             repository,

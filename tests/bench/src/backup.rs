@@ -162,9 +162,7 @@ fn observe(cluster: &Cluster, guest: &str) -> Observed {
         thread::sleep(SAMPLE_INTERVAL);
     }
     let seconds = started.elapsed().as_secs_f64();
-    let answer: BackedUp = json::parse(String::from_utf8_lossy(
-        &tool.wait_with_output().expect("its answer").stdout,
-    ));
+    let answer: BackedUp = json::parse(tool.wait_with_output().expect("its answer").stdout);
     assert!(answer.failed.is_empty() && restic > 0, "{answer:?}");
     Observed {
         read_bytes: answer.guests[0].read_bytes,

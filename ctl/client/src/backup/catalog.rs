@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use hearth_pack::backup::Retention;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,12 @@ pub struct Backup {
     /// The ID of the volumes' snapshot that was read; for a site, a digest of what it holds.
     #[serde(skip)]
     pub(super) source: u64,
+    /// The public tag of the cluster's key.
+    #[serde(skip)]
+    pub(super) key_tag: u32,
+    /// The guest's retention, if it had settings of its own. It still counts when its table is gone.
+    #[serde(skip)]
+    pub(super) keep: Option<Retention>,
 }
 
 impl Backup {
@@ -54,6 +61,13 @@ impl Backup {
             self.source,
             self.data_bytes
         );
+        tags += &format!(",key={:08x}", self.key_tag);
+        if let Some(it) = self.keep {
+            tags += &format!(
+                ",keep={}-{}-{}-{}",
+                it.last, it.daily, it.weekly, it.monthly
+            );
+        }
         if self.frozen {
             tags += ",frozen";
         }
@@ -128,9 +142,25 @@ impl Snapshot {
             cluster: self.hostname.clone(),
             repository: repository.into(),
             id: self.id.clone(),
+            key_tag: u32::from_str_radix(self.value("key")?, 16).ok()?,
+            keep: self.value("keep").and_then(parse_retention),
             source: u64::from_str_radix(self.value("source")?, 16).ok()?,
         })
     }
+}
+
+fn parse_retention(text: &str) -> Option<Retention> {
+    let numbers: Vec<u32> = text
+        .split('-')
+        .map(|it| it.parse().ok())
+        .collect::<Option<_>>()?;
+    let [last, daily, weekly, monthly] = numbers.try_into().ok()?;
+    Some(Retention {
+        last: last.max(1),
+        daily,
+        weekly,
+        monthly,
+    })
 }
 
 /// What one or more repositories hold.

@@ -42,6 +42,9 @@ pub struct StoredVolume {
     pub thin: bool,
     /// True for a read-only volume that other guests have too.
     pub shared: bool,
+    /// The ID of a template, which is a digest of its contents.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub template_id: Option<u64>,
     /// The digests of its segments, by number. Those that are missing are all zeros.
     pub segments: BTreeMap<u32, String>,
 }

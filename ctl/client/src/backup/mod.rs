@@ -3,16 +3,18 @@
 //! In reading order:
 //! - `restic` runs the program, and `catalog` lists the backups that are complete.
 //! - `contents` says which files a backup has, and `site` describes guests, groups and services in one of them.
-//! - `run` makes backups: it takes a `snapshot`, `volume_reader` reads what has changed, and `stage` hands that to
-//!   restic. `record` notes the outcome in the cluster state.
+//! - `run` makes backups. For each, `repository` finds the parent and takes a `snapshot`, and `job` has `volume_reader`
+//!   read what has changed into a `stage` for restic. `record` notes the outcome in the cluster state.
 //! - `stored` reads a backup back and checks it. `restore` and `trial` build on that.
 //! - [`Store`] does what needs no cluster: it creates, lists, verifies and prunes repositories.
 //! - [`schedule`] and `retention` decide what is due and what stays. They are pure.
 
 mod catalog;
 mod contents;
+mod job;
 mod prune;
 mod record;
+mod repository;
 mod restic;
 mod restore;
 mod retention;
@@ -31,11 +33,12 @@ mod volume_reader;
 pub use catalog::{Backup, Selection};
 pub use jiff::tz::TimeZone;
 pub use prune::{PruneRequest, Pruned, plan_prune};
+pub use repository::GuestBackup;
 pub use restore::{
     FileFormat, RestoreRequest, RestoreSiteRequest, RestoreToFilesRequest, Restored, RestoredGuest,
     WrittenFiles, plan_restore, plan_restore_site,
 };
-pub use run::{BackedUp, BackupRequest, GuestBackup, plan_backup};
+pub use run::{BackedUp, BackupRequest, plan_backup};
 pub use store::{BackupList, Store, list};
 pub use trial::{TrialRequest, TrialResult, Tried};
 pub use verify::{Verified, VerifyRequest};

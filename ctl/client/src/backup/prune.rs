@@ -137,7 +137,10 @@ impl Store {
             let times: Vec<_> = backups.iter().map(|it| it.time).collect();
             let stays = match self.config.policy(guest) {
                 _ if request.forget.contains(guest) => vec![false; times.len()],
-                Some(policy) => kept(&times, policy.keep, now, &zone),
+                Some(policy) if self.config.guests.contains_key(guest) => {
+                    kept(&times, policy.keep, now, &zone)
+                }
+                Some(policy) => kept(&times, backups[0].keep.unwrap_or(policy.keep), now, &zone),
                 None => continue,
             };
             expired.extend(

@@ -66,16 +66,26 @@ fn remove_abandoned(parent: &Path) {
     }
 }
 
-/// Keeps this machine's other backups and trials of the cluster away for as long as the result lives. Each removes what
+/// Keeps this machine's other backups, restores and trials of the cluster away for as long as the result lives. Each removes what
 /// the one before has left. The lock is on the key's file, which cron and the server share.
-pub fn exclude_others(client: &Client) -> Result<File> {
+pub fn exclude_others(client: &Client) -> Result<Exclusive> {
     let path = &client.config().key_file;
     let file = File::open(path).map_err(|error| Error::file("open", path, error))?;
     match file.try_lock() {
         Err(TryLockError::WouldBlock) => Err(Code::Busy.error(
-            "a backup or a trial restore of this cluster is running: try again when it has ended",
+            "a backup, restore or trial of this cluster is running: wait for it, or cancel its task on the page",
         )),
         // Without locks, as on some network file systems, a collision makes one of the two fail, and harms neither.
-        Ok(()) | Err(TryLockError::Error(_)) => Ok(file),
+        Ok(()) | Err(TryLockError::Error(_)) => Ok(Exclusive(file)),
+    }
+}
+
+/// See [`exclude_others`].
+pub struct Exclusive(File);
+
+impl Drop for Exclusive {
+    fn drop(&mut self) {
+        // Closing would not do while another thread is starting a program, which shares the file for a moment.
+        let _ = self.0.unlock();
     }
 }

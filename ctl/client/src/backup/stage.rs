@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 
 use serde::Deserialize;
 
-use super::catalog::{Backup, COMPLETE_TAG};
+use super::catalog::{Backup, COMPLETE_TAG, Catalog};
 use super::contents::{CONTENTS_FILE, Contents, SEGMENT_BYTES, SEGMENTS_PER_FOLDER, StoredVolume};
 use super::restic::Restic;
 use super::scratch::{Scratch, scratch_error};
@@ -137,9 +137,21 @@ impl<'a> Stage<'a> {
         self.backup.data_bytes = contents.data_bytes();
         let id = self.pass()?;
         self.restic.run(&["tag", "--add", COMPLETE_TAG, &id])?;
-        // Tagging has replaced that snapshot by one with another ID.
+        // restic reports success even if it could not write the tagged snapshot, which has another ID.
+        let mut catalog = Catalog::default();
+        catalog.read(self.restic)?;
+        let is_own = |it: &Backup| {
+            (&it.guest, it.number, it.source)
+                == (&self.backup.guest, self.backup.number, self.backup.source)
+        };
+        let tagged = catalog.complete.into_iter().find(is_own).ok_or_else(|| {
+            let location = &self.restic.config.location;
+            Code::Failed.error(format!(
+                "restic could not mark the backup as complete: is {location} full?"
+            ))
+        })?;
         self.passes.pop();
-        Ok(self.backup.clone())
+        Ok(tagged)
     }
 
     /// Adds a file that restic reads whatever the parent has.
@@ -266,7 +278,6 @@ fn incomplete(why: String) -> Error {
 mod tests {
     use hearth_pack::backup::RepositoryConfig;
 
-    use super::super::catalog::Catalog;
     use super::super::contents::{FORMAT, segment_digest};
     use super::*;
 
@@ -301,6 +312,7 @@ mod tests {
             bytes: disk.len() as u64,
             thin: true,
             shared: false,
+            template_id: None,
             segments: Default::default(),
         };
         for number in [0, 1, 3, 32, 34] {

@@ -112,8 +112,12 @@ impl Store {
     /// The cluster's backups in all repositories. If one cannot be read, an older backup could pass for the newest, so
     /// that is an error.
     pub(super) fn catalog(&self) -> Result<Catalog> {
+        self.catalog_of(&self.repositories()?)
+    }
+
+    fn catalog_of(&self, repositories: &[&RepositoryConfig]) -> Result<Catalog> {
         let mut catalog = Catalog::default();
-        for config in self.repositories()? {
+        for config in repositories {
             catalog.read(&Restic::open(config, &self.environment)?)?;
         }
         let clusters = catalog.clusters();
@@ -144,8 +148,12 @@ impl Store {
         Restic::open(config.ok_or_else(not_configured)?, &self.environment)
     }
 
-    pub(super) fn open(&self, backup: Backup) -> Result<Stored> {
-        Stored::open(self.restic(&backup.repository)?, backup)
+    pub(super) fn open(&self, catalog: &Catalog, backup: Backup) -> Result<Stored> {
+        let all = catalog.of(backup.guest.as_deref());
+        let series =
+            all.filter(|it| (it.series, &it.repository) == (backup.series, &backup.repository));
+        let series = series.cloned().collect();
+        Stored::open(self.restic(&backup.repository)?, backup, series)
     }
 
     /// Opens a guest's backup. Also returns a warning if the choice may not be the one that is meant.
@@ -154,11 +162,20 @@ impl Store {
         guest: &str,
         selection: &Selection,
     ) -> Result<(Stored, Option<String>)> {
-        let catalog = self.catalog()?;
+        // Other guests' repositories matter only if its own has no such backup.
+        let own = self
+            .config
+            .policy(guest)
+            .filter(|_| self.config.repositories().len() > 1);
+        let own = own
+            .map(|it| self.catalog_of(&[&it.repository]))
+            .transpose()?;
+        let own = own.filter(|it| it.select(Some(guest), selection).is_ok());
+        let catalog = own.map_or_else(|| self.catalog(), Ok)?;
         let backup = catalog.select(Some(guest), selection)?;
         let warning = catalog.earlier_series(&backup, &self.environment);
         Ok((
-            self.open(backup)?,
+            self.open(&catalog, backup)?,
             warning.filter(|_| selection.number.is_none()),
         ))
     }

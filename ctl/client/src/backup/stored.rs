@@ -28,17 +28,20 @@ const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 pub struct Stored {
     pub restic: Restic,
     pub backup: Backup,
+    /// All backups of the same guest, with this one.
+    pub series: Vec<Backup>,
     pub contents: Contents,
     pub site: Site,
 }
 
 impl Stored {
-    pub fn open(restic: Restic, backup: Backup) -> Result<Self> {
+    pub fn open(restic: Restic, backup: Backup, series: Vec<Backup>) -> Result<Self> {
         let contents = Contents::read(&restic, &backup)?;
         Ok(Self {
             site: Site::decode(&contents.manifest)?,
             restic,
             backup,
+            series,
             contents,
         })
     }

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::placement::{Verdict, verdict};
-use cluster_proto::state::types::{Manager, Operation, TrialOutcome, VolumeKind, Wanted};
+use cluster_proto::state::types::{
+    Manager, NicAddresses, Operation, TrialOutcome, VolumeKind, Wanted,
+};
 use el2_hyp::volume::Label;
 use hearth_pack::backup::TrialPolicy;
 use schemars::JsonSchema;
@@ -13,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::catalog::Selection;
 use super::record;
 use super::restore::blueprint::Blueprint;
-use super::restore::new_guest::{NewGuest, upload};
+use super::restore::new_guest::{Imported, NewGuest, upload};
 use super::restore::placement::Capacity;
 use super::restore::{stop, want};
 use super::scratch::exclude_others;
@@ -26,8 +28,9 @@ use crate::guests::lifecycle::wait_running;
 use crate::planned::Planned;
 use crate::submit::submit;
 use crate::volumes::cleanup::remove_when_released;
+use crate::volumes::disks::hosts;
 use crate::volumes::volume_name;
-use crate::{Client, Code, Error, Plan, Preview, Result, why};
+use crate::{Client, ClusterView, Code, Error, Plan, Preview, Result, why};
 
 /// What a pool must have left for a thin trial's writes, and for those of other thin volumes, in bytes.
 const THIN_MARGIN_BYTES: u64 = 1 << 30;
@@ -142,7 +145,18 @@ fn attempt(
     // The guest comes first here: it is what tells the next trial which volumes a killed one has left.
     upload(client, stored, trial.name())?;
     let guest = trial.create(client)?;
-    trial.import_all(client, stored, &mut Vec::new())?;
+    trial.import_all(client, stored, &mut Imported::default())?;
+    let view = client.view()?;
+    // A stopped guest holds no memory, so another may have taken it meanwhile.
+    if !hosts(&view)
+        .into_iter()
+        .any(|it| matches!(verdict(&view.state, guest, it), Verdict::Fits { .. }))
+    {
+        return Ok((
+            TrialResult::Skipped,
+            "its board can no longer spare the memory".into(),
+        ));
+    }
     want(client, trial.name(), Wanted::Running)?;
     client.step(format!("booting {}", trial.name()));
     watch(client, guest, trial.name(), policy)
@@ -179,7 +193,7 @@ fn place(client: &mut Client, stored: &Stored) -> Result<Result<NewGuest>> {
             && !volumes.any(|it| it.starts_with(&format!("{name}-")))
     };
     let name = volume_name(&names.find(is_free).unwrap_or_default())?;
-    let mut hosts = crate::volumes::disks::hosts(&boards.view);
+    let mut hosts = hosts(&boards.view);
     hosts.sort_by_key(|it| std::cmp::Reverse(boards.free_mib(*it)));
     let mut obstacles = Vec::new();
     // Reserving all of its space is preferred to any thin trial.
@@ -272,27 +286,43 @@ fn watch(
 
 /// Removes all trials and their volumes, also those of a tool that was killed. The caller has excluded other trials.
 pub fn remove_trials(client: &mut Client) {
-    let removed = client.uncancellable(|client| {
-        let view = client.view()?;
-        let mut trials = view
+    client.uncancellable(|client| {
+        let Ok(view) = client.view() else {
+            return;
+        };
+        for (guest, ..) in view
             .state
             .guests()
-            .filter(|it| view.state.manager(it.0) == Manager::Trial);
-        trials.try_for_each(|(guest, _, it)| {
-            stop(client, &it.spec.name)?;
-            let volumes = view
-                .state
-                .volumes_of(guest)
-                .filter(|it| it.kind == VolumeKind::Local);
-            for (name, board) in volumes.filter_map(|it| Some((Label::new(&it.name)?, it.board))) {
-                remove_when_released(client, &view, &name, board)?;
+            .filter(|it| view.state.manager(it.0) == Manager::Trial)
+        {
+            if let Err(why) = remove_trial(client, &view, guest) {
+                let name = view.guest_name(guest);
+                client.note(format!(
+                    "{why}; the next backup or trial removes what is left of {name}"
+                ));
             }
-            submit(client, Operation::DeleteGuest { guest }).map(drop)
-        })
+        }
     });
-    if let Err(why) = removed {
-        client.note(format!(
-            "{why}; the next backup or trial removes what is left of this one"
-        ));
+}
+
+fn remove_trial(client: &mut Client, view: &ClusterView, guest: GuestId) -> Result<()> {
+    stop(client, &view.guest_name(guest))?;
+    // If its board is away it has to stay, and the next trial of the same guest needs its addresses.
+    let addresses = NicAddresses::new();
+    submit(
+        client,
+        Operation::SetAddresses {
+            guest,
+            addresses,
+            replaces: None,
+        },
+    )?;
+    let volumes = view
+        .state
+        .volumes_of(guest)
+        .filter(|it| it.kind == VolumeKind::Local);
+    for (name, board) in volumes.filter_map(|it| Some((Label::new(&it.name)?, it.board))) {
+        remove_when_released(client, view, &name, board)?;
     }
+    submit(client, Operation::DeleteGuest { guest }).map(drop)
 }

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::catalog::Backup;
+use super::catalog::{Backup, Catalog};
 use super::scratch::Scratch;
 use super::store::Store;
 use crate::planned::Planned;
@@ -61,7 +61,7 @@ impl Store {
                 .is_ok_and(|it| it == *backup);
             if (guest.is_none() || own == guest)
                 && (request.all || is_newest)
-                && is_sound(&backup.to_string(), self.read_whole(backup))?
+                && is_sound(&backup.to_string(), self.read_whole(&catalog, backup))?
             {
                 answer.sound.push(backup.clone());
             }
@@ -69,9 +69,9 @@ impl Store {
         Ok(answer)
     }
 
-    fn read_whole(&self, backup: &Backup) -> Result<()> {
+    fn read_whole(&self, catalog: &Catalog, backup: &Backup) -> Result<()> {
         let (stored, meter) = (
-            self.open(backup.clone())?,
+            self.open(catalog, backup.clone())?,
             self.environment.meter(format!("reading {backup}")),
         );
         stored.fetch_images(Scratch::new()?.path())?;

@@ -62,6 +62,16 @@ impl<'a> VolumeReader<'a> {
         stage: &mut Stage<'_>,
         base: Option<(u64, Vec<BoardId>)>,
     ) -> Result<()> {
+        let template_id = self.stored.template_id;
+        if let Some(parent) = self
+            .parent
+            .filter(|it| template_id.is_some() && it.template_id == template_id)
+        {
+            return parent
+                .segments
+                .iter()
+                .try_for_each(|it| self.keep(stage, *it.0, it.1.clone()));
+        }
         let usable = base.zip(self.parent).filter(|it| !it.0.1.is_empty());
         let Some(((base, mut boards), parent)) = usable else {
             self.pending = self.find(client, None, &mut self.boards.clone())?;
@@ -206,7 +216,7 @@ impl<'a> VolumeReader<'a> {
                     client.note(format!("{error}; reading another copy of {name}"))
                 }
                 Err(error) if error.code == Code::DiskFailed => {
-                    return Err(Code::Damaged.error(format!(
+                    return Err(Code::DiskFailed.error(format!(
                         "no copy of {name} can be read whole ({error}); see `hearth volume check {name}`"
                     )));
                 }

@@ -148,6 +148,10 @@ fn a_backup_follows_a_discard_a_rollback_a_migration_a_forced_copy_and_a_reform(
         cluster.gets_disk(board, Disks::holding(128, Format::Pool));
         cluster.good(&["lab", "restart", board]);
     }
+    // The other copy is gone, so only the operator can say that this one counts.
+    cluster.good(&["guest", "stop", GUEST, "--wait"]);
+    cluster.good(&["volume", "force", GUEST, "--board", owner, "--yes"]);
+    cluster.good(&["guest", "start", GUEST, "--wait"]);
     cluster.settles(GUEST);
     cluster.is_in_sync();
     assert_eq!(backs_up_the_same_bytes(cluster), 4);

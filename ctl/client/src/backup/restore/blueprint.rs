@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::manifest::{Backing, BoardNumber, Guest, Image, NicRules, Priority};
 use cluster_proto::state::types::{
-    Manager, Operation, Protection, VolumeOptionList, VolumeOptions,
+    Manager, Operation, Protection, VolumeKind, VolumeOptionList, VolumeOptions,
 };
 use el2_hyp::volume::Label;
 use hearth_pack::{FullClusterState, Uuid};
@@ -57,10 +57,12 @@ impl Blueprint {
         };
         let was_allowed = (0..site.boards.len()).filter(|it| guest.allowed >> it & 1 != 0);
         let allowed: BoardSet = was_allowed.filter_map(here).collect();
+        let is_any_up = allowed.iter().any(|it| view.report(it).is_some());
+        let allowed = if is_any_up { allowed } else { BoardSet(0) };
         let mut changes = Vec::new();
         if guest.allowed != 0 && allowed.is_empty() {
             changes.push(format!(
-                "{} may run on any board, since none that it was allowed is here",
+                "{} may run on any board, since none that it was allowed answers",
                 guest.name
             ));
         }
@@ -81,7 +83,10 @@ impl Blueprint {
                 volumes.push(PlannedVolume {
                     name: volume.label(),
                     is_thin: volume.thin,
-                    stored: volume.clone(),
+                    stored: StoredVolume {
+                        shared: volume.shared || is_shared_now(&guest, name, view),
+                        ..volume.clone()
+                    },
                 });
             }
         }
@@ -242,6 +247,21 @@ impl Blueprint {
         };
         entry.submit(submit, purpose)
     }
+}
+
+/// True if the guest only reads that volume, and another guest has it.
+fn is_shared_now(guest: &Guest, volume: &str, view: &ClusterView) -> bool {
+    let mut disks = guest
+        .disks
+        .iter()
+        .filter(|it| volume_of(&it.backing) == Some(volume));
+    let mut users = view
+        .state
+        .volumes
+        .iter()
+        .flatten()
+        .filter(|it| it.name == volume && it.kind == VolumeKind::Local);
+    disks.all(|it| it.read_only) && users.any(|it| view.guest_name(it.guest) != guest.name.as_str())
 }
 
 fn volume_of(backing: &Backing) -> Option<&str> {

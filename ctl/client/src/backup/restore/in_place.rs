@@ -3,12 +3,12 @@
 //! The guest keeps running until all volumes have arrived beside its own, on one board. That copy is then declared the
 //! one that counts, and the others are resynced from it.
 
-use cluster_proto::ids::BoardId;
+use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::state::types::{Operation, Wanted};
 use el2_hyp::volume::Label;
 
 use super::blueprint::{Blueprint, PlannedVolume};
-use super::new_guest::{Displaced, import};
+use super::new_guest::{Displaced, Imported};
 use super::placement::Capacity;
 use super::{resume, stop};
 use crate::backup::stored::Stored;
@@ -29,6 +29,8 @@ pub struct InPlace {
     volumes: Vec<(PlannedVolume, u64, Displaced)>,
     /// The snapshot that keeps the present state.
     keep_as: Label,
+    /// What the plan says of shared volumes.
+    pub remarks: Vec<String>,
 }
 
 impl InPlace {
@@ -106,6 +108,12 @@ impl InPlace {
             board,
             volumes,
             keep_as,
+            remarks: blueprint
+                .volumes
+                .iter()
+                .filter(|it| it.stored.shared)
+                .map(PlannedVolume::shared_text)
+                .collect(),
         }))
     }
 
@@ -144,14 +152,14 @@ impl InPlace {
     /// Restores the volumes, and leaves the guest stopped. Returns what keeps its former state.
     pub fn run(&self, client: &mut Client, stored: &Stored) -> Result<Vec<String>> {
         let (view, name) = (&self.guest.view, self.name());
-        let mut has_stopped = false;
+        let (mut imported, mut has_stopped) = (Imported::default(), false);
         let prepared = self
             .volumes
             .iter()
             .try_for_each(|(volume, bytes, displaced)| {
-                import(
+                imported.import(
                     client,
-                    (view, stored),
+                    stored,
                     volume,
                     (&displaced.staged_as, *bytes),
                     &[self.board],
@@ -163,26 +171,15 @@ impl InPlace {
                 stop(client, name)
             })
             .and_then(|()| self.keep_present_state(client));
-        let was_cancelled = client.is_cancelled();
-        let result = match prepared {
-            Ok(()) => self.exchange_all(client),
-            Err(error) => {
-                let staged: Vec<_> = self
-                    .volumes
-                    .iter()
-                    .map(|it| it.2.staged_as.clone())
-                    .collect();
-                clean_up(client, view, &staged, self.board);
-                if has_stopped && self.starts() {
-                    resume(client, name);
-                }
-                Err(error)
+        if let Err(error) = prepared {
+            imported.remove(client, view);
+            if has_stopped && self.starts() {
+                resume(client, name);
             }
-        };
-        if was_cancelled {
-            client.cancel.cancel();
+            return Err(error);
         }
-        result.map(|()| vec![format!("snapshot {}", self.keep_as)])
+        client.uncancellable(|client| self.exchange_all(client))?;
+        Ok(vec![format!("snapshot {}", self.keep_as)])
     }
 
     /// Makes the board's copy the one that counts, and takes the snapshot there.
@@ -209,7 +206,7 @@ impl InPlace {
         }
         let targets = match current.targets.has(board) {
             true => current.targets,
-            false => cluster_proto::ids::BoardSet::of(board),
+            false => BoardSet::of(board),
         };
         take(
             client,

@@ -2,11 +2,12 @@
 //!
 //! `in_place` replaces only the volumes' contents. Where that is not possible, or under another name, `new_guest`
 //! creates the guest from a `blueprint`, on the boards that `placement` chooses. `site` does either for every guest,
-//! and `files` needs no cluster.
+//! and `files` needs no cluster. `leftovers` removes what a restore that was killed has left.
 
 pub(super) mod blueprint;
 mod files;
 mod in_place;
+mod leftovers;
 pub(super) mod new_guest;
 pub(super) mod placement;
 mod site;
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::Selection;
 use super::record;
+use super::scratch::exclude_others;
 use super::site::is_backed_up;
 use super::store::Store;
 use super::stored::Stored;
@@ -30,6 +32,7 @@ use crate::volumes::volume_name;
 use crate::{Client, Code, Loss, Plan, Preview, Result, Waited};
 use blueprint::Blueprint;
 use in_place::InPlace;
+use leftovers::Leftovers;
 use new_guest::NewGuest;
 use placement::Capacity;
 
@@ -118,6 +121,7 @@ impl Plan for Planned<RestoreRequest> {
     }
 
     fn execute(self, client: &mut Client) -> Result<Restored> {
+        let _exclusive = exclude_others(client)?;
         let (restore, _) = prepare(client, &self.request)?;
         authorize(client, &self.destroys, &restore.losses())?;
         let mut guest = restore.run(client, !self.request.stopped)?;
@@ -153,6 +157,7 @@ fn prepare(
                 &request.addresses,
             )?;
             GuestRestore {
+                leftovers: Leftovers::default(),
                 how: How::Beside(Box::new(NewGuest::check(
                     client, blueprint, None, capacity,
                 )?)),
@@ -167,6 +172,7 @@ fn prepare(
 struct GuestRestore {
     stored: Stored,
     how: How,
+    leftovers: Leftovers,
 }
 
 enum How {
@@ -186,6 +192,7 @@ impl GuestRestore {
                 blueprint.name()
             )));
         }
+        let leftovers = Leftovers::find(&blueprint, capacity);
         let in_place = present.map(|_| InPlace::check(client, &blueprint, capacity));
         let how = match in_place.transpose()?.flatten() {
             Some(in_place) => How::InPlace(Box::new(in_place)),
@@ -193,40 +200,57 @@ impl GuestRestore {
                 client, blueprint, present, capacity,
             )?)),
         };
-        Ok(Self { stored, how })
+        Ok(Self {
+            stored,
+            how,
+            leftovers,
+        })
     }
 
     fn steps(&self) -> Vec<String> {
         let backup = self.stored.describe();
         match &self.how {
-            How::InPlace(it) => vec![format!(
-                "{} returns to {backup}, and keeps its configuration",
-                it.name()
-            )],
+            How::InPlace(it) => [format!(
+                "{} returns to {backup}, keeps its configuration, and {}",
+                it.name(),
+                if it.starts() {
+                    "boots again"
+                } else {
+                    "stays stopped"
+                }
+            )]
+            .into_iter()
+            .chain(it.remarks.clone())
+            .collect(),
             How::Anew(it) | How::Beside(it) => it.steps(&backup),
         }
     }
 
     fn losses(&self) -> Vec<Loss> {
-        match &self.how {
+        let own = match &self.how {
             How::InPlace(it) => it.losses(),
             How::Anew(it) | How::Beside(it) => it.losses(),
-        }
+        };
+        [self.leftovers.losses(), own].concat()
     }
 
     /// Restores the guest. With `may_start` it is then started, unless it is or was meant to be stopped.
     fn run(&self, client: &mut Client, may_start: bool) -> Result<RestoredGuest> {
         let backup = &self.stored.backup;
         client.step(format!("restoring {}", self.stored.describe()));
+        self.leftovers.remove(client)?;
         let (name, kept, starts) = match &self.how {
             How::InPlace(it) => (it.name(), it.run(client, &self.stored)?, it.starts()),
             How::Anew(it) => (it.name(), it.run(client, &self.stored)?, it.starts()),
             How::Beside(it) => (it.name(), it.run(client, &self.stored)?, true),
         };
-        if let How::Anew(_) = self.how {
-            // Its next backup continues this one's series.
-            record::update(client, name, |it| {
-                it.succeeded_at = record::record_time(backup.time)
+        if !matches!(self.how, How::Beside(_)) {
+            // From now on it is the guest of this series, also to its next backup.
+            record::update(client, name, |record| {
+                let mut series = self.stored.series.iter();
+                if !series.any(|it| record::record_time(it.time) == record.succeeded_at) {
+                    record.succeeded_at = record::record_time(backup.time);
+                }
             })?;
         }
         let pending = starts && may_start;

@@ -15,11 +15,14 @@ use crate::create::images::upload_images;
 use crate::planned::refusal;
 use crate::submit::{rehearse, submit};
 use crate::volumes::cleanup::clean_up;
-use crate::volumes::disks::{disk_of, is_to_run, mib, name_list};
+use crate::volumes::disks::{disk_of, disks, is_to_run, mib, name_list};
 use crate::volumes::job::{Job, Task, run_when_released};
 use crate::volumes::source::users;
 use crate::words::listed;
 use crate::{Client, ClusterView, Code, Loss, LossKind, Result, lock};
+
+/// A volume is called `NAME-restoring-1` until it takes the place of another.
+pub const STAGING_SUFFIX: &str = "restoring";
 
 /// A new guest that has passed all checks.
 pub struct NewGuest {
@@ -51,7 +54,7 @@ impl Displaced {
     pub fn new(name: &Label, capacity: &Capacity, taken: &mut Vec<Label>) -> Self {
         let all = capacity.disks.iter().flat_map(|it| &it.1.volumes);
         taken.extend(all.filter_map(|it| Label::new(&it.name)));
-        let [staged_as, kept_as] = ["restoring", "before"].map(|suffix| {
+        let [staged_as, kept_as] = [STAGING_SUFFIX, "before"].map(|suffix| {
             let unused = crate::volumes::Disk::default().unused_name(name, suffix, taken);
             taken.push(unused.clone());
             unused
@@ -77,16 +80,42 @@ impl Displaced {
     }
 }
 
-/// Sends a backup's volume to boards, where it gets that name and size.
-pub fn import(
-    client: &mut Client,
-    (view, stored): (&ClusterView, &Stored),
-    volume: &PlannedVolume,
-    (name, bytes): (&Label, u64),
-    boards: &[BoardId],
-) -> Result<()> {
-    let task = Task::from_image(stored.disk_image(&volume.stored)?, volume.is_thin);
-    Job::new(name, mib(bytes)?, task).run(client, view, boards)
+/// The volumes that a restore has created or begun, and removes if it fails.
+#[derive(Default)]
+pub struct Imported(Vec<(Label, BoardId)>);
+
+impl Imported {
+    /// Sends a backup's volume to boards, where it gets that name and size.
+    pub fn import(
+        &mut self,
+        client: &mut Client,
+        stored: &Stored,
+        volume: &PlannedVolume,
+        (name, bytes): (&Label, u64),
+        boards: &[BoardId],
+    ) -> Result<()> {
+        // Hours may have passed since the plan, and what somebody has given that name meanwhile is not ours to remove.
+        let view = client.view()?;
+        for (_, disk) in disks(client, &view, boards)? {
+            disk.check_creatable(name, 0)?;
+        }
+        let task = Task::from_image(stored.disk_image(&volume.stored)?, volume.is_thin);
+        let result = Job::new(name, mib(bytes)?, task).run(client, &view, boards);
+        if !result
+            .as_ref()
+            .is_err_and(|it| it.code == Code::AlreadyExists)
+        {
+            self.0.extend(boards.iter().map(|it| (name.clone(), *it)));
+        }
+        result
+    }
+
+    /// Removes them. A cancellation stays in effect.
+    pub fn remove(self, client: &mut Client, view: &ClusterView) {
+        for (name, board) in self.0 {
+            client.uncancellable(|client| clean_up(client, view, &[name], board));
+        }
+    }
 }
 
 /// Gives the cluster the images that a backup has.
@@ -124,6 +153,14 @@ impl NewGuest {
         let boards = capacity.choose(&mut blueprint)?;
         blueprint.set_boards(&boards);
         let transfers = transfers(&blueprint, &boards, capacity)?;
+        let is_sent =
+            |volume: &&PlannedVolume| transfers.iter().any(|it| it.volume.name == volume.name);
+        let present = blueprint
+            .volumes
+            .iter()
+            .filter(|it| !is_sent(it))
+            .map(PlannedVolume::shared_text);
+        blueprint.changes.extend(Vec::from_iter(present));
         if let [board] = boards[..] {
             capacity.pin(board, blueprint.guest.memory.get());
         }
@@ -181,8 +218,7 @@ impl NewGuest {
         };
         let name = self.name();
         let text = format!(
-            "the present guest {name} is deleted, since its volumes are missing or it is another machine than the \
-             backup's; those that it has are kept"
+            "the present guest {name} is deleted, and the backup's takes its place; the volumes that it has are kept"
         );
         let memory = self.view.is_owned(id).then(|| Loss::memory(&guest.spec));
         memory
@@ -193,25 +229,19 @@ impl NewGuest {
 
     /// Creates the guest, which is stopped. Returns the volumes that were moved aside.
     pub fn run(&self, client: &mut Client, stored: &Stored) -> Result<Vec<String>> {
-        let mut created = Vec::new();
+        let mut imported = Imported::default();
         // A guest that waits for its volumes would start as soon as they are there.
         let stopped = match self.replaces.filter(|it| is_to_run(&self.view, *it)) {
             Some(_) => stop(client, self.name()),
             None => Ok(()),
         };
         let prepared = stopped
-            .and_then(|()| self.import_all(client, stored, &mut created))
+            .and_then(|()| self.import_all(client, stored, &mut imported))
             .and_then(|()| upload(client, stored, self.name()));
         if let Err(error) = prepared {
-            let was_cancelled = client.is_cancelled();
-            for (name, board) in created {
-                clean_up(client, &self.view, &[name], board);
-            }
+            imported.remove(client, &self.view);
             if self.replaces_running() {
                 resume(client, self.name());
-            }
-            if was_cancelled {
-                client.cancel.cancel();
             }
             return Err(error);
         }
@@ -222,12 +252,12 @@ impl NewGuest {
             })
     }
 
-    /// Creates the volumes under their final or staging names, and notes each in `created`.
+    /// Creates the volumes under their final or staging names.
     pub fn import_all(
         &self,
         client: &mut Client,
         stored: &Stored,
-        created: &mut Vec<(Label, BoardId)>,
+        imported: &mut Imported,
     ) -> Result<()> {
         self.transfers.iter().try_for_each(
             |Transfer {
@@ -236,14 +266,7 @@ impl NewGuest {
                  displaces,
              }| {
                 let name = displaces.as_ref().map_or(&volume.name, |it| &it.staged_as);
-                created.extend(boards.iter().map(|it| (name.clone(), *it)));
-                import(
-                    client,
-                    (&self.view, stored),
-                    volume,
-                    (name, volume.stored.bytes),
-                    boards,
-                )
+                imported.import(client, stored, volume, (name, volume.stored.bytes), boards)
             },
         )
     }

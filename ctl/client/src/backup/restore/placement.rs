@@ -30,6 +30,14 @@ impl PlannedVolume {
         }
     }
 
+    /// The plan's line for a shared volume that is not restored.
+    pub fn shared_text(&self) -> String {
+        format!(
+            "the shared read-only volume {} is used as it is now; --as restores it too",
+            self.name
+        )
+    }
+
     /// False for a shared read-only volume that the board has already.
     pub fn is_needed_on(&self, disk: &Disk) -> bool {
         !(self.stored.shared

@@ -13,6 +13,7 @@ use super::placement::Capacity;
 use super::{GuestRestore, Restored};
 use crate::backup::catalog::{Backup, Catalog, Selection};
 use crate::backup::record::record_time;
+use crate::backup::scratch::exclude_others;
 use crate::backup::site::Site;
 use crate::backup::store::Store;
 use crate::backup::stored::Stored;
@@ -72,6 +73,13 @@ pub fn plan_restore_site(
                 .push(format!("{name} cannot be restored: {error}")),
         }
     }
+    for name in backups.outside().filter_map(|it| it.guest.as_deref()) {
+        if capacity.view.guest_named(name).is_err() && !backups.guests().contains(&name) {
+            plan.steps.push(format!(
+                "{name} is left out, since the site no longer had it at its last backup; `hearth backup restore {name}` restores it"
+            ));
+        }
+    }
     let state = &capacity.view.state;
     let groups = site
         .groups
@@ -101,6 +109,7 @@ impl Plan for Planned<RestoreSiteRequest> {
     }
 
     fn execute(self, client: &mut Client) -> Result<Restored> {
+        let _exclusive = exclude_others(client)?;
         let backups = SiteBackups::open(client, &self.request)?;
         let (site, mut answer) = (&backups.stored.site, Restored::default());
         let mut attempt = |client: &mut Client, what: &str, result: Result<bool>| {
@@ -169,7 +178,7 @@ impl SiteBackups {
             number: None,
             before: request.before,
         };
-        let stored = store.open(catalog.select(None, &selection)?)?;
+        let stored = store.open(&catalog, catalog.select(None, &selection)?)?;
         Ok(Self {
             store,
             catalog,
@@ -191,7 +200,31 @@ impl SiteBackups {
             .into_iter()
             .map(|it| it.name.as_str())
             .filter(|it| !is_excluded(it))
+            .chain(
+                self.outside()
+                    .filter(|it| it.time >= self.stored.backup.time)
+                    .filter_map(|it| it.guest.as_deref()),
+            )
             .collect()
+    }
+
+    /// The newest backups of the guests that the site does not list. They were deleted before its backup, or are newer.
+    fn outside(&self) -> impl Iterator<Item = &Backup> {
+        let is_chosen = |it: &&Backup| {
+            self.catalog
+                .select(it.guest.as_deref(), &self.selection)
+                .is_ok_and(|chosen| chosen == **it)
+        };
+        let is_outside = |it: &&Backup| {
+            it.guest
+                .as_deref()
+                .is_some_and(|name| self.stored.site.position(name).is_none())
+        };
+        self.catalog
+            .complete
+            .iter()
+            .filter(is_outside)
+            .filter(is_chosen)
     }
 
     /// Returns `None` for a guest that needs no restore.
@@ -209,7 +242,8 @@ impl SiteBackups {
         if exists && self.is_intact(client, name, &backup)? {
             return Ok(None);
         }
-        GuestRestore::in_its_place(client, self.store.open(backup)?, capacity).map(Some)
+        GuestRestore::in_its_place(client, self.store.open(&self.catalog, backup)?, capacity)
+            .map(Some)
     }
 
     /// True if the cluster's guest is the one that `backup` was made of, or was restored from it, and has its volumes.

@@ -13,8 +13,8 @@ use super::*;
 
 /// At so many evenly spaced datagrams of the tool a fault is tried.
 const POINTS: usize = 6;
-/// A backup calls restic so often: snapshots, dump, backup and tag.
-const CALLS: usize = 4;
+/// A backup calls restic so often: snapshots, dump, backup, tag and snapshots.
+const CALLS: usize = 5;
 
 type Action = Box<dyn FnOnce() + Send>;
 
@@ -179,6 +179,8 @@ fn the_repository_is_full_or_unreachable() {
         assert_ne!(view.state.backup_record(DB).failed_at, 0, "{hook}");
         assert_eq!(campaign.site.snapshots(ALPHA).len(), 1, "{hook}");
     }
+    // restic exits with 0 if it cannot write a tag.
+    assert!(!campaign.attempt("[ $calls != 4 ] || exit 0", None).0);
     campaign.finish();
 }
 

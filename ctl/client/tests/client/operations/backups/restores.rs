@@ -2,7 +2,7 @@
 
 use cluster_proto::manifest::NicRules;
 use cluster_proto::service::jobs::JobTask;
-use cluster_proto::state::types::{Operation, TrialOutcome, Wanted};
+use cluster_proto::state::types::{BackupRecord, Operation, TrialOutcome, Wanted};
 use hearth_client::backup::{
     RestoreRequest, Restored, TrialRequest, TrialResult, Tried, plan_restore, plan_restore_site,
 };
@@ -148,6 +148,9 @@ fn a_deleted_guest_comes_back_and_the_volumes_that_it_left_are_kept() {
 #[test]
 fn a_guest_whose_only_board_is_dead_is_restored_on_another() {
     let site = &mut Site::new();
+    site.rig
+        .edit("board = 'gamma'", "board = 'gamma'\nallowed = ['gamma']");
+    apply(&mut site.client, true).unwrap();
     site.back_up("files");
     site.rig.power(GAMMA, false);
     assert!(site.restore(request!("guest": "files")).unwrap().guests[0].running);
@@ -258,6 +261,80 @@ fn repeating_the_restore_of_a_site_leaves_its_guests_alone() {
     let plan = plan_restore_site(&mut site.client, request!()).unwrap();
     assert_eq!(plan.execute(&mut site.client).unwrap(), Restored::default());
     assert!(site.rig.has("alpha/data: news"));
+}
+
+#[test]
+fn a_site_that_is_restored_in_place_is_not_rolled_back_a_second_time() {
+    let site = &mut Site::new();
+    site.run(&[]).unwrap();
+    // The cluster was founded again from the same files, with new volumes.
+    for (board, name) in [(ALPHA, "data"), (BETA, "data"), (GAMMA, "store")] {
+        site.rig.put(board, name, "anew", 13);
+    }
+    for guest in [DB, FILES] {
+        let record = BackupRecord::NONE;
+        site.rig
+            .fake
+            .cluster
+            .lock()
+            .submit(Operation::RecordBackup { guest, record });
+    }
+    for expected in [2, 0] {
+        let plan = plan_restore_site(&mut site.client, request!()).unwrap();
+        assert_eq!(
+            plan.execute(&mut site.client).unwrap().guests.len(),
+            expected
+        );
+    }
+    assert!(site.rig.has("gamma/store: mail"));
+}
+
+#[test]
+fn a_guest_that_the_site_no_longer_has_is_named() {
+    let site = &mut Site::new();
+    site.run(&[]).unwrap();
+    site.rig.want(FILES, Wanted::Stopped);
+    site.rig
+        .fake
+        .cluster
+        .lock()
+        .submit(Operation::DeleteGuest { guest: FILES });
+    site.back_up("db");
+    let steps = plan_restore_site(&mut site.client, request!())
+        .unwrap()
+        .steps;
+    assert!(steps[1].starts_with("files is left out"), "{steps:?}");
+}
+
+#[test]
+fn what_a_killed_restore_has_left_is_named_and_removed() {
+    let (site, _) = &mut changed_since_backup();
+    let owner = site.owner("db");
+    site.rig.put(owner, "data-restoring-1", "rows", 40);
+    let plan = plan_restore(&mut site.client, request!("guest": "db")).unwrap();
+    assert!(plan.destroys[0].text.contains("an interrupted restore"));
+    plan.execute(&mut site.client).unwrap();
+    assert_eq!(site.rig.volumes().len(), VOLUMES.len());
+}
+
+#[test]
+fn a_volume_that_somebody_creates_meanwhile_is_not_removed() {
+    let (site, _) = &mut changed_since_backup();
+    let cluster = site.rig.fake.cluster.clone();
+    site.rig.at("restoring backup", move |_| {
+        for board in &mut cluster.lock().boards {
+            board
+                .disk
+                .as_mut()
+                .unwrap()
+                .put("old-data", b"mine".repeat(MIB / 4));
+        }
+    });
+    assert_fails(
+        site.restore(request!("guest": "db", "name": "old")),
+        Code::AlreadyExists,
+    );
+    assert!(site.rig.has("alpha/old-data: mine") && site.rig.has("beta/old-data: mine"));
 }
 
 #[test]

@@ -124,6 +124,24 @@ fn pruning_keeps_the_newest_and_what_an_earlier_guest_has_left() {
 }
 
 #[test]
+fn a_guests_own_retention_outlives_its_table() {
+    let none = "keep_last = 1\nkeep_daily = 0\nkeep_weekly = 0\nkeep_monthly = 0";
+    let site = &mut Site::with(
+        none,
+        &(guest_table("logs", "image = 'seed.img'") + "backup.keep_last = 2\n"),
+    );
+    for _ in 0..3 {
+        site.back_up("logs");
+    }
+    site.rig.edit("backup.keep_last = 2", "");
+    site.client.reconnect().unwrap();
+    assert_eq!(
+        plan_prune(&site.client, request!()).unwrap().destroys.len(),
+        1
+    );
+}
+
+#[test]
 fn init_makes_a_password_once_and_never_for_a_repository_that_exists() {
     let site = &mut Site::new();
     let password = site.home.join("password");
