@@ -103,7 +103,8 @@ pub fn initial_state<const B: usize, const G: usize, const D: usize>(
     Ok(state.package_digest())
 }
 
-/// Adds volumes' options, groups and services. Slots were taken in order, so the manifest's positions are their ids.
+/// Adds volumes' options, the start order, groups and services. Slots were taken in order, so the manifest's positions
+/// are their ids.
 #[inline(never)] // Keeps their records off the stack while guests are added.
 fn add_services<const B: usize, const G: usize, const D: usize>(
     manifest: &ManifestView<'_>,
@@ -115,6 +116,13 @@ fn add_services<const B: usize, const G: usize, const D: usize>(
     {
         let set = state.set_volume_options(GuestId(u16::from(at)), &options);
         set.map_err(|denied| InitialStateError::Disk(at, denied))?;
+    }
+    for (at, after) in (0..)
+        .zip(manifest.dependencies())
+        .filter(|it| !it.1.is_empty())
+    {
+        let set = state.set_dependencies(GuestId(u16::from(at)), after);
+        set.map_err(|denied| InitialStateError::Guest(at, denied))?;
     }
     for (at, group) in (0..).zip(manifest.groups()) {
         let guest = group.template;

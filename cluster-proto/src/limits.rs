@@ -49,6 +49,8 @@ pub const BASE_REPLICAS: usize = 8;
 pub const REPLICA_MEMORY_MIB: u32 = 1;
 /// Guests that a board keeps a copy of for others, at most, and so many of its own that others keep.
 pub const BOARD_STANDBYS: usize = 4;
+/// Guests that one guest starts after.
+pub const DEPENDENCIES: usize = 8;
 /// Services of a cluster.
 pub const SERVICES: usize = 16;
 /// Back ends of a service.
@@ -108,7 +110,7 @@ pub const MAX_RECORD: usize = MAX_FRAME;
 /// Bytes of a journal that one sector of a board's disk has.
 pub const SECTOR_BODY: usize = 496;
 /// Sectors that a journal may grow by before it is begun anew, if each record has one of its own.
-pub const JOURNAL_GROWTH: u32 = 320;
+pub const JOURNAL_GROWTH: u32 = 304;
 /// Commands that a board that is not the leader keeps on their way at once.
 pub const FORWARDS: usize = 8;
 
@@ -178,6 +180,12 @@ pub const BUTTON_REPEAT: Span = Span::millis(5_000);
 pub const SHUTDOWN_GRACE_S: u16 = 120;
 /// The longest timeout of a shutdown, in seconds.
 pub const SHUTDOWN_TIMEOUT_MAX_S: u16 = 6 * 60 * 60;
+/// The longest that boards idle after a shutdown of the cluster before they reboot, in seconds.
+pub const WAKE_AFTER_MAX_S: u32 = 24 * 60 * 60;
+/// How long a board stays in a cluster that is halting. Meanwhile the other boards and the tool learn of that.
+pub const HALT_DELAY: Span = Span::millis(2_000);
+/// How long a guest waits for those that it starts after.
+pub const DEPENDENCY_TIMEOUT: Span = Span::millis(120_000);
 /// A board that does not vote leaves an era whose leader it has not heard for this long, when another calls it.
 pub const ERA_TIMEOUT: Span = Span::millis(2_000);
 /// How long a voter that has read its journal waits for voters that do not answer. Boards that get their power back
@@ -234,6 +242,10 @@ const _: () = {
     assert!(
         MAX_LOG_COMMAND + 16 + FRAME_HEADS <= PATH_FRAME && PATH_FRAME <= MAX_FRAME,
         "every decree, and every guest of a snapshot, passes a tunnel"
+    );
+    assert!(
+        HALT_DELAY.0 >= 4 * QUORUM_TIMEOUT.0,
+        "a new leader can still tell all boards to halt"
     );
     assert!(LOG >= 2 * APPEND_ENTRIES);
     assert!(

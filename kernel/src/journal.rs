@@ -166,6 +166,14 @@ impl<D: DiskDriver> DiskJournal<D> {
         })
     }
 
+    /// Returns true if nothing was left to write at the last [`poll`](Self::poll).
+    pub fn is_idle(&self) -> bool {
+        let journal = self.0.lock();
+        journal
+            .as_ref()
+            .is_none_or(|it| matches!(it.step, Step::Idle | Step::Lost { .. }))
+    }
+
     /// Submits the next request if none is in flight, and checks the timeout otherwise.
     pub fn poll(&self) {
         if let Some(journal) = &mut *self.0.lock() {

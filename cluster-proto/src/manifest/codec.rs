@@ -12,7 +12,9 @@ use super::{
     MAX_NIC_RULES, MAX_NICS, Name, Protection, Serial, Summary,
 };
 use crate::checksum::crc32c;
+use crate::ids::GuestSet;
 use crate::limits::{BASE_GUESTS, GROUPS, SERVICES};
+use crate::state::start_order::dependency_set;
 use crate::state::types::{ServiceSpec, VolumeOptionList};
 use crate::wire::codec::{Reader, Writer};
 
@@ -405,6 +407,12 @@ impl<'a> ManifestView<'a> {
     /// The options of each guest's volumes, in the order of [`Self::guests`]. Earlier versions yield nothing.
     pub fn volume_options(&self) -> impl Iterator<Item = VolumeOptionList> + use<'a> {
         extension::decode::<GuestExtension>(self.extension.guests).map(|it| it.volumes)
+    }
+
+    /// The guests that each guest starts after, by position. An earlier version has none.
+    pub fn dependencies(&self) -> impl Iterator<Item = GuestSet> + use<'a> {
+        extension::decode::<GuestExtension>(self.extension.guests)
+            .map(|it| dependency_set(&it.after))
     }
 
     /// The groups, in the operator's order.

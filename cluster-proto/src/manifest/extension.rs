@@ -4,18 +4,21 @@
 //! count (u8) and so many [`Group`]s, then a count and so many [`ServiceSpec`]s.
 
 use super::{Guest, MAX_DISKS, MachineOptions, NicAddress, addresses_of};
-use crate::ids::GuestId;
+use crate::ids::{GuestId, GuestSet};
 use crate::limits::{BASE_GUESTS, GROUPS, SERVICES};
+use crate::state::start_order::{dependency_list, dependency_set};
 use crate::state::types::{
-    Backends, GroupSpec, NicAddresses, Protection, ServiceSpec, VolumeOptionList, VolumeOptions,
+    Backends, DependencyList, GroupSpec, NicAddresses, Protection, ServiceSpec, VolumeOptionList,
+    VolumeOptions,
 };
 use crate::wire::codec::{Full, Reader, Wire, Writer, record};
 
-/// An upper bound on the encoding, in bytes. No record's encoding is twice as long as its value.
-pub(super) const EXTENSION_BYTES: usize = 2
+/// An upper bound on the encoding, in bytes. No record's encoding is half as long again as its value.
+pub(super) const EXTENSION_BYTES: usize = 3
     * (super::MAX_GUESTS * size_of::<GuestExtension>()
         + GROUPS * size_of::<Group>()
-        + SERVICES * size_of::<ServiceSpec>());
+        + SERVICES * size_of::<ServiceSpec>())
+    / 2;
 
 record! {
     /// A group of copies of one guest.
@@ -42,6 +45,8 @@ record! {
         volumes: VolumeOptionList,
         /// See [`Guest::machine`].
         machine: MachineOptions,
+        /// See [`Workload::after`].
+        after: DependencyList,
     }
 }
 
@@ -52,6 +57,8 @@ pub struct Workload<'a> {
     pub guests: &'a [Guest],
     /// The options of each guest's volumes. Guests beyond the end have the defaults.
     pub volume_options: &'a [VolumeOptionList],
+    /// The guests that each guest starts after, by position. Guests beyond the end start after none.
+    pub after: &'a [GuestSet],
     /// Up to [`GROUPS`] groups.
     pub groups: &'a [Group],
     /// Up to [`SERVICES`] services. Their back ends are positions in the other two lists.
@@ -72,6 +79,7 @@ impl Workload<'_> {
             || self.guests.iter().any(is_extended)
             || self.guests.len() > BASE_GUESTS
             || self.volume_options.iter().any(|it| !it.is_empty())
+            || self.after.iter().any(|it| !it.is_empty())
     }
 
     pub(super) fn put_extension(&self, to: &mut Writer<'_>) -> Result<(), Full> {
@@ -83,6 +91,8 @@ impl Workload<'_> {
                 protect: guest.protect,
                 volumes: self.volume_options.get(at).cloned().unwrap_or_default(),
                 machine: guest.machine,
+                after: dependency_list(self.after.get(at).copied().unwrap_or_default())
+                    .ok_or(Full)?,
             };
             extension.put(to)?;
         }
@@ -114,6 +124,7 @@ impl<'a> Extension<'a> {
         let guests = take_list(from, guest_count, |it: &GuestExtension| {
             it.addresses.iter().flatten().all(NicAddress::is_valid)
                 && VolumeOptions::are_valid(&it.volumes)
+                && dependency_set(&it.after).iter().all(exists)
         })?;
         let group_count = count(from, GROUPS)?;
         let groups = take_list(from, group_count, |it: &Group| {

@@ -16,7 +16,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Whether this board leads, has nothing else to do, and may [`propose_balancing`](Self::propose_balancing).
     #[must_use]
     pub fn may_balance(&self) -> bool {
-        self.is_settled_leader() && self.common_version() >= MIN_VERSION
+        self.is_settled_leader()
+            && self.common_version() >= MIN_VERSION
+            && !self.cluster_state.is_shutting_down()
     }
 
     /// Whether this board leads a cluster of which nobody has decided anything yet: whoever led it before was lost

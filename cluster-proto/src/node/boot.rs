@@ -6,6 +6,7 @@ use super::keys::Keys;
 use super::readiness::OwnVolumes;
 use super::services::ServiceState;
 use super::stable::Stable;
+use super::start_order::StartOrder;
 use super::state::{BootstrapState, IncomingSnapshot, Peer, VoteTally};
 use super::{Counters, Node, Random, Setup, operators, state};
 use crate::ids::{BoardId, BoardSet, Era, Incarnation, Index, Micros, Span, StorageId, Term};
@@ -119,6 +120,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             dirty: false,
             standbys_at: None,
             shutdown_timers: heapless::Vec::new(),
+            halt_at: None,
+            start_order: StartOrder::NEW,
             counters: Counters::NEW,
         }
     }
@@ -241,6 +244,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.froze_at = self.now;
         self.confirmed = Micros(0);
         self.election_at = self.now.after(self.quorum_timeout());
+        self.halt_at = None;
+        self.start_order.clear();
         self.backoff.fill(Backoff::NONE);
         self.migration_backoff.fill(Backoff::NONE);
         self.standby_backoff.fill(Backoff::NONE);

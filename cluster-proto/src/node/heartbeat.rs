@@ -45,6 +45,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.introduce(out);
         self.request_join(out);
         self.poll_forwards(out);
+        self.poll_halt();
         self.save_announced_if_due(out);
         self.dirty = true;
     }

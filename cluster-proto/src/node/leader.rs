@@ -13,10 +13,10 @@ use core::cmp::Reverse;
 
 use super::guest_copy::is_board_failure;
 use super::{Node, Sink};
-use crate::ids::{BoardId, BoardSet, GuestId, Incarnation, Micros, Span, StorageId};
+use crate::ids::{BoardId, BoardSet, GuestId, GuestSet, Incarnation, Micros, Span, StorageId};
 use crate::limits::{DETECT_MIN, LEASELESS_TIMEOUT, REPORT_GAP};
 use crate::placement::{Choice, PlacementHints, choose_except, choose_live_except, fits_except};
-use crate::state::types::{Command, Guest, Observation, Phase, Reason, Wanted};
+use crate::state::types::{Command, Guest, Observation, Phase, Reason, ShutdownStage, Wanted};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{HandOver, JoinRequest, Report, Role};
 
@@ -100,8 +100,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     fn is_disarmed(&self, board: BoardId) -> bool {
-        let entry = self.cluster_state.board(board);
-        self.cluster_state.disarmed || entry.is_some_and(|entry| entry.disarmed)
+        match self.cluster_state.shutdown_stage() {
+            // A guest on a lost board would hold the shutdown up, and a fence starts it nowhere else.
+            Some(ShutdownStage::Guests) => false,
+            // Boards fall silent because they halt.
+            Some(ShutdownStage::Boards) => true,
+            None => {
+                let entry = self.cluster_state.board(board);
+                self.cluster_state.disarmed || entry.is_some_and(|entry| entry.disarmed)
+            }
+        }
     }
 
     /// Why `board` must be fenced; `None` if it is healthy or has not joined.
@@ -184,7 +192,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Proposes a new tenure for a board that asks to join.
     pub(super) fn on_join(&mut self, board: BoardId, join: &JoinRequest, out: &mut dyn Sink) {
-        if !self.leads() || join.era != self.era {
+        if !self.leads() || join.era != self.era || self.has_lost_shutdown() {
             return;
         }
         let version = self.cluster_state.terms.version;
@@ -293,6 +301,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Proposes the most urgent step: placing a guest, else evacuating a drained board, else assigning a standby.
     /// `away` are the boards that are lost but not fenced.
     fn place_guests(&mut self, away: BoardSet, out: &mut dyn Sink) {
+        if self.cluster_state.is_shutting_down() {
+            return self.start_order.clear();
+        }
         // A board that is cut off from the guests' network keeps its guests, but gets no new ones.
         let wants = self.cpu_demand;
         let hints = PlacementHints {
@@ -318,11 +329,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// end.
     fn next_placement(&mut self, hints: PlacementHints<'_>) -> Option<Command> {
         let mut cleared = BoardSet(0);
-        let mut last = None;
-        while let Some(position) = self.next_waiting(last) {
-            last = Some(position);
+        let mut next = self.next_waiting(None);
+        let held = if next.is_some() && self.cluster_state.is_version_7() {
+            self.held_guests()
+        } else {
+            self.start_order.clear();
+            GuestSet::EMPTY
+        };
+        while let Some(position) = next {
+            next = self.next_waiting(Some(position));
             let id = position.guest;
-            if !self.may_restart(id) || self.awaits_replica(id) {
+            if held.has(id) || !self.may_restart(id) || self.awaits_replica(id) {
                 continue;
             }
             let away = hints.away | self.unready_boards(id);

@@ -19,8 +19,9 @@
 //! - Forming a cluster: `bootstrap`, `membership`, and after a majority has lost its state `reform` and `auto_reform`.
 //! - Persistence: `journal`, `stable` (what waits for the disk), `durable` and `recovery` (outdated journals).
 //! - Guests: `migration`, `standbys`, `replicas`, `readiness` and `disks` (volumes), `services`, `balancing`,
-//!   `spreading` (soft anti-affinity), `power_button` (shutdowns).
-//! - Operators: `requests` (their commands), `timing` (the length of a lease), `timestamps` (the times of events).
+//!   `spreading` (soft anti-affinity), `power_button` (shutdowns), `start_order` (guests that wait for others).
+//! - Operators: `requests` (their commands), `timing` (the length of a lease), `timestamps` (the times of events),
+//!   `halting` (a shutdown of the whole cluster).
 
 mod auto_reform;
 mod balancing;
@@ -31,6 +32,7 @@ mod durable;
 mod election;
 mod guest_copy;
 mod guests;
+mod halting;
 mod heartbeat;
 mod interface;
 mod journal;
@@ -53,6 +55,7 @@ mod snapshot;
 mod spreading;
 mod stable;
 mod standbys;
+mod start_order;
 mod state;
 mod timestamps;
 mod timing;
@@ -60,6 +63,7 @@ mod unicast;
 
 pub use crate::wire::auth::FrameKey;
 pub use guest_copy::CopyState;
+pub use halting::Halt;
 #[cfg(feature = "mutations")]
 pub use interface::Mutation;
 pub use interface::{Effect, Journal, Local, Setup, Sink};
@@ -87,6 +91,7 @@ use readiness::OwnVolumes;
 use recovery::Recovery;
 use services::ServiceState;
 use stable::Stable;
+use start_order::StartOrder;
 use state::{BootstrapState, Forwarding, IncomingSnapshot, Peer, VoteTally};
 
 pub use crate::deprecated::in_node::*;
@@ -220,6 +225,9 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     /// The changes of in-sync sets that this board has requested for its guests.
     set_requests: heapless::Vec<replicas::SetRequest, { crate::limits::BOARD_GUESTS }>,
     shutdown_timers: heapless::Vec<power_button::ShutdownTimer, { crate::limits::BOARD_GUESTS }>,
+    /// When this board halts, if the cluster has shut its guests down.
+    halt_at: Option<Micros>,
+    start_order: StartOrder<G>,
     backoff: [Backoff; G],
     migration_backoff: [Backoff; G],
     standby_backoff: [Backoff; G],

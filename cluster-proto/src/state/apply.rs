@@ -7,6 +7,7 @@
 //! `Observe` records that it runs there.
 
 use super::ClusterState;
+use super::cluster_shutdown::ShutdownStage;
 use super::command::{Command, Entry, Observation};
 use super::events::EventKind;
 use super::operation::Operation;
@@ -22,6 +23,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let answer = self.apply_command(index, entry);
         if self.is_version_7() {
             self.finish_shutdowns();
+            if self.is_shutting_down() {
+                self.advance_cluster_shutdown();
+            }
         }
         self.promote_successors();
         self.volumes.reindex();
@@ -102,10 +106,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 if self.may_join(*board, *incarnation, *after)
                     && let Some(Some(entry)) = self.boards.get_mut(board.at())
                 {
+                    let has_booted = entry.incarnation != *incarnation;
                     entry.incarnation = *incarnation;
                     entry.tenure = Tenure(index.0);
                     entry.capacity = capacity.clone();
                     self.record_event(EventKind::Joined, Reason::None, *board, None);
+                    if has_booted && self.shutdown_stage() == Some(ShutdownStage::Boards) {
+                        self.resume_cluster(*board);
+                    }
                 }
             }
             Command::Fence {
@@ -186,7 +194,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         tenure: Tenure,
         reason: Reason,
     ) {
-        if tenure.0 == 0 || self.tenure(board) != tenure || !self.has_data_on(id, board) {
+        if tenure.0 == 0
+            || self.tenure(board) != tenure
+            || !self.has_data_on(id, board)
+            || self.is_shutting_down()
+        {
             return;
         }
         let Some(slot) = self.guests.get_mut(id.at()) else {

@@ -32,6 +32,15 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             } => self.request_shutdown(*guest, *then, *timeout_s, *force),
             Operation::RecordBackup { guest, record } => self.record_backup(*guest, record),
             Operation::KeepConfiguration { digest } => self.keep_configuration(digest),
+            Operation::StartAfter { guest, after } => self.change_dependencies(*guest, *after),
+            Operation::ShutDownCluster {
+                force_after_s,
+                wake_after_s,
+            } => self.shut_down_cluster(*force_after_s, *wake_after_s),
+            Operation::CancelClusterShutdown {} => self.cancel_cluster_shutdown(),
+            Operation::Migrate { .. } | Operation::Restore { .. } if self.is_shutting_down() => {
+                Err(Denied::ShuttingDown)
+            }
             Operation::DeleteGuest { guest } => self.delete_guest(*guest),
             Operation::Want { guest, wanted } => {
                 self.set_wanted(*guest, *wanted, EventKind::want(*wanted))

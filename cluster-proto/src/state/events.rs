@@ -130,6 +130,12 @@ choice! {
         ButtonIgnored = 57,
         /// A guest that was to shut down has no power button.
         ButtonMissing = 58,
+        /// An operator shuts the whole cluster down.
+        ClusterStopping = 59,
+        /// The cluster's last guest has ended, and its boards halt.
+        ClusterHalting = 60,
+        /// The cluster's shutdown is over: a board has booted again, or an operator has cancelled it.
+        ClusterResumed = 61,
     }
 }
 

@@ -71,6 +71,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
         self.clear_in_sync_sets();
         self.finish_shutdowns();
+        // A majority has restarted, so the power has been off.
+        self.resume_cluster(keeper);
         self.reconcile();
         self.drop_unusable_standbys();
     }

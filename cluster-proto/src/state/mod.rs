@@ -17,6 +17,7 @@ mod backups;
 mod balancing;
 mod boards;
 pub mod class;
+mod cluster_shutdown;
 pub mod command;
 mod conversion;
 pub(crate) mod disks;
@@ -45,6 +46,7 @@ mod services;
 pub mod settings;
 mod shutdown;
 pub mod size;
+pub(crate) mod start_order;
 pub mod timestamps;
 pub mod types;
 mod updates;
@@ -59,6 +61,7 @@ pub use volume_table::{GuestVolumes, VolumeTable};
 use crate::ids::{BoardId, BoardSet, Epoch, GuestId, Index, Tenure, Term};
 use crate::limits::{ANSWERS, DISCARDED_VOLUMES, EVENTS, GROUPS, SERVICES};
 use announcers::Announcement;
+use cluster_shutdown::ClusterShutdown;
 use disks::BoardDisks;
 use events::Event;
 use fault::Fault;
@@ -129,6 +132,8 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     pub extra_guest_slots: u16,
     /// The image that holds the configuration's text.
     pub configuration: Option<Digest>,
+    /// The shutdown of the whole cluster, until a board has booted again.
+    pub cluster_shutdown: Option<ClusterShutdown>,
     /// A deliberate fault for tests of replicated volumes. It is not replicated.
     pub fault: Fault,
 }
@@ -227,6 +232,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 discarded: Ring::new(),
                 extra_guest_slots: 0,
                 configuration: None,
+                cluster_shutdown: None,
                 fault: Fault::NONE,
             }
         }
@@ -260,6 +266,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.discarded.clear();
         self.extra_guest_slots = 0;
         self.configuration = None;
+        self.cluster_shutdown = None;
     }
 
     /// The board `board`, if there is one.
@@ -376,6 +383,7 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
             discarded,
             extra_guest_slots,
             configuration,
+            cluster_shutdown,
             fault,
         } = source;
         (self.index, self.term, self.disarmed) = (*index, *term, *disarmed);
@@ -383,6 +391,7 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
         (self.unreachable, self.disks) = (*unreachable, *disks);
         self.extra_guest_slots = *extra_guest_slots;
         self.configuration = *configuration;
+        self.cluster_shutdown = *cluster_shutdown;
         self.boards.clone_from_slice(boards);
         self.guests.clone_from_slice(guests);
         self.outfits.clone_from_slice(outfits);

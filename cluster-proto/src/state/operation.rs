@@ -12,7 +12,7 @@ use super::replica_rules::{ReplicaObstacle, ReplicaRules};
 use super::services::ServiceSpec;
 use super::settings::{CapLimits, DeviceSpec};
 use super::volume_options::VolumeOptionList;
-use crate::ids::{BoardId, BoardSet, GroupId, GuestId, MigrationId, ServiceId, VolumeId};
+use crate::ids::{BoardId, BoardSet, GroupId, GuestId, GuestSet, MigrationId, ServiceId, VolumeId};
 use crate::values::devices::MAX_DISKS;
 use crate::wire::codec::tagged;
 use crate::wire::frame::{SERVICES_SINCE, VERSION};
@@ -363,6 +363,23 @@ tagged! {
             /// An image that a board holds, of at most [`CONFIGURATION_BYTES`](crate::limits::CONFIGURATION_BYTES).
             digest: Digest,
         },
+        /// Sets which guests a guest starts after.
+        47 => StartAfter {
+            /// The guest.
+            guest: GuestId,
+            /// Up to [`DEPENDENCIES`](crate::limits::DEPENDENCIES) guests. None may depend on it in turn.
+            after: GuestSet,
+        },
+        /// Shuts all guests down, and then halts the boards. Desired states stay as they are.
+        48 => ShutDownCluster {
+            /// Each guest's time in seconds, up to [`SHUTDOWN_TIMEOUT_MAX_S`](crate::limits::SHUTDOWN_TIMEOUT_MAX_S).
+            force_after_s: u16,
+            /// If set, boards reboot after so many seconds, up to
+            /// [`WAKE_AFTER_MAX_S`](crate::limits::WAKE_AFTER_MAX_S). Otherwise they turn off.
+            wake_after_s: Option<u32>,
+        },
+        /// Cancels that while guests are still shutting down.
+        49 => CancelClusterShutdown {},
     }
 }
 
@@ -429,7 +446,10 @@ impl Operation {
             | Self::SetPowerOffAction { .. }
             | Self::Shutdown { .. }
             | Self::RecordBackup { .. }
-            | Self::KeepConfiguration { .. } => SERVICES_SINCE,
+            | Self::KeepConfiguration { .. }
+            | Self::StartAfter { .. }
+            | Self::ShutDownCluster { .. }
+            | Self::CancelClusterShutdown {} => SERVICES_SINCE,
             _ => VERSION,
         }
     }

@@ -7,6 +7,7 @@ use super::events::EventKind;
 use super::machine_options::{MachineOptions, PowerOffAction, VARIABLES_SERIAL};
 use super::records::{Denied, GuestSpec, NO_IMAGE, Volume};
 use super::shutdown::Shutdown;
+use super::start_order::DependencyList;
 use super::volume_options::VolumeOptionList;
 use crate::ids::GuestId;
 use crate::wire::codec::{choice, record};
@@ -47,6 +48,8 @@ record! {
         shutdown: Option<Shutdown>,
         /// Its latest backups and trial restores.
         backup: BackupRecord,
+        /// The guests that it starts after.
+        after: DependencyList,
     }
 }
 
@@ -60,6 +63,7 @@ impl GuestOptions {
         machine: MachineOptions::KERNEL,
         shutdown: None,
         backup: BackupRecord::NONE,
+        after: DependencyList::new(),
     };
 }
 

@@ -22,7 +22,8 @@ const FIRST_GROUP: usize = FIRST_SERVICE + SERVICES;
 const DISKS: usize = FIRST_GROUP + GROUPS;
 const EXTRA_GUEST_SLOTS: usize = DISKS + 1;
 const CONFIGURATION: usize = EXTRA_GUEST_SLOTS + 1;
-const FIRST_DISCARDED: usize = CONFIGURATION + 1;
+const CLUSTER_SHUTDOWN: usize = CONFIGURATION + 1;
+const FIRST_DISCARDED: usize = CLUSTER_SHUTDOWN + 1;
 /// Discarded volumes in one item.
 const DISCARDED_RUN: usize = 64;
 pub(super) const FIRST_OPTIONS: usize = FIRST_DISCARDED + DISCARDED_VOLUMES.div_ceil(DISCARDED_RUN);
@@ -52,6 +53,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             DISKS => put_unless(Some(&self.disks), &BoardDisks::NONE, to),
             EXTRA_GUEST_SLOTS => put_unless(Some(&self.extra_guest_slots), &0, to),
             CONFIGURATION => put_some(self.configuration.as_ref(), to),
+            CLUSTER_SHUTDOWN => put_some(self.cluster_shutdown.as_ref(), to),
             FIRST_DISCARDED..FIRST_OPTIONS => {
                 let rest = self
                     .discarded
@@ -98,6 +100,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 self.extra_guest_slots = self.extra_guest_slots.max(Wire::get(from)?)
             }
             CONFIGURATION => self.configuration = Some(Wire::get(from)?),
+            CLUSTER_SHUTDOWN => self.cluster_shutdown = Some(Wire::get(from)?),
             FIRST_DISCARDED..FIRST_OPTIONS => {
                 while from.left() > 0 {
                     self.discarded.push(Wire::get(from)?);
@@ -108,6 +111,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 let is_valid = |it: &GuestOptions| {
                     it.addresses.iter().flatten().all(NicAddress::is_valid)
                         && VolumeOptions::are_valid(&it.volumes)
+                        && it.after.iter().all(|slot| usize::from(*slot) < G)
                 };
                 *slot.ok_or(Malformed::Range)? = get_valid(from, is_valid)?;
             }

@@ -274,7 +274,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             if !self.is_protected(id) {
                 continue;
             }
-            let Some(guest) = self.guest(id).filter(|it| it.is_settled()) else {
+            let Some(guest) = self
+                .guest(id)
+                .filter(|it| it.is_settled() && !self.is_shutting_down())
+            else {
                 self.outfits[at].shelter.reset(None);
                 continue;
             };

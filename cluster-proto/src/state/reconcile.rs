@@ -125,8 +125,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             return;
         }
         self.reconcile_backends();
-        for id in GroupId::all() {
-            self.reconcile_group(id);
+        // A shutdown ends members, and a group must not react to that.
+        if !self.is_shutting_down() {
+            GroupId::all().for_each(|id| self.reconcile_group(id));
         }
         self.reconcile_announcers();
     }

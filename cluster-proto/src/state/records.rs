@@ -427,6 +427,8 @@ choice! {
         InUse = 21,
         /// A board lacks the memory that services need.
         NoMemory = 22,
+        /// The whole cluster is shutting down.
+        ShuttingDown = 23,
     }
 }
 

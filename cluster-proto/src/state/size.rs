@@ -4,6 +4,7 @@
 
 use super::announcers::Announcement;
 use super::backups::BackupRecord;
+use super::cluster_shutdown::ClusterShutdown;
 use super::events::Event;
 use super::groups::Group;
 use super::images::Image;
@@ -14,14 +15,14 @@ use super::services::Service;
 use super::shutdown::Shutdown;
 use super::timestamps::LogTimestamp;
 use crate::limits::{
-    ANSWERS, BOARDS, DISCARDED_VOLUMES, DNS_SERVERS, EVENTS, GROUPS, IMAGES, MAX_DEVICE_SPEC,
-    MAX_LOG_COMMAND, SERVICES,
+    ANSWERS, BOARDS, DEPENDENCIES, DISCARDED_VOLUMES, DNS_SERVERS, EVENTS, GROUPS, IMAGES,
+    MAX_DEVICE_SPEC, MAX_LOG_COMMAND, SERVICES,
 };
 use crate::values::Name;
 use crate::values::devices::{MAX_DISKS, MAX_GUEST_DISKS, MAX_NICS};
 
 /// The items that a state has once.
-const HEAD_BYTES: usize = 256 + ITEM_HEAD + size_of::<Digest>();
+const HEAD_BYTES: usize = 256 + ITEM_HEAD + size_of::<Digest>() + item_bytes::<ClusterShutdown>();
 /// A guest's extensions without its device spec.
 const EXTENSION_BYTES: usize = 192;
 /// The addresses of a guest's NICs, each with its prefix, gateway and name servers.
@@ -37,7 +38,9 @@ const OPTIONS_BYTES: usize = ADDRESSES_BYTES
     + VOLUME_OPTIONS_BYTES
     + size_of::<MachineOptions>()
     + size_of::<Shutdown>()
-    + size_of::<BackupRecord>();
+    + size_of::<BackupRecord>()
+    + 2
+    + DEPENDENCIES;
 
 /// Lengths and options can take more bytes in the encoding than in memory, but not an eighth of any record.
 const fn item_bytes<T>() -> usize {

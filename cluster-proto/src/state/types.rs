@@ -5,6 +5,7 @@ pub use super::announcers::Announcement;
 pub use super::backends::BackendChange;
 pub use super::backups::{BackupRecord, TrialOutcome};
 pub use super::class::{Class, Incompatibility};
+pub use super::cluster_shutdown::{ClusterShutdown, ShutdownStage};
 pub use super::command::{Command, Entry, Observation};
 pub use super::disks::{BoardDisks, DiskSummary};
 pub use super::events::{Event, EventKind};
@@ -31,4 +32,5 @@ pub use super::settings::{
     CapLimits, ClusterSettings, DeviceSpec, DiskSpec, GuestExtensions, Overload,
 };
 pub use super::shutdown::{Shutdown, ShutdownMode};
+pub use super::start_order::DependencyList;
 pub use super::volume_options::{VolumeOptionList, VolumeOptions};

@@ -132,6 +132,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.options[id.at()].volumes = options.volumes;
         self.options[id.at()].machine = options.machine;
         self.leave_services(by);
+        self.leave_start_order(by);
         let extensions = core::mem::replace(&mut self.outfits[by.at()], GuestExtensions::NONE);
         self.outfits[id.at()] = GuestExtensions {
             successor: None,
@@ -172,6 +173,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             self.options[id.at()] = GuestOptions::NONE;
             self.leave_services(id);
             self.leave_group(id);
+            self.leave_start_order(id);
             for extensions in &mut self.outfits {
                 extensions.successor = extensions.successor.filter(|it| *it != id);
             }

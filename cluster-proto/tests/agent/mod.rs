@@ -7,6 +7,7 @@ mod image_streams;
 mod images;
 mod load;
 mod migration;
+mod power;
 mod readiness;
 mod repairs;
 mod restore;

@@ -317,6 +317,7 @@ fn the_longest_guests_and_volumes_are_within_the_bound_and_are_read_back() {
         });
         state.options[at].volumes[cluster_proto::manifest::MAX_DISKS..]
             .fill(VolumeOptions::default());
+        state.options[at].after = (0..DEPENDENCIES as u8).collect();
         state.options[at].shutdown = Some(Shutdown {
             id: Index(1),
             then: PowerOffAction::Stop,

@@ -97,6 +97,7 @@ pub(crate) fn refusal_code(why: Denied) -> Code {
         | Denied::AlreadyThere
         | Denied::Moving
         | Denied::NotMoving
+        | Denied::ShuttingDown
         | Denied::InUse => Code::Conflict,
         Denied::Busy => Code::Busy,
         Denied::NoLeader => Code::NoLeader,

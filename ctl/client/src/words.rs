@@ -206,6 +206,9 @@ pub fn event(what: EventKind) -> &'static str {
         EventKind::Rebooting => "is asked to reboot on",
         EventKind::ButtonIgnored => "did not power off in time on",
         EventKind::ButtonMissing => "has no power button on",
+        EventKind::ClusterStopping => "is shutting down",
+        EventKind::ClusterHalting => "has shut its guests down, and halts its boards",
+        EventKind::ClusterResumed => "is no longer shutting down",
     }
 }
 
@@ -348,6 +351,7 @@ pub fn denied(why: Denied) -> &'static str {
         Denied::PortTaken => "another service already has that port on that address",
         Denied::InUse => "a service uses this group: delete or change the service first",
         Denied::NoMemory => "a board lacks the 8 MiB that services need: stop or migrate a guest",
+        Denied::ShuttingDown => "it is shutting down: `hearth status` says how far it is",
         Denied::NoData => {
             "nobody would be left that has all of its data: `hearth why` says who has"
         }

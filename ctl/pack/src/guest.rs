@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use cluster_proto::ids::GuestSet;
 use cluster_proto::manifest::{
     Backing, BoardNumber, DEFAULT_PRIORITY, Guest, Image, MachineOptions, MemoryMib, Name,
     Priority, Protection, VcpuCount,
@@ -43,6 +44,8 @@ pub struct PlannedGuest {
     pub guest: Guest,
     /// What it was called before.
     pub former: Option<Name>,
+    /// The guests that it starts after, by their positions in the file.
+    pub after: GuestSet,
     /// What kind of kernel it starts.
     pub kind: KernelKind,
     /// The kernel's or firmware's file.
@@ -200,6 +203,7 @@ pub fn read_guest(
         note_twice(&mut keys, name, &mut shared.names, "guest");
     }
     keys.skip("backup");
+    keys.skip("after");
     read_machine(keys, name.map(|name| name.value), Role::Guest, shared)
 }
 
@@ -365,6 +369,7 @@ pub fn read_machine(
         Some(PlannedGuest {
             guest,
             former,
+            after: GuestSet::EMPTY,
             kind: start.kind,
             kernel_path: start.kernel_path,
             initrd_path: start.initrd_path,

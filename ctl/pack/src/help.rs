@@ -49,6 +49,7 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   allowed = ["alpha", "beta"]  # where it may run; default everywhere
   apart = 1                  # 1 to 255: guests with the same number never share a board; default 0: no matter
   prefer_apart = 2           # the same, but they share a board if they have to
+  after = ["db"]             # it starts when these guests are up, and `hearth shutdown` ends it before them
   wanted = "running"         # or "stopped"; default "running"
   stay = true                # the cluster leaves it on a board that is short of cores; default false
   protect = "memory"         # it resumes on a standby when its board is lost; or "snapshot"; default "none"

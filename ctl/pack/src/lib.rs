@@ -9,7 +9,7 @@
 //! - `boards`, `guest`, `disks`, `network`, [`protect`], `group`, `service`: one part of the configuration each.
 //! - `start`, `machine`, [`cloud`], `iso`, `firmware_disks`, `pins`: how a guest boots, and what UEFI needs for that.
 //! - [`backup`], [`notify`]: what only the tool and the server act on.
-//! - `address_map`, `capacity`, `state`: checks across these parts.
+//! - `address_map`, `capacity`, `start_order`, `state`: checks across these parts.
 //! - `images` and [`content`]: the files that guests start from, and their formats.
 //! - [`ImageStore`] fetches and unpacks disk images, [`boot`] inspects them, and [`uefi`] finds firmware.
 //! - `lock` and [`secret`]: `cluster.lock` and the cluster's key.
@@ -65,6 +65,7 @@ mod role;
 pub mod secret;
 mod service;
 mod start;
+mod start_order;
 mod state;
 #[cfg(feature = "cli")]
 mod terminal;

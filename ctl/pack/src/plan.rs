@@ -35,6 +35,7 @@ use super::pins::FirmwareStore;
 use super::planned::{GuestFiles, Plan};
 use super::progress::{Observer, Progress};
 use super::service::{read_services, service_mac};
+use super::start_order;
 use super::state::check_cluster_state;
 use super::values::{limit, read_name};
 
@@ -204,6 +205,13 @@ pub fn load_guest(
             "[backup] in cluster.toml covers this guest; for other settings, move the guest there";
         keys.problem(key.span(), "`backup` has no effect in this file", help);
     }
+    if let Some((key, _)) = tables
+        .first()
+        .and_then(|it| it.value.get_key_value("after"))
+    {
+        let help = "only guests in cluster.toml have an order: move the guest there";
+        keys.problem(key.span(), "`after` has no effect in this file", help);
+    }
     keys.finish();
     let hosts = (0..).zip(&outline.boards).filter(|it| !it.1.witness);
     let hosts: Vec<_> = hosts
@@ -318,10 +326,11 @@ fn read(
         .unwrap_or_default();
     shared.addresses =
         AddressMap::of_boards(boards.iter().chain(&witnesses).flat_map(|it| &it.board));
-    let guests: Vec<_> = guest_tables
+    let mut guests: Vec<_> = guest_tables
         .iter()
         .map(|table| read_guest(table, &mut shared, problems))
         .collect();
+    start_order::read(&guest_tables, &mut guests, is_lone, problems);
     let groups = read_groups(&group_tables, &mut shared, problems);
     let services = read_services(&service_tables, &guests, &groups, &mut shared, problems);
     check_listed(&shared.macs, problems);

@@ -41,6 +41,7 @@ impl Plan {
             .map(|it| volume_options(&it.guest, &it.new_volumes));
         let workload = Workload {
             volume_options: &options.collect::<Vec<_>>(),
+            after: &Vec::from_iter(self.guests.iter().map(|it| it.after)),
             guests: &guests,
             groups: &groups,
             services: &self.services,

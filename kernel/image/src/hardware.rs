@@ -29,6 +29,8 @@ const TIMER_CHECK_US: u64 = 2_000;
 /// guest sets its timer without a trap, so that is polled at this interval while the vCPU runs. An idle vCPU leaves
 /// its core, and the run queue keeps its deadline.
 const TIMER_POLL_US: u64 = 1_000;
+/// How often a board that idles after a shutdown feeds its watchdog.
+const IDLE_STEP_US: u64 = platform::bcm2835::power::HANG_US / 4;
 
 /// The counter at the image's first instruction.
 pub static STARTED_AT: AtomicTicks = AtomicTicks::new(Ticks(0));
@@ -254,6 +256,26 @@ impl Platform for PhysicalCore {
 
     fn poll(&self) {
         power::poll();
+    }
+
+    fn idle_until(&self, until: Ticks) {
+        console::CONSOLE.flush();
+        let gic = &self.interrupts.gic;
+        while time::now() < until {
+            power::feed_watchdog();
+            timer::arm_el2(Some(until.min(time::after_us(IDLE_STEP_US)).0));
+            self.wait_for_interrupt();
+            let interrupt = gic.acknowledge();
+            if interrupt.is_spurious() {
+                continue;
+            }
+            gic.drop_priority(interrupt);
+            // Any other interrupt stays active, so that a device which nobody serves wakes this core only once.
+            if interrupt.intid() == self.interrupts.el2_timer.get() {
+                timer::arm_el2(None);
+                gic.deactivate(interrupt);
+            }
+        }
     }
 
     fn power_off(&self) {

@@ -68,8 +68,8 @@ pub fn start_watchdog(tree: &Tree) {
     }
 }
 
-/// Feeds the watchdog before the boot waits for a disk or a core. Each wait is shorter than the watchdog's timeout, but
-/// their sum may not be.
+/// Feeds the watchdog before a wait outside the core loop: for a disk, for a core, or for the time to wake. Each wait
+/// is shorter than the watchdog's timeout, but their sum may not be.
 pub fn feed_watchdog() {
     if let Some(manager) = manager()
         && WATCHING.load(Ordering::Relaxed)

@@ -8,7 +8,7 @@ use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use cluster_proto::agent::images::StreamRings;
 use cluster_proto::ids::{Micros, Span};
-use cluster_proto::node::Path;
+use cluster_proto::node::{Halt, Path};
 use cluster_proto::package::Package;
 use cluster_proto::service::datasets::POOLS_SINCE;
 use cluster_proto::service::time::Source;
@@ -23,7 +23,7 @@ use super::services::BalancerSync;
 use super::state::AgentState;
 use super::status::{self, LoggedStatus};
 use super::turn::Turn;
-use super::{arrivals, departures, join, standbys};
+use super::{arrivals, departures, halt, join, standbys};
 use crate::image_archive::{ArchiveContext, ImageArchive};
 use crate::limits::{BoardAgent, MAX_BOARD_GUESTS};
 use crate::net::FrameQueues;
@@ -146,19 +146,20 @@ impl Member {
             || host.net().has_datagram()
     }
 
-    /// Gives the agent a turn. No lock may be held.
+    /// Gives the agent a turn. No lock may be held. Returns a halt when the caller has to carry it out.
     #[inline(never)]
-    pub(crate) fn poll(&self, host: &impl MemberHost) {
+    pub(crate) fn poll(&self, host: &impl MemberHost) -> Option<Halt> {
         let before = host.info().instructions();
-        let deadline = self
-            .locked
-            .lock()
-            .take_turn(host, &self.image_pacer, &self.has_older_peers);
+        let mut locked = self.locked.lock();
+        let deadline = locked.take_turn(host, &self.image_pacer, &self.has_older_peers);
+        let halt = locked.agent.node().halt();
+        drop(locked);
         self.due.store(time::ticks_at(deadline), Ordering::Relaxed);
         if let Some((before, after)) = before.zip(host.info().instructions()) {
             self.instructions
                 .fetch_add(after.wrapping_sub(before).into(), Ordering::Relaxed);
         }
+        halt.filter(|it| halt::is_ready(it, host))
     }
 
     pub(crate) fn log_status(&self) {

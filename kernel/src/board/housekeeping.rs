@@ -86,8 +86,10 @@ impl<P: Platform> Core<P> {
             board.upgrade.poll();
         }
         if board.member.has_joined() {
-            if board.member.is_due(self) {
-                board.member.poll(self);
+            if board.member.is_due(self)
+                && let Some(halt) = board.member.poll(self)
+            {
+                self.halt(halt);
             }
         } else if board.standalone.is_due(self) {
             board.standalone.poll(self);

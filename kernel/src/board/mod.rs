@@ -13,6 +13,7 @@ mod core;
 mod core_loop;
 mod core_state;
 mod device_disk;
+mod halt;
 mod housekeeping;
 mod operator;
 mod parts;

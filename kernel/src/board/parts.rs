@@ -188,6 +188,9 @@ pub trait Platform: BoardInfo + Sized + 'static {
     fn next_due(&self) -> Ticks;
     /// Feeds the hardware watchdog and drives the LED.
     fn poll(&self);
+    /// Sleeps until then, and keeps only the hardware watchdog fed. No interrupt works afterwards, so the board must
+    /// reboot next.
+    fn idle_until(&self, until: Ticks);
     /// Turns the board off. On hardware this does not return.
     fn power_off(&self);
     /// Reboots the board. On hardware this does not return.

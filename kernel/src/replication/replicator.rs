@@ -277,6 +277,16 @@ impl<D: DiskDriver> Replicator<D> {
         }
     }
 
+    /// Has the changed checksums written now. Returns true once the disk has them, and every group's writes.
+    #[cold]
+    pub fn write_back(&self) -> bool {
+        let is_done = self.checksums.write_back_now() && self.busy.load(Ordering::Relaxed) == 0;
+        if !is_done {
+            self.request_poll();
+        }
+        is_done
+    }
+
     /// Calls `propose` for each change of an in-sync set that the cluster has to commit.
     pub fn proposals(&self, mut propose: impl FnMut(GuestId, Epoch, SetChange)) {
         for index in self.attached() {

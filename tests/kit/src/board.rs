@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use cluster_proto::agent::peers::Destination;
 use cluster_proto::agent::{Provision, RestoreProgress};
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MigrationId};
-use cluster_proto::node::Local;
+use cluster_proto::node::{Halt, Local};
 use cluster_proto::service::damage::DamageLog;
 use cluster_proto::service::load::Totals;
 use cluster_proto::state::readiness::Readiness;
@@ -72,6 +72,8 @@ pub struct FakeBoard {
     pub sent: Vec<(Destination, Vec<u8>)>,
     /// The bytes of all frames that its image streams have sent since it booted.
     pub streamed_bytes: usize,
+    /// Set if it is off because the cluster has shut down. A test boots it again, even if it would wake by itself.
+    pub halted: Option<Halt>,
     /// Its CPU counters.
     pub totals: Option<Totals>,
     /// The service addresses that it was told to stop announcing.

@@ -328,6 +328,10 @@ impl Cluster {
             }
             self.network.send(now, from, to, &frame);
         }
+        if let Some(halt) = self.agents[board].node().halt() {
+            self.boards[board].halted = Some(halt);
+            self.turn_off(board);
+        }
     }
 
     /// Boards that are off count too, since they may only be paused.

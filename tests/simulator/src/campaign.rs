@@ -1,6 +1,7 @@
 //! Runs: first a phase of faults that looks for what is unsafe, then a healed world that must become whole.
 
 use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::limits::DEPENDENCY_TIMEOUT;
 use cluster_proto::placement::{Choice, choose, fits_elsewhere};
 use cluster_proto::state::types::{Operation, Phase, Wanted};
 use cluster_proto::timing::Timing;
@@ -85,7 +86,15 @@ pub fn heal(world: &mut World) -> Result<(), Violation> {
     }
     // What somebody remembers may be as patient as any package was.
     let timeout = world.longest_pace.lease().0 - Timing::DEFAULT.lease().0;
-    until_healthy(world, HEAL + HEAL_LEASES * timeout)
+    // A guest may wait for one that cannot run.
+    let has_order = |machine: &Machine| {
+        let state = machine.node.cluster_state();
+        state
+            .guests()
+            .any(|it| !state.dependencies(it.0).is_empty())
+    };
+    let held = DEPENDENCY_TIMEOUT.0 * u64::from(world.machines.iter().any(has_order));
+    until_healthy(world, HEAL + HEAL_LEASES * timeout + held)
 }
 
 /// Waits for the cluster to be whole, for so many microseconds at most.
@@ -114,12 +123,21 @@ pub fn until_healthy(world: &mut World, within: u64) -> Result<(), Violation> {
 
 /// What keeps the cluster from being whole, if anything does.
 fn check_healthy(world: &mut World) -> Result<Option<String>, Violation> {
+    for board in 0..world.machines.len() {
+        // A board that has halted gets its power back.
+        if world.machines[board].node.halt().is_some() {
+            world.boot(board);
+        }
+    }
     let Some(at) = leader(world) else {
         confirm_return(world)?;
         return Ok(Some("no leader".into()));
     };
     let node = &world.machines[at].node;
     let state = node.cluster_state();
+    if state.is_shutting_down() {
+        return Ok(Some("shutting down".into()));
+    }
     let all_disarmed = state.disarmed;
     if all_disarmed || state.boards().any(|(_, board)| board.disarmed) {
         for board in 0..world.machines.len() {

@@ -23,6 +23,7 @@ mod mutations;
 mod old_journals;
 mod pace;
 mod placement;
+mod power;
 mod protection;
 mod protection_races;
 mod reform;

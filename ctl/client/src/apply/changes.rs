@@ -11,6 +11,7 @@ use super::managers::adoption;
 use super::services::{self, KeptGuests};
 use super::step::{Change, Step, difference};
 use crate::connection::SUCCESSOR_SUFFIX;
+use crate::power::order::start_order;
 use crate::protection::volume_conflict;
 use crate::standalone::{find_guest, is_standalone};
 
@@ -46,7 +47,11 @@ pub fn changes(
     let (mut all, left): (Vec<_>, Vec<_>) = left.partition(is_replaced);
     all.extend(new_boards(now, goal.state));
     let mut kept = KeptGuests::new();
-    for ((id, _, wanted), (former, device_spec)) in goal.state.guests().zip(&goal.guests) {
+    // In this order a guest's dependencies exist by their new names, and no step closes a cycle with an old `after`.
+    let order = start_order(goal.state);
+    let mut guests: Vec<_> = goal.state.guests().zip(&goal.guests).collect();
+    guests.sort_by_cached_key(|((id, ..), _)| order.iter().position(|it| it == id));
+    for ((id, _, wanted), (former, device_spec)) in guests {
         let names = [Some(wanted.spec.name.as_str()), former.as_deref()];
         let known = names
             .into_iter()

@@ -9,7 +9,7 @@ use cluster_proto::state::types::{Manager, Operation, ReplicaRules, Wanted};
 use hearth_pack as pack;
 use hearth_pack::FullClusterState;
 
-use super::machine::configured_options;
+use super::machine::{configured_dependencies, configured_options};
 use super::step::{Change, Step, not_configured};
 use super::{images, starting};
 use crate::boards::drain::remaining_guests;
@@ -204,8 +204,13 @@ impl Executor<'_> {
         self.revise_spec(guest, name)
     }
 
-    /// Sets a guest's name, placement rules and desired state as configured.
+    /// Sets a guest's dependencies, name, placement rules and desired state as configured.
     fn revise_spec(&mut self, guest: GuestId, name: &str) -> Result<()> {
+        let now = self.client.view()?.state;
+        let after = configured_dependencies(&now, self.wanted, name)?;
+        if now.dependencies(guest) != after {
+            submit(self.client, Operation::StartAfter { guest, after })?;
+        }
         let (slot, configured) =
             find_guest(self.wanted, name).ok_or_else(|| not_configured(name))?;
         let stay = self.wanted.is_to_stay(slot);

@@ -1,6 +1,6 @@
 //! How two versions of a guest, or of a group's template, differ.
 
-use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ids::{BoardId, GuestId, GuestSet};
 use cluster_proto::manifest::MAX_NICS;
 use cluster_proto::state::types::{
     DeviceSpec, GuestSpec, NO_IMAGE, ReplicaRules, SEED_SERIAL, VARIABLES_SERIAL, Volume,
@@ -10,6 +10,9 @@ use hearth_pack::{FullClusterState, MachineKeys, address_text, written};
 
 use super::step::difference;
 use crate::firmware::{is_seed, seed_of};
+use crate::power::order;
+use crate::standalone::find_guest;
+use crate::{Code, Result};
 
 /// A guest in the cluster's state, or in the one that the configuration would begin with.
 pub struct Machine<'a> {
@@ -38,7 +41,7 @@ impl<'a> Machine<'a> {
         self.state.machine_options(self.id).into()
     }
 
-    /// The differences in placement and `on_poweroff`, which can change while the guest runs.
+    /// The differences in placement, `after` and `on_poweroff`, which can change while the guest runs.
     pub fn placement_differences(&self, wanted: &Self) -> Vec<String> {
         let (old, new) = (self.spec, wanted.spec);
         let boards = |spec: &GuestSpec| {
@@ -52,12 +55,17 @@ impl<'a> Machine<'a> {
         };
         let prefer_apart = |it: &Self| it.state.prefer_apart(it.id);
         let stay = |it: &Self| it.state.is_to_stay(it.id);
+        let after = |it: &Self| match it.state.dependencies(it.id) {
+            GuestSet::EMPTY => "none".into(),
+            after => order::names(it.state, after),
+        };
         let differences = [
             difference("priority", old.priority, new.priority),
             difference("apart", old.apart, new.apart),
             difference("prefer_apart", prefer_apart(self), prefer_apart(wanted)),
             (old.allowed != new.allowed)
                 .then(|| format!("may run on: {} -> {}", boards(old), boards(new))),
+            difference("after", after(self), after(wanted)),
             difference("stay", stay(self), stay(wanted)),
             difference(
                 "on_poweroff",
@@ -225,6 +233,28 @@ pub fn configured_options(
     options()
         .ne(now.volumes_of(guest).map(present))
         .then(|| options().collect())
+}
+
+/// The guests of `now` that the guest called `name` in `goal` starts after.
+///
+/// # Errors
+/// One of them is not in `now`.
+pub fn configured_dependencies(
+    now: &FullClusterState,
+    goal: &FullClusterState,
+    name: &str,
+) -> Result<GuestSet> {
+    let after = find_guest(goal, name).map_or(GuestSet::EMPTY, |it| goal.dependencies(it.0));
+    let others = after.iter().filter_map(|it| goal.guest(it));
+    let find = |other: &str| {
+        let found = find_guest(now, other).map(|it| it.0);
+        found.ok_or_else(|| {
+            Code::NotFound.error(format!(
+                "it starts after {other}, which the cluster does not have"
+            ))
+        })
+    };
+    others.map(|it| find(&it.spec.name)).collect()
 }
 
 /// How two replication policies differ.

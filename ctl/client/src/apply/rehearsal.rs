@@ -9,6 +9,7 @@ use cluster_proto::wire::frame::SERVICES_SINCE;
 use hearth_pack as pack;
 use hearth_pack::{AddressMap, Claim, FullClusterState, GuestFiles, has_port};
 
+use super::machine::configured_dependencies;
 use super::step::{Change, Step, not_configured};
 use super::{groups, services};
 use crate::connection::require_services;
@@ -35,6 +36,7 @@ pub fn rehearsed(
         let what = match (&plan.services[..], &plan.groups[..]) {
             ([_, ..], _) => "services",
             (_, [_, ..]) => "groups",
+            _ if plan.guests.iter().any(|it| !it.after.is_empty()) => "guests with `after`",
             _ => plan
                 .machines()
                 .find_map(|it| newer_keys(&it.guest))
@@ -96,10 +98,15 @@ impl Rehearsal<'_> {
     fn make(&mut self, Change { step, name, .. }: &Change) -> Result<()> {
         match *step {
             Step::Create => {
+                configured_dependencies(&self.state, self.wanted, name)?;
                 check_name(&self.state, name).code(Code::AlreadyExists)?;
                 self.create(name, Purpose::Stopped).map(drop)
             }
             Step::Revise { guest } => {
+                let after = configured_dependencies(&self.state, self.wanted, name)?;
+                if self.state.dependencies(guest) != after {
+                    self.submit(Operation::StartAfter { guest, after })?;
+                }
                 if find_guest(&self.state, name).is_none() {
                     check_name(&self.state, name).code(Code::AlreadyExists)?;
                 }

@@ -181,6 +181,7 @@ impl Site {
         let workload = Workload {
             guests: &self.guests,
             volume_options: &self.volume_options,
+            after: &[],
             groups: &self.groups,
             services: &self.services,
         };

@@ -172,6 +172,9 @@ pub(super) fn text(event: &Event, board: Option<&str>, guest: Option<&str>) -> S
             Reason::Reformed => format!("{what} again around {board}"),
             _ => format!("{what} by {board}{because}"),
         },
+        (EventKind::ClusterResumed, _, Some(board)) => {
+            format!("the cluster starts again after its shutdown, since {board} is back")
+        }
         (EventKind::Continued, Some(guest), Some(board)) if event.reason == Reason::PoolFull => {
             format!(
                 "{guest} resumes from its standby on {board} (epoch {})",

@@ -6,6 +6,7 @@ use cluster_proto::state::types::{Guest, Origin, Phase, Wanted};
 
 use super::lost_images;
 use crate::ids::TroubleId;
+use crate::power::order;
 use crate::protection::obstacles;
 use crate::{ClusterView, replicas, words};
 
@@ -45,6 +46,9 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
         {
             TroubleId::BoardSilent.with(format!("nobody hears its board, {}", owner()))
         }
+        (Wanted::Running, Phase::Running) if view.state.is_shutting_down() => {
+            TroubleId::Stopping.with("shutting down with the cluster")
+        }
         (Wanted::Running, Phase::Running) => match replicas::degraded(view, id) {
             Some(text) => TroubleId::ReplicasDegraded.with(text),
             None => TroubleId::Unprotected.with(obstacles::trouble(view, id)?),
@@ -73,11 +77,19 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
             TroubleId::Stopping.with(format!("still running on {}", owner()))
         }
         (Wanted::Running, Phase::Unowned) => match choose(&view.state, id) {
+            _ if view.state.is_shutting_down() => {
+                TroubleId::AwaitingPlacement.with("off, since the cluster is shutting down")
+            }
             _ if view.leader.is_none() => {
                 TroubleId::NoLeader.with("not running, and no leader is there to place it")
             }
             _ if let Some(text) = replicas::why_waiting(view, id) => {
                 TroubleId::AwaitingVolumes.with(text)
+            }
+            Choice::Board(_) | Choice::Displace(..)
+                if let Some(text) = order::why_held(view, id) =>
+            {
+                TroubleId::AwaitingPlacement.with(text)
             }
             Choice::Board(board) => TroubleId::AwaitingPlacement.with(format!(
                 "about to start on {}{failed}",

@@ -9,10 +9,11 @@ use crate::boards::storage::FREE_SPACE_ADVICE;
 use crate::guests::lost_images;
 use crate::ids::{DesiredState, PhaseId};
 use crate::migrate::stage;
+use crate::power::order;
 use crate::replicas::{self, ReplicaSetStatus};
 use crate::scheduling::shares::shortfall;
 use crate::status::{blocked_return, quorum};
-use crate::{ClusterView, words};
+use crate::{ClusterView, power, words};
 
 /// A note if a full pool has caused the guest's last change of boards.
 fn left_full_pool(view: &ClusterView, id: GuestId) -> Option<String> {
@@ -34,6 +35,10 @@ pub(super) fn notes(
     owner: Option<BoardId>,
 ) -> Vec<String> {
     let mut notes = Vec::from_iter(lost_images::trouble(&view.state, id));
+    let should_start = explanation.wanted == DesiredState::Running && owner.is_none();
+    let held = order::why_held(view, id).filter(|_| should_start);
+    let is_held = held.is_some();
+    notes.extend(held);
     let name = &explanation.guest;
     if let Some(holder) = placement::pinned_by_volume(&view.state, id) {
         notes.push(format!(
@@ -50,7 +55,7 @@ match explanation.failures { 1 => "once".into(), count => format!("{count} times
         ));
     }
     let waits_for_volumes = view.leader.is_some() && replicas::before_placement(view, id).is_some();
-    if explanation.wanted == DesiredState::Running && owner.is_none() && !waits_for_volumes {
+    if should_start && !waits_for_volumes && !(is_held && explanation.would_go.is_some()) {
         notes.push(match (&explanation.would_go, &explanation.would_displace) {
             _ if view.leader.is_none() => {
                 "there is no leader, and only a leader places guests: `hearth status`".into()
@@ -71,7 +76,9 @@ match explanation.failures { 1 => "once".into(), count => format!("{count} times
         );
     }
     notes.extend(blocked_return(view));
-    if let (Some(owner), true) = (owner, explanation.phase_id == PhaseId::Running) {
+    if view.state.is_shutting_down() {
+        notes.extend(power::status_line(view).filter(|_| owner.is_some()));
+    } else if let (Some(owner), true) = (owner, explanation.phase_id == PhaseId::Running) {
         let elsewhere = placement::fits_elsewhere(&view.state, id, owner);
         let name = view.board_name(owner);
         let votes = view.state.seats.storage_id(owner).is_some();
@@ -105,6 +112,13 @@ match explanation.failures { 1 => "once".into(), count => format!("{count} times
     notes.extend(replicas::degraded(view, id).or(copies));
     notes.extend(owner.and_then(|owner| shared_cores_note(view, id, owner)));
     notes.extend(auto_cap_note(view, id).filter(|_| owner.is_some()));
+    let after = view.state.dependencies(id);
+    if !after.is_empty() && !is_held {
+        notes.push(format!(
+            "it starts after {} (`after` in its configuration), except in a failover",
+            order::names(&view.state, after)
+        ));
+    }
     if view.state.is_to_stay(id) {
         notes.push(format!(
             "it stays on its board when that is short of cores (`stay` in its configuration): `hearth migrate \

@@ -6,6 +6,7 @@ mod files;
 mod firmware;
 mod pools;
 mod services;
+mod start_order;
 mod units;
 
 use std::fs;

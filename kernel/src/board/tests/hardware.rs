@@ -78,6 +78,7 @@ impl TestBoard {
             parts,
             started_at: time::now(),
             is_on: Cell::new(true),
+            idles_until: Cell::new(None),
         });
         let (uart, nic) = (
             FakeUart::default(),
@@ -144,6 +145,11 @@ impl TestBoard {
         self.core.platform.is_on.get()
     }
 
+    /// When a board that has gone idle would reboot. Until the test does that, it counts as off.
+    pub fn idles_until(&self) -> Option<Ticks> {
+        self.core.platform.idles_until.get()
+    }
+
     /// Cuts the power.
     pub fn kill(&self) {
         self.core.platform.power_off();
@@ -193,6 +199,7 @@ pub struct ModelCore {
     parts: &'static Board<Self>,
     started_at: Ticks,
     is_on: Cell<bool>,
+    idles_until: Cell<Option<Ticks>>,
 }
 
 /// Tests raise interrupts by calling the parts, and the core never sleeps.
@@ -229,6 +236,9 @@ impl Platform for ModelCore {
     }
 
     fn poll(&self) {}
+    fn idle_until(&self, until: Ticks) {
+        self.idles_until.set(Some(until));
+    }
     fn power_off(&self) {
         self.is_on.set(false);
     }

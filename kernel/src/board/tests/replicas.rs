@@ -2,6 +2,7 @@
 
 mod divergence;
 mod full_pools;
+mod power;
 mod recovery;
 
 use std::cell::Cell;

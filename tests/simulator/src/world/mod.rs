@@ -282,6 +282,11 @@ impl World {
                 if !self.lives(board, life) || (self.machines[board].wake_at > self.now) {
                     return Ok(());
                 }
+                if self.machines[board].node.halt().is_some() {
+                    self.stats.see("board_halted");
+                    self.crash(board);
+                    return Ok(());
+                }
                 if let Some(at) = self.paused(board) {
                     self.machines[board].wake_at = at;
                     self.schedule(at, ScheduledEvent::Wake { board, life });

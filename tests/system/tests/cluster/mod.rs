@@ -6,5 +6,6 @@ mod dates;
 mod drills;
 mod load;
 mod operate;
+mod power;
 mod scale;
 mod upgrade;

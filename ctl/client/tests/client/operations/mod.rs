@@ -11,6 +11,7 @@ mod kept_config;
 mod members;
 mod new_volumes;
 mod pools;
+mod power;
 pub mod rig;
 mod snapshots;
 mod volumes;

@@ -1,0 +1,163 @@
+//! Shutdowns of the whole cluster, and `after` in the configuration.
+
+use std::time::Duration;
+
+use cluster_proto::ids::GuestSet;
+use cluster_proto::state::types::{Operation, Wanted};
+use hearth_client::apply::plan_apply;
+use hearth_client::power::{cancel_shutdown, plan_shutdown, status_line};
+use hearth_client::{Client, Code, Plan as _, why};
+use test_kit::PowerButton;
+
+use super::rig::*;
+
+const WEB: &str = "[[guest]]\nname = 'web'\nmemory = 16\nkernel = 'count.elf'\nafter = ['db']\n";
+
+fn start(button: PowerButton) -> (Rig, Client) {
+    let rig = Rig::founded_with(WEB);
+    rig.fake.cluster.lock().script.power_button = button;
+    let client = rig.connect();
+    (rig, client)
+}
+
+fn halted(rig: &Rig) -> usize {
+    let cluster = rig.fake.cluster.lock();
+    cluster.boards.iter().flat_map(|it| it.halted).count()
+}
+
+#[track_caller]
+fn assert_why(client: &mut Client, guest: &str, part: &str) {
+    let text = format!("{:?}", why::query(client, guest).unwrap());
+    assert!(text.contains(part), "{text}");
+}
+
+#[test]
+fn the_plan_has_the_order_and_the_answer_waits_for_the_boards() {
+    let (rig, mut client) = start(PowerButton::Obeyed);
+    let request = request!("wake_after_s": 600, "wait": "unlimited");
+    let plan = plan_shutdown(&mut client, request).unwrap();
+    let preview = plan.preview();
+    assert!(preview.steps[0].starts_with("shut down files and web, "));
+    assert!(preview.steps[1].starts_with("shut down db, "));
+    assert!(preview.steps[2].contains("alpha, beta and gamma; the cluster starts again 10 min"));
+    assert_eq!((preview.steps.len(), preview.destroys.len()), (3, 0));
+
+    let report = stored(plan.execute(&mut client));
+    assert_eq!((report.done.complete, halted(&rig)), (Some(true), 3));
+    assert!(report.unclean.is_empty() && report.absent.is_empty());
+}
+
+#[test]
+fn the_answer_names_pulled_plugs_and_absent_boards() {
+    for (button, why) in [
+        (PowerButton::Ignored, "did not shut down in time"),
+        (PowerButton::Missing, "has no power button"),
+    ] {
+        let (rig, mut client) = start(button);
+        rig.power(GAMMA, false);
+        let request = request!("force_after_s": 3, "wait": "unlimited");
+        let plan = plan_shutdown(&mut client, request).unwrap();
+        let report = plan.execute(&mut client).unwrap();
+        assert_eq!((report.done.complete, halted(&rig)), (Some(true), 2));
+        assert_eq!(report.absent, ["gamma"]);
+        let unclean = report.unclean.iter().filter(|it| it.why.contains(why));
+        assert_eq!(Vec::from_iter(unclean.map(|it| &it.guest)), ["db", "web"]);
+    }
+}
+
+#[test]
+fn an_interrupted_client_leaves_a_shutdown_that_finishes_or_can_be_cancelled() {
+    for cancels in [false, true] {
+        let (rig, mut client) = start(PowerButton::Ignored);
+        rig.cancel_at("db shuts down after web");
+        let plan = plan_shutdown(&mut client, request!("wait": "unlimited")).unwrap();
+        let report = plan.execute(&mut client).unwrap();
+        assert_eq!(report.done.code, Some(Code::Cancelled));
+
+        let mut client = rig.client();
+        let line = status_line(&client.view().unwrap()).unwrap();
+        assert!(line.contains("waits for db, files and web: `hearth shutdown --cancel`"));
+        assert_why(&mut client, "db", "the cluster is shutting down");
+        if cancels {
+            cancel_shutdown(&mut client).unwrap();
+        }
+        rig.fake.cluster.lock().script.power_button = PowerButton::Obeyed;
+        rig.fake.cluster.sleep(Duration::from_secs(15));
+        assert_eq!(halted(&rig), if cancels { 0 } else { 3 });
+        assert!(!cancels || rig.runs(DB));
+    }
+}
+
+#[test]
+fn a_cluster_that_loses_power_half_way_is_not_reported_as_shut_down() {
+    let (rig, mut client) = start(PowerButton::Ignored);
+    let cluster = rig.fake.cluster.clone();
+    rig.at("db shuts down after web", move |_| {
+        (0..3).for_each(|board| cluster.lock().turn_off(board))
+    });
+    let request = request!("force_after_s": 5, "wait": "unlimited");
+    let plan = plan_shutdown(&mut client, request).unwrap();
+    let done = plan.execute(&mut client).unwrap().done;
+    assert_eq!(
+        (done.complete, done.code),
+        (Some(false), Some(Code::Timeout))
+    );
+}
+
+#[test]
+fn the_plan_refuses_bad_times_and_names_what_would_be_lost() {
+    let (rig, mut client) = start(PowerButton::Obeyed);
+    for request in [
+        request!("wake_after_s": 0),
+        request!("wake_after_s": 1u64 << 32),
+        request!("force_after_s": 1 << 16),
+    ] {
+        assert_fails(plan_shutdown(&mut client, request), Code::InvalidRequest);
+    }
+    std::fs::write(rig.path("late.bin"), [7; 5_000]).unwrap();
+    rig.append("[[guest]]\nname = 'late'\nmemory = 16\nkernel = 'late.bin'\n");
+    apply(&mut client, false).unwrap();
+    let losses = |client: &mut Client| {
+        let plan = plan_shutdown(client, request!()).unwrap();
+        plan.preview().destroys.concat()
+    };
+    assert!(losses(&mut client).starts_with("uploaded images of late are only in"));
+    let diskless = crate::fake::Fake::example();
+    assert!(losses(&mut diskless.connect()).starts_with("no voter has a disk"));
+}
+
+#[test]
+fn why_names_the_guest_that_another_waits_for() {
+    let (rig, mut client) = start(PowerButton::Obeyed);
+    rig.edit("after = ['db']", "after = ['files']");
+    apply(&mut client, false).unwrap();
+    assert_why(&mut client, "web", "it starts after files");
+    rig.power(GAMMA, false);
+    let web = client.view().unwrap().guest_named("web").unwrap();
+    rig.want(web, Wanted::Stopped);
+    let start = Operation::Want {
+        guest: web,
+        wanted: Wanted::Running,
+    };
+    rig.fake.cluster.lock().submit(start);
+    assert_why(&mut client, "web", "it waits for files to run");
+}
+
+#[test]
+fn apply_reverses_an_order_in_place_and_creates_dependencies_first() {
+    let (rig, mut client) = start(PowerButton::Obeyed);
+    let before = client.view().unwrap();
+    let web = before.guest_named("web").unwrap();
+    rig.edit("after = ['db']\n", "");
+    rig.edit("name = 'db'\n", "name = 'db'\nafter = ['web', 'cache']\n");
+    rig.append("[[guest]]\nname = 'cache'\nmemory = 16\nkernel = 'count.elf'\n");
+    apply(&mut client, false).unwrap();
+
+    let view = client.view().unwrap();
+    let cache = view.guest_named("cache").unwrap();
+    let order = [DB, web].map(|it| view.state.dependencies(it));
+    assert_eq!(order, [[web, cache].into_iter().collect(), GuestSet::EMPTY]);
+    assert_eq!(view.state.epoch(DB), before.state.epoch(DB));
+    let again = plan_apply(&mut client, request!()).unwrap();
+    assert_eq!(again.preview().steps, [""; 0]);
+}
