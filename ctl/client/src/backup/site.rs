@@ -29,6 +29,8 @@ pub struct Site {
     pub guests: Vec<Guest>,
     /// One list for each guest.
     pub volume_options: Vec<VolumeOptionList>,
+    /// For each guest, those that it starts after.
+    pub after: Vec<GuestSet>,
     pub groups: Vec<Group>,
     pub services: Vec<ServiceSpec>,
 }
@@ -62,6 +64,7 @@ impl Site {
             images: Vec::new(),
             guests: Vec::new(),
             volume_options: Vec::new(),
+            after: Vec::new(),
             groups: Vec::new(),
             services: Vec::new(),
         };
@@ -78,6 +81,8 @@ impl Site {
                 .position(|it| *it == id)
                 .map(|at| GuestId(at as u16))
         };
+        let dependencies = |id: &GuestId| state.dependencies(*id).iter().filter_map(position);
+        site.after = ids.iter().map(|it| dependencies(it).collect()).collect();
         for (_, group) in &groups {
             site.groups
                 .extend(position(group.template).map(|template| Group {
@@ -160,6 +165,20 @@ impl Site {
         (0..self.guests.len()).filter(|at| self.groups.iter().all(|it| it.template.at() != *at))
     }
 
+    /// The same positions, with the most important guest first, but none before one that it starts after.
+    pub fn in_start_order(&self) -> Vec<usize> {
+        let mut pending: Vec<_> = self.standalone().collect();
+        pending.sort_by_key(|at| std::cmp::Reverse(self.guests[*at].priority));
+        let mut order = Vec::new();
+        while !pending.is_empty() {
+            let is_ready =
+                |at: &usize| !self.after[*at].iter().any(|it| pending.contains(&it.at()));
+            // A cluster allows no cycle, but a backup is not trusted with that.
+            order.push(pending.remove(pending.iter().position(is_ready).unwrap_or(0)));
+        }
+        order
+    }
+
     /// The images of the guests at these positions, by their SHA-256.
     pub fn images_by_digest(&self, guests: impl Iterator<Item = usize>) -> BTreeMap<String, Image> {
         let numbers = guests.flat_map(|at| images_of(&self.guests[at]));
@@ -181,7 +200,7 @@ impl Site {
         let workload = Workload {
             guests: &self.guests,
             volume_options: &self.volume_options,
-            after: &[],
+            after: &self.after,
             groups: &self.groups,
             services: &self.services,
         };
@@ -206,11 +225,14 @@ impl Site {
         let guests: Vec<_> = view.guests().collect();
         let mut volume_options: Vec<_> = view.volume_options().collect();
         volume_options.resize(guests.len(), VolumeOptionList::new());
+        let mut after: Vec<_> = view.dependencies().collect();
+        after.resize(guests.len(), GuestSet::EMPTY);
         Ok(Self {
             boards: view.boards().collect(),
             images: view.images().collect(),
             guests,
             volume_options,
+            after,
             groups: view.groups().collect(),
             services: view.services().collect(),
         })

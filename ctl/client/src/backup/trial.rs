@@ -40,6 +40,8 @@ const AGENT_INTERVAL: Duration = Duration::from_secs(2);
 const CONSOLE_TAIL_BYTES: usize = 512;
 /// The longest part of a guest's name in that of its trial, which leaves space for the volumes' numbers.
 const NAME_BYTES: usize = 48;
+/// Why a trial is skipped while no guest can start.
+const SHUTTING_DOWN: &str = "the cluster is shutting down";
 
 /// Asks to try the restore of a guest's newest backup.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -57,7 +59,7 @@ pub enum TrialResult {
     Passed,
     /// It could not be restored, or did not boot.
     Failed,
-    /// The cluster had no memory or space to spare.
+    /// The cluster had no memory or space to spare, or was shutting down.
     Skipped,
 }
 
@@ -97,10 +99,13 @@ impl Plan for Planned<TrialRequest> {
             .map(|it| it.0);
         let number = stored.as_ref().ok().map(|it| it.backup.number);
         let outcome = stored.and_then(|stored| attempt(client, &stored, &policy));
+        let is_shutting_down = client.view().is_ok_and(|it| it.state.is_shutting_down());
         let was_cancelled = client.is_cancelled();
         remove_trials(client);
         let (result, reason) = match outcome {
             _ if was_cancelled => (TrialResult::Skipped, "it was cancelled".into()),
+            Ok(ended @ (TrialResult::Passed, _)) => ended,
+            _ if is_shutting_down => (TrialResult::Skipped, SHUTTING_DOWN.into()),
             Ok(ended) => ended,
             Err(error) => (TrialResult::Failed, error.message),
         };
@@ -165,6 +170,9 @@ fn attempt(
 /// Plans the trial on a board that has its memory and space to spare. The inner error says why there is none.
 fn place(client: &mut Client, stored: &Stored) -> Result<Result<NewGuest>> {
     let boards = Capacity::query(client)?;
+    if boards.view.state.is_shutting_down() {
+        return Ok(Err(Code::Conflict.error(SHUTTING_DOWN)));
+    }
     let original = stored.backup.guest.as_deref().unwrap_or_default();
     let stem = original
         .get(..NAME_BYTES)

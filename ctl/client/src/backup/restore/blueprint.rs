@@ -27,6 +27,8 @@ pub struct Blueprint {
     /// Its volumes, each once, in the order of its disks.
     pub volumes: Vec<PlannedVolume>,
     pub manager: Manager,
+    /// The names of the guests that it starts after.
+    pub after: Vec<String>,
     /// Where the configuration has had to be changed, a sentence each.
     pub changes: Vec<String>,
     /// The site's images, by number.
@@ -90,10 +92,13 @@ impl Blueprint {
                 });
             }
         }
+        let after = site.after[position].iter();
+        let after = after.filter_map(|it| Some(site.guests.get(it.at())?.name.to_string()));
         Ok(Self {
             guest,
             volumes,
             manager: Manager::Command,
+            after: after.collect(),
             changes,
             images: site.images.clone(),
             options: site.volume_options[position].clone(),
@@ -152,6 +157,7 @@ impl Blueprint {
         }
         (self.guest.priority, self.guest.board, self.guest.stay) = (Priority(0), None, true);
         self.manager = Manager::Trial;
+        self.after.clear();
         self.set_copies(1);
         Ok(())
     }

@@ -298,6 +298,11 @@ impl NewGuest {
         }
         let guest = self.create(client)?;
         self.rejoin_services(client, guest)?;
+        if let Err(why) = self.join_start_order(client, guest) {
+            client.note(format!(
+                "{why}; `hearth apply` sets the order of starts again"
+            ));
+        }
         if let Err(why) = self.pin_addresses(client) {
             client.note(format!(
                 "{why}; `hearth apply` would give {} other Ethernet addresses",
@@ -320,6 +325,37 @@ impl NewGuest {
                 *guests = guests.iter().chain([guest]).collect();
                 submit(client, Operation::UpdateService { service, spec })?;
             }
+        }
+        Ok(())
+    }
+
+    /// Has it start after the guests that its backup names, and before those that waited for the guest it replaces.
+    fn join_start_order(&self, client: &mut Client, guest: GuestId) -> Result<()> {
+        let now = client.view()?;
+        let named = |name: &String| now.guest_named(name).ok();
+        let after: GuestSet = self.blueprint.after.iter().filter_map(named).collect();
+        if !after.is_empty() {
+            submit(client, Operation::StartAfter { guest, after })?;
+        }
+        let before = &self.view;
+        let dependents = self
+            .replaces
+            .iter()
+            .flat_map(|it| before.state.dependents(*it).iter());
+        for dependent in dependents.filter_map(|it| named(&before.guest_name(it))) {
+            let after = now
+                .state
+                .dependencies(dependent)
+                .iter()
+                .chain([guest])
+                .collect();
+            submit(
+                client,
+                Operation::StartAfter {
+                    guest: dependent,
+                    after,
+                },
+            )?;
         }
         Ok(())
     }

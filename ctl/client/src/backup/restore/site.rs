@@ -187,18 +187,16 @@ impl SiteBackups {
         })
     }
 
-    /// The names of the guests that are to be backed up, or were: the most important first.
+    /// The names of the guests that are to be backed up, or were, in the order in which they start.
     fn guests(&self) -> Vec<&str> {
         let site = &self.stored.site;
-        let mut guests: Vec<_> = site.standalone().map(|at| &site.guests[at]).collect();
-        guests.sort_by_key(|it| std::cmp::Reverse(it.priority));
         let is_excluded = |name: &str| {
             self.store.config.guests.get(name) == Some(&None)
                 && self.catalog.of(Some(name)).next().is_none()
         };
-        guests
+        site.in_start_order()
             .into_iter()
-            .map(|it| it.name.as_str())
+            .map(|at| site.guests[at].name.as_str())
             .filter(|it| !is_excluded(it))
             .chain(
                 self.outside()

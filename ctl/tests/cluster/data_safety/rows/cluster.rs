@@ -168,4 +168,17 @@ pub const ROWS: &[Row] = &[
         ],
         changes: &["files: gone", "gamma: board 3"],
     },
+    Row {
+        title: "a guest starts after another, and a shutdown asks first",
+        covers: "shutdown, guest.after",
+        steps: &[
+            Edit("name = 'files'", "name = 'files'\nafter = ['db']"),
+            Asks("apply", 0, "after none -> db"),
+            SAME,
+            Refused("shutdown", 3, "--yes shuts the cluster down"),
+            Run("shutdown --cancel", "is not shutting down"),
+            Well,
+        ],
+        changes: &[],
+    },
 ];

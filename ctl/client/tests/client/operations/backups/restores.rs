@@ -150,12 +150,17 @@ fn a_guest_whose_only_board_is_dead_is_restored_on_another() {
     let site = &mut Site::new();
     site.rig
         .edit("board = 'gamma'", "board = 'gamma'\nallowed = ['gamma']");
+    site.rig
+        .edit("name = 'db'", "name = 'db'\nafter = ['files']");
     apply(&mut site.client, true).unwrap();
     site.back_up("files");
     site.rig.power(GAMMA, false);
     assert!(site.restore(request!("guest": "files")).unwrap().guests[0].running);
     let owner = site.owner("files");
     assert!(owner != GAMMA && site.bytes(owner, "store").starts_with(b"mail"));
+    let view = site.client.view().unwrap();
+    let files = view.guest_named("files").unwrap();
+    assert!(view.state.dependencies(DB).iter().eq([files]));
 }
 
 #[test]
@@ -190,6 +195,8 @@ name = 'shop'
 memory = 16
 kernel = 'count.elf'
 nic = [{ address = '10.7.0.11/24' }]
+priority = 9
+after = ['db']
 [[service]]
 name = 'www'
 address = '10.7.0.50:80'
@@ -243,7 +250,11 @@ fn a_site_comes_back_on_a_cluster_with_another_key() {
         [new.mac("db"), new.mac("shop")],
         [old.mac("db"), old.mac("shop")]
     );
-    let state = new.client.view().unwrap().state;
+    let view = new.client.view().unwrap();
+    let (state, id) = (&view.state, |name| view.guest_named(name).unwrap());
+    assert!(state.dependencies(id("shop")).iter().eq([id("db")]));
+    let position = |name| restored.guests.iter().position(|it| it.guest == name);
+    assert!(position("db") < position("shop"));
     let addresses: Vec<_> = state
         .guests()
         .filter_map(|it| Some(state.nic_address(it.0, 0)?.address[3]))
@@ -395,5 +406,19 @@ fn a_trial_fails_without_its_line_and_is_skipped_without_room() {
     assert_eq!(
         site.client.view().unwrap().state.backup_record(DB).trial,
         TrialOutcome::Failed
+    );
+}
+
+#[test]
+fn a_trial_is_skipped_while_the_cluster_shuts_down() {
+    let site = &mut Site::new();
+    site.back_up("db");
+    site.rig.fake.cluster.lock().script.power_button = test_kit::PowerButton::Ignored;
+    let plan = hearth_client::power::plan_shutdown(&mut site.client, request!("wait": "none"));
+    plan.unwrap().execute(&mut site.client).unwrap();
+    let tried = site.try_restore("db");
+    assert!(
+        tried.result == TrialResult::Skipped && tried.reason.contains("shutting down"),
+        "{tried:?}"
     );
 }
