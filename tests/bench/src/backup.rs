@@ -23,9 +23,10 @@ const DATA_MIB: u64 = 1 << 10;
 const CHANGED_SEGMENTS: u64 = 16;
 /// The size of PostgreSQL's volume. What its file system leaves is random, so that a backup has enough to read.
 const DATABASE_MIB: u64 = 512;
-const TRANSACTIONS: u32 = 1_200;
-/// How often pgbench is timed alone and beside a backup, in turn.
-const ROUNDS: usize = 2;
+/// One run of pgbench, which is much shorter than the backup.
+const TRANSACTIONS: u32 = 200;
+/// How often pgbench is timed alone before the backup and after it, and half of how often at most beside it.
+const RUNS: usize = 3;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Measures all figures of `bench backup` once.
@@ -213,25 +214,24 @@ fn beside_pgbench() -> Measured {
     // The first run fills the caches, and the first backup stores the images, which is no reading of volumes.
     pgbench();
     cluster.backs_up(GUEST);
-    let (mut alone, mut beside) = (0.0, 0.0);
-    for _ in 0..ROUNDS {
-        alone += pgbench();
-        beside += while_reading(&cluster, &mut pgbench);
-    }
+    let mut alone: Vec<_> = (0..RUNS).map(|_| pgbench()).collect();
+    let beside = while_reading(&cluster, &mut pgbench);
+    alone.extend((0..RUNS).map(|_| pgbench()));
     drop(console);
     remove(cluster);
-    let transactions = f64::from(TRANSACTIONS) * ROUNDS as f64;
+    let rate =
+        |runs: &[f64]| f64::from(TRANSACTIONS) * runs.len() as f64 / runs.iter().sum::<f64>();
     Measured {
-        values: vec![("backup_guest_ratio", alone / beside)],
-        extra: vec![(
-            "pgbench_per_second_alone",
-            format!("{:.0}", transactions / alone),
-        )],
+        values: vec![("backup_guest_ratio", rate(&beside) / rate(&alone))],
+        extra: vec![
+            ("pgbench_per_second_alone", format!("{:.0}", rate(&alone))),
+            ("pgbench_runs_beside", beside.len().to_string()),
+        ],
     }
 }
 
-/// Runs `load` while a full backup reads the volume, from the start of that to the end of `load`.
-fn while_reading(cluster: &Cluster, load: impl FnOnce() -> f64) -> f64 {
+/// Repeats `load` beside a full backup, and returns the results of the runs that ended while that still read the volume.
+fn while_reading(cluster: &Cluster, load: impl FnMut() -> f64) -> Vec<f64> {
     let scratch = cluster.folder().join("scratch");
     fs::create_dir_all(&scratch).expect("a folder");
     let staged_mib = || {
@@ -249,14 +249,11 @@ fn while_reading(cluster: &Cluster, load: impl FnOnce() -> f64) -> f64 {
         cluster.until(WHOLE, || staged_mib() > 0),
         "the backup does not begin"
     );
-    let seconds = load();
-    assert!(
-        (1..DATABASE_MIB).contains(&staged_mib()),
-        "the backup has ended before pgbench"
-    );
-    let interrupted = std::process::Command::new("kill")
-        .args(["-INT", &tool.id().to_string()])
-        .status();
-    assert!(interrupted.expect("kill").success() && !tool.wait().expect("its end").success());
-    seconds
+    // The tail of the volume is left out, since its file system may have zeroed a few segments.
+    let is_reading = || (1..DATABASE_MIB * 9 / 10).contains(&staged_mib());
+    let runs = std::iter::repeat_with(load).take(2 * RUNS);
+    let runs: Vec<_> = runs.take_while(|_| is_reading()).collect();
+    assert!(!runs.is_empty(), "the backup has ended before pgbench");
+    assert!(tool.wait().expect("its end").success());
+    runs
 }
