@@ -292,10 +292,8 @@ fn a_site_that_is_restored_in_place_is_not_rolled_back_a_second_time() {
     }
     for expected in [2, 0] {
         let plan = plan_restore_site(&mut site.client, request!()).unwrap();
-        assert_eq!(
-            plan.execute(&mut site.client).unwrap().guests.len(),
-            expected
-        );
+        let restored = plan.execute(&mut site.client).unwrap();
+        assert_eq!(restored.guests.len(), expected, "{restored:?}");
     }
     assert!(site.rig.has("gamma/store: mail"));
 }
@@ -414,7 +412,7 @@ fn a_trial_is_skipped_while_the_cluster_shuts_down() {
     let site = &mut Site::new();
     site.back_up("db");
     site.rig.fake.cluster.lock().script.power_button = test_kit::PowerButton::Ignored;
-    let plan = hearth_client::power::plan_shutdown(&mut site.client, request!("wait": "none"));
+    let plan = hearth_client::power::plan_shutdown(&mut site.client, request!("wait": "no"));
     plan.unwrap().execute(&mut site.client).unwrap();
     let tried = site.try_restore("db");
     assert!(

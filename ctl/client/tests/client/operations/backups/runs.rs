@@ -126,10 +126,10 @@ fn pruning_keeps_the_newest_and_what_an_earlier_guest_has_left() {
 #[test]
 fn a_guests_own_retention_outlives_its_table() {
     let none = "keep_last = 1\nkeep_daily = 0\nkeep_weekly = 0\nkeep_monthly = 0";
-    let site = &mut Site::with(
-        none,
-        &(guest_table("logs", "image = 'seed.img'") + "backup.keep_last = 2\n"),
-    );
+    let site = &mut Site::with(none, &guest_table("logs", "image = 'seed.img'"));
+    site.rig
+        .edit("name = 'logs'", "name = 'logs'\nbackup.keep_last = 2");
+    site.client.reconnect().unwrap();
     for _ in 0..3 {
         site.back_up("logs");
     }
