@@ -299,6 +299,38 @@ tests:
         eval_time: 19m
       - { expr: *firing, eval_time: 20m, exp_samples: [{ value: 1 }] }
 
+  - interval: 1m
+    input_series:
+      - { series: 'hearth_guest_backup_overdue{guest="web"}', values: 0+0x9 1+0x80 }
+    promql_expr_test:
+      - expr: &firing 'count(ALERTS{alertstate="firing", alertname="HearthBackupOverdue"})'
+        eval_time: 39m
+      - { expr: *firing, eval_time: 40m, exp_samples: [{ value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'hearth_guest_backup_failed{guest="web"}', values: 0+0x9 1+0x80 }
+    promql_expr_test:
+      - expr: &firing 'count(ALERTS{alertstate="firing", alertname="HearthBackupFailed"})'
+        eval_time: 14m
+      - { expr: *firing, eval_time: 15m, exp_samples: [{ value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'hearth_guest_backup_trial_failed{guest="web"}', values: 0+0x9 1+0x80 }
+    promql_expr_test:
+      - expr: &firing 'count(ALERTS{alertstate="firing", alertname="HearthTrialFailed"})'
+        eval_time: 14m
+      - { expr: *firing, eval_time: 15m, exp_samples: [{ value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'hearth_guest_backup_trial_skipped{guest="web"}', values: 0+0x9 1+0x80 }
+    promql_expr_test:
+      - expr: &firing 'count(ALERTS{alertstate="firing", alertname="HearthTrialSkipped"})'
+        eval_time: 69m
+      - { expr: *firing, eval_time: 70m, exp_samples: [{ value: 1 }] }
+
   # An alert names its subject and says what to do. A trouble that has its own alert keeps the general one quiet.
   - interval: 1m
     input_series:

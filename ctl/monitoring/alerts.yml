@@ -339,6 +339,46 @@ groups:
           description: >-
             `hearth top` shows which guests use the cores. Migrate one of them, or raise the weight of this guest.
 
+  - name: hearth-backups
+    rules:
+      - alert: HearthBackupOverdue
+        expr: hearth_guest_backup_overdue == 1
+        for: 30m
+        labels: { severity: warning, trouble: backup_overdue }
+        annotations:
+          summary: Guest {{ $labels.guest }} has no fresh backup
+          description: >-
+            Check that `hearth serve` or the cron job runs. `hearth backup run {{ $labels.guest }}` makes a backup, or
+            shows why it cannot.
+
+      - alert: HearthBackupFailed
+        expr: hearth_guest_backup_failed == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The last backup of {{ $labels.guest }} has failed
+          description: >-
+            `hearth backup run {{ $labels.guest }}` tries again, and shows why. The earlier backups are kept.
+
+      - alert: HearthTrialFailed
+        expr: hearth_guest_backup_trial_failed == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A backup of {{ $labels.guest }} did not boot when it was tried
+          description: >-
+            `hearth backup try {{ $labels.guest }}` tries again, and shows why. Check `trial_line`, and run
+            `hearth backup verify`.
+
+      - alert: HearthTrialSkipped
+        expr: hearth_guest_backup_trial_skipped == 1
+        for: 1h
+        labels: { severity: info }
+        annotations:
+          summary: The restore of {{ $labels.guest }} could not be tried
+          description: >-
+            No board had the memory or space to spare. `hearth backup try {{ $labels.guest }}` says what is missing.
+
   - name: hearth-services
     rules:
       - alert: HearthServiceDown

@@ -204,6 +204,7 @@ identifiers! {
         AwaitingVolumes = "awaiting_volumes",
         AwaitingPlacement = "awaiting_placement",
         Unplaceable = "unplaceable",
+        BackupOverdue = "backup_overdue",
     }
 }
 

@@ -212,7 +212,7 @@ fn parse_path(text: &str) -> Result<PathBuf, String> {
     }
 }
 
-/// An address goes into a header and into the arguments of `sendmail`, where it must not be an option, a file or a pipe.
+/// An address goes into a header and the arguments of `sendmail`, where it must not be an option, a file or a pipe.
 fn parse_address(text: &str) -> Result<String, String> {
     let is_plain = |it: u8| it.is_ascii_alphanumeric() || b"@._+-='".contains(&it);
     let starts_well = text.starts_with(|it: char| it.is_ascii_alphanumeric() || it == '_');

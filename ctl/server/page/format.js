@@ -77,6 +77,27 @@ export function boardCondition(board) {
 }
 
 /**
+ * @param {Api<"LastBackup">} last
+ * @returns {Condition}
+ */
+export function backupCondition(last) {
+  if (last.overdue) return { label: "Overdue", tone: "bad" };
+  if (!last.time) return { label: "None yet", tone: "warn" };
+  return isBackupFresh(last) ? { label: "Fresh", tone: "good" } : { label: "Not scheduled", tone: "idle" };
+}
+
+/**
+ * A backup without a schedule is never overdue, so its age decides.
+ * @param {Api<"LastBackup"> | null | undefined} last
+ */
+export function isBackupFresh(last) {
+  if (!last?.time || last.overdue) return false;
+  return (last.schedule ?? "manual") !== "manual" || Date.now() / 1_000 - last.time < UNSCHEDULED_FRESH_S;
+}
+/** As long as a nightly backup is not overdue. */
+const UNSCHEDULED_FRESH_S = 36 * 3_600;
+
+/**
  * A guest's addresses without repeats. `claimed` marks those that only its own agent reports.
  * @param {Guest} guest
  */

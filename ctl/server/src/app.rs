@@ -12,9 +12,9 @@ use crate::database::Database;
 use crate::history::{self, EventLog, LoadHistory};
 use crate::host::Host;
 use crate::images::ImageStore;
-use crate::limits::{MAX_QUERIES, MAX_STREAMS, MAX_UPLOADS};
+use crate::limits::{MAX_LISTINGS, MAX_QUERIES, MAX_STREAMS, MAX_UPLOADS};
 use crate::monitor::Monitor;
-use crate::notify::Outbox;
+use crate::notify::{Inbox, Outbox};
 use crate::quota::Quota;
 use crate::state::StateFolder;
 use crate::tasks::Tasks;
@@ -29,11 +29,13 @@ pub struct App {
     pub load: LoadHistory,
     pub tasks: Tasks,
     pub images: ImageStore,
+    pub inbox: Inbox,
     pub outbox: Outbox,
     pub consoles: Consoles,
     pub query_slots: Arc<Semaphore>,
     /// Streams and consoles, by their token's id.
     pub stream_slots: Quota<String>,
+    pub listing_slots: Arc<Semaphore>,
     pub upload_slots: Arc<Semaphore>,
 }
 
@@ -49,10 +51,12 @@ impl App {
             load: LoadHistory::new(database.clone()),
             tasks: Tasks::open(database.clone())?,
             images: ImageStore::open(folder.images_path(), database)?,
+            inbox: Inbox::default(),
             outbox: Outbox::open(&folder.notifications_path())?,
             consoles: Consoles::default(),
             query_slots: Arc::new(Semaphore::new(MAX_QUERIES)),
             stream_slots: Quota::new(MAX_STREAMS),
+            listing_slots: Arc::new(Semaphore::new(MAX_LISTINGS)),
             upload_slots: Arc::new(Semaphore::new(MAX_UPLOADS)),
             connector,
             host,

@@ -12,7 +12,7 @@
 //! | who may do what | `access` |
 //! | the routes | `api` |
 //! | talking to boards | `connector`, `monitor`, `tasks`, `consoles` |
-//! | what it does unasked | `notify` |
+//! | what it does unasked | `schedule`, `notify` |
 //! | what is stored | `state`, `database`, `history`, `images` |
 #![forbid(unsafe_code)]
 
@@ -33,6 +33,7 @@ mod limits;
 mod monitor;
 mod notify;
 mod quota;
+mod schedule;
 mod state;
 mod tasks;
 mod threads;
@@ -57,7 +58,7 @@ use state::ServerLock;
 pub enum Duties {
     /// Nothing, so that it can run beside the one that has the duties.
     None,
-    /// It sends notifications and heartbeats.
+    /// It keeps the schedule of backups, and sends notifications and heartbeats.
     All,
 }
 
@@ -111,6 +112,7 @@ impl Server {
         monitor::start(&self.app, stop).map_err(failed)?;
         if duties == Duties::All {
             notify::start(&self.app, stop).map_err(failed)?;
+            schedule::start(&self.app, stop).map_err(failed)?;
         }
         let router = http::router(&self.app, api::routes());
         let served = runtime.block_on(self.listener.serve(router, stop));

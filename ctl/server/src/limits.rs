@@ -50,6 +50,10 @@ pub const MAX_RESPONSE_WAIT_S: u64 = 300;
 pub const MAX_QUERIES: usize = 4;
 /// How long a further one waits for its turn.
 pub const QUERY_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Requests that list the repositories of backups at the same time.
+pub const MAX_LISTINGS: usize = 2;
+/// How long one may take.
+pub const LISTING_TIMEOUT: Duration = Duration::from_secs(60);
 /// Open event streams, and open console sockets.
 pub const MAX_STREAMS: usize = 128;
 /// Those of one token and its sessions.

@@ -61,7 +61,8 @@ impl Render for ClusterStatus {
             write_groups(f, &self.groups)?;
         }
         write_pools(f, self)?;
-        write_protected(f, self)
+        write_protected(f, self)?;
+        write_backups(f, self)
     }
 }
 
@@ -172,6 +173,41 @@ fn write_protected(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::R
             row.extend(rates.is_too_fast().then(hint));
         }
         rows.push(row);
+    }
+    writeln!(f)?;
+    table::write(f, &rows)
+}
+
+fn write_backups(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Result {
+    let local = LocalTime::now();
+    let show =
+        |time: Option<u64>| time.map_or("never".into(), |it| local.show(it.saturating_mul(1000)));
+    let mut rows = vec![row![
+        "BACKED UP",
+        "SCHEDULE",
+        "LAST GOOD",
+        "RESTORE TRIED",
+        "NOTE"
+    ]];
+    for guest in &status.guests {
+        let Some(last) = &guest.last_backup else {
+            continue;
+        };
+        let outcome = last.trial.map(|it| format!(" ({it})")).unwrap_or_default();
+        let overdue = last.overdue.then(|| "OVERDUE".to_string());
+        let failed = last
+            .is_failing()
+            .then(|| format!("failed at {}", show(last.failed)));
+        rows.push(row![
+            guest.name,
+            table::or_dash(&last.schedule),
+            show(last.time),
+            show(last.trial_time) + &outcome,
+            Vec::from_iter(overdue.into_iter().chain(failed)).join("; "),
+        ]);
+    }
+    if rows.len() == 1 {
+        return Ok(());
     }
     writeln!(f)?;
     table::write(f, &rows)

@@ -74,3 +74,27 @@ fn alerts_follow_the_status() {
         ],
     );
 }
+
+#[test]
+fn an_overdue_backup_raises_an_alert_and_holds_up_no_upgrade_or_drain() {
+    let boards = Boards::start(THREE, &NAMES, &[]);
+    boards.well();
+    let backed_up = format!("{THREE}[backup]\nrepository = 'repository'\n");
+    fs::write(boards.path("cluster.toml"), backed_up).unwrap();
+    let status = boards.eventually(&["status"], |it| it["well"] == false);
+    assert_eq!(status["trouble_ids"], json!(vec!["backup_overdue"; 3]));
+    assert_firing(&boards, &["HearthBackupOverdue"]);
+
+    // It gets past its checks, and as far as finding that these boards have no SD card.
+    let upgrade = boards.says(
+        3,
+        &[
+            "upgrade",
+            "--image",
+            &super::upgrade::image(&boards),
+            "--yes",
+        ],
+    );
+    assert!(upgrade.contains("over the network"), "{upgrade}");
+    boards.says(0, &["drain", "alpha", "--wait"]);
+}

@@ -79,6 +79,7 @@ pub fn page(status: &ClusterStatus, counted: &[CounterSet]) -> Page {
     guests(&mut page, status);
     super::health::add(&mut page, status);
     super::protection::add(&mut page, status);
+    super::backups::add(&mut page, status);
     super::damage::add(&mut page, status);
     super::storage::add(&mut page, status);
     super::services::add(&mut page, status);

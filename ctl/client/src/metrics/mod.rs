@@ -1,5 +1,6 @@
 //! The cluster's metrics. `families` and its neighbours define them, and `text` has Prometheus' format.
 
+mod backups;
 mod damage;
 mod families;
 mod health;

@@ -207,6 +207,7 @@ fn guest_status(
         replicas: ReplicaSetStatus::of(view, id),
         volumes_renewing: None,
         protection: ProtectionStatus::of(view, id),
+        last_backup: None,
         full_disks: Vec::new(),
     }
 }

@@ -6,6 +6,7 @@ use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::health::BoardHealth;
 use cluster_proto::service::load::BoardLoad;
+use hearth_pack::backup::BackupConfig;
 
 use super::troubles::clock_note;
 use super::types::{ClusterStatus, GuestStatus};
@@ -34,6 +35,9 @@ pub struct StatusDetails {
     cluster: String,
     lab: Option<String>,
     clock: Option<ClusterTime>,
+    backup: BackupConfig,
+    /// When the boards were asked, in milliseconds since 1970. A view that has not changed may be much older.
+    unix_ms: u64,
     services: ServiceReports,
     loads: Vec<(BoardId, BoardLoad)>,
     alerts: Vec<Alert>,
@@ -57,6 +61,8 @@ impl StatusDetails {
             cluster: client.outline.cluster.to_string(),
             lab: client.network_name(),
             clock: client.cluster_time(view.source)?,
+            backup: client.outline.backup.clone(),
+            unix_ms: client.unix_ms(),
             services: ServiceReports::ask(client, view)?,
             loads: load::ask_all(client, view)?,
             alerts: alerts::ask_all(client, view)?,
@@ -131,6 +137,7 @@ impl StatusDetails {
         }
         status.add_damage(view, &self.damage);
         status.add_storage(view, &self.storage);
+        status.add_backups(view, &self.backup, self.unix_ms / 1_000);
         status.add_to_guests(&self.silent, |row, it| row.silent_s = Some(it));
         status.add_to_guests(&self.overlays, |row, it| row.full_disks.push(it));
         status.add_to_guests(&self.resyncs, |row, it| row.volumes_renewing = Some(it));

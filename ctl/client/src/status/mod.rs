@@ -3,6 +3,7 @@
 //! `types` has the answer, `build` derives it from a [`ClusterView`], and `troubles` judges it. [`StatusDetails`]
 //! adds what only the boards themselves know, and [`top()`] their recent load. [`BoardLoss`] predicts a failover.
 
+mod backups;
 mod board_loss;
 mod build;
 mod details;
@@ -15,6 +16,7 @@ mod types;
 
 use crate::{Client, ClusterView, Result};
 
+pub use backups::{LastBackup, TrialId};
 pub use board_loss::{BoardLoss, FailoverOutcome, GuestFailover};
 pub(crate) use build::quorum;
 pub use details::StatusDetails;

@@ -150,7 +150,7 @@ fn direction(is_ahead: bool) -> &'static str {
 }
 
 /// Formats milliseconds in the largest unit that suits them.
-fn rough_duration(ms: u64) -> String {
+pub(super) fn rough_duration(ms: u64) -> String {
     let seconds = ms / 1_000;
     match seconds {
         0..120 => format!("{seconds} s"),

@@ -5,6 +5,7 @@ use cluster_proto::state::types::Share;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::backups::LastBackup;
 use super::links::Links;
 use crate::boards::alerts::Alert;
 use crate::boards::damage::BoardDamage;
@@ -248,6 +249,8 @@ pub struct GuestStatus {
     pub volumes_renewing: Option<ResyncStatus>,
     /// Its protection against the loss of its board.
     pub protection: ProtectionStatus,
+    /// Its last backup and last tried restore; `null` if it neither has backups nor is meant to.
+    pub last_backup: Option<LastBackup>,
     /// Disks that are full or nearly so.
     pub full_disks: Vec<OverlayUsage>,
 }

@@ -1,6 +1,6 @@
 // A task's progress and outcome, the tray of this tab's tasks, and the dialog that confirms a plan.
 import { decide, dismiss, isFinished } from "../actions.js";
-import { size } from "../format.js";
+import { size, words } from "../format.js";
 import { html } from "../html.js";
 import { state, update } from "../store.js";
 import { Badge, Problem, Progress, Sentence } from "./basics.js";
@@ -42,8 +42,30 @@ export function TaskOutcome({ task }) {
   }
   if (task.state === "failed" && task.error) return html`<${Problem} text=${task.error.trouble} />`;
   const result = /** @type {Partial<Api<"Done">> | null} */ (task.result);
-  const lines = [task.error?.trouble, result?.done, ...(result?.waits_for ?? [])];
+  const lines = [task.error?.trouble, result?.done, ...(result?.waits_for ?? []), ...backupLines(task)];
   return lines.map((line) => line && html`<p class="muted lines"><${Sentence} text=${line} /></p>`);
+}
+
+/**
+ * What the answers about backups say, which have no sentence of their own.
+ * @param {Task} task
+ * @returns {string[]}
+ */
+function backupLines({ operation, result }) {
+  if (!result) return [];
+  if (operation === "try_restore") {
+    const tried = /** @type {Api<"Tried">} */ (result);
+    return [`${words(tried.result)}: ${tried.reason}`];
+  }
+  if (operation === "back_up_guest") {
+    const { failed } = /** @type {Api<"BackedUp">} */ (result);
+    return Object.entries(failed).map(([what, error]) => `The backup of ${what} has failed: ${error.trouble}`);
+  }
+  if (operation === "restore_backup") {
+    const { guests } = /** @type {{ guests: Api<"RestoredGuest">[] }} */ (result);
+    return guests.flatMap((it) => it.kept).map((it) => `Its former state is kept as ${it}.`);
+  }
+  return [];
 }
 
 /** @param {{ plan: Api<"Preview"> }} props */

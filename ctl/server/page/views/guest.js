@@ -10,6 +10,7 @@ import {
 } from "../parts/basics.js";
 import { Dialog, Menu, Prompt } from "../parts/dialog.js";
 import { isOperator, operatesCluster } from "../store.js";
+import { GuestBackups } from "./guest-backups.js";
 import { GuestConsole } from "./guest-console.js";
 import { GuestStorage } from "./guest-storage.js";
 import { GuestSummary } from "./guest-summary.js";
@@ -29,6 +30,7 @@ export function GuestView({ status, name, tab = "" }) {
     { id: "", label: "Summary", view: GuestSummary },
     ...(isOperator() ? [{ id: "console", label: "Console", view: GuestConsole }] : []),
     { id: "storage", label: "Storage", view: GuestStorage },
+    { id: "backups", label: "Backups", view: GuestBackups },
   ];
   const shown = tabs.find((it) => it.id === tab) ?? tabs[0];
   const subtitle = html`<${Badge} ...${guestCondition(guest)} />

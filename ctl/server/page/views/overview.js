@@ -1,6 +1,6 @@
 // Whether all is well, where the guests are, and what the loss of each board would cost.
 import { useLayoutEffect, useRef } from "preact/hooks";
-import { MIB, boardCondition, byName, count, size } from "../format.js";
+import { MIB, boardCondition, byName, count, isBackupFresh, size } from "../format.js";
 import { useTitle } from "../hooks.js";
 import { html } from "../html.js";
 import { Badge, Heading, Sentence, boardLink } from "../parts/basics.js";
@@ -108,11 +108,14 @@ function Totals({ status }) {
   const usable = joined.filter((board) => !board.drained);
   const sum = (/** @type {(board: Board) => number} */ of) => usable.reduce((total, board) => total + of(board), 0);
   const disk = sum((board) => board.storage?.bytes ?? 0);
+  // A group's members and trial restores never have backups.
+  const own = status.guests.filter((it) => !it.group && it.manager !== "trial");
   const tiles = [
     ["Guests running", status.guests.filter((it) => it.phase_id === "running").length, `of ${status.guests.length}`],
     ["Boards online", joined.length, `of ${hosts.length}`],
     ["Free memory", size(sum((it) => it.memory_free_mib) * MIB), `of ${size(sum((it) => it.memory_mib) * MIB)}`],
     ["Free disk", disk ? size(sum((it) => it.storage?.free_bytes ?? 0)) : "–", disk ? `of ${size(disk)}` : ""],
+    ["Fresh backups", own.filter((it) => isBackupFresh(it.last_backup)).length, `of ${count(own.length, "guest")}`],
   ];
   return html`<dl class="totals">
     ${tiles.map(([name, value, whole]) =>

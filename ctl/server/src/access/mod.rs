@@ -99,9 +99,10 @@ impl Principal {
         }
     }
 
-    /// Drops the list of all guests from the error for an unknown one, if the token is limited to some.
+    /// Drops the list of all guests from the error for an unknown guest or backup, if the token is limited to some.
     pub fn censor(&self, mut error: ApiError) -> ApiError {
-        if self.is_scoped() && error.trouble.starts_with("there is no guest ") {
+        let starts = ["there is no guest ", "there is no backup of "];
+        if self.is_scoped() && starts.iter().any(|it| error.trouble.starts_with(it)) {
             error
                 .trouble
                 .truncate(error.trouble.find(';').unwrap_or(error.trouble.len()));

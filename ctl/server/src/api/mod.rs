@@ -3,6 +3,7 @@
 //! Most are a few lines that pass a request of the client library to its `plan_…` function. Where that request names
 //! a file, the API has a type of its own that names an image instead.
 
+pub mod backups;
 mod boards;
 mod cluster;
 mod console;
@@ -38,6 +39,7 @@ pub fn routes() -> Vec<Route> {
         console::routes,
         boards::routes,
         volumes::routes,
+        backups::routes,
         images::routes,
         services::routes,
         cluster::routes,

@@ -87,7 +87,8 @@ impl Monitor {
         }
     }
 
-    fn view(&self) -> Option<Arc<ClusterView>> {
+    /// The newest view; `None` while the cluster is out of reach.
+    pub fn view(&self) -> Option<Arc<ClusterView>> {
         lock(&self.inputs).view.clone()
     }
 

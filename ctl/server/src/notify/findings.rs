@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use hearth_client::boards::health::Throttle;
 use hearth_client::events::EventRecord;
-use hearth_client::ids::{ReasonId, TroubleId};
-use hearth_client::status::{BoardStatus, ClusterStatus};
+use hearth_client::ids::{ManagerId, ReasonId, TroubleId};
+use hearth_client::status::{BoardStatus, ClusterStatus, GuestStatus, TrialId};
 use hearth_pack::Size;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +22,8 @@ pub struct Finding {
     pub subject: String,
     pub title: String,
     pub text: String,
+    /// Why, if a task has said so. It stays when the status, which does not know it, renews the finding.
+    pub reason: Option<String>,
     pub board: Option<String>,
     pub guest: Option<String>,
     /// How long it may last before it is reported.
@@ -44,6 +46,7 @@ impl Finding {
             subject: subject.into(),
             title: title.into(),
             text: text.into(),
+            reason: None,
             board: None,
             guest: None,
             grace: kind.grace(),
@@ -64,6 +67,44 @@ impl Finding {
             board: Some(board.into()),
             needs_board: kind != Kind::BoardLost,
             ..Self::new(kind, board, format!("{board} {title}"), text)
+        }
+    }
+
+    pub fn backup_failed(guest: &str) -> Self {
+        let text = format!("the last backup of {guest} has failed");
+        Self::of_guest(Kind::BackupFailed, guest, "was not backed up", text)
+    }
+
+    pub fn trial_failed(guest: &str) -> Self {
+        let text = format!("a backup of {guest} could not be restored, or did not boot");
+        Self::of_guest(
+            Kind::TrialFailed,
+            guest,
+            "has failed its trial restore",
+            text,
+        )
+    }
+
+    pub fn trial_skipped(guest: &str) -> Self {
+        let text = format!("the trial restore of {guest} was skipped");
+        Self::of_guest(Kind::TrialFailed, guest, "has had no trial restore", text).about("skipped")
+    }
+
+    /// The failure of the schedule's task with that title and number, which the status does not show.
+    pub fn chore_failed(title: &str, task: u32) -> Self {
+        let text = format!("task {task} ({title}) has failed");
+        Self::new(
+            Kind::ScheduleFailed,
+            title,
+            "a task of the backup schedule has failed",
+            text,
+        )
+    }
+
+    pub fn because(self, reason: &str) -> Self {
+        Self {
+            reason: Some(reason.into()),
+            ..self
         }
     }
 
@@ -96,7 +137,32 @@ pub fn in_status(status: &ClusterStatus) -> Vec<Finding> {
         );
         all.push(crashing(&guest.name, text));
     }
+    all.extend(status.guests.iter().flat_map(of_backups));
+    all.retain(|it| !is_of_trial(it, status));
     all
+}
+
+fn of_backups(guest: &GuestStatus) -> Vec<Finding> {
+    let Some(last) = &guest.last_backup else {
+        return Vec::new();
+    };
+    let trial = last.unpassed_trial().map(|outcome| match outcome {
+        TrialId::Skipped => Finding::trial_skipped(&guest.name),
+        _ => Finding::trial_failed(&guest.name),
+    });
+    let backup = last
+        .is_failing()
+        .then(|| Finding::backup_failed(&guest.name));
+    backup.into_iter().chain(trial).collect()
+}
+
+/// Whatever befalls the guest of a trial restore is reported as that trial's outcome.
+fn is_of_trial(finding: &Finding, status: &ClusterStatus) -> bool {
+    let mut trials = status
+        .guests
+        .iter()
+        .filter(|it| it.manager == ManagerId::Trial);
+    trials.any(|it| Some(&it.name) == finding.guest.as_ref())
 }
 
 fn crashing(guest: &str, text: String) -> Finding {
@@ -117,6 +183,7 @@ fn of_trouble(status: &ClusterStatus, id: TroubleId, text: &str) -> Option<Findi
             TroubleId::ReplicasDegraded | TroubleId::Unprotected => {
                 (Kind::Degraded, "lacks a copy")
             }
+            TroubleId::BackupOverdue => (Kind::BackupOverdue, "has no fresh backup"),
             _ => (Kind::NotWell, "is not well"),
         };
         return Some(Finding::of_guest(kind, guest, title, text));
@@ -264,4 +331,5 @@ pub fn in_event(event: &EventRecord, status: &ClusterStatus) -> Option<Finding> 
         },
         _ => return None,
     })
+    .filter(|it| !is_of_trial(it, status))
 }

@@ -13,6 +13,8 @@ const BRIEF: Duration = Duration::from_secs(20);
 const SHORT: Duration = Duration::from_secs(60);
 /// The grace of what ordinary operations cause, such as an upgrade.
 pub const PATIENT: Duration = Duration::from_mins(5);
+/// The grace of an overdue backup, in which the schedule can catch up.
+const CATCHING_UP: Duration = Duration::from_hours(1);
 /// How long trouble has to stay away before it counts as over.
 const CALM: Duration = Duration::from_secs(30);
 /// The same for a guest's crashes.
@@ -23,6 +25,8 @@ pub const CRASHES: u8 = 3;
 const BLIPS: u32 = 5;
 /// The least time between two messages of a kind whose occurrences trickle in.
 const SPACING: Duration = Duration::from_hours(1);
+/// The same for a failure that is repeated every hour, and has no end to report.
+const LONG_SPACING: Duration = Duration::from_hours(24);
 
 /// How urgent a notification is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -69,6 +73,14 @@ pub enum Kind {
     Degraded,
     /// Something else keeps the cluster from being well, such as a guest that takes long to start.
     NotWell,
+    /// A guest's last good backup is too old, or it has none.
+    BackupOverdue,
+    /// A guest's backup has failed.
+    BackupFailed,
+    /// A tried restore has failed, or was skipped.
+    TrialFailed,
+    /// Another task of the schedule has failed, such as pruning.
+    ScheduleFailed,
     /// A pool is nearly full.
     PoolFull,
     /// A board is near its limit of temperature.
@@ -98,14 +110,17 @@ impl Kind {
 
     /// Whether its message leaves the reader waiting to hear that the cluster is well again.
     pub fn is_unwell(self) -> bool {
-        self <= Self::NotWell && self != Self::GuestFailedOver
+        self <= Self::BackupOverdue && self != Self::GuestFailedOver
     }
 
     /// Whether it happens at a moment, and so has no end to report.
     pub fn is_momentary(self) -> bool {
         matches!(
             self,
-            Self::ClusterRestarted | Self::GuestFailedOver | Self::DamageRepaired
+            Self::ClusterRestarted
+                | Self::GuestFailedOver
+                | Self::ScheduleFailed
+                | Self::DamageRepaired
         )
     }
 
@@ -120,6 +135,7 @@ impl Kind {
             Self::NoLeader | Self::BoardLost | Self::Network | Self::GuestDown | Self::Hot => BRIEF,
             Self::Unreachable | Self::ServiceDown => SHORT,
             Self::Degraded | Self::NotWell => PATIENT,
+            Self::BackupOverdue => CATCHING_UP,
             _ => AT_ONCE,
         }
     }
@@ -147,6 +163,8 @@ impl Kind {
     pub fn spacing(self) -> Duration {
         match self {
             Self::ClusterRestarted | Self::DamageRepaired => SPACING,
+            Self::BackupOverdue | Self::BackupFailed | Self::TrialFailed => SPACING,
+            Self::ScheduleFailed => LONG_SPACING,
             _ => Duration::ZERO,
         }
     }
@@ -176,6 +194,14 @@ impl Kind {
             Self::PoolFull => {
                 "delete snapshots or volumes (`hearth volume list`), or run `fstrim` in the guests. A guest that \
                  writes to a full pool is paused."
+            }
+            Self::BackupOverdue => "run `hearth backup run {guest}`, and see whether it succeeds.",
+            Self::BackupFailed => {
+                "`hearth backup run {guest}` tries again. The earlier backups are kept."
+            }
+            Self::TrialFailed => "`hearth backup try {guest}` tries again, and shows the reason.",
+            Self::ScheduleFailed => {
+                "the page lists the task with its messages. The earlier backups are kept."
             }
             Self::Hot => "give {board} a fan or more air.",
             Self::Underpowered => {

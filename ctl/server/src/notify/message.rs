@@ -59,7 +59,8 @@ impl Item<'_> {
                 _ => format!("{text}, and does not run now"),
             };
         }
-        self.counted(text)
+        let because = self.finding.reason.as_ref().map(|it| format!(": {it}"));
+        self.counted(text) + &because.unwrap_or_default()
     }
 
     fn counted(&self, text: &str) -> String {

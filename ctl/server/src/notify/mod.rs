@@ -2,7 +2,7 @@
 //!
 //! | module | does |
 //! |---|---|
-//! | `kind`, `findings` | say what is worth a message |
+//! | `kind`, `findings`, `inbox` | say what is worth a message |
 //! | `reporter` | decides when, and gathers one cause's effects |
 //! | `message`, `format` | word it, and give it a target's form |
 //! | `outbox`, `courier`, `send` | keep it, and try until it is delivered |
@@ -11,6 +11,7 @@
 mod courier;
 mod findings;
 mod format;
+mod inbox;
 mod kind;
 mod message;
 mod outbox;
@@ -32,6 +33,8 @@ use kind::Kind;
 use message::Message;
 
 pub use courier::TargetStatus;
+pub use findings::Finding;
+pub use inbox::Inbox;
 pub use outbox::{Delivery, Outbox};
 pub use watcher::start;
 

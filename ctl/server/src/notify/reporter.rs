@@ -1,4 +1,4 @@
-//! Decides what is reported, and when. It does no I/O, and knows only how much time has passed, so no clock can upset it.
+//! Decides what is reported, and when. It does no I/O, and knows only how much time has passed, not the time of day.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,8 +29,8 @@ const WARM_UP: Duration = Duration::from_secs(10);
 pub enum Observation<'a> {
     /// No board answers, for this reason.
     Unreachable(&'a str),
-    /// The status, and the events since the last one.
-    Cluster(&'a ClusterStatus, &'a [EventRecord]),
+    /// The status, and the events and the tasks' findings since the last one.
+    Cluster(&'a ClusterStatus, &'a [EventRecord], &'a [Finding]),
 }
 
 /// What is known to be wrong, and what of it has been reported. It is stored, so that a restart repeats nothing.
@@ -188,7 +188,7 @@ impl Reporter {
                     why,
                 )],
             ),
-            Observation::Cluster(status, events) => {
+            Observation::Cluster(status, events, of_tasks) => {
                 self.watched = WARM_UP.min(self.watched + elapsed);
                 let news = events
                     .iter()
@@ -196,7 +196,10 @@ impl Reporter {
                 let happened = news.filter_map(|it| findings::in_event(it, status));
                 (
                     Some(status),
-                    happened.chain(findings::in_status(status)).collect(),
+                    happened
+                        .chain(of_tasks.iter().cloned())
+                        .chain(findings::in_status(status))
+                        .collect(),
                 )
             }
         }
@@ -224,7 +227,7 @@ impl Reporter {
         }
     }
 
-    fn add(&mut self, finding: Finding) {
+    fn add(&mut self, mut finding: Finding) {
         let key = finding.key();
         let is_flapping = self.recently_over.contains_key(&key);
         let entry = self.entries.entry(key).or_insert_with(|| Entry {
@@ -247,6 +250,7 @@ impl Reporter {
             Stage::Over => Stage::Reported,
             other => other,
         };
+        finding.reason = finding.reason.or(entry.finding.reason.take());
         (entry.finding, entry.absent_for) = (finding, Duration::ZERO);
     }
 
@@ -329,7 +333,7 @@ impl Reporter {
             let is_open =
                 it.stage == Stage::InGrace && it.is_present() && it.finding.kind.is_unwell();
             // Another board that is silent, or a guest that has crashed once, may become a cause of its own.
-            is_widespread && is_open && it.finding.kind >= Kind::GuestDown
+            is_widespread && is_open && (Kind::GuestDown..=Kind::NotWell).contains(&it.finding.kind)
         };
         let is_told =
             |it: &Entry| self.is_news(it) || is_effect(it) || Self::is_unmentioned_failover(it);

@@ -63,7 +63,7 @@ impl Watcher {
         let readers = couriers.iter().filter(|it| !it.is_heartbeat());
         let readers: Vec<_> = readers.map(|it| &it.target).collect();
         match readers.is_empty() {
-            true => self.progress = None,
+            true => (self.progress, _) = (None, self.app.inbox.take()),
             false => self.observe(elapsed, &readers)?,
         }
         let statuses = couriers.iter().map(|it| it.status(&self.app.outbox));
@@ -116,6 +116,7 @@ impl Watcher {
         };
         let (latest, mut records) = (monitor.latest(), Vec::new());
         let overview = &latest.overview;
+        let of_tasks;
         let observation = match (&overview.unreachable, &overview.status) {
             (Some(outage), _) => Observation::Unreachable(&outage.trouble),
             (None, None) => return Ok(()),
@@ -129,7 +130,8 @@ impl Watcher {
                     progress.event = event.id;
                     records.push(event.record);
                 }
-                Observation::Cluster(status, &records)
+                of_tasks = self.app.inbox.take();
+                Observation::Cluster(status, &records, &of_tasks)
             }
         };
         let before = progress.reporter.fingerprint();

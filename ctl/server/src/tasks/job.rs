@@ -40,6 +40,7 @@ pub struct Job {
     decisions: Receiver<bool>,
     /// Whether a plan that destroys nothing needs a confirmation, too.
     review: bool,
+    is_confirmed: bool,
     is_incomplete: bool,
     /// The guest that the request names.
     guest: Option<String>,
@@ -64,7 +65,7 @@ impl Job {
     ///
     /// The plan itself stays on this thread, so what is confirmed is exactly what was shown.
     pub fn approve(&mut self, mut plan: Preview) -> ApiResult<()> {
-        let needs_confirmation = self.review || !plan.destroys.is_empty();
+        let needs_confirmation = self.review || !plan.destroys.is_empty() && !self.is_confirmed;
         let guest = self.guest.clone().filter(|_| needs_confirmation);
         let planned_in = guest.as_ref().map(|_| self.client.view()).transpose()?;
         for line in plan.steps.iter_mut().chain(&mut plan.destroys) {
@@ -114,6 +115,11 @@ impl Job {
     /// Has the plan confirmed even if it destroys nothing.
     pub fn require_review(&mut self) {
         self.review = true;
+    }
+
+    /// Lets the plan destroy what it lists without waiting for anybody.
+    pub fn confirm_in_advance(&mut self) {
+        self.is_confirmed = true;
     }
 
     /// Marks the answer as one for which the command's exit code is 1. `"complete": false` and `"pending": true` are
@@ -190,6 +196,7 @@ fn perform(app: &Arc<App>, start: Start, work: Work) -> ApiResult<(Value, bool)>
         id,
         decisions: start.decisions,
         review: start.review,
+        is_confirmed: false,
         is_incomplete: false,
         guest: start.guest,
         space,

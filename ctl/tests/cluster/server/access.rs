@@ -15,7 +15,7 @@ const ROUTES: [(&str, bool, &str); 6] = [
         "viewer",
         true,
         "whoami sign_out status overview list_guests get_guest explain_guest guest_load list_events stream list_tasks \
-         get_task get_protection list_snapshots list_guest_volumes",
+         get_task get_protection list_snapshots list_guest_volumes list_backups",
     ),
     (
         "viewer",
@@ -29,7 +29,7 @@ const ROUTES: [(&str, bool, &str); 6] = [
         "confirm_task cancel_task start_guest stop_guest restart_guest shut_down_guest reboot_guest wake_guest \
          migrate_guest cancel_migration protect_guest take_snapshot delete_snapshot roll_back save_guest console \
          console_output export_volume diff_volume check_volume grow_volume set_copies move_copy list_images \
-         download_image delete_image",
+         download_image delete_image back_up_guest try_restore restore_backup",
     ),
     (
         "operator",
@@ -42,7 +42,7 @@ const ROUTES: [(&str, bool, &str); 6] = [
         "admin",
         false,
         "apply upgrade convert_disks reform replace_board renew_key finish_key remove_volume import_volume force_copy \
-         fetch_image",
+         fetch_image restore_backup_as",
     ),
 ];
 

@@ -1,11 +1,13 @@
 //! `hearth serve` against fake boards, as programs and browsers use it.
 
 mod access;
+mod backups;
 mod images;
 mod limits;
 mod notify;
 mod operations;
 mod page;
 mod rig;
+mod streaming;
 mod tasks;
 mod watching;

@@ -9,6 +9,7 @@ use cluster_proto::service::guest_agent::{GuestAgentReply, GuestAgentStatus};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
+use super::backups::{backed_up, site_with_repository};
 use super::rig::{CLUSTER, Site};
 use crate::NAMES;
 use crate::boards::{CONSOLE_OUTPUT, Migrations};
@@ -22,10 +23,14 @@ fn project() -> PathBuf {
 
 /// Runs a script, and carries out each order that it prints.
 fn drive(site: &mut Site, script: &str) {
+    browse(&site.link(), script, |order| obey(site, order));
+}
+
+fn browse(link: &str, script: &str, mut obey: impl FnMut(&[&str]) -> String) {
     let mut command = Command::new("node");
     command
         .arg(project().join("tests/page").join(script))
-        .args([&site.link(), MARKUP]);
+        .args([link, MARKUP]);
     let mut node = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -33,7 +38,7 @@ fn drive(site: &mut Site, script: &str) {
         .unwrap();
     let mut replies = node.stdin.take().unwrap();
     for order in BufReader::new(node.stdout.take().unwrap()).lines() {
-        let reply = obey(site, &order.unwrap().split(' ').collect::<Vec<_>>());
+        let reply = obey(&order.unwrap().split(' ').collect::<Vec<_>>());
         writeln!(replies, "{reply}").unwrap();
     }
     assert!(node.wait().unwrap().success(), "{script} has failed");
@@ -95,6 +100,14 @@ fn the_page_says_when_it_is_empty_or_out_of_date() {
     let mut site = Site::of(&CLUSTER[..CLUSTER.find("[[guest]]").unwrap()], &[]);
     site.well();
     drive(&mut site, "outages.js");
+}
+
+#[test]
+fn a_guest_is_backed_up_and_restored_beside_itself() {
+    let site = site_with_repository(&backed_up("schedule = 'manual', trial = 'never'"));
+    browse(&site.link(), "backups.js", |order| {
+        panic!("unknown order {order:?}")
+    });
 }
 
 #[test]

@@ -3,7 +3,8 @@
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
-use std::process::{Child, Stdio};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
@@ -63,8 +64,47 @@ pub fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-pub struct Site {
-    pub boards: Boards,
+/// The boards' disks at first.
+pub fn disks() -> Vec<Disk> {
+    let disk = |names: &&[&str]| {
+        let mut disk = Disk::default();
+        disk.pool = Some(Pool::default());
+        for name in *names {
+            let bytes = volume_bytes(name);
+            disk.volumes.insert(
+                name.to_string(),
+                Volume {
+                    bytes,
+                    ..Volume::default()
+                },
+            );
+        }
+        disk
+    };
+    VOLUMES.iter().map(disk).collect()
+}
+
+/// What a server needs of its boards.
+pub trait Fleet {
+    /// The folder with the configuration.
+    fn folder(&self) -> &Path;
+
+    /// `hearth` against these boards.
+    fn command(&self, arguments: &[&str]) -> Command;
+}
+
+impl Fleet for Boards {
+    fn folder(&self) -> &Path {
+        self.folder.path()
+    }
+
+    fn command(&self, arguments: &[&str]) -> Command {
+        self.command(arguments)
+    }
+}
+
+pub struct Site<B: Fleet = Boards> {
+    pub boards: B,
     pub server: Child,
     /// The server's host and port.
     pub address: String,
@@ -82,24 +122,15 @@ impl Site {
     pub fn of(configuration: &str, options: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let class = crate::data_safety::rig::write_files(folder.path());
-        let disk = |names: &&[&str]| {
-            let mut disk = Disk::default();
-            disk.pool = Some(Pool::default());
-            for name in *names {
-                let bytes = volume_bytes(name);
-                disk.volumes.insert(
-                    name.to_string(),
-                    Volume {
-                        bytes,
-                        ..Volume::default()
-                    },
-                );
-            }
-            disk
-        };
-        let disks = VOLUMES.iter().map(disk).collect();
-        let boards = Boards::with_disks(folder, configuration, &NAMES, disks, class);
+        let boards = Boards::with_disks(folder, configuration, &NAMES, disks(), class);
         boards.moves(Migrations::Done);
+        Self::serving(boards, options)
+    }
+}
+
+impl<B: Fleet> Site<B> {
+    /// Starts `hearth serve` with further `options`.
+    pub fn serving(boards: B, options: &[&str]) -> Self {
         let admin = create_token(&boards, "root", &["--role=admin"]);
         let (server, address) = serve(&boards, "127.0.0.1:0", options);
         Self {
@@ -139,15 +170,19 @@ impl Site {
 
     /// Runs `hearth token`, and returns what it prints.
     pub fn tokens(&self, words: &[&str]) -> String {
-        let output = hearth(self.boards.folder.path(), &[&["token"], words].concat());
+        let output = hearth(self.boards.folder(), &[&["token"], words].concat());
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    }
+
+    /// What a command prints with `--json`.
+    pub fn answer(&self, words: &[&str]) -> Value {
+        let output = self.boards.command(&[words, &["--json"]].concat()).output();
+        serde_json::from_slice(&output.unwrap().stdout).unwrap()
     }
 
     /// A link of `hearth web` to this server.
     pub fn link(&self) -> String {
-        let answer = self
-            .boards
-            .eventually(&["web", "--no-open"], |it| it["ok"] == true);
+        let answer = self.answer(&["web", "--no-open"]);
         answer["link"].as_str().unwrap().into()
     }
 
@@ -157,11 +192,11 @@ impl Site {
 
     /// What the server has logged.
     pub fn log(&self) -> String {
-        fs::read_to_string(self.boards.path("server.log")).unwrap()
+        fs::read_to_string(self.boards.folder().join("server.log")).unwrap()
     }
 }
 
-impl Drop for Site {
+impl<B: Fleet> Drop for Site<B> {
     fn drop(&mut self) {
         let _ = self.server.kill();
         let _ = self.server.wait();
@@ -174,25 +209,25 @@ impl Drop for Site {
     }
 }
 
-fn create_token(boards: &Boards, name: &str, options: &[&str]) -> String {
+fn create_token(boards: &impl Fleet, name: &str, options: &[&str]) -> String {
     let output = hearth(
-        boards.folder.path(),
+        boards.folder(),
         &[&["token", "create", name], options].concat(),
     );
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap().trim().into()
 }
 
-fn serve(boards: &Boards, address: &str, options: &[&str]) -> (Child, String) {
+fn serve(boards: &impl Fleet, address: &str, options: &[&str]) -> (Child, String) {
     let log = File::options()
         .create(true)
         .append(true)
-        .open(boards.path("server.log"));
+        .open(boards.folder().join("server.log"));
     let mut command =
         boards.command(&[&["serve", "--json", "--listen", address], options].concat());
     command
         .env("HEARTH_UEFI", "kernel")
-        .env("XDG_CACHE_HOME", boards.path("cache"));
+        .env("XDG_CACHE_HOME", boards.folder().join("cache"));
     let mut server = command
         .stdout(Stdio::piped())
         .stderr(log.unwrap())

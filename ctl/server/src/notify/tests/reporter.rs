@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use hearth_client::boards::health::Throttle;
 use hearth_client::events::EventRecord;
-use hearth_client::ids::{PhaseId, ReasonId, TroubleId};
-use hearth_client::status::ClusterStatus;
+use hearth_client::ids::{ManagerId, PhaseId, ReasonId, TroubleId};
+use hearth_client::status::{ClusterStatus, LastBackup, TrialId};
 use hearth_client::testing::Scene;
 
 use crate::encoding::to_json;
+use crate::notify::findings::Finding;
 use crate::notify::kind::{Kind, Severity};
 use crate::notify::message::Message;
 use crate::notify::reporter::{Observation, Reporter};
@@ -21,6 +22,7 @@ struct Site {
     reporter: Reporter,
     status: ClusterStatus,
     events: Vec<EventRecord>,
+    of_tasks: Vec<Finding>,
     is_reachable: bool,
 }
 
@@ -38,6 +40,7 @@ impl Site {
             reporter: Reporter::default(),
             status,
             events: Vec::new(),
+            of_tasks: Vec::new(),
             is_reachable: true,
         };
         site.troubles(&[]);
@@ -88,8 +91,9 @@ impl Site {
         let mut messages = Vec::new();
         for _ in 0..seconds {
             let events = std::mem::take(&mut self.events);
+            let of_tasks = std::mem::take(&mut self.of_tasks);
             let observation = match self.is_reachable {
-                true => Observation::Cluster(&self.status, &events),
+                true => Observation::Cluster(&self.status, &events, &of_tasks),
                 false => Observation::Unreachable("no board answers"),
             };
             messages.extend(self.reporter.observe(Duration::from_secs(1), observation));
@@ -195,7 +199,11 @@ fn every_trouble_that_lasts_is_reported_and_so_is_its_end() {
         for text in ["something of beta", "guest web: something", "something"] {
             let mut site = Site::new();
             site.troubles(&[(*id, text)]);
-            let message = site.one(6 * MINUTE);
+            let message = site.one(if *id == TroubleId::BackupOverdue {
+                2 * HOUR
+            } else {
+                6 * MINUTE
+            });
             assert!(
                 message.text.contains(text) && message.text.contains("What to do: "),
                 "{id}"
@@ -369,4 +377,56 @@ fn a_message_has_a_limit_however_much_is_wrong() {
     let message = site.one(30);
     assert_eq!(message.title, "g0 cannot run (and 499 more)");
     assert!(message.text.len() < 3_000 && message.text.contains("more: see `hearth status`"));
+}
+
+#[test]
+fn backups_that_fail_one_after_another_are_gathered() {
+    let mut site = Site::new();
+    let last = |failed, trial| LastBackup {
+        schedule: Some("03:00".into()),
+        time: Some(1),
+        failed,
+        overdue: false,
+        trial_time: Some(1),
+        trial: Some(trial),
+        trial_passed: None,
+    };
+    site.status.guests[0].last_backup = Some(last(Some(2), TrialId::Passed));
+    site.none(1);
+    site.of_tasks
+        .push(Finding::backup_failed("web").because("the repository is full"));
+    let text = site.one(10 * MINUTE).text;
+    assert!(
+        text.starts_with("- the last backup of web has failed: the repository is full\n"),
+        "{text}"
+    );
+    for guest in 1..3 {
+        site.status.guests[guest].last_backup = Some(last(Some(2), TrialId::Passed));
+        site.none(10 * MINUTE);
+    }
+    assert_eq!(site.titles(3 * HOUR), ["db was not backed up (and 1 more)"]);
+
+    site.status
+        .guests
+        .iter_mut()
+        .for_each(|it| it.last_backup = Some(last(None, TrialId::Passed)));
+    assert_eq!(site.one(HOUR).kind, Kind::Resolved);
+    site.status.guests[0].last_backup = Some(last(None, TrialId::Skipped));
+    assert_eq!(site.titles(2 * HOUR), ["web has had no trial restore"]);
+    site.status.guests[1].last_backup = Some(last(None, TrialId::Failed));
+    assert_eq!(site.titles(HOUR), ["db has failed its trial restore"]);
+}
+
+#[test]
+fn the_guest_of_a_trial_may_crash() {
+    let mut site = Site::new();
+    (
+        site.status.guests[0].manager,
+        site.status.guests[0].failures,
+    ) = (ManagerId::Trial, 9);
+    site.troubles(&[(TroubleId::Starting, "guest web: starting on alpha")]);
+    for _ in 0..5 {
+        site.event("left", ReasonId::Crashed, "alpha", Some("web"));
+        site.none(2 * MINUTE);
+    }
 }

@@ -1,0 +1,85 @@
+// A guest's backups: how they are going, and the way back to one.
+import { perform } from "../actions.js";
+import { path } from "../api.js";
+import { backupCondition, size, time } from "../format.js";
+import { taskRevision, useResource } from "../hooks.js";
+import { html } from "../html.js";
+import { Action, Badge, Card, Empty, Facts, Input, NAME_INPUT, Sentence, Table, loaded } from "../parts/basics.js";
+import { Prompt } from "../parts/dialog.js";
+import { isAdmin, isOperator } from "../store.js";
+
+/** @typedef {import("../parts/dialog.js").Fields} Fields */
+
+/** @type {Record<Api<"TrialId">, import("../format.js").Condition>} */
+const TRIALS = {
+  passed: { label: "Booted", tone: "good" },
+  failed: { label: "Failed", tone: "bad" },
+  skipped: { label: "Skipped", tone: "warn" },
+  unknown: { label: "Unknown", tone: "idle" },
+};
+
+/** @param {number | null | undefined} unixS */
+const when = (unixS) => (unixS ? time(unixS * 1_000) : "never");
+
+/** @param {{ guest: Guest }} props */
+export function GuestBackups({ guest }) {
+  const last = guest.last_backup;
+  if (!last) {
+    const advice = guest.group
+      ? "Its group makes it anew when it is needed."
+      : "`[backup]` in the configuration names the repository, and `hearth backup init` creates it.";
+    return html`<section class="card"><${Empty} icon="shield" title="This guest is not backed up">
+      <p><${Sentence} text=${advice} /></p>
+    <//></section>`;
+  }
+  const base = path`/guests/${guest.name}/backups`;
+  const tools = isOperator() && last.schedule && html`
+    <${Action} disabled=${!last.time} onClick=${() => perform("POST", `${base}/trial`)}>Try a restore<//>
+    <${Action} kind="primary" onClick=${() => perform("POST", base)}>Back up now<//>`;
+  const dated = (/** @type {import("../format.js").Condition} */ condition, /** @type {string} */ text) =>
+    html`<div class="row"><${Badge} ...${condition} />${text}</div>`;
+  return html`
+    <${Card} title="Last backup" tools=${tools}>
+      <${Facts} rows=${[
+        ["Last good backup", dated(backupCondition(last), when(last.time))],
+        !!last.failed && ["Last failure", when(last.failed)],
+        ["Last tried restore", last.trial ? dated(TRIALS[last.trial], when(last.trial_time)) : "never"],
+        !!last.trial && last.trial !== "passed" && ["Last one that booted", when(last.trial_passed)],
+        ["Schedule", last.schedule ?? "none in the server's configuration"],
+      ]} />
+    <//>
+    <${Backups} name=${guest.name} newest=${last.time} />`;
+}
+
+/** @param {{ name: string, newest?: number | null }} props */
+function Backups({ name, newest }) {
+  const base = path`/guests/${name}/backups`;
+  /** @type {import("../hooks.js").Resource<Api<"BackupList">>} */
+  const list = useResource(base, { revision: `${taskRevision()} ${newest}` });
+  const row = (/** @type {Api<"Backup">} */ backup, /** @type {number} */ series) => {
+    const { id, number } = backup;
+    return html`<tr key=${id}>
+      <th scope="row">${number}${backup.series !== series && html` <small>of an earlier ${name}</small>`}</th>
+      <td>${when(backup.time)}</td>
+      <td>${size(backup.data_bytes)}</td>
+      <td>${backup.frozen ? "frozen" : "not frozen"}</td>
+      <td>${isOperator() && html`<div class="buttons">
+        ${isAdmin() && html`<${Prompt} kind="small" label="Restore beside" verb="Restore"
+          title="Restore backup ${number} as a new guest"
+          onSubmit=${(/** @type {Fields} */ fields) => perform("POST", `${base}/restore-as`, { ...fields, number })}>
+          <p>The new guest gets addresses of its own, and ${name} keeps running.</p>
+          <${Input} label="Name of the new guest" name="name" ...${NAME_INPUT} />
+        <//>`}
+        <${Action} kind="small risky" label="Restore backup ${number}"
+          onClick=${() => perform("POST", `${base}/restore`, { number })}>Restore<//>
+      </div>`}</td>
+    </tr>`;
+  };
+  return html`<${Card} title="Backups">
+    ${loaded(list, ({ backups }) => backups.length === 0
+      ? html`<p class="muted">None yet.</p>`
+      : html`<${Table} label="Backups" columns=${["Number", "Taken", "Data", "File systems", ""]}>
+        ${[...backups].reverse().map((backup, _, [latest]) => row(backup, latest.series))}
+      <//>`)}
+  <//>`;
+}

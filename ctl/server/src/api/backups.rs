@@ -1,0 +1,183 @@
+//! A guest's backups. The repositories are those of the server's configuration, and no request can name another.
+
+use std::net::Ipv4Addr;
+
+use axum::body::Body;
+use axum::http::StatusCode;
+use axum::response::Response;
+use hearth_client::backup::{
+    BackedUp, BackupList, BackupRequest, RestoreRequest, Restored, Selection, Store, TrialRequest,
+    TrialResult, Tried, plan_backup, plan_restore,
+};
+use hearth_client::{CancelToken, Code, Environment, LossKind, Planned};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tokio::time::timeout;
+
+use crate::access::Access::{Cluster, Guest};
+use crate::access::Role::{Admin, Operator, Viewer};
+use crate::error::ApiResult;
+use crate::http::{Call, Content, NoQuery, Route, blocking, json_response, schema_of};
+use crate::limits::{LISTING_TIMEOUT, QUERY_QUEUE_TIMEOUT};
+use crate::tasks::Job;
+
+/// Asks for a backup of one guest.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BackUp {
+    pub guest: String,
+    /// Read everything from the boards, and not only what has changed.
+    #[serde(default)]
+    pub full: bool,
+}
+
+/// Asks to return a guest to a backup.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct RestoreInPlace {
+    guest: String,
+    /// The backup's number; by default the newest.
+    number: Option<u32>,
+    /// Do not start it.
+    #[serde(default)]
+    stopped: bool,
+}
+
+/// Asks to make a new guest from a backup.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct RestoreBeside {
+    guest: String,
+    /// The new guest's name.
+    name: String,
+    /// The backup's number; by default the newest.
+    number: Option<u32>,
+    /// What replaces the original's IPv4 addresses; by default the next free ones.
+    #[serde(default)]
+    addresses: Vec<Ipv4Addr>,
+    /// Do not start it.
+    #[serde(default)]
+    stopped: bool,
+}
+
+pub fn routes() -> Vec<Route> {
+    vec![
+        Route::new("list_backups", "GET /guests/{guest}/backups", Guest(Viewer), list)
+            .summary("List a guest's backups")
+            .description("It reads the repositories, so it also works for a deleted guest, and without the boards.")
+            .returning(Content::Json(schema_of::<BackupList>)),
+        Route::task("back_up_guest", "POST /guests/{guest}/backups", Guest(Operator), back_up)
+            .summary("Back up {guest}"),
+        Route::task("try_restore", "POST /guests/{guest}/backups/trial", Guest(Operator), try_restore)
+            .summary("Try a restore of {guest}")
+            .description("The task is `incomplete` if the backup does not boot, or the trial is skipped."),
+        Route::task("restore_backup", "POST /guests/{guest}/backups/restore", Guest(Operator), restore_in_place)
+            .summary("Restore {guest} from a backup")
+            .description("It takes an admin if the guest has to be created again, as after it was deleted."),
+        Route::task("restore_backup_as", "POST /guests/{guest}/backups/restore-as", Cluster(Admin), restore_beside)
+            .summary("Restore a backup of {guest} as {name}"),
+    ]
+}
+
+/// A repository that hangs takes none of the slots of requests that ask the boards.
+async fn list(call: Call, _: Body) -> ApiResult<Response> {
+    call.query::<NoQuery>()?;
+    let slot = timeout(
+        QUERY_QUEUE_TIMEOUT,
+        call.app.listing_slots.clone().acquire_owned(),
+    )
+    .await;
+    let slot =
+        slot.map_err(|_| Code::Busy.error("too many requests wait for the repository: try again"))?;
+    let (connector, ending) = (&call.app.connector, CancelOnDrop::default());
+    let store = Store {
+        config: connector.outline(|it| it.backup.clone()),
+        cluster: Some(connector.cluster_name()),
+        environment: Environment {
+            cancel: ending.0.clone(),
+            ..connector.environment().clone()
+        },
+    };
+    let listing = blocking(move || {
+        let _slot = slot;
+        Ok(store.list(Some(call.name("guest")))?)
+    });
+    let list = timeout(LISTING_TIMEOUT, listing).await.map_err(|_| {
+        Code::Timeout.error(
+            "the repository has not answered in time: try `hearth backup list` on the server",
+        )
+    })??;
+    Ok(json_response(StatusCode::OK, &list))
+}
+
+/// Ends restic when its request has timed out or was broken off.
+#[derive(Default)]
+struct CancelOnDrop(CancelToken);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
+}
+
+/// The task fails with the guest's backup. It is only incomplete if that of the site's configuration fails.
+pub fn back_up(job: &mut Job, BackUp { guest, full }: BackUp) -> ApiResult<BackedUp> {
+    let request = BackupRequest {
+        guests: vec![guest.clone()],
+        full,
+    };
+    let plan = plan_backup(&mut job.client, &request)?;
+    let mut answer = job.run(plan)?;
+    if let Some(error) = answer.failed.remove(&guest) {
+        return Err(error.into());
+    }
+    job.incomplete_if(!answer.failed.is_empty());
+    Ok(answer)
+}
+
+pub fn try_restore(job: &mut Job, request: TrialRequest) -> ApiResult<Tried> {
+    let tried = job.run(Planned::lossless(request))?;
+    job.incomplete_if(tried.result != TrialResult::Passed);
+    Ok(tried)
+}
+
+fn restore_in_place(job: &mut Job, request: RestoreInPlace) -> ApiResult<Restored> {
+    let request = RestoreRequest {
+        guest: request.guest,
+        backup: numbered(request.number),
+        stopped: request.stopped,
+        ..RestoreRequest::default()
+    };
+    restore(job, &request)
+}
+
+fn restore_beside(job: &mut Job, request: RestoreBeside) -> ApiResult<Restored> {
+    let request = RestoreRequest {
+        guest: request.guest,
+        backup: numbered(request.number),
+        name: Some(request.name),
+        addresses: request.addresses,
+        stopped: request.stopped,
+        from_cluster: None,
+    };
+    restore(job, &request)
+}
+
+fn numbered(number: Option<u32>) -> Selection {
+    Selection {
+        number,
+        before: None,
+    }
+}
+
+fn restore(job: &mut Job, request: &RestoreRequest) -> ApiResult<Restored> {
+    let plan = plan_restore(&mut job.client, request)?;
+    // Anything but a rollback creates a guest, with whatever trunks and volumes the backup describes.
+    if plan.destroys.iter().all(|it| it.kind != LossKind::Rollback) {
+        job.who
+            .require(Admin, "a restore that creates the guest again")?;
+    }
+    let restored = job.run(plan)?;
+    job.incomplete_if(restored.guests.iter().any(|it| it.pending));
+    Ok(restored)
+}
