@@ -331,6 +331,14 @@ tests:
         eval_time: 69m
       - { expr: *firing, eval_time: 70m, exp_samples: [{ value: 1 }] }
 
+  - interval: 1m
+    input_series:
+      - { series: 'hearth_cluster_troubles{cluster="home",kind="shutting_down"}', values: 0+0x9 1+0x80 }
+    promql_expr_test:
+      - expr: &firing 'count(ALERTS{alertstate="firing", alertname="HearthShuttingDown"})'
+        eval_time: 24m
+      - { expr: *firing, eval_time: 25m, exp_samples: [{ value: 1 }] }
+
   # An alert names its subject and says what to do. A trouble that has its own alert keeps the general one quiet.
   - interval: 1m
     input_series:

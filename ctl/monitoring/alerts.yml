@@ -81,6 +81,15 @@ groups:
           description: >-
             Guests of a disarmed board are not restarted if it fails. Run `hearth arm` when the maintenance is over.
 
+      - alert: HearthShuttingDown
+        expr: hearth_cluster_troubles{kind="shutting_down"} > 0
+        for: 15m
+        labels: { severity: warning, trouble: shutting_down }
+        annotations:
+          summary: The shutdown of cluster {{ $labels.cluster }} does not finish
+          description: >-
+            No guest is started meanwhile. `hearth status` says how far it is, and how to call it off.
+
       - alert: HearthNoSpareCapacity
         expr: hearth_cluster_spare_capacity == 0
         for: 30m

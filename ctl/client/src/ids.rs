@@ -205,6 +205,7 @@ identifiers! {
         AwaitingPlacement = "awaiting_placement",
         Unplaceable = "unplaceable",
         BackupOverdue = "backup_overdue",
+        ShuttingDown = "shutting_down",
     }
 }
 

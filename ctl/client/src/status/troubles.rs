@@ -10,14 +10,15 @@ use crate::guests::trouble::Trouble;
 use crate::ids::{BoardState, TroubleId};
 use crate::replicas::only_copy_note;
 use crate::services::ServiceStatus;
-use crate::{ClusterView, words};
+use crate::{ClusterView, power, words};
 
 /// A smaller difference between two clocks is not worth a note.
 const MAX_CLOCK_SKEW_MS: u64 = 5_000;
 
 /// What is wrong with a cluster, the gravest first.
 pub(super) fn troubles(status: &ClusterStatus, view: &ClusterView) -> Vec<Trouble> {
-    let mut troubles = Vec::new();
+    let shutdown = power::status_line(view).map(|it| TroubleId::ShuttingDown.with(it));
+    let mut troubles = Vec::from_iter(shutdown);
     let Quorum {
         voters,
         present,

@@ -15,6 +15,7 @@ const MANAGERS = {
   command: "A command",
   kubernetes: "Kubernetes",
   group: "A group",
+  trial: "A tried restore",
   unknown: "–",
 };
 

@@ -12,7 +12,8 @@ use crate::host::LabBoard;
 use crate::notify::TargetStatus;
 
 /// The troubles whose sentences name no guest, unless they begin with one.
-const CLUSTER_TROUBLES: [TroubleId; 9] = [
+const CLUSTER_TROUBLES: [TroubleId; 10] = [
+    TroubleId::ShuttingDown,
     TroubleId::NotFounded,
     TroubleId::NoLeader,
     TroubleId::QuorumAtRisk,

@@ -165,6 +165,10 @@ fn is_of_trial(finding: &Finding, status: &ClusterStatus) -> bool {
     trials.any(|it| Some(&it.name) == finding.guest.as_ref())
 }
 
+fn shutting_down(text: &str) -> Finding {
+    Finding::new(Kind::ShuttingDown, "", "the cluster is shutting down", text)
+}
+
 fn crashing(guest: &str, text: String) -> Finding {
     Finding::of_guest(Kind::GuestCrashing, guest, "keeps crashing", text)
 }
@@ -194,6 +198,7 @@ fn of_trouble(status: &ClusterStatus, id: TroubleId, text: &str) -> Option<Findi
     Some(match (id, board) {
         // The board's row has them with their kinds.
         (TroubleId::BoardAlert, _) => return None,
+        (TroubleId::ShuttingDown, _) => shutting_down(text),
         (TroubleId::BoardSilent, Some(board)) => {
             let lost = Finding::of_board(Kind::BoardLost, &board.name, "was lost", text);
             // An upgrade drains a board before it restarts it.
@@ -314,6 +319,7 @@ pub fn in_event(event: &EventRecord, status: &ClusterStatus) -> Option<Finding> 
                 ..crashing(guest, text).with_grace(Duration::MAX)
             }
         }
+        ("clusterstopping", ..) => shutting_down(&event.text),
         ("founded", ..) if reason == ReasonId::Rebooted => Finding::new(
             Kind::ClusterRestarted,
             "",

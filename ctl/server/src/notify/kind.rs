@@ -47,6 +47,8 @@ pub enum Severity {
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "NotificationKind")]
 pub enum Kind {
+    /// `hearth shutdown` has begun.
+    ShuttingDown,
     /// The server cannot reach the cluster.
     Unreachable,
     /// The cluster has no leader, or has not formed.
@@ -103,7 +105,8 @@ impl Kind {
     pub fn severity(self) -> Severity {
         match self {
             Self::Resolved | Self::Well | Self::Test => Severity::Info,
-            _ if self <= Self::ServiceDown && self != Self::GuestFailedOver => Severity::Critical,
+            Self::ShuttingDown | Self::GuestFailedOver => Severity::Warning,
+            _ if self <= Self::ServiceDown => Severity::Critical,
             _ => Severity::Warning,
         }
     }
@@ -172,6 +175,9 @@ impl Kind {
     /// What to do. `{board}` and `{guest}` stand for the names.
     pub fn advice(self) -> &'static str {
         match self {
+            Self::ShuttingDown => {
+                "nothing, if this is intended. The guests start again when the boards do."
+            }
             Self::Unreachable => {
                 "check the boards' power, the switch, and the network of the server's machine. Guests do not depend on \
                  the server, and may still run."

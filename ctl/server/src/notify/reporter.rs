@@ -100,9 +100,11 @@ impl Entry {
     }
 }
 
-/// Whether `effect` is no news to somebody who knows of `cause`. An outage always is.
+/// Whether `effect` is no news to somebody who knows of `cause`. An outage is news, except in a shutdown.
 fn explains(cause: &Finding, effect: &Finding) -> bool {
     match effect.kind {
+        Kind::ShuttingDown | Kind::BoardFailure | Kind::Damage | Kind::GuestCrashing => false,
+        kind if cause.kind == Kind::ShuttingDown => kind <= Kind::NotWell,
         Kind::Degraded | Kind::Network => cause.kind.is_widespread(),
         Kind::GuestFailedOver => cause.kind.is_widespread() && effect.board.is_none(),
         Kind::NotWell => {

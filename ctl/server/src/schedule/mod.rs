@@ -53,9 +53,12 @@ pub fn start(app: &Arc<App>, stop: &CancelToken) -> io::Result<()> {
     })
 }
 
-/// Nothing is due while the cluster could not record it.
+/// Nothing is due while the cluster could not record it, or is shutting down.
 fn next(app: &App, agenda: &mut Agenda) -> Option<Chore> {
-    let view = app.monitor.view().filter(|it| it.leader.is_some())?;
+    let view = app
+        .monitor
+        .view()
+        .filter(|it| it.leader.is_some() && !it.state.is_shutting_down())?;
     let environment = app.connector.environment();
     let config = app.connector.outline(|it| it.backup.clone());
     let due = due(

@@ -430,3 +430,21 @@ fn the_guest_of_a_trial_may_crash() {
         site.none(2 * MINUTE);
     }
 }
+
+#[test]
+fn a_shutdown_is_one_message_and_so_is_the_return_from_it() {
+    let mut site = Site::new();
+    site.troubles(&[
+        (TroubleId::ShuttingDown, "the guests are being shut down"),
+        (TroubleId::ServiceDown, "service www: no healthy back end"),
+    ]);
+    assert_eq!(site.titles(3 * MINUTE), ["the cluster is shutting down"]);
+    site.is_reachable = false;
+    site.none(HOUR);
+    site.restart();
+    site.is_reachable = true;
+    site.lose_beta();
+    site.none(10);
+    site.heal();
+    assert_eq!(site.one(HOUR).kind, Kind::Well);
+}
