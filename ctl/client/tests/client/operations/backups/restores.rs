@@ -280,7 +280,10 @@ fn a_site_that_is_restored_in_place_is_not_rolled_back_a_second_time() {
     site.run(&[]).unwrap();
     // The cluster was founded again from the same files, with new volumes.
     for (board, name) in [(ALPHA, "data"), (BETA, "data"), (GAMMA, "store")] {
-        site.rig.put(board, name, "anew", 13);
+        site.rig.write(&[board], name, "anew");
+        site.rig.disk(board, |it| {
+            it.volumes.get_mut(name).unwrap().snapshots.clear()
+        });
     }
     for guest in [DB, FILES] {
         let record = BackupRecord::NONE;
