@@ -285,10 +285,8 @@ fn read_policy(
     let schedule = schedule.map(|it| it.value);
     let keep = read_retention(&mut keys, inherited.map(|it| it.keep));
     let trial = read_trial(&mut keys, inherited.map(|it| &it.trial));
-    keys.refuse(
-        "password",
-        "put the password into a file of its own, and name that with `password_file`",
-    );
+    let help = "put the password into a file of its own, and name that with `password_file`";
+    keys.without_quoting("password", |it| it.refuse("password", help));
     keys.finish();
     let nightly = Schedule::At {
         weekday: None,
@@ -313,7 +311,10 @@ fn read_repository(
         keys.require("repository", EXAMPLE);
     }
     let location = keys.text("repository", EXAMPLE);
-    let location = location.map(|it| keys.checked(it.span, repository_location(it.value, folder)));
+    let location = location.map(|it| {
+        let checked = repository_location(it.value, folder);
+        keys.without_quoting("repository", |keys| keys.checked(it.span, checked))
+    });
     let mut file = |key| Some(folder.join(keys.text(key, &format!("{key} = \"FILE\""))?.value));
     let (password_file, environment_file) = (file("password_file"), file("environment_file"));
     Some(RepositoryConfig {

@@ -200,6 +200,20 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         }
     }
 
+    /// Runs `read` on a key that may hold a secret by mistake. Its problems name the key instead of quoting the line,
+    /// since they reach logs.
+    pub fn without_quoting<T>(&mut self, key: &str, read: impl FnOnce(&mut Self) -> T) -> T {
+        let earlier = self.problems.len();
+        let value = read(self);
+        for problem in &mut self.problems[earlier..] {
+            problem.span = None;
+            if !problem.message.contains(&format!("`{key}`")) {
+                problem.message = format!("`{key}` in {}: {}", self.what, problem.message);
+            }
+        }
+        value
+    }
+
     /// Accepts `key`, which is read elsewhere.
     pub fn skip(&mut self, key: &'static str) {
         self.get(key);

@@ -133,7 +133,7 @@ fn read_channel(keys: &mut Keys<'_, '_, '_>, folder: &Path) -> Option<Channel> {
     for (key, file) in [("url", "url_file"), ("token", "token_file")] {
         let help =
             format!("it is a secret: put it into a file of its own, and name that with `{file}`");
-        keys.refuse(key, &help);
+        keys.without_quoting(key, |it| it.refuse(key, &help));
     }
     keys.require("kind", EXAMPLE);
     let kind = keys.text("kind", EXAMPLE)?;
@@ -164,7 +164,9 @@ fn read_channel(keys: &mut Keys<'_, '_, '_>, folder: &Path) -> Option<Channel> {
 fn read_endpoint(keys: &mut Keys<'_, '_, '_>, folder: &Path) -> Option<Endpoint> {
     keys.require("url_file", "url_file = \"phone.url\"");
     let mut file = |key| {
-        let path = keys.parsed(key, &format!("{key} = \"FILE\""), parse_path)?;
+        let path = keys.without_quoting(key, |it| {
+            it.parsed(key, &format!("{key} = \"FILE\""), parse_path)
+        })?;
         Some(folder.join(path.value))
     };
     let (url_file, token_file) = (file("url_file"), file("token_file"));
@@ -264,6 +266,20 @@ mod tests {
             matches!(&targets[1].channel, Channel::Mail(it) if it.sendmail == Path::new(DEFAULT_SENDMAIL))
         );
         assert!(matches!(targets[2].channel, Channel::Heartbeat(it, _) if it.as_secs() == 60));
+    }
+
+    #[test]
+    fn a_line_with_a_secret_is_not_quoted() {
+        for key in ["url", "token", "url_file", "token_file"] {
+            let text = format!("kind = 'slack'\n{key} = 'https://h/SECRET'");
+            let (table, mut problems) = (DeTable::parse(&text).unwrap(), Vec::new());
+            read_channel(
+                &mut Keys::new(table.get_ref(), 0..0, "[[notify]]", &mut problems),
+                Path::new("."),
+            );
+            let is_named = |it: &Problem| it.span.is_none() && it.message.contains(key);
+            assert!(problems.iter().any(is_named), "{problems:?}");
+        }
     }
 
     #[test]

@@ -35,6 +35,8 @@ pub struct Courier {
     timeout: Duration,
     /// The failures in a row, and the reason for the last.
     failures: Mutex<Option<(u32, String)>>,
+    /// The last notification that the target has taken. A full disk may keep that from being recorded.
+    delivered: Mutex<Option<i64>>,
 }
 
 impl Courier {
@@ -43,6 +45,7 @@ impl Courier {
             target,
             timeout,
             failures: Mutex::default(),
+            delivered: Mutex::default(),
         }
     }
 
@@ -59,7 +62,12 @@ impl Courier {
                 let Some((id, notification)) = outbox.next(name)? else {
                     return Ok(PACE);
                 };
-                let outcome = send(channel, &notification, self.timeout);
+                let mut delivered = lock(&self.delivered);
+                let outcome = match *delivered == Some(id) {
+                    true => Ok(()),
+                    false => send(channel, &notification, self.timeout),
+                };
+                *delivered = outcome.is_ok().then_some(id);
                 outbox.record_attempt(id, outcome.as_ref().err())?;
                 (outcome, PACE)
             }

@@ -127,6 +127,12 @@ impl Outbox {
             .pop())
     }
 
+    /// The number of the last notification that was queued for `target`.
+    pub fn newest(&self, target: &str) -> Result<Option<i64>> {
+        let sql = "SELECT id FROM deliveries WHERE target = ? ORDER BY id DESC LIMIT 1";
+        Ok(self.0.rows(sql, [target], |row| row.get(0))?.pop())
+    }
+
     pub fn record_attempt(&self, id: i64, failure: Option<&Undelivered>) -> Result<()> {
         let sql =
             "UPDATE deliveries SET attempts = attempts + 1, refusals = refusals + ?3, trouble = ?2,

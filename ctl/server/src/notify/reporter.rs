@@ -270,6 +270,10 @@ impl Reporter {
                 // A failover waits for the next message.
                 Stage::Explained if entry.finding.kind.is_momentary() => {}
                 Stage::InGrace | Stage::Explained if has_ended => return false,
+                // What outlasts its cause is trouble of its own.
+                Stage::Explained if causes.is_empty() && entry.is_present() => {
+                    (entry.stage, entry.present_for) = (Stage::InGrace, Duration::ZERO);
+                }
                 Stage::Reported if has_ended => entry.stage = Stage::Over,
                 _ => {}
             }

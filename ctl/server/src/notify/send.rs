@@ -108,7 +108,7 @@ pub fn fetch(endpoint: &Endpoint, request: &Request, timeout: Duration) -> Resul
 
 /// The request in the syntax of `curl --config`.
 fn curl_options(endpoint: &Endpoint, request: &Request) -> Result<String, String> {
-    let url = read_secret(&endpoint.url_file)?;
+    let url = read_secret("url_file", &endpoint.url_file)?;
     if !url.starts_with("https://") && !url.starts_with("http://") {
         let path = endpoint.url_file.display();
         return Err(format!(
@@ -118,7 +118,7 @@ fn curl_options(endpoint: &Endpoint, request: &Request) -> Result<String, String
     let token = endpoint
         .token_file
         .as_deref()
-        .map(read_secret)
+        .map(|it| read_secret("token_file", it))
         .transpose()?;
     let authorization = token.map(|it| format!("Authorization: Bearer {it}"));
     let mut options = String::new();
@@ -144,11 +144,12 @@ fn curl_options(endpoint: &Endpoint, request: &Request) -> Result<String, String
 }
 
 /// The one word in a file. It is read for each request, so a change needs no restart.
-fn read_secret(path: &Path) -> Result<String, String> {
+fn read_secret(key: &str, path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = File::open(path)
         .and_then(|it| it.take(MAX_SECRET_BYTES as u64 + 1).read_to_end(&mut bytes));
-    read.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    // The path is not repeated: it may be the secret itself, written there by mistake.
+    read.map_err(|error| format!("cannot read the file that `{key}` names: {error}"))?;
     let word = bytes.trim_ascii();
     if word.is_empty() || bytes.len() > MAX_SECRET_BYTES || !word.iter().all(u8::is_ascii_graphic) {
         return Err(format!(

@@ -136,7 +136,8 @@ impl Watcher {
         };
         let before = progress.reporter.fingerprint();
         let messages = progress.reporter.observe(elapsed, observation);
-        if messages.is_empty() && progress.reporter.fingerprint() == before {
+        // Events that are not stored as seen would be news again after a restart.
+        if messages.is_empty() && records.is_empty() && progress.reporter.fingerprint() == before {
             return Ok(());
         }
         let lab = self.app.connector.environment().network_name();
@@ -171,9 +172,12 @@ fn start_courier(app: &Arc<App>, target: NotifyTarget) -> Result<Arc<Courier>> {
     let courier = Arc::new(Courier::new(target, DELIVERY_TIMEOUT));
     let (app, listed) = (app.clone(), Arc::downgrade(&courier));
     let work = move || {
-        let mut due = Instant::now();
+        let (mut due, mut newest) = (Instant::now(), None);
         while let Some(courier) = listed.upgrade() {
-            if Instant::now() >= due {
+            // A new message does not wait for the pause that an old one has earned.
+            let queued = app.outbox.newest(&courier.target.name).unwrap_or(newest);
+            if Instant::now() >= due || queued != newest {
+                newest = queued;
                 let pause = courier.attempt(&app.outbox, |line| app.log(line));
                 due = Instant::now()
                     + pause

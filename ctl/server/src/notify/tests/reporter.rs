@@ -190,6 +190,17 @@ fn an_outage_is_news_while_a_board_is_lost() {
 }
 
 #[test]
+fn an_effect_that_outlasts_its_cause_is_reported() {
+    let mut site = Site::new();
+    site.lose_beta();
+    site.one(HOUR);
+    site.heal();
+    site.troubles(&[(TroubleId::QuorumAtRisk, "2 of 3 voters are there")]);
+    let kinds: Vec<_> = site.run(HOUR).iter().map(|it| it.kind).collect();
+    assert_eq!(kinds, [Kind::Resolved, Kind::Degraded]);
+}
+
+#[test]
 fn every_trouble_that_lasts_is_reported_and_so_is_its_end() {
     // The status lists an alert in its board's row as well, and that is what is read.
     for id in TroubleId::ALL
