@@ -4,6 +4,7 @@ mod addresses;
 mod announcers;
 mod backends;
 mod groups;
+mod power;
 mod rolls;
 mod snapshots;
 mod spreading;

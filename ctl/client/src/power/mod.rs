@@ -88,7 +88,11 @@ pub fn plan_shutdown(
     });
     let wake_after_s = wake_after_s.transpose()?;
     let view = client.view()?;
-    require_services(&view, "shutdowns of the whole cluster")?;
+    match require_services(&view, "shutdowns of the whole cluster") {
+        // A battery does not wait for a board that is down. The others may have heard its release, and refuse if not.
+        Err(error) if error.code == Code::Unreachable => {}
+        checked => checked?,
+    }
     check_not_halting(&view)?;
     if view.leader.is_none() {
         return Err(Code::NoLeader.error(

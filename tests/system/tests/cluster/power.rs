@@ -10,21 +10,25 @@ use hearth_client::power::ClusterShutdownReport;
 use system::cluster::BOARDS;
 use system::console::Console;
 use system::replicas::GUEST;
-use system::{Cluster, Guest, Package, paths, uefi};
+use system::{Cluster, Guest, Package, paths, seed, uefi};
 
 const PRESSED: &str = "hearth-guest: the power button was pressed";
 const OFF: &str = "the board turns itself off";
 /// Where distributions keep NUT's daemons and drivers. Debian's `/usr/sbin` has wrappers that obey `/etc/nut`.
 const NUT_FOLDERS: [&str; 4] = ["/usr/lib/nut", "/usr/libexec/nut", "/usr/sbin", "/usr/bin"];
+/// NUT 2.8.0 ignores `NUT_PIDPATH` for this file, and `upsmon` does not start beside the process that it names.
+const UPSMON_PID: &str = "/run/nut/upsmon.pid";
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A guest that handles its power button, has a replicated volume, and has written to it without a flush.
+/// A guest that handles its power button, has a replicated volume, and has written to it.
 fn start(test: &str) -> Cluster {
     let image = format!("image = {:?}", uefi::small_disk());
     let guest = Guest::uefi(GUEST, 13)
         .volume_on_two("data")
         .key_of_device(&image);
-    let cluster = Cluster::with_empty_disks(test, Package::of([guest]), "memory = 512");
+    // An idle board drives its interrupt controller outside the core loop.
+    let lab = format!("memory = 512\ngic = {}", 2 + seed() % 2);
+    let cluster = Cluster::with_empty_disks(test, Package::of([guest]), &lab);
     let mut shell = Console::of_shell(&cluster, GUEST);
     cluster.is_in_sync();
     shell.run(
@@ -77,6 +81,9 @@ impl Drop for Daemon {
     fn drop(&mut self) {
         // `upsmon` has ended by itself if all went well.
         let _ = self.0.kill().and_then(|()| self.0.wait());
+        if fs::read_to_string(UPSMON_PID).is_ok_and(|it| it.trim() == self.0.id().to_string()) {
+            let _ = fs::remove_file(UPSMON_PID);
+        }
     }
 }
 
@@ -131,6 +138,9 @@ fn a_ups_that_runs_low_ends_the_cluster_cleanly() {
     else {
         return eprintln!("skipped: NUT is not installed (Debian's nut-server and nut-client)");
     };
+    if Path::new(UPSMON_PID).exists() {
+        return eprintln!("skipped: this machine runs an upsmon of its own ({UPSMON_PID})");
+    }
     let cluster = &start("power_nut");
     // The path of the driver's socket has to be short.
     let folder = &std::env::temp_dir().join(format!("hearth-nut-{}", std::process::id()));
