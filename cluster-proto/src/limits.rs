@@ -182,7 +182,8 @@ pub const SHUTDOWN_GRACE_S: u16 = 120;
 pub const SHUTDOWN_TIMEOUT_MAX_S: u16 = 6 * 60 * 60;
 /// The longest that boards idle after a shutdown of the cluster before they reboot, in seconds.
 pub const WAKE_AFTER_MAX_S: u32 = 24 * 60 * 60;
-/// How long a board stays in a cluster that is halting. Meanwhile the other boards and the tool learn of that.
+/// How long a board stays in a cluster that is halting, with the default lease. Meanwhile the other boards and the
+/// tool learn of that.
 pub const HALT_DELAY: Span = Span::millis(2_000);
 /// How long a guest waits for those that it starts after.
 pub const DEPENDENCY_TIMEOUT: Span = Span::millis(120_000);

@@ -33,15 +33,26 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Starts or stops the [`HALT_DELAY`]. This runs with each heartbeat.
     pub(super) fn poll_halt(&mut self) {
         self.halt_at = match self.cluster_state.must_halt(self.board, self.incarnation) {
-            true => self.halt_at.or(Some(self.now.after(HALT_DELAY))),
+            true => self
+                .halt_at
+                .or(Some(self.now.after(self.timing.scaled(HALT_DELAY)))),
             false => None,
         };
     }
 
-    /// True if the power has failed before the guests had shut down. A board that joined now would halt as soon as the
-    /// others are fenced. So it waits for that, and its join then ends the shutdown.
-    pub(super) fn has_lost_shutdown(&self) -> bool {
-        self.cluster_state.shutdown_stage() == Some(ShutdownStage::Guests)
-            && self.present_boards().is_empty()
+    /// True while a shutdown keeps boards from joining.
+    pub(super) fn defers_joins(&self) -> bool {
+        let is_any_present = || {
+            let mut present = self.present_boards().iter();
+            present.any(|it| self.cluster_state.board(it).is_some_and(|it| !it.witness))
+        };
+        match self.cluster_state.shutdown_stage() {
+            None => false,
+            // The power has failed before the guests had shut down. A board that joined now would halt as soon as the
+            // others are fenced. So it waits for that, and its join then ends the shutdown.
+            Some(ShutdownStage::Guests) => !is_any_present(),
+            // A board that has rebooted by accident must not start the guests again just before the UPS cuts the power.
+            Some(ShutdownStage::Boards) => is_any_present(),
+        }
     }
 }

@@ -192,7 +192,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Proposes a new tenure for a board that asks to join.
     pub(super) fn on_join(&mut self, board: BoardId, join: &JoinRequest, out: &mut dyn Sink) {
-        if !self.leads() || join.era != self.era || self.has_lost_shutdown() {
+        if !self.leads() || join.era != self.era || self.defers_joins() {
             return;
         }
         let version = self.cluster_state.terms.version;

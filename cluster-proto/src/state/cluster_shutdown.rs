@@ -86,7 +86,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(NO_NUMBER)
     }
 
-    /// Ends a shutdown, if there is one. A guest that an operator has asked to stay off still does.
+    /// Ends a shutdown, if there is one. It pulls no further plug, but a guest that an operator has asked to stay off
+    /// is still asked to.
     ///
     /// # Errors
     /// `ShuttingDown` once the boards halt, since some may be off already.
@@ -100,12 +101,19 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.cluster_shutdown = None;
         let shutdowns = self.options.iter_mut().flat_map(|it| &mut it.shutdown);
         for shutdown in shutdowns.filter(|it| it.id >= cluster.id) {
-            if shutdown.then == PowerOffAction::Restart {
-                shutdown.mode = ShutdownMode::Withdrawn;
-            }
+            shutdown.relent();
         }
         self.record_operator_event(EventKind::ClusterResumed, None, None);
         Ok(NO_NUMBER)
+    }
+
+    /// If the cluster is ending this guest, notes only what is to become of it afterwards, and returns true. A new
+    /// shutdown would start the guest's time again, so repeated commands could hold the cluster up for ever.
+    pub(super) fn amend_cluster_shutdown(&mut self, id: GuestId, then: PowerOffAction) -> bool {
+        let is_shutting_down = self.is_shutting_down();
+        let shutdown = self.options[id.at()].shutdown.as_mut();
+        let forced = shutdown.filter(|it| is_shutting_down && it.mode == ShutdownMode::Force);
+        forced.map(|it| it.then = then).is_some()
     }
 
     /// Ends a shutdown because `board` has booted again.
@@ -126,11 +134,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             return;
         };
         let owned = self.owned_guests();
+        let needed = self.all_dependencies(owned);
         for id in owned.iter() {
             if self.guest(id).is_some_and(|it| it.moving.is_some()) {
                 self.abort_migration(id, Reason::Operator);
             }
-            if (self.dependents(id) & owned).is_empty() {
+            if !needed.has(id) {
                 self.shut_down_for_cluster(id, cluster.force_after_s);
             }
         }

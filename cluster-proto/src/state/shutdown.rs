@@ -41,6 +41,16 @@ record! {
     }
 }
 
+impl Shutdown {
+    /// Takes back all but an operator's request to stop.
+    pub(super) fn relent(&mut self) {
+        self.mode = match self.then {
+            PowerOffAction::Stop => ShutdownMode::Request,
+            PowerOffAction::Restart => ShutdownMode::Withdrawn,
+        };
+    }
+}
+
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// A guest's shutdown, if one is in flight.
     #[must_use]
@@ -78,6 +88,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 PowerOffAction::Stop => self.set_wanted(id, Wanted::Stopped, EventKind::Stopped),
                 PowerOffAction::Restart => Err(Denied::NotRunning),
             };
+        }
+        let hurries = force && self.shutdown(id).is_some_and(|it| timeout_s < it.timeout_s);
+        if !hurries && self.amend_cluster_shutdown(id, then) {
+            return Ok(id.0);
         }
         let shutdown = Shutdown {
             id: self.index,
@@ -134,7 +148,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Keeps a guest running, or brings it back if it is already on its way down.
     pub(super) fn withdraw_shutdown(&mut self, id: GuestId) {
-        if let Some(shutdown) = &mut self.options[id.at()].shutdown {
+        if !self.amend_cluster_shutdown(id, PowerOffAction::Restart)
+            && let Some(shutdown) = &mut self.options[id.at()].shutdown
+        {
             (shutdown.mode, shutdown.then) = (ShutdownMode::Withdrawn, PowerOffAction::Restart);
         }
     }
@@ -143,10 +159,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     pub(super) fn withdraw_drain_shutdown(&mut self, id: GuestId) {
         let shutdown = self.options[id.at()].shutdown.as_mut();
         if let Some(shutdown) = shutdown.filter(|it| it.reason == Reason::Drained) {
-            shutdown.mode = match shutdown.then {
-                PowerOffAction::Stop => ShutdownMode::Request,
-                PowerOffAction::Restart => ShutdownMode::Withdrawn,
-            };
+            shutdown.relent();
         }
     }
 

@@ -32,6 +32,20 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .map_or(GuestSet::EMPTY, |it| dependency_set(&it.after))
     }
 
+    /// The guests after which any of `guests` starts, directly or through others.
+    #[must_use]
+    pub fn all_dependencies(&self, guests: GuestSet) -> GuestSet {
+        let (mut reached, mut new) = (GuestSet::EMPTY, guests);
+        while !new.is_empty() {
+            new = new
+                .iter()
+                .fold(reached, |all, it| all | self.dependencies(it))
+                - reached;
+            reached = reached | new;
+        }
+        reached
+    }
+
     /// The guests that start after `id`.
     #[must_use]
     pub fn dependents(&self, id: GuestId) -> GuestSet {
@@ -55,12 +69,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if after.iter().any(|it| self.guest(it).is_none()) {
             return Err(Denied::Unknown);
         }
-        let (mut reached, mut new) = (GuestSet::EMPTY, after);
-        while !new.is_empty() {
-            reached = reached | new;
-            new = new.iter().fold(new, |all, it| all | self.dependencies(it)) - reached;
-        }
-        if reached.has(id) {
+        if (after | self.all_dependencies(after)).has(id) {
             return Err(Denied::Invalid);
         }
         self.options_mut(id)?.after = dependency_list(after).ok_or(Denied::Capacity)?;

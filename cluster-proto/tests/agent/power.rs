@@ -134,6 +134,7 @@ fn a_cancelled_shutdown_starts_the_guests_again_but_for_one_that_is_to_stay_off(
     assert_eq!(cluster.owner(WEB), None);
     let epoch = cluster.state().epoch(APP);
     done(&mut cluster, Operation::CancelClusterShutdown {});
+    cluster.script.power_button = PowerButton::Obeyed;
     cluster.run(Span::millis(40_000));
     assert!(cluster.owner(WEB).is_some() && cluster.owner(APP).is_some());
     assert_eq!(cluster.state().epoch(APP), epoch, "its plug was not pulled");
@@ -207,6 +208,62 @@ fn a_board_that_reboots_meanwhile_halts_with_the_others() {
     cluster.boot(cluster.owner(DB).unwrap());
     cluster.run(SOON);
     assert!(cluster.boards.iter().all(|it| it.halted.is_some()));
+}
+
+#[test]
+fn a_board_that_reboots_while_the_others_halt_starts_no_guest() {
+    let mut cluster = chain();
+    done(&mut cluster, shut_down(60));
+    run_until_halting(&mut cluster);
+    let rebooted = (0..3).find(|it| Some(*it) != cluster.leader()).unwrap();
+    cluster.boot(rebooted);
+    cluster.run(SOON);
+    let halted = cluster.boards.iter().filter(|it| it.halted.is_some());
+    assert_eq!(halted.count(), 2);
+}
+
+fn stop(guest: GuestId) -> Operation {
+    Operation::Shutdown {
+        guest,
+        then: PowerOffAction::Stop,
+        timeout_s: 30,
+        force: false,
+    }
+}
+
+#[test]
+fn a_cancelled_shutdown_pulls_no_plug_that_the_operator_would_not_have() {
+    let mut cluster = chain();
+    cluster.script.power_button = PowerButton::Ignored;
+    done(&mut cluster, stop(WEB));
+    done(&mut cluster, shut_down(3));
+    done(&mut cluster, Operation::CancelClusterShutdown {});
+    cluster.run(SOON);
+    assert!(cluster.owner(WEB).is_some());
+}
+
+#[test]
+fn repeated_commands_do_not_give_a_guest_more_time() {
+    let mut cluster = chain();
+    cluster.script.power_button = PowerButton::Ignored;
+    done(&mut cluster, shut_down(3));
+    for _ in 0..4 {
+        done(&mut cluster, stop(WEB));
+        want(&mut cluster, WEB, Wanted::Running);
+    }
+    assert_eq!(cluster.owner(WEB), None);
+}
+
+#[test]
+fn the_order_holds_across_a_guest_that_is_stopped() {
+    let mut cluster = chain();
+    want(&mut cluster, APP, Wanted::Stopped);
+    let since = cluster.state().index;
+    done(&mut cluster, shut_down(60));
+    run_until_halting(&mut cluster);
+    let kinds = [EventKind::ShuttingDown, EventKind::Left];
+    let expected = [WEB, DB].map(|guest| kinds.map(|kind| (kind, guest)));
+    assert_eq!(history(&cluster, since, &kinds), expected.concat());
 }
 
 /// `db` should run, but is allowed only on a board that is off.

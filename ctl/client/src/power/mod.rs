@@ -10,7 +10,9 @@ mod watch;
 
 use std::time::Duration;
 
-use cluster_proto::limits::{SHUTDOWN_GRACE_S, SHUTDOWN_TIMEOUT_MAX_S, WAKE_AFTER_MAX_S};
+use cluster_proto::limits::{
+    HALT_DELAY, SHUTDOWN_GRACE_S, SHUTDOWN_TIMEOUT_MAX_S, WAKE_AFTER_MAX_S,
+};
 use cluster_proto::state::types::{Operation, ShutdownStage};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -94,6 +96,8 @@ pub fn plan_shutdown(
         checked => checked?,
     }
     check_not_halting(&view)?;
+    // Whoever hurries a UPS's shutdown must not leave the boards off by accident.
+    let wake_after_s = wake_after_s.or_else(|| view.state.cluster_shutdown?.wake_after_s);
     if view.leader.is_none() {
         return Err(Code::NoLeader.error(
             "the cluster has no leader, so it cannot shut down, and its guests are paused: see `hearth status`",
@@ -139,7 +143,7 @@ impl Plan for ClusterShutdownPlan {
                 wake_after_s,
             },
         )?;
-        let mut watch = Watch::new(&view);
+        let mut watch = Watch::new(&view, wake_after_s.is_some());
         if !self.wait.waits() {
             let done =
                 Done::new("the cluster is shutting down; `hearth status` shows how far it is");
@@ -147,7 +151,9 @@ impl Plan for ClusterShutdownPlan {
         }
         // There are at most as many waves as guests.
         let waves = order::shutdown_waves(&view.state).len() as u32;
-        let longest = Duration::from_secs(force_after_s.into()) * waves + HALT_ALLOWANCE;
+        let longest = Duration::from_secs(force_after_s.into()) * waves
+            + HALT_ALLOWANCE
+            + Duration::from_micros(view.state.timing().scaled(HALT_DELAY).0);
         let timeout = self.wait.timeout().unwrap_or(longest);
         let waited = wait_for(client, Some(timeout), &mut |client| {
             watch.poll(client.view())

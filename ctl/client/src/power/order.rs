@@ -21,7 +21,13 @@ fn waves(mut guests: GuestSet, waits: impl Fn(GuestId) -> GuestSet) -> Vec<Guest
 
 /// The guests that have an owner, in the order in which a shutdown ends them.
 pub(super) fn shutdown_waves(state: &FullClusterState) -> Vec<GuestSet> {
-    waves(state.owned_guests(), |it| state.dependents(it))
+    waves(state.owned_guests(), |it| ending_before(state, it))
+}
+
+/// The guests that have an owner and start after `id`, directly or through others.
+pub(super) fn ending_before(state: &FullClusterState, id: GuestId) -> GuestSet {
+    let owned = state.owned_guests();
+    owned.filter(|it| state.all_dependencies(GuestSet::of(it)).has(id))
 }
 
 /// All guests, each behind those that it starts after, and otherwise by slot.

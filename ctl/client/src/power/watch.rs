@@ -14,6 +14,8 @@ pub(super) struct Watch {
     since: Index,
     /// True once a view has shown that all guests have ended. Only then does silence mean that the boards have halted.
     has_seen_halt: bool,
+    /// True if the boards are to restart by themselves.
+    boards_wake: bool,
     /// Why guests did not shut down, by name.
     unclean: BTreeMap<String, String>,
     /// The boards that nobody heard in the last view from before they began to halt.
@@ -22,10 +24,11 @@ pub(super) struct Watch {
 
 impl Watch {
     /// `view` is from before the command.
-    pub fn new(view: &ClusterView) -> Self {
+    pub fn new(view: &ClusterView, boards_wake: bool) -> Self {
         Self {
             since: view.state.index,
             has_seen_halt: false,
+            boards_wake,
             unclean: BTreeMap::new(),
             absent: absent_boards(view),
         }
@@ -47,7 +50,7 @@ impl Watch {
         let state = &view.state;
         match state.shutdown_stage() {
             // The boards have woken between two polls.
-            None if has_resumed && self.has_seen_halt => Ok(Vec::new()),
+            None if has_resumed && self.has_seen_halt && self.boards_wake => Ok(Vec::new()),
             None if has_resumed => Err(Code::Conflict.error(
                 "the shutdown was cancelled, or the boards have restarted: see `hearth events`",
             )),
@@ -121,7 +124,7 @@ fn absent_boards(view: &ClusterView) -> Vec<String> {
 
 fn guest_progress(view: &ClusterView, id: GuestId) -> String {
     let (state, name) = (&view.state, view.guest_name(id));
-    let before = state.dependents(id) & state.owned_guests();
+    let before = order::ending_before(state, id);
     stopping::progress(view, id).unwrap_or_else(|| match before.is_empty() {
         true => format!("{name} is stopping"),
         false => format!("{name} shuts down after {}", order::names(state, before)),

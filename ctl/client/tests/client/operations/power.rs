@@ -48,6 +48,15 @@ fn the_plan_has_the_order_and_the_answer_waits_for_the_boards() {
 }
 
 #[test]
+fn hurrying_a_shutdown_keeps_its_time_to_wake() {
+    let (_rig, mut client) = start(PowerButton::Ignored);
+    let plan = plan_shutdown(&mut client, request!("wake_after_s": 600, "wait": "no"));
+    plan.unwrap().execute(&mut client).unwrap();
+    let hurried = plan_shutdown(&mut client, request!("force_after_s": 5)).unwrap();
+    assert!(hurried.preview().steps.concat().contains("again 10 min"));
+}
+
+#[test]
 fn the_answer_names_pulled_plugs_and_absent_boards() {
     for (button, why) in [
         (PowerButton::Ignored, "did not shut down in time"),
