@@ -230,7 +230,7 @@ fn beside_pgbench() -> Measured {
     }
 }
 
-/// Repeats `load` beside a full backup, and returns the results of the runs that ended while that still read the volume.
+/// Repeats `load` beside a full backup, and returns the results of the runs that ended while it was reading.
 fn while_reading(cluster: &Cluster, load: impl FnMut() -> f64) -> Vec<f64> {
     let scratch = cluster.folder().join("scratch");
     fs::create_dir_all(&scratch).expect("a folder");

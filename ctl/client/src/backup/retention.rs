@@ -7,6 +7,9 @@ use jiff::tz::TimeZone;
 
 use super::schedule::CLOCK_TOLERANCE_S;
 
+/// Gives a date's year, and its day, week or month in that.
+type PeriodOf = fn(Date) -> (i16, i16);
+
 /// For each of these times, newest backup first, whether it stays. All are in seconds since 1970.
 ///
 /// Days, weeks and months count only if they have a backup, so no pause and no jump of the clock expires anything.
@@ -17,7 +20,7 @@ pub fn kept(times: &[u64], keep: Retention, now: u64, zone: &TimeZone) -> Vec<bo
         .zip(times)
         .map(|(at, time)| at < keep.last || is_future(*time))
         .collect();
-    let rules: [(u32, fn(Date) -> (i16, i16)); 3] = [
+    let rules: [(u32, PeriodOf); 3] = [
         (keep.daily, |it| (it.year(), it.day_of_year())),
         (keep.weekly, |it| {
             (it.iso_week_date().year(), it.iso_week_date().week().into())

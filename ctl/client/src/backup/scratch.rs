@@ -66,8 +66,8 @@ fn remove_abandoned(parent: &Path) {
     }
 }
 
-/// Keeps this machine's other backups, restores and trials of the cluster away for as long as the result lives. Each removes what
-/// the one before has left. The lock is on the key's file, which cron and the server share.
+/// Keeps this machine's other backups, restores and trials of the cluster away for as long as the result lives. Each
+/// removes what the one before has left. The lock is on the key's file, which cron and the server share.
 pub fn exclude_others(client: &Client) -> Result<Exclusive> {
     let path = &client.config().key_file;
     let file = File::open(path).map_err(|error| Error::file("open", path, error))?;

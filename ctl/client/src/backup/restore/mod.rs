@@ -62,6 +62,7 @@ pub struct RestoreRequest {
 
 /// What was restored.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "RestoredBackup")]
 pub struct Restored {
     /// The guests.
     pub guests: Vec<RestoredGuest>,
