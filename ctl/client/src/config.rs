@@ -4,7 +4,7 @@ use std::net::SocketAddrV4;
 use std::path::PathBuf;
 
 use cluster_proto::manifest::Board;
-use hearth_common::source::{self, Source};
+use hearth_common::source::{self, Problem, Source};
 use hearth_common::wire::PORT;
 use hearth_pack::{Outline, secret};
 
@@ -36,6 +36,10 @@ impl ConfigSource {
     /// # Errors
     /// The file cannot be read, or has mistakes.
     pub fn outline(&self) -> Result<Outline> {
+        self.read_with(hearth_pack::outline)
+    }
+
+    fn read_with(&self, read: fn(&Source) -> Result<Outline, Vec<Problem>>) -> Result<Outline> {
         let path = self.cluster.clone();
         let text = source::read(&path).map_err(|error| {
             Code::File.error(format!(
@@ -44,7 +48,7 @@ impl ConfigSource {
             ))
         })?;
         let source = Source { path, text };
-        hearth_pack::outline(&source).map_err(|problems| Error::configuration(source, problems))
+        read(&source).map_err(|problems| Error::configuration(source, problems))
     }
 
     fn addresses(&self, outline: &Outline) -> Result<Vec<Option<SocketAddrV4>>> {
@@ -83,7 +87,18 @@ impl ClusterConfig {
     /// # Errors
     /// A file is missing or has mistakes, or an address is given for an unknown board.
     pub fn load(source: &ConfigSource) -> Result<Self> {
-        let outline = source.outline()?;
+        Self::with_outline(source, source.outline()?)
+    }
+
+    /// Like [`Self::load`], but without backups and notifications, whose mistakes must not hold up a shutdown.
+    ///
+    /// # Errors
+    /// Those of [`Self::load`].
+    pub fn load_essentials(source: &ConfigSource) -> Result<Self> {
+        Self::with_outline(source, source.read_with(hearth_pack::essential_outline)?)
+    }
+
+    fn with_outline(source: &ConfigSource, outline: Outline) -> Result<Self> {
         let key_file = hearth_pack::key_path(
             &source.cluster,
             source.key.as_deref(),

@@ -214,6 +214,18 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         value
     }
 
+    /// Notes the keys that look like one that was asked for, and leaves all others to somebody else.
+    pub fn refuse_misspellings(&mut self) {
+        for key in self.table.keys() {
+            let name = key.get_ref().as_ref();
+            let is_meant = |it: &&&str| **it != name && strsim::jaro_winkler(name, it) >= ALIKE;
+            if let Some(meant) = self.asked.iter().find(is_meant) {
+                let message = format!("{} has no key `{name}`", self.what);
+                self.problem(key.span(), message, format!("did you mean `{meant}`?"));
+            }
+        }
+    }
+
     /// Accepts `key`, which is read elsewhere.
     pub fn skip(&mut self, key: &'static str) {
         self.get(key);

@@ -269,6 +269,23 @@ mod tests {
     }
 
     #[test]
+    fn slips_are_pointed_out_but_hold_up_nothing_essential() {
+        for slip in [
+            "[[notfy]]",
+            "[backups]",
+            "[[notify]]",
+            "[backup]\nkeep_dayly = 1",
+        ] {
+            let source = hearth_common::source::Source {
+                path: "/site/cluster.toml".into(),
+                text: format!("[cluster]\nname = 'home'\n[[board]]\nname = 'alpha'\n{slip}"),
+            };
+            assert!(crate::outline(&source).is_err(), "{slip}");
+            assert!(crate::essential_outline(&source).is_ok(), "{slip}");
+        }
+    }
+
+    #[test]
     fn a_line_with_a_secret_is_not_quoted() {
         for key in ["url", "token", "url_file", "token_file"] {
             let text = format!("kind = 'slack'\n{key} = 'https://h/SECRET'");

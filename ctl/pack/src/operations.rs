@@ -45,7 +45,9 @@ pub fn pack(arguments: &Arguments, observer: &Arc<dyn Observer>) -> Result<Packe
         planned.map_err(|problems| Failure::Mistakes(source.clone(), problems))
     };
     let kept = Lock::read(path)?;
-    let named = plan::outline(&source).ok().and_then(|outline| outline.key);
+    let named = plan::essential_outline(&source)
+        .ok()
+        .and_then(|outline| outline.key);
     let key = key_path(path, arguments.key.as_deref(), named.as_deref());
     let is_new = kept.is_none() && !key.exists();
     let mut lock = match kept {

@@ -142,6 +142,18 @@ fn lock_of(source: &Source, problems: &mut Vec<Problem>) -> Lock {
 /// # Errors
 /// All mistakes that were found.
 pub fn outline(source: &Source) -> Result<Outline, Vec<Problem>> {
+    read_outline(source, true)
+}
+
+/// Like [`outline`], but without backups and notifications, whose mistakes must not hold up a shutdown.
+///
+/// # Errors
+/// The mistakes in what it takes to reach the boards.
+pub fn essential_outline(source: &Source) -> Result<Outline, Vec<Problem>> {
+    read_outline(source, false)
+}
+
+fn read_outline(source: &Source, is_whole: bool) -> Result<Outline, Vec<Problem>> {
     let document = parse(source)?;
     let mut problems = Vec::new();
     let mut keys = Keys::new(&document, 0..0, "the file", &mut problems);
@@ -150,13 +162,10 @@ pub fn outline(source: &Source) -> Result<Outline, Vec<Problem>> {
     let boards = keys.tables("board", EXAMPLE_BOARD);
     let witnesses = keys.tables("witness", EXAMPLE_WITNESS);
     limit_witnesses(&mut keys, &boards, &witnesses);
-    let backup_table = keys.table("backup", EXAMPLE_BACKUP);
-    let notify_tables = notify::tables(&mut keys);
-    // Their mistakes are for those who read the guests.
-    let guests = Keys::new(&document, 0..0, "the file", &mut Vec::new()).tables("guest", "");
-    let folder = source.path.parent().unwrap_or(Path::new(""));
-    let backup = backup::read(backup_table.as_ref(), &guests, folder, &mut problems);
-    let notify = notify::read(&notify_tables, folder, &mut problems);
+    let (backup, notify) = match is_whole {
+        true => read_safeguards(&document, &source.path, &mut problems),
+        false => Default::default(),
+    };
     let cluster = cluster.map(|table| read_cluster(&table, &mut problems));
     let (mut boards, mut witnesses) =
         read_boards(&boards, &witnesses, &mut Macs::default(), &mut problems);
@@ -179,6 +188,26 @@ pub fn outline(source: &Source) -> Result<Outline, Vec<Problem>> {
         Some(outline) if problems.is_empty() => Ok(outline),
         _ => Err(problems),
     }
+}
+
+/// Reads `[backup]`, the guests' own settings for that, and `[[notify]]`.
+fn read_safeguards(
+    document: &DeTable<'_>,
+    path: &Path,
+    problems: &mut Vec<Problem>,
+) -> (BackupConfig, NotifyConfig) {
+    let mut keys = Keys::new(document, 0..0, "the file", problems);
+    let backup_table = keys.table("backup", EXAMPLE_BACKUP);
+    let notify_tables = notify::tables(&mut keys);
+    // Neither needs an `apply`, which would point out the slip.
+    keys.refuse_misspellings();
+    // Their mistakes are for those who read the guests.
+    let guests = Keys::new(document, 0..0, "the file", &mut Vec::new()).tables("guest", "");
+    let folder = path.parent().unwrap_or(Path::new(""));
+    (
+        backup::read(backup_table.as_ref(), &guests, folder, problems),
+        notify::read(&notify_tables, folder, problems),
+    )
 }
 
 /// Reads the only `[[guest]]` of `source`, which is to run in the cluster `outline`; paths in it start from `folder`.

@@ -55,14 +55,14 @@ fn seconds(text: &str) -> Result<u64, String> {
 pub fn run(arguments: &Arguments) -> Result<Output> {
     let target = &arguments.target;
     if arguments.cancel {
-        return target.change(|client| Ok(Output::done(&power::cancel_shutdown(client)?)));
+        return target.change_urgently(|client| Ok(Output::done(&power::cancel_shutdown(client)?)));
     }
     let request = ClusterShutdownRequest {
         force_after_s: arguments.force_after,
         wake_after_s: arguments.wake_after,
         wait: arguments.wait.resolve(Wait::Unlimited),
     };
-    target.change(|client| {
+    target.change_urgently(|client| {
         let plan = power::plan_shutdown(client, &request)?;
         let preview = plan.preview();
         let lines = [preview.steps, preview.destroys].concat();

@@ -72,7 +72,10 @@ impl Target {
 
     /// Opens a client that draws its progress on standard error.
     pub fn connect(&self) -> Result<Client> {
-        let config = self.config()?;
+        self.connect_with(self.config()?)
+    }
+
+    fn connect_with(&self, config: ClusterConfig) -> Result<Client> {
         let lab = self.lab_of(&config.outline).code(Code::InvalidRequest)?;
         let environment = Environment {
             progress: render::progress::to_stderr(),
@@ -84,7 +87,22 @@ impl Target {
 
     /// Runs a command that changes the cluster. Its answer names the lab, if the cluster is in one.
     pub fn change(&self, command: impl FnOnce(&mut Client) -> Result<Output>) -> Result<Output> {
-        let mut client = self.connect()?;
+        Self::change_through(self.connect()?, command)
+    }
+
+    /// Like [`Self::change`], but in spite of mistakes in `[backup]` and `[[notify]]`.
+    pub fn change_urgently(
+        &self,
+        command: impl FnOnce(&mut Client) -> Result<Output>,
+    ) -> Result<Output> {
+        let config = ClusterConfig::load_essentials(&self.source())?;
+        Self::change_through(self.connect_with(config)?, command)
+    }
+
+    fn change_through(
+        mut client: Client,
+        command: impl FnOnce(&mut Client) -> Result<Output>,
+    ) -> Result<Output> {
         client.check_board_numbers()?;
         let output = command(&mut client)?;
         Ok(match client.network_name() {
