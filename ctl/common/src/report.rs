@@ -63,7 +63,9 @@ impl Answer {
 
     /// Adds the name of the lab that the answer is about.
     pub fn in_lab(mut self, lab: &str) -> Self {
-        self.text = format!("{}\n(in lab {lab})", self.text.trim_end());
+        if !self.text.is_empty() {
+            self.text = format!("{}\n(in lab {lab})", self.text.trim_end());
+        }
         if let Ok(Value::Object(fields)) = &mut self.json {
             fields.insert("lab".into(), lab.into());
         }

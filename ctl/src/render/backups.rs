@@ -78,10 +78,11 @@ impl Render for BackupList {
         ]];
         for backup in &self.backups {
             let Some(guest) = &backup.guest else { continue };
-            let is_earlier = self.backups.iter().any(|it| {
-                (&it.guest, &it.repository) == (&backup.guest, &backup.repository)
-                    && it.series > backup.series
-            });
+            let newest = self
+                .backups
+                .iter()
+                .rfind(|it| (&it.guest, &it.repository) == (&backup.guest, &backup.repository));
+            let is_earlier = newest.is_some_and(|it| it.series != backup.series);
             rows.push(row![
                 guest,
                 backup.number,

@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::record::record_time;
 use super::restic::Restic;
 use crate::words::listed;
 use crate::{Code, Environment, Result};
@@ -227,6 +228,31 @@ impl Catalog {
         found.cloned().ok_or_else(|| self.no_backup(guest))
     }
 
+    /// Like [`Self::select`], but the default is the newest backup of the guest that the cluster has now. That may
+    /// have been restored from an older series than the last. `succeeded_at` is from its record.
+    pub fn select_for(
+        &self,
+        guest: &str,
+        succeeded_at: u32,
+        selection: &Selection,
+    ) -> Result<Backup> {
+        let chosen = self.select(Some(guest), selection)?;
+        let mut all = self
+            .of(Some(guest))
+            .filter(|it| it.repository == chosen.repository);
+        let recorded = all.rfind(|it| record_time(it.time) == succeeded_at);
+        let Some(recorded) = recorded.filter(|_| *selection == Selection::default()) else {
+            return Ok(chosen);
+        };
+        let is_its_own =
+            |it: &&Backup| (it.series, &it.repository) == (recorded.series, &recorded.repository);
+        Ok(self
+            .of(Some(guest))
+            .rfind(is_its_own)
+            .unwrap_or(recorded)
+            .clone())
+    }
+
     fn no_backup(&self, guest: Option<&str>) -> crate::Error {
         let subject = guest.unwrap_or("the site");
         if self.of(guest).next().is_some() {
@@ -254,16 +280,23 @@ impl Catalog {
         let same = |it: &&Backup| it.repository == chosen.repository;
         let mut all = self.of(chosen.guest.as_deref()).filter(same);
         let earlier = all.rfind(|it| it.series < chosen.series)?;
-        let (subject, option) = match &chosen.guest {
-            Some(name) => (
-                format!("guest {name}"),
-                format!("--number {}", earlier.number),
+        let moment = |time: u64| Timestamp::from_second(time.cast_signed()).unwrap_or_default();
+        Some(match &chosen.guest {
+            Some(name) => format!(
+                "an earlier guest {name} has backups until {}; --number {} chooses those",
+                environment.clock.format(earlier.time * 1000),
+                earlier.number
             ),
-            None => ("site".into(), "--before".into()),
-        };
-        Some(format!(
-            "an earlier {subject} has backups until {}; {option} chooses those",
-            environment.clock.format(earlier.time * 1000)
-        ))
+            // A site's backup comes first in a run, and is made only after a change.
+            None => format!(
+                "an earlier site has backups, and its guests are not those that are here; --before {} chooses them",
+                moment(
+                    self.of(None)
+                        .filter(same)
+                        .find(|it| it.number > earlier.number)?
+                        .time
+                )
+            ),
+        })
     }
 }

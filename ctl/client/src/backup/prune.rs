@@ -34,7 +34,7 @@ pub struct PruneRequest {
 pub struct Pruned {
     /// The backups that were removed.
     pub removed: Vec<Backup>,
-    /// The number of those that stay.
+    /// The number of the guests' backups that stay.
     pub kept: usize,
 }
 
@@ -66,11 +66,8 @@ impl Store {
     pub fn plan_prune(&self, request: &PruneRequest) -> Result<Planned<PruneRequest>> {
         let catalog = self.catalog()?;
         let expired = self.expired(&catalog, request)?;
-        let step = format!(
-            "{} of {} backups stay",
-            catalog.complete.len() - expired.len(),
-            catalog.complete.len()
-        );
+        let of_guests = catalog.complete.len() - catalog.of(None).count();
+        let step = format!("{} of {of_guests} backups stay", of_guests - expired.len());
         Ok(Planned::new(
             request,
             step,
@@ -112,7 +109,7 @@ impl Store {
             restic.run(&["prune"])?;
         }
         Ok(Pruned {
-            kept: catalog.complete.len() - removed.len(),
+            kept: catalog.complete.len() - catalog.of(None).count() - removed.len(),
             removed,
         })
     }

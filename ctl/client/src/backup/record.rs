@@ -3,7 +3,7 @@
 use cluster_proto::state::types::{BackupRecord, Operation};
 
 use crate::submit::submit;
-use crate::{Client, Result};
+use crate::{Client, ClusterView, Result};
 
 /// Changes a guest's record, even if the operation was cancelled.
 pub fn update(
@@ -22,6 +22,12 @@ pub fn update(
         }
         Ok(())
     })
+}
+
+/// The time of the last good backup of the cluster's guest of that name, or 0.
+pub fn succeeded_at(view: &ClusterView, guest: &str) -> u32 {
+    let guest = view.guest_named(guest);
+    guest.map_or(0, |it| view.state.backup_record(it).succeeded_at)
 }
 
 /// A time in seconds since 1970, as a record has it.

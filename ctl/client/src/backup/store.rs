@@ -157,9 +157,11 @@ impl Store {
     }
 
     /// Opens a guest's backup. Also returns a warning if the choice may not be the one that is meant.
+    /// `succeeded_at` is from the record of the cluster's guest of that name, or 0.
     pub(super) fn find(
         &self,
         guest: &str,
+        succeeded_at: u32,
         selection: &Selection,
     ) -> Result<(Stored, Option<String>)> {
         // Other guests' repositories matter only if its own has no such backup.
@@ -172,7 +174,7 @@ impl Store {
             .transpose()?;
         let own = own.filter(|it| it.select(Some(guest), selection).is_ok());
         let catalog = own.map_or_else(|| self.catalog(), Ok)?;
-        let backup = catalog.select(Some(guest), selection)?;
+        let backup = catalog.select_for(guest, succeeded_at, selection)?;
         let warning = catalog.earlier_series(&backup, &self.environment);
         Ok((
             self.open(&catalog, backup)?,

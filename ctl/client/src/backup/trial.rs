@@ -95,7 +95,11 @@ impl Plan for Planned<TrialRequest> {
         let _exclusive = exclude_others(client)?;
         remove_trials(client);
         let stored = Store::of(client)
-            .find(&guest, &Selection::default())
+            .find(
+                &guest,
+                record::succeeded_at(&view, &guest),
+                &Selection::default(),
+            )
             .map(|it| it.0);
         let number = stored.as_ref().ok().map(|it| it.backup.number);
         let outcome = stored.and_then(|stored| attempt(client, &stored, &policy));
@@ -262,6 +266,9 @@ fn watch(
         let why = explain(client)?.unwrap_or_default();
         return Ok((TrialResult::Failed, format!("it did not start: {why}")));
     }
+    client.step(format!(
+        "waiting for the agent of {name}, or for {line:?} on its console (`trial_line`)"
+    ));
     let (mut console, mut tail) = (Console::open(client, name)?, Vec::new());
     let mut ask_agent = client.deadline(AGENT_INTERVAL);
     while !deadline.has_passed() && !client.pause(console.poll_delay()) {

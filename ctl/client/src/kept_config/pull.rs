@@ -185,7 +185,7 @@ fn connect(request: &PullRequest, environment: &Environment) -> Result<Client> {
     }
     if config.addresses.iter().all(Option::is_none) {
         return Err(Code::Unreachable.error(format!(
-            "no board answers there as one of cluster {name}: check the address, the name and the key"
+            "no board answers there as one of cluster {name}: check the address, the name and the key. A lab needs --lab"
         )));
     }
     Client::connect(config, environment.clone())

@@ -124,7 +124,7 @@ impl ClusterStatus {
             }
             if last.unpassed_trial() == Some(TrialId::Failed) {
                 self.notes.push(format!(
-                    "a backup of {name} did not boot when it was tried: `hearth backup try {name}` shows why"
+                    "the trial restore of {name} has failed: `hearth backup try {name}` shows why"
                 ));
             }
         }

@@ -241,7 +241,9 @@ fn a_created_guest_gets_an_address_and_a_name_that_nobody_has() {
 
 #[test]
 fn the_first_service_is_refused_while_a_boards_release_is_unknown() {
-    let boards = start(&[]);
+    // An `apply` that all boards answer would have shown their release.
+    let boards = Boards::start(THREE, &NAMES, &[]);
+    boards.well();
     boards.off("gamma");
     configure(&boards, &[GROUP, SERVICE]);
     expect(&boards, "apply --dry-run", 3, "no answer from gamma");

@@ -66,7 +66,7 @@ impl Store {
     /// # Errors
     /// There is no such backup or volume, a file exists or cannot be written, or the backup is damaged.
     pub fn restore_to_files(&self, request: &RestoreToFilesRequest) -> Result<WrittenFiles> {
-        let (stored, warning) = self.find(&request.guest, &request.backup)?;
+        let (stored, warning) = self.find(&request.guest, 0, &request.backup)?;
         self.environment.notes(warning);
         let is_named_qcow2 = request.to.extension().is_some_and(|it| it == "qcow2");
         let format = request.format.unwrap_or(if is_named_qcow2 {

@@ -139,7 +139,8 @@ fn prepare(
     request: &RestoreRequest,
 ) -> Result<(GuestRestore, Option<String>)> {
     let store = Store::of(client).made_by(request.from_cluster.as_deref());
-    let (stored, warning) = store.find(&request.guest, &request.backup)?;
+    let succeeded_at = record::succeeded_at(&client.view()?, &request.guest);
+    let (stored, warning) = store.find(&request.guest, succeeded_at, &request.backup)?;
     let capacity = &mut Capacity::query(client)?;
     require_services(&capacity.view, "backups")?;
     let restore = match &request.name {

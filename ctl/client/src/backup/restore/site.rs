@@ -12,7 +12,7 @@ use super::new_guest::upload;
 use super::placement::Capacity;
 use super::{GuestRestore, Restored};
 use crate::backup::catalog::{Backup, Catalog, Selection};
-use crate::backup::record::record_time;
+use crate::backup::record::{self, record_time};
 use crate::backup::scratch::exclude_others;
 use crate::backup::site::Site;
 use crate::backup::store::Store;
@@ -233,7 +233,8 @@ impl SiteBackups {
         capacity: &mut Capacity,
     ) -> Result<Option<GuestRestore>> {
         let exists = capacity.view.guest_named(name).is_ok();
-        let backup = match self.catalog.select(Some(name), &self.selection) {
+        let succeeded_at = record::succeeded_at(&capacity.view, name);
+        let backup = match self.catalog.select_for(name, succeeded_at, &self.selection) {
             Err(_) if exists => return Ok(None),
             backup => backup?,
         };

@@ -91,7 +91,8 @@ fn an_interrupted_client_leaves_a_shutdown_that_finishes_or_can_be_cancelled() {
             cancel_shutdown(&mut client).unwrap();
         }
         rig.fake.cluster.lock().script.power_button = PowerButton::Obeyed;
-        rig.fake.cluster.sleep(Duration::from_secs(15));
+        // These boards are patient, so they stay for 12 s after the last guest.
+        rig.fake.cluster.sleep(Duration::from_secs(27));
         assert_eq!(halted(&rig), if cancels { 0 } else { 3 });
         assert!(!cancels || rig.runs(DB));
     }

@@ -264,6 +264,9 @@ fn a_site_comes_back_on_a_cluster_with_another_key() {
         "{addresses:?}"
     );
     assert!(apply(&mut new.client, false).unwrap().changes.is_empty());
+    // The guest that it has replaced has the newer backup, which is not its own.
+    let plan = plan_restore(&mut new.client, request!("guest": "files")).unwrap();
+    assert_eq!(plan.request.backup.number, Some(1));
 }
 
 #[test]
