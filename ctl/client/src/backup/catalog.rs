@@ -289,7 +289,7 @@ impl Catalog {
             ),
             // A site's backup comes first in a run, and is made only after a change.
             None => format!(
-                "an earlier site has backups, and its guests are not those that are here; --before {} chooses them",
+                "an earlier site has backups; unless it was restored here already, --before {} chooses them",
                 moment(
                     self.of(None)
                         .filter(same)

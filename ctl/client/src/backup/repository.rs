@@ -118,7 +118,7 @@ impl Repository {
         let previous = last.filter(|it| has_history && it.key_tag == client.key().cluster);
         let backup = self.next(client, None, previous);
         match Job::for_site(client, &view, backup)? {
-            Some(job) if last.is_none_or(|it| it.source != job.backup.source) => {
+            Some(job) if previous.is_none_or(|it| it.source != job.backup.source) => {
                 self.make(client, &job, last).map(drop)
             }
             _ => Ok(()),
