@@ -42,17 +42,27 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// True while a shutdown keeps boards from joining.
     pub(super) fn defers_joins(&self) -> bool {
-        let is_any_present = || {
-            let mut present = self.present_boards().iter();
-            present.any(|it| self.cluster_state.board(it).is_some_and(|it| !it.witness))
-        };
         match self.cluster_state.shutdown_stage() {
             None => false,
             // The power has failed before the guests had shut down. A board that joined now would halt as soon as the
             // others are fenced. So it waits for that, and its join then ends the shutdown.
-            Some(ShutdownStage::Guests) => !is_any_present(),
+            Some(ShutdownStage::Guests) => self.present_boards().is_empty(),
             // A board that has rebooted by accident must not start the guests again just before the UPS cuts the power.
-            Some(ShutdownStage::Boards) => is_any_present(),
+            // If the leader has rebooted too, or a second board has, the power has returned.
+            Some(ShutdownStage::Boards) => {
+                let is_leader_halting = self.cluster_state.must_halt(self.board, self.incarnation);
+                let hosts = self.cluster_state.boards().filter(|it| !it.1.witness);
+                let (mut is_host, mut rebooted) = (false, 0);
+                for (id, board) in hosts {
+                    if id == self.board {
+                        is_host = true;
+                    } else if self.live_status(id).is_some() {
+                        rebooted +=
+                            usize::from(self.peers[id.at()].incarnation != board.incarnation);
+                    }
+                }
+                is_host && is_leader_halting && rebooted < 2
+            }
         }
     }
 }

@@ -64,8 +64,10 @@ impl Watch {
                 Ok(guests.map(|it| guest_progress(&view, it)).collect())
             }
             Some(ShutdownStage::Boards) => {
+                // A board that has rebooted is fenced, and does not halt.
                 let is_on = |board: &BoardId| {
-                    view.is_heard(*board) && state.board(*board).is_some_and(|it| !it.witness)
+                    let entry = state.board(*board);
+                    view.is_heard(*board) && entry.is_some_and(|it| !it.witness && it.tenure.0 != 0)
                 };
                 let on = state.board_set().iter().filter(is_on);
                 Ok(on

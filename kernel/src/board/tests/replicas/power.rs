@@ -2,7 +2,7 @@
 
 use cluster_proto::ids::{GuestId, GuestSet};
 use cluster_proto::state::events::EventKind;
-use cluster_proto::state::types::{Operation, ShutdownStage};
+use cluster_proto::state::types::{Operation, ShutdownStage, Wanted};
 use storage::BLOCK_BYTES;
 
 use super::super::cluster::Cluster;
@@ -94,6 +94,25 @@ fn a_board_that_was_cut_off_throughout_does_not_halt_afterwards() {
     lab.cluster.heal();
     (0..2).for_each(|board| lab.cluster.reboot(board));
     assert_stays_up(&mut lab.cluster, &["db"], &[0, 1, 2]);
+}
+
+#[test]
+fn a_board_that_has_missed_the_halt_stays_on_when_another_returns() {
+    for returning in [&[0][..], &[0, 1]] {
+        let mut cluster = Cluster::start_with(3, &[guest("web")], || Some(pool()));
+        cluster.run_ms(300);
+        let (guest, wanted) = (GuestId(0), Wanted::Stopped);
+        cluster.execute(Operation::Want { guest, wanted });
+        cluster.run_ms(300);
+        // Without a guest to wait for, the others halt before they would fence it.
+        cluster.isolate(2);
+        shut_down(&mut cluster, None);
+        wait_until_off(&mut cluster, &[0, 1]);
+        cluster.heal();
+        returning.iter().for_each(|it| cluster.reboot(*it));
+        cluster.run_ms(10_000);
+        assert!(!cluster.state(2, |it| it.is_shutting_down()));
+    }
 }
 
 #[test]
