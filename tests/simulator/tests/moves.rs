@@ -14,7 +14,8 @@ use simulator::world::World;
 /// The guest that moves.
 const GUEST: GuestId = GuestId(0);
 /// The longest that a move takes when nothing goes wrong, in microseconds: the longest rounds, the longest rest and
-/// word, the longest start, and six times the way from a board to a majority and back.
+/// word, the longest start, and six times the way from a board to a majority and back. A slow write to a journal comes
+/// on top.
 const MOVE: u64 = 300_000 + 20_000 + 60_000 + 6 * 10_000;
 /// How long something that goes wrong stays so.
 const TROUBLE: u64 = 2_000_000;
@@ -266,7 +267,8 @@ fn steps(seed: u64) -> Vec<usize> {
             break;
         }
         let took = scene.world.now - begun;
-        assert!(took <= MOVE, "seed {seed}: not moved after {took} us");
+        let limit = MOVE + scene.world.slow_write_time(begun);
+        assert!(took <= limit, "seed {seed}: not moved after {took} us");
     }
     steps
 }

@@ -14,7 +14,7 @@ use simulator::world::World;
 /// The guest that goes on from a file.
 const GUEST: GuestId = GuestId(0);
 /// The longest that this takes when nothing goes wrong, in microseconds: the file's way, the longest start, and six
-/// times the way from a board to a majority and back.
+/// times the way from a board to a majority and back. A slow write to a journal comes on top.
 const RESTORE: u64 = 400_000 + 60_000 + 6 * 10_000;
 /// How long something that goes wrong stays so.
 const TROUBLE: u64 = 2_000_000;
@@ -277,7 +277,7 @@ fn steps(seed: u64) -> Vec<usize> {
         }
         let took = scene.world.now - begun;
         assert!(
-            took <= RESTORE,
+            took <= RESTORE + scene.world.slow_write_time(begun),
             "seed {seed}: {took} us, and it does not run"
         );
     }
@@ -297,7 +297,8 @@ fn everywhere(troubles: &[Trouble]) {
 
 #[test]
 fn a_guest_goes_on_from_its_file_soon() {
-    for seed in 1..=100 {
+    // With the last seed, a journal's slow write follows a slow tool.
+    for seed in (1..=100).chain([259_018_212]) {
         assert!(steps(seed).len() > 5, "seed {seed}");
     }
 }

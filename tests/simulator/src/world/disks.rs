@@ -26,7 +26,8 @@ impl World {
         } else {
             SLOW_WRITES
         };
-        let (least, most) = if self.dice.chance(slow) { SLOW } else { QUICK };
+        let is_slow = self.dice.chance(slow);
+        let (least, most) = if is_slow { SLOW } else { QUICK };
         let takes = self.dice.between(least, most);
         let now = self.now;
         let machine = &mut self.machines[board];
@@ -39,6 +40,9 @@ impl World {
             (Some(first), Some(last)) if first.at < last.at || first.since == now => last.at,
             (_, last) => last.map_or(now, |last| last.at.max(now)) + takes,
         };
+        if is_slow {
+            self.slow_writes.push((at, takes));
+        }
         let is_first = machine.writing.back().is_none_or(|last| last.at < at);
         machine.writing.push_back(Writing {
             since: now,
@@ -50,6 +54,14 @@ impl World {
             let life = machine.life;
             self.schedule(at, ScheduledEvent::Disk { board, life });
         }
+    }
+
+    /// The total duration of the slow writes that end after `since`, in microseconds. They can delay whatever waits
+    /// for a journal by that much.
+    #[must_use]
+    pub fn slow_write_time(&self, since: u64) -> u64 {
+        let writes = self.slow_writes.iter();
+        writes.filter(|it| it.0 > since).map(|it| it.1).sum()
     }
 
     /// The disk has done something: its board hears of it when it is awake.

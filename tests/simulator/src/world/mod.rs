@@ -145,6 +145,8 @@ pub struct World {
     pub weather: NetworkConditions,
     /// How likely a write breaks its disk, per million.
     pub disk_fails: u32,
+    /// The end and the duration of each slow journal write so far.
+    slow_writes: Vec<(u64, u64)>,
     /// How likely a power cut damages the last record of a journal, per million.
     pub disk_damages: u32,
     /// How likely a start fails, per million.
@@ -210,6 +212,7 @@ impl World {
             no_multicast: [[false; BOARDS]; BOARDS],
             weather: FAIR,
             disk_fails: disks::BREAKS,
+            slow_writes: Vec::new(),
             disk_damages: disks::DAMAGED,
             start_fails: 0,
             move_fails: 0,
