@@ -73,3 +73,12 @@ fn copies_are_whole_and_touch_nothing_beside_them() {
     board.expect("PASS rings\r\n", LIMIT);
     board.power_off();
 }
+
+#[test]
+fn the_cipher_matches_the_rfc_and_the_library() {
+    let name = "the_cipher_matches_the_rfc_and_the_library";
+    let cipher = Guest::bare_metal("cipher", 1);
+    let mut board = Board::boot(name, Machine::virt(1), &Package::of([cipher]));
+    board.expect("PASS cipher\r\n", LIMIT);
+    board.power_off();
+}
