@@ -4,7 +4,11 @@
 //! on, frames to send come out. A board that does not answer is given up for the next one; an order keeps its number
 //! then, so that it is carried out once. The tool and the board prove to each other that they live now, each by
 //! returning the other's challenge, before either believes the other.
+//!
+//! By itself a client encrypts nothing, like a tool of an earlier release. [`Channel`](crate::encryption::Channel) adds
+//! that.
 
+use crate::encryption::Peer;
 use crate::ids::{BoardId, BoardSet, Incarnation, Micros, Span};
 use crate::limits::{BOARDS_MAX, MAX_FRAME};
 use crate::state::ClusterState;
@@ -106,6 +110,28 @@ impl Session {
         window: 0,
         challenge: 0,
     };
+
+    /// Returns true if an authentic Hello returns this tool's challenge. Its incarnation is then the board's.
+    fn take_proof(&mut self, hello: &Hello, view: &View<'_>, key: IncarnationKey) -> bool {
+        if hello.answer == 0 || hello.answer != self.challenge {
+            return false;
+        }
+        self.challenge = 0;
+        // A life that is known keeps its window, or what it has said could be replayed.
+        if self.incarnation != view.incarnation {
+            (self.incarnation, self.key) = (view.incarnation, key);
+            (self.highest_sequence, self.window) = (view.sequence, u64::MAX);
+        }
+        true
+    }
+}
+
+/// The contents of an authentic frame from a board.
+pub(crate) struct Accepted<'a> {
+    pub board: BoardId,
+    /// The sender's incarnation, if the frame is fresh.
+    pub peer: Option<Peer>,
+    pub message: Message<'a>,
 }
 
 /// A question that waits for its answer.
@@ -214,6 +240,11 @@ impl<A: Authenticator> Client<A> {
         let result = act(self);
         *shared = self.sequence;
         result
+    }
+
+    /// Who this tool is in its frames.
+    pub(crate) fn identity(&self) -> (Party, Incarnation) {
+        (Party::Operator(self.number), self.incarnation)
     }
 
     /// How many boards have proved that they live and have this tool's key.
@@ -337,6 +368,16 @@ impl<A: Authenticator> Client<A> {
         datagram: &'a [u8],
         send: &mut dyn FnMut(BoardId, &[u8]),
     ) -> Option<Reply<'a>> {
+        let Accepted { board, message, .. } = self.accept(datagram, send)?;
+        self.on_message(now, board, message, send)
+    }
+
+    /// Returns the message of an authentic frame, if it is fresh or a Hello.
+    pub(crate) fn accept<'a>(
+        &mut self,
+        datagram: &'a [u8],
+        send: &mut dyn FnMut(BoardId, &[u8]),
+    ) -> Option<Accepted<'a>> {
         let view = frame::view(datagram, self.cluster).ok()?;
         let Party::Board(board) = view.sender else {
             return None;
@@ -354,25 +395,39 @@ impl<A: Authenticator> Client<A> {
             return None;
         }
         let message = Message::get(view.kind, view.body).ok()?;
-        if let Message::Hello(hello) = message {
-            self.on_hello(now, board, life, &view, &hello, send);
-            return None;
-        }
         let session = self.sessions.get_mut(board.at())?;
-        if session.incarnation != view.incarnation {
+        let is_fresh = if let Message::Hello(hello) = &message {
+            session.take_proof(hello, &view, life)
+        } else if session.incarnation != view.incarnation {
             // A new life that knows this tool does not greet it again, though its proof may have been lost.
             self.send_hello(board, 0, send);
             return None;
-        }
-        if !accept_sequence(
-            &mut session.highest_sequence,
-            &mut session.window,
-            view.sequence,
-        ) {
-            return None;
-        }
-        if let Message::Parcel(bytes) = message {
-            return Some(Reply::Parcel(board, bytes));
+        } else {
+            let (highest, window) = (&mut session.highest_sequence, &mut session.window);
+            accept_sequence(highest, window, view.sequence).then_some(true)?
+        };
+        Some(Accepted {
+            board,
+            peer: is_fresh.then(|| Peer::of(&view)),
+            message,
+        })
+    }
+
+    /// Handles a message that [`accept`](Self::accept) has returned.
+    pub(crate) fn on_message<'a>(
+        &mut self,
+        now: Micros,
+        board: BoardId,
+        message: Message<'a>,
+        send: &mut dyn FnMut(BoardId, &[u8]),
+    ) -> Option<Reply<'a>> {
+        match message {
+            Message::Hello(hello) => {
+                self.on_hello(now, board, &hello, send);
+                return None;
+            }
+            Message::Parcel(bytes) => return Some(Reply::Parcel(board, bytes)),
+            _ => {}
         }
         let waiting = self.pending.as_mut()?;
         waiting.heard |= board == self.turn;
@@ -412,27 +467,9 @@ impl<A: Authenticator> Client<A> {
         &mut self,
         now: Micros,
         board: BoardId,
-        life: IncarnationKey,
-        view: &View<'_>,
         hello: &Hello,
         send: &mut dyn FnMut(BoardId, &[u8]),
     ) {
-        let Some(session) = self.sessions.get_mut(board.at()) else {
-            return;
-        };
-        if hello.answer != 0 && hello.answer == session.challenge {
-            session.challenge = 0;
-            // A life that is known keeps its window, or what it has said could be replayed.
-            if session.incarnation != view.incarnation {
-                *session = Session {
-                    incarnation: view.incarnation,
-                    key: life,
-                    highest_sequence: view.sequence,
-                    window: u64::MAX,
-                    challenge: 0,
-                };
-            }
-        }
         if let Some(waiting) = self.pending.as_mut().filter(|_| board == self.turn) {
             waiting.heard = true;
         }
@@ -453,7 +490,7 @@ impl<A: Authenticator> Client<A> {
     }
 
     /// Sends the question to the board whose turn it is, or what has to come before.
-    fn transmit(&mut self, now: Micros, send: &mut dyn FnMut(BoardId, &[u8])) {
+    pub(crate) fn transmit(&mut self, now: Micros, send: &mut dyn FnMut(BoardId, &[u8])) {
         let Some(waiting) = &mut self.pending else {
             return;
         };
@@ -480,7 +517,12 @@ impl<A: Authenticator> Client<A> {
     }
 
     /// Returns a board's challenge, if there is one, and asks it to return this tool's.
-    fn send_hello(&mut self, board: BoardId, answer: u64, send: &mut dyn FnMut(BoardId, &[u8])) {
+    pub(crate) fn send_hello(
+        &mut self,
+        board: BoardId,
+        answer: u64,
+        send: &mut dyn FnMut(BoardId, &[u8]),
+    ) {
         let fresh = self.random.nonzero();
         let Some(session) = self.sessions.get_mut(board.at()) else {
             return;
@@ -495,7 +537,7 @@ impl<A: Authenticator> Client<A> {
         self.send(board, &Message::Hello(hello), send);
     }
 
-    fn send(
+    pub(crate) fn send(
         &mut self,
         board: BoardId,
         message: &Message<'_>,

@@ -25,7 +25,7 @@
 //! The others can be read on their own:
 //!
 //! - Outside the log: [`service`] (queries, consoles, images), [`bulk`] (reliable streams), [`replication`] (volumes),
-//!   [`balance`] (automatic migration and scaling).
+//!   [`balance`] (automatic migration and scaling), [`encryption`] (of frames and streams).
 //! - Booting: [`package`] and [`manifest`] (the boot package), [`initial_state`], [`guest_from_manifest`] and
 //!   [`guest_from_state`] (conversions between a manifest and the cluster state), [`journal_area`] (the journal on a
 //!   raw disk).
@@ -41,6 +41,7 @@ pub mod client;
 pub mod contention;
 mod deprecated;
 pub mod detector;
+pub mod encryption;
 pub mod guest_from_manifest;
 pub mod guest_from_state;
 pub mod ids;

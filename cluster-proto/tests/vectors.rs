@@ -353,6 +353,16 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
         ),
         ("create-service", one, order(create_service())),
         ("create-group", one, order(create_group())),
+        (
+            "handshake",
+            one,
+            Message::Handshake(Handshake::Initiation {
+                cluster: CLUSTER,
+                number: 2,
+                held: 1,
+                noise: [0xe1; 48],
+            }),
+        ),
     ];
     let auth = ClusterKey::new(&key());
     let incarnation = Incarnation(0xb1);

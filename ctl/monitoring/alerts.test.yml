@@ -60,6 +60,14 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'hearth_cluster_troubles{cluster="home",kind="unencrypted"}', values: 0+0x9 1+0x80 }
+    promql_expr_test:
+      - expr: &firing 'count(ALERTS{alertstate="firing", alertname="HearthUnencrypted"})'
+        eval_time: 69m
+      - { expr: *firing, eval_time: 70m, exp_samples: [{ value: 1 }] }
+
+  - interval: 1m
+    input_series:
       - { series: 'hearth_cluster_troubles{cluster="home",kind="disarmed"}', values: 0+0x9 1+0x80 }
     promql_expr_test:
       - expr: &firing 'count(ALERTS{alertstate="firing", alertname="HearthDisarmed"})'

@@ -72,6 +72,15 @@ groups:
           description: >-
             Run `hearth upgrade` to repack them.
 
+      - alert: HearthUnencrypted
+        expr: hearth_cluster_troubles{kind="unencrypted"} > 0
+        for: 1h
+        labels: { severity: warning, trouble: unencrypted }
+        annotations:
+          summary: Cluster {{ $labels.cluster }} is to encrypt its traffic, and a board does not
+          description: >-
+            `hearth status` names the board. Usually `hearth upgrade` helps.
+
       - alert: HearthDisarmed
         expr: hearth_cluster_troubles{kind="disarmed"} > 0
         for: 30m

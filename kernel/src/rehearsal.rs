@@ -2,13 +2,14 @@
 //!
 //! They run the same tasks as between two boards, over a loopback stream, and so show what either costs. This module
 //! stands in for the cluster: it creates the second slot and decides on the handover. A loopback stream names its guest
-//! by the index of the source slot.
+//! by the index of the source slot. It is encrypted if the package says `encrypt`.
 
 use alloc::boxed::Box;
 use core::fmt;
 
 use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::frame::{StreamId, StreamKey};
+use cluster_proto::encryption::Keyring;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, MigrationId};
 use cluster_proto::limits::BOARD_STANDBYS;
 use cluster_proto::node::Local;
@@ -159,7 +160,8 @@ fn connect_new_slot(
         epoch: Epoch(0),
         id: MigrationId(u32::from_le_bytes(random::draw()).into()),
     };
-    Ok([from, to].map(|slot| Route::new(slot, StreamKey::local(id), host.loopback())))
+    let key = StreamKey::local(id).to(Keyring::ITSELF);
+    Ok([from, to].map(|slot| Route::new(slot, key.clone(), host.loopback())))
 }
 
 /// Resumes the complete copy and destroys the original, unless one of them has been stopped meanwhile.

@@ -18,7 +18,7 @@ use crate::limits::MAX_BOARD_GUESTS;
 use crate::net::{NetHost, addresses};
 use crate::rehearsal::{self, RehearsalHost};
 use crate::time::Ticks;
-use crate::{info, warn};
+use crate::{info, random, warn};
 
 /// What decides over the guests in place of a cluster.
 pub struct Standalone {
@@ -49,6 +49,9 @@ impl Standalone {
     pub fn start_package(&self, host: &impl NetHost, package: &Package<'static>) {
         host.net()
             .reserve_addresses(addresses::reserved_by_package(package));
+        if package.settings().encrypt {
+            host.net().keyring().connect_to_itself(random::draw());
+        }
         for view in package.guests() {
             match view {
                 Ok(view) if view.guest.first_board() == package.board_number() => {

@@ -2,6 +2,7 @@
 
 use super::peers::Destination;
 use super::{AgentHost, EffectSink, PendingStart};
+use crate::encryption::Prepared;
 use crate::ids::{Epoch, GuestId};
 use crate::node::{Effect, Local, Sink};
 use crate::state::types::Reason;
@@ -12,11 +13,7 @@ impl<H: AgentHost<B, G, D>, const B: usize, const G: usize, const D: usize> Sink
 {
     fn emit(&mut self, effect: Effect<'_>) {
         match effect {
-            Effect::Send { to, frame } => {
-                if let Some(to) = self.peers.find(to) {
-                    self.host.send(to, frame);
-                }
-            }
+            Effect::Send { to, frame } => self.send(to, frame),
             Effect::Persist { place, record } => self.host.persist(place, record),
             Effect::Start {
                 guest,
@@ -113,7 +110,26 @@ impl<H: AgentHost<B, G, D>, const B: usize, const G: usize, const D: usize> Sink
     }
 }
 
-impl<H, const B: usize, const G: usize, const D: usize> EffectSink<'_, H, B, G, D> {
+impl<H: AgentHost<B, G, D>, const B: usize, const G: usize, const D: usize>
+    EffectSink<'_, H, B, G, D>
+{
+    /// Every frame of the node leaves here, encrypted if it has to be.
+    #[inline(never)]
+    fn send(&mut self, to: Recipient, frame: &[u8]) {
+        let Some(destination) = self.peers.find(to) else {
+            return;
+        };
+        let (keyring, mut buffer) = (self.host.keyring(), None);
+        let prepared = keyring.map_or(Prepared::Clear, |it| it.prepare(to, frame, &mut buffer));
+        match (prepared, &buffer) {
+            (Prepared::Clear, _) => self.host.send(destination, frame),
+            (Prepared::Sealed(length), Some(sealed)) => {
+                self.host.send(destination, &sealed[..length])
+            }
+            _ => {}
+        }
+    }
+
     fn pending_start(&mut self, guest: GuestId, epoch: Epoch) -> Option<&mut PendingStart> {
         let pending = self.pending.get_mut(guest.at())?.as_mut()?;
         (pending.epoch == epoch).then_some(pending)

@@ -10,6 +10,7 @@
 use super::Provision;
 use super::peers::{Destination, Endpoint};
 use crate::bulk::frame::{Body, StreamKey};
+use crate::encryption::Keyring;
 use crate::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, ServiceId};
 use crate::node::Journal;
 use crate::replication::comparison::Comparison;
@@ -67,7 +68,13 @@ pub trait AgentHost<const B: usize, const G: usize, const D: usize>: GuestHost<B
     /// Sends a frame. One that cannot be sent may be dropped.
     fn send(&mut self, to: Destination, frame: &[u8]);
 
-    /// Sends a frame of an image stream from the bulk port. It is called only after [`Agent::enable_image_streams`].
+    /// The board's session keys, once [`Agent::enable_encryption`] has been called. Without them nothing is encrypted.
+    fn keyring(&self) -> Option<&Keyring> {
+        None
+    }
+
+    /// Sends a frame of an image stream from the bulk port, by [`Keyring::prepare_stream`] if there is a keyring. It is
+    /// called only after [`Agent::enable_image_streams`].
     fn send_stream(&mut self, _to: StreamPeer, _: &StreamKey, _: &Body<'_>) {}
 
     /// How many chunks of a stream to this peer fit into the transmit queue now.

@@ -1,9 +1,9 @@
 //! The agent drives a [`Node`] and turns its effects into calls on an [`AgentHost`]. The kernel, the witness and the
 //! tests each implement that trait, and share everything here.
 //!
-//! The agent adds what needs no consensus: the peers' addresses ([`peers`]), fetching [`images`], the time of day
-//! ([`clock`]), load reports, and answers to tools' service messages. In a failover it holds the guest's start back
-//! until its images are here, calls [`GuestHost::start`], and then passes every renewal of the lease on as a
+//! The agent adds what needs no consensus: the peers' addresses ([`peers`]), encryption, fetching [`images`], the time
+//! of day ([`clock`]), load reports, and answers to tools' service messages. In a failover it holds the guest's start
+//! back until its images are here, calls [`GuestHost::start`], and then passes every renewal of the lease on as a
 //! [permit](GuestHost::permit) for the guest's output. Like the node, it touches no clock, socket or heap.
 //!
 //! The host calls:
@@ -17,6 +17,7 @@ pub mod clock;
 mod console;
 mod disk;
 mod effects;
+mod encryption;
 mod host;
 pub mod images;
 mod load;
@@ -32,6 +33,7 @@ mod upgrade_lock;
 
 use heapless::Deque;
 
+use crate::encryption::{Peer, is_sealed, sender_of};
 use crate::ids::{BoardId, BoardSet, Epoch, GuestId, Micros, MigrationId, Span};
 use crate::manifest::ManifestView;
 use crate::node::{Arrival, CopyState, Local, Node, Path, Setup};
@@ -39,9 +41,10 @@ use crate::service::input::InputStreams;
 use crate::state::ClusterState;
 use crate::state::types::{Operation, Reason, RequestId, SetChange};
 use crate::wire::auth::Authenticator;
-use crate::wire::frame::{MAX_BODY, Party, Recipient};
+use crate::wire::frame::{self, MAX_BODY, Party, Recipient};
 use balancing::BalancerState;
 use clock::Clock;
+use encryption::Sessions;
 pub use host::{
     AgentHost, ArrivalStatus, GuestHost, JournalLost, NoGuests, RestoreProgress, StreamPeer,
 };
@@ -79,6 +82,7 @@ struct Inbox {
 pub struct Agent<A, const B: usize, const G: usize, const D: usize, const L: usize> {
     node: Node<A, B, G, D, L>,
     peers: PeerTable<B>,
+    sessions: Sessions,
     images: Images,
     clock: Clock,
     loads: Loads<B>,
@@ -142,6 +146,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         Self {
             node: Node::new(),
             peers: PeerTable::new(),
+            sessions: Sessions::new(),
             images: Images::new(),
             clock: Clock::new(),
             loads: Loads::new(),
@@ -174,6 +179,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         first: impl FnOnce(&mut ClusterState<B, G, D>),
     ) {
         self.peers.clear();
+        self.sessions.stop();
         self.images.reset(setup);
         self.clock = Clock::new();
         self.loads = Loads::new();
@@ -265,17 +271,41 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         host: &mut H,
     ) -> bool {
         self.now = self.now.max(now);
+        match is_sealed(datagram) {
+            true => self.receive_sealed(path, from, datagram, host),
+            false => self.receive_frame(path, from, datagram, host),
+        }
+    }
+
+    /// Handles a frame that has come in the clear, or has been opened.
+    fn receive_frame<H: AgentHost<B, G, D>>(
+        &mut self,
+        path: Path,
+        from: Endpoint,
+        datagram: &[u8],
+        host: &mut H,
+    ) -> bool {
+        let (now, cluster) = (self.now, sender_of(datagram).map_or(0, |it| it.1));
+        let view = frame::view(datagram, cluster).ok();
+        if let Some((view, keyring)) = view.as_ref().zip(host.keyring())
+            && keyring.refuses(&Peer::of(view))
+        {
+            return false;
+        }
         self.peers.begin_datagram(path, datagram, from);
         let (node, out) = node_and_out!(self, host);
         let (twins, twice) = (node.counters().twin, node.counters().twice);
         let accepted = node.receive_by(path, now, datagram, out);
         if node.counters().twin > twins
-            && let Some(origin) = crate::wire::frame::origin(datagram)
+            && let Some(origin) = frame::origin(datagram)
         {
             self.twin.on_frame(self.now, path, from, origin);
         }
         let is_first = accepted || node.counters().twice > twice;
         let written = self.poll_journal(host);
+        if let Some(view) = view.filter(|_| accepted) {
+            self.note_sender(&view, cluster, from, host);
+        }
         self.peers.end_datagram(is_first);
         if let Some(from) = self.inbox.from.take() {
             self.dispatch_message(from, host);
@@ -289,11 +319,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Runs the timers, and picks up completed journal writes.
     pub fn tick<H: AgentHost<B, G, D>>(&mut self, now: Micros, host: &mut H) {
         self.now = self.now.max(now);
-        if self.node.deadline() <= now {
+        let is_due = self.node.deadline() <= now;
+        if is_due {
             self.report_volumes(host);
             let (node, out) = node_and_out!(self, host);
             node.tick(now, out);
         }
+        self.step_handshakes(is_due, host);
         self.poll_journal(host);
         self.finish_input(host);
     }
@@ -354,7 +386,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     #[must_use]
     pub fn deadline(&self) -> Micros {
         let due = self.node.deadline().min(self.images.deadline());
-        self.retry_at.map_or(due, |at| at.min(due))
+        let others = [self.retry_at, self.sessions.deadline()];
+        others.into_iter().flatten().fold(due, Ord::min)
     }
 
     /// Runs after every input, and does the work that the input has made due.

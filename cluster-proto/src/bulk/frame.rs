@@ -16,22 +16,25 @@
 //!
 //! The tag covers the header and the body's [digest](super::digest). Its key is derived from the cluster key for this
 //! stream alone ([`migration_key`]), so frames of other streams and eras are rejected. A [local](StreamKey::local)
-//! stream's tags are zero.
+//! stream's tags are zero. [`encryption`](crate::encryption) has a second form of these frames.
 
-use unaligned::{PAIR_BYTES, load, store};
+use unaligned::{PAIR_BYTES, Pair, load, store};
 
+use super::credit::Credit;
 use super::digest::Digest;
 use super::tag::frame_tag;
 use super::{Ack, CHUNK, ReceiverStatus};
-use crate::ids::{Epoch, Era, GuestId, MigrationId};
+use crate::ids::{BoardId, Epoch, Era, GuestId, Incarnation, MigrationId};
 use crate::wire::auth::{IncarnationKey, TAG, migration_key, tag};
 
 pub use crate::deprecated::in_bulk_frame::*;
 
 /// The version of the format.
 const VERSION: u8 = 3;
+/// The version byte of an [encrypted](crate::encryption) frame.
+pub(crate) const SEALED_VERSION: u8 = 4;
 /// The length of the header, in bytes.
-const HEADER: usize = 32;
+pub(crate) const HEADER: usize = 32;
 /// The length of an ack's body.
 const ACK_BYTES: usize = 17;
 /// The longest body of a reply, in bytes.
@@ -98,6 +101,74 @@ pub enum Body<'a> {
     Word(&'a [u8]),
 }
 
+/// A body as the fields of its frame.
+pub(crate) struct Fields<'a> {
+    pub kind: u8,
+    pub number: u32,
+    /// Zeros, unless the body is a fragment.
+    pub part: Fragment,
+    pub bytes: &'a [u8],
+}
+
+impl<'a> Body<'a> {
+    /// `part` is a fragment's index and count.
+    #[inline(always)]
+    pub(crate) fn decode(kind: u8, number: u32, part: [u8; 2], bytes: &'a [u8]) -> Option<Self> {
+        let [index, count] = part;
+        match (kind, bytes) {
+            (0, bytes) => Some(Self::Chunk { number, bytes }),
+            (3, bytes) if bytes.len() <= MAX_REPLY => Some(Self::Word(bytes)),
+            (2, bytes) => Some(Self::Part {
+                number,
+                part: Fragment { index, count },
+                bytes,
+            }),
+            (1, [beyond @ .., status]) => {
+                let beyond = <[u8; 16]>::try_from(beyond).ok()?;
+                Some(Self::Seen(Ack {
+                    next: number,
+                    beyond: u128::from_le_bytes(beyond),
+                    verdict: ReceiverStatus::from_byte(*status)?,
+                }))
+            }
+            _ => None,
+        }
+    }
+
+    /// The fields of a body that may have secrets; `None` for an ack or a credit.
+    #[inline(always)]
+    pub(crate) fn secret_fields(&self) -> Option<Fields<'a>> {
+        const WHOLE: Fragment = Fragment { index: 0, count: 0 };
+        let (kind, number, part, bytes) = match *self {
+            Self::Chunk { number, bytes } => (0, number, WHOLE, bytes),
+            Self::Part {
+                number,
+                part,
+                bytes,
+            } => (2, number, part, bytes),
+            Self::Word(bytes) if Credit::from_bytes(bytes).is_none() => (3, 0, WHOLE, bytes),
+            Self::Word(_) | Self::Seen(_) => return None,
+        };
+        Some(Fields {
+            kind,
+            number,
+            part,
+            bytes,
+        })
+    }
+}
+
+/// Whose session encrypts a stream's frames.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Addressee {
+    /// Nobody's: where streams are encrypted, this end can only send acks and credits.
+    Nobody,
+    /// That of a board's current incarnation.
+    Board(BoardId),
+    /// That of one run of a tool.
+    Tool(Incarnation),
+}
+
 /// The key material from which the keys of a cluster's streams are derived.
 #[derive(Clone)]
 pub struct StreamSecret {
@@ -123,6 +194,7 @@ impl StreamSecret {
         StreamKey {
             name,
             cluster: self.cluster,
+            addressee: Addressee::Nobody,
             secret: Some((
                 migration_key(&self.key, era, name.guest, name.id),
                 self.digest.clone(),
@@ -136,6 +208,7 @@ impl StreamSecret {
 pub struct StreamKey {
     name: StreamId,
     cluster: u32,
+    addressee: Addressee,
     /// `None` for a local stream.
     secret: Option<(IncarnationKey, Digest)>,
 }
@@ -152,7 +225,7 @@ impl core::fmt::Debug for StreamKey {
 #[inline(always)]
 pub fn peek(frame: &[u8]) -> Option<(StreamId, Option<u32>)> {
     let [start, epoch, id, end] = header_words(frame.first_chunk()?);
-    let [VERSION, kind @ 0..=3, ..] = start.to_le_bytes() else {
+    let [VERSION | SEALED_VERSION, kind @ 0..=3, ..] = start.to_le_bytes() else {
         return None;
     };
     let name = StreamId {
@@ -164,7 +237,7 @@ pub fn peek(frame: &[u8]) -> Option<(StreamId, Option<u32>)> {
 }
 
 #[inline(always)]
-fn header_words(header: &[u8; HEADER]) -> [u64; 4] {
+pub(crate) fn header_words(header: &[u8; HEADER]) -> [u64; 4] {
     let ([a, b], [c, d]) = (load(header), load(&header[PAIR_BYTES..]));
     [a, b, c, d]
 }
@@ -177,8 +250,27 @@ impl StreamKey {
         Self {
             name,
             cluster: 0,
+            addressee: Addressee::Nobody,
             secret: None,
         }
+    }
+
+    /// Names the other end, for [`Keyring::prepare_stream`](crate::encryption::Keyring::prepare_stream).
+    #[must_use]
+    #[inline]
+    pub fn to(mut self, addressee: Addressee) -> Self {
+        self.addressee = addressee;
+        self
+    }
+
+    pub(crate) fn addressee(&self) -> Addressee {
+        self.addressee
+    }
+
+    /// A secret that only this stream has, in this era and under this cluster key. It is zero for a local stream.
+    #[inline(always)]
+    pub(crate) fn binding(&self) -> Pair {
+        self.secret.as_ref().map_or([0; 2], |it| load(&it.0.0))
     }
 
     /// Whether the stream never leaves its board.
@@ -290,26 +382,6 @@ impl StreamKey {
         if core::hint::black_box((right[0] ^ its[0]) | (right[1] ^ its[1])) != 0 {
             return None;
         }
-        match (header[1], body) {
-            (0, bytes) => Some(Body::Chunk { number, bytes }),
-            (3, bytes) if bytes.len() <= MAX_REPLY => Some(Body::Word(bytes)),
-            (2, bytes) => Some(Body::Part {
-                number,
-                part: Fragment {
-                    index: header[30],
-                    count: header[31],
-                },
-                bytes,
-            }),
-            (1, [beyond @ .., status]) => {
-                let beyond = <[u8; 16]>::try_from(beyond).ok()?;
-                Some(Body::Seen(Ack {
-                    next: number,
-                    beyond: u128::from_le_bytes(beyond),
-                    verdict: ReceiverStatus::from_byte(*status)?,
-                }))
-            }
-            _ => None,
-        }
+        Body::decode(header[1], number, [header[30], header[31]], body)
     }
 }

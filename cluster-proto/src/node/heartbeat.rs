@@ -34,7 +34,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let status = self.status();
         let mut scratch = [0; ECHO * BOARDS_MAX];
         let note = self.announce_durable().or_else(|| self.edition_note());
-        let echoes = self.write_echoes(note, &mut scratch);
+        let echoes = self.write_echoes([note, None], &mut scratch);
         self.send(
             Recipient::All,
             &Message::Heartbeat(status.clone(), echoes),
@@ -87,10 +87,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Encodes an echo for each peer, followed by this board's notes (optional fields), including `note`.
+    /// Encodes an echo for each peer, followed by this board's notes (optional fields), including `notes`.
     pub(super) fn write_echoes<'a>(
         &self,
-        note: Option<Note>,
+        notes: [Option<Note>; 2],
         scratch: &'a mut [u8; ECHO * BOARDS_MAX],
     ) -> &'a [u8] {
         let mut to = Writer::new(scratch);
@@ -116,7 +116,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 break;
             }
         }
-        for note in self.behind_notes().chain(note) {
+        for note in self.behind_notes().chain(notes.into_iter().flatten()) {
             note.append(&mut to);
         }
         self.append_disk_notes(&mut to);
@@ -288,7 +288,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Note::Edition { edition } => self.peers[board.at()].edition = edition,
             Note::Volumes { part } => self.peers[board.at()].volumes.merge(part),
             Note::Disk { disk } => self.peers[board.at()].disk = Some(disk),
-            Note::ReturnBlocked { .. } => {}
+            Note::ReturnBlocked { .. } | Note::Encryption { .. } => {}
         }
     }
 

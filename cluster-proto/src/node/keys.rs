@@ -76,6 +76,12 @@ impl<A: Authenticator> Keys<A> {
         }
     }
 
+    /// Whether one of the keys has this cluster tag.
+    pub fn has_tag(&self, cluster: u32) -> bool {
+        let mut keys = self.former.iter().chain([&self.present]);
+        keys.any(|key| key.cluster == cluster)
+    }
+
     /// Looks at a datagram, and under which key it says that it is.
     pub fn view<'a>(&self, datagram: &'a [u8]) -> Result<(View<'a>, KeyAge), Refusal> {
         match (frame::view(datagram, self.present.cluster), &self.former) {

@@ -15,7 +15,7 @@
 //! The others, by subject:
 //!
 //! - Transport: `session` and `operators` (replay protection), `keys` (key rotation), `unicast` (networks without
-//!   multicast), `paths` (boards with two NICs).
+//!   multicast), `paths` (boards with two NICs), `encryption`.
 //! - Forming a cluster: `bootstrap`, `membership`, and after a majority has lost its state `reform` and `auto_reform`.
 //! - Persistence: `journal`, `stable` (what waits for the disk), `durable` and `recovery` (outdated journals).
 //! - Guests: `migration`, `standbys`, `replicas`, `readiness` and `disks` (volumes), `services`, `balancing`,
@@ -30,6 +30,7 @@ mod bootstrap;
 mod disks;
 mod durable;
 mod election;
+mod encryption;
 mod guest_copy;
 mod guests;
 mod halting;

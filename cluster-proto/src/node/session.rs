@@ -292,6 +292,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 from: Party::Operator(number),
                 bytes,
             }),
+            // The agent takes it from the frame.
+            Message::Handshake(_) => {}
             _ => return false,
         }
         if freshness == Freshness::Renew {
@@ -312,7 +314,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Asks a tool to prove that it is live.
-    fn challenge_operator(&mut self, number: u8, out: &mut dyn Sink) {
+    pub(super) fn challenge_operator(&mut self, number: u8, out: &mut dyn Sink) {
         if let Some(challenge) = self.operators.challenge(self.now, &mut self.random) {
             let hello = Hello {
                 challenge,
@@ -395,8 +397,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 from: Party::Board(board),
                 bytes,
             }),
-            // Boards ask no questions, and a Hello was looked at before.
+            // Boards ask no questions, a Hello was looked at before, and handshakes are the agent's.
             Message::Hello(_)
+            | Message::Handshake(_)
             | Message::Answer(_)
             | Message::Request(_)
             | Message::Shown(..)

@@ -21,6 +21,7 @@ const FORMER_TIMEOUT: u8 = 5;
 const DATE: u8 = 6;
 const LINKS: u8 = 7;
 const ESCAPE: u8 = 8;
+const ENCRYPT: u8 = 9;
 
 /// What the entry says.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,6 +41,8 @@ pub struct Settings {
     pub links: BoardSet,
     /// The escape key of boards' own consoles, as the byte that a terminal sends; none: Ctrl-].
     pub escape: Option<u8>,
+    /// Whether streams are encrypted, and tools that cannot encrypt are refused.
+    pub encrypt: bool,
     /// The cluster's former key, while boards are packed anew with another.
     pub former_key: Option<[u8; KEY_BYTES]>,
 }
@@ -76,6 +79,9 @@ impl Settings {
         }
         if let Some(key) = self.escape {
             field(ESCAPE, &[key]);
+        }
+        if self.encrypt {
+            field(ENCRYPT, &[]);
         }
         if let Some(key) = &self.former_key {
             field(FORMER_KEY, key);
@@ -115,10 +121,11 @@ impl Settings {
                     settings.links = BoardSet(u64::from_le_bytes([a, b, c, d, e, f, g, h]));
                 }
                 (ESCAPE, &[key]) => settings.escape = Some(key),
+                (ENCRYPT, []) => settings.encrypt = true,
                 (FORMER_KEY, key) if key.len() == KEY_BYTES => {
                     settings.former_key = key.try_into().ok();
                 }
-                (1..=ESCAPE, _) => return Err(damaged),
+                (1..=ENCRYPT, _) => return Err(damaged),
                 _ => {}
             }
             fields = rest;
@@ -147,6 +154,7 @@ mod tests {
             former_pace: Timing::new(10_000).unwrap(),
             links: BoardSet(0b101),
             escape: Some(0x0f),
+            encrypt: true,
             former_key: Some([7; KEY_BYTES]),
         };
         assert_eq!(Settings::decode(&encoded(&settings)), Ok(settings));

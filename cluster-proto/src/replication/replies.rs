@@ -10,13 +10,28 @@ use super::status::{Extension, FollowerStatus, Slice};
 use crate::bulk::Chunk;
 use crate::bulk::credit::Credit;
 use crate::bulk::frame::{Body, StreamId};
+use crate::encryption::{Keyring, Plaintext};
 use crate::ids::{BoardId, Micros};
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Authenticates and handles a follower's frame whose header names the stream `name`.
     pub fn receive(&mut self, now: Micros, name: StreamId, frame: &[u8]) {
+        self.receive_with(None, now, name, frame);
+    }
+
+    /// Like [`receive`](Self::receive), but also opens an encrypted frame if there is a `keyring`.
+    pub fn receive_with(
+        &mut self,
+        keyring: Option<&Keyring>,
+        now: Micros,
+        name: StreamId,
+        frame: &[u8],
+    ) {
+        let mut plaintext = Plaintext::new();
         let stream = self.streams().find(|it| it.key.name() == name);
-        if let Some((from, body)) = stream.and_then(|it| Some((it.board, it.key.read(frame)?))) {
+        if let Some((from, key)) = stream.map(|it| (it.board, &it.key))
+            && let Some(body) = plaintext.read(keyring, key, frame)
+        {
             self.on_frame(now, from, &body);
         }
     }

@@ -9,12 +9,12 @@ use core::convert::Infallible;
 use core::ops::Range;
 
 use super::fetch::{self, Fetch, State, Store};
-use crate::bulk::frame::{Body, StreamId, StreamKey, StreamSecret};
+use crate::bulk::frame::{Addressee, Body, StreamId, StreamKey, StreamSecret};
 use crate::bulk::{
     BATCH, CHUNK, Chunk, Receiver, ReceiverStatus, Refusal, SAFE_CHUNK, Sender, Sent, Sink, Source,
     Transport,
 };
-use crate::ids::{Epoch, Era, Micros, MigrationId, Span};
+use crate::ids::{BoardId, Epoch, Era, Micros, MigrationId, Span};
 use crate::state::types::Digest;
 use crate::wire::auth::FrameKey;
 use crate::wire::codec::record;
@@ -97,7 +97,15 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> ImageSender<R> {
         }
     }
 
-    /// Handles a frame from the bulk port. Returns whether it belongs to this stream.
+    /// Names the board that has asked, for [encryption](crate::encryption).
+    #[must_use]
+    pub fn to(mut self, board: BoardId) -> Self {
+        self.key = self.key.to(Addressee::Board(board));
+        self
+    }
+
+    /// Handles a frame from the bulk port: an ack or a credit, which are never encrypted. Returns whether it belongs to
+    /// this stream.
     pub fn on_frame(&mut self, now: Micros, frame: &[u8]) -> bool {
         let body = self.key.read(frame);
         body.inspect(|body| self.sender.on_frame(now, body))
@@ -213,12 +221,17 @@ impl<R: AsMut<[Chunk]>> ImageReceiver<R> {
         }
     }
 
-    /// Handles a `frame` from the bulk port, or without one continues with the [backlog](Self::has_backlog). The sender
+    /// The key with which to read the stream's frames.
+    pub fn key(&self) -> &StreamKey {
+        &self.key
+    }
+
+    /// Handles the `body` of a frame, or without one continues with the [backlog](Self::has_backlog). The sender
     /// may have `credit` chunks in flight. Returns the state of the fetch if the stream has advanced.
     pub fn receive(
         &mut self,
         now: Micros,
-        frame: Option<&[u8]>,
+        body: Option<&Body<'_>>,
         credit: u32,
         fetch: &mut Fetch,
         store: &mut impl Store,
@@ -232,10 +245,8 @@ impl<R: AsMut<[Chunk]>> ImageReceiver<R> {
             credit,
             state: None,
         };
-        let Ok(()) = match frame {
-            Some(frame) => self
-                .receiver
-                .on_frame(now, &self.key.read(frame)?, &mut sink),
+        let Ok(()) = match body {
+            Some(body) => self.receiver.on_frame(now, body, &mut sink),
             None => self.receiver.deliver(&mut sink),
         };
         self.has_backlog = !sink.is_ready();
@@ -327,7 +338,6 @@ impl<S: Store> Sink for ImageSink<'_, S> {
 mod tests {
     use super::*;
     use crate::bulk::MAX_RING;
-    use crate::bulk::frame::MAX_FRAME;
 
     struct Discard;
 
@@ -351,15 +361,9 @@ mod tests {
         let mut receiver =
             ImageReceiver::new(&request, &key, std::vec![Chunk::EMPTY; MAX_RING], now);
         for number in (0..88).rev() {
-            let mut frame = [0; MAX_FRAME];
-            let length = receiver.key.write(
-                &Body::Chunk {
-                    number,
-                    bytes: &[1],
-                },
-                &mut frame,
-            );
-            receiver.receive(now, Some(&frame[..length]), 88, &mut fetch, &mut Discard);
+            let bytes = &[1];
+            let body = Body::Chunk { number, bytes };
+            receiver.receive(now, Some(&body), 88, &mut fetch, &mut Discard);
         }
         for received in [32, 64, 88] {
             assert_eq!(fetch.received(), received);

@@ -41,6 +41,7 @@ pub mod time;
 pub mod volume_stream;
 pub mod volumes;
 
+use crate::encryption::is_sealed;
 use crate::ids::{Epoch, GuestId, GuestSet, Incarnation, MigrationId, ServiceId};
 use crate::limits::{MAX_FRAME, PATH_FRAME};
 use crate::replication::comparison::Comparison;
@@ -120,7 +121,7 @@ const ASK: u8 = 0;
 /// Whether a frame that has just come looks to ask for pieces of an image.
 #[must_use]
 pub fn is_image_request(frame: &[u8]) -> bool {
-    is_service_message(frame) && frame.get(HEADER) == Some(&ASK)
+    is_service_message(frame) && !is_sealed(frame) && frame.get(HEADER) == Some(&ASK)
 }
 
 /// A service message's contents.

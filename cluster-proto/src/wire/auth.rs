@@ -2,9 +2,8 @@
 //!
 //! From the cluster's 256-bit key HChaCha20 derives one key per life of a sender, once; a frame's tag is SipHash-2-4
 //! with 128 bits of output under that key. Both are pseudo-random functions: unlike with a one-time authenticator,
-//! nothing is lost should two lives ever draw the same incarnation. On a core without cryptographic instructions, and
-//! without floating point registers to vectorise in, this costs a fifth of ChaCha20-Poly1305 for frames as short as
-//! these.
+//! nothing is lost should two lives ever draw the same incarnation. The tag needs no handshake, so it also covers
+//! heartbeats and the handshakes of [encryption](crate::encryption).
 
 use core::hash::Hasher;
 
@@ -30,6 +29,8 @@ const MIGRATION_USE: u8 = 2;
 const DIGEST_USE: u8 = 3;
 /// Byte 1 of what the key is derived from under which boards' cards are written over the network.
 const CARD_USE: u8 = 4;
+/// Byte 1 of what the handshakes' pre-shared key is derived from.
+const HANDSHAKE_USE: u8 = 5;
 
 /// The 32 bits that name a cluster in every frame's header ([`super::frame::Envelope::cluster`]), from its key and its
 /// name. Who sees them learns nothing of the key: they are a part of a pseudo-random function's output under a key that
@@ -72,6 +73,13 @@ pub fn digest_words(key: &[u8; 32], at: u16) -> [u64; 4] {
 pub fn card_key(key: &[u8; 32]) -> [u8; 32] {
     let mut input = [0; 16];
     input[1] = CARD_USE;
+    derived(key, &input)
+}
+
+/// The pre-shared key of [encryption](crate::encryption)'s handshakes, from the cluster's.
+pub(crate) fn handshake_key(key: &[u8; 32]) -> [u8; 32] {
+    let mut input = [0; 16];
+    input[1] = HANDSHAKE_USE;
     derived(key, &input)
 }
 

@@ -8,6 +8,8 @@ pub use crate::deprecated::in_wire_frame::*;
 
 /// The first bytes of every frame.
 pub const MAGIC: [u8; 2] = *b"He";
+/// The first bytes of an [encrypted](crate::encryption) one.
+pub(crate) const SEALED_MAGIC: [u8; 2] = *b"Hx";
 /// The version that this code speaks.
 pub const VERSION: u8 = 5;
 /// The newest version whose messages and log entries this code knows. Those that are new since [`VERSION`] are sent

@@ -406,6 +406,35 @@ record! {
     }
 }
 
+/// A message of the Noise handshake: an X25519 key and a tag.
+pub type NoiseMessage = [u8; 48];
+
+tagged! {
+    /// Makes a session for [encryption](crate::encryption). It is sent only to parties that support that.
+    Handshake {
+        /// Asks the initiator for a new session.
+        0 => Request {},
+        /// Begins a session.
+        1 => Initiation {
+            /// The tag of the cluster key to use. There are two while the key is being changed.
+            cluster: u32,
+            /// The new session's number, above all that this incarnation has used.
+            number: u32,
+            /// The number of the session that the initiator is using; zero for none.
+            held: u32,
+            /// Noise's first message.
+            noise: NoiseMessage,
+        },
+        /// Answers an initiation.
+        2 => Response {
+            /// The initiation's number.
+            number: u32,
+            /// Noise's second message.
+            noise: NoiseMessage,
+        },
+    }
+}
+
 /// Every message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "each variant's type says what it is")]
@@ -438,10 +467,19 @@ pub enum Message<'a> {
     Peers(Status, &'a [u8]),
     /// An encoded [service message](crate::service), which the node carries without decoding it.
     Parcel(&'a [u8]),
+    Handshake(Handshake),
 }
 
 /// The kind of [`Hello`], the only message that is looked at without a session.
 pub const KIND_HELLO: u8 = 1;
+/// The kind of [`Handshake`].
+pub const KIND_HANDSHAKE: u8 = 22;
+
+/// Whether messages of a kind are encrypted. Those that leases, elections and handshakes need are not.
+#[must_use]
+pub fn has_secrets(kind: u8) -> bool {
+    !matches!(kind, KIND_HELLO..=4 | KIND_HANDSHAKE)
+}
 
 impl<'a> Message<'a> {
     /// The message's kind, as in a frame's header.
@@ -469,6 +507,7 @@ impl<'a> Message<'a> {
             Self::HandOver(_) => 19,
             Self::Propose(_) => 20,
             Self::ServiceProposal(_) => 21,
+            Self::Handshake(_) => KIND_HANDSHAKE,
         }
     }
 
@@ -506,6 +545,7 @@ impl<'a> Message<'a> {
             Self::Answer(message) => message.put(to),
             Self::Request(message) => message.put(to),
             Self::Parcel(bytes) => to.put(bytes),
+            Self::Handshake(message) => message.put(to),
         }
     }
 
@@ -538,6 +578,7 @@ impl<'a> Message<'a> {
             19 => Self::HandOver(Wire::get(from)?),
             20 => Self::Propose(Wire::get(from)?),
             21 => Self::ServiceProposal(Wire::get(from)?),
+            KIND_HANDSHAKE => Self::Handshake(Wire::get(from)?),
             _ => return Err(Malformed::Range),
         };
         from.end()?;

@@ -51,6 +51,18 @@ tagged! {
             /// Its format and free space.
             disk: DiskSummary,
         },
+        /// To operators: the sender and the boards that it hears, by [what they encrypt](crate::encryption::Support).
+        /// Each set has a bit for the first 32 boards.
+        6 => Encryption {
+            /// Nothing, since they run an earlier release.
+            older: u32,
+            /// Nothing, since they have no random numbers.
+            lacks_entropy: u32,
+            /// Commands, consoles and the log.
+            messages: u32,
+            /// Streams as well.
+            streams: u32,
+        },
     }
 }
 

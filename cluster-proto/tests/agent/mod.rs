@@ -2,6 +2,7 @@
 
 mod balancing;
 mod clock;
+mod encryption;
 mod failures;
 mod image_streams;
 mod images;

@@ -1,6 +1,6 @@
 //! Connects the sender or receiver of a bulk stream to the client's socket.
 
-use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamKey};
+use cluster_proto::bulk::frame::{Body, StreamKey};
 use cluster_proto::bulk::{Chunk, MAX_RING};
 use cluster_proto::ids::BoardId;
 
@@ -17,6 +17,7 @@ pub fn new_ring() -> Ring {
 pub struct FrameWriter<'a> {
     client: &'a mut Client,
     board: BoardId,
+    is_always_secret: bool,
     result: Result<()>,
 }
 
@@ -25,15 +26,24 @@ impl<'a> FrameWriter<'a> {
         Self {
             client,
             board,
+            is_always_secret: false,
             result: Ok(()),
+        }
+    }
+
+    /// Encrypts the frames even without `encrypt = true`.
+    pub fn always_secret(self) -> Self {
+        Self {
+            is_always_secret: true,
+            ..self
         }
     }
 
     pub fn send(&mut self, key: &StreamKey, body: &Body<'_>) {
         if self.result.is_ok() {
-            let mut frame = [0; MAX_FRAME];
-            let length = key.write(body, &mut frame);
-            self.result = self.client.send_bulk(self.board, &frame[..length]);
+            self.result =
+                self.client
+                    .send_stream_frame(self.board, self.is_always_secret, key, body);
         }
     }
 

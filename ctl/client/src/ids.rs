@@ -3,6 +3,7 @@
 //! Where an answer has a sentence under the key `x`, its identifier is under `x_id`. Each enum has the variant
 //! `Unknown`, which stands for the identifiers of later releases, and for keys that earlier ones did not have.
 
+use cluster_proto::encryption::Support;
 use cluster_proto::placement::Verdict;
 use cluster_proto::service::datasets::DiskFormat;
 use cluster_proto::state::types::{Manager, Phase, Protection, Reason, Wanted};
@@ -206,6 +207,22 @@ identifiers! {
         Unplaceable = "unplaceable",
         BackupOverdue = "backup_overdue",
         ShuttingDown = "shutting_down",
+        /// The configuration has `encrypt = true`, and a board does not follow it.
+        Unencrypted = "unencrypted",
+    }
+}
+
+identifiers! {
+    /// What a board encrypts.
+    EncryptionId from Support {
+        /// Nothing, since it runs an earlier release.
+        OlderRelease = "older_release",
+        /// Nothing, since it has no source of random numbers.
+        LacksEntropy = "no_random_numbers",
+        /// Commands, consoles, the log and uploads.
+        Messages = "messages",
+        /// Those, and guests' memory and disks.
+        Streams = "everything",
     }
 }
 

@@ -147,7 +147,8 @@ impl Upload<'_> {
         let now = self.client.now();
         let mut io = StreamIo {
             file: &mut self.file,
-            writer: FrameWriter::new(self.client, self.board),
+            // The image may be a boot package, with the cluster's next key in it.
+            writer: FrameWriter::new(self.client, self.board).always_secret(),
         };
         let sent = stream.poll(now, &mut io)?;
         io.writer.finish()?;

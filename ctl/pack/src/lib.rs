@@ -24,6 +24,7 @@ mod boards;
 pub mod boot;
 mod capacity;
 pub mod cloud;
+mod cluster_table;
 pub mod content;
 mod deprecated;
 mod devices;

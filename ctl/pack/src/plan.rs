@@ -6,15 +6,11 @@ use std::sync::Arc;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::limits::{GROUPS, SERVICES};
-use cluster_proto::manifest::{
-    Board, ConsoleMode, MAX_BOARDS, MAX_GUESTS, Name, NicAddress, Summary,
-};
+use cluster_proto::manifest::{Board, MAX_BOARDS, MAX_GUESTS, Name, NicAddress, Summary};
 use cluster_proto::package::Settings;
-use cluster_proto::timing::{LEASE_MS_MAX, LEASE_MS_MIN, Timing};
+use cluster_proto::timing::Timing;
 use hearth_common::report::Failure;
 use hearth_common::source::{Problem, Source};
-use hearth_common::terminal::EscapeKey;
-use hearth_common::units::Unit;
 use toml::de::DeTable;
 
 use super::address_map::AddressMap;
@@ -23,6 +19,7 @@ use super::boards::{
     ReadBoard, choose_board, in_order, limit_witnesses, number_boards, read_boards, read_links,
 };
 use super::capacity::check_memory;
+use super::cluster_table::read_cluster;
 use super::group::{ReadGroup, read_groups};
 use super::guest::{Shared, read_guest};
 use super::images::Images;
@@ -37,7 +34,7 @@ use super::progress::{Observer, Progress};
 use super::service::{read_services, service_mac};
 use super::start_order;
 use super::state::check_cluster_state;
-use super::values::{limit, read_name};
+use super::values::limit;
 
 const EXAMPLE_CLUSTER: &str = "[cluster]";
 const EXAMPLE_BOARD: &str = "[[board]]";
@@ -78,6 +75,8 @@ pub struct Outline {
     pub key: Option<PathBuf>,
     /// How patient it is.
     pub pace: Timing,
+    /// Whether it says `encrypt = true`.
+    pub encrypt: bool,
     /// What stays the same from one edition of the configuration to the next.
     pub lock: Lock,
     /// The defaults for NICs with an address.
@@ -178,6 +177,7 @@ fn read_outline(source: &Source, is_whole: bool) -> Result<Outline, Vec<Problem>
             boards,
             key: cluster.key,
             pace: cluster.pace,
+            encrypt: cluster.encrypt,
             lock,
             dhcp: cluster.dhcp,
             backup,
@@ -399,6 +399,7 @@ fn read(
         settings: Settings {
             ntp: cluster.ntp,
             escape: cluster.escape,
+            encrypt: cluster.encrypt,
             pace: cluster.pace,
             links,
             ..Settings::default()
@@ -437,86 +438,4 @@ fn cluster_tables<'a, 'i>(
         );
     }
     tables
-}
-
-/// The table of the cluster, as far as it could be read.
-struct ReadCluster {
-    name: Option<Name>,
-    console: Option<ConsoleMode>,
-    /// Where the key is, if it says so.
-    key: Option<PathBuf>,
-    /// The server that boards ask for the time.
-    ntp: Option<[u8; 4]>,
-    /// The escape key of boards' consoles.
-    escape: Option<u8>,
-    /// How patient the cluster is.
-    pace: Timing,
-    dhcp: DhcpOptions,
-}
-
-fn read_cluster(table: &Located<&DeTable<'_>>, problems: &mut Vec<Problem>) -> ReadCluster {
-    let mut keys = Keys::new(table.value, table.span.clone(), "[cluster]", problems);
-    let name = read_name(&mut keys, "name = \"home\"").map(|name| name.value);
-    let console = match keys.text("console", "console = \"focus\"") {
-        None if table.value.contains_key("console") => None,
-        None => Some(ConsoleMode::default()),
-        Some(Located { value: "focus", .. }) => Some(ConsoleMode::Focus),
-        Some(Located { value: "all", .. }) => Some(ConsoleMode::All),
-        Some(Located { value, span }) => {
-            let help = "write \"focus\" for one guest at a time, or \"all\" for every guest's lines behind its name";
-            keys.problem(span, format!("there is no console mode \"{value}\""), help);
-            None
-        }
-    };
-    let key = keys.text("key", "key = \"cluster.key\"");
-    let ntp = read_server(&mut keys);
-    let escape = read_escape(&mut keys);
-    let range = LEASE_MS_MIN.into()..=LEASE_MS_MAX.into();
-    let timeout = keys.timeout(
-        "failover_timeout",
-        Unit::MILLISECONDS,
-        range,
-        "failover_timeout = \"250ms\"",
-    );
-    let dhcp = DhcpOptions::read(&mut keys);
-    keys.finish();
-    ReadCluster {
-        dhcp,
-        name,
-        console,
-        key: key.map(|key| PathBuf::from(key.value)),
-        ntp,
-        escape,
-        pace: timeout
-            .and_then(|it| Timing::new(u16::try_from(it.value).ok()?))
-            .unwrap_or_default(),
-    }
-}
-
-/// The escape key of boards' consoles, if it says so.
-fn read_escape(keys: &mut Keys<'_, '_, '_>) -> Option<u8> {
-    let text = keys.text("escape", "escape = \"^o\"")?;
-    match text.value.parse::<EscapeKey>() {
-        Ok(key) => Some(key.byte()),
-        Err(help) => {
-            let message = format!("\"{}\" is no escape key", text.value);
-            keys.problem(text.span, message, help);
-            None
-        }
-    }
-}
-
-/// The server that boards ask for the time, if there is one.
-fn read_server(keys: &mut Keys<'_, '_, '_>) -> Option<[u8; 4]> {
-    let server = keys.text("ntp", "ntp = \"10.7.0.254\"")?;
-    match server.value.parse::<Ipv4Addr>() {
-        Ok(address) => Some(address.octets()),
-        Err(_) => {
-            let message = format!("\"{}\" is no IPv4 address", server.value);
-            let help =
-                "boards ask no name server: give the time server's address, like \"10.7.0.254\"";
-            keys.problem(server.span, message, help);
-            None
-        }
-    }
 }

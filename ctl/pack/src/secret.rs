@@ -188,8 +188,15 @@ pub fn random<const N: usize>() -> io::Result<[u8; N]> {
 /// # Errors
 /// It has none, in words.
 pub fn random_number() -> Result<u64, String> {
-    let random = random().map_err(|error| format!("no random numbers: {error}"))?;
-    Ok(u64::from_le_bytes(random))
+    random_bytes().map(u64::from_le_bytes)
+}
+
+/// Like [`random`], with the error as a sentence.
+///
+/// # Errors
+/// The system has no random numbers.
+pub fn random_bytes<const N: usize>() -> Result<[u8; N], String> {
+    random().map_err(|error| format!("no random numbers: {error}"))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::net::SocketAddrV4;
 
 use cluster_proto::agent::peers::Destination;
 use cluster_proto::agent::{AgentHost, JournalLost, NoGuests};
+use cluster_proto::encryption::Keyring;
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES};
 use cluster_proto::node::Journal as Place;
 use hearth_common::wire::Wire;
@@ -17,6 +18,8 @@ pub struct Host {
     pub wire: Box<dyn Wire>,
     /// Where everybody is reached.
     pub everyone: Vec<SocketAddrV4>,
+    /// Its session keys.
+    pub keyring: Keyring,
     /// Its memory.
     pub journal: Journal,
     /// Records that were written there, and of which its node does not know yet.
@@ -54,6 +57,10 @@ impl AgentHost<BOARDS, GUESTS, VOLUMES> for Host {
                 drop(self.wire.send(there, frame));
             }
         }
+    }
+
+    fn keyring(&self) -> Option<&Keyring> {
+        Some(&self.keyring)
     }
 
     fn persist(&mut self, place: Place, record: &[u8]) {

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use cluster_proto::agent::Agent;
 use cluster_proto::agent::peers::Endpoint;
+use cluster_proto::encryption::Keyring;
 use cluster_proto::ids::{BoardId, Incarnation, Micros};
 use cluster_proto::initial_state::initial_state;
 use cluster_proto::limits::{BOARDS, GUESTS, LOG, VOLUMES};
@@ -110,7 +111,8 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Error> {
     let mut teller = Reporter::new(&identity, json);
     // First of all, since a witness of a lab lives by the lab's time, and its node's time never goes back.
     let (wire, everyone) = wire(arguments, &identity.name).code(Code::Transport)?;
-    let mut agent = begin(&identity, &folder, &mut teller).map_err(trouble)?;
+    let keyring = Keyring::new();
+    let mut agent = begin(&identity, &keyring, &folder, &mut teller).map_err(trouble)?;
     // Who names boards one by one says that they are nowhere else.
     if arguments.peers.is_empty() {
         let view = ManifestView::parse(&identity.manifest).map_err(io::Error::other);
@@ -119,6 +121,7 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Error> {
     let mut host = Host {
         wire,
         everyone,
+        keyring,
         journal: Journal::open(&folder).map_err(trouble)?,
         written: 0,
         broken: None,
@@ -178,11 +181,16 @@ fn now() -> Micros {
 }
 
 /// A node with the memory that is in `folder`, or, if that cannot be read, with a new one.
-fn begin(identity: &Identity, folder: &Path, teller: &mut Reporter) -> io::Result<Box<Voter>> {
+fn begin(
+    identity: &Identity,
+    keyring: &Keyring,
+    folder: &Path,
+    teller: &mut Reporter,
+) -> io::Result<Box<Voter>> {
     let unreadable = match journal::read(folder)? {
-        RecoveredState::Nothing => return boot(identity),
+        RecoveredState::Nothing => return boot(identity, keyring),
         RecoveredState::Records(records) => {
-            let mut agent = boot(identity)?;
+            let mut agent = boot(identity, keyring)?;
             let recalled = agent
                 .node_mut()
                 .replay_journal(records.iter().map(Vec::as_slice));
@@ -191,7 +199,7 @@ fn begin(identity: &Identity, folder: &Path, teller: &mut Reporter) -> io::Resul
                     teller.report("it remembers what it promised".to_string());
                     return Ok(agent);
                 }
-                Ok(Recovered::Nothing) => return boot(identity),
+                Ok(Recovered::Nothing) => return boot(identity, keyring),
                 Err(error) => format!("{error:?}"),
             }
         }
@@ -202,11 +210,11 @@ fn begin(identity: &Identity, folder: &Path, teller: &mut Reporter) -> io::Resul
         "its memory cannot be read ({unreadable}) and is now {}; it begins as a newcomer",
         aside.display()
     ));
-    boot(identity)
+    boot(identity, keyring)
 }
 
 /// A node that remembers nothing.
-fn boot(identity: &Identity) -> io::Result<Box<Voter>> {
+fn boot(identity: &Identity, keyring: &Keyring) -> io::Result<Box<Voter>> {
     let [a, b]: [u64; 2] = [secret::random()?, secret::random()?].map(u64::from_le_bytes);
     let with_tag = |key| FrameKey::new(key, &identity.cluster);
     let setup = Setup {
@@ -226,6 +234,12 @@ fn boot(identity: &Identity) -> io::Result<Box<Voter>> {
     let mut made = Ok(0);
     agent.boot(&setup, now(), |state| made = initial_state(&view, state));
     made.map_err(io::Error::other)?;
+    agent.enable_encryption(
+        &setup,
+        keyring,
+        secret::random()?,
+        identity.settings.encrypt,
+    );
     Ok(agent)
 }
 
@@ -298,6 +312,7 @@ fn from_configuration(arguments: &Arguments) -> Result<Identity, Error> {
             pace: outline.pace,
             former_pace: outline.lock.pace(),
             former_key: known.former_key,
+            encrypt: outline.encrypt,
             ..Settings::default()
         },
         names: outline

@@ -13,6 +13,7 @@ use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::agent::{AgentHost, ArrivalStatus};
 use cluster_proto::bulk::frame::{Body, StreamId, StreamKey, peek};
 use cluster_proto::bulk::{Ack, ReceiverStatus, Refusal};
+use cluster_proto::encryption::{Keyring, Plaintext};
 use cluster_proto::ids::{Epoch, Era, GuestId, MigrationId};
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES};
 use cluster_proto::node;
@@ -42,8 +43,8 @@ pub fn answer_pending(
     host: &impl TaskHost,
 ) {
     while let Some(pending) = host.streams().pending.pop() {
-        let Some(key) = authenticate(agent_host.as_mut(), agent.node().era(), &pending.frame)
-        else {
+        let (state, era) = (agent_host.as_mut(), agent.node().era());
+        let Some(key) = authenticate(state, host.keyring(), era, &pending.frame) else {
             continue;
         };
         // The queue may hold several repetitions of one chunk.
@@ -76,7 +77,13 @@ pub fn answer_pending(
 }
 
 /// Returns the key of the frame's stream, if the frame was authenticated with it.
-fn authenticate(state: &AgentState, era: Era, frame: &[u8]) -> Option<StreamKey> {
+#[inline(never)]
+fn authenticate(
+    state: &AgentState,
+    keyring: &Keyring,
+    era: Era,
+    frame: &[u8],
+) -> Option<StreamKey> {
     let (stream, _) = peek(frame)?;
     // Streams between a tool and a board are not tied to an era.
     let era = if stream.id.is_of_file() {
@@ -85,7 +92,8 @@ fn authenticate(state: &AgentState, era: Era, frame: &[u8]) -> Option<StreamKey>
         era
     };
     let key = state.secret.as_ref()?.stream(era, stream);
-    key.read(frame).map(|_| key)
+    let is_authentic = Plaintext::new().read(Some(keyring), &key, frame).is_some();
+    is_authentic.then_some(key)
 }
 
 /// Creates an empty guest and the task that fills it. The error is the status to send back.

@@ -6,6 +6,7 @@
 use cluster_proto::agent::peers::Destination;
 use cluster_proto::agent::{self, JournalLost, Provision, RestoreProgress};
 use cluster_proto::bulk::frame::{Body, StreamId, StreamKey};
+use cluster_proto::encryption::Keyring;
 use cluster_proto::guest_from_manifest::device_spec_of;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, ServiceId};
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES};
@@ -230,7 +231,12 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
             return convert_disk(self.host);
         }
         match tool {
-            Destination::One(tool) => self.host.volumes().run_job(request, tool, &self.state.keys),
+            Destination::One(tool) => {
+                let addressee = self.host.keyring().tool_at(tool.address, tool.port);
+                self.host
+                    .volumes()
+                    .run_job(request, (tool, addressee), &self.state.keys)
+            }
             Destination::Everyone => JobError::Invalid.into(),
         }
     }
@@ -420,6 +426,10 @@ impl<H: MemberHost> Store for Turn<'_, H> {
 impl<H: MemberHost> agent::AgentHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
     fn send(&mut self, to: Destination, frame: &[u8]) {
         self.batch.send_datagram(to, frame);
+    }
+
+    fn keyring(&self) -> Option<&Keyring> {
+        Some(self.host.keyring())
     }
 
     fn send_stream(&mut self, to: agent::StreamPeer, key: &StreamKey, body: &Body<'_>) {

@@ -1,6 +1,6 @@
 //! Starts the outgoing migrations that the cluster has ordered.
 
-use cluster_proto::bulk::frame::StreamKey;
+use cluster_proto::bulk::frame::{Addressee, StreamKey};
 use cluster_proto::ids::Era;
 use cluster_proto::service::progress::Step;
 use cluster_proto::state::types::Reason;
@@ -47,7 +47,10 @@ fn start(
     key: StreamKey,
     pending: PendingMigration,
 ) -> Result<(), Reason> {
-    let peer = stream_endpoint(pending.at)?;
+    let (peer, key) = (
+        stream_endpoint(pending.at)?,
+        key.to(Addressee::Board(pending.to)),
+    );
     let name = &host.guests().find(slot).ok_or(Reason::Busy)?.guest.name;
     if let Err(error) = host.guests().begin_copy(host, slot) {
         warn!("guest {name} cannot migrate: {error}");

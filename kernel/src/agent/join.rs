@@ -60,14 +60,20 @@ pub(super) fn boot_agent(
     if !setup.is_random {
         alert!(
             Random,
-            "cluster: this board has no vote: without a source of random numbers its boots cannot be told \
-             apart; give it a random seed in its device tree (/chosen, rng-seed)"
+            "cluster: this board has no vote and encrypts nothing{}: it has no source of random numbers. Give it a \
+             random seed in its device tree (/chosen, rng-seed)",
+            if settings.encrypt {
+                ", so it cannot join"
+            } else {
+                ""
+            }
         );
     }
     if setup.journal && !replay_journal(agent, host, &mut setup) {
         // A replay that failed half way may have changed the agent.
         start_incarnation(agent, &mut setup, package).ok()?;
     }
+    agent.enable_encryption(&setup, host.keyring(), random::draw(), settings.encrypt);
     agent.expect(package.manifest(), datagram::PORT);
     agent.expect_links(settings.links);
     Some(setup)

@@ -90,7 +90,9 @@ fn start(
         guest.name,
         Ipv4Addr::from(peer.address)
     );
-    let route = Route::new(slot, secret.stream(Era::BLANK, copy.stream_id(id)), peer);
+    let key = secret.stream(Era::BLANK, copy.stream_id(id));
+    let tool = host.keyring().tool_at(peer.address, peer.port);
+    let route = Route::new(slot, key.to(tool), peer);
     Task::Departure(Departure::new(route, Target::File, SAVE_LIMITS)).spawn(host);
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Starts checkpoints for those of this board's guests to which the cluster has assigned a standby.
 
-use cluster_proto::bulk::frame::StreamKey;
+use cluster_proto::bulk::frame::{Addressee, StreamKey};
 use cluster_proto::ids::{Era, Span};
 use cluster_proto::state::types::Reason;
 
@@ -49,6 +49,7 @@ fn start(
     pending: PendingStandby,
     lease: Span,
 ) -> Result<(), Reason> {
+    let key = key.to(Addressee::Board(pending.to));
     let route = Route::new(slot, key, stream_endpoint(pending.at)?);
     let name = &host.guests().find(slot).ok_or(Reason::Busy)?.guest.name;
     let Some(protector) = Protector::new(host, route, pending.kind, lease) else {

@@ -6,6 +6,7 @@ use alloc::string::ToString as _;
 
 use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::frame::peek;
+use cluster_proto::encryption::Keyring;
 use cluster_proto::ids::MigrationId;
 use cluster_proto::manifest::{Name, Nic};
 use cluster_proto::service::volume_stream::job_of;
@@ -259,7 +260,9 @@ impl<P: Platform> NetHost for Core<P> {
                 .board()
                 .member
                 .receive_image_frame(self.net().queues(), datagram),
-            Some((stream, _)) if stream.id.is_of_volumes() => self.replication().receive(datagram),
+            Some((stream, _)) if stream.id.is_of_volumes() => {
+                self.replication().receive(self.net().keyring(), datagram)
+            }
             Some((stream, _)) if job_of(stream).is_some() => {
                 self.net().queues().volume_inbox.push(datagram);
                 self.volumes().wake();
@@ -279,6 +282,10 @@ impl<P: Platform> StreamHost for Core<P> {
 
     fn streams(&self) -> &'static Streams {
         self.board().streams
+    }
+    #[inline]
+    fn keyring(&self) -> &'static Keyring {
+        self.net().keyring()
     }
     fn begin_batch(&self) -> Self::Batch<'_> {
         Host::network(self)

@@ -51,6 +51,12 @@ impl FrameBuffer {
         frame: [0; _],
         headers: None,
     };
+
+    /// The space behind the headers.
+    #[inline]
+    pub(super) fn payload(&mut self) -> &mut [u8; MAX_BYTES] {
+        self.frame.last_chunk_mut().expect("what the headers leave")
+    }
 }
 
 /// The longest payload.
@@ -149,12 +155,7 @@ pub fn write(
     fill: impl FnOnce(&mut [u8; MAX_BYTES]) -> usize,
 ) -> &[u8] {
     let sums = checksums(port);
-    let bytes = fill(
-        buffer
-            .frame
-            .last_chunk_mut()
-            .expect("what the headers leave"),
-    );
+    let bytes = fill(buffer.payload());
     let frame = &mut buffer.frame[..HEADER_BYTES + bytes];
     let headers = Some((to, port, local, bytes));
     if buffer.headers == headers && !sums.udp.tx() {

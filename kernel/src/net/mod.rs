@@ -40,6 +40,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_proto::agent::peers::{Destination, Endpoint, Linked};
 use cluster_proto::bulk::frame::{Body, StreamKey};
+use cluster_proto::encryption::Keyring;
 use cluster_proto::manifest::Ipv4Cidr;
 use el2_hyp::arch::timer;
 use el2_hyp::balancer::Balancer;
@@ -130,7 +131,7 @@ pub trait FrameBatch: el2_hyp::host::Network {
     /// Sends a frame of the cluster protocol, of at most [`datagram::MAX_BYTES`].
     fn send_datagram(&self, to: Destination, frame: &[u8]);
 
-    /// Builds a bulk stream's frame in `buffer`, authenticates it with `key` and sends it.
+    /// Builds a bulk stream's frame in `buffer`, authenticates or encrypts it, and sends it.
     fn send_bulk(&self, to: Endpoint, key: &StreamKey, body: &Body<'_>, buffer: &mut FrameBuffer);
 
     /// The shortcut to `to` for the rest of this batch, if its frames simply leave by the uplink.
@@ -168,6 +169,7 @@ pub struct Network<N: NicDriver> {
     link: Option<ClusterLink<N>>,
     owners: PortOwners,
     queues: &'static FrameQueues,
+    keyring: &'static Keyring,
     station: Mutex<Station>,
     station_due: AtomicTicks,
     /// Set when a frame is put into the station's inbox.
@@ -209,6 +211,7 @@ impl<N: NicDriver> Network<N> {
             link: link_nic.map(Nic::boxed).map(ClusterLink::new),
             owners: PortOwners::new(),
             queues,
+            keyring: leaked_keyring(),
             station: Mutex::new(Station::new(mac.0, addresses.ipv4, queues)),
             station_due: AtomicTicks::new(AT_ONCE),
             is_station_woken: AtomicBool::new(true),
@@ -237,6 +240,12 @@ impl<N: NicDriver> Network<N> {
     /// Returns true if the NIC behind the switch has a carrier.
     pub fn has_carrier(&self) -> bool {
         self.nic.as_ref().is_some_and(|nic| nic.has_carrier())
+    }
+
+    /// The keys with which the board encrypts.
+    #[inline]
+    pub fn keyring(&self) -> &'static Keyring {
+        self.keyring
     }
 
     /// The balancer behind the service addresses.
@@ -416,6 +425,12 @@ fn boxed_switch(mac: Mac, is_member: bool) -> Box<Switch> {
         cluster_udp: is_member.then_some(datagram::PORTS),
     };
     Box::new(Switch::new(mac, hertz, rules))
+}
+
+// Not inlined, for the same reason.
+#[inline(never)]
+fn leaked_keyring() -> &'static Keyring {
+    Box::leak(Box::default())
 }
 
 /// A random, locally administered unicast address.

@@ -67,9 +67,12 @@ impl<H: NetHost> FrameBatch for Batch<'_, H> {
     fn send_bulk(&self, to: Endpoint, key: &StreamKey, body: &Body<'_>, buffer: &mut FrameBuffer) {
         const { assert!(MAX_FRAME <= MAX_BYTES) };
         let network = self.network;
-        let fill = |payload: &mut [u8; MAX_BYTES]| {
-            key.write(body, payload.first_chunk_mut().expect("a frame fits"))
+        let Some(frame) = network.keyring.prepare_stream(key, body) else {
+            return;
         };
+        // The frame stays in the buffer, also if it leaves on both networks.
+        let length = frame.write(buffer.payload().first_chunk_mut().expect("a frame fits"));
+        let fill = |_: &mut [u8; MAX_BYTES]| length;
         let payload = match body {
             Body::Seen(_) | Body::Word(_) => Payload::Ack,
             _ => Payload::Data,
@@ -100,12 +103,15 @@ impl<H: NetHost> FrameBatch for Batch<'_, H> {
     #[inline]
     fn send_direct(&self, route: &BulkHeaders, key: &StreamKey, body: &Body<'_>) {
         let Some(nic) = &self.network.nic else { return };
+        let Some(frame) = self.network.keyring.prepare_stream(key, body) else {
+            return;
+        };
         self.ring_later(UPLINK_DOORBELL);
         nic.uplink.lock().send_own(
             #[inline(always)]
             |slot| {
                 let (headers, payload) = slot.split_first_chunk_mut().expect("a frame fits");
-                let bytes = key.write(body, payload.first_chunk_mut().expect("a frame fits"));
+                let bytes = frame.write(payload.first_chunk_mut().expect("a frame fits"));
                 route.write(headers, bytes as u16);
                 self.network.switch.count_own(headers.len() + bytes);
                 headers.len() + bytes

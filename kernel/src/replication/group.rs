@@ -9,7 +9,8 @@ mod roles;
 use alloc::boxed::Box;
 
 use cluster_proto::bulk::Chunk;
-use cluster_proto::bulk::frame::{StreamId, StreamKey};
+use cluster_proto::bulk::frame::{Addressee, StreamId, StreamKey};
+use cluster_proto::encryption::{Keyring, Plaintext};
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, Span};
 use cluster_proto::replication::Position;
 use cluster_proto::replication::fault::{Fault, Mutation};
@@ -224,9 +225,9 @@ impl<S: Store> ReplicaGroup<S> {
     }
 
     /// Takes an unauthenticated ack or status for the owner.
-    pub fn receive_reply(&mut self, now: Micros, name: StreamId, frame: &[u8]) {
+    pub fn receive_reply(&mut self, keyring: &Keyring, now: Micros, name: StreamId, frame: &[u8]) {
         if let Role::Owner(owner) = &mut self.role {
-            owner.receive(now, name, frame);
+            owner.receive_with(Some(keyring), now, name, frame);
         }
     }
 
@@ -234,7 +235,7 @@ impl<S: Store> ReplicaGroup<S> {
     ///
     /// Only the current epoch is accepted, which shuts out a former owner. Chunk 0 of a newer stream replaces the
     /// stream that is being followed.
-    pub fn receive_chunk(&mut self, name: StreamId, chunk: u32, frame: &[u8]) {
+    pub fn receive_chunk(&mut self, keyring: &Keyring, name: StreamId, chunk: u32, frame: &[u8]) {
         let (Some(view), Role::Follower(follower)) = (&self.view, &mut self.role) else {
             return;
         };
@@ -245,6 +246,7 @@ impl<S: Store> ReplicaGroup<S> {
         if name.epoch != view.epoch && !follows_any || !follower.can_accept() {
             return;
         }
+        let (keyring, mut plaintext) = (Some(keyring), Plaintext::new());
         if chunk == 0
             && may_follow(
                 view.local.board,
@@ -256,13 +258,15 @@ impl<S: Store> ReplicaGroup<S> {
             )
         {
             let key = view.local.secret.stream(view.local.era, name);
-            if key.read(frame).is_none() {
+            let key = key.to(Addressee::Board(sender));
+            if plaintext.read(keyring, &key, frame).is_none() {
                 return;
             }
             follower.begin(sender, new_chunks());
             self.stream = Some(FollowedStream { key, sender });
         }
-        if let Some(body) = self.stream.as_ref().and_then(|it| it.key.read(frame))
+        if let Some(stream) = &self.stream
+            && let Some(body) = plaintext.read(keyring, &stream.key, frame)
             && self.store.acquire_ring()
         {
             follower.enqueue(&mut self.store, &body);
@@ -352,6 +356,7 @@ impl<S: Store> ReplicaGroup<S> {
                     id: MigrationId::of_volumes(host.next_stream_number(), board),
                 };
                 let key = view.local.secret.stream(view.local.era, name);
+                let key = key.to(Addressee::Board(board));
                 owner.connect(board, (key, new_chunks()), now, random_replica_id(host));
             }
             if owner.has_lost(board, now) {

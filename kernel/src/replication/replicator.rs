@@ -16,6 +16,7 @@ use alloc::vec::Vec;
 use core::sync::atomic::{AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering};
 
 use cluster_proto::bulk::frame::peek;
+use cluster_proto::encryption::Keyring;
 use cluster_proto::ids::{Epoch, GuestId, Micros};
 use cluster_proto::limits::GUESTS;
 use cluster_proto::replication::comparison::Comparison;
@@ -235,14 +236,18 @@ impl<D: DiskDriver> Replicator<D> {
 
     /// Passes a datagram of a replication stream to its group, which authenticates it.
     #[inline(always)]
-    pub fn receive(&self, datagram: &[u8]) {
+    pub fn receive(&self, keyring: &Keyring, datagram: &[u8]) {
         if let Some((stream, chunk)) = peek(datagram)
             && let Some(index) = self.index_of(stream.guest)
         {
             if let Some(replica) = self.replicas[index].lock().as_deref_mut() {
                 match chunk {
-                    Some(chunk) => replica.group.receive_chunk(stream, chunk, datagram),
-                    None => replica.group.receive_reply(now_micros(), stream, datagram),
+                    Some(chunk) => replica
+                        .group
+                        .receive_chunk(keyring, stream, chunk, datagram),
+                    None => replica
+                        .group
+                        .receive_reply(keyring, now_micros(), stream, datagram),
                 }
             }
             self.wake_in_pass(1 << index);

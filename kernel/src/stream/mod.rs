@@ -21,6 +21,7 @@ mod route;
 
 use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::frame::peek;
+use cluster_proto::encryption::Keyring;
 
 use crate::guests::GuestHost;
 use crate::net::FrameBatch;
@@ -42,6 +43,8 @@ pub trait StreamHost: GuestHost {
 
     /// The board's streams.
     fn streams(&self) -> &'static Streams;
+    /// The board's session keys.
+    fn keyring(&self) -> &'static Keyring;
     /// Starts a batch of frames. The caller must finish it, which rings the NIC's doorbell.
     fn begin_batch(&self) -> Self::Batch<'_>;
     /// The guests' state that the switch and the console hold.

@@ -1,5 +1,6 @@
 //! Connects [`cluster_proto::bulk`]'s sender and receiver to the board: frames come from the slot's inbox, are
-//! authenticated here, and leave through the network. Windows, retransmission and acks are the protocol's job.
+//! authenticated and decrypted here, and leave through the network. Windows, retransmission and acks are the
+//! protocol's job.
 
 use alloc::boxed::Box;
 
@@ -8,6 +9,7 @@ use cluster_proto::bulk::frame::{Body, StreamId, StreamKey};
 use cluster_proto::bulk::{
     BATCH, Chunk, MAX_RING, Receiver, ReceiverStatus, Refusal, Sender, Sent, Sink, Transport,
 };
+use cluster_proto::encryption::Plaintext;
 use cluster_proto::ids::Span;
 use el2_hyp::host::Network as _;
 
@@ -85,6 +87,7 @@ impl StreamSender {
     /// Handles all acks in the inbox.
     pub fn receive_acks(&mut self, host: &impl StreamHost) {
         let route = &mut self.route;
+        // Acks are never encrypted.
         while host
             .streams()
             .inboxes
@@ -128,6 +131,7 @@ impl StreamSender {
 pub(crate) struct StreamReceiver {
     pub route: Route,
     pub receiver: Receiver<Box<[Chunk]>>,
+    plaintext: Plaintext,
 }
 
 impl StreamReceiver {
@@ -135,11 +139,12 @@ impl StreamReceiver {
         Self {
             route,
             receiver: Receiver::new(new_ring(), time::now_micros()),
+            plaintext: Plaintext::new(),
         }
     }
 
     /// Handles one batch of frames from the inbox, and writes their chunks to `sink` in order. A frame takes about
-    /// 2,700 instructions, and heartbeats wait for the whole batch.
+    /// 2,700 instructions, or 13,000 if it is encrypted, and heartbeats wait for the whole batch.
     ///
     /// # Errors
     /// The sink's. The caller then [refuses](Self::refuse) the stream with the matching reason.
@@ -149,6 +154,7 @@ impl StreamReceiver {
         sink: &mut S,
     ) -> Result<(), S::Error> {
         let (route, now) = (&mut self.route, time::now_micros());
+        let keyring = Some(host.keyring());
         for _ in 0..BATCH {
             if !host
                 .streams()
@@ -157,7 +163,10 @@ impl StreamReceiver {
             {
                 break;
             }
-            if let Some(body) = route.key.read(route.received.bytes()) {
+            if let Some(body) = self
+                .plaintext
+                .read(keyring, &route.key, route.received.bytes())
+            {
                 self.receiver.on_frame(now, &body, sink)?;
             }
         }

@@ -27,6 +27,7 @@ use core::task::Poll;
 use cluster_proto::agent::Provision;
 use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::BATCH;
+use cluster_proto::bulk::frame::Addressee;
 use cluster_proto::ids::{BoardId, GuestId, Micros, MigrationId};
 use cluster_proto::node::FrameKey;
 use cluster_proto::service::contents::CHUNK_PIECE;
@@ -256,7 +257,7 @@ impl<D: DiskDriver> Volumes<D> {
     pub fn run_job(
         &self,
         request: &JobRequest,
-        tool: Endpoint,
+        tool: (Endpoint, Addressee),
         keys: &[Option<FrameKey>],
     ) -> JobStatus {
         self.with_jobs(|jobs, transfers| transfers.run(now_micros(), jobs, request, tool, keys))
@@ -394,7 +395,8 @@ impl<D: DiskDriver> State<D> {
         };
         let (due, now, inbox) = (jobs.poll(), now_micros(), &host.net().queues().volume_inbox);
         let has_more = inbox.drain(RECEIVE_BATCH, &mut |frame| {
-            self.transfers.receive(now, jobs, frame)
+            self.transfers
+                .receive(now, jobs, host.net().keyring(), frame)
         });
         let batch = host.net().batch(host);
         let streams_due = self.transfers.poll(

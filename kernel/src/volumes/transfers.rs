@@ -6,10 +6,11 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use cluster_proto::agent::peers::Endpoint;
-use cluster_proto::bulk::frame::{Body, StreamKey, StreamSecret, peek};
+use cluster_proto::bulk::frame::{Addressee, Body, StreamKey, StreamSecret, peek};
 use cluster_proto::bulk::{
     BATCH, Chunk, MAX_RING, Receiver, ReceiverStatus, Refusal, Sender, Transport,
 };
+use cluster_proto::encryption::{Keyring, Plaintext};
 use cluster_proto::ids::{Era, Micros};
 use cluster_proto::node::FrameKey;
 use cluster_proto::service::contents::CHUNK;
@@ -133,7 +134,7 @@ impl Transfers {
         now: Micros,
         jobs: &mut dyn Jobs,
         request: &JobRequest,
-        tool: Endpoint,
+        tool: (Endpoint, Addressee),
         keys: &[Option<FrameKey>],
     ) -> JobStatus {
         if jobs.status(request.id).is_none() {
@@ -164,7 +165,7 @@ impl Transfers {
         &mut self,
         now: Micros,
         request: &JobRequest,
-        tool: Endpoint,
+        (tool, addressee): (Endpoint, Addressee),
         key: &FrameKey,
     ) -> Result<(), JobError> {
         if self.0.len() == MAX_TRANSFERS {
@@ -190,8 +191,9 @@ impl Transfers {
             end.put(now, &Record::Position { chunk: 0 }, &[]);
             End::Export(end)
         };
-        let key =
-            StreamSecret::new(&key.key, key.cluster).stream(Era::BLANK, stream_of(request.id));
+        let key = StreamSecret::new(&key.key, key.cluster)
+            .stream(Era::BLANK, stream_of(request.id))
+            .to(addressee);
         self.0.push(Transfer {
             job: request.id,
             tool,
@@ -211,12 +213,13 @@ impl Transfers {
     }
 
     /// Takes an unauthenticated frame. [`poll`](Self::poll) must follow each batch.
-    pub fn receive(&mut self, now: Micros, jobs: &mut dyn Jobs, frame: &[u8]) {
+    pub fn receive(&mut self, now: Micros, jobs: &mut dyn Jobs, keyring: &Keyring, frame: &[u8]) {
         let job = peek(frame).and_then(|it| job_of(it.0));
         let Some(transfer) = self.0.iter_mut().find(|it| Some(it.job) == job) else {
             return;
         };
-        let Some(body) = transfer.key.read(frame) else {
+        let mut plaintext = Plaintext::new();
+        let Some(body) = plaintext.read(Some(keyring), &transfer.key, frame) else {
             return;
         };
         if core::mem::replace(&mut transfer.heard_at, now) != now {

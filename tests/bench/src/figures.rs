@@ -81,6 +81,14 @@ const fn kvm(mut figure: Figure, kvm: f64) -> Figure {
     figure
 }
 
+/// The figures of `bench crypto`. A handshake's step has to fit into the margin before a heartbeat.
+pub const CRYPTO: [Figure; 4] = [
+    figure("chacha_instructions_per_byte", 8.0, 2),
+    figure("chacha_open_instructions_per_byte", 8.0, 2),
+    figure("chacha_short_instructions", 2_000.0, 0),
+    figure("x25519_instructions", 1_000_000.0, 0),
+];
+
 /// The figures of `bench boot`, in the order in which they are printed. Traps may take 5 % more than they did when last
 /// counted. The peers' `timer` is how late the interrupted code goes on, which is a little more than how late its
 /// handler runs; a trapped UART is KVM's user-space device and Xen's own.

@@ -14,6 +14,7 @@
 mod backup;
 mod bare;
 mod counter;
+mod crypto;
 mod drbd;
 mod figures;
 mod firmware;
@@ -32,13 +33,13 @@ use std::panic;
 use std::process::ExitCode;
 
 use figures::{
-    ANNOUNCER, BACKUP, BALANCERS, BOOT, CHECKPOINTS, CONNECTIONS, DRBD, FIRMWARE, FRAMES, Figure,
+    ANNOUNCER, BACKUP, BALANCERS, BOOT, CHECKPOINTS, CONNECTIONS, CRYPTO, DRBD, FIRMWARE, FRAMES, Figure,
     IO, MIGRATE, MOVES, POOL, PROTECT, RATIOS, REPLICAS, SERVICES, TRAPS, VOLUMES, WEB,
 };
 use io_linux::Clock;
 use measure::{Measured, Value};
 
-const USAGE: &str = "usage: scripts/bench boot|traps|firmware|io|frames|migrate|moves|protect|checkpoints|volumes|pool|replicas|drbd|services|connections|announcer|balancers|wall|web|backup [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
+const USAGE: &str = "usage: scripts/bench boot|traps|firmware|io|frames|migrate|moves|protect|checkpoints|volumes|pool|replicas|drbd|services|connections|announcer|balancers|wall|web|backup|crypto [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
 
 /// What can be counted.
 struct Subject {
@@ -47,7 +48,7 @@ struct Subject {
     measure: fn() -> Measured,
 }
 
-const SUBJECTS: [Subject; 20] = [
+const SUBJECTS: [Subject; 21] = [
     Subject {
         command: "boot",
         figures: &BOOT,
@@ -57,6 +58,11 @@ const SUBJECTS: [Subject; 20] = [
         command: "traps",
         figures: TRAPS,
         measure: || measure::traps().into(),
+    },
+    Subject {
+        command: "crypto",
+        figures: &CRYPTO,
+        measure: crypto::all,
     },
     Subject {
         command: "firmware",

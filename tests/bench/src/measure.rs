@@ -9,7 +9,7 @@ use system::{Board, Guest, Machine, Package, paths};
 use crate::bare;
 
 /// No line takes longer than this to come; a quiet machine needs a tenth of it.
-const LIMIT: Duration = Duration::from_secs(400);
+pub const LIMIT: Duration = Duration::from_secs(400);
 /// A board's whole life.
 const LIFE: Duration = Duration::from_secs(900);
 /// How long a board idles for its figure, in its own microseconds, and how long it may settle before.
@@ -62,7 +62,7 @@ pub fn all() -> Vec<Value> {
     values
 }
 
-fn boot(name: &str, machine: Machine, guests: impl IntoIterator<Item = Guest>) -> Board {
+pub fn boot(name: &str, machine: Machine, guests: impl IntoIterator<Item = Guest>) -> Board {
     Board::boot(name, machine.counted(), &Package::of(guests)).allow(LIFE)
 }
 

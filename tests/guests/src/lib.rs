@@ -15,7 +15,7 @@
 //! wants to be woken. `web` serves a page, and is what `hearth up` starts where there is nothing yet. `build` makes the
 //! binaries; `baseline` runs them all without a hypervisor. Each program's own front page has its parameters and its
 //! output. `reflect` is the back end on which the frames of services are counted. `boots` counts its boots on its
-//! disks. `cipher` checks and counts EL2's encryption.
+//! disks. `cipher` checks and counts EL2's encryption, and `marks` gives an eavesdropper something to find.
 //!
 //! How a guest tells what it found: lines on its console, the first word being the kind.
 //! `PASS name …`, `FAIL name why`, `SKIP name why`, `BENCH key value`, and each program's own progress lines.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use cluster_proto::agent::peers::Destination;
 use cluster_proto::agent::{Provision, RestoreProgress};
+use cluster_proto::encryption::Keyring;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MigrationId};
 use cluster_proto::node::{Halt, Local};
 use cluster_proto::service::damage::DamageLog;
@@ -74,6 +75,8 @@ pub struct FakeBoard {
     pub streamed_bytes: usize,
     /// Set if it is off because the cluster has shut down. A test boots it again, even if it would wake by itself.
     pub halted: Option<Halt>,
+    /// Its session keys.
+    pub keyring: Keyring,
     /// Its CPU counters.
     pub totals: Option<Totals>,
     /// The service addresses that it was told to stop announcing.

@@ -8,11 +8,13 @@ use cluster_proto::agent::peers::{Destination, Endpoint};
 use cluster_proto::bulk::Chunk;
 use cluster_proto::bulk::frame::peek;
 use cluster_proto::client::Reply;
+use cluster_proto::encryption::is_sealed;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Incarnation, Micros, MigrationId, Span};
 use cluster_proto::node::Path;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::state::types::{Operation, Outcome, Phase, SetChange};
 use cluster_proto::wire::frame::{self, Party};
+use sha2::Digest as _;
 
 use crate::board::FakeBoard;
 use crate::host::Host;
@@ -127,6 +129,11 @@ impl Cluster {
         self.agents[board].boot(&spec.setup, self.now, |state| {
             state.clone_from(&spec.initial_state)
         });
+        if let Some(is_required) = spec.encrypt {
+            let seed = sha2::Sha256::digest(self.boots.to_le_bytes()).into();
+            let keyring = &self.boards[board].keyring;
+            self.agents[board].enable_encryption(&spec.setup, keyring, seed, is_required);
+        }
     }
 
     /// Lets a board transfer images as bulk streams. Without this it uses pieces, like a board of an earlier release.
@@ -238,7 +245,7 @@ impl Cluster {
     fn deliver(&mut self, datagram: Datagram) {
         let bytes = &datagram.bytes;
         match datagram.board {
-            Some(board) if self.off.contains(&board) || self.script.consoles.ignores(bytes) => {}
+            Some(board) if self.off.contains(&board) || self.is_ignored(board, bytes) => {}
             Some(board) if is_image_frame(bytes) => {
                 let now = self.now;
                 let (agent, mut host) = self.agent_and_host(board);
@@ -250,9 +257,9 @@ impl Cluster {
                     export.receive(self.now, key, bytes);
                 }
                 if let Some(jobs) = &fake.jobs {
-                    jobs.receive(bytes);
+                    jobs.receive(&fake.keyring, bytes);
                 } else if let (Some(import), Some(disk)) = (&mut fake.import, &mut fake.disk)
-                    && let Some(ack) = import.receive(self.now, key, bytes, disk)
+                    && let Some(ack) = import.receive(self.now, (key, &fake.keyring), bytes, disk)
                 {
                     self.network
                         .send(self.now, datagram.to, Destination::One(datagram.from), &ack);
@@ -260,7 +267,10 @@ impl Cluster {
             }
             Some(board) => _ = self.receive(board, datagram.path, datagram.from, bytes),
             None if datagram.to != Operator::ENDPOINT => self.outbox.push(datagram),
-            None => match self.operator.receive(self.now, bytes, &mut self.network) {
+            None => match self
+                .operator
+                .receive(self.now, bytes, &mut [0; _], &mut self.network)
+            {
                 Some(Reply::Outcome(_, outcome)) => self.outcome = Some(outcome),
                 Some(Reply::Parcel(board, message)) => {
                     self.messages.push((board, message.to_vec()))
@@ -268,6 +278,20 @@ impl Cluster {
                 _ => {}
             },
         }
+    }
+
+    /// Whether the script has a board ignore this frame.
+    fn is_ignored(&self, board: usize, bytes: &[u8]) -> bool {
+        self.script.consoles.is_old && self.script.consoles.ignores(&self.readable(board, bytes))
+    }
+
+    /// A frame for a board as that board reads it: decrypted, if it is sealed and the board has the key.
+    #[must_use]
+    pub fn readable(&self, board: usize, bytes: &[u8]) -> Vec<u8> {
+        let mut buffer = [0; _];
+        let keyring = is_sealed(bytes).then_some(&self.boards[board].keyring);
+        let opened = keyring.and_then(|it| it.open_frame(bytes, &mut buffer));
+        opened.unwrap_or(bytes).to_vec()
     }
 
     fn poll_board(&mut self, board: usize) {

@@ -3,6 +3,7 @@
 use cluster_proto::agent::peers::Destination;
 use cluster_proto::agent::{AgentHost, GuestHost, Provision, RestoreProgress, StreamPeer};
 use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamKey};
+use cluster_proto::encryption::Keyring;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, ServiceId};
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES};
 use cluster_proto::node::{Journal, Local};
@@ -95,9 +96,16 @@ impl AgentHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
         self.board.sent.push((to, frame.to_vec()));
     }
 
+    fn keyring(&self) -> Option<&Keyring> {
+        Some(&self.board.keyring)
+    }
+
     fn send_stream(&mut self, to: StreamPeer, key: &StreamKey, body: &Body<'_>) {
+        let Some(prepared) = self.board.keyring.prepare_stream(key, body) else {
+            return;
+        };
         let mut frame = [0; MAX_FRAME];
-        let length = key.write(body, &mut frame);
+        let length = prepared.write(&mut frame);
         self.board.streamed_bytes += length;
         self.send(Destination::One(to.endpoint(BULK_PORT)), &frame[..length]);
     }

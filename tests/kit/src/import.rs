@@ -2,6 +2,7 @@
 
 use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamSecret};
 use cluster_proto::bulk::{Chunk, MAX_RING, Receiver};
+use cluster_proto::encryption::{Keyring, Plaintext};
 use cluster_proto::ids::{Era, Micros};
 use cluster_proto::node::FrameKey;
 use cluster_proto::service::contents::CHUNK;
@@ -43,13 +44,18 @@ impl Import {
     pub fn receive(
         &mut self,
         now: Micros,
-        key: &FrameKey,
+        (key, keyring): (&FrameKey, &Keyring),
         frame: &[u8],
         disk: &mut Disk,
     ) -> Option<Vec<u8>> {
         let key = StreamSecret::new(&key.key, key.cluster).stream(Era::BLANK, stream_of(self.job));
+        let mut plaintext = Plaintext::new();
         self.receiver
-            .on_frame(now, &key.read(frame)?, &mut self.decoder)
+            .on_frame(
+                now,
+                &plaintext.read(Some(keyring), &key, frame)?,
+                &mut self.decoder,
+            )
             .expect("a valid stream");
         while let Some((&record, data)) = self.decoder.record() {
             match record {

@@ -1,6 +1,7 @@
 //! Lets a test give a board the real volume jobs, without every user of this crate having to build the kernel.
 
 use cluster_proto::agent::peers::Endpoint;
+use cluster_proto::encryption::Keyring;
 use cluster_proto::ids::Micros;
 use cluster_proto::service::datasets::{DatasetPage, DiskReport};
 use cluster_proto::service::jobs::{JobRequest, JobStatus};
@@ -16,7 +17,7 @@ pub trait DiskJobs: Send {
     /// Cancels a job.
     fn cancel(&self, job: u64) -> JobStatus;
     /// Takes a frame of a stream.
-    fn receive(&self, frame: &[u8]);
+    fn receive(&self, keyring: &Keyring, frame: &[u8]);
     /// Does what is due. It is called in every step of the cluster.
     fn poll(&self, now: Micros, send: &mut dyn FnMut(Endpoint, &[u8]));
     /// When the next step is needed.

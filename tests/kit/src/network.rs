@@ -72,6 +72,8 @@ pub struct Network {
     pub unplugged: Option<usize>,
     /// Outsiders that also receive multicasts, such as a witness in another process.
     pub listeners: Vec<Endpoint>,
+    /// If set, it gets a copy of every datagram that arrives.
+    pub capture: Option<Vec<Datagram>>,
     boards: Vec<Endpoint>,
     in_flight: Vec<(Micros, Datagram)>,
     /// When the datagrams sent so far have left, at a limited speed.
@@ -92,6 +94,7 @@ impl Network {
             paths: vec![Path::Network],
             unplugged: None,
             listeners: Vec::new(),
+            capture: None,
             boards,
             in_flight: Vec::new(),
             megabits: None,
@@ -190,6 +193,10 @@ impl Network {
     /// Removes the datagrams that have arrived by `now`, in the order in which they were sent.
     pub fn take_due(&mut self, now: Micros) -> Vec<Datagram> {
         let arrived = self.in_flight.extract_if(.., |(due, _)| *due <= now);
-        arrived.map(|(_, datagram)| datagram).collect()
+        let arrived: Vec<_> = arrived.map(|(_, datagram)| datagram).collect();
+        if let Some(capture) = &mut self.capture {
+            capture.extend_from_slice(&arrived);
+        }
+        arrived
     }
 }

@@ -2,7 +2,9 @@
 
 use cluster_proto::agent::peers::{Destination, Endpoint};
 use cluster_proto::client::{Client, Question, Reply};
+use cluster_proto::encryption::Channel;
 use cluster_proto::ids::{BoardId, BoardSet, Micros};
+use cluster_proto::limits::MAX_FRAME;
 use cluster_proto::node::FrameKey;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::state::types::Operation;
@@ -13,7 +15,10 @@ use cluster_proto::wire::frame::MAX_BODY;
 use crate::network::Network;
 
 /// The protocol's client, attached to the in-memory network.
-pub(crate) struct Operator(Client<ClusterKey>);
+pub(crate) struct Operator {
+    client: Client<ClusterKey>,
+    channel: Box<Channel>,
+}
 
 fn sender(now: Micros, network: &mut Network) -> impl FnMut(BoardId, &[u8]) {
     move |board, frame| {
@@ -31,18 +36,28 @@ impl Operator {
     const ENTROPY: u64 = 77;
 
     pub fn new(key: &FrameKey, boards: BoardSet) -> Self {
-        Self(Client::new(
-            ClusterKey::new(&key.key),
-            &key.key,
-            key.cluster,
-            boards,
-            Self::ENTROPY,
-        ))
+        let auth = ClusterKey::new(&key.key);
+        let client = Client::new(auth, &key.key, key.cluster, boards, Self::ENTROPY);
+        let channel = Box::new(Channel::new(&client, key, [Self::ENTROPY as u8; _], false));
+        Self { client, channel }
+    }
+
+    fn drive<T>(
+        &mut self,
+        now: Micros,
+        network: &mut Network,
+        act: impl FnOnce(&mut Client<ClusterKey>, &mut dyn FnMut(BoardId, &[u8])) -> T,
+    ) -> T {
+        let send = &mut sender(now, network);
+        self.channel
+            .drive(&mut self.client, now, send, |client, send| {
+                act(client, send)
+            })
     }
 
     pub fn submit(&mut self, now: Micros, operation: Operation, network: &mut Network) {
-        self.0
-            .ask(now, Question::Order(operation), &mut sender(now, network));
+        let question = Question::Order(operation);
+        self.drive(now, network, |client, send| client.ask(now, question, send));
     }
 
     pub fn send(
@@ -55,26 +70,30 @@ impl Operator {
         let mut buffer = [0; MAX_BODY];
         let mut writer = Writer::new(&mut buffer);
         message.put(&mut writer).expect("the message fits a frame");
-        self.0
-            .send_service_message(board, writer.bytes(), &mut sender(now, network))
+        let is_sent = self.drive(now, network, |client, send| {
+            client.send_service_message(board, writer.bytes(), send)
+        });
+        is_sent && self.channel.is_ready(board)
     }
 
     pub fn receive<'a>(
         &mut self,
         now: Micros,
         frame: &'a [u8],
+        buffer: &'a mut [u8; MAX_FRAME],
         network: &mut Network,
     ) -> Option<Reply<'a>> {
-        self.0.receive(now, frame, &mut sender(now, network))
+        let send = &mut sender(now, network);
+        self.channel
+            .receive(&mut self.client, now, frame, buffer, send)
     }
 
     pub fn deadline(&self) -> Option<Micros> {
-        self.0.deadline()
+        self.client.deadline()
     }
 
     pub fn tick(&mut self, now: Micros, network: &mut Network) {
-        self.0
-            .tick(now, &mut sender(now, network))
+        self.drive(now, network, |client, send| client.tick(now, send))
             .expect("a board answers the operator");
     }
 }

@@ -8,8 +8,9 @@ use heapless::Vec;
 use super::Origin;
 use crate::agent::peers::Destination;
 use crate::agent::{Agent, AgentHost, StreamPeer};
-use crate::bulk::frame::{Body, StreamKey};
+use crate::bulk::frame::{Body, StreamKey, peek};
 use crate::bulk::{Chunk, MAX_RING};
+use crate::encryption::Plaintext;
 use crate::ids::{BoardId, Micros, Span};
 use crate::node::{FrameKey, Setup};
 use crate::service::image_stream::{ImageIo, ImageReceiver, ImageSender, StreamRequest};
@@ -241,8 +242,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             streams.poll_at = now;
             return;
         }
+        let Some((name, _)) = peek(frame) else { return };
+        let mut plaintext = Plaintext::new();
         for origin in Origin::ALL {
-            self.feed_download(origin, Some(frame), host);
+            let stream = self.images.streams.inbound[origin as usize].as_ref();
+            if let Some(key) = stream.map(|it| it.receiver.key())
+                && key.name() == name
+                && let Some(body) = plaintext.read(host.keyring(), key, frame)
+            {
+                self.feed_download(origin, Some(&body), host);
+            }
         }
     }
 
@@ -260,12 +269,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.images.streams.poll(self.now, host);
     }
 
-    /// Offers a frame to a download's stream, or without one continues with its backlog.
+    /// Passes a frame's body to a download's stream, or without one continues with its backlog.
     #[inline(never)]
     fn feed_download<H: AgentHost<B, G, D>>(
         &mut self,
         origin: Origin,
-        frame: Option<&[u8]>,
+        body: Option<&Body<'_>>,
         host: &mut H,
     ) {
         let (now, streams) = (self.now, &mut self.images.streams);
@@ -278,7 +287,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if let Some(Inbound { receiver, .. }) = &mut streams.inbound[origin as usize]
             && let Some(download) = &mut self.images.downloads[origin as usize]
         {
-            let progress = receiver.receive(now, frame, credit, &mut download.fetch, host);
+            let progress = receiver.receive(now, body, credit, &mut download.fetch, host);
             streams.poll_at = streams.poll_at.min(receiver.deadline(now));
             if let Some(state) = progress {
                 let digest = *download.fetch.digest();
@@ -365,7 +374,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 .find(|key| key.cluster == request.cluster)
             && let Some(ring) = self.images.streams.free_rings.pop()
         {
-            let sender = ImageSender::new(request, length, &key, ring, self.now);
+            let sender = ImageSender::new(request, length, &key, ring, self.now).to(board);
             let streams = &mut self.images.streams;
             streams.outbound.extend([Outbound {
                 sender,

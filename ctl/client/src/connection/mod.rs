@@ -1,9 +1,10 @@
 //! The [`Client`]: sends requests to a cluster's boards, and retransmits them until they are answered.
 //!
-//! This file has the exchanges. `open` chooses the key and checks board numbers, `view` combines the boards' answers
-//! into a [`ClusterView`], `follower` keeps one up to date, `names` looks things up in one, and `time_of_day` sets and
-//! reads the boards' clocks.
+//! This file has the exchanges, and `channel` their way through encryption to the socket. `open` chooses the key and
+//! checks board numbers, `view` combines the boards' answers into a [`ClusterView`], `follower` keeps one up to date,
+//! `names` looks things up in one, and `time_of_day` sets and reads the boards' clocks.
 
+mod channel;
 mod follower;
 mod names;
 mod open;
@@ -12,15 +13,14 @@ mod time_of_day;
 mod view;
 
 use std::collections::VecDeque;
-use std::io;
-use std::net::SocketAddrV4;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster_proto::bulk::{MAX_RING, frame as stream};
+use cluster_proto::bulk::MAX_RING;
 use cluster_proto::client::{Client as Protocol, Question, Reply};
-use cluster_proto::ids::{BoardId, BoardSet, Era, GuestId, Micros};
+use cluster_proto::encryption::Channel;
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, Micros};
 use cluster_proto::node::FrameKey;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::progress::Progress;
@@ -38,6 +38,7 @@ use crate::{
     CancelToken, ClusterConfig, Code, Environment, Error, ProgressSink, Result, WithCode as _,
 };
 
+use channel::broken;
 pub use follower::Follower;
 pub use names::parse_name;
 pub(crate) use names::{SUCCESSOR_SUFFIX, successor_name, template_name};
@@ -76,8 +77,8 @@ pub struct Client {
     config: ClusterConfig,
     environment: Environment,
     protocol: Protocol<ClusterKey>,
-    /// The last sequence number that this client or a [sibling](Self::sibling) has used.
-    sequence: Arc<Mutex<u64>>,
+    /// The sessions, which this client shares with its [siblings](Self::sibling).
+    channel: Arc<Mutex<Channel>>,
     wire: Box<dyn Wire + Send>,
     started: Stopwatch,
     /// When the boards are next offered the time of day.
@@ -99,48 +100,6 @@ impl Deref for Client {
     }
 }
 
-/// Sends datagrams for the protocol, and keeps an I/O error, which the protocol's callback cannot return.
-struct Out<'a> {
-    wire: &'a mut dyn Wire,
-    addresses: &'a [Option<SocketAddrV4>],
-    broken: Option<io::Error>,
-}
-
-impl Out<'_> {
-    fn send(&mut self, board: BoardId, bytes: &[u8]) {
-        if let Some(Some(to)) = self.addresses.get(board.at()) {
-            tracing::trace!(%to, bytes = bytes.len(), "sending");
-            self.broken = self.wire.send(*to, bytes).err().or(self.broken.take());
-        }
-    }
-}
-
-/// Calls into the protocol's state machine with the time and a send callback, and returns any send error.
-macro_rules! with_protocol {
-    ($client:expr, |$protocol:ident, $now:ident, $send:ident| $body:expr) => {{
-        let $now = $client.now();
-        let mut out = Out {
-            wire: &mut *$client.wire,
-            addresses: &$client.config.addresses,
-            broken: None,
-        };
-        // The lock is held while sending, so that siblings' frames leave in order and stay in the replay window.
-        let mut sequence = ($client.sequence.lock()).unwrap_or_else(PoisonError::into_inner);
-        let done = $client.protocol.with_sequence(&mut sequence, |$protocol| {
-            let $send: &mut dyn FnMut(BoardId, &[u8]) = &mut |board, bytes| out.send(board, bytes);
-            $body
-        });
-        match out.broken {
-            Some(error) => Err(broken(&error)),
-            None => Ok(done),
-        }
-    }};
-}
-
-fn broken(error: &io::Error) -> Error {
-    Code::Transport.error(format!("the connection to the boards has failed: {error}"))
-}
-
 impl Client {
     /// Opens a socket, and sets the protocol up with `key`.
     fn new(config: &ClusterConfig, key: &[u8; 32], environment: &Environment) -> Result<Self> {
@@ -152,7 +111,15 @@ impl Client {
         let entropy = secret::random_number().code(Code::Failed)?;
         let key = FrameKey::new(*key, config.outline.cluster.as_str());
         let protocol = Protocol::new(ClusterKey::BLANK, &key.key, key.cluster, boards, entropy);
-        Self::open(config, environment, protocol, key, Arc::default())
+        let seed = secret::random_bytes().code(Code::Failed)?;
+        let channel = Channel::new(&protocol, &key, seed, config.outline.encrypt);
+        Self::open(
+            config,
+            environment,
+            protocol,
+            key,
+            Arc::new(Mutex::new(channel)),
+        )
     }
 
     /// Opens another client in this one's session. A board keeps only four sessions, so a program that talks to the
@@ -166,8 +133,8 @@ impl Client {
     pub fn sibling(&self) -> Result<Self> {
         let entropy = secret::random_number().code(Code::Failed)?;
         let (protocol, key) = (self.protocol.sibling(entropy), self.key);
-        let sequence = self.sequence.clone();
-        Self::open(&self.config, &self.environment, protocol, key, sequence)
+        let channel = self.channel.clone();
+        Self::open(&self.config, &self.environment, protocol, key, channel)
     }
 
     fn open(
@@ -175,10 +142,10 @@ impl Client {
         environment: &Environment,
         protocol: Protocol<ClusterKey>,
         key: FrameKey,
-        sequence: Arc<Mutex<u64>>,
+        channel: Arc<Mutex<Channel>>,
     ) -> Result<Self> {
         Ok(Self {
-            sequence,
+            channel,
             outline: config.outline.clone(),
             config: config.clone(),
             environment: environment.clone(),
@@ -246,11 +213,7 @@ impl Client {
             for at in 0..self.config.addresses.len() {
                 // There are at most 16 boards. Sending to one that has no session yet starts the handshake.
                 let board = BoardId(at as u8);
-                with_protocol!(self, |protocol, _now, send| protocol.send_service_message(
-                    board,
-                    &[],
-                    send
-                ))?;
+                self.drive(|protocol, _, send| protocol.send_service_message(board, &[], send))?;
             }
             let again = self.deadline(STEP);
             while self.protocol.session_count() < all && !again.has_passed() {
@@ -274,8 +237,10 @@ impl Client {
             }
             return Ok(None);
         }
-        let reply = with_protocol!(self, |protocol, now, send| protocol
-            .receive(now, &datagram, send))?;
+        let mut buffer = [0; _];
+        let reply = self.with_channel(|channel, protocol, now, send| {
+            channel.receive(protocol, now, &datagram, &mut buffer, send)
+        })?;
         Ok(match reply {
             None => None,
             Some(Reply::Outcome(_, outcome)) => {
@@ -298,8 +263,7 @@ impl Client {
     /// Sends a request until it is answered; `None` after `timeout`.
     fn ask(&mut self, question: Question, timeout: Duration) -> Result<Option<Response>> {
         let until = self.deadline(timeout);
-        with_protocol!(self, |protocol, now, send| protocol
-            .ask(now, question, send))?;
+        self.drive(|protocol, now, send| protocol.ask(now, question, send))?;
         loop {
             let left = until.remaining();
             if left.is_zero() {
@@ -308,7 +272,7 @@ impl Client {
             if let Some(got) = self.poll(left.min(STEP))? {
                 return Ok(Some(got));
             }
-            let ticked = with_protocol!(self, |protocol, now, send| protocol.tick(now, send))?;
+            let ticked = self.drive(|protocol, now, send| protocol.tick(now, send))?;
             if ticked.is_err() {
                 return Ok(None);
             }
@@ -445,8 +409,11 @@ impl Client {
             return Err(Code::InvalidRequest.error("a service message does not fit into a frame"));
         }
         let bytes = to.bytes();
-        with_protocol!(self, |protocol, _now, send| protocol
-            .send_service_message(board, bytes, send))
+        let is_ready = self.channel().is_ready(board);
+        Ok(
+            self.drive(|protocol, _, send| protocol.send_service_message(board, bytes, send))?
+                && is_ready,
+        )
     }
 
     /// Returns the next service message and its sender, waiting up to `timeout`.
@@ -465,33 +432,6 @@ impl Client {
     /// The key that this client authenticates with.
     pub fn key(&self) -> &FrameKey {
         &self.key
-    }
-
-    /// Derives the key of a bulk stream between this client and a board.
-    pub fn stream_key(&self, name: stream::StreamId) -> stream::StreamKey {
-        stream::StreamSecret::new(&self.key.key, self.key.cluster).stream(Era::BLANK, name)
-    }
-
-    /// Sends a frame of a bulk stream to a board.
-    pub fn send_bulk(&mut self, board: BoardId, frame: &[u8]) -> Result<()> {
-        let Some(Some(at)) = self.config.addresses.get(board.at()) else {
-            return Ok(());
-        };
-        let to = SocketAddrV4::new(*at.ip(), BULK_PORT);
-        self.wire.send(to, frame).map_err(|error| broken(&error))
-    }
-
-    /// Returns the next frame of a bulk stream, waiting up to `timeout`.
-    pub fn receive_bulk(&mut self, timeout: Duration) -> Result<Option<Vec<u8>>> {
-        let until = self.deadline(timeout);
-        while self.bulk.is_empty() {
-            let left = until.remaining();
-            self.poll(left)?;
-            if left.is_zero() {
-                break;
-            }
-        }
-        Ok(self.bulk.pop_front())
     }
 
     fn asked(&self) -> String {

@@ -4,7 +4,6 @@ use std::net::SocketAddrV4;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::manifest::MAX_BOARDS;
-use cluster_proto::service::ServiceMessage;
 
 use crate::{Client, ClusterConfig, ClusterView, Code, Environment, Result};
 
@@ -103,7 +102,7 @@ impl Client {
         let mut client = Self::new(&probe, key, environment)?;
         client.answering()?;
         for number in (0..).map(BoardId).take(MAX_BOARDS) {
-            if client.send(number, &ServiceMessage::AskTime {})? {
+            if client.encryption_support(number).is_some() {
                 return Ok(Some(number));
             }
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cluster_proto::bulk::frame::{Body, StreamId, StreamKey};
 use cluster_proto::bulk::{BATCH, Receiver, ReceiverStatus, Refusal, SaveSummary, Sink};
+use cluster_proto::encryption::Plaintext;
 use cluster_proto::ids::{BoardId, Micros, Span};
 use cluster_proto::service::{SaveRefusal, ServiceMessage};
 use el2_hyp::record::MAX_SECTION;
@@ -162,13 +163,16 @@ impl Transfer<'_> {
     }
 
     fn receive_batch(&mut self) -> Result<()> {
-        let mut wait = MAX_WAIT;
+        let (mut wait, mut plaintext) = (MAX_WAIT, Plaintext::new());
         for _ in 0..BATCH {
             let Some(frame) = self.client.receive_bulk(wait)? else {
                 break;
             };
             wait = Duration::ZERO;
-            if let Some(body) = self.key.read(&frame) {
+            if let Some(body) = self
+                .client
+                .read_stream_frame(&self.key, &frame, &mut plaintext)
+            {
                 self.heard_at = self.client.now();
                 self.receiver
                     .on_frame(self.heard_at, &body, &mut self.sink)?;

@@ -144,6 +144,7 @@ fn board_status(view: &ClusterView, id: BoardId, board: &Board) -> BoardStatus {
             inside && board.incarnation != Incarnation(0) && incarnation != board.incarnation
         }),
         leaseless_ms: reported.map_or(0, |it| it.status.leaseless_ms),
+        encryption: super::encryption::of_board(view, id),
         memory_mib: board.capacity.memory_mib,
         memory_free_mib: free_mib(&view.state, id),
         cores: board.capacity.cores,

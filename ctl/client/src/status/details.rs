@@ -36,6 +36,8 @@ pub struct StatusDetails {
     lab: Option<String>,
     clock: Option<ClusterTime>,
     backup: BackupConfig,
+    /// The configuration's `encrypt`.
+    wants_encryption: bool,
     /// When the boards were asked, in milliseconds since 1970. A view that has not changed may be much older.
     unix_ms: u64,
     services: ServiceReports,
@@ -62,6 +64,7 @@ impl StatusDetails {
             lab: client.network_name(),
             clock: client.cluster_time(view.source)?,
             backup: client.outline.backup.clone(),
+            wants_encryption: client.outline.encrypt,
             unix_ms: client.unix_ms(),
             services: ServiceReports::ask(client, view)?,
             loads: load::ask_all(client, view)?,
@@ -138,6 +141,7 @@ impl StatusDetails {
         status.add_damage(view, &self.damage);
         status.add_storage(view, &self.storage);
         status.add_backups(view, &self.backup, self.unix_ms / 1_000);
+        status.add_encryption(self.wants_encryption);
         status.add_to_guests(&self.silent, |row, it| row.silent_s = Some(it));
         status.add_to_guests(&self.overlays, |row, it| row.full_disks.push(it));
         status.add_to_guests(&self.resyncs, |row, it| row.volumes_renewing = Some(it));

@@ -16,7 +16,9 @@ use crate::groups::{GroupStatus, MemberState};
 use crate::guest_agent::ClaimedAddress;
 use crate::guests::addresses::GuestAddress;
 use crate::guests::overlays::OverlayUsage;
-use crate::ids::{BoardState, DesiredState, GuestState, ManagerId, PhaseId, ReasonId, TroubleId};
+use crate::ids::{
+    BoardState, DesiredState, EncryptionId, GuestState, ManagerId, PhaseId, ReasonId, TroubleId,
+};
 use crate::migrate::progress::{self, MigrationProgress};
 use crate::protection::ProtectionStatus;
 use crate::replicas::{ReplicaSetStatus, ResyncStatus};
@@ -144,6 +146,9 @@ pub struct BoardStatus {
     pub rebooted: bool,
     /// For how long it has had no lease, in milliseconds.
     pub leaseless_ms: u16,
+    /// What it encrypts; `unknown` if nobody hears it.
+    #[serde(default)]
+    pub encryption: EncryptionId,
     /// The memory that it has for guests.
     pub memory_mib: u32,
     /// The part of that memory which is free.

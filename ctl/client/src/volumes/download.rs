@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use cluster_proto::bulk::frame::Body;
 use cluster_proto::bulk::{MIN_WINDOW, Receiver};
+use cluster_proto::encryption::Plaintext;
 use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::jobs::{ChunkWindow, ExportMode, JobError, JobStatus, JobTask, Origin};
 use cluster_proto::service::volume_stream::{Decoder, Record, TIMEOUT, is_zero, stream_of};
@@ -197,10 +198,13 @@ impl Download<'_> {
             (client.deadline(CONNECT_TIMEOUT), client.board_name(board));
         let malformed = || malformed(&board_name);
         let (mut ranges, mut records, mut unacked) = (Vec::new(), 0u64, 0);
+        let mut plaintext = Plaintext::new();
         while !client.is_cancelled() {
             let frame = client.receive_bulk(if unacked == 0 { MAX_WAIT } else { ACK_DELAY })?;
             let now = client.now();
-            if let Some(body) = frame.as_ref().and_then(|it| key.read(it)) {
+            if let Some(frame) = &frame
+                && let Some(body) = client.read_stream_frame(&key, frame, &mut plaintext)
+            {
                 receiver
                     .on_frame(now, &body, &mut decoder)
                     .map_err(|_| malformed())?;

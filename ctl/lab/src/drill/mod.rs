@@ -13,6 +13,7 @@
 //! report; [`failover`] and [`mod@cost`], the figures. For a service with several back ends, [`connections`] takes the
 //! place of [`client`].
 
+mod board_client;
 mod client;
 mod connections;
 mod cost;

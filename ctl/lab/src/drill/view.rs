@@ -8,19 +8,19 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;
 use std::time::Duration;
 
-use cluster_proto::client::{Client, Question, Reply, gather};
-use cluster_proto::ids::{BoardId, BoardSet, Era, Micros, Term};
+use cluster_proto::client::{Question, Reply, gather};
+use cluster_proto::ids::{BoardId, Era, Micros, Term};
 use cluster_proto::node::FrameKey;
 use cluster_proto::package::Package;
 use cluster_proto::state::page::Cursor;
 use cluster_proto::state::types::{Phase, Protection};
-use cluster_proto::wire::auth::ClusterKey;
 use cluster_proto::wire::frame::{NEWEST, SERVICES_SINCE};
 use cluster_proto::wire::message::{Role, Status};
 use hearth_common::wire::{PORT, Wire};
-use hearth_pack::{FullClusterState, secret};
+use hearth_pack::FullClusterState;
 use lab_clock::Instant;
 
+use super::board_client::BoardClient;
 use super::trace::View;
 use crate::LabWire;
 
@@ -43,15 +43,7 @@ struct BoardEndpoint {
     id: BoardId,
     name: String,
     address: SocketAddrV4,
-    client: Client<ClusterKey>,
-}
-
-/// A conversation with one board under that key.
-fn client(key: &FrameKey, board: BoardId) -> Result<Client<ClusterKey>, String> {
-    let only = BoardSet(board.bit());
-    let entropy = secret::random_number()?;
-    let auth = ClusterKey::new(&key.key);
-    Ok(Client::new(auth, &key.key, key.cluster, only, entropy))
+    client: BoardClient,
 }
 
 /// Whoever looks at a cluster.
@@ -116,7 +108,7 @@ impl Viewer {
                 id,
                 name: board.name.as_str().to_string(),
                 address: SocketAddrV4::new(address.address(), PORT),
-                client: client(&keys[0], id)?,
+                client: BoardClient::new(&keys[0], id)?,
             });
         }
         if boards.is_empty() {
@@ -144,7 +136,7 @@ impl Viewer {
             // Most boards may take the other key by now.
             self.keys.rotate_left(1);
             for place in &mut self.boards {
-                place.client = client(&self.keys[0], place.id)?;
+                place.client = BoardClient::new(&self.keys[0], place.id)?;
             }
             return Ok(None);
         }
@@ -195,7 +187,7 @@ impl Viewer {
             let known = self.boards.iter().any(|it| it.id == id);
             let mut places = self.boards.iter_mut();
             if let Some(place) = places.find(|it| !known && it.name == board.name.as_str()) {
-                (place.id, place.client) = (id, client(&self.keys[0], id)?);
+                (place.id, place.client) = (id, BoardClient::new(&self.keys[0], id)?);
             }
         }
         Ok(())
@@ -378,15 +370,14 @@ impl Viewer {
         {
             let mut out = Out::default();
             let BoardEndpoint { id, client, .. } = &mut self.boards[at];
-            if let Some(reply) = client.receive(now, &datagram, &mut out.sink()) {
+            if let Some(reply) = client.receive(now, &datagram, &mut [0; _], &mut out.sink()) {
                 take(*id, reply);
             }
             return self.send(at, out);
         }
         for at in 0..self.boards.len() {
             let mut out = Out::default();
-            // What is given up is asked again with the next look.
-            let _ = self.boards[at].client.tick(now, &mut out.sink());
+            self.boards[at].client.tick(now, &mut out.sink());
             self.send(at, out)?;
         }
         Ok(())

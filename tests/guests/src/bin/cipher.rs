@@ -8,6 +8,7 @@
 use core::hint::black_box;
 
 use chacha20poly1305::{AeadInOut as _, ChaCha20Poly1305, KeyInit as _};
+use curve25519_dalek::constants::X25519_BASEPOINT;
 use el2_hyp::arch::fp::FpRegisters;
 use guest::board::Heap;
 use guest::rng::Rng;
@@ -175,6 +176,9 @@ fn count() {
     tell("open", &mut || {
         let result = open(&key, &nonce, &associated, &sealed, &tag, &mut plaintext);
         report::expect("cipher", "the tag is refused", result.is_ok());
+    });
+    tell("x25519", &mut || {
+        black_box(black_box(X25519_BASEPOINT).mul_clamped(key));
     });
     tell("library_seal", &mut || {
         black_box(library_seal(&key, &nonce, &associated, &mut plaintext));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamKey, StreamSecret, peek};
+use cluster_proto::encryption::Keyring;
 use cluster_proto::ids::{BoardId, Epoch, Era, Incarnation, Micros};
 use cluster_proto::replication::fault::Fault;
 use cluster_proto::replication::queue::SectorRange;
@@ -25,6 +26,8 @@ use crate::dice::Dice;
 
 /// Derived once, since each new cluster state needs it.
 static SECRET: LazyLock<StreamSecret> = LazyLock::new(|| StreamSecret::new(&[7; 32], 9));
+/// These streams are in the clear.
+static NO_SESSIONS: Keyring = Keyring::new();
 
 /// A disk that no group is using.
 pub type ClosedDisk = AnyStore<ExtentDisk, PoolDisk>;
@@ -321,8 +324,13 @@ impl Node {
     /// Takes a frame.
     pub fn receive(&mut self, now: Micros, frame: &[u8]) {
         match peek(frame) {
-            Some((name, Some(chunk))) => self.wake_group().receive_chunk(name, chunk, frame),
-            Some((name, None)) => self.wake_group().receive_reply(now, name, frame),
+            Some((name, Some(chunk))) => {
+                self.wake_group()
+                    .receive_chunk(&NO_SESSIONS, name, chunk, frame)
+            }
+            Some((name, None)) => self
+                .wake_group()
+                .receive_reply(&NO_SESSIONS, now, name, frame),
             None => {}
         }
     }

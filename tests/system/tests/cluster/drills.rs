@@ -9,7 +9,8 @@ use system::{paths, saw, seed, slots};
 /// one of two boards with a witness, of most memories at once; a copied card; and what an operator does while a guest
 /// runs on: moves it, drains its board, gives each board in turn another image, gives it a larger share; describes the
 /// cluster anew, with other boards, another key, or more patience. A guest that hangs, and one that is protected.
-const DRILLS: [&str; 19] = [
+/// An eavesdropper on a cluster without encryption.
+const DRILLS: [&str; 20] = [
     "kill-owner",
     "no-multicast",
     "kill-leader",
@@ -29,18 +30,20 @@ const DRILLS: [&str; 19] = [
     "key-change",
     "hang",
     "protect",
+    "eavesdropper-clear",
 ];
 
 /// So many of them are a sample.
 const SAMPLE: usize = 2;
 /// Guests leave a busy board by themselves, or would if another had cores to spare; boards are upgraded from earlier
 /// releases, whose images are compiled for that. Each keeps cores busy for minutes, so only a long run has them.
-const BUSY: [&str; 5] = [
+const BUSY: [&str; 6] = [
     "balance",
     "balance-full",
     "balance-loss",
     "release-upgrade",
     "release-upgrade-d9584c5",
+    "release-encrypt",
 ];
 
 /// Only a long run has these, too; `services.rs` has the usual run's scenario.
@@ -56,15 +59,24 @@ const SERVICES: [&str; 7] = [
 
 #[test]
 fn boards_that_are_lost_cost_a_pause_and_nothing_else() {
-    const NAME: &str = "drills";
-    let _slots = slots::take(2);
-    let output = paths::results().join(NAME);
     let drills: Vec<_> = some(&DRILLS, SAMPLE)
         .chain(some(&BUSY, 0))
         .chain(some(&SERVICES, 0))
+        .copied()
         .collect();
+    all_pass("drills", &drills);
+}
+
+#[test]
+fn an_eavesdropper_finds_nothing_of_a_guest() {
+    all_pass("eavesdropper", &["eavesdropper"]);
+}
+
+fn all_pass(test: &str, drills: &[&str]) {
+    let _slots = slots::take(drills.len().min(2));
+    let output = paths::results().join(test);
     let run = Command::new(paths::project().join("scripts/drill"))
-        .args(&drills)
+        .args(drills)
         .args(["--seed", &seed().to_string(), "--jobs", "2", "--output"])
         .arg(&output)
         .output()
@@ -80,5 +92,5 @@ fn boards_that_are_lost_cost_a_pause_and_nothing_else() {
         .filter(|line| line.starts_with("passed"))
         .count();
     assert_eq!(passed, drills.len(), "{said}");
-    saw!(NAME, "{}", said.trim_end());
+    saw!(test, "{}", said.trim_end());
 }

@@ -15,6 +15,11 @@ fn figures_stay_within_their_budgets() {
 }
 
 #[test]
+fn the_cipher_stays_within_its_budget() {
+    holds("the_cipher_stays_within_its_budget", "crypto");
+}
+
+#[test]
 fn moves_stay_within_their_budgets() {
     holds("moves_stay_within_their_budgets", "moves");
 }

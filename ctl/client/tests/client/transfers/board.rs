@@ -4,7 +4,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
 
 use cluster_proto::agent::peers::Endpoint;
+use cluster_proto::bulk::frame::Addressee;
 use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamKey};
+use cluster_proto::encryption::Keyring;
 use cluster_proto::ids::{Micros, Span};
 use cluster_proto::node::FrameKey;
 use cluster_proto::service::datasets::{DatasetPage, DiskFormat, DiskReport};
@@ -233,7 +235,13 @@ impl DiskJobs for Board {
 
     fn run(&self, request: &JobRequest, tool: Endpoint) -> JobStatus {
         self.state().call(|now, jobs, streams| {
-            streams.run(now, jobs, request, tool, &[Some(FrameKey::new(KEY, NAME))])
+            streams.run(
+                now,
+                jobs,
+                request,
+                (tool, Addressee::Nobody),
+                &[Some(FrameKey::new(KEY, NAME))],
+            )
         })
     }
 
@@ -242,11 +250,11 @@ impl DiskJobs for Board {
             .call(|_, jobs, streams| streams.cancel(jobs, job))
     }
 
-    fn receive(&self, frame: &[u8]) {
+    fn receive(&self, keyring: &Keyring, frame: &[u8]) {
         let mut state = self.state();
         if !state.is_firewalled {
             state.received += frame.len();
-            state.call(|now, jobs, streams| streams.receive(now, jobs, frame));
+            state.call(|now, jobs, streams| streams.receive(now, jobs, keyring, frame));
         }
     }
 

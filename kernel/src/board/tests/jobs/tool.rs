@@ -1,7 +1,7 @@
 //! A small tool that works on board 0. Its requests go straight to the jobs; its streams cross the network.
 
 use cluster_proto::agent::peers::Endpoint;
-use cluster_proto::bulk::frame::{StreamKey, StreamSecret};
+use cluster_proto::bulk::frame::{Addressee, StreamKey, StreamSecret};
 use cluster_proto::bulk::{Chunk, MAX_RING, Receiver, ReceiverStatus, Sender};
 use cluster_proto::client::Reply;
 use cluster_proto::ids::{BoardId, Era};
@@ -107,7 +107,8 @@ impl Tool {
             port: BULK_PORT,
             station: TOOL.mac,
         };
-        self.volumes().run_job(job, address, &[Some(key())])
+        self.volumes()
+            .run_job(job, (address, Addressee::Nobody), &[Some(key())])
     }
 
     pub fn begin(&mut self, task: JobTask) -> JobRequest {
