@@ -100,6 +100,8 @@ struct Session {
     window: u64,
     /// This tool's challenge; zero: none is out.
     challenge: u64,
+    /// The tool's last sequence number before its latest challenge was drawn.
+    challenged_at: u64,
 }
 
 impl Session {
@@ -109,6 +111,7 @@ impl Session {
         highest_sequence: 0,
         window: 0,
         challenge: 0,
+        challenged_at: 0,
     };
 
     /// Returns true if an authentic Hello returns this tool's challenge. Its incarnation is then the board's.
@@ -245,6 +248,12 @@ impl<A: Authenticator> Client<A> {
     /// Who this tool is in its frames.
     pub(crate) fn identity(&self) -> (Party, Incarnation) {
         (Party::Operator(self.number), self.incarnation)
+    }
+
+    /// The last sequence number before the latest challenge to `board` was drawn.
+    pub(crate) fn challenged_at(&self, board: BoardId) -> u64 {
+        let session = self.sessions.get(board.at());
+        session.map_or(0, |it| it.challenged_at)
     }
 
     /// How many boards have proved that they live and have this tool's key.
@@ -528,7 +537,7 @@ impl<A: Authenticator> Client<A> {
             return;
         };
         if session.challenge == 0 {
-            session.challenge = fresh;
+            (session.challenge, session.challenged_at) = (fresh, self.sequence);
         }
         let hello = Hello {
             challenge: session.challenge,

@@ -28,7 +28,7 @@ command_line = "ticks=0 mib=1 kib=4"
 allowed = ["alpha"]
 
 [lab]
-smp = 1
+smp = 2
 memory = 512
 disk_size = "256M"
 END
@@ -41,7 +41,7 @@ overhear() {
     shift
     hearth lab capture frames.pcap
     "$@"
-    hearth lab capture --end
+    hearth lab capture --end frames.pcap
     grep -qaF "$mark" frames.pcap && is_found=true
     [[ $encrypt = false && $mark =~ MEMORY|VOLUME ]] && is_expected=true
     echo "$mark during $*: found=$is_found"
@@ -53,12 +53,16 @@ overhear() {
     rm frames.pcap
 }
 
+# The guest echoes what is typed, so the mark goes both ways.
 type_mark() {
-    {
-        echo MARK-IN-CONSOLE
-        hearth lab wait "$(hearth drill owner marks)" --for MARK-IN-CONSOLE >&2
-        hearth lab sleep 500ms >&2
-    } | hearth guest console marks | grep -a MARK-IN-CONSOLE
+    hearth guest console marks <<<MARK-IN-CONSOLE >console.log &
+    local console=$! tries=300
+    until grep -qas MARK-IN-CONSOLE console.log; do
+        ((--tries))
+        hearth lab sleep 100ms >/dev/null
+    done
+    kill "$console"
+    wait "$console" || true
 }
 
 hearth up --timeout 120
@@ -79,7 +83,7 @@ overhear MARK-IN-MEMORY hearth guest save marks --to marks.hearth
 overhear MARK-IN-MEMORY hearth guest restore marks --from marks.hearth --force --yes
 hearth guest stop marks --timeout 60
 overhear MARK-ON-VOLUME hearth volume export data data.raw
-overhear MARK-ON-VOLUME hearth volume import data data.raw --yes
+overhear MARK-ON-VOLUME hearth volume create copy --from data.raw --board gamma
 
 # An uploaded image and a command line, which goes through the log.
 { cat "$guests/marks.bin" && echo MARK-IN-UPLOAD; } >upload.bin

@@ -10,7 +10,7 @@ now=$PWD/../../target/hearth.img
 is_readable() {
     hearth lab capture "$folder/frames.pcap" &&
         hearth migrate web --wait --timeout 60 &&
-        hearth lab capture --end || exit 1
+        hearth lab capture --end "$folder/frames.pcap" || exit 1
     grep -qaF ip=10.7.0.11 "$folder/frames.pcap"
 }
 

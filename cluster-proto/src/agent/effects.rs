@@ -2,7 +2,6 @@
 
 use super::peers::Destination;
 use super::{AgentHost, EffectSink, PendingStart};
-use crate::encryption::Prepared;
 use crate::ids::{Epoch, GuestId};
 use crate::node::{Effect, Local, Sink};
 use crate::state::types::Reason;
@@ -119,14 +118,13 @@ impl<H: AgentHost<B, G, D>, const B: usize, const G: usize, const D: usize>
         let Some(destination) = self.peers.find(to) else {
             return;
         };
-        let (keyring, mut buffer) = (self.host.keyring(), None);
-        let prepared = keyring.map_or(Prepared::Clear, |it| it.prepare(to, frame, &mut buffer));
-        match (prepared, &buffer) {
-            (Prepared::Clear, _) => self.host.send(destination, frame),
-            (Prepared::Sealed(length), Some(sealed)) => {
-                self.host.send(destination, &sealed[..length])
-            }
-            _ => {}
+        let mut buffer = None;
+        let prepared = match self.host.keyring() {
+            Some(keyring) => keyring.prepare(to, frame, &mut buffer),
+            None => Some(frame),
+        };
+        if let Some(frame) = prepared {
+            self.host.send(destination, frame);
         }
     }
 

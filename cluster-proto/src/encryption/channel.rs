@@ -1,6 +1,6 @@
 //! Encryption around a tool's [`Client`].
 
-use super::frames::{Prepared, is_sealed};
+use super::frames::{is_sealed, is_secret};
 use super::handshakes::Handshakes;
 use super::keyring::Keyring;
 use super::peer::{Seed, Support};
@@ -13,8 +13,8 @@ use crate::wire::auth::{Authenticator, FrameKey};
 use crate::wire::frame::{Party, Recipient};
 use crate::wire::message::{Handshake, Message};
 
-/// How long a board may leave encrypted frames unanswered before it is greeted in the clear. It may have gone back to a
-/// release that ignores them.
+/// How long a board may leave frames with secrets unanswered before it is greeted again. It may have rebooted into
+/// another release.
 const GREET_AFTER: Span = Span::millis(200);
 
 type Send<'a> = dyn FnMut(BoardId, &[u8]) + 'a;
@@ -27,6 +27,8 @@ pub struct Channel {
     cluster: u32,
     /// The last sequence number that any sibling has used.
     sequence: u64,
+    /// For each board, that number when its incarnation was proved.
+    proved_at: [u64; BOARDS],
     /// For each board, since when a frame with secrets has been without an answer.
     unanswered_since: [Option<Micros>; BOARDS],
 }
@@ -48,6 +50,7 @@ impl Channel {
             handshakes,
             cluster: key.cluster,
             sequence: support.first_sequence(),
+            proved_at: [0; _],
             unanswered_since: [None; _],
         }
     }
@@ -76,13 +79,13 @@ impl Channel {
         let (keyring, mut addressed) = (&self.keyring, BoardSet(0));
         let result = client.with_sequence(&mut self.sequence, |client| {
             act(client, &mut |board, frame| {
-                let (to, mut buffer) = (Recipient::One(Party::Board(board)), None);
-                match (keyring.prepare(to, frame, &mut buffer), &buffer) {
-                    (Prepared::Clear, _) => return send(board, frame),
-                    (Prepared::Sealed(length), Some(sealed)) => send(board, &sealed[..length]),
-                    _ => {}
+                let to = Recipient::One(Party::Board(board));
+                if let Some(prepared) = keyring.prepare(to, frame, &mut None) {
+                    send(board, prepared);
                 }
-                addressed.set(board, true);
+                if is_secret(frame) {
+                    addressed.set(board, true);
+                }
             })
         });
         client.with_sequence(&mut self.sequence, |client| {
@@ -124,10 +127,11 @@ impl Channel {
             Message::Handshake(handshake) => Some(handshake),
             _ => None,
         };
-        // A sibling that has been idle can take an old frame of a former incarnation for a fresh one. Only a proof
-        // changes what all siblings believe.
         let is_proof = matches!(message, Message::Hello(_));
-        if let Some(peer) = peer.filter(|peer| is_proof || self.keyring.knows(peer)) {
+        let peer = peer.filter(|peer| {
+            self.keyring.knows(peer) || is_proof && self.takes_incarnation(client, board, send)
+        });
+        if let Some(peer) = peer {
             if let Some(since) = self.unanswered_since.get_mut(board.at()) {
                 *since = None;
             }
@@ -146,6 +150,25 @@ impl Channel {
             }
             client.on_message(now, board, message, send)
         })
+    }
+
+    /// Whether a client's proof that a board has another incarnation counts for all siblings. An idle one may have read
+    /// an old answer, and then asks again.
+    fn takes_incarnation<A: Authenticator>(
+        &mut self,
+        client: &mut Client<A>,
+        board: BoardId,
+        send: &mut Send<'_>,
+    ) -> bool {
+        let Some(proved_at) = self.proved_at.get_mut(board.at()) else {
+            return false;
+        };
+        let is_newer = client.challenged_at(board) >= *proved_at;
+        match is_newer {
+            true => *proved_at = self.sequence,
+            false => client.with_sequence(&mut self.sequence, |it| it.send_hello(board, 0, send)),
+        }
+        is_newer
     }
 
     /// Like [`Keyring::prepare_stream`], for a stream to `board`. With `is_always_secret` the frame is encrypted

@@ -5,7 +5,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use spin::Mutex;
 use vector::aead::{Key, Nonce, NotAuthentic};
 
-use super::noise::{SessionKeys, nonce};
+use super::noise::{Origin, SessionKeys, nonce};
 use super::peer::{Peer, Support};
 use crate::bulk::frame::Addressee;
 use crate::ids::{BoardId, Incarnation};
@@ -37,6 +37,8 @@ struct Slot {
     address: Address,
     /// The value of [`Table::frames`] at that frame.
     heard: u64,
+    /// The same at its latest frame or the latest use of its keys. A tool may be silent but for its stream.
+    used: u64,
     /// The session to send under, and the one before or after it, under which the peer may be sending.
     sessions: [Option<Session>; 2],
 }
@@ -137,8 +139,12 @@ impl Keyring {
         };
         self.reset(own, true);
         self.note(own, ([0; _], 0));
-        let (send, receive) = (key, key);
-        self.install(0, 1, SessionKeys { send, receive }, None);
+        let keys = SessionKeys {
+            send: key,
+            receive: key,
+            origin: Origin::default(),
+        };
+        self.install(0, 1, keys, None);
     }
 
     /// What a board supports, if it has been heard.
@@ -149,13 +155,15 @@ impl Keyring {
         table.slots[index].as_ref().map(|slot| slot.peer.support)
     }
 
-    /// The tool whose latest frame came from this IPv4 address and UDP port. Ask while its request is being handled.
+    /// The addressee of a stream to the tool whose latest frame came from this IPv4 address and UDP port. Ask while its
+    /// request is being handled. It is nobody if neither end wants encryption, so that such a stream needs no slot.
     #[must_use]
     pub fn tool_at(&self, address: [u8; 4], port: u16) -> Addressee {
         let table = self.table.lock();
         let found = table.latest_tool(&|slot| slot.address == (address, port));
         let slot = found.and_then(|index| table.slots[index].as_ref());
-        slot.map_or(Addressee::Nobody, |it| Addressee::Tool(it.peer.incarnation))
+        slot.filter(|it| table.is_required || it.peer.support == Support::Streams)
+            .map_or(Addressee::Nobody, |it| Addressee::Tool(it.peer.incarnation))
     }
 
     /// Records the sender of an authentic and fresh frame. Returns its slot, and whether it is new there.
@@ -163,9 +171,9 @@ impl Keyring {
         let table = &mut *self.table.lock();
         let index = match peer.party {
             Party::Board(board) => Some(board.at()).filter(|index| *index < BOARDS)?,
-            Party::Operator(_) => table
-                .latest_tool(&|slot| slot.peer == peer)
-                .or_else(|| (BOARDS..SLOTS).min_by_key(|index| table.heard(*index)))?,
+            Party::Operator(_) => table.latest_tool(&|slot| slot.peer == peer).or_else(|| {
+                (BOARDS..SLOTS).min_by_key(|index| table.slots[*index].as_ref().map(|it| it.used))
+            })?,
         };
         let entry = &mut table.slots[index];
         let is_new = entry.as_ref().is_none_or(|slot| slot.peer != peer);
@@ -176,10 +184,11 @@ impl Keyring {
             peer,
             address,
             heard: 0,
+            used: 0,
             sessions: [None, None],
         });
         table.frames += 1;
-        (slot.address, slot.heard) = (address, table.frames);
+        (slot.address, slot.heard, slot.used) = (address, table.frames, table.frames);
         if peer.support == Support::Streams {
             self.has_sealed_streams.store(true, Ordering::Relaxed);
         }
@@ -215,18 +224,20 @@ impl Keyring {
     }
 
     /// Adds a session. The initiator sends under it at once. The responder passes the number of the one that the
-    /// initiator has `held`, and goes on with that, since its response may get lost.
+    /// initiator has `held`, and goes on with that, since its response may get lost. One of a former cluster key is
+    /// dropped at once, since the peer no longer takes frames under that.
     pub(super) fn install(&self, index: usize, number: u32, keys: SessionKeys, held: Option<u32>) {
         let Some(slot) = &mut self.table.lock().slots[index] else {
             return;
         };
+        let cluster = keys.origin.cluster;
         let new = Some(Session {
             number,
             keys,
             sent: 0,
         });
         let [first, second] = core::mem::take(&mut slot.sessions);
-        let is_held = |session: &Session| Some(session.number) == held;
+        let is_held = |it: &Session| Some(it.number) == held && it.keys.origin.cluster == cluster;
         slot.sessions = match held {
             None => [new, first],
             Some(_) => match first.filter(is_held).or(second.filter(is_held)) {
@@ -266,11 +277,18 @@ impl Keyring {
         let index = to.and_then(|to| table.find(to));
         let peer = index.and_then(|index| Some(table.slots[index].as_ref()?.peer));
         let best = peer.map_or(own.support, |peer| peer.support.max(own.support));
-        let is_optional = least == Support::Streams && best < least && !table.is_required;
+        // A peer that is named and not known may be one that wants encryption.
+        let is_unknown = to.is_some() && peer.is_none();
+        let is_optional =
+            least == Support::Streams && best < least && !table.is_required && !is_unknown;
         if is_optional || peer.is_some_and(|peer| table.allows_clear(&peer)) {
             return Protection::Clear;
         }
-        match index.and_then(|index| table.slots[index].as_mut()?.sessions[0].as_mut()) {
+        let Some(slot) = index.and_then(|index| table.slots[index].as_mut()) else {
+            return Protection::Withheld;
+        };
+        slot.used = table.frames;
+        match &mut slot.sessions[0] {
             Some(session) if session.sent < u32::MAX => {
                 session.sent += 1;
                 Protection::Sealed(Ticket {
@@ -284,34 +302,37 @@ impl Keyring {
         }
     }
 
-    /// Calls `decrypt` with the key of the session that a frame names, without the lock. Returns the sender if that
-    /// succeeds. Two tools can have one number, and then each of their keys is tried.
+    /// Calls `decrypt` with the key of the session that a frame names, without the lock. Returns the session's peer and
+    /// origin if that succeeds. Two tools can have one number, and then each of their keys is tried.
     pub(super) fn open(
         &self,
         sender: Party,
         (key_id, counter): (u16, u32),
         decrypt: &mut dyn FnMut(&Key, &Nonce) -> Result<(), NotAuthentic>,
-    ) -> Option<Peer> {
+    ) -> Option<(Peer, Origin)> {
         let mut slots = match sender {
             Party::Board(board) => board.at()..BOARDS.min(board.at() + 1),
             Party::Operator(_) => BOARDS..SLOTS,
         };
         loop {
-            let table = self.table.lock();
-            let (index, peer, key, is_newer) = slots.find_map(|index| {
-                let slot = table.slots[index].as_ref()?;
+            let mut table = self.table.lock();
+            let frames = table.frames;
+            let (index, found, key, is_newer) = slots.find_map(|index| {
+                let slot = table.slots[index].as_mut()?;
                 let mut sessions = slot.sessions.iter().flatten();
-                let session = sessions.find(|it| it.number as u16 == key_id)?;
+                let session =
+                    sessions.find(|it| it.number as u16 == key_id && slot.peer.party == sender)?;
                 let is_newer = slot.sessions[0].as_ref()?.number < session.number;
-                let found = (index, slot.peer, session.keys.receive, is_newer);
-                (slot.peer.party == sender).then_some(found)
+                slot.used = frames;
+                let keys = &session.keys;
+                Some((index, (slot.peer, keys.origin), keys.receive, is_newer))
             })?;
             drop(table);
             if decrypt(&key, &nonce(counter.into())).is_ok() {
                 if is_newer {
                     self.confirm(index, &key);
                 }
-                return Some(peer);
+                return Some(found);
             }
         }
     }

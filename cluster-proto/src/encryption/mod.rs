@@ -20,8 +20,8 @@ mod streams;
 mod tests;
 
 pub use channel::Channel;
-pub use frames::{MAX_SEALED_FRAME, is_sealed};
-pub(crate) use frames::{Prepared, sender_of};
+pub use frames::is_sealed;
+pub(crate) use frames::sender_of;
 pub(crate) use handshakes::Handshakes;
 pub use handshakes::REKEY_INTERVAL;
 pub use keyring::Keyring;

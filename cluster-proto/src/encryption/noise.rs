@@ -11,7 +11,9 @@ use sha2::Digest as _;
 use vector::aead::{self, Key, Nonce};
 
 use super::peer::{Peer, Seed};
-use crate::wire::auth::{FrameKey, TAG, handshake_key};
+use crate::wire::auth::{
+    Authenticator as _, ClusterKey, FrameKey, IncarnationKey, TAG, handshake_key,
+};
 use crate::wire::codec::{Wire as _, Writer};
 use crate::wire::message::NoiseMessage;
 
@@ -51,6 +53,16 @@ impl Ephemeral {
 pub struct SessionKeys {
     pub send: Key,
     pub receive: Key,
+    pub origin: Origin,
+}
+
+/// The cluster key that a session was made with.
+#[derive(Clone, Copy, Default)]
+pub struct Origin {
+    /// Its tag.
+    pub cluster: u32,
+    /// The key of the peer's frames under it.
+    pub frame_key: IncarnationKey,
 }
 
 /// What both sides of a handshake must agree on.
@@ -102,7 +114,7 @@ impl Parameters {
         state.read_message(initiation, &mut []).ok()?;
         let response = write(&mut state)?;
         let [receive, send] = split(&state);
-        Some((response, SessionKeys { send, receive }))
+        Some((response, self.session(send, receive, &self.initiator)))
     }
 
     /// The initiator's keys; `None` if `response` does not answer the first message that `own` has made.
@@ -111,7 +123,19 @@ impl Parameters {
         write(&mut state)?;
         state.read_message(response, &mut []).ok()?;
         let [send, receive] = split(&state);
-        Some(SessionKeys { send, receive })
+        Some(self.session(send, receive, &self.responder))
+    }
+
+    fn session(&self, send: Key, receive: Key, peer: &Peer) -> SessionKeys {
+        let origin = Origin {
+            cluster: self.key.cluster,
+            frame_key: ClusterKey::new(&self.key.key).life(peer.party.number(), peer.incarnation),
+        };
+        SessionKeys {
+            send,
+            receive,
+            origin,
+        }
     }
 }
 

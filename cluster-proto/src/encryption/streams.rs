@@ -32,6 +32,13 @@ pub struct StreamFrame<'a> {
 }
 
 impl StreamFrame<'_> {
+    /// Whether it is encrypted.
+    #[must_use]
+    #[inline(always)]
+    pub fn is_sealed(&self) -> bool {
+        self.ticket.is_some()
+    }
+
     /// Encodes the frame at the start of `to`, and returns its length.
     ///
     /// # Panics

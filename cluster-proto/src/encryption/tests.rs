@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::vec::Vec;
 
 use super::keyring::REKEY_FRAMES;
-use super::noise::{Ephemeral, Parameters, nonce};
+use super::noise::{Ephemeral, Origin, Parameters, SessionKeys, nonce};
 use super::*;
 use crate::bulk::CHUNK;
 use crate::bulk::frame::{
@@ -251,4 +251,34 @@ fn an_exhausted_counter_sends_nothing() {
     assert_eq!(pair.write(0, &CHUNK_BODY), None);
     pair.exchange(|_| false);
     assert_eq!(pair.pass(0), 2);
+}
+
+#[test]
+fn a_tool_that_only_streams_keeps_its_keys_while_others_come_and_go() {
+    let pair = Pair::connected();
+    let keyring = &pair.keyrings[0];
+    let tool = |run: u64| Peer {
+        party: Party::Operator(200),
+        incarnation: Incarnation(run),
+        support: Support::Streams,
+    };
+    let (slot, _) = keyring.note(tool(1), ([10, 7, 0, 9], 1)).unwrap();
+    let keys = SessionKeys {
+        send: [1; 32],
+        receive: [2; 32],
+        origin: Origin::default(),
+    };
+    keyring.install(slot, 1, keys, None);
+    let key = stream_key(Era::BLANK).to(keyring.tool_at([10, 7, 0, 9], 1));
+    for run in 2..100 {
+        keyring.note(tool(run), ([10, 7, 0, 9], 2));
+        assert!(
+            keyring
+                .prepare_stream(&key, &CHUNK_BODY)
+                .unwrap()
+                .is_sealed()
+        );
+    }
+    (100..200).for_each(|run| _ = keyring.note(tool(run), ([10, 7, 0, 9], 2)));
+    assert!(keyring.prepare_stream(&key, &CHUNK_BODY).is_none());
 }

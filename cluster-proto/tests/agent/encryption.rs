@@ -2,7 +2,7 @@
 
 use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::client::{Client, Question};
-use cluster_proto::encryption::{Support, is_sealed};
+use cluster_proto::encryption::{Channel, Support, is_sealed};
 use cluster_proto::ids::{BoardId, BoardSet, Span};
 use cluster_proto::node::Path;
 use cluster_proto::service::ServiceMessage;
@@ -18,6 +18,11 @@ const SENDER: usize = 8;
 /// The name of a guest, which passes through a command and the log.
 const MARK: &str = "a-secret-name";
 const PATIENCE: Span = Span::millis(5_000);
+const TOOL: Endpoint = Endpoint {
+    address: [10, 7, 0, 200],
+    port: 9,
+    station: [0; 6],
+};
 
 /// The example cluster with these `encrypt` settings, just booted. Its network is recorded.
 fn boot(holders: &[usize], settings: [Option<bool>; 3]) -> Cluster {
@@ -120,11 +125,6 @@ fn a_stream_is_encrypted_if_either_end_wants_it() {
 
 #[test]
 fn an_older_tool_gets_no_answer_only_where_encryption_is_required() {
-    const TOOL: Endpoint = Endpoint {
-        address: [10, 7, 0, 200],
-        port: 9,
-        station: [0; 6],
-    };
     for is_required in [false, true] {
         let mut cluster = running([Some(is_required); 3]);
         let key = cluster.specs[0].setup.key;
@@ -232,4 +232,63 @@ fn a_failover_needs_no_handshake() {
             .iter()
             .all(|it| it.bytes[KIND] != KIND_HANDSHAKE)
     );
+}
+
+/// Delivers a tool's frames to board 2, and returns the answers.
+fn exchange(cluster: &mut Cluster, frames: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+    for frame in frames {
+        cluster.receive(2, Path::Network, TOOL, &frame);
+    }
+    cluster.run(Span::millis(25));
+    let answers = captured(cluster).into_iter().filter(|it| it.to == TOOL);
+    answers.map(|it| it.bytes).collect()
+}
+
+#[test]
+fn a_siblings_old_answer_does_not_bring_an_older_board_back() {
+    let mut cluster = running([Some(false), Some(false), None]);
+    let key = cluster.specs[0].setup.key;
+    let mut idle = Client::new(
+        ClusterKey::new(&key.key),
+        &key.key,
+        key.cluster,
+        BoardSet(4),
+        5,
+    );
+    let (mut busy, mut channel) = (idle.sibling(6), Channel::new(&idle, &key, [1; 32], false));
+    let greet = |channel: &mut Channel, client: &mut Client<ClusterKey>, cluster: &mut Cluster| {
+        let mut frames = Vec::new();
+        let send = &mut |_, frame: &[u8]| frames.push(frame.to_vec());
+        channel.drive(client, cluster.now, send, |client, send| {
+            client.send_service_message(BoardId(2), &[], send)
+        });
+        exchange(cluster, frames)
+    };
+    let read = |channel: &mut Channel,
+                client: &mut Client<ClusterKey>,
+                cluster: &mut Cluster,
+                answers: Vec<Vec<u8>>| {
+        let mut frames = Vec::new();
+        for answer in answers {
+            let send = &mut |_, frame: &[u8]| frames.push(frame.to_vec());
+            channel.receive(client, cluster.now, &answer, &mut [0; _], send);
+        }
+        exchange(cluster, frames)
+    };
+    let challenge = greet(&mut channel, &mut idle, &mut cluster);
+    let old_proof = read(&mut channel, &mut idle, &mut cluster, challenge);
+    assert!(!old_proof.is_empty());
+
+    cluster.specs[2].encrypt = Some(false);
+    cluster.boot(2);
+    let mut answers = greet(&mut channel, &mut busy, &mut cluster);
+    while !answers.is_empty() {
+        answers = read(&mut channel, &mut busy, &mut cluster, answers);
+    }
+    read(&mut channel, &mut idle, &mut cluster, old_proof);
+    assert_eq!(
+        channel.keyring().support(BoardId(2)),
+        Some(Support::Messages)
+    );
+    assert!(channel.is_ready(BoardId(2)));
 }

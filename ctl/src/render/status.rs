@@ -50,6 +50,13 @@ impl Render for ClusterStatus {
         writeln!(f)?;
         write_boards(f, self)?;
         write_links(f, self)?;
+        for gap in self
+            .in_the_clear
+            .iter()
+            .filter(|it| !self.troubles.contains(it))
+        {
+            writeln!(f, "{gap}")?;
+        }
         writeln!(f)?;
         write_guests(f, self)?;
         if !self.services.is_empty() {

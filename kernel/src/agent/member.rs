@@ -103,6 +103,9 @@ impl Member {
             return;
         };
         agent.enable_image_streams(rings);
+        if package.settings().encrypt && host.pool().is_present() {
+            host.replication().spread_over_cores();
+        }
         state.begin(package, setup.key, setup.former_key);
         host.wall_clock().follow_cluster();
         host.net().join_cluster();
@@ -223,6 +226,9 @@ impl Locked {
                 _ => Version::V2,
             };
         }
+
+        // What follows takes the locks of replica groups, which other cores may be holding. A heartbeat must not wait.
+        batch.ring_doorbells();
 
         // Bring the rest of the board in line with what the agent now knows.
         if let Some(time) = agent.time_of_day(now_micros()) {

@@ -76,7 +76,12 @@ impl<P: Platform> Core<P> {
 
     /// Takes steps until `end` or a reschedule. Returns the work unless it has finished or parked itself.
     fn work_until(&self, mut work: Work<P>, end: Ticks) -> Option<Work<P>> {
+        let replication = self.board().replication;
         loop {
+            // Guests' writes do not wait for a long load or migration to end.
+            if !matches!(work, Work::Replication) && replication.has_work_for(self.core()) {
+                replication.work(self);
+            }
             work = work.poll(self)?;
             self.poll_interrupts();
             if self.is_asked() || time::now() >= end {

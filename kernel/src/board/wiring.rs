@@ -261,7 +261,7 @@ impl<P: Platform> NetHost for Core<P> {
                 .member
                 .receive_image_frame(self.net().queues(), datagram),
             Some((stream, _)) if stream.id.is_of_volumes() => {
-                self.replication().receive(self.net().keyring(), datagram)
+                self.replication().receive(self.net(), stream, datagram)
             }
             Some((stream, _)) if job_of(stream).is_some() => {
                 self.net().queues().volume_inbox.push(datagram);

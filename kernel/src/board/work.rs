@@ -2,6 +2,8 @@
 
 use alloc::boxed::Box;
 
+use el2_hyp::host::Host as _;
+
 use super::core::Core;
 use super::parts::Platform;
 use super::probe::CompressionProbe as _;
@@ -17,12 +19,15 @@ pub(super) enum Work<P: Platform> {
     Stream(RunningTask),
     MeasureDirtyRate(Box<DirtyRateProbe>),
     MeasureCompression(P::Probe),
+    /// The replica groups that this core serves. They also get a step before each step of other work.
+    Replication,
 }
 
 impl<P: Platform> Work<P> {
     /// Takes one step. Returns `None` if the work has finished or parked itself.
     pub fn poll(self, host: &Core<P>) -> Option<Self> {
         match self {
+            Self::Replication => host.board().replication.work(host).then_some(self),
             Self::Load(job) => job.poll(host).map(Self::Load),
             Self::Stream(task) => task.poll(host).map(Self::Stream),
             Self::MeasureDirtyRate(probe) => probe.poll(host).map(Self::MeasureDirtyRate),
@@ -35,6 +40,7 @@ impl<P: Platform> Core<P> {
     pub(super) fn has_work(&self) -> bool {
         let board = self.board();
         board.guests.has_load_job()
+            || board.replication.has_work_for(self.core())
             || board.tasks.has_runnable(board.streams)
             || board.migrations.probes.next_due() <= time::now()
             || P::Probe::is_waiting()
@@ -64,5 +70,11 @@ impl<P: Platform> Core<P> {
                     .map(Work::MeasureDirtyRate)
             })
             .or_else(|| P::Probe::take().map(Work::MeasureCompression))
+            .or_else(|| {
+                board
+                    .replication
+                    .has_work_for(self.core())
+                    .then_some(Work::Replication)
+            })
     }
 }

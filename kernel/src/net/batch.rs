@@ -101,7 +101,7 @@ impl<'a, H: NetHost> Batch<'a, H> {
     }
 
     #[inline]
-    fn ring_doorbells(&self) {
+    pub(crate) fn ring_doorbells(&self) {
         if self.doorbells.get() & UPLINK_DOORBELL != 0
             && let Some(nic) = &self.network.nic
         {

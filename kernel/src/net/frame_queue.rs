@@ -11,6 +11,10 @@ use super::datagram::FRAME_BYTES;
 pub const CAPACITY: usize = 32;
 /// The credit that all imports share, and the acks of exports.
 const VOLUME_INBOX: usize = MAX_RING + CAPACITY;
+/// The most cores that replicate in place of the housekeeping core: all others of a Raspberry Pi 4.
+pub const MAX_REPLICATION_WORKERS: usize = 3;
+/// The window of one replication stream, and the replies of others.
+const REPLICATION_INBOX: usize = 3 * CAPACITY;
 
 /// A board's queues. They are too large for a stack, and start as all zeros so that the image can keep them in `.bss`.
 ///
@@ -22,6 +26,7 @@ pub struct FrameQueues {
     link_inbox: Mutex<FrameQueue>,
     pub(crate) image_inbox: StreamInbox<STREAM_INBOX>,
     pub(crate) volume_inbox: StreamInbox<VOLUME_INBOX>,
+    pub(crate) replication_inboxes: [StreamInbox<REPLICATION_INBOX>; MAX_REPLICATION_WORKERS],
 }
 
 impl Default for FrameQueues {
@@ -40,6 +45,7 @@ impl FrameQueues {
             link_inbox: Mutex::new(FrameQueue::new()),
             image_inbox: StreamInbox::new(),
             volume_inbox: StreamInbox::new(),
+            replication_inboxes: [const { StreamInbox::new() }; _],
         }
     }
 
@@ -52,7 +58,7 @@ impl FrameQueues {
     }
 }
 
-/// Where the unauthenticated datagrams of streams wait for the housekeeping core.
+/// Where the unauthenticated datagrams of streams wait for the core that handles them.
 pub(crate) struct StreamInbox<const N: usize>(Mutex<FrameQueue<N>>);
 
 impl<const N: usize> StreamInbox<N> {

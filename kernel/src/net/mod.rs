@@ -61,7 +61,7 @@ pub use batch::Batch;
 pub use bulk_headers::BulkHeaders;
 use datagram::{FrameBuffer, LocalAddress};
 pub use frame_queue::FrameQueues;
-pub(crate) use frame_queue::StreamInbox;
+pub(crate) use frame_queue::{MAX_REPLICATION_WORKERS, StreamInbox};
 use link::ClusterLink;
 use neighbours::ArpCache;
 use nic::Nic;
@@ -137,8 +137,14 @@ pub trait FrameBatch: el2_hyp::host::Network {
     /// The shortcut to `to` for the rest of this batch, if its frames simply leave by the uplink.
     fn direct_route(&self, to: Endpoint) -> Option<BulkHeaders>;
 
-    /// Like [`send_bulk`](Self::send_bulk), but builds the frame in the NIC's own buffer.
-    fn send_direct(&self, route: &BulkHeaders, key: &StreamKey, body: &Body<'_>);
+    /// Like [`send_bulk`](Self::send_bulk), but builds a frame in the clear in the NIC's own buffer.
+    fn send_direct(
+        &self,
+        route: &BulkHeaders,
+        key: &StreamKey,
+        body: &Body<'_>,
+        buffer: &mut FrameBuffer,
+    );
 
     /// How many stream frames for `to` fit into the transmit ring now.
     fn stream_capacity(&self, to: Endpoint) -> usize;

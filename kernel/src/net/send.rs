@@ -101,22 +101,28 @@ impl<H: NetHost> FrameBatch for Batch<'_, H> {
     }
 
     #[inline]
-    fn send_direct(&self, route: &BulkHeaders, key: &StreamKey, body: &Body<'_>) {
+    fn send_direct(
+        &self,
+        route: &BulkHeaders,
+        key: &StreamKey,
+        body: &Body<'_>,
+        buffer: &mut FrameBuffer,
+    ) {
         let Some(nic) = &self.network.nic else { return };
         let Some(frame) = self.network.keyring.prepare_stream(key, body) else {
             return;
         };
         self.ring_later(UPLINK_DOORBELL);
-        nic.uplink.lock().send_own(
-            #[inline(always)]
-            |slot| {
-                let (headers, payload) = slot.split_first_chunk_mut().expect("a frame fits");
-                let bytes = frame.write(payload.first_chunk_mut().expect("a frame fits"));
-                route.write(headers, bytes as u16);
-                self.network.switch.count_own(headers.len() + bytes);
-                headers.len() + bytes
-            },
-        );
+        if !frame.is_sealed() {
+            return self.put_direct(nic, route, |to| frame.write(to));
+        }
+        // Sealing takes long, and other cores would wait for the uplink meanwhile.
+        let sealed = buffer.payload().first_chunk_mut().expect("a frame fits");
+        let length = frame.write(sealed);
+        self.put_direct(nic, route, |to| {
+            to[..length].copy_from_slice(&sealed[..length]);
+            length
+        });
     }
 
     fn stream_capacity(&self, to: Endpoint) -> usize {
@@ -143,6 +149,26 @@ impl<H: NetHost> FrameBatch for Batch<'_, H> {
 }
 
 impl<H: NetHost> Batch<'_, H> {
+    /// Has `write` make a stream's frame in the NIC's own buffer.
+    #[inline(always)]
+    fn put_direct(
+        &self,
+        nic: &Nic<H::Nic>,
+        route: &BulkHeaders,
+        write: impl FnOnce(&mut [u8; MAX_FRAME]) -> usize,
+    ) {
+        nic.uplink.lock().send_own(
+            #[inline(always)]
+            |slot| {
+                let (headers, payload) = slot.split_first_chunk_mut().expect("a frame fits");
+                let bytes = write(payload.first_chunk_mut().expect("a frame fits"));
+                route.write(headers, bytes as u16);
+                self.network.switch.count_own(headers.len() + bytes);
+                headers.len() + bytes
+            },
+        );
+    }
+
     fn send_by_switch(
         &self,
         to: Destination,

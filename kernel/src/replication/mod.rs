@@ -18,7 +18,7 @@
 //!
 //! A guest's write takes these steps:
 //! 1. The core that serves the virtio device queues it through [`ReplicatedDevice`], and wakes the housekeeping core,
-//!    which does everything else.
+//!    which does everything else, or leaves it to another core if the board encrypts.
 //! 2. [`Replicator::poll`] copies the data from the guest into the owner's ring, and streams it to the followers.
 //! 3. Each follower gets the frames in [`Replicator::receive`], acknowledges them, and writes them to its [`Store`].
 //! 4. When every in-sync follower has the data, the owner writes it to its own store.

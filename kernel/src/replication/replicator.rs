@@ -1,27 +1,28 @@
 //! All replica groups of a board.
 //!
 //! Each input wakes the one group that it is for, and a poll visits only the groups that are woken or whose deadline
-//! has come. An idle follower has no deadline.
+//! has come. An idle follower has no deadline. With encryption, `workers` moves those polls to other cores.
 
 mod changes;
 mod conversion;
 mod device;
 mod group_host;
+mod poll;
 mod reconcile;
 mod repairs;
 mod report;
+mod workers;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::sync::atomic::{AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering};
 
-use cluster_proto::bulk::frame::peek;
+use cluster_proto::bulk::frame::{StreamId, peek};
 use cluster_proto::encryption::Keyring;
-use cluster_proto::ids::{Epoch, GuestId, Micros};
+use cluster_proto::ids::{Epoch, GuestId};
 use cluster_proto::limits::GUESTS;
 use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::state::types::{Reason, SetChange};
-use el2_hyp::host::Network as _;
 use el2_hyp::lock::Mutex;
 use el2_hyp::machine::VIRTIO_SLOTS;
 use el2_hyp::volume::Sector;
@@ -40,14 +41,15 @@ use super::volumes::{GroupDisk, Volume};
 use crate::cores::{self, HOUSEKEEPING_CORE};
 use crate::disk::{Completion, DiskDriver, IoResult, ReplicaIo};
 use crate::limits::MAX_BOARD_GUESTS;
-use crate::net::NetHost;
-use crate::net::datagram::FrameBuffer;
-use crate::time::{self, AT_ONCE, AtomicTicks, Ticks, now_micros, ticks_at};
+use crate::net::{Network, NicDriver};
+use crate::time::{AT_ONCE, AtomicTicks, Ticks, now_micros};
 pub use changes::VolumeChange;
 use conversion::Conversion;
 pub use device::ReplicatedDevice;
-use group_host::{BoardHost, Completions, Endpoints};
+use group_host::Endpoints;
+use poll::Poller;
 use reconcile::Reconciler;
+use workers::Workers;
 
 /// The bit of [`Replicator::woken`] that asks for a poll without naming a group.
 const NO_GROUP: u64 = 1 << MAX_GROUPS;
@@ -73,20 +75,11 @@ struct Replica<D: 'static> {
     must_seal: bool,
 }
 
-/// What only [`Replicator::poll`] uses.
-struct Poller {
-    /// The groups that have a deadline.
-    scheduled: u64,
-    deadlines: [Micros; MAX_GROUPS],
-    /// No deadline is before this. It may be too early, since only a scan of the deadlines moves it forward.
-    earliest: Micros,
-    frame: FrameBuffer,
-}
-
 /// Keeps the board's volumes in sync with their replicas on other boards.
 ///
-/// Only [`device`](Self::device), [`request_poll`](Self::request_poll) and [`next_due`](Self::next_due) are for any
-/// core. The rest is for the housekeeping core, with no lock of the disk held. Sets of groups have a bit for each.
+/// Only [`device`](Self::device), [`request_poll`](Self::request_poll), [`next_due`](Self::next_due) and
+/// [`work`](Self::work) are for other cores. The rest is for the housekeeping core, with no lock of the disk held. Sets
+/// of groups have a bit for each.
 pub struct Replicator<D: 'static> {
     parts: Once<ReplicaParts<D>>,
     replicas: [Mutex<Option<Box<Replica<D>>>>; MAX_GROUPS],
@@ -103,6 +96,7 @@ pub struct Replicator<D: 'static> {
     due: AtomicTicks,
     last_stream_number: AtomicU32,
     poller: Mutex<Poller>,
+    workers: Workers,
     reconciler: Reconciler,
     rings: Rings,
     checksums: ChecksumCache,
@@ -139,12 +133,8 @@ impl<D: DiskDriver> Replicator<D> {
             woken: AtomicU64::new(0),
             due: AtomicTicks::new(Ticks(0)),
             last_stream_number: AtomicU32::new(0),
-            poller: Mutex::new(Poller {
-                scheduled: 0,
-                deadlines: [Micros(0); _],
-                earliest: Micros(0),
-                frame: FrameBuffer::EMPTY,
-            }),
+            poller: Mutex::new(Poller::NEW),
+            workers: Workers::new(),
             reconciler: Reconciler::new(),
             rings: Rings::new(),
             checksums: ChecksumCache::new(),
@@ -234,24 +224,34 @@ impl<D: DiskDriver> Replicator<D> {
         }
     }
 
-    /// Passes a datagram of a replication stream to its group, which authenticates it.
+    /// Passes a datagram of a replication stream to its group, which authenticates it, or queues it for the group's
+    /// worker.
     #[inline(always)]
-    pub fn receive(&self, keyring: &Keyring, datagram: &[u8]) {
-        if let Some((stream, chunk)) = peek(datagram)
-            && let Some(index) = self.index_of(stream.guest)
-        {
-            if let Some(replica) = self.replicas[index].lock().as_deref_mut() {
-                match chunk {
-                    Some(chunk) => replica
-                        .group
-                        .receive_chunk(keyring, stream, chunk, datagram),
-                    None => replica
-                        .group
-                        .receive_reply(keyring, now_micros(), stream, datagram),
-                }
-            }
-            self.wake_in_pass(1 << index);
+    pub fn receive(&self, net: &Network<impl NicDriver>, stream: StreamId, datagram: &[u8]) {
+        let Some(index) = self.index_of(stream.guest) else {
+            return;
+        };
+        match self.workers.of(index) {
+            Some(worker) => _ = net.queues().replication_inboxes[worker].push(datagram),
+            None => _ = self.deliver(net.keyring(), datagram),
         }
+        self.wake_in_pass(1 << index);
+    }
+
+    /// Returns the bit of the group that has got the datagram, or zero.
+    #[inline]
+    fn deliver(&self, keyring: &Keyring, datagram: &[u8]) -> u64 {
+        let Some((stream, chunk)) = peek(datagram) else {
+            return 0;
+        };
+        let Some(index) = self.index_of(stream.guest) else {
+            return 0;
+        };
+        self.with(index, |Replica { group, .. }| match chunk {
+            Some(chunk) => group.receive_chunk(keyring, stream, chunk, datagram),
+            None => group.receive_reply(keyring, now_micros(), stream, datagram),
+        });
+        1 << index
     }
 
     /// Passes the disk's completions to the group that submitted the requests.
@@ -336,136 +336,5 @@ impl<D: DiskDriver> Replicator<D> {
         };
         let found = self.existing().find_map(|index| self.with(index, judge)?);
         found.unwrap_or(Mismatch::Damage)
-    }
-
-    /// Does the work that is due, if any, and completes the guests' finished requests. Call it with no lock held.
-    #[inline]
-    pub fn poll(&self, host: &impl NetHost) {
-        if self.next_due() <= time::now() {
-            self.poll_groups(host);
-        }
-    }
-
-    #[inline(never)]
-    fn poll_groups(&self, host: &impl NetHost) {
-        let mut woken = self.woken.swap(0, Ordering::SeqCst) & !RESCHEDULED;
-        let Some(parts) = self.parts.get() else {
-            return self.due.store(Ticks::NEVER, Ordering::Relaxed);
-        };
-        if woken & NO_GROUP != 0 {
-            woken = woken & !NO_GROUP | self.busy.load(Ordering::Relaxed);
-        }
-        let (poller, now) = (&mut *self.poller.lock(), now_micros());
-        for index in each_bit(woken | poller.take_expired(now)) {
-            let deadline = self.poll_group(index, now, host, &mut poller.frame);
-            poller.schedule(index, deadline);
-        }
-        self.due.store(ticks_at(poller.earliest), Ordering::Relaxed);
-        if !parts.pool.is_present() {
-            if self.checksums.poll(now, parts.disk) {
-                self.request_poll();
-            }
-            parts.disk.start_submitted();
-        }
-    }
-
-    /// Returns the group's next deadline.
-    fn poll_group(
-        &self,
-        index: usize,
-        now: Micros,
-        host: &impl NetHost,
-        frame: &mut FrameBuffer,
-    ) -> Micros {
-        let mut locked = self.replicas[index].lock();
-        let (Some(replica), Some(parts)) = (locked.as_deref_mut(), self.parts.get()) else {
-            return Micros(u64::MAX);
-        };
-        let guest = replica
-            .guest_slot
-            .and_then(|slot| parts.guests.find(slot))
-            .map(|it| &it.guest);
-        let (batch, mut completions) = (host.net().batch(host), Completions::new());
-        let (conversion, epoch) = (replica.conversion, replica.group.epoch());
-        let mut deadline = Micros(u64::MAX);
-        if conversion != Some(Conversion::ToReplicated) {
-            let mut group_host = BoardHost {
-                id: replica.group.guest(),
-                guest,
-                parts,
-                endpoints: &replica.endpoints,
-                batch: &batch,
-                route: None,
-                frame,
-                last_stream_number: &self.last_stream_number,
-                completions: &mut completions,
-                stop_reason: &mut replica.stop_reason,
-            };
-            deadline = replica.group.poll(now, &mut group_host);
-        }
-        // A guest that has arrived has the sizes of its record.
-        let has_arrived = replica.group.epoch() != epoch;
-        if let AnyStore::Pool(store) = replica.group.store_mut() {
-            replica.must_announce_sizes |= store.take_growth() || has_arrived;
-        }
-        if replica.must_seal && replica.group.is_idle() {
-            replica.must_seal = false;
-            parts.pool.seal();
-        }
-        let must_announce_sizes = replica.must_announce_sizes;
-        let others = self.busy.load(Ordering::Relaxed) & !(1 << index);
-        self.busy.store(
-            others | u64::from(!replica.group.is_idle()) << index,
-            Ordering::Relaxed,
-        );
-        drop(locked);
-        batch.finish();
-        if let Some(guest) = guest.filter(|_| !completions.is_empty()) {
-            for run in completions.chunk_by(|one, other| one.request.device == other.request.device)
-            {
-                guest.complete(
-                    host,
-                    run[0].request.device,
-                    run.iter().map(|it| (it.request.tag, it.succeeded)),
-                );
-            }
-            guest.resume_disks(host);
-        }
-        if let Some(guest) = guest.filter(|_| must_announce_sizes) {
-            self.announce_sizes(index, guest, host);
-        }
-        if conversion.is_some() {
-            self.poll_conversion(index, guest, host);
-            deadline = deadline.min(now.after(conversion::POLL_INTERVAL));
-        }
-        deadline
-    }
-}
-
-impl Poller {
-    fn schedule(&mut self, index: usize, deadline: Micros) {
-        let others = self.scheduled & !(1 << index);
-        self.deadlines[index] = deadline;
-        self.scheduled = others | u64::from(deadline != Micros(u64::MAX)) << index;
-        self.earliest = if others == 0 {
-            deadline
-        } else {
-            self.earliest.min(deadline)
-        };
-    }
-
-    /// Returns the groups whose deadline has come. They have to be [scheduled](Self::schedule) again.
-    fn take_expired(&mut self, now: Micros) -> u64 {
-        let mut expired = 0;
-        if self.earliest <= now {
-            self.earliest = Micros(u64::MAX);
-            for index in each_bit(self.scheduled) {
-                match self.deadlines[index] {
-                    deadline if deadline <= now => expired |= 1 << index,
-                    deadline => self.earliest = self.earliest.min(deadline),
-                }
-            }
-        }
-        expired
     }
 }

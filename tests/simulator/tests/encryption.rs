@@ -26,6 +26,7 @@ const BOARDS: usize = 3;
 const TOOL: usize = BOARDS;
 const STEP: u64 = 5_000;
 const KIND: usize = 3;
+const COUNTER: std::ops::Range<usize> = 12..16;
 /// Encrypting it shows the keystream.
 const ZEROS: Body<'static> = Body::Chunk {
     number: 0,
@@ -56,14 +57,14 @@ impl Oracle {
             return;
         }
         let (header, rest) = frame.split_at(HEADER);
-        let (rest, tag) = rest.split_last_chunk().unwrap();
-        let (ciphertext, counter) = rest.split_last_chunk::<4>().unwrap();
-        let (mut nonce, mut plaintext) = ([0; 12], ciphertext.to_vec());
-        nonce[4..8].copy_from_slice(counter);
-        let mut opens =
+        let (ciphertext, tag) = rest.split_last_chunk().unwrap();
+        let (mut nonce, mut plaintext, mut keystream) = ([0; 12], ciphertext.to_vec(), [0; 16]);
+        nonce[4..8].copy_from_slice(&header[COUNTER]);
+        let opens =
             |key: &_| aead::open(key, &nonce, header, ciphertext, tag, &mut plaintext).is_ok();
-        assert!(keyring.sending_keys().iter().any(|key| opens(key)));
-        self.record(std::array::from_fn(|at| ciphertext[at] ^ plaintext[at]));
+        let key = keyring.sending_keys().into_iter().find(opens).unwrap();
+        aead::seal(&key, &nonce, &[], &[0; 16], &mut keystream);
+        self.record(keystream);
     }
 }
 

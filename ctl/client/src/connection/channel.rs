@@ -12,6 +12,7 @@ use cluster_proto::wire::auth::ClusterKey;
 use hearth_common::wire::{BULK_PORT, Wire};
 
 use super::Protocol;
+use crate::clock::Deadline;
 use crate::{Client, Code, Error, Result};
 
 type Send<'a> = dyn FnMut(BoardId, &[u8]) + 'a;
@@ -34,6 +35,25 @@ impl Out<'_> {
 
 pub(super) fn broken(error: &io::Error) -> Error {
     Code::Transport.error(format!("the connection to the boards has failed: {error}"))
+}
+
+/// See [`Client::patience`].
+pub(super) struct Patience {
+    board: BoardId,
+    until: Deadline,
+    extension: Option<Deadline>,
+}
+
+impl Patience {
+    pub fn remaining(&self, client: &Client) -> Duration {
+        let is_there = || {
+            client
+                .encryption_support(self.board)
+                .is_some_and(Support::encrypts)
+        };
+        let extension = self.extension.as_ref().filter(|_| is_there());
+        extension.unwrap_or(&self.until).remaining()
+    }
 }
 
 impl Client {
@@ -71,13 +91,29 @@ impl Client {
         })
     }
 
+    /// Begins or continues the handshake with a board. An empty message asks for nothing else.
+    pub(super) fn begin_session(&mut self, board: BoardId) -> Result<()> {
+        self.drive(|protocol, _, send| _ = protocol.send_service_message(board, &[], send))
+    }
+
+    /// The time for an exchange with a board: `timeout`, or twice that if a handshake has to come first and the board
+    /// turns out to be there.
+    pub(super) fn patience(&self, board: BoardId, timeout: Duration) -> Patience {
+        let is_ready = self.channel().is_ready(board);
+        Patience {
+            board,
+            until: self.deadline(timeout),
+            extension: (!is_ready).then(|| self.deadline(2 * timeout)),
+        }
+    }
+
     /// What a board encrypts; `None` until it has answered this client or a sibling.
     pub fn encryption_support(&self, board: BoardId) -> Option<Support> {
         self.channel().keyring().support(board)
     }
 
-    /// Encodes a stream's frame and sends it to a board. It is dropped if it has to be encrypted and there is no
-    /// session. `is_always_secret` encrypts it even without `encrypt = true`.
+    /// Encodes a stream's frame and sends it to a board. Without a session it is dropped, and the handshake goes on
+    /// instead. `is_always_secret` encrypts it even without `encrypt = true`.
     pub(crate) fn send_stream_frame(
         &mut self,
         board: BoardId,
@@ -91,7 +127,7 @@ impl Client {
         let mut buffer = [0; stream::MAX_FRAME];
         match prepared.map(|frame| frame.write(&mut buffer)) {
             Some(length) => self.send_bulk(board, &buffer[..length]),
-            None => Ok(()),
+            None => self.begin_session(board),
         }
     }
 

@@ -213,7 +213,7 @@ impl Client {
             for at in 0..self.config.addresses.len() {
                 // There are at most 16 boards. Sending to one that has no session yet starts the handshake.
                 let board = BoardId(at as u8);
-                self.drive(|protocol, _, send| protocol.send_service_message(board, &[], send))?;
+                self.begin_session(board)?;
             }
             let again = self.deadline(STEP);
             while self.protocol.session_count() < all && !again.has_passed() {
@@ -262,10 +262,10 @@ impl Client {
 
     /// Sends a request until it is answered; `None` after `timeout`.
     fn ask(&mut self, question: Question, timeout: Duration) -> Result<Option<Response>> {
-        let until = self.deadline(timeout);
         self.drive(|protocol, now, send| protocol.ask(now, question, send))?;
+        let patience = self.patience(self.protocol.asked(), timeout);
         loop {
-            let left = until.remaining();
+            let left = patience.remaining(self);
             if left.is_zero() {
                 return Ok(None);
             }
@@ -355,8 +355,8 @@ impl Client {
         question: &ServiceMessage<'_>,
         answer: impl Fn(ServiceMessage<'_>) -> Option<T>,
     ) -> Result<Option<T>> {
-        let until = self.deadline(QUERY_TIMEOUT);
-        while !until.has_passed() {
+        let patience = self.patience(board, QUERY_TIMEOUT);
+        while !patience.remaining(self).is_zero() {
             self.send(board, question)?;
             let again = self.deadline(STEP);
             while !again.has_passed() {

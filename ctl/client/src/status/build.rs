@@ -55,6 +55,7 @@ impl ClusterStatus {
             trouble_ids: Vec::new(),
             troubles: Vec::new(),
             notes: Vec::new(),
+            in_the_clear: Vec::new(),
             founded: !view.era.is_blank(),
             leader: view.leader.map(name),
             term: view.state.term.0.max(newest_term(view)),

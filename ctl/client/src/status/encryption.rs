@@ -41,12 +41,12 @@ fn reported(report: &BoardReport, board: BoardId) -> Option<Support> {
 }
 
 impl ClusterStatus {
-    /// Says what is in the clear. That is a trouble if the configuration asks for encryption, and otherwise a note.
+    /// Says what is in the clear. That is also a trouble if the configuration asks for encryption.
     pub(super) fn add_encryption(&mut self, is_wanted: bool) {
-        for text in self.encryption_gaps(is_wanted) {
-            match is_wanted {
-                true => self.add_trouble(TroubleId::Unencrypted, text),
-                false => self.notes.push(text),
+        self.in_the_clear = self.encryption_gaps(is_wanted);
+        if is_wanted {
+            for text in self.in_the_clear.clone() {
+                self.add_trouble(TroubleId::Unencrypted, text);
             }
         }
     }

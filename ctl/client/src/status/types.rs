@@ -40,6 +40,9 @@ pub struct ClusterStatus {
     pub trouble_ids: Vec<TroubleId>,
     /// What is worth knowing, but not wrong.
     pub notes: Vec<String>,
+    /// What crosses the network unencrypted, and because of which boards. With `encrypt = true` these are troubles.
+    #[serde(default)]
+    pub in_the_clear: Vec<String>,
     /// Whether the cluster has formed, which at first takes all voters.
     pub founded: bool,
     /// The leader, if there is one.

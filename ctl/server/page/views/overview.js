@@ -67,7 +67,8 @@ function margin(status) {
 
 /** @param {{ status: ClusterStatus }} props */
 function Health({ status }) {
-  const { troubles, trouble_ids, notes } = status;
+  const { troubles, trouble_ids, in_the_clear = [] } = status;
+  const notes = [...status.notes, ...in_the_clear.filter((text) => !troubles.includes(text))];
   const rows = troubles.map((text, index) => {
     const advice = ADVICE[trouble_ids[index]];
     return html`<li><${Sentence} text=${text} />${advice && html`<small>${advice}</small>`}</li>`;

@@ -63,7 +63,7 @@ impl<D: DiskDriver, B: FrameBatch> GroupHost for BoardHost<'_, D, B> {
             self.route = Some((to, route));
         }
         if let Some((_, route)) = &self.route {
-            self.batch.send_direct(route, key, body);
+            self.batch.send_direct(route, key, body, self.frame);
         }
     }
 

@@ -3,6 +3,7 @@
 mod backups;
 mod clones;
 mod cluster;
+mod encryption;
 mod firmware;
 mod founding;
 mod guest_agent;

@@ -109,10 +109,10 @@ pub const ROWS: &[Row] = &[
     },
     Row {
         title: "settings change that only packages hold",
-        covers: "lab, cluster.console, cluster.ntp, cluster.escape, cluster.patience, board.address, board.gateway, \
-                 board.mac, board.memory, board.link",
+        covers: "lab, cluster.console, cluster.ntp, cluster.escape, cluster.encrypt, cluster.patience, board.address, \
+                 board.gateway, board.mac, board.memory, board.link",
         steps: &[
-            Edit("patience = 1500", "patience = 2000\nconsole = 'all'\nntp = '10.7.0.254'\nescape = '^o'"),
+            Edit("patience = 1500", "patience = 2000\nconsole = 'all'\nntp = '10.7.0.254'\nescape = '^o'\nencrypt = true"),
             Edit("address = '10.7.0.1/24'", "address = '10.7.0.9/24'\ngateway = '10.7.0.254'"),
             Edit("gateway", "mac = '02:00:00:00:00:01'\nmemory = 1024\ngateway"),
             Edit("[[board]]\nname = 'beta'", "[[board.link]]\n[[board]]\nname = 'beta'"),

@@ -1,0 +1,173 @@
+//! Spreads the groups over the cores, on a board that encrypts its streams.
+//!
+//! Encryption makes a replicated write five times as expensive, which would leave the housekeeping core little else.
+//! That core then only sorts frames and keeps the deadlines. Each group has one of the other cores as its *worker*,
+//! which opens its frames and polls it, in slices between its vCPUs.
+//!
+//! A worker that is held up by other work does not hold its groups up for long: the housekeeping core then takes a step
+//! in its place.
+
+use core::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+
+use el2_hyp::lock::Mutex;
+
+use super::Replicator;
+use crate::cores::{self, HOUSEKEEPING_CORE};
+use crate::disk::DiskDriver;
+use crate::net::datagram::FrameBuffer;
+use crate::net::{MAX_REPLICATION_WORKERS as MAX_WORKERS, NetHost};
+use crate::replication::bits::each_bit;
+use crate::time::{self, AtomicTicks, Ticks, now_micros, ticks_at};
+
+/// The most frames that one step opens.
+const FRAMES_PER_STEP: usize = 16;
+/// How long a worker may leave its groups waiting.
+const PATIENCE_US: u64 = 2_000;
+
+// Worker n is core n + 1.
+const _: () = assert!(HOUSEKEEPING_CORE == 0);
+
+pub(super) struct Workers {
+    /// Zero if the housekeeping core polls all groups.
+    count: AtomicU8,
+    /// The cores whose groups have work, a bit each.
+    waiting: AtomicU8,
+    /// The woken groups of each worker.
+    woken: [AtomicU64; MAX_WORKERS],
+    /// The groups that only the housekeeping core polls for now, since their guest's devices are being changed.
+    pinned: AtomicU64,
+    /// When the housekeeping core looks for workers that are held up.
+    check_at: AtomicTicks,
+    /// Each worker's buffer. Whoever takes a step holds its lock.
+    frames: [Mutex<FrameBuffer>; MAX_WORKERS],
+}
+
+impl Workers {
+    pub const fn new() -> Self {
+        Self {
+            count: AtomicU8::new(0),
+            waiting: AtomicU8::new(0),
+            woken: [const { AtomicU64::new(0) }; _],
+            pinned: AtomicU64::new(0),
+            check_at: AtomicTicks::new(Ticks::NEVER),
+            frames: [const { Mutex::new(FrameBuffer::EMPTY) }; _],
+        }
+    }
+
+    #[inline]
+    pub fn exist(&self) -> bool {
+        self.count.load(Ordering::Relaxed) != 0
+    }
+
+    /// The worker of a group, if there are any.
+    #[inline]
+    pub fn of(&self, group: usize) -> Option<usize> {
+        group.checked_rem(self.count.load(Ordering::Relaxed).into())
+    }
+
+    pub fn check_at(&self) -> Ticks {
+        self.check_at.load(Ordering::Relaxed)
+    }
+
+    pub fn set_pinned(&self, group: usize, is_pinned: bool) {
+        match is_pinned {
+            true => self.pinned.fetch_or(1 << group, Ordering::SeqCst),
+            false => self.pinned.fetch_and(!(1 << group), Ordering::SeqCst),
+        };
+    }
+
+    /// Has the workers poll these groups, and take their frames. Returns those that the caller has to poll as well.
+    pub fn delegate(&self, groups: u64) -> u64 {
+        for group in each_bit(groups) {
+            if let Some(worker) = self.of(group) {
+                self.woken[worker].fetch_or(1 << group, Ordering::SeqCst);
+                self.call(worker);
+            }
+        }
+        if groups != 0 && self.check_at() == Ticks::NEVER {
+            let at = time::after_us(PATIENCE_US);
+            self.check_at.store(at, Ordering::Relaxed);
+        }
+        groups & self.pinned.load(Ordering::SeqCst)
+    }
+
+    fn call(&self, worker: usize) {
+        let bit = 2 << worker;
+        if self.waiting.fetch_or(bit, Ordering::SeqCst) & bit == 0 {
+            cores::reschedule(worker + 1);
+        }
+    }
+}
+
+impl<D: DiskDriver> Replicator<D> {
+    /// Makes the other cores workers. Call it before there is a group, and only on a board with a pool: the checksums of
+    /// extents belong to the housekeeping core.
+    pub fn spread_over_cores(&self) {
+        let count = (cores::online() - 1).min(MAX_WORKERS);
+        self.workers.count.store(count as u8, Ordering::Relaxed);
+    }
+
+    /// Whether this core has to call [`work`](Self::work).
+    #[inline]
+    pub fn has_work_for(&self, core: u8) -> bool {
+        self.workers.waiting.load(Ordering::SeqCst) >> core & 1 != 0
+    }
+
+    /// Takes one step for the groups of the calling core, which must [have work](Self::has_work_for). Returns true if
+    /// there is more. Call it with no lock held.
+    pub fn work(&self, host: &impl NetHost) -> bool {
+        let worker = usize::from(host.core()) - 1;
+        self.take_step(host, worker, &mut self.workers.frames[worker].lock());
+        self.has_work_for(host.core())
+    }
+
+    /// On the housekeeping core: takes a step for each worker that has not begun its own.
+    #[inline(never)]
+    pub(super) fn relieve_workers(&self, host: &impl NetHost) {
+        let workers = &self.workers;
+        for worker in each_bit(u64::from(workers.waiting.load(Ordering::SeqCst) >> 1)) {
+            if let Some(mut frame) = workers.frames[worker].try_lock() {
+                self.take_step(host, worker, &mut frame);
+            }
+        }
+        let next = match workers.waiting.load(Ordering::SeqCst) {
+            0 => Ticks::NEVER,
+            _ => time::after_us(PATIENCE_US),
+        };
+        workers.check_at.store(next, Ordering::Relaxed);
+    }
+
+    #[inline(never)]
+    fn take_step(&self, host: &impl NetHost, worker: usize, frame: &mut FrameBuffer) {
+        let (workers, net) = (&self.workers, host.net());
+        workers.waiting.fetch_and(!(2 << worker), Ordering::SeqCst);
+        let woken = workers.woken[worker].swap(0, Ordering::SeqCst);
+        let mut delivered = 0;
+        let inbox = &net.queues().replication_inboxes[worker];
+        if inbox.drain(FRAMES_PER_STEP, &mut |datagram| {
+            delivered |= self.deliver(net.keyring(), datagram);
+        }) {
+            workers.call(worker);
+        }
+        let (now, pinned) = (now_micros(), workers.pinned.load(Ordering::SeqCst));
+        if delivered & pinned != 0 {
+            self.wake(delivered & pinned);
+        }
+        for group in each_bit((woken | delivered) & !pinned) {
+            // The pool may complete a request before this poll has ended, and then resumes only the busy groups.
+            self.busy.fetch_or(1 << group, Ordering::SeqCst);
+            let polled = self.poll_group(group, now, host, frame);
+            let mut poller = self.poller.lock();
+            poller.schedule(group, polled.deadline);
+            let due = ticks_at(poller.earliest);
+            let is_earlier = self.due.fetch_min(due, Ordering::SeqCst) > due;
+            drop(poller);
+            if polled.changes_devices() {
+                workers.set_pinned(group, true);
+                self.wake(1 << group);
+            } else if is_earlier {
+                cores::reschedule(HOUSEKEEPING_CORE);
+            }
+        }
+    }
+}
