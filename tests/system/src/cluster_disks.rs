@@ -52,6 +52,8 @@ pub struct Disks<'a> {
     pub bad_sector: Option<u64>,
     /// The image that the boards boot, if it is not this checkout's.
     pub release: Option<&'a Path>,
+    /// The cores of each board.
+    pub cores: u8,
 }
 
 impl Disks<'_> {
@@ -67,6 +69,7 @@ impl Disks<'_> {
             contents: None,
             bad_sector: None,
             release: None,
+            cores: 1,
         }
     }
 }
@@ -98,7 +101,7 @@ impl Cluster {
             "up",
             "lab.toml",
             "--folder=lab",
-            "--smp=1",
+            &format!("--smp={}", disks.cores),
             &image,
             &memory,
         ]);

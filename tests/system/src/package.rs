@@ -238,6 +238,8 @@ pub struct Package {
     escape: Option<&'static str>,
     /// For how long a board may be silent, if that is not as usual, ms.
     timeout: Option<u16>,
+    /// Streams are encrypted.
+    encrypted: bool,
     /// How a lab runs the boards.
     lab: String,
 }
@@ -253,6 +255,7 @@ impl Package {
             linked: false,
             escape: None,
             timeout: None,
+            encrypted: false,
             lab: String::new(),
         }
     }
@@ -266,6 +269,12 @@ impl Package {
     /// Whose boards may be silent for so many milliseconds.
     pub fn patient(mut self, ms: u16) -> Self {
         self.timeout = Some(ms);
+        self
+    }
+
+    /// Whose streams are encrypted, also those within a board.
+    pub fn encrypted(mut self) -> Self {
+        self.encrypted = true;
         self
     }
 
@@ -308,6 +317,9 @@ impl Package {
         }
         if let Some(ms) = self.timeout {
             text += &format!("patience = {ms}\n");
+        }
+        if self.encrypted {
+            text += "encrypt = true\n";
         }
         let mut gateway = String::new();
         if let Some([server, router]) = self.time {

@@ -95,6 +95,40 @@ fn snapshots_outlive_a_board_and_a_rollback_can_be_undone() {
     }
 }
 
+/// On boards that encrypt, the second core replicates while the first keeps the deadlines and changes the devices.
+#[test]
+fn an_encrypted_volume_is_replicated_by_the_second_core_through_a_move_and_a_power_cut() {
+    let guest = Guest::debian_on("fio.ext4", GUEST, "shell").quick();
+    let guest = guest.with_volumes_on("alpha").volume_on("data", 2);
+    let package = Package::of([guest.named(GUEST)]).on(&BOARDS).encrypted();
+    let disks = Disks {
+        cores: 2,
+        ..Disks::holding(96, Format::Pool)
+    };
+    let cluster = &Cluster::on_disks("pool_encrypted", &package, 768, disks);
+    cluster.good(&["drill", "until", GUEST, "--led", "--members", "3"]);
+    cluster.good(&["volume", "create", "data", "--size", "32M"]);
+    cluster.settles(GUEST);
+    let mut shell = Console::of_shell(cluster, GUEST);
+    cluster.is_in_sync();
+    shell.run(cluster, &write(1));
+    cluster.good(&["guest", "snapshot", GUEST, "first"]);
+    cluster.good(&["volume", "grow", "data", "--size", "48M"]);
+
+    shell.run(cluster, &format!("{{ {} & }}", write(2)));
+    cluster.good(&["migrate", GUEST, "--to", "beta", "--follow"]);
+    shell.run(cluster, "wait $!");
+
+    shell = Console::after_boot(cluster, GUEST, || {
+        _ = cluster.loses_power(&["beta"], seed())
+    });
+    shell.run(cluster, &verify(2));
+    shell.run(cluster, &write(3));
+    cluster.good(&["lab", "restart", "beta"]);
+    cluster.is_in_sync();
+    fs::remove_file(cluster.ends_with_equal_copies()).expect("it was made");
+}
+
 fn trims_and_grows(test: &str, copies: u8) {
     let (cluster, mut shell) = start(test, copies);
     let cluster = &cluster;
