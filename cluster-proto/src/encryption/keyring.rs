@@ -315,15 +315,13 @@ impl Keyring {
             Party::Operator(_) => BOARDS..SLOTS,
         };
         loop {
-            let mut table = self.table.lock();
-            let frames = table.frames;
+            let table = self.table.lock();
             let (index, found, key, is_newer) = slots.find_map(|index| {
-                let slot = table.slots[index].as_mut()?;
+                let slot = table.slots[index].as_ref()?;
                 let mut sessions = slot.sessions.iter().flatten();
                 let session =
                     sessions.find(|it| it.number as u16 == key_id && slot.peer.party == sender)?;
                 let is_newer = slot.sessions[0].as_ref()?.number < session.number;
-                slot.used = frames;
                 let keys = &session.keys;
                 Some((index, (slot.peer, keys.origin), keys.receive, is_newer))
             })?;

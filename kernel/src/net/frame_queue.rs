@@ -73,6 +73,14 @@ impl<const N: usize> StreamInbox<N> {
         queue.push(datagram) && queue.count == 1
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.0.lock().is_full()
+    }
+
     /// Passes up to `count` datagrams to `handle`, with the inbox unlocked. Returns true if more are waiting.
     #[inline(never)]
     pub fn drain(&self, count: usize, handle: &mut dyn FnMut(&[u8])) -> bool {
@@ -85,7 +93,7 @@ impl<const N: usize> StreamInbox<N> {
             let Some(length) = length else { return false };
             handle(&copy.0[..length]);
         }
-        !self.0.lock().is_empty()
+        !self.is_empty()
     }
 }
 

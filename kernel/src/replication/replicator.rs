@@ -232,7 +232,7 @@ impl<D: DiskDriver> Replicator<D> {
             return;
         };
         match self.workers.of(index) {
-            Some(worker) => _ = net.queues().replication_inboxes[worker].push(datagram),
+            Some(worker) => self.queue_for(worker, net, datagram),
             None => _ = self.deliver(net.keyring(), datagram),
         }
         self.wake_in_pass(1 << index);

@@ -15,13 +15,13 @@ use super::Replicator;
 use crate::cores::{self, HOUSEKEEPING_CORE};
 use crate::disk::DiskDriver;
 use crate::net::datagram::FrameBuffer;
-use crate::net::{MAX_REPLICATION_WORKERS as MAX_WORKERS, NetHost};
+use crate::net::{MAX_REPLICATION_WORKERS as MAX_WORKERS, NetHost, Network, NicDriver};
 use crate::replication::bits::each_bit;
 use crate::time::{self, AtomicTicks, Ticks, now_micros, ticks_at};
 
 /// The most frames that one step opens.
 const FRAMES_PER_STEP: usize = 16;
-/// How long a worker may leave its groups waiting.
+/// How often the housekeeping core looks for workers that leave their groups waiting.
 const PATIENCE_US: u64 = 2_000;
 
 // Worker n is core n + 1.
@@ -121,6 +121,19 @@ impl<D: DiskDriver> Replicator<D> {
         self.has_work_for(host.core())
     }
 
+    /// Puts a datagram into a worker's inbox. The windows of its groups together can be larger than that, and a lost
+    /// frame costs more than one that is opened here, so the oldest ones make room.
+    #[inline(never)]
+    pub(super) fn queue_for(&self, worker: usize, net: &Network<impl NicDriver>, datagram: &[u8]) {
+        let inbox = &net.queues().replication_inboxes[worker];
+        if inbox.is_full() {
+            inbox.drain(1, &mut |oldest| {
+                self.wake_in_pass(self.deliver(net.keyring(), oldest));
+            });
+        }
+        inbox.push(datagram);
+    }
+
     /// On the housekeeping core: takes a step for each worker that has not begun its own.
     #[inline(never)]
     pub(super) fn relieve_workers(&self, host: &impl NetHost) {
@@ -130,9 +143,13 @@ impl<D: DiskDriver> Replicator<D> {
                 self.take_step(host, worker, &mut frame);
             }
         }
-        let next = match workers.waiting.load(Ordering::SeqCst) {
-            0 => Ticks::NEVER,
-            _ => time::after_us(PATIENCE_US),
+        // A worker in the middle of a step does not count as waiting, but it may leave frames behind.
+        let inboxes = &host.net().queues().replication_inboxes;
+        let is_done = workers.waiting.load(Ordering::SeqCst) == 0
+            && inboxes.iter().all(|inbox| inbox.is_empty());
+        let next = match is_done {
+            true => Ticks::NEVER,
+            false => time::after_us(PATIENCE_US),
         };
         workers.check_at.store(next, Ordering::Relaxed);
     }
@@ -149,11 +166,17 @@ impl<D: DiskDriver> Replicator<D> {
         }) {
             workers.call(worker);
         }
-        let (now, pinned) = (now_micros(), workers.pinned.load(Ordering::SeqCst));
-        if delivered & pinned != 0 {
-            self.wake(delivered & pinned);
+        // A guest's group may have been created anew, with another worker, while its frame waited.
+        let not_mine = each_bit(delivered)
+            .filter(|group| workers.of(*group) != Some(worker))
+            .fold(workers.pinned.load(Ordering::SeqCst), |set, group| {
+                set | 1 << group
+            });
+        if delivered & not_mine != 0 {
+            self.wake(delivered & not_mine);
         }
-        for group in each_bit((woken | delivered) & !pinned) {
+        let now = now_micros();
+        for group in each_bit((woken | delivered) & !not_mine) {
             // The pool may complete a request before this poll has ended, and then resumes only the busy groups.
             self.busy.fetch_or(1 << group, Ordering::SeqCst);
             let polled = self.poll_group(group, now, host, frame);
