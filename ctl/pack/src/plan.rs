@@ -331,10 +331,15 @@ fn read(
         keys.require("guest", "[[guest]] and below it name, memory and kernel");
     }
     // How a lab runs these boards is nothing to a package.
-    keys.table("lab", EXAMPLE_LAB);
+    let lab_table = keys.table("lab", EXAMPLE_LAB);
     let backup_table = keys.table("backup", EXAMPLE_BACKUP);
     let notify_tables = notify::tables(&mut keys);
     keys.finish();
+    // A line that is appended to the file lands in this table, whose other keys only a lab checks.
+    if let Some(lab) = lab_table {
+        Keys::new(lab.value, lab.span, "[lab]", problems)
+            .refuse("encrypt", "move it under [cluster]");
+    }
     let folder = path.parent().unwrap_or(Path::new(""));
     // These are no part of a package either, but this is where people look for their mistakes.
     backup::read(backup_table.as_ref(), &guest_tables, folder, problems);

@@ -56,6 +56,27 @@ fn boards_are_left_alone_until_all_is_well_and_somebody_agrees() {
 }
 
 #[test]
+fn turning_encryption_on_or_off_is_reason_enough_to_repack() {
+    let encrypted = format!("cluster.encrypt = true\n{THREE}");
+    for (before, after) in [(THREE, encrypted.as_str()), (&encrypted, THREE)] {
+        let boards = Boards::start(before, &NAMES, &[]);
+        boards.well();
+        let running = image_with_id(&boards, 0);
+        let plan = || boards.says(0, &["upgrade", "--image", &running, "--dry-run"]);
+        assert!(plan().contains("all boards have this image"));
+
+        fs::write(boards.path("cluster.toml"), after).unwrap();
+        let shown = plan();
+        for name in NAMES {
+            let line = format!("{name}: was packed from another configuration");
+            assert!(shown.contains(&line), "{shown}");
+        }
+        let applied = boards.says(0, &["apply", "--dry-run"]);
+        assert!(applied.contains("`hearth upgrade`"), "{applied}");
+    }
+}
+
+#[test]
 fn disks_are_converted_only_if_somebody_at_a_terminal_accepts_the_offer() {
     let (folder, disks) = (tempfile::tempdir().unwrap(), NAMES.map(|_| Disk::default()));
     let without_guests = THREE.split("[[guest]]").next().unwrap();

@@ -23,6 +23,7 @@ use crate::groups::{member_losses, scaling_loss};
 use crate::load::load_configuration;
 use crate::planned::{Loss, LossKind};
 use crate::standalone::{find_guest, is_standalone};
+use crate::status::encryption::has_other_setting;
 use crate::volumes::disks::is_to_run;
 use crate::volumes::provision::{
     Compared, Configured, Provision, Scope, create_missing, place_replicas, survey,
@@ -88,6 +89,12 @@ impl<'a> Prepared<'a> {
             postpone_restarts(&view, &mut volumes, &mut changes);
         }
         if replaced.is_none() {
+            let encrypt = plan.settings.encrypt;
+            if (view.state.boards()).any(|(board, _)| has_other_setting(&view, board, encrypt)) {
+                volumes.notes.push(format!(
+                    "`encrypt = {encrypt}` takes effect when the boards are repacked: `hearth upgrade`"
+                ));
+            }
             changes = rehearsed(&view, &plan, &wanted, changes, request.restart)?;
             changes.splice(..0, images::lost(client, &view.state, &plan));
             volumes.templates = templates::lacking_for_groups(client, &wanted)?;

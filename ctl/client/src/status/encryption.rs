@@ -20,6 +20,16 @@ pub(super) fn of_board(view: &ClusterView, board: BoardId) -> EncryptionId {
     support.map_or(EncryptionId::Unknown, Into::into)
 }
 
+/// Whether a board's boot package has the opposite of `encrypt = is_wanted`. The package's digest does not cover that
+/// setting, so that boards with either can be in one cluster.
+pub(crate) fn has_other_setting(view: &ClusterView, board: BoardId, is_wanted: bool) -> bool {
+    match of_board(view, board) {
+        EncryptionId::Messages => is_wanted,
+        EncryptionId::Streams => !is_wanted,
+        _ => false,
+    }
+}
+
 fn reported(report: &BoardReport, board: BoardId) -> Option<Support> {
     let sets = report.notes.iter().find_map(|note| match *note {
         Note::Encryption {

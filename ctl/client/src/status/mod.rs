@@ -7,7 +7,7 @@ mod backups;
 mod board_loss;
 mod build;
 mod details;
-mod encryption;
+pub(crate) mod encryption;
 mod leaderless;
 mod links;
 mod reports;

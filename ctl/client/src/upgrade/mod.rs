@@ -208,6 +208,7 @@ impl Outdated {
         let goal = UpgradeGoal {
             image: host.image_id(),
             package: wanted.package_digest(),
+            encrypt: configuration.settings.encrypt,
             without_key: client.without_new_key()?.unwrap_or_default(),
             all: request.all,
         };

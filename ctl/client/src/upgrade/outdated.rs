@@ -12,6 +12,7 @@ use crate::guests::stopping::stop_command;
 use crate::planned::refusal;
 use crate::protection::obstacles;
 use crate::status::ClusterStatus;
+use crate::status::encryption::has_other_setting;
 use crate::status::troubles::package_mismatches;
 use crate::{ClusterView, Code, Result};
 
@@ -101,6 +102,8 @@ pub struct UpgradeGoal {
     pub image: u64,
     /// The digest of the boot package.
     pub package: u64,
+    /// The setting `encrypt`, which that digest leaves out.
+    pub encrypt: bool,
     /// While the cluster's key is changed, the boards that do not answer under the new one.
     pub without_key: Vec<String>,
     /// Count up-to-date boards as outdated too.
@@ -126,6 +129,7 @@ impl UpgradeGoal {
         if view
             .report(board)
             .is_some_and(|it| it.status.manifest != self.package)
+            || has_other_setting(view, board, self.encrypt)
         {
             why.push(UpgradeReason::OtherConfiguration);
         }

@@ -154,6 +154,9 @@ fn mistakes_of_a_cluster_have_their_line() {
     let wanted = "a guest cannot be wanted \"on\"".to_string();
     assert_eq!(with_guest("wanted = 'on'"), [(Some(14), wanted)]);
 
+    let misplaced = "this [lab] cannot have `encrypt`".to_string();
+    assert_eq!(with_guest("[lab]\nencrypt = true"), [(Some(15), misplaced)]);
+
     let lone = "cluster.name = 'a'\nguest = []\n[[witness]]\nname = 'w'\n";
     let lone = mistakes(lone);
     assert_eq!(lone[0], (Some(3), "a witness beside a single board".into()));
