@@ -103,6 +103,7 @@ impl Access {
         if !self.sign_extend {
             return value;
         }
+        core::hint::cold_path();
         let shift = 64 - 8 * self.width.bytes();
         let extended = (((value << shift) as i64) >> shift) as u64;
         if self.wide_register {
@@ -173,6 +174,10 @@ pub struct SystemAccess {
 
 const EC_SHIFT: u32 = 26;
 const ISS_MASK: u64 = (1 << 25) - 1;
+/// An abort's S1PTW, CM and ISV.
+const ON_WALK: u64 = 1 << 7;
+const MAINTENANCE: u64 = 1 << 8;
+const DESCRIBED: u64 = 1 << 24;
 
 /// Decodes the syndrome of a synchronous exception from EL1 or EL0. `far` and `hpfar` are FAR_EL2 and HPFAR_EL2, whose
 /// values count only for aborts.
@@ -191,12 +196,7 @@ pub fn decode(esr: u64, far: impl Fn() -> u64, hpfar: impl Fn() -> u64) -> Trap 
             target: (iss >> 5 & 31) as u8,
         }),
         0x20 => Trap::InstructionAbort(fault(iss, far(), hpfar())),
-        0x24 => Trap::DataAbort(DataAbort {
-            fault: fault(iss, far(), hpfar()),
-            access: access(iss),
-            write: iss & 1 << 6 != 0,
-            maintenance: iss & 1 << 8 != 0,
-        }),
+        0x24 => Trap::DataAbort(data_abort(iss, far(), hpfar())),
         // Unknown reason, coprocessor accesses from AArch32 EL0, FP and SVE, PAuth, LD64B, BTI, SME, 32-bit HVC and
         // SMC.
         0x00 | 0x03..=0x0a | 0x0c..=0x0e | 0x11..=0x14 | 0x19..=0x1d => Trap::Undefined,
@@ -220,6 +220,17 @@ pub const fn past_aarch32(esr: u64, pc: u64, pstate: u64) -> (u64, u64) {
     (pc.wrapping_add(length) & u32::MAX as u64, pstate)
 }
 
+/// Decodes the syndrome and the addresses of a data abort.
+#[inline(always)]
+pub(crate) fn data_abort(esr: u64, far: u64, hpfar: u64) -> DataAbort {
+    DataAbort {
+        fault: fault(esr, far, hpfar),
+        access: access(esr),
+        write: esr & 1 << 6 != 0,
+        maintenance: esr & MAINTENANCE != 0,
+    }
+}
+
 #[inline(always)]
 fn fault(iss: u64, far: u64, hpfar: u64) -> Fault {
     let status = iss & 0x3f;
@@ -232,29 +243,59 @@ fn fault(iss: u64, far: u64, hpfar: u64) -> Fault {
             3 => FaultKind::Permission,
             _ => FaultKind::Other,
         },
-        on_walk: iss & 1 << 7 != 0,
+        on_walk: iss & ON_WALK != 0,
     }
+}
+
+/// Whether a data abort is the usual access to a device: a load or store of one register that has met a translation
+/// fault itself, and is no cache maintenance.
+#[inline(always)]
+pub(crate) const fn is_unmapped_access(esr: u64) -> bool {
+    const KIND: u64 = 0xf << 2;
+    const TRANSLATION: u64 = 1 << 2;
+    esr & (KIND | ON_WALK | MAINTENANCE) == TRANSLATION && esr & DESCRIBED != 0
 }
 
 #[inline(always)]
 fn access(iss: u64) -> Option<Access> {
-    (iss & 1 << 24 != 0).then_some(Access {
-        width: match iss >> 22 & 3 {
+    (iss & DESCRIBED != 0).then_some(described_access(iss))
+}
+
+/// The access of a data abort whose syndrome describes one.
+#[inline(always)]
+pub(crate) const fn described_access(esr: u64) -> Access {
+    Access {
+        width: match esr >> 22 & 3 {
             0 => Width::Byte,
             1 => Width::Half,
             2 => Width::Word,
             _ => Width::Double,
         },
-        sign_extend: iss & 1 << 21 != 0,
-        register: (iss >> 16 & 31) as u8,
-        wide_register: iss & 1 << 15 != 0,
-    })
+        sign_extend: esr & 1 << 21 != 0,
+        register: (esr >> 16 & 31) as u8,
+        wide_register: esr & 1 << 15 != 0,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn the_usual_access_to_a_device_is_what_decoding_says() {
+        for iss in (0..1 << 10).flat_map(|low| [low, low | DESCRIBED | 0x93 << 16]) {
+            let esr = 0x24 << EC_SHIFT | iss;
+            let Trap::DataAbort(abort) = decode(esr, || 0, || 0) else {
+                panic!("{esr:#x} is a data abort");
+            };
+            let is_usual = abort.fault.kind == FaultKind::Translation
+                && !abort.fault.on_walk
+                && !abort.maintenance
+                && abort.access == Some(described_access(esr));
+            assert_eq!(is_unmapped_access(esr), is_usual, "{esr:#x}");
+        }
+    }
 
     #[test]
     fn a_word_store_is_described() {

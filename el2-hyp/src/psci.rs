@@ -53,6 +53,23 @@ const POWER_STATE_RESERVED: u32 = 0xfcfe_0000;
 /// MIGRATE_INFO_TYPE: no trusted OS that would have to move.
 const NO_MIGRATION_REQUIRED: u64 = 2;
 
+/// The answer to a function that is not implemented.
+pub(crate) const NOT_SUPPORTED: u64 = code::NOT_SUPPORTED;
+
+/// False if [`Power::call`] answers the function in `x0` with [`NOT_SUPPORTED`] whatever its state, so that the caller
+/// need not take its lock.
+#[inline(always)]
+pub(crate) const fn may_be_implemented(x0: u64) -> bool {
+    /// The bits in which PSCI's functions differ: their number, and whether their arguments have 64 bits.
+    const PSCI_FUNCTIONS: u32 = 0x1f | 1 << 30;
+    let function = x0 as u32;
+    function & !PSCI_FUNCTIONS == function::VERSION
+        || matches!(
+            function,
+            function::SMCCC_VERSION | function::SMCCC_ARCH_FEATURES
+        )
+}
+
 /// Where a vCPU begins: its program counter and x0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {

@@ -8,6 +8,11 @@
 .equ FRAME_PC, 31 * 8
 .equ FRAME_PSTATE, 32 * 8
 
+// The variants of `Vector`.
+.equ SYNCHRONOUS, 0
+.equ INTERRUPT, 1
+.equ SYSTEM_ERROR, 2
+
 .section .text.enter, "ax"
 .global hearth_enter
 .type hearth_enter, %function
@@ -44,7 +49,7 @@ hearth_enter:
     dsb nsh
     isb
 
-// The tail of every exception from a lower EL: x0 and x1 of the guest are on the stack, x1 holds the vector's number.
+// The tail of every exception from a lower EL: x0 and x1 of the guest are on the stack, x1 holds the `Vector`.
 leave:
     ldr x0, [sp, #16 + 96]
     stp x2, x3, [x0, #2 * 8]
@@ -154,15 +159,15 @@ unmasked:
     from_el2 2
     error_from_el2
     // Lower EL, AArch64.
-    \from_below 0
-    \from_below 1
-    \from_below 2
-    \from_below 3
+    \from_below SYNCHRONOUS
+    \from_below INTERRUPT
+    \from_below INTERRUPT
+    \from_below SYSTEM_ERROR
     // Lower EL, AArch32: only EL0 can be that.
-    \from_below 0
-    \from_below 1
-    \from_below 2
-    \from_below 3
+    \from_below SYNCHRONOUS
+    \from_below INTERRUPT
+    \from_below INTERRUPT
+    \from_below SYSTEM_ERROR
 .endm
 
 .section .text.vectors, "ax"

@@ -46,23 +46,24 @@ impl Frame {
 const _: () = assert!(core::mem::offset_of!(Frame, pc) == 31 * 8);
 const _: () = assert!(core::mem::offset_of!(Frame, pstate) == 32 * 8);
 
-/// By which vector the guest came back.
+/// By which vector the guest came back. `enter.S` knows the numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u32)]
 pub enum Vector {
     /// A synchronous exception: ESR_EL2 says which.
-    Synchronous,
-    /// An interrupt waits at the physical GIC, unacknowledged.
-    Interrupt,
+    Synchronous = 0,
+    /// An interrupt waits at the physical GIC, unacknowledged. Group 0 of a GIC without security comes as an FIQ.
+    Interrupt = 1,
     /// A physical SError.
-    SystemError,
+    SystemError = 2,
 }
 
 #[cfg(not(target_os = "none"))]
 use super::model::hearth_enter;
 #[cfg(target_os = "none")]
-// SAFETY: `enter.S` defines it with this signature.
+// SAFETY: `enter.S` defines it with this signature, and returns only the numbers of the three variants.
 unsafe extern "C" {
-    fn hearth_enter(frame: *mut Frame) -> u64;
+    fn hearth_enter(frame: *mut Frame) -> Vector;
 }
 
 /// Runs the loaded vCPU until its next exit.
@@ -73,10 +74,5 @@ unsafe extern "C" {
 pub unsafe fn enter(frame: &mut Frame) -> Vector {
     // SAFETY: hearth_enter keeps to the procedure call standard and touches nothing but the frame and its own stack;
     // that the guest's state is loaded is the caller's promise.
-    match unsafe { hearth_enter(frame) } {
-        0 => Vector::Synchronous,
-        3 => Vector::SystemError,
-        // FIQ too: group 0 interrupts of a GIC without security come that way.
-        _ => Vector::Interrupt,
-    }
+    unsafe { hearth_enter(frame) }
 }

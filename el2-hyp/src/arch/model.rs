@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::vec::Vec;
 
-use super::enter::Frame;
+use super::enter::{Frame, Vector};
 use super::fp::FpRegisters;
 use super::regs::{SCTLR_EL1_M, TCR_EL1_NO_WALKS};
 use crate::vgic::list::{State, decode_v3, encode_v3, state_v3};
@@ -326,10 +326,10 @@ pub unsafe fn execute(instruction: &str, operand: u64) {
 ///
 /// # Safety
 /// As for [`read`].
-pub(super) unsafe fn hearth_enter(frame: &mut Frame) -> u64 {
+pub(super) unsafe fn hearth_enter(frame: &mut Frame) -> Vector {
     with(|core| core.enter(frame));
     if with(|core| core.is_interrupted()) {
-        return 1;
+        return Vector::Interrupt;
     }
     let guest = GUEST
         .with_borrow(|it| it.clone())
@@ -338,12 +338,12 @@ pub(super) unsafe fn hearth_enter(frame: &mut Frame) -> u64 {
         Exit::Synchronous { esr, far, hpfar } => with(|core| {
             core.registers
                 .extend([("esr_el2", esr), ("far_el2", far), ("hpfar_el2", hpfar)]);
-            0
+            Vector::Synchronous
         }),
-        Exit::Interrupt => 1,
+        Exit::Interrupt => Vector::Interrupt,
         Exit::SystemError(esr) => with(|core| {
             core.registers.insert("esr_el2", esr);
-            3
+            Vector::SystemError
         }),
     }
 }

@@ -39,7 +39,8 @@ enum OtherRegion {
 
 #[inline(always)]
 pub(super) fn offset_within(ipa: Ipa, base: u64, bytes: u64) -> Option<u64> {
-    ipa.offset_from(Ipa(base)).filter(|&offset| offset < bytes)
+    // Below the base this wraps to more than any region's size.
+    Some(ipa.0.wrapping_sub(base)).filter(|&offset| offset < bytes)
 }
 
 /// What answers at an address; what is asked most comes first.
@@ -290,8 +291,15 @@ impl Guest {
     }
 
     /// Makes vCPUs look at their interrupts: those that run are kicked, those that wait are woken.
-    #[inline(never)]
+    #[inline(always)]
     pub fn notify_vcpus<H: Host>(&self, host: &H, vcpus: VcpuMask) {
+        if vcpus != VcpuMask::EMPTY {
+            self.notify_some_vcpus(host, vcpus);
+        }
+    }
+
+    #[inline(never)]
+    fn notify_some_vcpus<H: Host>(&self, host: &H, vcpus: VcpuMask) {
         self.notify_vcpus_inline(host, vcpus);
     }
 

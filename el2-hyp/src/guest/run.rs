@@ -31,8 +31,8 @@ pub(super) enum Next {
     Enter,
     /// Off the core.
     Leave(Leave),
-    /// The vCPU has waited here, until an interrupt came that is to be taken.
-    Woken,
+    /// A physical interrupt is to be taken first. It has caused the exit, or has ended the vCPU's wait on this core.
+    Interrupt,
 }
 
 impl Guest {
@@ -84,25 +84,22 @@ impl Guest {
             }
             // SAFETY: `load` put this vCPU's state into this core, and its PSTATE never names EL2: it comes from reset,
             // from SPSR_EL2 after an exit, or from `inject`.
-            let mut vector = unsafe { enter::enter(&mut context.frame) };
-            loop {
-                let next = match vector {
-                    enter::Vector::Synchronous => self.trap(host, vcpu, context),
-                    enter::Vector::Interrupt => self.interrupt(host, vcpu, context),
-                    enter::Vector::SystemError => {
-                        let stop = Stop::SystemError {
-                            vcpu: vcpu.index() as u8,
-                            esr: regs::syndrome(),
-                        };
-                        self.stop_all(host, stop)
-                    }
-                };
-                match next {
-                    Next::Enter => break,
-                    Next::Leave(leave) => return leave,
-                    // Not called from there: in one place alone it costs no call.
-                    Next::Woken => vector = enter::Vector::Interrupt,
+            let next = match unsafe { enter::enter(&mut context.frame) } {
+                enter::Vector::Synchronous => self.trap(host, vcpu, context),
+                enter::Vector::Interrupt => Next::Interrupt,
+                enter::Vector::SystemError => {
+                    let stop = Stop::SystemError {
+                        vcpu: vcpu.index() as u8,
+                        esr: regs::syndrome(),
+                    };
+                    self.stop_all(host, stop)
                 }
+            };
+            match next {
+                Next::Enter => {}
+                Next::Leave(leave) => return leave,
+                // This is the only call, so it is inlined.
+                Next::Interrupt => self.interrupt(host, vcpu, context),
             }
         }
     }
@@ -125,7 +122,7 @@ impl Guest {
         self.notify_vcpus(host, to_notify);
     }
 
-    fn interrupt<H: Host>(&self, host: &H, vcpu: VcpuId, context: &mut Context) -> Next {
+    fn interrupt<H: Host>(&self, host: &H, vcpu: VcpuId, context: &mut Context) {
         match host.interrupt() {
             // A level that fell while its interrupt was on the way: it was another vCPU's, or this one's timer has been
             // set anew.
@@ -149,7 +146,6 @@ impl Guest {
                 }
             }
         }
-        Next::Enter
     }
 
     /// The counter now.
@@ -267,7 +263,7 @@ impl Guest {
             return self.wait(host, vcpu, context);
         }
         host.rest(&self.vcpus[vcpu.index()].rested);
-        Next::Woken
+        Next::Interrupt
     }
 
     /// WFI: whether the vCPU leaves its core, and until when.

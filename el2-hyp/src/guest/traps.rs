@@ -11,7 +11,7 @@ use crate::guest::{Guest, Stop};
 use crate::host::Host;
 use crate::inject::{self, Exception};
 use crate::machine;
-use crate::psci::Outcome;
+use crate::psci::{self, Outcome};
 use crate::stage2::dirty::FaultOutcome;
 use crate::sysreg::{self, Action, TimerRegister, TranslationControl};
 use crate::vcpu::Context;
@@ -25,17 +25,29 @@ const _: () = assert!(BLOCK_2M.is_multiple_of(FLUSH_STEP));
 /// SCTLR_EL1.M and C: translation and data cache.
 const SCTLR_CACHED: u64 = 1 << 0 | 1 << 2;
 
+/// Decodes the data abort of this exit again, so that the path of a device access need not keep all of it.
+#[inline(always)]
+fn last_data_abort() -> DataAbort {
+    exit::data_abort(regs::syndrome(), regs::fault_address(), regs::fault_ipa())
+}
+
 impl Guest {
     /// A synchronous exception.
     #[inline]
     pub(super) fn trap<H: Host>(&self, host: &H, vcpu: VcpuId, context: &mut Context) -> Next {
-        match exit::decode(regs::syndrome(), regs::fault_address, regs::fault_ipa) {
+        let esr = regs::syndrome();
+        match exit::decode(esr, regs::fault_address, regs::fault_ipa) {
+            // These include the Spectre workarounds, which Linux calls whenever it switches processes.
+            Trap::Hvc if !psci::may_be_implemented(context.frame.x[0]) => {
+                context.frame.x[0] = psci::NOT_SUPPORTED;
+                Next::Enter
+            }
             Trap::Hvc => self.call(host, vcpu, context),
             Trap::Smc => {
                 context.frame.skip();
                 self.call(host, vcpu, context)
             }
-            Trap::DataAbort(abort) => self.data_abort(host, vcpu, context, abort),
+            Trap::DataAbort(abort) => self.data_abort(host, vcpu, context, abort, esr),
             Trap::SystemRegister(access) => self.system_register(host, vcpu, context, access),
             Trap::WaitForInterrupt => {
                 context.frame.skip();
@@ -114,6 +126,7 @@ impl Guest {
         Next::Enter
     }
 
+    /// A data abort, whose syndrome is `esr`.
     #[inline]
     fn data_abort<H: Host>(
         &self,
@@ -121,33 +134,39 @@ impl Guest {
         vcpu: VcpuId,
         context: &mut Context,
         abort: DataAbort,
+        esr: u64,
     ) -> Next {
-        let mut fault = abort.fault;
-        if self.handle_ram_fault(host, &mut fault) {
-            return Next::Enter;
-        }
-        if abort.maintenance && !fault.on_walk {
-            context.frame.skip();
-            return Next::Enter;
-        }
-        let served = match abort.access {
-            Some(access) if !fault.on_walk => {
-                let register = &mut context.frame.x;
-                let at = usize::from(access.register);
-                if abort.write {
-                    let value = if at < 31 { register[at] } else { 0 } & access.width.mask();
-                    self.mmio_write(host, vcpu, fault.ipa, access.width, value)
-                } else {
-                    let read = self.mmio_read(host, vcpu, fault.ipa, access.width);
-                    read.map(|value| {
-                        if at < 31 {
-                            register[at] = access.extend(value);
-                        }
-                        Access::Done
-                    })
-                }
+        let mut ipa = abort.fault.ipa;
+        // The usual access to a device passes all of these tests, which one look at the syndrome shows.
+        if !exit::is_unmapped_access(esr) || self.is_ram(ipa) {
+            let mut abort = last_data_abort();
+            if self.handle_ram_fault(host, &mut abort.fault) {
+                return Next::Enter;
             }
-            _ => Err(NoDevice),
+            if abort.maintenance && !abort.fault.on_walk {
+                context.frame.skip();
+                return Next::Enter;
+            }
+            ipa = abort.fault.ipa;
+            if abort.access.is_none() || abort.fault.on_walk {
+                return self.abort_without_device(host, context, ipa);
+            }
+        }
+        // Taken from the syndrome here, each field costs one instruction where it is used.
+        let access = exit::described_access(esr);
+        let register = &mut context.frame.x;
+        let at = usize::from(access.register);
+        let served = if abort.write {
+            let value = if at < 31 { register[at] } else { 0 } & access.width.mask();
+            self.mmio_write(host, vcpu, ipa, access.width, value)
+        } else {
+            let read = self.mmio_read(host, vcpu, ipa, access.width);
+            read.map(|value| {
+                if at < 31 {
+                    register[at] = access.extend(value);
+                }
+                Access::Done
+            })
         };
         match served {
             Ok(Access::Done) => {
@@ -156,20 +175,15 @@ impl Guest {
             }
             // Interrupts that come at the next entry may be what the device waits for.
             Ok(Access::Again) => Next::Enter,
-            Err(NoDevice) => self.abort_without_device(host, context, fault.ipa),
+            Err(NoDevice) => self.abort_without_device(host, context, ipa),
         }
     }
 
-    /// Passes a data abort at `ipa` to the flash, or else on to the guest. It decodes the syndrome again, so that the
-    /// hot path need not keep it.
+    /// Passes a data abort at `ipa` to the flash, or else on to the guest.
     #[cold]
     #[inline(never)]
     fn abort_without_device<H: Host>(&self, host: &H, context: &mut Context, ipa: Ipa) -> Next {
-        let Trap::DataAbort(abort) =
-            exit::decode(regs::syndrome(), regs::fault_address, regs::fault_ipa)
-        else {
-            unreachable!("EL2 has taken no exception since");
-        };
+        let abort = last_data_abort();
         let fault = exit::Fault { ipa, ..abort.fault };
         if let Some(next) = self.flash_abort(host, context, &DataAbort { fault, ..abort }) {
             return next;

@@ -207,3 +207,15 @@ proptest! {
         prop_assert_eq!(p.state(1), VcpuPower::Off);
     }
 }
+
+#[test]
+fn what_is_answered_without_the_lock_is_not_implemented() {
+    for function in
+        (0..=u8::MAX).flat_map(|owner| (0..0x100).map(move |n| u64::from(owner) << 24 | n))
+    {
+        if !may_be_implemented(function) {
+            let outcome = call(&mut power(2), [function, 1, 0x4000_1000, 0]);
+            assert_eq!(outcome, Outcome::Return(NOT_SUPPORTED), "{function:#x}");
+        }
+    }
+}
