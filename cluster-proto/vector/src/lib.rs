@@ -11,3 +11,4 @@
 pub mod aead;
 #[cfg(all(target_arch = "aarch64", target_os = "none"))]
 mod board;
+pub mod pages;

@@ -1,7 +1,7 @@
 //! The floating-point and SIMD registers, which stay in the machine like all of EL1's state.
 
-/// The floating-point and SIMD registers. EL2 is built without them, so they are the guest's for as long as its vCPU is
-/// loaded.
+/// The floating-point and SIMD registers. They are the guest's for as long as its vCPU is loaded: EL2 is compiled
+/// without them, and the routines of [`vector`] restore those that they use.
 #[derive(Clone, Debug)]
 #[repr(C, align(16))]
 pub struct FpRegisters {
@@ -43,7 +43,7 @@ impl FpRegisters {
     /// # Safety
     /// No other vCPU's FP state is in the machine unsaved.
     pub unsafe fn restore(&self) {
-        // SAFETY: fp.S reads the layout of this type; EL2 itself uses no FP register (softfloat).
+        // SAFETY: fp.S reads the layout of this type; EL2 keeps nothing in these registers (softfloat).
         unsafe { hearth_fp_restore(self) }
     }
 }

@@ -193,8 +193,12 @@ pub fn clean_to_coherency(start: *const u8, length: usize) {
         unsafe { instruction!("dc civac, {}", *at) };
         *at = at.wrapping_add(line); // `end` is checked, and a check of each line costs as much as its maintenance.
     };
-    // Four lines at a time: a guest's whole memory comes through here.
-    for _ in 0..length / (4 * line) {
+    // Eight lines at a time: a guest's whole memory comes through here.
+    for _ in 0..length >> (8 * line).trailing_zeros() {
+        clean(&mut at);
+        clean(&mut at);
+        clean(&mut at);
+        clean(&mut at);
         clean(&mut at);
         clean(&mut at);
         clean(&mut at);

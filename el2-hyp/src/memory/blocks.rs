@@ -80,6 +80,16 @@ impl Blocks {
         }
     }
 
+    /// Where the page at offset `at` lies, if there is such a page and it has been touched.
+    #[inline(always)]
+    pub(super) fn touched_page(&self, at: u64) -> Option<Pa> {
+        let (block, part) = ((at / BLOCK_2M) as usize, at % BLOCK_2M / CLEAR_STEP);
+        let entry = self.entries.get(block)?.load(Ordering::Acquire);
+        let bit = 1 << (at / PAGE_SIZE % 64);
+        let is_touched = entry & STATE == 0 || self.touched(block, part) & bit != 0;
+        is_touched.then_some(Pa((entry & !STATE) + at % BLOCK_2M))
+    }
+
     fn word(&self, block: usize, part: u64) -> &AtomicU64 {
         &self.pages[block * PARTS as usize + part as usize]
     }
@@ -116,11 +126,43 @@ impl Blocks {
         }
     }
 
-    /// Whether a block is clear. If it is not, a part of it is then, unless another core clears something there.
-    pub(super) fn prepare(&self, block: usize) -> bool {
-        if self.entries[block].load(Ordering::Acquire) & STATE == 0 {
-            return true;
+    /// Calls `write` with the page at offset `at`, of which it must write every byte. An untouched page is not cleared:
+    /// its block stays claimed until it is written, so nobody sees what it held.
+    #[inline]
+    pub(super) fn overwrite_page(&self, at: u64, write: impl FnOnce(*mut u8)) {
+        let (block, part) = ((at / BLOCK_2M) as usize, at % BLOCK_2M / CLEAR_STEP);
+        let bit = 1 << (at / PAGE_SIZE % 64);
+        let claim = loop {
+            if self.touched(block, part) & bit != 0 {
+                break None;
+            }
+            match self.claim(block) {
+                None => Yield::relax(),
+                claim => break claim,
+            }
+        };
+        let address = self.entries[block].load(Ordering::Relaxed) & !STATE;
+        write((address + at % BLOCK_2M) as *mut u8);
+        if let Some((entry, state)) = claim {
+            let word = self.word(block, part);
+            word.store(word.load(Ordering::Relaxed) | bit, Ordering::Release);
+            self.entries[block].store(entry | state, Ordering::Release);
         }
+    }
+
+    /// Whether a block is clear. If it is not, a part of it is then, unless another core clears something there.
+    #[inline]
+    pub(super) fn prepare(&self, block: usize) -> bool {
+        let is_clear = self.entries[block].load(Ordering::Acquire) & STATE == 0;
+        if !is_clear {
+            self.clear_part(block);
+        }
+        is_clear
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn clear_part(&self, block: usize) {
         match self.claim(block) {
             Some((entry, left)) => {
                 let part = left - 1;
@@ -129,7 +171,6 @@ impl Blocks {
             }
             None => Yield::relax(),
         }
-        false
     }
 
     /// Keeps other cores from clearing anything of a block that is not clear: its address, and how many parts are left.

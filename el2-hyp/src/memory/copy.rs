@@ -1,8 +1,15 @@
 //! Copying bytes, fast where the compiler's own routine is not.
 //!
-//! EL2 is built without vector registers and with strict alignment, where the compiler's `memcpy` moves a word or a
+//! EL2 is compiled without vector registers and with strict alignment, where the compiler's `memcpy` moves a word or a
 //! byte a turn. Memory at EL2 is Normal and SCTLR_EL2.A is clear, so pairs of registers move 16 bytes at any alignment
-//! (Arm ARM DDI 0487, section B2.5). The board's image has its `memcpy` from here.
+//! (Arm ARM DDI 0487, section B2.5). Long copies go through [`vector::pages`]. The board's image has its `memcpy` from
+//! here.
+
+use vector::pages::{self, LINE_BYTES};
+
+/// The shortest copy that is worth saving and restoring vector registers for.
+#[cfg(all(target_arch = "aarch64", target_os = "none"))]
+const LONG_COPY: usize = 512;
 
 /// Copies `length` bytes. If the ranges overlap, or a guest writes to one of them meanwhile, what arrives is
 /// unspecified, and nothing else is touched.
@@ -24,6 +31,10 @@ pub unsafe fn copy(to: *mut u8, from: *const u8, length: usize) {
 #[cfg(all(target_arch = "aarch64", target_os = "none"))]
 #[inline]
 pub unsafe fn copy(to: *mut u8, from: *const u8, length: usize) {
+    if length >= LONG_COPY {
+        // SAFETY: the caller's, and that is more than a line.
+        return unsafe { pages::copy(to, from, length) };
+    }
     // SAFETY: the loop moves 128 bytes while that many are left. What then is left is moved by the bits of its length,
     // in steps of 64, 32, 16, 8, 4, 2 and 1 bytes: together exactly `length`.
     unsafe {
@@ -99,67 +110,12 @@ pub unsafe fn copy(to: *mut u8, from: *const u8, length: usize) {
     }
 }
 
-/// Whether all of these bytes are zero. `length` is a multiple of 64.
-///
-/// # Safety
-/// `from` can be read for `length` bytes, and no reference covers any of what a guest can reach.
-#[cfg(all(target_arch = "aarch64", target_os = "none"))]
-#[inline]
-pub(super) unsafe fn is_zero(from: *const u8, length: usize) -> bool {
-    let any: u64;
-    // SAFETY: the loop reads 64 bytes a turn below the end.
-    unsafe {
-        core::arch::asm!(
-            "mov {a}, xzr",
-            "cbz {left}, 3f",
-            "2:",
-            "ldp {a}, {b}, [{from}]",
-            "ldp {c}, {d}, [{from}, #16]",
-            "orr {a}, {a}, {b}",
-            "orr {a}, {a}, {c}",
-            "ldp {b}, {c}, [{from}, #32]",
-            "orr {a}, {a}, {d}",
-            "orr {a}, {a}, {b}",
-            "orr {a}, {a}, {c}",
-            "ldp {b}, {c}, [{from}, #48]",
-            "orr {a}, {a}, {b}",
-            "orr {a}, {a}, {c}",
-            "cbnz {a}, 3f",
-            "add {from}, {from}, #64",
-            "subs {left}, {left}, #64",
-            "b.hi 2b",
-            "3:",
-            from = inout(reg) from => _,
-            left = inout(reg) length => _,
-            a = out(reg) any,
-            b = out(reg) _,
-            c = out(reg) _,
-            d = out(reg) _,
-            options(nostack, readonly)
-        );
-    }
-    any == 0
-}
-
-/// Whether all of these bytes are zero. `length` is a multiple of 64.
-///
-/// # Safety
-/// `from` can be read for `length` bytes, and no reference covers any of what a guest can reach.
-#[cfg(not(all(target_arch = "aarch64", target_os = "none")))]
-#[inline]
-pub(super) unsafe fn is_zero(from: *const u8, length: usize) -> bool {
-    // SAFETY: the caller's.
-    unsafe { core::slice::from_raw_parts(from, length) }
-        .iter()
-        .all(|byte| *byte == 0)
-}
-
 /// Whether all of a slice is zero.
+#[inline]
 pub fn is_slice_zero(bytes: &[u8]) -> bool {
-    const LINE: usize = 64;
-    let (lines, rest) = bytes.split_at(bytes.len() / LINE * LINE);
-    // SAFETY: a slice can be read.
-    unsafe { is_zero(lines.as_ptr(), lines.len()) && rest.iter().all(|byte| *byte == 0) }
+    let (lines, rest) = bytes.as_chunks::<LINE_BYTES>();
+    // SAFETY: the slice has these lines.
+    unsafe { pages::is_zero(bytes.as_ptr(), lines.len()) && rest.iter().all(|byte| *byte == 0) }
 }
 
 #[cfg(test)]

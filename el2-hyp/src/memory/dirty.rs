@@ -96,11 +96,16 @@ impl DirtyLog {
     /// # Panics
     /// If the range goes beyond [`words`](Self::words).
     pub fn count(&self, words: Range<usize>) -> u64 {
-        assert!(words.end <= self.words());
-        let next = |word: &usize| self.next_word(word + 1);
-        let set = core::iter::successors(self.next_word(words.start), next);
-        let ones = |word: usize| u64::from(self.words[word].load(Ordering::Relaxed).count_ones());
-        set.take_while(|word| *word < words.end).map(ones).sum()
+        let mut pages = 0_u64;
+        for word in &self.words[words] {
+            // Without vector registers, counting bits takes a dozen instructions. Most words are empty or full.
+            match word.load(Ordering::Relaxed) {
+                0 => {}
+                u64::MAX => pages = pages.wrapping_add(PAGES_PER_WORD),
+                bits => pages = pages.wrapping_add(bits.count_ones().into()),
+            }
+        }
+        pages
     }
 
     /// The first word from `from` on in which a page is logged.

@@ -26,6 +26,8 @@ pub mod words;
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering};
 
+use vector::pages::{self, LINE_BYTES};
+
 use crate::addr::{BLOCK_2M, Ipa, PAGE_SIZE, Pa};
 use blocks::{Blocks, CLEAR_STEP, Clear};
 use dirty::{DirtyLog, PAGES_PER_WORD};
@@ -118,6 +120,7 @@ impl GuestMemory {
 
     /// Whether `length` bytes from `ipa` can be touched without clearing anything; what is not RAM can be. If not, a
     /// part of what is to be cleared is then.
+    #[inline]
     pub fn prepare(&self, ipa: Ipa, length: u64) -> bool {
         let Ok(at) = self.offset(ipa, length) else {
             return true;
@@ -133,6 +136,13 @@ impl GuestMemory {
             let pages = self.blocks.touched(block, within / CLEAR_STEP);
             pages >> (at / PAGE_SIZE % 64) & 1 == 0
         })
+    }
+
+    /// Where a page lies, unless it is [untouched](Self::is_untouched) or beyond RAM.
+    #[inline(always)]
+    pub(crate) fn touched_page(&self, page: u32) -> Option<*const u8> {
+        let at = self.blocks.touched_page(u64::from(page) * PAGE_SIZE)?;
+        Some(at.0 as *const u8)
     }
 
     /// Counts all that was ever touched as written, in the dirty log. When that is on for every core: what is touched
@@ -176,8 +186,7 @@ impl GuestMemory {
         .map(|_| ())
     }
 
-    /// Copies a page to `to`, which has what it once was. `mask` names all words that were others, and perhaps some
-    /// between those.
+    /// Copies a page to `to`, which has what it once was. `mask` names the words that were others.
     pub fn read_changes(
         &self,
         page: u32,
@@ -193,16 +202,24 @@ impl GuestMemory {
     /// Whether `length` bytes from `ipa`, a multiple of 64 that begins at one, are all zero.
     pub fn is_zero(&self, ipa: Ipa, length: usize) -> Result<bool, OutOfRange> {
         let at = self.offset(ipa, length as u64)?;
-        let mut pages = at / PAGE_SIZE..(at + length as u64).div_ceil(PAGE_SIZE);
-        if pages.all(|page| self.is_untouched(Ipa(self.base.0 + page * PAGE_SIZE))) {
+        let mut numbers = at / PAGE_SIZE..(at + length as u64).div_ceil(PAGE_SIZE);
+        if numbers.all(|page| self.is_untouched(Ipa(self.base.0 + page * PAGE_SIZE))) {
             return Ok(true);
         }
         let mut zero = true;
         self.for_each_segment(ipa, length, |from, _, length| {
             // SAFETY: `for_each_segment` yields memory of this guest, which no reference covers.
-            zero &= unsafe { copy::is_zero(from, length) };
+            zero &= unsafe { pages::is_zero(from, length / LINE_BYTES) };
         })?;
         Ok(zero)
+    }
+
+    /// Whether a page of RAM is all zeros.
+    #[inline]
+    pub(crate) fn is_page_zero(&self, page: u32) -> bool {
+        // SAFETY: that is a page of this guest, which no reference covers.
+        let is_zero = |at| unsafe { pages::is_zero(at, size_of::<Page>() / LINE_BYTES) };
+        self.touched_page(page).is_none_or(is_zero)
     }
 
     /// Copies `from` to the guest at `ipa`.
@@ -214,10 +231,34 @@ impl GuestMemory {
         })
     }
 
+    /// Replaces a whole page. Unlike [`write`](Self::write), it does not clear an untouched page first. Before such a
+    /// page counts as touched, `publish` is called to make its bytes visible to a guest whose caches are off. It is
+    /// called for other pages too.
+    #[inline]
+    pub fn replace_page(
+        &self,
+        page: u32,
+        from: &Page,
+        publish: impl FnOnce(*const u8, usize),
+    ) -> Result<(), OutOfRange> {
+        let at = self.offset(self.page(page), PAGE_SIZE)?;
+        self.blocks.overwrite_page(at, |to| {
+            // SAFETY: that is a page of this guest, which no reference covers.
+            unsafe { pages::copy(to, from.as_ptr(), from.len()) };
+            publish(to, from.len());
+        });
+        self.note(at, PAGE_SIZE);
+        Ok(())
+    }
+
     /// Writes words of a page; where it lies.
     pub fn write_words(&self, page: u32, words: &Packed<'_>) -> Result<Pa, OutOfRange> {
         let at = self.offset(self.page(page), PAGE_SIZE)?;
-        let (to, _) = self.segment(at, PAGE_SIZE);
+        // A standby's blocks are never cleared as a whole, which would make `segment` slow each time.
+        let to = match self.touched_page(page) {
+            Some(to) => to.cast_mut(),
+            None => self.segment(at, PAGE_SIZE).0,
+        };
         // SAFETY: a page of this guest is aligned and lies in one block, and no reference covers it.
         unsafe { words.scatter(to) };
         self.note(at, PAGE_SIZE);

@@ -297,3 +297,23 @@ fn what_was_written_stays_when_the_rest_is_cleared() {
     at.iter().for_each(|at| m.store_u64(*at, 0).unwrap());
     assert_eq!(m.is_zero(m.base(), BLOCK_2M as usize), Ok(true));
 }
+
+#[test]
+fn a_replaced_page_is_published_before_it_counts_as_touched() {
+    let m = used_memory();
+    let mut found = [0; _];
+    for byte in [1, 2] {
+        let mut was_untouched = None;
+        let publish = |_, _| was_untouched = Some(m.is_untouched(m.page(70)));
+        m.replace_page(70, &[byte; _], publish).unwrap();
+        assert_eq!(was_untouched, Some(byte == 1));
+        assert!(m.is_untouched(m.page(69)) && m.is_untouched(m.page(71)));
+    }
+    while !m.prepare(m.base(), 1) {}
+    m.read_changes(70, &mut found, &mut Mask::default())
+        .unwrap();
+    assert_eq!(found, [2; _]);
+    assert_eq!(m.is_zero(m.page(71), found.len()), Ok(true));
+    let beyond = (m.size() / PAGE_SIZE) as u32;
+    assert_eq!(m.replace_page(beyond, &found, |_, _| {}), Err(OutOfRange));
+}

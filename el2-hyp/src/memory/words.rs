@@ -47,23 +47,24 @@ impl<'a> Packed<'a> {
             return 1 + page.len();
         }
         let first = room.as_mut_ptr();
-        let mut next = first;
-        let mut put = |word| {
-            // SAFETY: there is room for the bits of each group, and a word for each of those bits.
-            unsafe {
-                store(&mut *next.cast(), word);
-                next = next.add(WORD);
+        let (mut next, mut named) = (first, 0_u8);
+        for (bits, from) in mask.iter().zip(page.as_chunks::<GROUP>().0) {
+            // Each group's bit enters at the top, and has reached its place after the last group.
+            named >>= 1;
+            let bits = load(bits);
+            if bits == 0 {
+                continue;
             }
-        };
-        for (group, from) in page.as_chunks::<GROUP>().0.iter().enumerate() {
-            let bits = load(&mask[group]);
-            if bits != 0 {
-                *groups |= 1 << group;
-                put(bits);
-                ones(bits).for_each(|word| put(load(&from.as_chunks().0[word])));
+            named |= 1 << (GROUPS - 1);
+            // SAFETY: there is room for the bits of each group, and a word for each of those bits. A group has a word
+            // for each of the 64.
+            unsafe {
+                put(&mut next, bits);
+                ones(bits).for_each(|word| put(&mut next, load_at(from.as_ptr(), word)));
             }
         }
-        usize::from(*groups != 0) + (next.addr() - first.addr())
+        *groups = named;
+        (next.addr().wrapping_sub(first.addr())).wrapping_add(usize::from(named != 0))
     }
 
     /// The one that `bytes` begin with, and what follows it; none if it is cut.
@@ -71,13 +72,14 @@ impl<'a> Packed<'a> {
     pub fn read(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let (&groups, rest) = bytes.split_first()?;
         let words = rest.as_chunks().0;
-        let mut count = if groups == 0 {
+        let mut count: usize = if groups == 0 {
             size_of::<Page>() / WORD
         } else {
             0
         };
         for _ in ones(groups.into()) {
-            count += 1 + load(words.get(count)?).count_ones() as usize;
+            // The count is less than the slice's length, so this cannot wrap.
+            count = count.wrapping_add(1 + load(words.get(count)?).count_ones() as usize);
         }
         let words = words.get(..count)?;
         Some((Self { groups, words }, &rest[count * WORD..]))
@@ -99,18 +101,13 @@ impl<'a> Packed<'a> {
     /// `to` is aligned to a word and can be written for a page, and no reference covers any of what a guest can reach.
     #[inline(never)]
     pub(super) unsafe fn scatter(&self, to: *mut u8) {
-        let mut next = self.words.as_ptr();
+        let mut next = self.words.as_ptr().cast();
         if self.groups == 0 {
             // SAFETY: the caller's, and `read` has seen a page there.
-            return unsafe { super::copy::copy(to, next.cast(), size_of::<Page>()) };
+            return unsafe { super::copy::copy(to, next, size_of::<Page>()) };
         }
-        let mut take = || {
-            // SAFETY: `read` has seen the bits of each group, and a word for each of those bits.
-            unsafe {
-                next = next.add(1);
-                load(&*next.sub(1))
-            }
-        };
+        // SAFETY: `read` has seen the bits of each group, and a word for each of those bits.
+        let mut take = || unsafe { take(&mut next) };
         for group in ones(self.groups.into()) {
             let to = to.wrapping_add(group * GROUP).cast::<u64>();
             for word in ones(take()) {
@@ -149,108 +146,78 @@ fn load(from: &[u8; WORD]) -> u64 {
     u64::from_le_bytes(*from)
 }
 
-/// The other way.
+/// Like [`load`], for word number `index` from `base` on.
+///
+/// # Safety
+/// That word can be read.
 #[inline(always)]
-fn store(to: &mut [u8; WORD], word: u64) {
+unsafe fn load_at(base: *const u8, index: usize) -> u64 {
     #[cfg(target_os = "none")]
-    // SAFETY: it writes these bytes.
-    unsafe {
-        core::arch::asm!("str {}, [{}]", in(reg) word, in(reg) to, options(nostack, preserves_flags));
+    {
+        let word;
+        // SAFETY: the caller's.
+        unsafe {
+            core::arch::asm!(
+                "ldr {}, [{}, {}, lsl #3]",
+                lateout(reg) word, in(reg) base, in(reg) index, options(pure, readonly, nostack, preserves_flags)
+            );
+        }
+        word
     }
     #[cfg(not(target_os = "none"))]
-    {
-        *to = word.to_le_bytes();
-    }
-}
-
-/// Makes `to` the page at `from`, and sets the bits of the words that were others. All eight of a line of 64 bytes
-/// count as that if its first and last one do: who copies or clears memory changes them all. Each byte of `from` is
-/// read once.
-///
-/// # Safety
-/// `from` can be read for a page, and no reference covers any of what a guest can reach.
-#[cfg(target_os = "none")]
-pub(super) unsafe fn copy_changes(to: &mut Page, mask: &mut Mask, from: *const u8) {
-    let mask = mask.as_mut_ptr_range();
-    // SAFETY: `from` and `to` begin a line early and go on by one before they are used, once for each of the mask's 64
-    // bytes. A turn of the loop has four of these.
-    unsafe {
-        core::arch::asm!(
-            "2:",
-            "str wzr, [{mask}], #4",
-            ".irp byte, -4, -3, -2, -1",
-            "ldp x0, x1, [{from}, #64]!",
-            "ldp x2, x3, [{from}, #16]",
-            "ldp x4, x5, [{from}, #32]",
-            "ldp x6, x7, [{from}, #48]",
-            "ldp x8, x9, [{to}, #64]!",
-            "ldp x10, x11, [{to}, #16]",
-            "ldp x12, x13, [{to}, #32]",
-            "ldp x14, x15, [{to}, #48]",
-            "cmp x0, x8",
-            "ccmp x1, x9, #0, eq",
-            "ccmp x2, x10, #0, eq",
-            "ccmp x3, x11, #0, eq",
-            "ccmp x4, x12, #0, eq",
-            "ccmp x5, x13, #0, eq",
-            "ccmp x6, x14, #0, eq",
-            "ccmp x7, x15, #0, eq",
-            "b.eq 4f",
-            "stp x0, x1, [{to}]",
-            "stp x2, x3, [{to}, #16]",
-            "stp x4, x5, [{to}, #32]",
-            "stp x6, x7, [{to}, #48]",
-            "mov {bits:w}, #255",
-            "cmp x0, x8",
-            "ccmp x7, x15, #4, ne",
-            "b.ne 3f",
-            "bl 5f",
-            "3:",
-            "sturb {bits:w}, [{mask}, #\\byte]",
-            "4:",
-            ".endr",
-            "cmp {mask}, {end}",
-            "b.ne 2b",
-            "b 6f",
-            // Eight bits are shifted in from below: the carry is set where two words differ.
-            "5:",
-            "eor x0, x0, x8", "eor x1, x1, x9", "eor x2, x2, x10", "eor x3, x3, x11",
-            "eor x4, x4, x12", "eor x5, x5, x13", "eor x6, x6, x14", "eor x7, x7, x15",
-            ".irp word, x7, x6, x5, x4, x3, x2, x1, x0",
-            "cmp \\word, #1",
-            "adc {bits:w}, {bits:w}, {bits:w}",
-            ".endr",
-            "ret",
-            "6:",
-            from = inout(reg) from.wrapping_sub(64) => _,
-            to = inout(reg) to.as_mut_ptr().wrapping_sub(64) => _,
-            mask = inout(reg) mask.start => _,
-            end = in(reg) mask.end,
-            bits = out(reg) _,
-            out("x0") _, out("x1") _, out("x2") _, out("x3") _, out("x4") _, out("x5") _, out("x6") _, out("x7") _,
-            out("x8") _, out("x9") _, out("x10") _, out("x11") _, out("x12") _, out("x13") _, out("x14") _, out("x15") _,
-            out("x30") _,
-            options(nostack)
-        );
-    }
-}
-
-/// Makes `to` the page at `from`, and sets the bits of the words that were others.
-///
-/// # Safety
-/// `from` can be read for a page, and no reference covers any of what a guest can reach.
-#[cfg(not(target_os = "none"))]
-pub(super) unsafe fn copy_changes(to: &mut Page, mask: &mut Mask, from: *const u8) {
     // SAFETY: the caller's.
-    let page = unsafe { from.cast::<Page>().read() };
-    for ((new, old), bits) in page.chunks(GROUP).zip(to.chunks(GROUP)).zip(mask) {
-        let pairs = new.chunks(WORD).zip(old.chunks(WORD)).rev();
-        store(
-            bits,
-            pairs.fold(0, |bits, (new, old)| bits << 1 | u64::from(new != old)),
+    u64::from_le_bytes(unsafe { base.add(index * WORD).cast::<[u8; WORD]>().read() })
+}
+
+/// Loads the word at `next`, and advances past it.
+///
+/// # Safety
+/// That word can be read.
+#[inline(always)]
+unsafe fn take(next: &mut *const u8) -> u64 {
+    let word;
+    // SAFETY: the caller's.
+    unsafe {
+        #[cfg(target_os = "none")]
+        core::arch::asm!(
+            "ldr {}, [{}], #8",
+            out(reg) word, inout(reg) *next, options(readonly, nostack, preserves_flags)
         );
+        #[cfg(not(target_os = "none"))]
+        {
+            (word, *next) = (load_at(*next, 0), next.add(WORD));
+        }
     }
-    *to = page;
+    word
+}
+
+/// Stores a word at `next`, and advances past it.
+///
+/// # Safety
+/// That word can be written.
+#[inline(always)]
+unsafe fn put(next: &mut *mut u8, word: u64) {
+    // SAFETY: the caller's.
+    unsafe {
+        #[cfg(target_os = "none")]
+        core::arch::asm!("str {}, [{}], #8", in(reg) word, inout(reg) *next, options(nostack, preserves_flags));
+        #[cfg(not(target_os = "none"))]
+        {
+            next.cast::<[u8; WORD]>().write(word.to_le_bytes());
+            *next = next.add(WORD);
+        }
+    }
+}
+
+/// Makes `to` the page at `from`, and sets the bits of the words that were others. Each byte of `from` is read once.
+///
+/// # Safety
+/// `from` can be read for a page, and no reference covers any of what a guest can reach.
+#[inline]
+pub(super) unsafe fn copy_changes(to: &mut Page, mask: &mut Mask, from: *const u8) {
+    let changed = mask.as_flattened_mut().as_mut_array();
+    // SAFETY: the caller's.
+    unsafe { vector::pages::copy_changes(to, changed.expect("a bit for each word"), from) }
 }
 
 #[cfg(test)]

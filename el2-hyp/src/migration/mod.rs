@@ -81,11 +81,9 @@ pub(crate) fn tlb(guest: &Guest) -> GuestTlb {
 
 /// Cleans and invalidates a page of guest RAM in the data caches. The guest may run with its caches off, and it and EL2
 /// must still see each other's writes.
+#[inline]
 pub(crate) fn clean_page(memory: &GuestMemory, page: u32) {
-    let page = memory.page(page);
-    if !memory.is_untouched(page)
-        && let Ok((at, length)) = memory.physical(page, PAGE_SIZE as u32)
-    {
-        maintenance::clean_to_coherency(at.0 as *const u8, length as usize);
+    if let Some(at) = memory.touched_page(page) {
+        maintenance::clean_to_coherency(at, PAGE_SIZE as usize);
     }
 }

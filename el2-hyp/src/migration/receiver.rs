@@ -10,7 +10,7 @@ use crate::arch::{maintenance, timer};
 use crate::guest::Guest;
 use crate::guest::record::Mismatch;
 use crate::record::changes::Change;
-use crate::record::content::put_pages;
+use crate::record::content::put_and_publish_pages;
 use crate::record::intake::{Error, Event, GuestState, RecordReader, Taken};
 use crate::record::units::{Content, Units};
 use crate::record::{Malformed, header};
@@ -102,8 +102,14 @@ impl Receiver {
             Event::Images(of) if *of.digests() == guest_slot.images()[..] => Ok(()),
             Event::Images(_) => Err(ReceiveError::Images),
             Event::Pages(units) => {
-                put_pages(units.clone(), &guest.memory).map_err(ReceiveError::Content)?;
-                clean(guest, units);
+                // The guest's caches may be off.
+                put_and_publish_pages(
+                    units.clone(),
+                    &guest.memory,
+                    maintenance::clean_to_coherency,
+                )
+                .map_err(ReceiveError::Content)?;
+                clean_zeros(guest, units);
                 Ok(())
             }
             Event::Changes(mut changes) => changes.try_for_each(|it| put_change(guest, it)),
@@ -161,13 +167,11 @@ fn put_change(guest: &Guest, change: Change<'_>) -> Result<(), ReceiveError> {
     Ok(())
 }
 
-/// Cleans pages to the point of coherency, because the guest's caches may be off.
-fn clean(guest: &Guest, units: Units<'_>) {
+/// Cleans the pages of zeros among `units` to the point of coherency.
+fn clean_zeros(guest: &Guest, units: Units<'_>) {
     for (first, content) in units {
-        let count = match content {
-            Content::Zeros(count) => u32::from(count),
-            _ => 1,
-        };
-        (first..first + count).for_each(|page| clean_page(&guest.memory, page));
+        if let Content::Zeros(count) = content {
+            (first..first + u32::from(count)).for_each(|page| clean_page(&guest.memory, page));
+        }
     }
 }

@@ -12,7 +12,6 @@ use super::log::{DirtyLogging, NoTables};
 use super::{Migratable, clean_page, sections, tlb};
 use crate::addr::PAGE_SIZE;
 use crate::arch::timer::{self, microseconds};
-use crate::memory::GuestMemory;
 use crate::memory::dirty::PAGES_PER_WORD;
 use crate::record::content::write_pages;
 use crate::record::precopy::{Divergence, Limits, Next, Precopy, Round, Stop};
@@ -345,7 +344,7 @@ impl<P: Migratable> Sender<P> {
                 pages.find(|page| {
                     // The page is write-protected again, so any later write marks it dirty.
                     clean_page(memory, *page);
-                    !(is_clear && is_zero(memory, *page))
+                    !(is_clear && memory.is_page_zero(*page))
                 })
             };
             let written = write_pages(&mut self.writer, buffer, memory, next, None);
@@ -450,10 +449,6 @@ fn next_page(first: usize, words: &mut [u64; HARVEST_WORDS]) -> Option<u32> {
     let page = (first + at) as u64 * PAGES_PER_WORD + u64::from(word.trailing_zeros());
     *word &= *word - 1;
     Some(page as u32)
-}
-
-fn is_zero(memory: &GuestMemory, page: u32) -> bool {
-    memory.is_zero(memory.page(page), PAGE_SIZE as usize) == Ok(true)
 }
 
 /// Converts the length of a section to a step's result. Zero means that none was written.

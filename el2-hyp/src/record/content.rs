@@ -131,6 +131,15 @@ fn write_units(
 /// # Errors
 /// If packed bytes are none. Pages before them have been put.
 pub fn put_pages(units: Units<'_>, memory: &GuestMemory) -> Result<(), Malformed> {
+    put_and_publish_pages(units, memory, |_, _| {})
+}
+
+/// Like [`put_pages`], and calls `publish` as [`GuestMemory::replace_page`] does for each page that is not zeros.
+pub(crate) fn put_and_publish_pages(
+    units: Units<'_>,
+    memory: &GuestMemory,
+    publish: impl Fn(*const u8, usize),
+) -> Result<(), Malformed> {
     let mut scratch = [0; UNIT_BYTES];
     for (first, content) in units {
         let beyond = |_| Malformed::Value("the number of a unit");
@@ -141,7 +150,7 @@ pub fn put_pages(units: Units<'_>, memory: &GuestMemory) -> Result<(), Malformed
             continue;
         }
         let unit = content.unpack(&mut scratch)?;
-        memory.write(memory.page(first), unit).map_err(beyond)?;
+        memory.replace_page(first, unit, &publish).map_err(beyond)?;
     }
     Ok(())
 }

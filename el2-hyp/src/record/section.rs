@@ -159,6 +159,7 @@ impl<'a> Section<'a> {
 
 /// What the section at the beginning of `bytes` claims to be, unchecked: its kind, and its length with its head. None
 /// if the head is not all there.
+#[inline]
 pub fn peek_head(bytes: &[u8]) -> Option<(Option<Kind>, usize)> {
     let [k0, k1, _, _, _, _, _, _, a, b, c, d, ..] = *bytes.first_chunk::<HEAD_BYTES>()?;
     let length = HEAD_BYTES.saturating_add(u32::from_le_bytes([a, b, c, d]) as usize);

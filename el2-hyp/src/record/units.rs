@@ -129,18 +129,22 @@ impl<'a, 'b> Batch<'a, 'b> {
         if let Some((first, count)) = self.run.take() {
             write_run(self.to, first, count);
         }
-        self.to.u32(number);
         match packed {
             Some(packed) => {
                 self.stats.packed += 1;
+                self.to.u32(number);
                 self.to.u8(form::PACKED);
                 self.to.u16(packed.len() as u16);
                 self.to.bytes(packed);
             }
             None => {
                 self.stats.plain += 1;
-                self.to.u8(form::PLAIN);
-                self.to.advance(UNIT_BYTES);
+                let [a, b, c, d] = number.to_le_bytes();
+                let entry = self.to.room(MAX_ENTRY).and_then(<[u8]>::first_chunk_mut);
+                match entry {
+                    Some(head) => *head = [a, b, c, d, form::PLAIN],
+                    None => self.to.overflow(),
+                }
             }
         }
     }
@@ -249,6 +253,7 @@ impl<'a> Iterator for Units<'a> {
     }
 }
 
+#[inline]
 fn entry<'a>(from: &mut Decoder<'a>) -> Result<(u32, Content<'a>), Malformed> {
     let number = from.u32()?;
     let content = match from.u8()? {

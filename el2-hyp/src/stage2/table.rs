@@ -4,6 +4,7 @@
 //! A valid descriptor never becomes another valid descriptor of a different output, type or size without
 //! being invalid, and invalidated in every TLB, in between (break-before-make, D8.17.1).
 
+use core::ops::ControlFlow;
 use core::sync::atomic::{AtomicU64, Ordering};
 
 use crate::addr::{BLOCK_1G, BLOCK_2M, Ipa, PAGE_SIZE, Pa};
@@ -335,15 +336,17 @@ impl<T: Tables> Stage2<T> {
 
     /// The level at which the walk for `ipa` ends, the table it ends in, and the descriptor there.
     pub(super) fn find(&self, ipa: Ipa) -> (Level, Pa, u64) {
-        let mut at = self.root;
-        for level in LEVELS {
+        // Written out, since every logged write comes here and the compiler keeps a loop.
+        let step = |level: Level, at: Pa| {
             let descriptor = self.tables.table(at).0[level.index(ipa)].load(Ordering::Relaxed);
             match classify(level, descriptor) {
-                Descriptor::Table(next) => at = next,
-                _ => return (level, at, descriptor),
+                Descriptor::Table(next) => ControlFlow::Continue(next),
+                _ => ControlFlow::Break((level, at, descriptor)),
             }
-        }
-        unreachable!("level 3 holds no tables")
+        };
+        let [first, second, third] = LEVELS;
+        let walk = || step(third, step(second, step(first, self.root)?)?);
+        walk().break_value().expect("level 3 holds no tables")
     }
 
     /// Frees every table. The guest must not run again, and `tlb` forgets it.

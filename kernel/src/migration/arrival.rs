@@ -11,6 +11,7 @@ use cluster_proto::ids::Span;
 use el2_hyp::arch::maintenance;
 use el2_hyp::migration::receiver::{ReceiveError, Receiver};
 use el2_hyp::record::MAX_SECTION;
+use el2_hyp::record::section::peek_head;
 
 use super::breakpoint::Stage;
 use super::{MigrationHost, section_buffer};
@@ -94,7 +95,12 @@ impl Arrival {
                 .get_mut(self.section_length..end)
                 .ok_or(ReceiveError::Cut)?;
             space.copy_from_slice(chunk);
+            // The chunk that has brought a section's head has shown whether its length is valid.
+            let known = peek_head(&self.section[..self.section_length]);
             self.section_length = end;
+            if known.is_some_and(|(_, length)| end < length) {
+                return Ok(());
+            }
             // The sender never lets a chunk span two sections.
             if let Some(is_last) = self.record.take_if_complete(guest, &self.section[..end])? {
                 self.section_length = 0;

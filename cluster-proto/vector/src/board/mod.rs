@@ -1,5 +1,7 @@
 //! The routines in assembly.
 
+pub mod pages;
+
 use crate::aead::construction::{Batch, Keystream, State};
 
 core::arch::global_asm!(include_str!("chacha20.S"), options(raw));

@@ -26,6 +26,8 @@ _image_id:
 .equ SCTLR_OFF, 0x30c50830
 // M (0), C (2), SA (3), I (12), WXN (19).
 .equ SCTLR_ON, SCTLR_OFF | 1 << 0 | 1 << 2 | 1 << 3 | 1 << 12 | 1 << 19
+// CPTR_EL2 with its RES1 bits of Armv8.0, and TFP (10) clear: memcpy uses vector registers.
+.equ CPTR, 0x33ff
 // Attribute 0: Device-nGnRE. Attribute 1: normal memory, write-back.
 .equ MAIR, 0xff04
 // 48 bits of address in 4 KiB granules, walks inner shareable and write-back; PS (18:16) comes from the core. RES1:
@@ -47,6 +49,8 @@ _image_id:
     msr sctlr_el2, x9
     mov x9, #1 << 31            // HCR_EL2.RW, nothing else: no VHE, no traps
     msr hcr_el2, x9
+    mov x9, #CPTR
+    msr cptr_el2, x9
     msr spsel, #1
     isb
 .endm

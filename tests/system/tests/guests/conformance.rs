@@ -75,6 +75,15 @@ fn copies_are_whole_and_touch_nothing_beside_them() {
 }
 
 #[test]
+fn passes_over_pages_match_their_definitions_and_keep_the_registers() {
+    let name = "passes_over_pages_match_their_definitions_and_keep_the_registers";
+    let vectors = Guest::bare_metal("vectors", 1);
+    let mut board = Board::boot(name, Machine::virt(1), &Package::of([vectors]));
+    board.expect("PASS vectors\r\n", LIMIT);
+    board.power_off();
+}
+
+#[test]
 fn the_cipher_matches_the_rfc_and_the_library() {
     let name = "the_cipher_matches_the_rfc_and_the_library";
     let cipher = Guest::bare_metal("cipher", 1);
