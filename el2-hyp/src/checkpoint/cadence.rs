@@ -10,7 +10,7 @@ pub const MAX_GAP: u64 = 100_000;
 /// The interval for a guest whose output is never held.
 pub const SNAPSHOT_GAP: u64 = 2_000_000;
 /// A busy guest runs this many times as long as its last pause took.
-const RUNS_PER_STOP: u64 = 8;
+const RUNS_PER_STOP: u64 = 12;
 
 /// How urgently a guest needs its next checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -231,7 +231,7 @@ fn a_copy_that_is_behind_is_no_guest() {
 #[test]
 fn long_stops_are_rare_unless_the_guest_waits() {
     let gaps = [100, 2_000, 50_000].map(|still| Demand::Busy.gap(still));
-    assert_eq!(gaps, [MIN_GAP, 18_000, MAX_GAP]);
+    assert_eq!(gaps, [MIN_GAP, 26_000, MAX_GAP]);
     assert_eq!(Demand::Idle.gap(50_000), MIN_GAP);
 }
 

@@ -132,10 +132,10 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_guest_runs_eight_times_as_long_as_it_was_paused() {
+    fn a_busy_guest_runs_twelve_times_as_long_as_it_was_paused() {
         assert_eq!(
             next_pause_us(Protection::Memory, true, u64::MAX),
-            9 * PAUSE_US
+            13 * PAUSE_US
         );
     }
 
