@@ -93,9 +93,9 @@ pub const CRYPTO: [Figure; 4] = [
 /// counted. The peers' `timer` is how late the interrupted code goes on, which is a little more than how late its
 /// handler runs; a trapped UART is KVM's user-space device and Xen's own.
 pub const BOOT: [Figure; 15] = [
-    peers(figure("hvc_instructions", 147.0, 1), 1515.0, 482.0),
-    peers(figure("vgic_mmio_instructions", 320.0, 1), 2340.0, 597.0),
-    peers(figure("uart_instructions", 235.0, 1), 7450.0, 636.0),
+    peers(figure("hvc_instructions", 130.0, 1), 1515.0, 482.0),
+    peers(figure("vgic_mmio_instructions", 270.0, 1), 2340.0, 597.0),
+    peers(figure("uart_instructions", 200.0, 1), 7450.0, 636.0),
     peers(figure("ipi_instructions", 780.0, 1), 5940.0, 2175.0),
     figure("ipi_wfi_instructions", 875.0, 1),
     peers(figure("timer_instructions", 262.0, 1), 5840.0, 1057.0),
@@ -190,7 +190,7 @@ pub const DRBD: &[Figure] = VOLUMES.split_at(POOL.len() + REPLICAS.len()).1;
 
 /// The figures of `bench migrate`. The peers' are KVM's with QEMU at its defaults but for an unlimited bandwidth,
 /// counted on the same emulated board: the busy guest's.
-pub const MIGRATE: [Figure; 11] = [
+pub const MIGRATE: [Figure; 12] = [
     figure("downtime_idle_ms", 0.2, 3),
     kvm(figure("downtime_busy_ms", 0.2, 3), 66.0),
     // The 256 pages of a whole burst take 3.3 ms.
@@ -203,10 +203,14 @@ pub const MIGRATE: [Figure; 11] = [
     figure("pack_instructions", 99_000.0, 0),
     figure("send_instructions", 8_000.0, 0),
     figure("pack_ratio", 0.5, 3),
+    figure("page_clear_instructions", 15_000.0, 0),
 ];
 
 /// Those of [`MIGRATE`] that two moves give.
 pub const MOVES: &[Figure] = MIGRATE.split_at(5).0;
+
+/// Those of [`MIGRATE`] that are counted between two boards.
+pub const PAGES: &[Figure] = MIGRATE.split_at(11).1;
 
 /// The figures of a guest that is protected.
 pub const PROTECT: [Figure; 9] = [
@@ -216,7 +220,7 @@ pub const PROTECT: [Figure; 9] = [
     figure("backup_page_instructions", 10_500.0, 0),
     figure("quiet_cpu", 0.03, 4),
     figure("answer_delay_us", 2000.0, 0),
-    at_least("redis_ratio", 0.8),
+    at_least("redis_ratio", 0.84),
     figure("kill_pause_ms", 500.0, 0),
     figure("kill_pause_worst_ms", 1000.0, 0),
 ];

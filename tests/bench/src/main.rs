@@ -22,6 +22,7 @@ mod io;
 mod io_linux;
 mod measure;
 mod migrate;
+mod pages;
 mod plot;
 mod protect;
 mod services;
@@ -34,12 +35,12 @@ use std::process::ExitCode;
 
 use figures::{
     ANNOUNCER, BACKUP, BALANCERS, BOOT, CHECKPOINTS, CONNECTIONS, CRYPTO, DRBD, FIRMWARE, FRAMES,
-    Figure, IO, MIGRATE, MOVES, POOL, PROTECT, RATIOS, REPLICAS, SERVICES, TRAPS, VOLUMES, WEB,
+    Figure, IO, MIGRATE, MOVES, PAGES, POOL, PROTECT, RATIOS, REPLICAS, SERVICES, TRAPS, VOLUMES, WEB,
 };
 use io_linux::Clock;
 use measure::{Measured, Value};
 
-const USAGE: &str = "usage: scripts/bench boot|traps|firmware|io|frames|migrate|moves|protect|checkpoints|volumes|pool|replicas|drbd|services|connections|announcer|balancers|wall|web|backup|crypto [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
+const USAGE: &str = "usage: scripts/bench boot|traps|firmware|io|frames|migrate|moves|pages|protect|checkpoints|volumes|pool|replicas|drbd|services|connections|announcer|balancers|wall|web|backup|crypto [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
 
 /// What can be counted.
 struct Subject {
@@ -48,7 +49,7 @@ struct Subject {
     measure: fn() -> Measured,
 }
 
-const SUBJECTS: [Subject; 21] = [
+const SUBJECTS: [Subject; 22] = [
     Subject {
         command: "boot",
         figures: &BOOT,
@@ -88,6 +89,11 @@ const SUBJECTS: [Subject; 21] = [
         command: "moves",
         figures: MOVES,
         measure: migrate::moves,
+    },
+    Subject {
+        command: "pages",
+        figures: PAGES,
+        measure: || pages::all().into(),
     },
     Subject {
         command: "protect",

@@ -19,8 +19,8 @@ pub const LIMIT: Duration = Duration::from_secs(400);
 /// A board's whole life.
 const LIFE: Duration = Duration::from_secs(900);
 /// The guest of the peers' figures, MiB: its data, and its memory.
-const DATA_MIB: u32 = 160;
-const MEMORY_MIB: u32 = 256;
+pub const DATA_MIB: u32 = 160;
+pub const MEMORY_MIB: u32 = 256;
 /// Values that are set, and got: for less than a watch's ten seconds.
 const REQUESTS: u32 = 10_000;
 /// Moves between boards that a client notices.
@@ -50,6 +50,7 @@ pub fn counted() -> Measured {
         ("track_start_us", start()),
     ]);
     measured.values.extend(packing());
+    measured.values.extend(crate::pages::all());
     measured
 }
 
