@@ -194,6 +194,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
     }
 
     /// The frame of a chunk, or its fragments. An acknowledged chunk is sent empty, as a request for an ack.
+    #[inline]
     pub fn frames(&self, number: u32) -> impl Iterator<Item = Body<'_>> {
         let ring = self.ring.as_ref();
         let chunk = &ring[number as usize % ring.len()];

@@ -15,8 +15,8 @@ use el2_hyp::host::Network as _;
 
 use super::frame_queue::ReceivedFrame;
 use super::{Poll, StreamHost};
-use crate::net::FrameBatch;
 use crate::net::datagram::FrameBuffer;
+use crate::net::{BulkHeaders, FrameBatch};
 use crate::time::{self, Ticks};
 
 /// How long a sender waits for a receiver that does not answer.
@@ -52,6 +52,8 @@ impl Route {
 struct RouteTransport<'a, B> {
     route: &'a mut Route,
     batch: &'a B,
+    /// The headers of the shortcut to the NIC, if the frames can take it.
+    direct: Option<BulkHeaders>,
 }
 
 impl<B: FrameBatch> Transport for RouteTransport<'_, B> {
@@ -61,8 +63,14 @@ impl<B: FrameBatch> Transport for RouteTransport<'_, B> {
 
     fn send(&mut self, body: &Body<'_>) {
         let route = &mut *self.route;
-        self.batch
-            .send_bulk(route.peer, &route.key, body, &mut route.outgoing);
+        match &self.direct {
+            Some(headers) => self
+                .batch
+                .send_direct(headers, &route.key, body, &mut route.outgoing),
+            None => self
+                .batch
+                .send_bulk(route.peer, &route.key, body, &mut route.outgoing),
+        }
     }
 }
 
@@ -106,7 +114,12 @@ impl StreamSender {
         if batch.has_link() && self.sender.has_lost(now) {
             batch.report_link_loss(self.route.peer.address);
         }
+        let direct = match self.route.key.is_local() {
+            true => None,
+            false => batch.direct_route(self.route.peer),
+        };
         let mut transport = RouteTransport {
+            direct,
             route: &mut self.route,
             batch: &batch,
         };
@@ -190,6 +203,7 @@ impl StreamReceiver {
             &mut RouteTransport {
                 route: &mut self.route,
                 batch: &batch,
+                direct: None,
             },
         );
         batch.finish();

@@ -89,9 +89,9 @@ pub const CRYPTO: [Figure; 4] = [
     figure("x25519_instructions", 1_000_000.0, 0),
 ];
 
-/// The figures of `bench boot`, in the order in which they are printed. Traps may take 5 % more than they did when last
-/// counted. The peers' `timer` is how late the interrupted code goes on, which is a little more than how late its
-/// handler runs; a trapped UART is KVM's user-space device and Xen's own.
+/// The figures of `bench boot`, in the order in which they are printed. The peers' `timer` is how late the interrupted
+/// code goes on, which is a little more than how late its handler runs; a trapped UART is KVM's user-space device and
+/// Xen's own.
 pub const BOOT: [Figure; 15] = [
     peers(figure("hvc_instructions", 130.0, 1), 1515.0, 482.0),
     peers(figure("vgic_mmio_instructions", 270.0, 1), 2340.0, 597.0),
@@ -190,7 +190,7 @@ pub const DRBD: &[Figure] = VOLUMES.split_at(POOL.len() + REPLICAS.len()).1;
 
 /// The figures of `bench migrate`. The peers' are KVM's with QEMU at its defaults but for an unlimited bandwidth,
 /// counted on the same emulated board: the busy guest's.
-pub const MIGRATE: [Figure; 12] = [
+pub const MIGRATE: [Figure; 13] = [
     figure("downtime_idle_ms", 0.2, 3),
     kvm(figure("downtime_busy_ms", 0.2, 3), 66.0),
     // The 256 pages of a whole burst take 3.3 ms.
@@ -204,6 +204,7 @@ pub const MIGRATE: [Figure; 12] = [
     figure("send_instructions", 8_000.0, 0),
     figure("pack_ratio", 0.5, 3),
     figure("page_clear_instructions", 15_000.0, 0),
+    figure("page_sealed_instructions", 80_000.0, 0),
 ];
 
 /// Those of [`MIGRATE`] that two moves give.
@@ -213,7 +214,7 @@ pub const MOVES: &[Figure] = MIGRATE.split_at(5).0;
 pub const PAGES: &[Figure] = MIGRATE.split_at(11).1;
 
 /// The figures of a guest that is protected.
-pub const PROTECT: [Figure; 9] = [
+pub const PROTECT: [Figure; 10] = [
     figure("stop_quiet_us", 400.0, 0),
     figure("stop_busy_us", 1000.0, 0),
     figure("page_instructions", 10_500.0, 0),
@@ -221,12 +222,13 @@ pub const PROTECT: [Figure; 9] = [
     figure("quiet_cpu", 0.03, 4),
     figure("answer_delay_us", 2000.0, 0),
     at_least("redis_ratio", 0.84),
+    at_least("redis_sealed_ratio", 0.68),
     figure("kill_pause_ms", 500.0, 0),
     figure("kill_pause_worst_ms", 1000.0, 0),
 ];
 
 /// Those of [`PROTECT`] that one board counts.
-pub const CHECKPOINTS: &[Figure] = PROTECT.split_at(7).0;
+pub const CHECKPOINTS: &[Figure] = PROTECT.split_at(8).0;
 
 /// Those of [`IO`] that count instructions.
 pub const FRAMES: &[Figure] = IO.split_at(8).0;

@@ -28,12 +28,17 @@ const LAB: [&str; 4] = [
 ];
 const RETIRED: &str = "core 0 has retired ";
 
-/// Counts a page in the clear.
+/// Counts a page in the clear, and an encrypted one.
 ///
 /// # Panics
 /// If a board does not do what it should.
 pub fn all() -> Vec<Value> {
-    vec![("page_clear_instructions", page("bench-page-clear", |it| it))]
+    let clear = page("bench-page-clear", |it| it);
+    let sealed = page("bench-page-sealed", Package::encrypted);
+    vec![
+        ("page_clear_instructions", clear),
+        ("page_sealed_instructions", sealed),
+    ]
 }
 
 /// The instructions of both boards for a page, in a cluster with these `settings`.

@@ -16,6 +16,8 @@ use crate::migrate::{LIMIT, boot};
 const KILLS: usize = 50;
 /// Seconds of a guest's over which its stops are counted.
 const SECONDS: usize = 3;
+/// The numbers of redis-benchmark's clients.
+const CLIENTS: [u32; 2] = [1000, 200];
 /// The life of the board with the Redis: the emulator is slow at faults.
 const LIFE: Duration = Duration::from_secs(3600);
 
@@ -45,13 +47,12 @@ pub fn counted() -> Measured {
     let [quiet, busy] = [24, 320].map(stops);
     // Stops for the guest's console lie between the others, and have fewer pages.
     let stop = |it: &Spent, pages: f64| it.still_us / it.checkpoints.min(it.pages / pages);
-    let mut board = debian();
+    let mut board = debian("bench-protect-debian", |it| it);
     let [plain, protected] = [false, true].map(|is_protected| served(&mut board, is_protected));
     board.power_off();
-    let ratio = |at: usize| {
-        let (with, without) = (protected.rates[at], plain.rates[at]);
-        (with[0] / without[0]).min(with[1] / without[1])
-    };
+    let worse =
+        |with: [f64; 2], without: [f64; 2]| (with[0] / without[0]).min(with[1] / without[1]);
+    let ratio = |at: usize| worse(protected.rates[at], plain.rates[at]);
     eprintln!("redis: with 200 clients the ratio is {:.3}", ratio(1));
     let extra_us = protected.pinged.owner_us() - plain.pinged.owner_us();
     Measured {
@@ -72,6 +73,7 @@ pub fn counted() -> Measured {
                 protected.round_trip_us - plain.round_trip_us,
             ),
             ("redis_ratio", ratio(0)),
+            ("redis_sealed_ratio", worse(sealed_rates(), plain.rates[0])),
         ],
         extra: vec![("redis_ratio_200", format!("{:.3}", ratio(1)))],
     }
@@ -143,14 +145,14 @@ fn stops(pages: u32) -> Spent {
     spent
 }
 
-/// A Debian with a Redis, and its client.
-fn debian() -> Board {
+/// A Debian with a Redis, and its client, in a package with these `settings`.
+fn debian(name: &str, settings: fn(Package) -> Package) -> Board {
     let web = Guest::debian_on("root.ext4", "web", "redis").with("hearth.ip=10.7.0.11/24");
     let client = Guest::debian_on("root.ext4", "client", "orders")
         .with("hearth.ip=10.7.0.12/24 hearth.peer=10.7.0.11 hearth.seconds=2");
     let machine = Machine::virt(1).memory(2048).counted();
-    let package = Package::of([web.nic(), client.nic()]);
-    let mut board = Board::boot("bench-protect-debian", machine, &package).allow(LIFE);
+    let package = settings(Package::of([web.nic(), client.nic()]));
+    let mut board = Board::boot(name, machine, &package).allow(LIFE);
     board.expect_all(&["redis answers", "takes orders"], LIMIT);
     board
 }
@@ -160,7 +162,7 @@ struct Served {
     /// Of pings, 40 a second.
     round_trip_us: f64,
     pinged: Spent,
-    /// Values that are set and got in a second, with 1,000 clients and with 200.
+    /// Values that are set and got in a second, with each number of [`CLIENTS`].
     rates: [[f64; 2]; 2],
 }
 
@@ -168,24 +170,38 @@ fn served(board: &mut Board, is_protected: bool) -> Served {
     if is_protected {
         protect(board);
     }
-    let order = |board: &mut Board, what: &str| {
-        let from = board.text().len();
-        let spent = Spent::during(board, what, |board| {
-            board.send(format!("\x1d2{what}\n").as_bytes());
-            board.expect(&format!("{what} ended"), LIFE);
-        });
-        (board.text()[from..].to_owned(), spent)
-    };
     let (said, pinged) = order(board, "ping-40");
     let (_, times) = said.split_once("min/avg/max").expect("round trips");
-    let rates = ["redis-1000", "redis-200"].map(|what| {
-        let (said, _) = order(board, what);
-        ["SET", "GET"].map(|way| number(&said, &format!("redis-benchmark {way} ")))
-    });
-    eprintln!("redis: {rates:?} a second");
     Served {
         round_trip_us: number(times, "/") * 1e3,
         pinged,
-        rates,
+        rates: CLIENTS.map(|clients| rates(board, clients)),
     }
+}
+
+/// What the most clients get of a guest whose checkpoints are encrypted and decrypted.
+fn sealed_rates() -> [f64; 2] {
+    let mut board = debian("bench-protect-sealed", Package::encrypted);
+    protect(&mut board);
+    let rates = rates(&mut board, CLIENTS[0]);
+    board.power_off();
+    rates
+}
+
+/// How many values that many clients set in a second, and get.
+fn rates(board: &mut Board, clients: u32) -> [f64; 2] {
+    let (said, _) = order(board, &format!("redis-{clients}"));
+    let rates = ["SET", "GET"].map(|way| number(&said, &format!("redis-benchmark {way} ")));
+    eprintln!("redis: {rates:?} a second");
+    rates
+}
+
+/// Has the client do something. Returns what was printed meanwhile, and what the board has spent.
+fn order(board: &mut Board, what: &str) -> (String, Spent) {
+    let from = board.text().len();
+    let spent = Spent::during(board, what, |board| {
+        board.send(format!("\x1d2{what}\n").as_bytes());
+        board.expect(&format!("{what} ended"), LIFE);
+    });
+    (board.text()[from..].to_owned(), spent)
 }
