@@ -7,7 +7,8 @@
 //! of the secret. A digest leaves the board only through the pseudo-random function, together with the chunk's number
 //! and length, so tags reveal nothing about the secret.
 
-use unaligned::{PAIR_BYTES, copy_and_nh, nh};
+use unaligned::PAIR_BYTES;
+use vector::nh::{copy_and_nh, nh};
 
 use super::CHUNK;
 use crate::wire::auth::digest_words;

@@ -11,4 +11,5 @@
 pub mod aead;
 #[cfg(all(target_arch = "aarch64", target_os = "none"))]
 mod board;
+pub mod nh;
 pub mod pages;

@@ -1,5 +1,6 @@
 //! The routines in assembly.
 
+pub mod nh;
 pub mod pages;
 
 use crate::aead::construction::{Batch, Keystream, State};

@@ -1,4 +1,5 @@
-//! `vectors`: compares the assembly of `vector::pages`, which runs here as plain code, with its portable definition.
+//! `vectors`: compares the assembly of `vector::pages` and `vector::nh`, which runs here as plain code, with its
+//! portable definition.
 //!
 //! Parameters: `counts=1` only counts, which needs `-icount shift=0`.
 //! Output: `BENCH key instructions`, and `PASS vectors`.
@@ -10,6 +11,7 @@ use guest::board::Heap;
 use guest::rng::Rng;
 use guest::{Machine, println, report, timer};
 use spin::Mutex;
+use vector::nh;
 use vector::pages::{self, ChangedWords, LINE_BYTES, PAGE_BYTES, Page, WORD_BYTES, portable};
 
 const ALIGNMENTS: usize = 16;
@@ -17,6 +19,8 @@ const ALIGNMENTS: usize = 16;
 const LONGEST_COPY: usize = 600;
 /// Every number of lines up to this one is searched for zeros. That takes the loop twice, and its tail.
 const MOST_LINES: usize = 18;
+/// Every number of pairs up to this one is hashed. A stream's chunk has 89.
+const MOST_PAIRS: usize = 96;
 const ROUNDS: u64 = 64;
 
 /// `el2-hyp` links `alloc`. Nothing is allocated.
@@ -49,6 +53,7 @@ fn main(machine: &'static Machine) {
         check("copy", copies);
         check("is_zero", finds_zeros);
         check("copy_changes", finds_changes);
+        check("nh", hashes);
     } else {
         count();
     }
@@ -143,6 +148,21 @@ fn finds_changes([old, new, expected]: &mut [Buffer; 3], rng: &mut Rng) -> bool 
                 })
             })
         })
+}
+
+fn hashes([from, found, expected]: &mut [Buffer; 3], rng: &mut Rng) -> bool {
+    expected.0.copy_from_slice(&found.0);
+    (0..=MOST_PAIRS).all(|pairs| {
+        let key: [[u64; 2]; MOST_PAIRS] = core::array::from_fn(|_| [rng.draw(), rng.draw()]);
+        alignments().all(|(source, target)| {
+            let from = &from.page(source).as_chunks().0[..pairs];
+            let sum = unaligned::copy_and_nh(expected.page(target), from, &key);
+            let compared = ..size_of_val(from) + 3 * LINE_BYTES;
+            nh::nh(from, &key) == sum
+                && nh::copy_and_nh(found.page(target), from, &key) == sum
+                && found.0[compared] == expected.0[compared]
+        })
+    })
 }
 
 #[inline(never)]
