@@ -149,7 +149,7 @@ pub const IO: [Figure; 16] = [
 const MIB: f64 = 1_048_576.0;
 
 /// The figures of `bench volumes`; `docs/reference/figures.md` defines them.
-pub const VOLUMES: [Figure; 25] = [
+pub const VOLUMES: [Figure; 26] = [
     figure("create_bytes", MIB, 0),
     figure("snapshot_bytes", MIB, 0),
     figure("clone_bytes", MIB, 0),
@@ -177,6 +177,7 @@ pub const VOLUMES: [Figure; 25] = [
     at_least("drbd_rand_write", 2.0),
     at_least("drbd_seq_write", 1.3),
     at_least("drbd_pgbench", 1.25),
+    at_least("drbd_wireguard_ratio", 2.0),
 ];
 
 /// Those of [`VOLUMES`] that concern one board.
@@ -187,6 +188,9 @@ pub const REPLICAS: &[Figure] = VOLUMES.split_at(POOL.len()).1.split_at(5).0;
 
 /// Those of [`VOLUMES`] that compare Hearth with DRBD.
 pub const DRBD: &[Figure] = VOLUMES.split_at(POOL.len() + REPLICAS.len()).1;
+
+/// The one of [`DRBD`] for which both sides encrypt.
+pub const WIREGUARD: &[Figure] = DRBD.split_at(3).1;
 
 /// The figures of `bench migrate`. The peers' are KVM's with QEMU at its defaults but for an unlimited bandwidth,
 /// counted on the same emulated board: the busy guest's.
@@ -270,6 +274,13 @@ pub const ANNOUNCER: &[Figure] = SERVICES.split_at(12).1.split_at(2).0;
 
 /// Those of [`SERVICES`] that compare with HAProxy and IPVS.
 pub const BALANCERS: &[Figure] = SERVICES.split_at(14).1;
+
+/// The figures of `bench kvm`: the instructions that KVM adds to a guest's, by those that Hearth adds.
+pub const KVM: [Figure; 3] = [
+    at_least("kvm_tcp_ratio", 3.0),
+    at_least("kvm_ping_ratio", 3.0),
+    at_least("kvm_block_ratio", 3.0),
+];
 
 /// The figures of `bench web`. The budget of a command's start is what the tool took without a server in it.
 pub const WEB: [Figure; 6] = [

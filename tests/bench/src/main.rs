@@ -5,6 +5,7 @@
 //! has what is counted, with budgets and peers; [`measure`] boots the boards of `boot`, [`io`] those of `io`,
 //! [`migrate`] those of `migrate`, [`protect`] those of `protect`, [`volumes`] and [`drbd`] those of `volumes`;
 //! [`bare`] boots Debian without a hypervisor, for the ratios. [`services`] has the figures of service addresses.
+//! [`kvm`] counts the same guests under KVM.
 //!
 //! What Debian's programs get of network and disks ([`io_linux`]) is timed, with Hearth and without it in turn, and
 //! only the ratio is a figure: the network by this machine's clock, which whatever else it does disturbs, and the disks
@@ -20,8 +21,10 @@ mod figures;
 mod firmware;
 mod io;
 mod io_linux;
+mod kvm;
 mod measure;
 mod migrate;
+mod orders;
 mod pages;
 mod plot;
 mod protect;
@@ -41,7 +44,7 @@ use figures::{
 use io_linux::Clock;
 use measure::{Measured, Value};
 
-const USAGE: &str = "usage: scripts/bench boot|traps|firmware|io|frames|migrate|moves|pages|protect|checkpoints|volumes|pool|replicas|drbd|services|connections|announcer|balancers|wall|web|backup|crypto [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
+const USAGE: &str = "usage: scripts/bench boot|traps|firmware|io|frames|migrate|moves|pages|protect|checkpoints|volumes|pool|replicas|drbd|wireguard|services|connections|announcer|balancers|kvm|wall|web|backup|crypto [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
 
 /// What can be counted.
 struct Subject {
@@ -50,7 +53,7 @@ struct Subject {
     measure: fn() -> Measured,
 }
 
-const SUBJECTS: [Subject; 22] = [
+const SUBJECTS: [Subject; 24] = [
     Subject {
         command: "boot",
         figures: &BOOT,
@@ -131,6 +134,11 @@ const SUBJECTS: [Subject; 22] = [
         measure: drbd::all,
     },
     Subject {
+        command: "wireguard",
+        figures: figures::WIREGUARD,
+        measure: drbd::encrypted,
+    },
+    Subject {
         command: "services",
         figures: &SERVICES,
         measure: services::all,
@@ -149,6 +157,11 @@ const SUBJECTS: [Subject; 22] = [
         command: "balancers",
         figures: BALANCERS,
         measure: services::balancers::all,
+    },
+    Subject {
+        command: "kvm",
+        figures: &figures::KVM,
+        measure: kvm::all,
     },
     Subject {
         command: "wall",

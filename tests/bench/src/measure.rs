@@ -49,6 +49,15 @@ impl From<Vec<Value>> for Measured {
     }
 }
 
+/// Adds whole numbers that have no budget to the JSON, and prints them, since the table has no place for them.
+pub fn add_details(measured: &mut Measured, key: &'static str, details: &[(&str, f64)]) {
+    let field = |(name, value): &(&str, f64)| format!("\"{name}\": {value:.0}");
+    let fields: Vec<_> = details.iter().map(field).collect();
+    let object = format!("{{{}}}", fields.join(", "));
+    eprintln!("{key}: {object}");
+    measured.extra.push((key, object));
+}
+
 /// Counts the figures of a board once.
 ///
 /// # Panics
@@ -92,6 +101,21 @@ pub fn traps() -> Vec<Value> {
         [Guest::bare_metal("bench", 2)],
     );
     board.expect("[bench] PASS bench", LIMIT);
+    let values = trap_counts(board.text());
+    board.power_off();
+    let image = fs::metadata(paths::image()).expect("the image").len() as f64;
+    [
+        &values[..],
+        &[("image_bytes", image), ("start_growth_ms", growth())],
+    ]
+    .concat()
+}
+
+/// The figures in what the bare-metal guest `bench` has said.
+///
+/// # Panics
+/// If one is missing.
+pub fn trap_counts(console: &str) -> Vec<Value> {
     let keys = [
         "hvc_instructions",
         "vgic_mmio_instructions",
@@ -101,14 +125,8 @@ pub fn traps() -> Vec<Value> {
         "timer_instructions",
         "timer_wfi_instructions",
     ];
-    let values = keys.map(|key| (key, number(board.text(), &format!("BENCH {key} "))));
-    board.power_off();
-    let image = fs::metadata(paths::image()).expect("the image").len() as f64;
-    [
-        &values[..],
-        &[("image_bytes", image), ("start_growth_ms", growth())],
-    ]
-    .concat()
+    let value = |key| (key, number(console, &format!("BENCH {key} ")));
+    keys.map(value).into()
 }
 
 /// How much later the first instruction of a guest of 3 GiB comes than that of one of 256 MiB, on the same board.

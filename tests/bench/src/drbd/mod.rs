@@ -9,7 +9,7 @@
 mod pair;
 
 use crate::measure::Measured;
-use pair::{Cost, Keeper, Pair};
+use pair::{Cost, Keeper, Pair, Wire};
 
 /// Work that is counted.
 struct Load {
@@ -25,21 +25,35 @@ struct Load {
 struct Session {
     /// The image of Debian's root.
     root: &'static str,
+    wire: Wire,
     /// The order that comes before them.
     first: Option<&'static str>,
     loads: &'static [Load],
 }
 
-const SESSIONS: [Session; 2] = [
+const RANDOM_WRITES: Load = Load {
+    keys: ["drbd_rand_write", "rand_write"],
+    order: "times-N-randwrite",
+    runs: [1_000, 21_000],
+};
+
+const ENCRYPTED: Session = Session {
+    root: "fio.ext4",
+    wire: Wire::Encrypted,
+    first: None,
+    loads: &[Load {
+        keys: ["drbd_wireguard_ratio", "encrypted_rand_write"],
+        ..RANDOM_WRITES
+    }],
+};
+
+const CLEAR: [Session; 2] = [
     Session {
         root: "fio.ext4",
+        wire: Wire::Clear,
         first: None,
         loads: &[
-            Load {
-                keys: ["drbd_rand_write", "rand_write"],
-                order: "times-N-randwrite",
-                runs: [1_000, 21_000],
-            },
+            RANDOM_WRITES,
             Load {
                 keys: ["drbd_seq_write", "seq_write"],
                 order: "times-N-write",
@@ -49,6 +63,7 @@ const SESSIONS: [Session; 2] = [
     },
     Session {
         root: "postgres.ext4",
+        wire: Wire::Clear,
         first: Some("postgres-alone"),
         loads: &[Load {
             keys: ["drbd_pgbench", "pgbench"],
@@ -63,8 +78,20 @@ const SESSIONS: [Session; 2] = [
 /// # Panics
 /// If a board does not do what it should.
 pub fn all() -> Measured {
+    compare(&CLEAR).and(encrypted())
+}
+
+/// Counts DRBD over WireGuard, and Hearth with encrypted replication.
+///
+/// # Panics
+/// As [`all`].
+pub fn encrypted() -> Measured {
+    compare(&[ENCRYPTED])
+}
+
+fn compare(sessions: &[Session]) -> Measured {
     let mut measured = Measured::from(Vec::new());
-    for session in &SESSIONS {
+    for session in sessions {
         let [hearth, drbd] = [Keeper::Hearth, Keeper::Drbd].map(|keeper| session.count(keeper));
         for ((load, drbd), hearth) in session.loads.iter().zip(drbd).zip(hearth) {
             let [figure, beside] = load.keys;
@@ -82,7 +109,7 @@ pub fn all() -> Measured {
 impl Session {
     /// What one operation of each load takes.
     fn count(&self, keeper: Keeper) -> Vec<Cost> {
-        let pair = Pair::start(keeper, self.root);
+        let pair = Pair::start(keeper, self.wire, self.root);
         let [writer, other] = pair.idle();
         eprintln!("{keeper:?} when idle: {writer:.0} and {other:.0} instructions a second");
         if let Some(order) = self.first {

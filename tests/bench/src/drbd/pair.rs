@@ -6,12 +6,11 @@ use std::time::Duration;
 use hearth_client::replicas::SyncState;
 use hearth_client::why::GuestExplanation;
 use system::cluster::BOARDS;
-use system::{Cluster, Guest, Package, json, paths};
+use system::{Cluster, Guest, Package, paths};
 
 use crate::counter::Counter;
+use crate::orders::{self, LIMIT};
 
-/// Whatever is waited for comes within this of the lab's time. Boards that count are slow.
-const LIMIT: Duration = Duration::from_secs(900);
 /// For so long the boards are watched while they have nothing to do.
 const REST: Duration = Duration::from_secs(3);
 /// The board that writes, and the one that has the other copy.
@@ -35,6 +34,14 @@ pub enum Keeper {
     Drbd,
 }
 
+/// How the boards send the disk's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wire {
+    Clear,
+    /// By ChaCha20-Poly1305: Hearth's own, and WireGuard's for DRBD.
+    Encrypted,
+}
+
 /// What something has taken.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Cost {
@@ -47,6 +54,7 @@ pub struct Cost {
 /// Boards that are up; they end when this is dropped.
 pub struct Pair {
     keeper: Keeper,
+    wire: Wire,
     cluster: Cluster,
     counters: [Counter; 2],
 }
@@ -56,14 +64,22 @@ impl Pair {
     ///
     /// # Panics
     /// If they do not come up.
-    pub fn start(keeper: Keeper, root: &str) -> Self {
+    pub fn start(keeper: Keeper, wire: Wire, root: &str) -> Self {
         let guest = Guest::debian_on(root, GUEST, "orders").memory(MEMORY_MIB);
         let guest = guest.volume_on_two("data");
         // A busy board that counts instructions is slower than one that waits, whose time is this machine's.
         let package = Package::of([guest]).on(&BOARDS).patient(5_000);
-        let name = format!("bench-{keeper:?}-{}", root.trim_end_matches(".ext4"));
+        let package = match wire {
+            Wire::Clear => package,
+            Wire::Encrypted => package.encrypted(),
+        };
+        let name = format!(
+            "bench-{keeper:?}-{wire:?}-{}",
+            root.trim_end_matches(".ext4")
+        );
         let pair = Self {
             keeper,
+            wire,
             cluster: Cluster::new(&name.to_lowercase(), &package),
             counters: PAIR.map(Counter::new),
         };
@@ -109,12 +125,8 @@ impl Pair {
             text += &format!("[[board]]\nname = {board:?}\ndisk = \"{board}.img\"\n");
             let mut qemu = counter.arguments();
             if self.keeper == Keeper::Drbd {
-                text += &without_hearth(at);
-                // Linux finds the disk first that QEMU is given last.
-                let root = paths::material(root).display().to_string();
-                let drive = format!("if=none,id=root,format=raw,snapshot=on,file={root}");
-                let words = ["-drive", &drive, "-device", "virtio-blk-device,drive=root"];
-                qemu.extend(words.map(String::from));
+                text += &without_hearth(at, self.wire);
+                qemu.extend(orders::first_disk(&paths::material(root)));
             }
             text += &format!("qemu = {qemu:?}\n");
         }
@@ -155,18 +167,7 @@ impl Pair {
     /// # Panics
     /// If that does not end.
     pub fn order(&self, what: &str) -> String {
-        let lab = |words: &[&str]| self.cluster.good(&[&["lab"], words].concat());
-        let known = self.cluster.log(PAIR[0]).trim_end().len();
-        let boards = lab(&["list", "--json"]);
-        let after = format!(
-            "--after={}",
-            json::field::<u64>(boards, "/labs/0/boards/0/said")
-        );
-        lab(&["type", PAIR[0], &format!("{what}\\n")]);
-        let end = format!("--for={what} ended");
-        let limit = format!("--timeout={}s", LIMIT.as_secs());
-        lab(&["wait", PAIR[0], &end, &after, &limit]);
-        self.cluster.log(PAIR[0]).split_off(known)
+        orders::give(&self.cluster, what)
     }
 
     /// What an order for so many operations takes, with its program's start and end.
@@ -182,10 +183,7 @@ impl Pair {
             }
             said
         });
-        let done = format!("has done {operations}");
-        let is_done = said.lines().any(|line| line.trim_end().ends_with(&done));
-        let keeper = self.keeper;
-        assert!(is_done, "{what} has failed with {keeper:?}\n{said}");
+        orders::assert_done(what, operations, &said);
         cost
     }
 
@@ -210,12 +208,15 @@ impl Pair {
 }
 
 /// The lines of the lab's file by which this one of the two boards boots Debian with DRBD.
-fn without_hearth(at: usize) -> String {
-    let [kernel, initrd] = ["Image", "initramfs-drbd.cpio.gz"].map(paths::material);
+fn without_hearth(at: usize, wire: Wire) -> String {
     let words = [
         "hearth.own=10.7.0.1 hearth.peer=10.7.0.2 hearth.role=primary",
         "hearth.own=10.7.0.2 hearth.peer=10.7.0.1",
     ][at];
-    let append = format!("console=ttyAMA0 quiet mem={MEMORY_MIB}M hearth.run=orders {words}");
-    format!("kernel = {kernel:?}\ninitrd = {initrd:?}\nappend = {append:?}\n")
+    let tunnel = match wire {
+        Wire::Clear => "",
+        Wire::Encrypted => "hearth.wireguard",
+    };
+    let words = format!("mem={MEMORY_MIB}M hearth.run=orders {words} {tunnel}");
+    orders::plain_board("initramfs-drbd.cpio.gz", &words)
 }

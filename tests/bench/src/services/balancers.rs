@@ -10,10 +10,10 @@ use hearth_client::services::ServiceList;
 use system::cluster::BOARDS;
 use system::{Cluster, Package, paths};
 
+use super::FAILOVER_TIMEOUT_MS;
 use super::reading::Reading;
-use super::{FAILOVER_TIMEOUT_MS, add_details};
 use crate::counter::Counter;
-use crate::measure::Measured;
+use crate::measure::{Measured, add_details};
 
 /// The board that balances; the others run the web servers.
 const BALANCER: &str = BOARDS[2];

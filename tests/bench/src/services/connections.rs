@@ -6,12 +6,12 @@
 use std::net::Ipv4Addr;
 use std::ops::Range;
 
-use super::add_details;
 use super::packets::{FULL_PAYLOAD, Kind, Segment, Target, mac_of};
 use super::rig::{BACKEND, BYSTANDER, GUEST_PORT, Rig, Route, Side};
 use crate::io;
 use crate::io_linux::median;
 use crate::measure::Measured;
+use crate::measure::add_details;
 
 /// Frames that reach a board together while they are counted. Linux splits a longer write than 32 KiB to a socket.
 const BURST: u32 = 20;

@@ -27,12 +27,3 @@ pub fn all() -> Measured {
         .and(failover::all())
         .and(balancers::all())
 }
-
-/// Adds whole numbers that have no budget to the JSON, and prints them, since the table has no place for them.
-fn add_details(measured: &mut Measured, key: &'static str, details: &[(&str, f64)]) {
-    let field = |(name, value): &(&str, f64)| format!("\"{name}\": {value:.0}");
-    let fields: Vec<_> = details.iter().map(field).collect();
-    let object = format!("{{{}}}", fields.join(", "));
-    eprintln!("{key}: {object}");
-    measured.extra.push((key, object));
-}

@@ -1,0 +1,118 @@
+//! A lab of two boards: one that is counted, with a Debian that takes orders, and its peer on the network.
+
+use std::fs::{self, File};
+
+use system::cluster::BOARDS;
+use system::{Cluster, Guest, Package, paths};
+
+use super::{INITRAMFS, KERNEL_WORDS};
+use crate::bare::MEMORY_MIB;
+use crate::counter::Counter;
+use crate::orders;
+
+/// The board that is counted. Alone in its package, it is in no cluster.
+const BOARD: &str = BOARDS[0];
+const ADDRESS: &str = "10.7.0.12";
+/// A Debian without a hypervisor that answers pings and runs iperf3's server.
+const PEER: &str = "peer";
+const PEER_ADDRESS: &str = "10.7.0.11";
+/// The root and the initramfs of both.
+const ROOT: &str = "fio.ext4";
+const DEBIAN: &str = "initramfs-disk.cpio.gz";
+/// The board's disk, and Hearth's volume on it. The disk's file is sparse.
+const DISK: &str = "disk.img";
+const DISK_MIB: u64 = 30_516;
+const VOLUME: &str = "data";
+const VOLUME_MIB: u64 = 136;
+
+/// What lies between Debian and the board.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Host {
+    Nothing,
+    /// Debian's KVM with QEMU, which passes the board's disk on as it is.
+    Kvm,
+    /// Hearth with the volume in an extent, which is likewise a plain run of sectors.
+    Hearth,
+}
+
+/// A lab that is up; it ends when this is dropped.
+pub struct Testbed {
+    pub host: Host,
+    cluster: Cluster,
+    counter: Counter,
+}
+
+impl Testbed {
+    /// Starts the boards, and waits until Debian takes orders.
+    ///
+    /// # Panics
+    /// If they do not come up.
+    pub fn start(host: Host) -> Self {
+        let words = format!("{KERNEL_WORDS} hearth.ip={ADDRESS}/24 hearth.peer={PEER_ADDRESS}");
+        let guest = Guest::debian_on(ROOT, "guest", "orders").memory(MEMORY_MIB);
+        let guest = guest.with(&words).volume(VOLUME).nic();
+        let package = Package::of([guest]).on(&[BOARD]).focused();
+        let testbed = Self {
+            host,
+            cluster: Cluster::new(&format!("bench-kvm-{host:?}").to_lowercase(), &package),
+            counter: Counter::new(BOARD),
+        };
+        testbed.make_disk();
+        let cluster = &testbed.cluster;
+        let lab = testbed.configuration(&words);
+        fs::write(cluster.folder().join("lab.toml"), lab).expect("the lab's file is written");
+        cluster.good(&["lab", "up", "lab.toml", "--folder=lab"]);
+        cluster.wait_for_line(PEER, "Server listening");
+        cluster.wait_for_line(BOARD, "takes orders");
+        testbed
+    }
+
+    fn make_disk(&self) {
+        let path = self.cluster.folder().join(DISK);
+        let disk = File::create(path).and_then(|file| file.set_len(DISK_MIB << 20));
+        disk.expect("an empty disk");
+        if self.host == Host::Hearth {
+            let size = format!("--size={VOLUME_MIB}M");
+            let volume = |words: &[&str]| self.cluster.good(&[&["volume"], words].concat());
+            volume(&["init", DISK, "--format=extents"]);
+            volume(&["create", DISK, VOLUME, &size]);
+        }
+    }
+
+    /// The lab's file, with these words for Debian. Boards, NICs and disks are the same for all hosts.
+    fn configuration(&self, words: &str) -> String {
+        let root = orders::first_disk(&paths::material(ROOT));
+        let plain = |initramfs, memory: String| {
+            orders::plain_board(initramfs, &format!("{memory} hearth.run=orders {words}"))
+        };
+        let mut text = String::from("[lab]\nsmp = 1\nmemory = 1024\n");
+        let mut qemu = self.counter.arguments();
+        if self.host == Host::Hearth {
+            let image = paths::image();
+            text += &format!("cluster = \"cluster.toml\"\nimage = {image:?}\n");
+        } else {
+            qemu.extend(root.clone());
+        }
+        text += &format!("[[board]]\nname = {BOARD:?}\ndisk = {DISK:?}\nqemu = {qemu:?}\n");
+        text += &match self.host {
+            Host::Nothing => plain(DEBIAN, format!("mem={MEMORY_MIB}M")),
+            Host::Kvm => plain(INITRAMFS, format!("guest=debian memory={MEMORY_MIB}")),
+            Host::Hearth => String::new(),
+        };
+        let words = format!("{KERNEL_WORDS} hearth.run=iperf-server hearth.ip={PEER_ADDRESS}/24");
+        let peer = orders::plain_board(DEBIAN, &words);
+        text + &format!("[[board]]\nname = {PEER:?}\nqemu = {root:?}\n{peer}")
+    }
+
+    /// The board's instructions for an order of so many operations, with its program's start and end.
+    ///
+    /// # Panics
+    /// If not all of them are done.
+    pub fn count(&self, order: &str, operations: u32) -> f64 {
+        let before = self.counter.read();
+        let said = orders::give(&self.cluster, order);
+        let instructions = self.counter.read() - before;
+        orders::assert_done(order, operations, &said);
+        instructions
+    }
+}
