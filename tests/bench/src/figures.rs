@@ -89,17 +89,17 @@ pub const CRYPTO: [Figure; 4] = [
     figure("x25519_instructions", 1_000_000.0, 0),
 ];
 
-/// The figures of `bench boot`, in the order in which they are printed. The peers' `timer` is how late the interrupted
+/// The figures of `bench boot`, in the order in which they are printed. Xen's `timer` is how late the interrupted
 /// code goes on, which is a little more than how late its handler runs; a trapped UART is KVM's user-space device and
 /// Xen's own.
 pub const BOOT: [Figure; 15] = [
-    peers(figure("hvc_instructions", 130.0, 1), 1515.0, 482.0),
-    peers(figure("vgic_mmio_instructions", 270.0, 1), 2340.0, 597.0),
-    peers(figure("uart_instructions", 200.0, 1), 7450.0, 636.0),
-    peers(figure("ipi_instructions", 780.0, 1), 5940.0, 2175.0),
-    figure("ipi_wfi_instructions", 875.0, 1),
-    peers(figure("timer_instructions", 262.0, 1), 5840.0, 1057.0),
-    figure("timer_wfi_instructions", 242.0, 1),
+    peers(figure("hvc_instructions", 130.0, 1), 1512.0, 482.0),
+    peers(figure("vgic_mmio_instructions", 270.0, 1), 2331.0, 597.0),
+    peers(figure("uart_instructions", 200.0, 1), 7073.0, 636.0),
+    peers(figure("ipi_instructions", 780.0, 1), 5263.0, 2175.0),
+    kvm(figure("ipi_wfi_instructions", 875.0, 1), 15240.0),
+    peers(figure("timer_instructions", 262.0, 1), 2973.0, 1057.0),
+    kvm(figure("timer_wfi_instructions", 242.0, 1), 9383.0),
     figure("image_bytes", 2_097_152.0, 0),
     figure("start_growth_ms", 1.0, 3),
     peers(figure("boot_ratio", 1.003, 5), 1.048, 1.026),
