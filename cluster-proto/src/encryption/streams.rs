@@ -148,6 +148,10 @@ impl Plaintext {
             return None;
         }
         let [_, kind, _, _, sender, part, ..] = first.to_le_bytes();
+        #[expect(
+            clippy::unnecessary_lazy_evaluations,
+            reason = "the buffer is to be zeroed once, not for every frame"
+        )]
         let plaintext = self.0.get_or_insert_with(|| [0; _]);
         let plaintext = plaintext.get_mut(..ciphertext.len())?;
         let associated = associated(key, header);
