@@ -51,8 +51,8 @@ impl Sessions {
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Agent<A, B, G, D, L>
 {
-    /// Makes this incarnation encrypt. Call it after [`boot`](Self::boot) with the same `setup`, before any other input.
-    /// [`AgentHost::keyring`] has to return `keyring` from then on.
+    /// Makes this incarnation encrypt. Call it after [`boot`](Self::boot) with the same `setup`, before any other
+    /// input. [`AgentHost::keyring`] has to return `keyring` from then on.
     ///
     /// `seed` is ignored unless the setup [is random](Setup::is_random). `is_required` is the `encrypt` setting.
     pub fn enable_encryption(

@@ -1,4 +1,4 @@
-//! Seals and opens the protocol's frames. A sealed frame is as long as one in the clear, so it passes the same networks.
+//! Seals and opens the protocol's frames. A sealed frame is as long as one in the clear, so it needs no larger MTU.
 //!
 //! Poly1305's tag takes the place of the frame's own. Opening gives the frame the tag that the session's peer would
 //! have made with the session's cluster key, so that the node or client checks it like any other. A session therefore

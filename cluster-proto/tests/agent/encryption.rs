@@ -17,7 +17,7 @@ const KIND: usize = 3;
 const SENDER: usize = 8;
 /// The name of a guest, which passes through a command and the log.
 const MARK: &str = "a-secret-name";
-const PATIENCE: Span = Span::millis(5_000);
+const TIMEOUT: Span = Span::millis(5_000);
 const TOOL: Endpoint = Endpoint {
     address: [10, 7, 0, 200],
     port: 9,
@@ -37,7 +37,7 @@ fn boot(holders: &[usize], settings: [Option<bool>; 3]) -> Cluster {
 
 fn running(settings: [Option<bool>; 3]) -> Cluster {
     let mut cluster = boot(&[0, 1, 2], settings);
-    cluster.run_until("the guest", PATIENCE, |it| it.owner(WEB).is_some());
+    cluster.run_until("the guest", TIMEOUT, |it| it.owner(WEB).is_some());
     cluster
 }
 
@@ -86,7 +86,7 @@ fn commands_and_the_log_are_encrypted_without_being_asked_for() {
 fn only_what_concerns_an_older_board_is_in_the_clear() {
     for is_required in [false, true] {
         let mut cluster = running([Some(is_required), Some(is_required), None]);
-        cluster.run_until("its admission", PATIENCE, |it| has_joined(it, 2));
+        cluster.run_until("its admission", TIMEOUT, |it| has_joined(it, 2));
         assert!(readers_of_a_command(&mut cluster).contains(&2));
         cluster.run(Span::millis(4_000));
         for frame in captured(&mut cluster) {
@@ -97,7 +97,7 @@ fn only_what_concerns_an_older_board_is_in_the_clear() {
 
         cluster.specs[2].encrypt = Some(is_required);
         cluster.boot(2);
-        cluster.run_until("its return", PATIENCE, |it| has_joined(it, 2));
+        cluster.run_until("its return", TIMEOUT, |it| has_joined(it, 2));
         assert!(
             cluster.boards[0]
                 .keyring
@@ -114,7 +114,7 @@ fn a_stream_is_encrypted_if_either_end_wants_it() {
     for (fetcher, holder) in [(false, false), (true, false), (false, true)] {
         let mut cluster = boot(&[1], [Some(fetcher), Some(holder), Some(holder)]);
         (0..2).for_each(|board| cluster.enable_image_streams(board));
-        cluster.run_until("the guest", PATIENCE, |it| it.owner(WEB).is_some());
+        cluster.run_until("the guest", TIMEOUT, |it| it.owner(WEB).is_some());
         assert!(cluster.boards[1].streamed_bytes > kernel.len() / 2);
         let is_readable = captured(&mut cluster)
             .iter()
@@ -224,7 +224,7 @@ fn a_failover_needs_no_handshake() {
     let owner = cluster.owner(WEB).unwrap();
     captured(&mut cluster);
     cluster.turn_off(owner);
-    cluster.run_until("a failover", PATIENCE, |it| {
+    cluster.run_until("a failover", TIMEOUT, |it| {
         it.owner(WEB).is_some_and(|it| it != owner)
     });
     assert!(

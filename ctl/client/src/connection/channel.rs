@@ -37,14 +37,14 @@ pub(super) fn broken(error: &io::Error) -> Error {
     Code::Transport.error(format!("the connection to the boards has failed: {error}"))
 }
 
-/// See [`Client::patience`].
-pub(super) struct Patience {
+/// See [`Client::answer_deadline`].
+pub(super) struct AnswerDeadline {
     board: BoardId,
     until: Deadline,
     extension: Option<Deadline>,
 }
 
-impl Patience {
+impl AnswerDeadline {
     pub fn remaining(&self, client: &Client) -> Duration {
         let is_there = || {
             client
@@ -98,9 +98,9 @@ impl Client {
 
     /// The time for an exchange with a board: `timeout`, or twice that if a handshake has to come first and the board
     /// turns out to be there.
-    pub(super) fn patience(&self, board: BoardId, timeout: Duration) -> Patience {
+    pub(super) fn answer_deadline(&self, board: BoardId, timeout: Duration) -> AnswerDeadline {
         let is_ready = self.channel().is_ready(board);
-        Patience {
+        AnswerDeadline {
             board,
             until: self.deadline(timeout),
             extension: (!is_ready).then(|| self.deadline(2 * timeout)),

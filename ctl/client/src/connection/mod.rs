@@ -263,9 +263,9 @@ impl Client {
     /// Sends a request until it is answered; `None` after `timeout`.
     fn ask(&mut self, question: Question, timeout: Duration) -> Result<Option<Response>> {
         self.drive(|protocol, now, send| protocol.ask(now, question, send))?;
-        let patience = self.patience(self.protocol.asked(), timeout);
+        let deadline = self.answer_deadline(self.protocol.asked(), timeout);
         loop {
-            let left = patience.remaining(self);
+            let left = deadline.remaining(self);
             if left.is_zero() {
                 return Ok(None);
             }
@@ -355,8 +355,8 @@ impl Client {
         question: &ServiceMessage<'_>,
         answer: impl Fn(ServiceMessage<'_>) -> Option<T>,
     ) -> Result<Option<T>> {
-        let patience = self.patience(board, QUERY_TIMEOUT);
-        while !patience.remaining(self).is_zero() {
+        let deadline = self.answer_deadline(board, QUERY_TIMEOUT);
+        while !deadline.remaining(self).is_zero() {
             self.send(board, question)?;
             let again = self.deadline(STEP);
             while !again.has_passed() {

@@ -22,7 +22,7 @@ use crate::time::{self, AtomicTicks, Ticks, now_micros, ticks_at};
 /// The most frames that one step opens.
 const FRAMES_PER_STEP: usize = 16;
 /// How often the housekeeping core looks for workers that leave their groups waiting.
-const PATIENCE_US: u64 = 2_000;
+const RELIEF_INTERVAL_US: u64 = 2_000;
 
 // Worker n is core n + 1.
 const _: () = assert!(HOUSEKEEPING_CORE == 0);
@@ -85,7 +85,7 @@ impl Workers {
             }
         }
         if groups != 0 && self.check_at() == Ticks::NEVER {
-            let at = time::after_us(PATIENCE_US);
+            let at = time::after_us(RELIEF_INTERVAL_US);
             self.check_at.store(at, Ordering::Relaxed);
         }
         groups & self.pinned.load(Ordering::SeqCst)
@@ -100,8 +100,8 @@ impl Workers {
 }
 
 impl<D: DiskDriver> Replicator<D> {
-    /// Makes the other cores workers. Call it before there is a group, and only on a board with a pool: the checksums of
-    /// extents belong to the housekeeping core.
+    /// Makes the other cores workers. Call it before there is a group, and only on a board with a pool: the checksums
+    /// of extents belong to the housekeeping core.
     pub fn spread_over_cores(&self) {
         let count = (cores::online() - 1).min(MAX_WORKERS);
         self.workers.count.store(count as u8, Ordering::Relaxed);
@@ -149,7 +149,7 @@ impl<D: DiskDriver> Replicator<D> {
             && inboxes.iter().all(|inbox| inbox.is_empty());
         let next = match is_done {
             true => Ticks::NEVER,
-            false => time::after_us(PATIENCE_US),
+            false => time::after_us(RELIEF_INTERVAL_US),
         };
         workers.check_at.store(next, Ordering::Relaxed);
     }
