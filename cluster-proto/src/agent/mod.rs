@@ -390,6 +390,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         others.into_iter().flatten().fold(due, Ord::min)
     }
 
+    /// When the next heartbeat is due, or just after the latest input if that came later. Unlike
+    /// [`deadline`](Self::deadline) it leaves out work that is meant to wait, such as the steps of handshakes.
+    pub fn heartbeat_deadline(&self) -> Micros {
+        self.node.heartbeat_at().max(self.node.deadline())
+    }
+
     /// Runs after every input, and does the work that the input has made due.
     fn finish_input<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
         self.poll_images(host);

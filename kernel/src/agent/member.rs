@@ -58,7 +58,7 @@ struct Locked {
     addresses: AddressSync,
     balancer: BalancerSync,
     logged: LoggedStatus,
-    /// The longest that a deadline was overrun since the status was last logged.
+    /// The longest that a heartbeat was overdue since the status was last logged.
     worst_delay: Span,
 }
 
@@ -214,7 +214,8 @@ impl Locked {
         while let Some(event) = turn.take_event() {
             agent.local(now_micros(), event, turn);
         }
-        self.worst_delay = self.worst_delay.max(now_micros().since(agent.deadline()));
+        let delay = now_micros().since(agent.heartbeat_deadline());
+        self.worst_delay = self.worst_delay.max(delay);
         if agent.deadline() <= now_micros() || host.journal().has_progress() {
             agent.tick(now_micros(), turn);
             // A new guest must be able to migrate to every board, including those that have not been upgraded yet.
