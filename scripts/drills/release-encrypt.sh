@@ -27,4 +27,13 @@ grep 'alpha, gamma: an earlier release cannot encrypt' <<<"$status"
 hearth upgrade --image "$now" --yes
 hearth status --check
 is_readable && exit 1
+
+# A change of nothing but that setting is reason enough for an upgrade, both ways.
+for encrypt in false true; do
+    settings="encrypt = $encrypt"
+    describe alpha beta gamma >"$HEARTH_CLUSTER"
+    hearth upgrade --image "$now" --yes
+    is_readable && is_clear=true || is_clear=false
+    [ "$is_clear" != "$encrypt" ]
+done
 hearth drill judge --stall 2s --boots 1
