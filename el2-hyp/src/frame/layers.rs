@@ -16,7 +16,7 @@ const TYPE_IPV4: u16 = 0x0800;
 const TYPE_IPV6: u16 = 0x86dd;
 const TYPE_TAGS: [u16; 2] = [0x8100, 0x88a8];
 
-const PROTOCOL_TCP: u8 = 6;
+pub(super) const PROTOCOL_TCP: u8 = 6;
 const PROTOCOL_UDP: u8 = 17;
 /// IPv6 extension headers (RFC 8200, section 4): hop-by-hop options, routing, fragment, destination options.
 const HOP_BY_HOP: u8 = 0;

@@ -10,11 +10,13 @@
 //! at a time.
 //!
 //! Read on in [`layers`] (headers), [`offload`] (what guests may leave to the device), [`segment`] (the cutting),
-//! [`vlan`] (tags), [`checksum`], [`wake`] (what wakes a guest), [`waiting`] (frames whose turn has not come).
+//! [`coalesce`] (its inverse), [`vlan`] (tags), [`checksum`], [`wake`] (what wakes a guest), [`waiting`] (frames whose
+//! turn has not come).
 
 pub mod announce;
 pub(crate) mod build;
 pub mod checksum;
+pub mod coalesce;
 pub mod layers;
 pub mod offload;
 pub mod segment;
@@ -62,7 +64,7 @@ enum Rest<'a> {
     None,
     /// In a guest's memory.
     Guest(Reader<'a>),
-    /// In EL2's memory, behind headers that were replaced.
+    /// In EL2's memory, behind headers that were replaced or coalesced.
     Bytes(&'a [u8]),
 }
 

@@ -83,6 +83,17 @@ pub struct AcceptedOffloads {
     pub tcp6: bool,
 }
 
+impl AcceptedOffloads {
+    /// True if they include unsegmented TCP over `network`.
+    #[inline]
+    pub fn has_segments(self, network: Network) -> bool {
+        match network {
+            Network::V4 => self.checksum && self.tcp4,
+            _ => self.checksum && self.tcp6,
+        }
+    }
+}
+
 /// Why a frame is not one, or not what its header says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Malformed {
@@ -211,10 +222,7 @@ impl Offload {
         match self {
             Self::None => true,
             Self::Checksum { .. } => taken.checksum,
-            Self::Segments { network, .. } => match network {
-                Network::V4 => taken.checksum && taken.tcp4,
-                _ => taken.checksum && taken.tcp6,
-            },
+            Self::Segments { network, .. } => taken.has_segments(network),
         }
     }
 

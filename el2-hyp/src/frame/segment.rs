@@ -4,15 +4,14 @@
 //! lies, so that what is summed is what is sent.
 
 use super::checksum::Sum;
+use super::layers::PROTOCOL_TCP;
 use super::offload::TCP_CHECKSUM;
 use super::{Frame, Network, Offload, Source};
 
 /// TCP flags: no more data follows; push; the congestion window was reduced.
 const FIN: u8 = 0x01;
-const PSH: u8 = 0x08;
+pub(super) const PSH: u8 = 0x08;
 const CWR: u8 = 0x80;
-/// TCP's number in an IP header.
-const TCP: u16 = 6;
 
 /// Writes a frame's finished parts, one after another.
 pub struct Finished<'f, 'a> {
@@ -45,7 +44,7 @@ impl Sums {
         } else {
             sums.pseudo.add(&packet[8..40]);
         }
-        sums.pseudo.add_u16(TCP);
+        sums.pseudo.add_u16(PROTOCOL_TCP.into());
         sums
     }
 }
@@ -172,6 +171,6 @@ impl Frame<'_> {
 }
 
 #[inline]
-fn put(to: &mut [u8], at: usize, bytes: [u8; 2]) {
+pub(super) fn put(to: &mut [u8], at: usize, bytes: [u8; 2]) {
     [to[at], to[at + 1]] = bytes;
 }

@@ -22,7 +22,7 @@ use crate::device::virtio::signals::Signals;
 use crate::device::virtio::transport::{self, Written};
 use crate::exit::Width;
 use crate::frame::wake::{self, Addresses};
-use crate::frame::{Frame, Mac};
+use crate::frame::{self, Frame, Mac};
 use crate::guest::Guest;
 use crate::host::{Host, Network};
 use crate::lock::Mutex;
@@ -368,6 +368,15 @@ impl Guest {
         };
         let is_full = nic.receive.lock().is_full(&self.memory);
         is_full.inspect_err(|error| nic.fail(*error)) == Ok(true)
+    }
+
+    /// How many TCP segments of `network` a card takes as one frame now.
+    pub fn max_segments(&self, slot: usize, network: frame::Network) -> usize {
+        let Some(Device::Network(nic)) = self.devices.get(slot) else {
+            return 0;
+        };
+        let limit = nic.receive.lock().max_segments(&self.memory, network);
+        limit.inspect_err(|error| nic.fail(*error)).unwrap_or(0)
     }
 
     /// A batch of frames for a card is over.

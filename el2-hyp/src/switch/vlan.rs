@@ -95,7 +95,7 @@ impl Switch {
 
     /// Whose home an address is, in whatever VLAN.
     #[inline(never)]
-    pub(super) fn find_home(&self, mac: Mac) -> Option<PortId> {
+    pub fn find_home(&self, mac: Mac) -> Option<PortId> {
         self.homes.find(mac).or_else(|| self.members.find(mac))
     }
 

@@ -6,7 +6,7 @@
 use core::cell::Cell;
 
 use cluster_proto::node::Path;
-use el2_hyp::frame::{Frame, MAX_WIRE, Malformed};
+use el2_hyp::frame::{self, Frame, MAX_WIRE, Mac, Malformed, coalesce};
 use el2_hyp::gate::Permit;
 use el2_hyp::host;
 use el2_hyp::switch::{Delivery, Forwarded, Loss, MAX_GUEST_NICS, OwnFrame, PortId, Ports};
@@ -161,6 +161,25 @@ impl<H: NetHost> host::Network for Batch<'_, H> {
 
     fn finish(self) {
         self.notify_all();
+    }
+}
+
+/// TCP segments from the wire into the switch.
+impl<H: NetHost> coalesce::Receiver for Batch<'_, H> {
+    fn max_segments(&self, to: Mac, network: frame::Network) -> usize {
+        let port = self.network.switch.find_home(to);
+        // Touched, because a look at its queue can make the NIC fail, of which its driver must hear.
+        match port.and_then(|port| self.touch(port)) {
+            // Frames that wait for a paused guest are kept as single segments.
+            Some((slot, device)) if !self.host.diverts_inbound(slot.guest.id) => {
+                slot.guest.max_segments(device, network)
+            }
+            _ => 0,
+        }
+    }
+
+    fn deliver(&self, frame: &Frame) {
+        self.network.switch.receive(frame, now(), self);
     }
 }
 

@@ -44,6 +44,7 @@ use cluster_proto::encryption::Keyring;
 use cluster_proto::manifest::Ipv4Cidr;
 use el2_hyp::arch::timer;
 use el2_hyp::balancer::Balancer;
+use el2_hyp::frame::coalesce::Coalescer;
 use el2_hyp::frame::{Frame, Mac};
 use el2_hyp::gate::Cleared;
 use el2_hyp::lock::Mutex;
@@ -172,6 +173,8 @@ pub struct Network<N: NicDriver> {
     switch: Box<Switch>,
     /// The NIC behind the switch's uplink port.
     nic: Option<Box<Nic<N>>>,
+    /// For the frames of `nic`. It is empty between batches, and locked under that NIC's receive half.
+    coalescer: Mutex<Coalescer>,
     link: Option<ClusterLink<N>>,
     owners: PortOwners,
     queues: &'static FrameQueues,
@@ -214,6 +217,7 @@ impl<N: NicDriver> Network<N> {
         Self {
             switch: boxed_switch(mac, addresses.member),
             nic: nic.map(Nic::boxed),
+            coalescer: Mutex::new(Coalescer::default()),
             link: link_nic.map(Nic::boxed).map(ClusterLink::new),
             owners: PortOwners::new(),
             queues,

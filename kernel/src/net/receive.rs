@@ -103,10 +103,19 @@ impl<N: NicDriver> Network<N> {
         let mut ring = nic.receive.lock();
         ring.suppress();
         let received = match path {
-            Path::Network => ring.receive(RECEIVE_BUDGET, |bytes| match Frame::finished(bytes) {
-                Ok(frame) => drop(self.switch.receive(&frame, now(), &batch)),
-                Err(malformed) => drop(self.switch.refuse(PortId::UPLINK, malformed)),
-            }),
+            Path::Network => {
+                let mut coalescer = self.coalescer.lock();
+                let received = ring.receive(RECEIVE_BUDGET, |bytes| {
+                    if !coalescer.absorb(bytes, &batch) {
+                        match Frame::finished(bytes) {
+                            Ok(frame) => self.switch.receive(&frame, now(), &batch),
+                            Err(malformed) => self.switch.refuse(PortId::UPLINK, malformed),
+                        };
+                    }
+                });
+                coalescer.flush(&batch);
+                received
+            }
             Path::Link => ring.receive(RECEIVE_BUDGET, |bytes| self.receive_from_link(host, bytes)),
         };
         let next = match received {

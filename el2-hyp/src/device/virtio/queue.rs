@@ -216,6 +216,18 @@ impl Queue {
         self.checked(found)
     }
 
+    /// How many chains there are to pop, as far as the available index says.
+    ///
+    /// # Errors
+    /// When the driver broke a rule. The queue is stopped.
+    pub fn available(&mut self, memory: &GuestMemory) -> Result<u16, QueueError> {
+        if !self.running {
+            return Ok(0);
+        }
+        let count = self.load_available(memory);
+        self.checked(count)
+    }
+
     /// Gives a chain back, of which `written` bytes were written, and shows it to the driver.
     ///
     /// # Errors
@@ -403,13 +415,20 @@ impl Queue {
         if self.next_available != self.seen_available {
             return Ok(true);
         }
+        Ok(self.load_available(memory)? != 0)
+    }
+
+    /// Loads the available index, and returns how many chains lie before it.
+    #[inline(always)]
+    fn load_available(&mut self, memory: &GuestMemory) -> Result<u16, QueueError> {
         // Acquire: the ring and the descriptors are loaded after the index that announced them (section 2.7.13.1).
         let index = memory.load_u16_acquire(at(self.layout.available, INDEX))?;
-        if index.wrapping_sub(self.next_available) > self.layout.size {
+        let count = index.wrapping_sub(self.next_available);
+        if count > self.layout.size {
             return Err(QueueError::IndexJump);
         }
         self.seen_available = index;
-        Ok(index != self.next_available)
+        Ok(count)
     }
 
     #[inline(always)]

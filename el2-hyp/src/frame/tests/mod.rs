@@ -1,3 +1,4 @@
+mod coalesce;
 mod lies;
 
 use super::*;

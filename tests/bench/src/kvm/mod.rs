@@ -73,7 +73,7 @@ const COMPARISONS: [Comparison; 3] = [
 pub fn all() -> Measured {
     let mut measured = Measured::from(Vec::new());
     add_details(&mut measured, "kvm_traps", &traps::count());
-    let [plain, kvm, hearth] = [Host::Nothing, Host::Kvm, Host::Hearth].map(count);
+    let [hearth, plain, kvm] = [Host::Hearth, Host::Nothing, Host::Kvm].map(count);
     for comparison in &COMPARISONS {
         let ratios = comparison.loads.iter().map(|&Load { key, .. }| {
             let details = [

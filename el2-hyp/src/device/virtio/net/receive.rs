@@ -6,7 +6,10 @@ use super::{feature, taken_by_driver};
 use crate::addr::Ipa;
 use crate::device::virtio::chain::{Chain, Head, Writer};
 use crate::device::virtio::queue::{Layout, Queue, QueueError};
-use crate::frame::{AcceptedOffloads, Fragment, Frame, MAX_WIRE, Offload, Source, VirtioNetHeader};
+use crate::frame::{
+    AcceptedOffloads, Fragment, Frame, MAX_PARTS, MAX_WIRE, Network, Offload, Source,
+    VirtioNetHeader,
+};
 use crate::memory::{GuestMemory, OutOfRange};
 
 /// Bytes before a frame.
@@ -117,6 +120,22 @@ impl Receive {
         Ok(self.rests == 0 && self.queue.is_running() && !self.queue.has_available(memory)?)
     }
 
+    /// How many TCP segments of `network` the driver takes as one frame now. That is at most one for each free buffer,
+    /// so a coalesced frame is not lost where its segments would have fitted.
+    ///
+    /// # Errors
+    /// As [`deliver`](Self::deliver).
+    pub fn max_segments(
+        &mut self,
+        memory: &GuestMemory,
+        network: Network,
+    ) -> Result<usize, QueueError> {
+        if self.rests != 0 || !self.merges || !self.taken.has_segments(network) {
+            return Ok(0);
+        }
+        Ok(usize::from(self.queue.available(memory)?).min(MAX_PARTS))
+    }
+
     /// Says whether the guest sleeps: then nothing is delivered either, whatever its driver has left behind.
     pub fn set_asleep(&mut self, is_asleep: bool) {
         self.rest(ASLEEP, is_asleep);
@@ -148,8 +167,13 @@ impl Receive {
         }
         let delivered = if frame.offload().is_taken(self.taken) {
             let header = frame.offload().header(frame.layers());
-            self.write_frame(memory, frame.bytes(), frame.length(), header)
-                .map(|()| Delivered::Whole)
+            match self.write_frame(memory, frame.bytes(), frame.length(), header) {
+                // Buffers so small that it would take too many of them may still do for its segments.
+                Err(Failed::TooSmall) if self.merges && frame.parts() > 1 => {
+                    self.deliver_finished(memory, frame)
+                }
+                written => written.map(|()| Delivered::Whole),
+            }
         } else {
             self.deliver_finished(memory, frame)
         };

@@ -95,6 +95,25 @@ fn a_frame_may_take_several_buffers() {
     assert_eq!(s.receive.deliver(&s.ram, &frame), Ok(Delivered::TooSmall));
 }
 
+#[test]
+fn segments_are_coalesced_only_for_a_driver_that_takes_them_and_has_buffers() {
+    use crate::frame::Network::{V4, V6};
+    let limits = |s: &mut Scene| [V4, V6].map(|it| s.receive.max_segments(&s.ram, it).unwrap());
+    for (wanted, expected) in [
+        (ALL, [3, 3]),
+        (ALL & !GUEST_TSO6, [3, 0]),
+        (ALL & !MRG_RXBUF, [0, 0]),
+        (MRG_RXBUF | GUEST_CSUM, [0, 0]),
+    ] {
+        let mut s = Scene::new(wanted);
+        assert_eq!(limits(&mut s), [0, 0]);
+        s.give(&[&[1536][..]; 3]);
+        assert_eq!(limits(&mut s), expected);
+        s.receive.set_paused(true);
+        assert_eq!(limits(&mut s), [0, 0]);
+    }
+}
+
 /// Sends what one guest left unfinished to another that took these features.
 fn across(
     header: VirtioNetHeader,
@@ -117,6 +136,14 @@ fn across(
         delivered.unwrap(),
         std::iter::from_fn(|| to.received()).collect(),
     )
+}
+
+#[test]
+fn a_receiver_with_small_buffers_gets_segments() {
+    let (header, bytes) = tcp(24 * 1448, 1448);
+    let (delivered, received) = across(header, &bytes, ALL, &[&[512][..]; 72]);
+    assert_eq!((delivered, received.len()), (Delivered::Whole, 24));
+    assert!(received.iter().all(|(_, frame)| is_sound(frame)));
 }
 
 #[test]
