@@ -246,7 +246,8 @@ impl<P: Migratable> Sender<P> {
     /// Does a bounded amount of work, and writes at most one section to `buffer`.
     ///
     /// # Errors
-    /// If the guest cannot be sent. The caller must then [`abort`](Self::abort).
+    /// If the guest cannot be sent. The caller must then [`abort`](Self::abort), or after [`SendError::DiskSlow`]
+    /// [`postpone_pause`](Self::postpone_pause).
     pub fn step(&mut self, slot: &P, buffer: &mut [u8]) -> Result<Step, SendError> {
         let step = self.take_step(slot, buffer)?;
         if let Step::Section(length) = step {
@@ -261,9 +262,7 @@ impl<P: Migratable> Sender<P> {
         match self.phase {
             Phase::Logging => {
                 if self.log.begin(slot).map_err(SendError::NoTables)? {
-                    let log = guest.memory.dirty();
-                    let due = log.count(0..log.words()) * PAGE_BYTES;
-                    (self.round.due, self.round.left) = (due, due);
+                    self.count_dirty(slot);
                     devices::forget_sent(slot);
                     self.phase = Phase::Header;
                 }
@@ -429,6 +428,30 @@ impl<P: Migratable> Sender<P> {
             return;
         }
         slot.slow((speed < FULL_SPEED).then_some(speed));
+    }
+
+    /// Resumes the guest after [`SendError::DiskSlow`]. Nothing has been sent during the pause, so the migration can
+    /// [go on](Self::resume_rounds) later.
+    pub fn postpone_pause(&mut self, slot: &P) {
+        debug_assert!(matches!(self.phase, Phase::Stopping));
+        slot.go_on();
+        self.is_paused = false;
+        self.report.frozen_at = 0;
+        self.phase = Phase::Pages(0);
+    }
+
+    /// Begins the round after [`postpone_pause`](Self::postpone_pause), at the speed at which the rounds had converged.
+    pub fn resume_rounds(&mut self, slot: &P) {
+        self.throttle(slot, self.precopy.status().speed);
+        self.count_dirty(slot);
+        self.restart_round_timer();
+    }
+
+    /// Makes all that is dirty the current round's work.
+    fn count_dirty(&mut self, slot: &P) {
+        let log = slot.guest().memory.dirty();
+        let due = log.count(0..log.words()) * PAGE_BYTES;
+        (self.round.due, self.round.left) = (due, due);
     }
 
     /// Lifts this sender's pause and throttle. Further steps turn dirty logging off, until [`Step::End`].

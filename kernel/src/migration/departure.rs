@@ -35,6 +35,11 @@ const CHECK_INTERVAL: Span = Span::millis(20);
 const SNAPSHOT_POLL_US: u64 = 200;
 /// The fewest round trips of a handover: to propose it, to commit it, and to inform the destination.
 const HANDOVER_ROUND_TRIPS: u64 = 3;
+/// How often the guest is paused before a slow disk makes it stay. An SD card stalls for half a second now and then.
+/// All of a save's pauses and waits have to fit into the ten seconds for which tools wait for a chunk.
+const MAX_PAUSES: u8 = 5;
+/// How long the guest runs between two of these pauses.
+const PAUSE_RETRY_US: u64 = 1_000_000;
 
 /// Why the guest stays on this board.
 enum DepartureError {
@@ -74,6 +79,8 @@ impl fmt::Display for DepartureError {
 enum Phase {
     /// The guest is being read and sent.
     Sending,
+    /// The guest's disk requests have outlasted a pause, so it runs until then.
+    Postponed(Ticks),
     /// A saved guest stays paused until its volumes have their snapshot.
     AwaitingSnapshot,
     /// A saved guest runs again, and the [`SaveSummary`] follows its record.
@@ -107,6 +114,8 @@ pub(crate) struct Departure {
     unsent: Range<usize>,
     /// The operator has set a hard limit on the downtime, which has to cover the handover too.
     has_hard_limit: bool,
+    /// The pauses that were given up because of the disk.
+    failed_pauses: u8,
 }
 
 impl Departure {
@@ -120,6 +129,7 @@ impl Departure {
             section: section_buffer(),
             unsent: 0..0,
             has_hard_limit: limits.at_worst == limits.downtime,
+            failed_pauses: 0,
         })
     }
 
@@ -147,9 +157,10 @@ impl Departure {
             return Poll::Until(due);
         }
         let result = match self.phase {
-            Phase::Sending | Phase::AwaitingSnapshot | Phase::SendingSummary => {
-                self.send(host, guest)
-            }
+            Phase::Sending
+            | Phase::Postponed(_)
+            | Phase::AwaitingSnapshot
+            | Phase::SendingSummary => self.send(host, guest),
             Phase::AwaitingConfirmation => self.await_confirmation(host, guest),
             Phase::AwaitingHandover => return Poll::Until(Ticks::NEVER),
             Phase::CleaningUp => return self.clean_up(host, guest),
@@ -191,11 +202,30 @@ impl Departure {
             }
             Phase::AwaitingSnapshot => return Ok(Poll::Until(time::after_us(SNAPSHOT_POLL_US))),
             Phase::SendingSummary => self.finish_stream(),
-            _ => self
-                .read_section(host, guest)
-                .map_err(DepartureError::Precopy)?,
+            Phase::Postponed(until) if time::now() < until => return Ok(Poll::Until(until)),
+            Phase::Postponed(_) => {
+                self.precopy.record.resume_rounds(guest);
+                self.phase = Phase::Sending;
+            }
+            _ => match self.read_section(host, guest) {
+                Err(SendError::DiskSlow) if self.failed_pauses + 1 < MAX_PAUSES => {
+                    self.postpone(guest)
+                }
+                result => result.map_err(DepartureError::Precopy)?,
+            },
         }
         Ok(Poll::Again)
+    }
+
+    fn postpone(&mut self, guest: &StreamedGuest) {
+        self.failed_pauses += 1;
+        self.precopy.record.postpone_pause(guest);
+        self.phase = Phase::Postponed(time::after_us(PAUSE_RETRY_US));
+        info!(
+            "guest {} resumes, and is paused again later: {}",
+            guest.name(),
+            SendError::DiskSlow
+        );
     }
 
     fn read_section(

@@ -4,6 +4,7 @@ mod divergence;
 mod full_pools;
 mod power;
 mod recovery;
+mod slow_disks;
 
 use std::cell::Cell;
 use std::task::Poll;
