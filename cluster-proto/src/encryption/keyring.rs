@@ -330,8 +330,19 @@ impl Keyring {
                 if is_newer {
                     self.confirm(index, &key);
                 }
+                if index >= BOARDS {
+                    self.keep(index);
+                }
                 return Some(found);
             }
+        }
+    }
+
+    /// Keeps a tool's slot from being evicted. During a restore or an import it sends nothing but a stream's frames.
+    fn keep(&self, index: usize) {
+        let table = &mut *self.table.lock();
+        if let Some(slot) = &mut table.slots[index] {
+            slot.used = table.frames;
         }
     }
 

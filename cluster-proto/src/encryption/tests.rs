@@ -253,8 +253,9 @@ fn an_exhausted_counter_sends_nothing() {
     assert_eq!(pair.pass(0), 2);
 }
 
-#[test]
-fn a_tool_that_only_streams_keeps_its_keys_while_others_come_and_go() {
+/// Gives the first board a session with a tool, and then lets 100 other tools come, with `stream` before each. Returns
+/// whether the first tool still has its slot.
+fn outlasts_other_tools(stream: impl Fn(&Keyring)) -> bool {
     let pair = Pair::connected();
     let keyring = &pair.keyrings[0];
     let tool = |run: u64| Peer {
@@ -269,16 +270,32 @@ fn a_tool_that_only_streams_keeps_its_keys_while_others_come_and_go() {
         origin: Origin::default(),
     };
     keyring.install(slot, 1, keys, None);
-    let key = stream_key(Era::BLANK).to(keyring.tool_at([10, 7, 0, 9], 1));
-    for run in 2..100 {
+    for run in 2..102 {
+        stream(keyring);
         keyring.note(tool(run), ([10, 7, 0, 9], 2));
+    }
+    keyring.knows(&tool(1))
+}
+
+#[test]
+fn a_tool_that_only_streams_keeps_its_keys_while_others_come_and_go() {
+    assert!(!outlasts_other_tools(|_| ()));
+    assert!(outlasts_other_tools(|keyring| {
+        let key = stream_key(Era::BLANK).to(keyring.tool_at([10, 7, 0, 9], 1));
         assert!(
             keyring
                 .prepare_stream(&key, &CHUNK_BODY)
                 .unwrap()
                 .is_sealed()
         );
-    }
-    (100..200).for_each(|run| _ = keyring.note(tool(run), ([10, 7, 0, 9], 2)));
-    assert!(keyring.prepare_stream(&key, &CHUNK_BODY).is_none());
+    }));
+    let receive = |outcome: fn() -> _| {
+        move |keyring: &Keyring| {
+            _ = keyring.open(Party::Operator(200), (1, 0), &mut |_, _| outcome())
+        }
+    };
+    assert!(outlasts_other_tools(receive(|| Ok(()))));
+    assert!(!outlasts_other_tools(receive(|| Err(
+        vector::aead::NotAuthentic
+    ))));
 }
