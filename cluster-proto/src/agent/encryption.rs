@@ -43,8 +43,9 @@ impl Sessions {
         self.handshakes.stop();
     }
 
-    pub fn deadline(&self) -> Option<Micros> {
-        self.handshakes.is_busy().then_some(self.step_at)
+    /// When the next step is due, which is not before `now`, the time of the latest input.
+    pub fn deadline(&self, now: Micros) -> Option<Micros> {
+        self.handshakes.is_busy().then_some(self.step_at.max(now))
     }
 }
 

@@ -386,14 +386,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     #[must_use]
     pub fn deadline(&self) -> Micros {
         let due = self.node.deadline().min(self.images.deadline());
-        let others = [self.retry_at, self.sessions.deadline()];
+        let others = [self.retry_at, self.sessions.deadline(self.now)];
         others.into_iter().flatten().fold(due, Ord::min)
     }
 
-    /// When the next heartbeat is due, or just after the latest input if that came later. Unlike
-    /// [`deadline`](Self::deadline) it leaves out work that is meant to wait, such as the steps of handshakes.
+    /// When the next heartbeat is due. It leaves with the first [`tick`](Self::tick) from then on.
+    #[must_use]
     pub fn heartbeat_deadline(&self) -> Micros {
-        self.node.heartbeat_at().max(self.node.deadline())
+        self.node.heartbeat_at()
     }
 
     /// Runs after every input, and does the work that the input has made due.
