@@ -8,6 +8,7 @@
 use crate::ids::BoardId;
 use crate::limits::OPERATORS;
 use crate::node::{LinkState, Path};
+use crate::wire::frame::offset::SENDER;
 use crate::wire::frame::{ALL, Party, Recipient};
 
 /// Where somebody is reached.
@@ -48,9 +49,6 @@ pub enum Destination {
     /// One address.
     One(Endpoint),
 }
-
-/// The byte of a frame's header that names its sender.
-const SENDER: usize = 8;
 
 /// The addresses that are known.
 pub struct PeerTable<const B: usize> {

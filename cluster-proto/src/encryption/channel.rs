@@ -17,7 +17,8 @@ use crate::wire::message::{Handshake, Message};
 /// another release.
 const GREET_AFTER: Span = Span::millis(200);
 
-type Send<'a> = dyn FnMut(BoardId, &[u8]) + 'a;
+/// Sends a datagram to a board.
+pub type SendToBoard<'a> = dyn FnMut(BoardId, &[u8]) + 'a;
 
 /// A tool's sessions with the boards. A client and its [siblings](Client::sibling) share one, and everything that they
 /// send or receive goes through it.
@@ -73,8 +74,8 @@ impl Channel {
         &mut self,
         client: &mut Client<A>,
         now: Micros,
-        send: &mut Send<'_>,
-        act: impl FnOnce(&mut Client<A>, &mut Send<'_>) -> T,
+        send: &mut SendToBoard<'_>,
+        act: impl FnOnce(&mut Client<A>, &mut SendToBoard<'_>) -> T,
     ) -> T {
         let (keyring, mut addressed) = (&self.keyring, BoardSet(0));
         let result = client.with_sequence(&mut self.sequence, |client| {
@@ -110,13 +111,14 @@ impl Channel {
         now: Micros,
         datagram: &'a [u8],
         buffer: &'a mut [u8; MAX_FRAME],
-        send: &mut Send<'_>,
+        send: &mut SendToBoard<'_>,
     ) -> Option<Reply<'a>> {
         let frame = match is_sealed(datagram) {
             true => self.keyring.open_frame(datagram, buffer)?,
             false => datagram,
         };
-        let accept = |client: &mut Client<A>, send: &mut Send<'_>| client.accept(frame, send);
+        let accept =
+            |client: &mut Client<A>, send: &mut SendToBoard<'_>| client.accept(frame, send);
         let Accepted {
             board,
             peer,
@@ -158,7 +160,7 @@ impl Channel {
         &mut self,
         client: &mut Client<A>,
         board: BoardId,
-        send: &mut Send<'_>,
+        send: &mut SendToBoard<'_>,
     ) -> bool {
         let Some(proved_at) = self.proved_at.get_mut(board.at()) else {
             return false;
@@ -192,7 +194,7 @@ impl Channel {
 
 fn handshake_sender<A: Authenticator>(
     client: &mut Client<A>,
-    send: &mut Send<'_>,
+    send: &mut SendToBoard<'_>,
 ) -> impl FnMut(Party, Handshake) {
     move |to, message| {
         if let Party::Board(board) = to {

@@ -11,17 +11,9 @@ use super::noise::nonce;
 use super::peer::Support;
 use crate::limits::MAX_FRAME;
 use crate::wire::auth::{self, TAG};
+use crate::wire::frame::offset::{CLUSTER, INCARNATION, KIND, LENGTH, SENDER};
 use crate::wire::frame::{HEADER, MAGIC, Party, Recipient, SEALED_MAGIC};
 use crate::wire::message::has_secrets;
-
-// Offsets in the header.
-const KIND: usize = 3;
-const CLUSTER: usize = 4;
-const SENDER: usize = 8;
-/// A sealed frame has its key ID here.
-const LENGTH: usize = 10;
-/// A sealed frame has its counter in the first half.
-const INCARNATION: usize = 12;
 
 /// Whether a datagram says that it is an encrypted frame of the protocol.
 #[must_use]

@@ -19,7 +19,7 @@ mod streams;
 #[cfg(test)]
 mod tests;
 
-pub use channel::Channel;
+pub use channel::{Channel, SendToBoard};
 pub use frames::is_sealed;
 pub(crate) use frames::sender_of;
 pub(crate) use handshakes::Handshakes;

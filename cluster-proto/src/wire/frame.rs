@@ -30,6 +30,20 @@ pub const ALL: u8 = 64;
 /// Operators have numbers from here to 255.
 pub const FIRST_OPERATOR: u8 = 128;
 
+/// Where the header's fields begin.
+pub(crate) mod offset {
+    pub const VERSION: usize = 2;
+    pub const KIND: usize = 3;
+    pub const CLUSTER: usize = 4;
+    pub const SENDER: usize = 8;
+    pub const RECIPIENT: usize = 9;
+    /// A sealed frame has its key ID here.
+    pub const LENGTH: usize = 10;
+    /// A sealed frame has its counter in the first half.
+    pub const INCARNATION: usize = 12;
+    pub const SEQUENCE: usize = 20;
+}
+
 const _: () = assert!(BOARDS_MAX <= ALL as usize && ALL < FIRST_OPERATOR);
 
 /// Who sends or receives.
@@ -125,20 +139,24 @@ pub fn view(bytes: &[u8], cluster: u32) -> Result<View<'_>, Refusal> {
     if header[..2] != MAGIC {
         return Err(Refusal::Noise);
     }
-    if header[2] != VERSION {
-        return Err(Refusal::Version(header[2]));
+    if header[offset::VERSION] != VERSION {
+        return Err(Refusal::Version(header[offset::VERSION]));
     }
-    if header[4..8] != cluster.to_le_bytes() {
+    if header[offset::CLUSTER..offset::SENDER] != cluster.to_le_bytes() {
         return Err(Refusal::Stranger);
     }
     let body = covered.get(HEADER..).ok_or(Refusal::Noise)?;
     if body.len() > MAX_BODY
-        || body.len() != usize::from(u16::from_le_bytes([header[10], header[11]]))
+        || body.len()
+            != usize::from(u16::from_le_bytes([
+                header[offset::LENGTH],
+                header[offset::LENGTH + 1],
+            ]))
     {
         return Err(Refusal::Noise);
     }
-    let sender = Party::from_number(header[8]).ok_or(Refusal::Address)?;
-    let recipient = match header[9] {
+    let sender = Party::from_number(header[offset::SENDER]).ok_or(Refusal::Address)?;
+    let recipient = match header[offset::RECIPIENT] {
         ALL => Recipient::All,
         number => Recipient::One(Party::from_number(number).ok_or(Refusal::Address)?),
     };
@@ -147,12 +165,15 @@ pub fn view(bytes: &[u8], cluster: u32) -> Result<View<'_>, Refusal> {
         word.copy_from_slice(&header[at..at + 8]);
         u64::from_le_bytes(word)
     };
-    let (incarnation, sequence) = (Incarnation(word(12)), word(20));
+    let (incarnation, sequence) = (
+        Incarnation(word(offset::INCARNATION)),
+        word(offset::SEQUENCE),
+    );
     if incarnation.0 == 0 || sequence == 0 {
         return Err(Refusal::Noise);
     }
     Ok(View {
-        kind: header[3],
+        kind: header[offset::KIND],
         sender,
         recipient,
         incarnation,
@@ -166,19 +187,25 @@ pub fn view(bytes: &[u8], cluster: u32) -> Result<View<'_>, Refusal> {
 /// The incarnation and sequence number in a frame's header, unchecked.
 pub(crate) fn origin(frame: &[u8]) -> Option<(Incarnation, u64)> {
     let word = |at: usize| Some(u64::from_le_bytes(*frame.get(at..)?.first_chunk::<8>()?));
-    Some((Incarnation(word(12)?), word(20)?))
+    Some((
+        Incarnation(word(offset::INCARNATION)?),
+        word(offset::SEQUENCE)?,
+    ))
 }
 
 /// Whether a frame is, or says that it is, a service message, which is long, and which nobody relies on.
 #[must_use]
 pub fn is_service_message(frame: &[u8]) -> bool {
-    frame.get(3) == Some(&KIND_SERVICE_MESSAGE)
+    frame.get(offset::KIND) == Some(&KIND_SERVICE_MESSAGE)
 }
 
 /// Whether a frame that this board has made is for one board or witness.
 #[must_use]
 pub fn is_for_board(frame: &[u8]) -> bool {
-    let recipient = frame.get(9).copied().and_then(Party::from_number);
+    let recipient = frame
+        .get(offset::RECIPIENT)
+        .copied()
+        .and_then(Party::from_number);
     matches!(recipient, Some(Party::Board(_)))
 }
 
@@ -210,15 +237,16 @@ pub fn seal(
     let body = body.min(MAX_BODY);
     let covered = HEADER + body;
     buffer[..2].copy_from_slice(&MAGIC);
-    buffer[2] = VERSION;
-    buffer[3] = envelope.kind;
-    buffer[4..8].copy_from_slice(&envelope.cluster.to_le_bytes());
-    buffer[8] = envelope.sender.number();
-    buffer[9] = envelope.recipient.number();
+    buffer[offset::VERSION] = VERSION;
+    buffer[offset::KIND] = envelope.kind;
+    buffer[offset::CLUSTER..offset::SENDER].copy_from_slice(&envelope.cluster.to_le_bytes());
+    buffer[offset::SENDER] = envelope.sender.number();
+    buffer[offset::RECIPIENT] = envelope.recipient.number();
     // MAX_BODY is far below 65,536.
-    buffer[10..12].copy_from_slice(&(body as u16).to_le_bytes());
-    buffer[12..20].copy_from_slice(&envelope.incarnation.0.to_le_bytes());
-    buffer[20..28].copy_from_slice(&envelope.sequence.to_le_bytes());
+    buffer[offset::LENGTH..offset::INCARNATION].copy_from_slice(&(body as u16).to_le_bytes());
+    buffer[offset::INCARNATION..offset::SEQUENCE]
+        .copy_from_slice(&envelope.incarnation.0.to_le_bytes());
+    buffer[offset::SEQUENCE..HEADER].copy_from_slice(&envelope.sequence.to_le_bytes());
     let made = tag(&buffer[..covered]);
     buffer[covered..covered + TAG].copy_from_slice(&made);
     covered + TAG

@@ -6,7 +6,7 @@ use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cluster_proto::bulk::frame::{self as stream, Body, StreamKey};
-use cluster_proto::encryption::{Channel, Plaintext, Support};
+use cluster_proto::encryption::{Channel, Plaintext, SendToBoard, Support};
 use cluster_proto::ids::{BoardId, Era, Micros};
 use cluster_proto::wire::auth::ClusterKey;
 use hearth_common::wire::{BULK_PORT, Wire};
@@ -14,8 +14,6 @@ use hearth_common::wire::{BULK_PORT, Wire};
 use super::Protocol;
 use crate::clock::Deadline;
 use crate::{Client, Code, Error, Result};
-
-type Send<'a> = dyn FnMut(BoardId, &[u8]) + 'a;
 
 /// Sends datagrams for the protocol, and keeps an I/O error, which the protocol's callback cannot return.
 struct Out<'a> {
@@ -64,7 +62,7 @@ impl Client {
     /// Calls `act` with the time and a callback that sends datagrams, and returns any send error.
     pub(super) fn with_channel<T>(
         &mut self,
-        act: impl FnOnce(&mut Channel, &mut Protocol<ClusterKey>, Micros, &mut Send<'_>) -> T,
+        act: impl FnOnce(&mut Channel, &mut Protocol<ClusterKey>, Micros, &mut SendToBoard<'_>) -> T,
     ) -> Result<T> {
         let now = self.now();
         let mut out = Out {
@@ -82,7 +80,7 @@ impl Client {
     /// Calls into the protocol's state machine, and encrypts what that sends.
     pub(super) fn drive<T>(
         &mut self,
-        act: impl FnOnce(&mut Protocol<ClusterKey>, Micros, &mut Send<'_>) -> T,
+        act: impl FnOnce(&mut Protocol<ClusterKey>, Micros, &mut SendToBoard<'_>) -> T,
     ) -> Result<T> {
         self.with_channel(|channel, protocol, now, send| {
             channel.drive(protocol, now, send, |protocol, send| {

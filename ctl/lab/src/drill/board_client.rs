@@ -1,14 +1,12 @@
 //! The protocol's client for one board, with its encryption.
 
 use cluster_proto::client::{Client, Question, Reply};
-use cluster_proto::encryption::Channel;
+use cluster_proto::encryption::{Channel, SendToBoard};
 use cluster_proto::ids::{BoardId, BoardSet, Micros};
 use cluster_proto::limits::MAX_FRAME;
 use cluster_proto::node::FrameKey;
 use cluster_proto::wire::auth::ClusterKey;
 use hearth_pack::secret;
-
-type Send<'a> = dyn FnMut(BoardId, &[u8]) + 'a;
 
 /// Asks one board one question at a time. Its methods are those of [`Client`].
 pub struct BoardClient {
@@ -25,8 +23,9 @@ impl BoardClient {
         Ok(Self { client, channel })
     }
 
-    pub fn ask(&mut self, now: Micros, question: Question, send: &mut Send<'_>) {
-        let ask = |client: &mut Client<_>, send: &mut Send<'_>| client.ask(now, question, send);
+    pub fn ask(&mut self, now: Micros, question: Question, send: &mut SendToBoard<'_>) {
+        let ask =
+            |client: &mut Client<_>, send: &mut SendToBoard<'_>| client.ask(now, question, send);
         self.channel.drive(&mut self.client, now, send, ask);
     }
 
@@ -35,8 +34,8 @@ impl BoardClient {
     }
 
     /// A question that stays unanswered is dropped. The viewer asks it again with its next look.
-    pub fn tick(&mut self, now: Micros, send: &mut Send<'_>) {
-        let tick = |client: &mut Client<_>, send: &mut Send<'_>| client.tick(now, send).ok();
+    pub fn tick(&mut self, now: Micros, send: &mut SendToBoard<'_>) {
+        let tick = |client: &mut Client<_>, send: &mut SendToBoard<'_>| client.tick(now, send).ok();
         self.channel.drive(&mut self.client, now, send, tick);
     }
 
@@ -45,7 +44,7 @@ impl BoardClient {
         now: Micros,
         datagram: &'a [u8],
         buffer: &'a mut [u8; MAX_FRAME],
-        send: &mut Send<'_>,
+        send: &mut SendToBoard<'_>,
     ) -> Option<Reply<'a>> {
         self.channel
             .receive(&mut self.client, now, datagram, buffer, send)
