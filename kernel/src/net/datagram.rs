@@ -147,6 +147,7 @@ pub fn read(frame: &[u8], local: LocalAddress, port: u16) -> Option<(Endpoint, &
 }
 
 /// Builds a datagram from this board's `port` and returns its frame. `fill` writes the payload and returns its length.
+#[inline]
 pub fn write(
     to: Destination,
     port: u16,
@@ -154,8 +155,19 @@ pub fn write(
     buffer: &mut FrameBuffer,
     fill: impl FnOnce(&mut [u8; MAX_BYTES]) -> usize,
 ) -> &[u8] {
-    let sums = checksums(port);
     let bytes = fill(buffer.payload());
+    add_headers(to, port, local, buffer, bytes)
+}
+
+/// Like [`write`], for a payload of `bytes` that is in `buffer` already. It stays there, and can be sent again.
+pub(super) fn add_headers(
+    to: Destination,
+    port: u16,
+    local: LocalAddress,
+    buffer: &mut FrameBuffer,
+    bytes: usize,
+) -> &[u8] {
+    let sums = checksums(port);
     let frame = &mut buffer.frame[..HEADER_BYTES + bytes];
     let headers = Some((to, port, local, bytes));
     if buffer.headers == headers && !sums.udp.tx() {

@@ -122,7 +122,7 @@ impl<N: NicDriver> ClusterLink<N> {
         }
     }
 
-    /// Queues the link's version of the datagram that [`datagram::write`] would build. The caller rings the doorbell.
+    /// Queues the link's version of the datagram that [`datagram::add_headers`] would build. The caller rings the doorbell.
     pub fn send(
         &self,
         route: LinkRoute,
@@ -130,7 +130,7 @@ impl<N: NicDriver> ClusterLink<N> {
         port: u16,
         local: LocalAddress,
         buffer: &mut FrameBuffer,
-        fill: impl FnOnce(&mut [u8; datagram::MAX_BYTES]) -> usize,
+        bytes: usize,
     ) {
         let (LinkRoute::Both(station) | LinkRoute::LinkOnly(station)) = route;
         let to = Endpoint {
@@ -146,12 +146,12 @@ impl<N: NicDriver> ClusterLink<N> {
             ..local
         };
         // The source port stays that of the guests' network, because the peer stores it for its replies.
-        self.nic.send_own(datagram::write(
+        self.nic.send_own(datagram::add_headers(
             Destination::One(to),
             port,
             local,
             buffer,
-            fill,
+            bytes,
         ));
     }
 }

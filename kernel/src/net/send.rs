@@ -48,20 +48,18 @@ impl<H: NetHost> FrameBatch for Batch<'_, H> {
             return;
         };
         let mut buffer = FrameBuffer::EMPTY;
-        let fill = |payload: &mut [u8; MAX_BYTES]| {
-            payload[..frame.len()].copy_from_slice(frame);
-            frame.len()
-        };
+        let length = frame.len();
+        buffer.payload()[..length].copy_from_slice(frame);
         if let Some(link) = &self.network.link
             && let Some(route) = link.route(to, frame)
         {
-            link.send(route, to, PORT, local, &mut buffer, fill);
+            link.send(route, to, PORT, local, &mut buffer, length);
             self.ring_later(LINK_DOORBELL);
             if let LinkRoute::LinkOnly(_) = route {
                 return;
             }
         }
-        self.send_by_switch(to, PORT, local, &mut buffer, fill);
+        self.send_by_switch(to, PORT, local, &mut buffer, length);
     }
 
     fn send_bulk(&self, to: Endpoint, key: &StreamKey, body: &Body<'_>, buffer: &mut FrameBuffer) {
@@ -72,7 +70,6 @@ impl<H: NetHost> FrameBatch for Batch<'_, H> {
         };
         // The frame stays in the buffer, also if it leaves on both networks.
         let length = frame.write(buffer.payload().first_chunk_mut().expect("a frame fits"));
-        let fill = |_: &mut [u8; MAX_BYTES]| length;
         let payload = match body {
             Body::Seen(_) | Body::Word(_) => Payload::Ack,
             _ => Payload::Data,
@@ -80,7 +77,14 @@ impl<H: NetHost> FrameBatch for Batch<'_, H> {
         if let Some((link, local)) = network.link.as_ref().zip(network.local)
             && let Some(route) = link.stream_route(to.address, payload)
         {
-            link.send(route, Destination::One(to), BULK_PORT, local, buffer, fill);
+            link.send(
+                route,
+                Destination::One(to),
+                BULK_PORT,
+                local,
+                buffer,
+                length,
+            );
             self.ring_later(LINK_DOORBELL);
             if let LinkRoute::LinkOnly(_) = route {
                 return;
@@ -88,7 +92,7 @@ impl<H: NetHost> FrameBatch for Batch<'_, H> {
         }
         let is_loopback = to.station == network.loopback.mac;
         if let Some(local) = network.local.or(is_loopback.then_some(network.loopback)) {
-            self.send_by_switch(Destination::One(to), BULK_PORT, local, buffer, fill);
+            self.send_by_switch(Destination::One(to), BULK_PORT, local, buffer, length);
         }
     }
 
@@ -175,14 +179,14 @@ impl<H: NetHost> Batch<'_, H> {
         port: u16,
         local: LocalAddress,
         buffer: &mut FrameBuffer,
-        fill: impl FnOnce(&mut [u8; MAX_BYTES]) -> usize,
+        length: usize,
     ) {
         let to = match to {
             Destination::One(peer) => self.resolve(local, peer).map(Destination::One),
             Destination::Everyone => Some(to),
         };
         let Some(to) = to else { return };
-        if let Ok(frame) = OwnFrame::new(datagram::write(to, port, local, buffer, fill)) {
+        if let Ok(frame) = OwnFrame::new(datagram::add_headers(to, port, local, buffer, length)) {
             self.network.switch.send_own(&frame, self);
         }
     }
