@@ -124,6 +124,14 @@ impl Machine {
             .unwrap_or(default)
     }
 
+    /// The parameter `key` as an Ethernet address of twelve hexadecimal digits.
+    pub fn mac(&self, key: &str) -> Option<[u8; 6]> {
+        match u64::from_str_radix(self.text(key)?, 16).ok()?.to_be_bytes() {
+            [0, 0, mac @ ..] => Some(mac),
+            _ => None,
+        }
+    }
+
     /// Whether the guest runs directly on QEMU.
     pub fn is_bare(&self) -> bool {
         self.number("bare", 0) != 0

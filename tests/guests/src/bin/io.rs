@@ -54,7 +54,7 @@ fn main(machine: &'static Machine) {
         disk: virtio::devices(machine, DeviceType::Block)
             .next()
             .and_then(|(_, device)| Disk::open(device)),
-        peer: machine.text("peer").and_then(address).unwrap_or([0xff; 6]),
+        peer: machine.mac("peer").unwrap_or([0xff; 6]),
         rounds: machine.number("rounds", 4096).max(1),
         frames: machine.number("frames", 16_384).max(1) as u32,
         blocks: machine.number("blocks", 4096).max(1),
@@ -86,15 +86,6 @@ fn main(machine: &'static Machine) {
         println!("IO done {} {count}", char::from(order));
     }
     report::conclude("io");
-}
-
-/// Twelve hexadecimal digits.
-fn address(text: &str) -> Option<Mac> {
-    let value = u64::from_str_radix(text, 16).ok()?;
-    let [0, 0, mac @ ..] = value.to_be_bytes() else {
-        return None;
-    };
-    Some(mac)
 }
 
 /// Whether there is still time.
