@@ -245,7 +245,7 @@ pub struct Package {
 }
 
 impl Package {
-    /// Of these guests.
+    /// Of these guests. With `HEARTH_ENCRYPT` in the environment it is [`encrypted`](Self::encrypted).
     pub fn of(guests: impl IntoIterator<Item = Guest>) -> Self {
         Self {
             guests: guests.into_iter().collect(),
@@ -255,7 +255,7 @@ impl Package {
             linked: false,
             escape: None,
             timeout: None,
-            encrypted: false,
+            encrypted: std::env::var_os("HEARTH_ENCRYPT").is_some(),
             lab: String::new(),
         }
     }

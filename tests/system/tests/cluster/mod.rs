@@ -4,6 +4,7 @@ mod apply;
 mod balance;
 mod dates;
 mod drills;
+mod encryption;
 mod load;
 mod operate;
 mod power;
