@@ -42,6 +42,8 @@ const EXAMPLE_WITNESS: &str = "[[witness]]";
 const EXAMPLE_GUEST: &str = "[[guest]]";
 const EXAMPLE_BACKUP: &str = "[backup]";
 const EXAMPLE_LAB: &str = "[lab]";
+const SYNTAX_HELP: &str = "this is not TOML as toml.io describes it; look for a quote, bracket or = that is missing \
+                           (a value with a unit needs quotes: \"2G\")";
 
 /// Reads and checks `source`, for the board called `board` or the only one.
 ///
@@ -284,8 +286,16 @@ fn parse(source: &Source) -> Result<DeTable<'_>, Vec<Problem>> {
     if !syntax.is_empty() {
         // What follows from half a text would only confuse.
         let problem = |error: toml::de::Error| {
-            let help = "this is not TOML as toml.io describes it; look for a quote, bracket or = that is missing (a value with a unit needs quotes: \"2G\")";
-            Problem::at(error.span().unwrap_or(0..0), error.message(), help)
+            let span = error.span().unwrap_or(0..0);
+            let word = source.text.get(span.clone()).unwrap_or_default();
+            match word.to_ascii_lowercase().as_str() {
+                "yes" | "on" | "true" | "no" | "off" | "false" => Problem::at(
+                    span,
+                    format!("`{word}` is not a TOML value"),
+                    "write true or false, in lower case and without quotes",
+                ),
+                _ => Problem::at(span, error.message(), SYNTAX_HELP),
+            }
         };
         let mut problems: Vec<_> = syntax.into_iter().map(problem).collect();
         // One slip makes several errors; the first of each line is the one to read.

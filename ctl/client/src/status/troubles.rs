@@ -179,8 +179,12 @@ fn board_troubles(board: &BoardStatus, status: &ClusterStatus) -> Vec<Trouble> {
             .push(TroubleId::BoardJoining.with(format!("{name} is there and has not joined yet")));
     }
     if board.leaseless_ms > 0 && !board.witness && status.founded {
+        let effect = match board.guests.is_empty() {
+            true => "it can run no guest",
+            false => "its guests are paused",
+        };
         troubles.push(TroubleId::NoLease.with(format!(
-            "{name} has had no lease for {} ms: its guests are paused",
+            "{name} has had no lease for {} ms: {effect}",
             board.leaseless_ms
         )));
     }

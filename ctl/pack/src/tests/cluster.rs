@@ -341,3 +341,11 @@ fn a_link_joins_boards_that_have_one() {
     let twice = with(&["alpha", "alpha", "beta"]);
     assert!(pack(&folder, &twice, Some("alpha")).is_err());
 }
+
+#[test]
+fn another_word_for_true_is_not_taken_for_a_missing_quote() {
+    for word in ["yes", "Off", "True"] {
+        let found = mistakes(&format!("[cluster]\nname = 'home'\nencrypt = {word}\n"));
+        assert_eq!(found, [(Some(3), format!("`{word}` is not a TOML value"))]);
+    }
+}
