@@ -17,6 +17,9 @@ use super::{Frame, HEAD, Layers, MTU, Mac, Network, Offload, Rest, Transport};
 
 /// The longest coalesced frame. Its packet's length fits an IP header.
 pub const MAX_COALESCED: usize = 64 << 10;
+/// How many frames pass unexamined after a segment was held in vain. Where many connections take turns on the wire,
+/// holding each segment would cost a third more than it does to deliver it.
+pub const BACKOFF_FRAMES: usize = 64;
 /// The lengths of headers without options.
 const IPV4_HEADER: usize = 20;
 const IPV6_HEADER: usize = 40;
@@ -55,6 +58,8 @@ pub struct Coalescer {
     /// The run's first frame, followed by the payloads of the others.
     bytes: Box<[u8]>,
     run: Option<Run>,
+    /// What is left of [`BACKOFF_FRAMES`]. No run is held meanwhile.
+    frames_to_skip: usize,
 }
 
 /// The segments that are held.
@@ -72,6 +77,7 @@ impl Default for Coalescer {
         Self {
             bytes: vec![0; MAX_COALESCED].into_boxed_slice(),
             run: None,
+            frames_to_skip: 0,
         }
     }
 }
@@ -81,6 +87,10 @@ impl Coalescer {
     /// caller passes `frame` on itself.
     #[inline(always)]
     pub fn absorb(&mut self, frame: &[u8], receiver: &dyn Receiver) -> bool {
+        if self.frames_to_skip > 0 {
+            self.frames_to_skip -= 1;
+            return false;
+        }
         match Segment::parse(frame) {
             Some(segment) => self.absorb_segment(segment, frame, receiver),
             None => {
@@ -116,8 +126,11 @@ impl Coalescer {
             }
             return true;
         }
+        if self.run.as_ref().is_some_and(|run| run.segments == 1) {
+            self.frames_to_skip = BACKOFF_FRAMES;
+        }
         self.flush(receiver);
-        !segment.is_pushed && self.start_run(segment, frame, receiver)
+        self.frames_to_skip == 0 && !segment.is_pushed && self.start_run(segment, frame, receiver)
     }
 
     fn start_run(&mut self, first: Segment, frame: &[u8], receiver: &dyn Receiver) -> bool {
