@@ -47,6 +47,7 @@ pub fn counted() -> Measured {
     let [quiet, busy] = [24, 320].map(stops);
     // Stops for the guest's console lie between the others, and have fewer pages.
     let stop = |it: &Spent, pages: f64| it.still_us / it.checkpoints.min(it.pages / pages);
+    let sealed = sealed_rates();
     let mut board = debian("bench-protect-debian", |it| it);
     let [plain, protected] = [false, true].map(|is_protected| served(&mut board, is_protected));
     board.power_off();
@@ -73,7 +74,7 @@ pub fn counted() -> Measured {
                 protected.round_trip_us - plain.round_trip_us,
             ),
             ("redis_ratio", ratio(0)),
-            ("redis_sealed_ratio", worse(sealed_rates(), plain.rates[0])),
+            ("redis_sealed_ratio", worse(sealed, plain.rates[0])),
         ],
         extra: vec![("redis_ratio_200", format!("{:.3}", ratio(1)))],
     }
