@@ -4,7 +4,8 @@
 //! segmenting the result gives the same segments again, except for IPv4 IDs, which mean nothing in a packet that must
 //! not be fragmented (RFC 6864, section 4.1). A guest may therefore route or bridge them.
 //!
-//! Only one run of segments is held, and any other frame ends it, so frames keep their order.
+//! Only one run of segments is held, and any other frame ends it, so frames keep their order. Holding a segment in vain
+//! adds a third to its cost. A run therefore starts only at the second of two segments with the same ports.
 
 use alloc::boxed::Box;
 use alloc::vec;
@@ -17,9 +18,6 @@ use super::{Frame, HEAD, Layers, MTU, Mac, Network, Offload, Rest, Transport};
 
 /// The longest coalesced frame. Its packet's length fits an IP header.
 pub const MAX_COALESCED: usize = 64 << 10;
-/// How many frames pass unexamined after a segment was held in vain. Where many connections take turns on the wire,
-/// holding each segment would cost a third more than it does to deliver it.
-pub const BACKOFF_FRAMES: usize = 64;
 /// The lengths of headers without options.
 const IPV4_HEADER: usize = 20;
 const IPV6_HEADER: usize = 40;
@@ -58,8 +56,8 @@ pub struct Coalescer {
     /// The run's first frame, followed by the payloads of the others.
     bytes: Box<[u8]>,
     run: Option<Run>,
-    /// What is left of [`BACKOFF_FRAMES`]. No run is held meanwhile.
-    frames_to_skip: usize,
+    /// The ports of the latest TCP segment.
+    last_ports: [u8; 4],
 }
 
 /// The segments that are held.
@@ -77,7 +75,7 @@ impl Default for Coalescer {
         Self {
             bytes: vec![0; MAX_COALESCED].into_boxed_slice(),
             run: None,
-            frames_to_skip: 0,
+            last_ports: [0; 4],
         }
     }
 }
@@ -87,17 +85,13 @@ impl Coalescer {
     /// caller passes `frame` on itself.
     #[inline(always)]
     pub fn absorb(&mut self, frame: &[u8], receiver: &dyn Receiver) -> bool {
-        if self.frames_to_skip > 0 {
-            self.frames_to_skip -= 1;
-            return false;
+        if let Some(ports) = tcp_ports(frame)
+            && core::mem::replace(&mut self.last_ports, ports) == ports
+        {
+            return self.absorb_segment(frame, receiver);
         }
-        match Segment::parse(frame) {
-            Some(segment) => self.absorb_segment(segment, frame, receiver),
-            None => {
-                self.flush(receiver);
-                false
-            }
-        }
+        self.flush(receiver);
+        false
     }
 
     /// Delivers the run, if there is one.
@@ -109,7 +103,11 @@ impl Coalescer {
     }
 
     #[inline(never)]
-    fn absorb_segment(&mut self, segment: Segment, frame: &[u8], receiver: &dyn Receiver) -> bool {
+    fn absorb_segment(&mut self, frame: &[u8], receiver: &dyn Receiver) -> bool {
+        let Some(segment) = Segment::parse(frame) else {
+            self.flush(receiver);
+            return false;
+        };
         if let Some(run) = &mut self.run
             && run.is_continued_by(&self.bytes, segment, frame)
         {
@@ -126,11 +124,8 @@ impl Coalescer {
             }
             return true;
         }
-        if self.run.as_ref().is_some_and(|run| run.segments == 1) {
-            self.frames_to_skip = BACKOFF_FRAMES;
-        }
         self.flush(receiver);
-        self.frames_to_skip == 0 && !segment.is_pushed && self.start_run(segment, frame, receiver)
+        !segment.is_pushed && self.start_run(segment, frame, receiver)
     }
 
     fn start_run(&mut self, first: Segment, frame: &[u8], receiver: &dyn Receiver) -> bool {
@@ -177,6 +172,30 @@ impl Run {
     }
 }
 
+/// The offset of the IP header, behind at most one VLAN tag.
+#[inline(always)]
+fn network_offset(frame: &[u8]) -> usize {
+    match frame.first_chunk::<ETHERNET>() {
+        Some([.., 0x81, 0]) => ETHERNET + TAG,
+        _ => ETHERNET,
+    }
+}
+
+/// The ports of a frame that looks like TCP at a glance. This runs for every frame, and [`Segment::parse`] decides.
+#[inline(always)]
+fn tcp_ports(frame: &[u8]) -> Option<[u8; 4]> {
+    let packet = frame
+        .get(network_offset(frame)..)?
+        .first_chunk::<{ IPV6_HEADER + 4 }>()?;
+    match packet {
+        [0x45, _, _, _, _, _, _, _, _, PROTOCOL_TCP, ..] => {
+            packet[IPV4_HEADER..].first_chunk().copied()
+        }
+        [0x60..=0x6f, _, _, _, _, _, PROTOCOL_TCP, ..] => packet.last_chunk().copied(),
+        _ => None,
+    }
+}
+
 /// The layout of a frame that may be coalesced: unfragmentable TCP with a payload, behind at most one VLAN tag, without
 /// IP options, padding or unusual flags.
 #[derive(Clone, Copy)]
@@ -194,10 +213,7 @@ struct Segment {
 impl Segment {
     #[inline(always)]
     fn parse(frame: &[u8]) -> Option<Self> {
-        let network_at = match frame.first_chunk::<ETHERNET>()? {
-            [.., 0x81, 0] => ETHERNET + TAG,
-            _ => ETHERNET,
-        };
+        let network_at = network_offset(frame);
         let word = |high, low| usize::from(u16::from_be_bytes([high, low]));
         // The Ethernet type and the start of the IP header.
         #[rustfmt::skip]

@@ -1,7 +1,7 @@
 use core::cell::RefCell;
 
 use super::*;
-use crate::frame::coalesce::{BACKOFF_FRAMES, Coalescer, MAX_COALESCED, Receiver};
+use crate::frame::coalesce::{Coalescer, MAX_COALESCED, Receiver};
 
 const ACK: u8 = 0x10;
 const PSH: u8 = 0x08;
@@ -73,6 +73,10 @@ fn runs(wire: &[Vec<u8>], max_segments: usize) -> Vec<usize> {
         frames: RefCell::default(),
     };
     let mut coalescer = Coalescer::default();
+    // The connection is the latest one already.
+    coalescer.absorb(&wire[0], &recorder);
+    coalescer.flush(&recorder);
+    recorder.frames.take();
     for frame in wire {
         if !coalescer.absorb(frame, &recorder) {
             recorder.frames.borrow_mut().push(vec![frame.clone()]);
@@ -166,14 +170,12 @@ fn a_damaged_segment_reaches_the_guest_as_it_came() {
 }
 
 #[test]
-fn it_backs_off_for_a_while_when_connections_take_turns() {
-    let other = segments(&bulk(true, 100), 100);
-    let wire = [other, segments(&bulk(false, 10_000), 100)].concat();
-    let alone = 2 + BACKOFF_FRAMES;
-    assert_eq!(
-        runs(&wire, 64),
-        [vec![1; alone], vec![wire.len() - alone]].concat()
-    );
+fn the_first_segment_after_another_connections_is_not_held() {
+    let mut wire = segments(&bulk(false, 600), 100);
+    let mut other = wire[0].clone();
+    other[34] ^= 1;
+    wire.insert(2, other);
+    assert_eq!(runs(&wire, 64), [2, 1, 1, 3]);
 }
 
 #[test]
