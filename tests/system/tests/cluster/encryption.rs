@@ -1,11 +1,15 @@
 //! Encryption on boards that lack what it needs. The drills `eavesdropper` and `release-encrypt` cover the rest.
 
 use std::fs;
+use std::time::Duration;
 
 use hearth_client::ids::{EncryptionId, TroubleId};
 use hearth_client::status::ClusterStatus;
 use system::cluster::BOARDS;
-use system::{Cluster, Guest, Package, paths, seconds};
+use system::{Cluster, Guest, Package, paths};
+
+/// The boards have heard one another by then.
+const KNOWN: Duration = Duration::from_secs(30);
 
 #[test]
 fn a_board_without_random_numbers_is_named_and_answers_no_tool() {
@@ -30,7 +34,7 @@ fn a_board_without_random_numbers_is_named_and_answers_no_tool() {
     ];
     let is_known = || status().boards.iter().map(|it| it.encryption).eq(expected);
     assert!(
-        cluster.until(seconds(30), is_known),
+        cluster.until(KNOWN, is_known),
         "{}",
         cluster.good(&["status"])
     );

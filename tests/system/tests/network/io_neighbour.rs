@@ -1,7 +1,9 @@
 //! What a guest does to its own devices, its neighbours' clients do not feel.
 
+use std::time::Duration;
+
 use system::campaign::some;
-use system::{Board, Guest, Lab, Machine, Package, campaign, saw, seconds, seed};
+use system::{Board, Guest, Lab, Machine, Package, campaign, saw, seed};
 
 /// Turns of the neighbour that are watched, of each kind: in a sample, and in the whole campaign.
 const ROUNDS: (usize, usize) = (2, 6);
@@ -10,6 +12,8 @@ const TURN_MS: u64 = 3000;
 const COUNTED_TURN_MS: u64 = 40;
 /// The most that the neighbour's devices may add to the median round trip. A microsecond is a thousand instructions.
 const MAX_ADDED_US: u64 = 500;
+/// Whatever a counted board is to say comes within this.
+const LIMIT: Duration = Duration::from_secs(120);
 /// Where the guest is that clients want.
 const WEB: &str = "10.7.0.11";
 const ECHO_MAC: &str = "02:00:00:00:00:11";
@@ -42,7 +46,7 @@ fn assert_has_not_ended(log: &str) {
 /// The round trips of `pinger` up to the line with `end`, in microseconds. None may be lost.
 fn round_trips(board: &mut Board, end: &str) -> Vec<u64> {
     let mut all = Vec::new();
-    while let (0, line) = board.expect_any(&["PING ", end], seconds(120)) {
+    while let (0, line) = board.expect_any(&["PING ", end], LIMIT) {
         let (_, time) = line.split_once("PING ").expect("just found");
         all.push(time.trim().parse().expect("an answer"));
     }
@@ -65,7 +69,7 @@ fn a_neighbour_that_does_its_worst_does_not_keep_clients_waiting() {
         let package = Package::of([echo, pinger, neighbour.clone()]);
         let mut board = Board::boot(&test, Machine::virt(1).counted(), &package);
         // All guests have booted by the neighbour's second turn.
-        board.expect("CALM 2", seconds(120));
+        board.expect("CALM 2", LIMIT);
         let (mut usual, mut disturbed) = (Vec::new(), Vec::new());
         for _ in 0..campaign(ROUNDS.0, ROUNDS.1) {
             usual.extend(round_trips(&mut board, "WORST "));
