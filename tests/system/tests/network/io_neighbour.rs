@@ -10,8 +10,8 @@ const ROUNDS: (usize, usize) = (2, 6);
 /// A turn's length in milliseconds: in a lab, and on a board that counts instructions.
 const TURN_MS: u64 = 3000;
 const COUNTED_TURN_MS: u64 = 40;
-/// The most that the neighbour's devices may add to the median round trip. A microsecond is a thousand instructions.
-const MAX_ADDED_US: u64 = 500;
+/// The most that the neighbour's devices may add to nine in ten round trips. A microsecond is a thousand instructions.
+const MAX_ADDED_US: u64 = 100;
 /// Whatever a counted board is to say comes within this.
 const LIMIT: Duration = Duration::from_secs(120);
 /// Where the guest is that clients want.
@@ -53,9 +53,9 @@ fn round_trips(board: &mut Board, end: &str) -> Vec<u64> {
     all
 }
 
-fn median(mut of: Vec<u64>) -> u64 {
+fn ninetieth_percentile(mut of: Vec<u64>) -> u64 {
     of.sort_unstable();
-    of[of.len() / 2]
+    of[of.len() * 9 / 10]
 }
 
 /// All three guests share one core, so each round trip waits for whatever EL2 is doing for the neighbour.
@@ -76,10 +76,10 @@ fn a_neighbour_that_does_its_worst_does_not_keep_clients_waiting() {
             disturbed.extend(round_trips(&mut board, "CALM "));
         }
         assert_has_not_ended(board.text());
-        let (usual, disturbed) = (median(usual), median(disturbed));
+        let [usual, disturbed] = [usual, disturbed].map(ninetieth_percentile);
         saw!(
             &test,
-            "an answer takes {disturbed} us while the neighbour does its worst, {usual} us while it computes"
+            "nine in ten answers take {disturbed} us while the neighbour does its worst, {usual} us while it computes"
         );
         assert!(
             disturbed <= usual + MAX_ADDED_US,
