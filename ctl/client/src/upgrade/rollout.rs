@@ -236,21 +236,20 @@ impl Rollout<'_> {
         timeout: Option<Duration>,
         pending: impl Fn(&ClusterView) -> Vec<String>,
     ) -> Result<Waited> {
-        wait_for(
-            self.client,
-            timeout,
-            &mut |client: &mut Client| match client.view() {
+        wait_for(self.client, timeout, &mut |client: &mut Client| {
+            // During a key change, boards stop accepting the former key once the last one has the new key.
+            let view = client.view().or_else(|error| {
+                client.reconnect().map_err(|_| error)?;
+                client.view()
+            });
+            match view {
                 Ok(view) => {
                     self.claim.renew(client)?;
                     Ok(pending(&view))
                 }
-                Err(error) => {
-                    // During a key change, boards stop accepting the former key once the last one has the new key.
-                    let _ = client.reconnect();
-                    Ok(vec![error.message])
-                }
-            },
-        )
+                Err(error) => Ok(vec![error.message]),
+            }
+        })
     }
 }
 
