@@ -122,7 +122,7 @@ impl<N: NicDriver> ClusterLink<N> {
         }
     }
 
-    /// Queues the link's version of the datagram that [`datagram::add_headers`] would build. The caller rings the doorbell.
+    /// Queues the datagram whose `bytes` of payload are in `buffer` on the link. The caller rings the doorbell.
     pub fn send(
         &self,
         route: LinkRoute,

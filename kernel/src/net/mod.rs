@@ -15,8 +15,8 @@
 //! **Cores.** A guest's frames are forwarded by the core whose vCPU notified the device. Frames from the wire are
 //! received by the housekeeping core, which takes the NICs' interrupts.
 //!
-//! **Lock order.** First a guest NIC's transmit half, a physical NIC's receive half, or the station. Then the balancer.
-//! Then one of: a guest NIC's receive half, an uplink, the link's peers, an inbox, the ARP cache.
+//! **Lock order.** First a guest NIC's transmit half, a physical NIC's receive half and the coalescer, or the station.
+//! Then the balancer. Then one of: a guest NIC's receive half, an uplink, the link's peers, an inbox, the ARP cache.
 
 pub mod addresses;
 mod batch;

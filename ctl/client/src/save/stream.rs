@@ -237,7 +237,8 @@ fn refusal_error(refusal: SaveRefusal, guest: &str, board: &str) -> Error {
         SaveRefusal::NoRoom => (
             Code::NoSpace,
             format!(
-                "{board} has no memory left for its dirty log, or its disk is too slow to pause it: see `hearth board log {board}`"
+                "{board} has no memory left for its dirty log, or its disk is too slow to pause it: \
+                 see `hearth board log {board}`"
             ),
         ),
         SaveRefusal::TooFast => (
