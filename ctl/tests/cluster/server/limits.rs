@@ -178,7 +178,9 @@ fn a_connection_too_many_is_told_so() {
     let mut idle = Vec::new();
     // Idle connections time out, so they are topped up until the limit is seen.
     let refusal = eventually("a refusal", || {
-        idle.extend((0..64).map(|_| TcpStream::connect(&site.address).unwrap()));
+        // Only 64 refused connections are answered at a time, so those beyond the limit must leave room for this one.
+        let more = if idle.len() < 512 { 64 } else { 8 };
+        idle.extend((0..more).map(|_| TcpStream::connect(&site.address).unwrap()));
         Some(site.admin().send("GET /session", &[], b"")).filter(|it| it.status != 200)
     });
     refusal.refused(429, "too many connections");
