@@ -254,8 +254,8 @@ fn an_exhausted_counter_sends_nothing() {
 }
 
 /// Gives the first board a session with a tool, and then lets 100 other tools come, with `stream` before each. Returns
-/// whether the first tool still has its slot.
-fn outlasts_other_tools(stream: impl Fn(&Keyring)) -> bool {
+/// whether frames of a stream to the first tool still leave. They must never do so in the clear.
+fn outlasts_other_tools(stream: impl Fn(&Keyring, &StreamKey)) -> bool {
     let pair = Pair::connected();
     let keyring = &pair.keyrings[0];
     let tool = |run: u64| Peer {
@@ -270,27 +270,28 @@ fn outlasts_other_tools(stream: impl Fn(&Keyring)) -> bool {
         origin: Origin::default(),
     };
     keyring.install(slot, 1, keys, None);
+    let key = stream_key(Era::BLANK).to(keyring.tool_at([10, 7, 0, 9], 1));
     for run in 2..102 {
-        stream(keyring);
+        stream(keyring, &key);
         keyring.note(tool(run), ([10, 7, 0, 9], 2));
     }
-    keyring.knows(&tool(1))
+    let frame = keyring.prepare_stream(&key, &CHUNK_BODY);
+    frame.inspect(|it| assert!(it.is_sealed())).is_some()
 }
 
 #[test]
 fn a_tool_that_only_streams_keeps_its_keys_while_others_come_and_go() {
-    assert!(!outlasts_other_tools(|_| ()));
-    assert!(outlasts_other_tools(|keyring| {
-        let key = stream_key(Era::BLANK).to(keyring.tool_at([10, 7, 0, 9], 1));
+    assert!(!outlasts_other_tools(|_, _| ()));
+    assert!(outlasts_other_tools(|keyring, key| {
         assert!(
             keyring
-                .prepare_stream(&key, &CHUNK_BODY)
+                .prepare_stream(key, &CHUNK_BODY)
                 .unwrap()
                 .is_sealed()
         );
     }));
     let receive = |outcome: fn() -> _| {
-        move |keyring: &Keyring| {
+        move |keyring: &Keyring, _: &StreamKey| {
             _ = keyring.open(Party::Operator(200), (1, 0), &mut |_, _| outcome())
         }
     };

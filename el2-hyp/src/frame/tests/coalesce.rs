@@ -156,12 +156,18 @@ fn a_run_ends_where_segmentation_could_not_restore_it() {
 fn a_damaged_segment_reaches_the_guest_as_it_came() {
     for v6 in [false, true] {
         let wire = segments(&bulk(v6, 400), 100);
-        for (segment, expected) in [(0, &[1][..]), (1, &[1, 1]), (3, &[3, 1])] {
+        // Damage that hides a segment's ports leaves the next one alone as well.
+        let cases: [(usize, &[&[usize]]); 3] = [
+            (0, &[&[1, 3], &[1, 1, 2]]),
+            (1, &[&[1, 1, 2], &[1, 1, 1, 1]]),
+            (3, &[&[3, 1]]),
+        ];
+        for (segment, expected) in cases {
             for at in 0..wire[segment].len() {
                 let mut wire = wire.clone();
                 wire[segment][at] ^= 0x04;
                 assert!(
-                    runs(&wire, 64).starts_with(expected),
+                    expected.contains(&&runs(&wire, 64)[..]),
                     "byte {at} of {segment}"
                 );
             }
