@@ -27,6 +27,9 @@ pub const VOLUMES: usize = 1_024;
 pub const BASE_VOLUMES: usize = 128;
 /// Volumes of removed members that the cluster state remembers, so that boards delete them.
 pub const DISCARDED_VOLUMES: usize = 256;
+/// Guests and services whose placement generation the cluster state remembers. At least half of them have departed when
+/// the table is full.
+pub const SITE_PLACEMENTS: usize = 2 * (GUESTS + SERVICES);
 /// Images for each guest: a kernel or firmware, an initial RAM disk or cloud-init's seed, and one for each disk.
 pub const IMAGES_PER_GUEST: usize = 2 + MAX_DISKS;
 /// Different images of a cluster.

@@ -18,6 +18,7 @@ mod scene;
 mod services;
 mod shares;
 mod shutdown;
+mod site_placements;
 mod size;
 mod updates;
 mod vectors;

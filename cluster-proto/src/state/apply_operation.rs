@@ -19,6 +19,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         // A release that does not know this operation would diverge from here on, so it is shut out.
         self.terms.version = self.terms.version.max(operation.version());
         let result = match operation {
+            _ if self.would_start_held_guest(operation) => Err(Denied::Held),
             Operation::CreateGuest { spec } => self.add_guest(spec, &MachineOptions::KERNEL),
             Operation::CreateMachine { spec, machine } => self.add_guest(spec, machine),
             Operation::SetPowerOffAction { guest, action } => {
@@ -38,6 +39,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 wake_after_s,
             } => self.shut_down_cluster(*force_after_s, *wake_after_s),
             Operation::CancelClusterShutdown {} => self.cancel_cluster_shutdown(),
+            Operation::RecordPlacement { placement } => self.placements.record(placement),
             Operation::Migrate { .. } | Operation::Restore { .. } if self.is_shutting_down() => {
                 Err(Denied::ShuttingDown)
             }

@@ -45,6 +45,7 @@ mod restore;
 mod services;
 pub mod settings;
 mod shutdown;
+mod site_placements;
 pub mod size;
 pub(crate) mod start_order;
 pub mod timestamps;
@@ -71,6 +72,7 @@ use options::GuestOptions;
 use records::{Board, CompletedRequest, Digest, Guest, Phase, RequestId};
 use services::Service;
 use settings::{ClusterSettings, GuestExtensions};
+use site_placements::SitePlacements;
 use timestamps::LogTimestamp;
 
 /// A slot in the table of guests. The epoch outlives the guest, so a reused slot never repeats one.
@@ -134,6 +136,8 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     pub configuration: Option<Digest>,
     /// The shutdown of the whole cluster, until a board has booted again.
     pub cluster_shutdown: Option<ClusterShutdown>,
+    /// The newest orders of a controller that places guests among clusters.
+    pub placements: SitePlacements,
     /// A deliberate fault for tests of replicated volumes. It is not replicated.
     pub fault: Fault,
 }
@@ -233,6 +237,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 extra_guest_slots: 0,
                 configuration: None,
                 cluster_shutdown: None,
+                placements: SitePlacements::new(),
                 fault: Fault::NONE,
             }
         }
@@ -267,6 +272,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.extra_guest_slots = 0;
         self.configuration = None;
         self.cluster_shutdown = None;
+        self.placements.records.clear();
+        self.placements.floor = 0;
     }
 
     /// The board `board`, if there is one.
@@ -384,6 +391,7 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
             extra_guest_slots,
             configuration,
             cluster_shutdown,
+            placements,
             fault,
         } = source;
         (self.index, self.term, self.disarmed) = (*index, *term, *disarmed);
@@ -407,6 +415,8 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
         self.terms.clone_from(terms);
         self.announcements.clone_from(announcements);
         self.discarded.clone_from(discarded);
+        self.placements.records.clone_from(&placements.records);
+        self.placements.floor = placements.floor;
     }
 }
 

@@ -11,6 +11,7 @@ use super::records::{Digest, GuestSpec, Name, Volume, VolumeKind, Wanted};
 use super::replica_rules::{ReplicaObstacle, ReplicaRules};
 use super::services::ServiceSpec;
 use super::settings::{CapLimits, DeviceSpec};
+use super::site_placements::SitePlacement;
 use super::volume_options::VolumeOptionList;
 use crate::ids::{BoardId, BoardSet, GroupId, GuestId, GuestSet, MigrationId, ServiceId, VolumeId};
 use crate::values::devices::MAX_DISKS;
@@ -380,6 +381,11 @@ tagged! {
         },
         /// Cancels that while guests are still shutting down.
         49 => CancelClusterShutdown {},
+        /// Records the order of a controller that places guests among clusters, unless a later one is known.
+        50 => RecordPlacement {
+            /// The order.
+            placement: SitePlacement,
+        },
     }
 }
 
@@ -449,7 +455,8 @@ impl Operation {
             | Self::KeepConfiguration { .. }
             | Self::StartAfter { .. }
             | Self::ShutDownCluster { .. }
-            | Self::CancelClusterShutdown {} => SERVICES_SINCE,
+            | Self::CancelClusterShutdown {}
+            | Self::RecordPlacement { .. } => SERVICES_SINCE,
             _ => VERSION,
         }
     }

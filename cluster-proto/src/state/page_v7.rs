@@ -9,7 +9,7 @@ use super::options::GuestOptions;
 use super::services::{Backends, Service};
 use super::volume_options::VolumeOptions;
 use crate::ids::BoardSet;
-use crate::limits::{DISCARDED_VOLUMES, GROUPS, SERVICES};
+use crate::limits::{DISCARDED_VOLUMES, GROUPS, SERVICES, SITE_PLACEMENTS};
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
 
 /// Beyond all items of version 6, so that the numbers do not depend on the capacity for guests.
@@ -25,8 +25,12 @@ const CONFIGURATION: usize = EXTRA_GUEST_SLOTS + 1;
 const CLUSTER_SHUTDOWN: usize = CONFIGURATION + 1;
 const FIRST_DISCARDED: usize = CLUSTER_SHUTDOWN + 1;
 /// Discarded volumes in one item.
-const DISCARDED_RUN: usize = 64;
-pub(super) const FIRST_OPTIONS: usize = FIRST_DISCARDED + DISCARDED_VOLUMES.div_ceil(DISCARDED_RUN);
+pub(super) const DISCARDED_RUN: usize = 64;
+const PLACEMENT_FLOOR: usize = FIRST_DISCARDED + DISCARDED_VOLUMES.div_ceil(DISCARDED_RUN);
+const FIRST_PLACEMENT: usize = PLACEMENT_FLOOR + 1;
+/// Site placements in one item.
+pub(super) const PLACEMENT_RUN: usize = 16;
+pub(super) const FIRST_OPTIONS: usize = FIRST_PLACEMENT + SITE_PLACEMENTS.div_ceil(PLACEMENT_RUN);
 
 fn put_some<T: Wire>(value: Option<&T>, to: &mut Writer<'_>) -> Result<(), Full> {
     value.map_or(Ok(()), |value| value.put(to))
@@ -54,12 +58,18 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             EXTRA_GUEST_SLOTS => put_unless(Some(&self.extra_guest_slots), &0, to),
             CONFIGURATION => put_some(self.configuration.as_ref(), to),
             CLUSTER_SHUTDOWN => put_some(self.cluster_shutdown.as_ref(), to),
-            FIRST_DISCARDED..FIRST_OPTIONS => {
+            FIRST_DISCARDED..PLACEMENT_FLOOR => {
                 let rest = self
                     .discarded
                     .iter()
                     .skip((item - FIRST_DISCARDED) * DISCARDED_RUN);
                 rest.take(DISCARDED_RUN).try_for_each(|hash| hash.put(to))
+            }
+            PLACEMENT_FLOOR => put_unless(Some(&self.placements.floor), &0, to),
+            FIRST_PLACEMENT..FIRST_OPTIONS => {
+                let mut runs = self.placements.records.chunks(PLACEMENT_RUN);
+                let run = runs.nth(item - FIRST_PLACEMENT).unwrap_or_default();
+                run.iter().try_for_each(|placement| placement.put(to))
             }
             FIRST_OPTIONS.. => put_unless(
                 self.options.get(item - FIRST_OPTIONS),
@@ -101,9 +111,16 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             }
             CONFIGURATION => self.configuration = Some(Wire::get(from)?),
             CLUSTER_SHUTDOWN => self.cluster_shutdown = Some(Wire::get(from)?),
-            FIRST_DISCARDED..FIRST_OPTIONS => {
+            FIRST_DISCARDED..PLACEMENT_FLOOR => {
                 while from.left() > 0 {
                     self.discarded.push(Wire::get(from)?);
+                }
+            }
+            PLACEMENT_FLOOR => self.placements.floor = Wire::get(from)?,
+            FIRST_PLACEMENT..FIRST_OPTIONS => {
+                while from.left() > 0 {
+                    let pushed = self.placements.records.push(Wire::get(from)?);
+                    pushed.map_err(|_| Malformed::Range)?;
                 }
             }
             FIRST_OPTIONS.. => {

@@ -429,6 +429,10 @@ choice! {
         NoMemory = 22,
         /// The whole cluster is shutting down.
         ShuttingDown = 23,
+        /// A later placement generation has been recorded.
+        Superseded = 24,
+        /// The guest is moving between sites, and may be running at the other.
+        Held = 25,
     }
 }
 

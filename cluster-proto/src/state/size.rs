@@ -7,16 +7,16 @@ use super::backups::BackupRecord;
 use super::cluster_shutdown::ClusterShutdown;
 use super::events::Event;
 use super::groups::Group;
-use super::images::Image;
 use super::machine_options::MachineOptions;
 use super::page::ITEM_HEAD;
+use super::page_v7::{DISCARDED_RUN, PLACEMENT_RUN};
 use super::records::{Board, CompletedRequest, Digest};
 use super::services::Service;
 use super::shutdown::Shutdown;
 use super::timestamps::LogTimestamp;
 use crate::limits::{
     ANSWERS, BOARDS, DEPENDENCIES, DISCARDED_VOLUMES, DNS_SERVERS, EVENTS, GROUPS, IMAGES,
-    MAX_DEVICE_SPEC, MAX_LOG_COMMAND, SERVICES,
+    MAX_DEVICE_SPEC, MAX_LOG_COMMAND, SERVICES, SITE_PLACEMENTS,
 };
 use crate::values::Name;
 use crate::values::devices::{MAX_DISKS, MAX_GUEST_DISKS, MAX_NICS};
@@ -32,6 +32,10 @@ const VOLUME_OPTIONS_BYTES: usize =
     2 + MAX_GUEST_DISKS * (1 + 1 + 4) + MAX_DISKS * (2 + Name::MAX_BYTES);
 /// A volume: its name, guest, kind, board, size and image.
 const VOLUME_BYTES: usize = 2 + Name::MAX_BYTES + 2 + 1 + 1 + 4 + size_of::<Digest>();
+/// An image: its digest, size and holders.
+const IMAGE_BYTES: usize = size_of::<Digest>() + 8 + 8;
+/// A site placement: its key, generation, revision and stage.
+const PLACEMENT_BYTES: usize = 8 + 4 + 4 + 1;
 /// A guest's options.
 const OPTIONS_BYTES: usize = ADDRESSES_BYTES
     + 2
@@ -47,6 +51,11 @@ const fn item_bytes<T>() -> usize {
     ITEM_HEAD + size_of::<T>() + size_of::<T>() / 8
 }
 
+/// `count` records of `bytes` each, of which `run` share an item.
+const fn table_bytes(count: usize, run: usize, bytes: usize) -> usize {
+    count.div_ceil(run) * ITEM_HEAD + count * bytes
+}
+
 /// The most bytes that the pages of a state with so many guests and volumes can have.
 #[must_use]
 pub const fn max_encoded_bytes(guests: usize, volumes: usize) -> usize {
@@ -55,10 +64,12 @@ pub const fn max_encoded_bytes(guests: usize, volumes: usize) -> usize {
         + guests * guest
         + volumes * (ITEM_HEAD + VOLUME_BYTES)
         + BOARDS * item_bytes::<Board>()
-        + IMAGES * item_bytes::<Image>()
+        + table_bytes(IMAGES, 1, IMAGE_BYTES)
         + EVENTS * (item_bytes::<Event>() + item_bytes::<LogTimestamp>())
         + ANSWERS * item_bytes::<CompletedRequest>()
         + SERVICES * (item_bytes::<Service>() + item_bytes::<Announcement>())
         + GROUPS * item_bytes::<Group>()
-        + DISCARDED_VOLUMES * item_bytes::<u64>()
+        + table_bytes(DISCARDED_VOLUMES, DISCARDED_RUN, size_of::<u64>())
+        + table_bytes(SITE_PLACEMENTS, PLACEMENT_RUN, PLACEMENT_BYTES)
+        + item_bytes::<u32>()
 }

@@ -32,5 +32,6 @@ pub use super::settings::{
     CapLimits, ClusterSettings, DeviceSpec, DiskSpec, GuestExtensions, Overload,
 };
 pub use super::shutdown::{Shutdown, ShutdownMode};
+pub use super::site_placements::{PlacementStage, SitePlacement, SitePlacements};
 pub use super::start_order::DependencyList;
 pub use super::volume_options::{VolumeOptionList, VolumeOptions};

@@ -328,6 +328,13 @@ fn the_longest_guests_and_volumes_are_within_the_bound_and_are_read_back() {
     }
     (0..VOLUMES).for_each(|at| state.volumes[at] = Some(volume(at % GUESTS, at, 0)));
     (0..DISCARDED_VOLUMES as u64).for_each(|hash| state.discarded.push(hash));
+    state.placements.floor = 1;
+    state.placements.records = filled(SitePlacement {
+        key: 1,
+        generation: 2,
+        revision: 3,
+        stage: PlacementStage::Departed,
+    });
 
     let (mut copy, mut at, mut bytes) = (Box::<FullState>::default(), Cursor::START, 0);
     while at != Cursor::END {

@@ -98,7 +98,9 @@ pub(crate) fn refusal_code(why: Denied) -> Code {
         | Denied::Moving
         | Denied::NotMoving
         | Denied::ShuttingDown
+        | Denied::Held
         | Denied::InUse => Code::Conflict,
+        Denied::Superseded => Code::StalePlan,
         Denied::Busy => Code::Busy,
         Denied::NoLeader => Code::NoLeader,
         Denied::Invalid => Code::InvalidRequest,

@@ -21,9 +21,12 @@ pub fn phase(phase: Phase) -> &'static str {
 
 /// What that manager means for `hearth apply`.
 pub fn managed_by(identifier: ManagerId) -> String {
-    match identifier == ManagerId::File {
-        true => "it is managed by cluster.toml, through `hearth apply`".into(),
-        false => format!("it is managed by {identifier}, so `hearth apply` does not remove it"),
+    match identifier {
+        ManagerId::File => "it is managed by cluster.toml, through `hearth apply`".into(),
+        ManagerId::Kubernetes => {
+            "it is managed by Kubernetes, so `hearth apply` leaves it alone".into()
+        }
+        _ => format!("it is managed by {identifier}, so `hearth apply` does not remove it"),
     }
 }
 
@@ -31,6 +34,9 @@ pub fn managed_by(identifier: ManagerId) -> String {
 pub fn undone_by_apply(manager: Manager) -> &'static str {
     match manager {
         Manager::File => "\nchange cluster.toml, too, or the next `hearth apply` undoes this",
+        Manager::Kubernetes => {
+            "\nKubernetes manages it: change its manifest, too, or that undoes this"
+        }
         _ => "",
     }
 }
@@ -352,6 +358,11 @@ pub fn denied(why: Denied) -> &'static str {
         Denied::InUse => "a service uses this group: delete or change the service first",
         Denied::NoMemory => "a board lacks the 8 MiB that services need: stop or migrate a guest",
         Denied::ShuttingDown => "it is shutting down: `hearth status` says how far it is",
+        Denied::Superseded => "this site has had a later order for it",
+        Denied::Held => {
+            "Kubernetes is moving or removing it, and it may be running at another site. If it is not, `hearth guest \
+             release` takes it from Kubernetes"
+        }
         Denied::NoData => {
             "nobody would be left that has all of its data: `hearth why` says who has"
         }

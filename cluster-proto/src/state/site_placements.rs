@@ -1,0 +1,151 @@
+//! What this cluster remembers of the orders of a controller that places guests among many clusters.
+//!
+//! The controller's own store can be restored from a backup, so it cannot be what keeps an old order from being carried
+//! out again. `docs/internals/kubernetes.md` has the protocol.
+
+use heapless::Vec;
+
+use super::ClusterState;
+use super::operation::Operation;
+use super::options::Manager;
+use super::records::{Denied, NO_NUMBER, Wanted};
+use crate::checksum::fnv1a;
+use crate::ids::GuestId;
+use crate::limits::SITE_PLACEMENTS;
+use crate::wire::codec::{choice, record};
+
+choice! {
+    /// What the newest order for a guest or service has made of it at this site.
+    PlacementStage {
+        /// It belongs here.
+        Active = 0,
+        /// It is moving from or to another site, and must not be started.
+        Held = 1,
+        /// It is being removed, and must not be started.
+        Leaving = 2,
+        /// It has been removed.
+        Departed = 3,
+    }
+}
+
+record! {
+    /// The newest order for one guest or service.
+    #[derive(Copy)]
+    SitePlacement {
+        /// [`SitePlacement::guest_key`] or [`SitePlacement::service_key`] of its name.
+        key: u64,
+        /// The order's number. A later order has a higher one.
+        generation: u32,
+        /// A digest of the definition that came with the order.
+        revision: u32,
+        /// What the order has made of it.
+        stage: PlacementStage,
+    }
+}
+
+impl SitePlacement {
+    /// The key of the guest with that name.
+    #[must_use]
+    pub fn guest_key(name: &str) -> u64 {
+        fnv1a(name.as_bytes())
+    }
+
+    /// The key of the service with that name.
+    #[must_use]
+    pub fn service_key(name: &str) -> u64 {
+        !Self::guest_key(name)
+    }
+
+    /// True if this order is later than `earlier`, repeats it, or completes its removal.
+    #[must_use]
+    pub fn may_follow(&self, earlier: &Self) -> bool {
+        let completed = Self {
+            stage: PlacementStage::Departed,
+            ..*earlier
+        };
+        self.generation > earlier.generation
+            || self == earlier
+            || (earlier.stage == PlacementStage::Leaving && *self == completed)
+    }
+}
+
+/// The newest orders, by guest or service.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct SitePlacements {
+    /// The orders, in no particular sequence.
+    pub records: Vec<SitePlacement, SITE_PLACEMENTS>,
+    /// The highest generation among the departed that a full table has forgotten. It stands in for all of them.
+    pub floor: u32,
+}
+
+impl SitePlacements {
+    /// An empty table.
+    #[must_use]
+    pub const fn new() -> Self {
+        Self {
+            records: Vec::new(),
+            floor: 0,
+        }
+    }
+
+    /// The newest order with that key, unless it has been forgotten.
+    #[must_use]
+    pub fn get(&self, key: u64) -> Option<&SitePlacement> {
+        self.records.iter().find(|it| it.key == key)
+    }
+
+    /// True unless a later order has been recorded, or may have been.
+    #[must_use]
+    pub fn admits(&self, order: &SitePlacement) -> bool {
+        match self.get(order.key) {
+            Some(earlier) => order.may_follow(earlier),
+            None => order.generation > self.floor,
+        }
+    }
+
+    /// Records an order. A full table forgets the oldest departure.
+    ///
+    /// # Errors
+    /// `Superseded` unless the table [admits](Self::admits) it; `Capacity` if the table is full and none has departed.
+    pub fn record(&mut self, order: &SitePlacement) -> Result<u16, Denied> {
+        if !self.admits(order) {
+            return Err(Denied::Superseded);
+        }
+        if let Some(earlier) = self.records.iter_mut().find(|it| it.key == order.key) {
+            *earlier = *order;
+        } else if self.records.push(*order).is_err() {
+            let departed = self.records.iter_mut();
+            let departed = departed.filter(|it| it.stage == PlacementStage::Departed);
+            let oldest = departed
+                .min_by_key(|it| it.generation)
+                .ok_or(Denied::Capacity)?;
+            self.floor = self.floor.max(oldest.generation);
+            *oldest = *order;
+        }
+        Ok(NO_NUMBER)
+    }
+}
+
+impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
+    /// True for a stopped guest that must not be started, because it may be running at another site.
+    #[must_use]
+    pub fn is_held(&self, id: GuestId) -> bool {
+        let stopped = self.guest(id).filter(|it| it.wanted == Wanted::Stopped);
+        let managed = stopped.filter(|_| self.manager(id) == Manager::Kubernetes);
+        managed
+            .and_then(|it| self.placements.get(SitePlacement::guest_key(&it.spec.name)))
+            .is_some_and(|it| matches!(it.stage, PlacementStage::Held | PlacementStage::Leaving))
+    }
+
+    pub(super) fn would_start_held_guest(&self, operation: &Operation) -> bool {
+        match *operation {
+            Operation::Restart { guest } | Operation::Restore { guest, .. } => self.is_held(guest),
+            Operation::Want { guest, wanted } => wanted == Wanted::Running && self.is_held(guest),
+            Operation::Revise { guest, wanted, .. } => {
+                let is_new = self.guest(guest).is_some_and(|it| it.spec.wanted != wanted);
+                wanted == Wanted::Running && is_new && self.is_held(guest)
+            }
+            _ => false,
+        }
+    }
+}
