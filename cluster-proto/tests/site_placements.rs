@@ -119,7 +119,7 @@ fn a_held_guest_starts_only_after_a_later_order_or_its_release() {
         },
     ];
     scene.order(manage(Manager::Kubernetes));
-    for (generation, stage) in [(1, Held), (2, Leaving)] {
+    for (generation, stage) in [(1, Held), (2, Leaving), (2, Departed)] {
         record(&mut scene, order(key, generation, stage));
         for start in &starts {
             assert_eq!(refusal(&mut scene, start.clone()), Some(Denied::Held));

@@ -23,7 +23,7 @@ choice! {
         Held = 1,
         /// It is being removed, and must not be started.
         Leaving = 2,
-        /// It has been removed.
+        /// It has been removed. If a controller that was paused creates it again, it must not be started.
         Departed = 3,
     }
 }
@@ -134,7 +134,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let managed = stopped.filter(|_| self.manager(id) == Manager::Kubernetes);
         managed
             .and_then(|it| self.placements.get(SitePlacement::guest_key(&it.spec.name)))
-            .is_some_and(|it| matches!(it.stage, PlacementStage::Held | PlacementStage::Leaving))
+            .is_some_and(|it| it.stage != PlacementStage::Active)
     }
 
     pub(super) fn would_start_held_guest(&self, operation: &Operation) -> bool {
