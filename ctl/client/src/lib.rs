@@ -50,6 +50,7 @@
 //! | inside a guest | [`guest_agent`] |
 //! | the whole cluster | [`startup`], [`power`], [`apply`], [`lock`], [`upgrade`] |
 //! | load balancing | [`services`], [`groups`] |
+//! | for a controller of many clusters | [`managed`] |
 //! | vocabulary | [`ids`], [`words`] |
 
 // The integration tests share `fake`, so it calls this crate by its name.
@@ -81,6 +82,7 @@ pub mod inventory;
 pub mod kept_config;
 mod load;
 pub mod lock;
+pub mod managed;
 pub mod metrics;
 pub mod migrate;
 mod partial_file;

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use hearth_client::guests::lifecycle::{self, PowerAction, PowerRequest};
 use hearth_client::guests::shutdown::{ShutdownRequest, plan_shutdown};
-use hearth_client::{Plan as _, Result, Wait, status};
+use hearth_client::{Plan as _, Result, Wait, managed, status};
 use hearth_common::report::EXIT_CODES;
 use hearth_common::units::Unit;
 
@@ -53,6 +53,9 @@ enum Command {
     /// Delete a stopped guest. Its volumes stay on the boards' disks until `hearth volume remove`.
     #[command(after_long_help = EXIT_CODES)]
     Delete(OneGuest),
+    /// Take a guest from Kubernetes, and leave it as it is. `hearth apply` can then take it over, or use its name.
+    #[command(after_long_help = EXIT_CODES)]
+    Release(OneGuest),
     Console(console::Arguments),
     Ssh(ssh::Arguments),
     Create(Box<create::Arguments>),
@@ -120,6 +123,9 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
             let plan = lifecycle::plan_delete(client, guest)?;
             Ok(Output::done(&plan.execute(client)?))
         }),
+        Command::Release(OneGuest { guest, target }) => {
+            target.change(|client| Ok(Output::done(&managed::release(client, guest)?)))
+        }
         Command::Ssh(arguments) => ssh::run(arguments),
         Command::Console(arguments) => console::run(arguments, json),
         Command::Create(arguments) => create::run(arguments),

@@ -5,6 +5,7 @@ use std::fmt;
 use hearth_client::apply::Applied;
 use hearth_client::clone::Cloned;
 use hearth_client::create::{Created, CreatedFromImage};
+use hearth_client::ids::ManagerId;
 use hearth_client::restore::Restored;
 use hearth_client::save::SaveReport;
 use hearth_client::upgrade::{Converted, Upgraded};
@@ -18,9 +19,11 @@ impl Render for Applied {
         }
         writeln!(f, "{}", self.done)?;
         indented(f, &self.next)?;
-        self.unmanaged
-            .iter()
-            .try_for_each(|it| writeln!(f, "not in the file, and left alone: {it}"))
+        self.unmanaged.iter().try_for_each(|it| match it.manager {
+            // The file may name it all the same.
+            ManagerId::Kubernetes => writeln!(f, "left alone: {it}"),
+            _ => writeln!(f, "not in the file, and left alone: {it}"),
+        })
     }
 }
 

@@ -7,7 +7,7 @@ use hearth_pack::{FullClusterState, protect};
 
 use super::groups::GroupChanges;
 use super::machine::{Machine, rule_differences};
-use super::managers::adoption;
+use super::managers::{adoption, may_take};
 use super::services::{self, KeptGuests};
 use super::step::{Change, Step, difference};
 use crate::connection::SUCCESSOR_SUFFIX;
@@ -21,6 +21,8 @@ pub struct Goal<'a> {
     pub state: &'a FullClusterState,
     /// The former name (`was`) and the device spec of each guest, in the order of that state.
     pub guests: Vec<(Option<String>, DeviceSpec)>,
+    /// Whose definitions these are.
+    pub manager: Manager,
 }
 
 /// All changes, in the order in which they are made. `device_specs` supplies those that `now` does not record.
@@ -66,6 +68,9 @@ pub fn changes(
             continue;
         };
         kept.insert(guest, wanted.spec.name.to_string());
+        if !may_take(goal.manager, now.manager(guest)) {
+            continue;
+        }
         let device_spec_now = now
             .device_spec(guest)
             .cloned()
@@ -83,7 +88,7 @@ pub fn changes(
             spec: &wanted.spec,
             device_spec,
         };
-        all.extend(live_change(&present, &configured));
+        all.extend(live_change(&present, &configured, goal.manager));
         let kind = goal.state.protection_state(id).wanted;
         let mut protection = protection_change(now, guest, &wanted.spec.name, kind);
         // If the guest's current volumes rule the protection out, it is set after they have changed.
@@ -201,14 +206,18 @@ fn rules_change(
     })
 }
 
-fn live_change(present: &Machine<'_>, configured: &Machine<'_>) -> Option<Change> {
+fn live_change(
+    present: &Machine<'_>,
+    configured: &Machine<'_>,
+    manager: Manager,
+) -> Option<Change> {
     let (old, new, guest) = (present.spec, configured.spec, present.id);
     let state = |wanted: Wanted| match wanted {
         Wanted::Running => "running",
         Wanted::Stopped => "stopped",
     };
     let name = (old.name != new.name).then(|| format!("is called {}", new.name));
-    let mut differences = Vec::from_iter(adoption(present.state.manager(guest)));
+    let mut differences = Vec::from_iter(adoption(manager, present.state.manager(guest)));
     differences.extend(name);
     differences.extend(present.placement_differences(configured));
     differences.extend(present.volume_option_differences(configured));
@@ -267,9 +276,16 @@ mod tests {
             .map(|_| (former.map(String::from), DeviceSpec::PLAIN))
             .collect();
         let state = &goal.0.state;
-        let all = changes(&now.0.state, &Goal { state, guests }, &|_| {
-            Some(DeviceSpec::PLAIN)
-        });
+        let manager = Manager::File;
+        let all = changes(
+            &now.0.state,
+            &Goal {
+                state,
+                guests,
+                manager,
+            },
+            &|_| Some(DeviceSpec::PLAIN),
+        );
         all.into_iter().map(|change| change.text).collect()
     }
 

@@ -33,6 +33,8 @@ pub struct Executor<'a> {
     pub plan: &'a pack::Plan,
     /// The state with which a cluster of that plan would begin.
     pub wanted: &'a FullClusterState,
+    /// Whose definitions these are.
+    pub manager: Manager,
     pub edition: u32,
     pub restart: bool,
     pub changes: &'a [Change],
@@ -45,8 +47,6 @@ pub struct Executor<'a> {
 impl Executor<'_> {
     /// Grows the `small` volumes, and then makes all changes.
     pub fn run(&mut self, small: &[Growth]) -> Result<()> {
-        let edition = self.edition;
-        submit(self.client, Operation::Follow { edition })?;
         small.iter().try_for_each(|growth| self.grow(growth))?;
         for change in self.changes {
             self.check_cancelled()?;
@@ -148,7 +148,7 @@ impl Executor<'_> {
             .ok_or_else(|| Code::InvalidRequest.error(format!("guest {slot} has no files")))?;
         let view = self.client.view()?;
         let boards = self.placements.get(files.guest.name.as_str()).copied();
-        upload_and_create(self.client, &view, &files, purpose, boards)
+        upload_and_create(self.client, &view, &files, (purpose, self.manager), boards)
     }
 
     /// Changes the replication rules. Volumes that are in use gain or lose a third copy as with `hearth volume copies`.
@@ -177,7 +177,7 @@ impl Executor<'_> {
         let slot = self.configured_slot(name)?;
         // These operations shut out boards of earlier releases, so they are sent only when needed.
         let now = self.client.view()?.state;
-        let (set, manager) = (self.wanted.prefer_apart(slot), Manager::File);
+        let (set, manager) = (self.wanted.prefer_apart(slot), self.manager);
         if now.prefer_apart(guest) != set {
             submit(self.client, Operation::PreferApart { guest, set })?;
         }

@@ -69,7 +69,7 @@ impl GroupChanges {
             .active()
             .filter(|it| new_template || old.outdated.has(it) || !keeps_address(it));
         let differences = [
-            adoption(old.spec.manager),
+            adoption(Manager::File, old.spec.manager),
             difference("size", size(&old.spec), size(&new.spec)),
             difference("busy", old.spec.busy_percent, new.spec.busy_percent),
             difference("addresses", addresses(&old.spec), addresses(&new.spec)),

@@ -1,4 +1,5 @@
 //! Who manages what. `apply` removes only what the file manages, takes over what the file names, and lists the rest.
+//! It never takes anything from Kubernetes.
 
 use std::fmt;
 
@@ -12,7 +13,7 @@ use super::step::ObjectKind;
 use crate::ids::ManagerId;
 use crate::standalone::is_standalone;
 
-/// A guest, group or service that the file neither names nor manages.
+/// A guest, group or service that the file neither manages nor takes over.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Unmanaged {
     /// A guest, a group or a service.
@@ -25,9 +26,13 @@ pub struct Unmanaged {
 
 impl fmt::Display for Unmanaged {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verb = match self.manager {
+            ManagerId::Kubernetes => "managed",
+            _ => "made",
+        };
         write!(
             f,
-            "{} {} (made by {})",
+            "{} {} ({verb} by {})",
             self.kind,
             self.name,
             maker(self.manager)
@@ -48,10 +53,15 @@ fn maker(manager: ManagerId) -> &'static str {
     }
 }
 
-/// The plan's remark on an object that the file takes over from another manager.
-pub fn adoption(manager: Manager) -> Option<String> {
-    let maker = maker(manager.into());
-    (manager != Manager::File)
+/// Whether `manager` may change an object of the `present` one. Kubernetes would only undo what the file does.
+pub fn may_take(manager: Manager, present: Manager) -> bool {
+    present != Manager::Kubernetes || manager == present
+}
+
+/// The plan's remark on an object that `manager` takes over from the `present` one.
+pub fn adoption(manager: Manager, present: Manager) -> Option<String> {
+    let maker = maker(present.into());
+    (present != manager)
         .then(|| format!("was made by {maker}, and the file manages it from now on"))
 }
 
@@ -59,7 +69,7 @@ pub fn adoption(manager: Manager) -> Option<String> {
 pub fn unmanaged(now: &FullClusterState, plan: &pack::Plan) -> Vec<Unmanaged> {
     let mut all = Vec::new();
     let mut list = |kind, name: &str, manager, is_named: bool| {
-        if manager != Manager::File && !is_named {
+        if manager != Manager::File && !(is_named && may_take(Manager::File, manager)) {
             all.push(Unmanaged {
                 kind,
                 name: name.into(),

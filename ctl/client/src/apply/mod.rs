@@ -4,7 +4,8 @@
 //! `step`, with `machine`, `groups`, `services` and `images` comparing one kind of object and `managers` deciding which
 //! objects belong to the file. `rehearsal` orders the steps, and `checks` and `capacity` refuse what would fail
 //! halfway. `executor` runs the steps, with `rollout` for groups and services and `starting` for restarts, and `report`
-//! describes the result. `replace_board` applies only what follows from new hardware.
+//! describes the result. `replace_board` applies only what follows from new hardware, and `one_guest` only what
+//! Kubernetes asks of a guest.
 
 mod capacity;
 mod changes;
@@ -14,6 +15,7 @@ mod groups;
 mod images;
 mod machine;
 mod managers;
+mod one_guest;
 mod prepare;
 mod rehearsal;
 mod replace_board;
@@ -36,6 +38,7 @@ use prepare::Prepared;
 
 pub(crate) use images::upload_lost;
 pub use managers::Unmanaged;
+pub(crate) use one_guest::GuestChanges;
 pub use replace_board::{ReplaceBoardRequest, plan_replace_board};
 pub use step::ObjectKind;
 pub use types::{Applied, ApplyRequest, PlannedChange};

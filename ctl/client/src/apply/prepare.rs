@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster_proto::guest_from_manifest::device_spec_of;
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::state::types::Wanted;
+use cluster_proto::state::types::{Manager, Operation, Wanted};
 use cluster_proto::wire::frame::VERSION_6;
 use hearth_pack as pack;
 use hearth_pack::{FullClusterState, Lock};
@@ -13,7 +13,7 @@ use super::capacity::{check_capacity, check_limits};
 use super::changes::{Goal, changes};
 use super::checks::{check_data, check_protection, check_removed_boards, check_volumes};
 use super::executor::Executor;
-use super::managers::unmanaged;
+use super::managers::{may_take, unmanaged};
 use super::rehearsal::rehearsed;
 use super::report::{self, boards_where, manual_steps, misplaced, outdated_packages};
 use super::step::{Change, Step};
@@ -22,14 +22,15 @@ use super::{groups, images};
 use crate::groups::{member_losses, scaling_loss};
 use crate::load::load_configuration;
 use crate::planned::{Loss, LossKind};
-use crate::standalone::{find_guest, is_standalone};
+use crate::standalone::find_guest;
 use crate::status::encryption::has_other_setting;
+use crate::submit::submit;
 use crate::volumes::disks::is_to_run;
 use crate::volumes::provision::{
     Compared, Configured, Provision, Scope, create_missing, place_replicas, survey,
 };
 use crate::volumes::template_copy;
-use crate::{Client, ClusterView, Code, Result, WithCode as _, templates};
+use crate::{Client, ClusterView, Code, Result, WithCode as _, managed, templates};
 
 /// Changes that have passed all checks against `view`.
 pub struct Prepared<'a> {
@@ -61,7 +62,11 @@ impl<'a> Prepared<'a> {
         let view = client.view()?;
         let wanted = plan.first_cluster_state().code(Code::InvalidRequest)?;
         check_limits(&view, &wanted)?;
-        let mut changes = compare(client, &view, &plan, &wanted)?;
+        let mut changes = compare(client, &view, &plan, &wanted, Manager::File)?;
+        let new = changes.iter().filter(|it| it.step == Step::Create);
+        for guest in new.filter(|_| replaced.is_none()) {
+            managed::refuse_departed(&view, &guest.name)?;
+        }
         // No board holds a longer lease than the cluster state promises.
         let mut lock = Lock {
             patience: Some(view.state.terms.promise_ms),
@@ -80,7 +85,7 @@ impl<'a> Prepared<'a> {
             None => survey(
                 client,
                 &view,
-                &configured(&view, &plan, &wanted),
+                &configured(&view, &plan, &wanted, Manager::File),
                 Scope::Cluster,
                 compared,
             )?,
@@ -238,11 +243,14 @@ impl<'a> Prepared<'a> {
             timeout_s,
             wait,
         } = *self.request;
+        let edition = self.report.edition;
+        submit(client, Operation::Follow { edition })?;
         let mut executor = Executor {
             client,
             plan: &self.plan,
             wanted: &self.wanted,
-            edition: self.report.edition,
+            manager: Manager::File,
+            edition,
             restart,
             changes: &self.changes,
             placements: &self.volumes.placements,
@@ -313,13 +321,21 @@ fn postpone_restarts(view: &ClusterView, volumes: &mut Provision, changes: &mut 
     }
 }
 
-/// The volumes of all guests of the configuration.
-fn configured(view: &ClusterView, plan: &pack::Plan, wanted: &FullClusterState) -> Vec<Configured> {
+/// The volumes of all guests of the configuration that `manager` may change.
+pub(super) fn configured(
+    view: &ClusterView,
+    plan: &pack::Plan,
+    wanted: &FullClusterState,
+    manager: Manager,
+) -> Vec<Configured> {
     let mut all = Vec::new();
     for ((slot, ..), planned) in wanted.guests().zip(&plan.guests) {
         let names = [Some(&planned.guest.name), planned.former.as_ref()];
         let mut names = names.into_iter().flatten();
         let id = names.find_map(|name| Some(find_guest(&view.state, name.as_str())?.0));
+        if id.is_some_and(|it| !may_take(manager, view.state.manager(it))) {
+            continue;
+        }
         let (guest, sources) = (&planned.guest, &planned.new_volumes);
         all.extend(Configured::of(wanted, slot, id, guest, sources));
     }
@@ -347,11 +363,12 @@ fn only_replacement(view: &ClusterView, board: BoardId, found: &mut Vec<Change>)
 }
 
 /// Lists the differences between the cluster and `plan`, whose initial state is `wanted`.
-fn compare(
+pub(super) fn compare(
     client: &mut Client,
     view: &ClusterView,
     plan: &pack::Plan,
     wanted: &FullClusterState,
+    manager: Manager,
 ) -> Result<Vec<Change>> {
     let guests = plan.guests.iter().map(|planned| {
         let former = planned.former.as_ref().map(ToString::to_string);
@@ -360,13 +377,13 @@ fn compare(
     let goal = Goal {
         state: wanted,
         guests: guests.collect(),
+        manager,
     };
     let mut device_specs = std::collections::HashMap::new();
-    for (guest, _, _) in view
-        .state
-        .guests()
-        .filter(|it| view.state.device_spec(it.0).is_none() && is_standalone(&view.state, it.0))
-    {
+    let names = plan.guests.iter();
+    let names = names.flat_map(|it| it.former.iter().chain([&it.guest.name]));
+    let named = names.filter_map(|name| find_guest(&view.state, name.as_str()));
+    for (guest, _) in named.filter(|it| view.state.device_spec(it.0).is_none()) {
         if let Some(device_spec) = client.device_spec(view.source, guest)? {
             device_specs.insert(guest, device_spec);
         }

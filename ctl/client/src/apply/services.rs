@@ -8,7 +8,7 @@ use cluster_proto::state::types::{Backends, Manager, Operation, ServiceSpec};
 use hearth_pack::parse::port_text;
 use hearth_pack::{FullClusterState, check_text};
 
-use super::managers::adoption;
+use super::managers::{adoption, may_take};
 use super::step::{Change, Step, difference};
 use crate::standalone::find_guest;
 
@@ -42,10 +42,11 @@ pub fn changed(now: &FullClusterState, goal: &FullClusterState, kept: &KeptGuest
                 address(new),
                 ports(new)
             ),
+            Some(old) if !may_take(Manager::File, old.manager) => return None,
             Some(old) => {
                 let moved = difference("address", address(old), address(new));
                 let differences = [
-                    adoption(old.manager),
+                    adoption(Manager::File, old.manager),
                     moved.map(|it| format!("{it} (its connections break)")),
                     difference("ports", ports(old), ports(new)),
                     difference("to", backends(now, old, kept), to),

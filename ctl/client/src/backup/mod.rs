@@ -34,6 +34,7 @@ pub use catalog::{Backup, Selection};
 pub use jiff::tz::TimeZone;
 pub use prune::{PruneRequest, Pruned, plan_prune};
 pub use repository::GuestBackup;
+pub(crate) use restore::Arrival;
 pub use restore::{
     FileFormat, RestoreRequest, RestoreSiteRequest, RestoreToFilesRequest, Restored, RestoredGuest,
     WrittenFiles, plan_restore, plan_restore_site,

@@ -6,7 +6,7 @@ use cluster_proto::guest_from_manifest::{
 use cluster_proto::ids::{BoardSet, GuestId};
 use cluster_proto::manifest::{Guest, Image, ImageNumber, MachineOptions, Nic, addresses_of};
 use cluster_proto::state::types::{
-    self, Digest, GuestSpec, Manager, Operation, Protection, ReplicaRules, Volume,
+    self, Digest, GuestSpec, Manager, Name, Operation, Protection, ReplicaRules, Volume,
     VolumeOptionList, Wanted,
 };
 use hearth_pack::{AddressMap, Claim, FullClusterState, GuestFiles, is_member_name};
@@ -147,11 +147,11 @@ impl<'a> GuestEntry<'a> {
         purpose: Purpose,
     ) -> Result<GuestId> {
         let mut spec = self.spec()?;
-        if matches!(purpose, Purpose::Successor(_) | Purpose::Template) {
-            spec.name = successor_name(&spec.name)
-                .as_str()
-                .try_into()
-                .unwrap_or_default();
+        let hidden_name = successor_name(&spec.name);
+        let hidden_name: Name = hidden_name.as_str().try_into().unwrap_or_default();
+        let stays_hidden = matches!(purpose, Purpose::Successor(_) | Purpose::Template);
+        if stays_hidden {
+            spec.name = hidden_name.clone();
         }
         // Volumes can be added only while the guest has no owner.
         spec.wanted = Wanted::Stopped;
@@ -160,7 +160,13 @@ impl<'a> GuestEntry<'a> {
             Purpose::Successor(of) => Some(of),
             _ => None,
         };
-        let revised = (self.guest.stay || self.replica_boards.is_some()).then(|| spec.clone());
+        // A controller that is killed here must find a whole guest under that name, or none.
+        let is_staged = self.manager == Manager::Kubernetes;
+        let is_revised = self.guest.stay || self.replica_boards.is_some() || is_staged;
+        let revised = is_revised.then(|| spec.clone());
+        if is_staged {
+            spec.name = hidden_name;
+        }
         // The cluster puts replicas on allowed boards, so at first no others are allowed.
         spec.allowed = self.replica_boards.unwrap_or(spec.allowed);
         let guest = GuestId(submit(Operation::create_guest(spec, self.guest.machine))?);

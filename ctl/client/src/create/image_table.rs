@@ -311,7 +311,8 @@ impl TableBuilder<'_> {
     }
 }
 
-fn set(table: &mut Table, key: &str, optional: Option<impl Into<Value>>) {
+/// Gives a table a key, if there is a value for it.
+pub fn set(table: &mut Table, key: &str, optional: Option<impl Into<Value>>) {
     table.extend(optional.map(|it| (key, value(it))));
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::manifest::Image;
 use cluster_proto::placement::free_mib;
-use cluster_proto::state::types::{self, GuestSpec};
+use cluster_proto::state::types::{self, GuestSpec, Manager};
 use hearth_pack::{FoundImage, GuestFiles};
 
 use super::entry::{GuestEntry, Purpose, spec_of};
@@ -22,12 +22,13 @@ pub fn upload_and_create(
     client: &mut Client,
     view: &ClusterView,
     files: &GuestFiles,
-    purpose: Purpose,
+    (purpose, manager): (Purpose, Manager),
     replica_boards: Option<BoardSet>,
 ) -> Result<GuestId> {
     upload_images(client, view, &spec_of(files)?, &files.all())?;
     let entry = GuestEntry {
         replica_boards,
+        manager,
         ..GuestEntry::of(files)
     };
     entry.submit(&mut |it| submit(client, it), purpose)

@@ -6,7 +6,7 @@
 mod configuration;
 pub(crate) mod entry;
 mod from_image;
-mod image_table;
+pub(crate) mod image_table;
 pub(crate) mod images;
 
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::manifest::Guest;
-use cluster_proto::state::types::Phase;
+use cluster_proto::state::types::{Manager, Phase};
 use hearth_common::source::Source;
 use hearth_pack::{AddressMap, GuestFiles};
 use schemars::JsonSchema;
@@ -128,7 +128,7 @@ impl Plan for Planned<CreateGuestRequest> {
             client,
             &view,
             &files,
-            purpose,
+            (purpose, Manager::File),
             volumes.placements.get(name).copied(),
         )?;
         let done = format!("guest {name} is created (number {guest})");

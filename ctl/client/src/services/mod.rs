@@ -18,6 +18,7 @@ use crate::words::listed;
 use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result, Waited};
 
 pub use operations::ServiceRequest;
+pub(crate) use operations::plan_create_by;
 pub use ports::{Check, CheckKind, Port, PortProtocol};
 pub(crate) use recheck::Recheck;
 pub use status::{BackendState, BackendStatus, ServiceState, ServiceStatus};

@@ -73,6 +73,17 @@ pub(crate) fn plan_create(
     learned: &LearnedAddressTable,
     request: &ServiceRequest,
 ) -> Result<Batch> {
+    plan_create_by(outline, view, learned, request, None)
+}
+
+/// The same for a `manager` that takes the service over. Without one, an existing service keeps its own.
+pub(crate) fn plan_create_by(
+    outline: &Outline,
+    view: &ClusterView,
+    learned: &LearnedAddressTable,
+    request: &ServiceRequest,
+    manager: Option<Manager>,
+) -> Result<Batch> {
     require_services(view, "services")?;
     let ServiceRequest {
         name,
@@ -85,9 +96,10 @@ pub(crate) fn plan_create(
         .services()
         .find(|it| it.1.spec.name == name.as_str());
     let mut spec = spec_of(outline, view, request)?;
+    let present = existing.map(|it| it.1.spec.manager);
+    spec.manager = manager.or(present).unwrap_or(spec.manager);
     match existing {
         Some((_, service)) => {
-            spec.manager = service.spec.manager;
             if service.spec == spec {
                 return Ok(Batch::new(format!(
                     "service {name} already exists with these settings"

@@ -1,15 +1,20 @@
-//! The staging volumes of a restore that was killed. They hold only what the repository has too.
+//! The volumes of a restore that was killed. They hold only what the repository has too.
 
 use cluster_proto::ids::BoardId;
 use el2_hyp::volume::Label;
 
-use super::blueprint::Blueprint;
+use super::blueprint::{Blueprint, PlannedVolume};
 use super::new_guest::STAGING_SUFFIX;
 use super::placement::Capacity;
+use crate::backup::stored::Stored;
 use crate::volumes::cleanup::remove_when_released;
-use crate::volumes::disks::expected_boards;
+use crate::volumes::disks::{VolumeCopy, expected_boards};
+use crate::volumes::read::to_temporary;
 use crate::volumes::{Disk, VolumeInfo};
 use crate::{Client, Loss, Result};
+
+/// A volume is compared with its backup in pieces of this size. Volumes are whole MiB.
+const PIECE_BYTES: usize = 1 << 20;
 
 /// The volumes that a restore removes before it begins.
 #[derive(Default)]
@@ -35,16 +40,46 @@ impl Leftovers {
                 };
                 for volume in disk.volumes.extract_if(.., is_it) {
                     disk.free_bytes += volume.occupied_bytes();
-                    let mut loss = volume.loss(name, &disk.board);
-                    loss.text = format!(
-                        "volume {name} of {}, which an interrupted restore has left, is removed",
-                        disk.board
-                    );
-                    found.push((*board, name.clone(), loss));
+                    found.push((*board, name.clone(), loss(&volume, name, &disk.board)));
                 }
             }
         }
         Self(found)
+    }
+
+    /// Adds the unused volumes that have their final name already, and hold exactly what the backup does. A restore
+    /// that nobody watches would otherwise keep one more copy with each attempt, until the disks are full.
+    pub fn add_identical(
+        &mut self,
+        client: &mut Client,
+        stored: &Stored,
+        blueprint: &Blueprint,
+        capacity: &mut Capacity,
+    ) -> Result<()> {
+        for planned in &blueprint.volumes {
+            let name = &planned.name;
+            let in_use = expected_boards(&capacity.view.state, name.as_str());
+            for (board, disk) in capacity
+                .disks
+                .iter_mut()
+                .filter(|it| !in_use.contains(&it.0))
+            {
+                let is_candidate = |it: &VolumeInfo| {
+                    (it.name.as_str(), it.bytes) == (name.as_str(), planned.stored.bytes)
+                        && !it.used
+                        && it.snapshots.is_empty()
+                };
+                if let Some(at) = disk.volumes.iter().position(is_candidate)
+                    && is_identical(client, stored, planned, *board)?
+                {
+                    let volume = disk.volumes.remove(at);
+                    disk.free_bytes += volume.occupied_bytes();
+                    self.0
+                        .push((*board, name.clone(), loss(&volume, name, &disk.board)));
+                }
+            }
+        }
+        Ok(())
     }
 
     pub fn losses(&self) -> Vec<Loss> {
@@ -56,4 +91,36 @@ impl Leftovers {
         let mut all = self.0.iter();
         all.try_for_each(|(board, name, _)| remove_when_released(client, &view, name, *board))
     }
+}
+
+fn loss(volume: &VolumeInfo, name: &Label, board: &str) -> Loss {
+    Loss {
+        text: format!(
+            "volume {name} of {board}, which an interrupted restore has left, is removed"
+        ),
+        ..volume.loss(name, board)
+    }
+}
+
+/// False also for a volume that cannot be read, which is then kept.
+fn is_identical(
+    client: &mut Client,
+    stored: &Stored,
+    volume: &PlannedVolume,
+    board: BoardId,
+) -> Result<bool> {
+    let bytes = volume.stored.bytes;
+    let Ok(mut present) = to_temporary(client, &volume.name, VolumeCopy { board, bytes }) else {
+        return Ok(false);
+    };
+    let mut backup = stored.disk_image(&volume.stored)?;
+    let (mut ours, mut theirs) = (vec![0; PIECE_BYTES], vec![0; PIECE_BYTES]);
+    for offset in (0..bytes).step_by(PIECE_BYTES) {
+        present.read_at(&mut ours, offset)?;
+        backup.read_at(&mut theirs, offset)?;
+        if ours != theirs {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

@@ -2,8 +2,10 @@
 //!
 //! `in_place` replaces only the volumes' contents. Where that is not possible, or under another name, `new_guest`
 //! creates the guest from a `blueprint`, on the boards that `placement` chooses. `site` does either for every guest,
-//! and `files` needs no cluster. `leftovers` removes what a restore that was killed has left.
+//! and `files` needs no cluster. `leftovers` removes what a restore that was killed has left. `arrival` is for a
+//! guest that Kubernetes moves between clusters.
 
+mod arrival;
 pub(super) mod blueprint;
 mod files;
 mod in_place;
@@ -36,6 +38,7 @@ use leftovers::Leftovers;
 use new_guest::NewGuest;
 use placement::Capacity;
 
+pub use arrival::Arrival;
 pub use files::{FileFormat, RestoreToFilesRequest, WrittenFiles};
 pub use site::{RestoreSiteRequest, plan_restore_site};
 

@@ -36,6 +36,18 @@ impl<'a> Survey<'a> {
         if holders.is_empty() {
             return Ok(boards);
         }
+        let is_unfinished = |it: &BoardId| {
+            let copy = self.disk(*it).and_then(|it| it.volume(name));
+            copy.is_some_and(|it| !it.ready)
+        };
+        if let Some(board) = holders.iter().find(is_unfinished) {
+            let board = self.view.board_name(board);
+            let why = format!(
+                "the volume {name} of {board} is still being written. If that was interrupted, the board gives it up \
+                 within seconds"
+            );
+            return Err(refusal(Code::Busy, why));
+        }
         let (existing, silent) = (self.size_and_boards(holders, name), self.silent(boards));
         if !silent.is_empty() {
             return Err(refusal(

@@ -9,6 +9,7 @@ mod founding;
 mod guest_agent;
 mod guests;
 mod kept_config;
+mod managed;
 mod members;
 mod new_volumes;
 mod pools;

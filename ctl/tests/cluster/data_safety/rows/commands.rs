@@ -40,6 +40,12 @@ pub const ROWS: &[Row] = &[
         changes: &["db: gone"],
     },
     Row {
+        title: "a guest that Kubernetes does not manage is released",
+        covers: "guest release",
+        steps: &[Refused("guest release db", 3, "Kubernetes does not manage guest db")],
+        changes: &[],
+    },
+    Row {
         title: "a guest is stopped, started, restarted and tuned",
         covers: "guest start, guest restart, guest shutdown, guest reboot, guest wake, scale, protect, balance, disarm, arm",
         steps: &[

@@ -1,5 +1,6 @@
 //! Backups of fake boards, with the real restic.
 
+mod arrivals;
 mod faults;
 mod restores;
 mod runs;

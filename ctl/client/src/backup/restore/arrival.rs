@@ -1,0 +1,58 @@
+//! Restores a guest that Kubernetes moves here from another cluster.
+
+use cluster_proto::state::types::Manager;
+
+use super::blueprint::Blueprint;
+use super::leftovers::Leftovers;
+use super::new_guest::NewGuest;
+use super::placement::Capacity;
+use super::{GuestRestore, How, RestoreRequest};
+use crate::backup::scratch::exclude_others;
+use crate::backup::store::Store;
+use crate::{Client, Code, Result};
+
+/// A restore that has passed all checks. It replaces no guest, and overwrites no volume.
+pub struct Arrival(GuestRestore);
+
+impl Arrival {
+    /// Checks the backup that `request` names, which must be restic's snapshot `id`.
+    pub fn prepare(client: &mut Client, request: &RestoreRequest, id: &str) -> Result<Self> {
+        let (name, cluster) = (&request.guest, request.from_cluster.as_deref());
+        let store = Store::of(client).made_by(cluster);
+        let (stored, _) = store.find(name, 0, &request.backup).map_err(|error| {
+            error.map_message(|why| format!("{why}. Both sites need the same [backup] repository"))
+        })?;
+        if stored.backup.id != id {
+            return Err(Code::Conflict.error(format!(
+                "{} is not the one that the other site has made. Clusters that share a repository need different names",
+                stored.backup
+            )));
+        }
+        let capacity = &mut Capacity::query(client)?;
+        let mut blueprint = Blueprint::of(&stored, stored.position()?, &capacity.view)?;
+        blueprint.manager = Manager::Kubernetes;
+        blueprint.guest.starts = false;
+        // What has the same name here is not the volume that it shared at the other site.
+        for volume in &mut blueprint.volumes {
+            volume.stored.shared = false;
+        }
+        let mut leftovers = Leftovers::find(&blueprint, capacity);
+        leftovers.add_identical(client, &stored, &blueprint, capacity)?;
+        Ok(Self(GuestRestore {
+            leftovers,
+            how: How::Anew(Box::new(NewGuest::check(
+                client, blueprint, None, capacity,
+            )?)),
+            stored,
+        }))
+    }
+
+    /// Creates the guest, which stays stopped.
+    pub fn run(self, client: &mut Client) -> Result<()> {
+        let _exclusive = exclude_others(client)?;
+        let kept = self.0.run(client, false)?.kept;
+        let notes = kept.iter();
+        client.notes(notes.map(|it| format!("what had its volume's name here is now {it}")));
+        Ok(())
+    }
+}
