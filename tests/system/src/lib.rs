@@ -17,7 +17,7 @@
 //! boards on one Ethernet), [`cluster`] (boards that are one), a [`client`] of their guests, [`moves`] between them,
 //! [`replicas`] (a guest's volume on two of them), [`disk`] (what a power cut takes), [`postgres`] (a client of such a
 //! guest), [`programs`] of this machine, [`json`] (what the tool tells programs), [`card`] (what is on a board's SD
-//! card), [`loader`] (who boots a board of a lab from one).
+//! card), [`loader`] (who boots a board of a lab from one), [`pages`] of the docs that are typed.
 
 mod backup;
 pub mod board;
@@ -36,6 +36,7 @@ pub mod loader;
 pub mod machine;
 pub mod moves;
 pub mod package;
+pub mod pages;
 pub mod paths;
 pub mod postgres;
 pub mod programs;

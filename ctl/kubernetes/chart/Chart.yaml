@@ -1,0 +1,7 @@
+apiVersion: v2
+name: hearth
+description: Hearth's custom resources, a namespace and an account for each site, and the placer
+type: application
+version: 0.1.0
+appVersion: "0.1.0"
+kubeVersion: ">=1.29.0-0"

@@ -1,0 +1,153 @@
+//! A site has had orders that the API server does not know: that is new, or was restored from a backup.
+//!
+//! The placer then only observes. It takes the guest over again if the manifest says what the sites have. Otherwise
+//! nobody can tell which of the two is out of date, and a person decides.
+
+use super::plan::{Instance, Pass, Verdict};
+use crate::Write;
+use crate::resources::{
+    Intent, PlacementSpec, RESUME_ANNOTATION, Remembered, Removal, placement_name,
+};
+
+impl Instance<'_> {
+    fn remembered(&self) -> Remembered {
+        self.spec().remembered.unwrap_or_default()
+    }
+}
+
+impl Pass<'_> {
+    /// Writes down what sites remember beyond their placements.
+    pub(super) fn learn(&mut self) {
+        let (fleet, name) = (self.fleet, placement_name(self.subject));
+        for (site, state) in &fleet.sites {
+            let status = state
+                .status()
+                .filter(|_| state.has_reported && !state.is_lost());
+            let Some(&remembered) = status.and_then(|it| it.remembered.get(&name)) else {
+                continue;
+            };
+            let instance = self.instance(site);
+            let is_news = instance.map_or(remembered.present, |it| match it.intent() {
+                Intent::Observe => remembered.generation > it.spec().generation,
+                _ => remembered.generation >= it.spec().generation,
+            });
+            match instance {
+                _ if !is_news => {}
+                // The deletion may be as old as the placement, and meant for a guest that is long gone.
+                Some(instance) if self.is_deleted() => {
+                    let placement = Box::new(instance.placement.clone());
+                    self.plan.writes.push(Write::Delete(placement));
+                    let message =
+                        format!("{site} has had later orders, so nothing is deleted there");
+                    self.announce("Superseded", true, message);
+                }
+                None if self.is_deleted() => {}
+                _ => self.write(
+                    site,
+                    PlacementSpec {
+                        generation: remembered.generation,
+                        revision: remembered.revision,
+                        remembered: Some(remembered),
+                        ..PlacementSpec::default()
+                    },
+                ),
+            }
+        }
+    }
+
+    /// Ends the observing, or says why not. Returns false if no instance is observed.
+    pub(super) fn recover(&mut self) -> bool {
+        let observed = self.with_intent(Intent::Observe);
+        if observed.is_empty() {
+            return false;
+        }
+        self.plan.watches_all_sites = true;
+        let annotations = &self.workload.metadata().annotations;
+        let is_asked = annotations.contains_key(RESUME_ANNOTATION);
+        match self.disagreement(&observed).filter(|_| !is_asked) {
+            None => self.resume(&observed),
+            Some(what) => {
+                let (kind, name) = (
+                    self.workload.kind().name().to_lowercase(),
+                    self.subject.name(),
+                );
+                let message = format!(
+                    "the sites have had orders that this API server does not know, so nothing is changed: {what}. \
+                     Apply the current manifest, or have this one carried out with `kubectl annotate {kind} {name} \
+                     {RESUME_ANNOTATION}=true`"
+                );
+                self.conclude("Superseded", message);
+            }
+        }
+        true
+    }
+
+    /// The instances that run, or ran until a move that has not reached its destination.
+    fn count_active(&self) -> usize {
+        let is_active = |it: &&Instance<'_>| match it.intent() {
+            Intent::Run => true,
+            Intent::BackUp | Intent::HandOver => !self.has_arrived(it),
+            Intent::Observe => it.remembered().present && !it.remembered().held,
+            Intent::Expect | Intent::Receive | Intent::Remove => false,
+        };
+        self.instances.iter().filter(is_active).count()
+    }
+
+    /// The first thing that carrying out the manifest would change at a site that is observed.
+    fn disagreement(&self, observed: &[Instance<'_>]) -> Option<String> {
+        let (active, replicas) = (self.count_active(), self.workload.replicas());
+        for instance in observed {
+            let (site, remembered) = (instance.site, instance.remembered());
+            let is_missed = replicas.map_or_else(|| self.is_selected(instance), |it| active < it);
+            let what = match remembered.present {
+                _ if instance.state.is_lost() => continue,
+                false if is_missed => "it has left",
+                false => continue,
+                true if remembered.held => "it was being moved or removed at",
+                true if !self.is_selected(instance) => "the manifest does not have it at",
+                true if remembered.revision != self.workload.revision(site) => {
+                    "it has another template at"
+                }
+                true => continue,
+            };
+            return Some(format!("{what} {site}"));
+        }
+        let wanted = replicas.filter(|it| active > *it)?;
+        Some(format!("{active} sites have it, and not {wanted}"))
+    }
+
+    /// Makes observed instances ordinary ones. The later stages then do what the manifest asks, one step at a time.
+    fn resume(&mut self, observed: &[Instance<'_>]) {
+        let mut active = self.count_active();
+        // A copy that a move has left is out of date if the guest has run at its destination since.
+        let is_held = |it: &Instance<'_>| it.remembered().present && it.remembered().held;
+        let starts_held =
+            observed.iter().any(is_held) && self.workload.replicas().is_some_and(|it| active < it);
+        if starts_held
+            && let Err(Verdict { reason, message }) = self
+                .check_all_have_reported()
+                .and_then(|()| self.check_data_is_at(&[]))
+        {
+            return self.conclude(reason, message);
+        }
+        for instance in observed {
+            let (site, remembered) = (instance.site, instance.remembered());
+            let is_needed = self.workload.replicas().is_none_or(|it| active < it);
+            let is_current = remembered.revision == self.workload.revision(site);
+            match (remembered.present, remembered.held) {
+                (false, _) => {
+                    let placement = Box::new(instance.placement.clone());
+                    self.plan.writes.push(Write::Delete(placement));
+                }
+                (true, true) if !is_needed => drop(self.remove(instance, Removal::default())),
+                (true, held) if held || is_current => {
+                    active += usize::from(held);
+                    self.send(site, self.workload.order(site, Intent::Run));
+                }
+                // It gets its template with its wave of the rollout.
+                (true, _) => drop(self.send(site, instance.order(Intent::Run))),
+            }
+        }
+        self.conclude("Recovering", "takes over what the sites have".into());
+    }
+}

@@ -1,0 +1,71 @@
+//! Carries a task out.
+
+use hearth_client::managed::{self, BackupReference, PlacementStage, SitePlacement, Subject};
+use hearth_client::{Client, Code, Result};
+
+use super::{Action, Task};
+
+/// Records a task's order, and does what it says. Returns the backup if it has made one. It blocks until then.
+///
+/// # Errors
+/// The site has had a later order, or the step has failed or was cancelled. It can be repeated in any case.
+pub fn execute(client: &mut Client, task: &Task) -> Result<Option<BackupReference>> {
+    managed::claim(client, task.order)?;
+    // The operator may have lost its Lease while the cluster was slow to answer.
+    if client.is_cancelled() {
+        return Err(Code::Cancelled.error("cancelled"));
+    }
+    let (name, is_guest) = (
+        task.subject.name(),
+        matches!(task.subject, Subject::Guest(_)),
+    );
+    match &task.action {
+        Action::Record => {}
+        Action::Adopt => managed::adopt(client, name)?,
+        Action::Apply {
+            template,
+            had_volumes,
+            start,
+        } => {
+            managed::apply_guest(client, name, template, had_volumes)?;
+            if *start {
+                managed::start(client, name)?;
+            }
+        }
+        Action::Start => managed::start(client, name)?,
+        Action::ShutDown(timeout_s) => managed::shut_down(client, name, *timeout_s)?,
+        Action::BackUp => return managed::back_up(client, name).map(Some),
+        Action::Check(_, Some(backup)) => managed::check_restore(client, name, backup)?,
+        Action::Check(template, None) => managed::check_guest(client, name, template)?,
+        Action::Restore(backup) => managed::restore(client, name, backup)?,
+        Action::ApplyService(template, adopt) => {
+            managed::apply_service(client, name, template, *adopt)?;
+        }
+        Action::Remove {
+            volumes,
+            keep_snapshots,
+        } if is_guest => {
+            managed::remove_guest(client, name)?;
+            // No board checks an order before it removes a volume.
+            managed::claim(client, task.order)?;
+            managed::remove_volumes(client, volumes, *keep_snapshots)?;
+        }
+        Action::Remove { .. } => managed::remove_service(client, name, false)?,
+        Action::Release if is_guest => match managed::release(client, name) {
+            Err(error) if error.code != Code::NotFound => return Err(error),
+            _ => {}
+        },
+        Action::Release => managed::remove_service(client, name, true)?,
+    }
+    if task.completes && task.order.stage == PlacementStage::Leaving {
+        let stage = PlacementStage::Departed;
+        managed::claim(
+            client,
+            SitePlacement {
+                stage,
+                ..task.order
+            },
+        )?;
+    }
+    Ok(None)
+}

@@ -1,0 +1,15 @@
+//! The operator of one site.
+//!
+//! [`reconcile()`] decides the next [`Task`] for one placement, and [`execute()`] carries it out through the client
+//! library. [`SiteOperator`] holds the placements and the cluster's last report, and says which task runs next and what
+//! is written back. `status` and `events` describe the site to Kubernetes.
+
+mod events;
+mod execute;
+mod operator;
+mod reconcile;
+mod status;
+
+pub use execute::execute;
+pub use operator::SiteOperator;
+pub use reconcile::{Action, Decision, Task, reconcile};

@@ -1,0 +1,14 @@
+//! The two controllers, against models of the API server and of the sites.
+//!
+//! `store`, `cluster` and `world` are the models. `placing`, `moving` and `outages` follow one story each, `reconcile`
+//! asks the site's function alone, and `histories` draws faults and edits from seeds.
+
+mod cluster;
+mod definitions;
+mod histories;
+mod moving;
+mod outages;
+mod placing;
+mod reconcile;
+mod store;
+mod world;

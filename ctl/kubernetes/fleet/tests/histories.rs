@@ -1,0 +1,132 @@
+//! Seeded histories in which manifests change, watches lag, controllers die and the store is rolled back.
+
+use fastrand::Rng;
+use hearth_fleet::resources::Kind;
+use serde_json::{Value, json};
+
+use crate::world::{World, with_volume};
+
+const SITES: [&str; 3] = ["a", "b", "c"];
+const STEPS: usize = 6_000;
+
+fn manifest(rng: &mut Rng) -> Value {
+    let mut template = with_volume();
+    template["priority"] = rng.u8(..2).into();
+    let mut spec = json!({ "rollout": { "settleSeconds": rng.u8(..3) }, "template": template });
+    match rng.usize(..=SITES.len()) {
+        0 => spec["siteSelector"] = json!({}),
+        site => spec["site"] = SITES[site - 1].into(),
+    }
+    spec
+}
+
+/// The guest runs at one site at most, and the newest data of each volume is at some site. The model itself fails a
+/// guest that runs on older data.
+fn check(world: &World, deletes: bool) {
+    assert!(world.running("db").len() <= 1, "it runs twice");
+    for (origin, newest) in world.outside.newest.iter().enumerate() {
+        let mut copies = world
+            .sites
+            .values()
+            .flat_map(|it| it.cluster.volumes.values());
+        let is_kept = copies.any(|it| (it.origin, it.writes) == (origin, *newest));
+        assert!(is_kept || *newest == 0, "a volume is lost");
+    }
+    let written = world.outside.newest.iter().filter(|it| **it > 0);
+    assert!(
+        deletes || written.count() <= 1,
+        "it has begun with an empty volume"
+    );
+}
+
+fn history(seed: u64, deletes: bool, restores: bool) {
+    let mut rng = Rng::with_seed(seed);
+    let mut world = World::new(&SITES.map(|it| (it, "east")));
+    let mut copies = vec![world.store.clone()];
+    world.apply("db", manifest(&mut rng));
+    for _ in 0..STEPS {
+        let site = SITES[rng.usize(..SITES.len())];
+        match rng.u32(..1_000) {
+            0..3 => world.apply("db", manifest(&mut rng)),
+            3 if deletes => world.delete("db"),
+            4..6 => world.stop_operator(site),
+            6..10 => world.start_operator(site),
+            10..13 => world.restart_placer(),
+            13..16 => world.step_stale_placer(),
+            16..19 => copies.push(world.store.clone()),
+            // A site that is silent while the store is restored could hide a guest: see the reference.
+            19 if restores => {
+                SITES.iter().for_each(|it| world.start_operator(it));
+                world.restore(copies.swap_remove(rng.usize(..copies.len())));
+                copies = vec![world.store.clone()];
+                world.second();
+                world.second();
+            }
+            20..22 => world.resume("db"),
+            22..25 => drop(world.cluster(site).start("db")),
+            25..60 => world.tick(),
+            60..220 => world.watch(Kind::ALL[rng.usize(..Kind::ALL.len())], rng.usize(1..6)),
+            220..400 => drop(world.step_placer()),
+            _ => world.step_operator(site, rng.usize(..4)),
+        }
+        check(&world, deletes);
+    }
+
+    for site in SITES {
+        if !world.has_operator(site) {
+            world.start_operator(site);
+        }
+    }
+    world.settle();
+    world.apply("db", json!({ "site": "a", "template": with_volume() }));
+    world.settle();
+    world.resume("db");
+    world.settle();
+    // A person would look for the newest data, and move the guest from there.
+    let is_unclear = ["False Ambiguous", "False DataElsewhere"]
+        .iter()
+        .any(|it| world.ready("db").starts_with(it));
+    if is_unclear && (deletes || restores) {
+        return;
+    }
+    world.expect("db", "True Running", &["a"]);
+    check(&world, deletes);
+}
+
+fn campaign(deletes: bool, restores: bool) {
+    let number = |name| {
+        std::env::var(name)
+            .ok()
+            .and_then(|it| it.parse::<u64>().ok())
+    };
+    let first = number("HEARTH_SEED").unwrap_or(0);
+    let count = if number("HEARTH_LONG").is_some() {
+        300
+    } else {
+        20
+    };
+    for seed in first..first + count {
+        eprintln!("HEARTH_SEED={seed}");
+        history(seed, deletes, restores);
+    }
+}
+
+#[test]
+fn kills_and_edits_never_double_a_guest_or_lose_its_data() {
+    campaign(false, false);
+}
+
+#[test]
+fn deletions_never_double_a_guest_or_lose_its_data() {
+    campaign(true, false);
+}
+
+#[test]
+fn an_older_store_never_doubles_a_guest_or_loses_its_data() {
+    campaign(false, true);
+}
+
+#[test]
+fn all_faults_together_never_double_a_guest_or_lose_its_data() {
+    campaign(true, true);
+}
