@@ -302,6 +302,16 @@ pub const BACKUP: [Figure; 6] = [
     at_least("backup_guest_ratio", 0.8),
 ];
 
+/// The figures of `bench fleet`. Growth is from 10 sites to 100.
+pub const FLEET: [Figure; 6] = [
+    figure("converge_ratio", 6.0, 2),
+    figure("apply_seconds", 1.0, 2),
+    figure("rest_writes", 0.0, 0),
+    figure("operator_mib", 50.0, 1),
+    figure("time_growth", 12.0, 1),
+    figure("memory_growth", 12.0, 1),
+];
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,8 +9,8 @@
 //!
 //! What Debian's programs get of network and disks ([`io_linux`]) is timed, with Hearth and without it in turn, and
 //! only the ratio is a figure: the network by this machine's clock, which whatever else it does disturbs, and the disks
-//! by their board's, which passes with instructions. [`web`] times the API and the page on fake boards, and
-//! [`backup`] watches backups in a lab.
+//! by their board's, which passes with instructions. [`web`] times the API and the page on fake boards,
+//! [`backup`] watches backups in a lab, and [`fleet`] times sites that Kubernetes steers.
 
 mod backup;
 mod bare;
@@ -19,6 +19,7 @@ mod crypto;
 mod drbd;
 mod figures;
 mod firmware;
+mod fleet;
 mod io;
 mod io_linux;
 mod kvm;
@@ -44,7 +45,7 @@ use figures::{
 use io_linux::Clock;
 use measure::{Measured, Value};
 
-const USAGE: &str = "usage: scripts/bench boot|traps|firmware|io|frames|migrate|moves|pages|protect|checkpoints|volumes|pool|replicas|drbd|wireguard|services|connections|announcer|balancers|kvm|wall|web|backup|crypto [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
+const USAGE: &str = "usage: scripts/bench boot|traps|firmware|io|frames|migrate|moves|pages|protect|checkpoints|volumes|pool|replicas|drbd|wireguard|services|connections|announcer|balancers|kvm|wall|web|backup|fleet|crypto [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
 
 /// What can be counted.
 struct Subject {
@@ -53,7 +54,7 @@ struct Subject {
     measure: fn() -> Measured,
 }
 
-const SUBJECTS: [Subject; 24] = [
+const SUBJECTS: [Subject; 25] = [
     Subject {
         command: "boot",
         figures: &BOOT,
@@ -177,6 +178,11 @@ const SUBJECTS: [Subject; 24] = [
         command: "backup",
         figures: &BACKUP,
         measure: backup::all,
+    },
+    Subject {
+        command: "fleet",
+        figures: &figures::FLEET,
+        measure: fleet::all,
     },
 ];
 
