@@ -27,6 +27,8 @@ fn the_old_copy_stays_stopped_until_the_new_one_has_been_up_for_a_while() {
     assert!(world.cluster("a").start("db").is_err());
     world.expect("db", "True Running: at b", &["b"]);
     assert_eq!(world.volumes(), ["b/db-data"]);
+    let events = ["Moving: moves from a to b", "Moved: moved from a to b"];
+    assert_eq!(world.store.events, events);
 }
 
 #[test]

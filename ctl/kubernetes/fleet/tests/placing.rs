@@ -22,7 +22,6 @@ fn a_guest_goes_to_the_matching_site_with_the_most_memory() {
     world.settle();
     world.apply("web", json!({ "siteSelector": region("west") }));
     world.expect("web", "True Running: at d", &["d"]);
-    assert_eq!(world.store.events, ["Placed: placed at d"]);
 
     let not_west = json!([{ "key": "region", "operator": "NotIn", "values": ["west"] }]);
     world.apply(

@@ -150,10 +150,17 @@ fn measure(sites: usize) -> Run {
     let started = Instant::now();
     create(&fleet, "hearth");
     wait("all guests to run", TICK, || running() == guests);
-    wait("their statuses", Duration::from_secs(1), || {
+    // Listing all guests costs the API server seconds, so the last one is awaited first.
+    let last = format!("guest guest-{}", guests - 1);
+    wait("the last status", 2 * TICK, || {
+        count_rows(&fleet, &last, 2, "Running") == 1
+    });
+    let (mut converge_s, mut converge_cpu_s) = (0.0, [0.0; 2]);
+    wait("all statuses", Duration::from_secs(1), || {
+        // A list shows the moment at which it was asked for.
+        (converge_s, converge_cpu_s) = (started.elapsed().as_secs_f64(), cpu_since(cpu_before));
         count_rows(&fleet, "guests", 2, "Running") == guests
     });
-    let (converge_s, converge_cpu_s) = (started.elapsed().as_secs_f64(), cpu_since(cpu_before));
 
     thread::sleep(AFTERMATH);
     let (settled, cpu_before) = (fleet.api.writes(), cpu(&placer));

@@ -104,7 +104,10 @@ impl Pass<'_> {
                 let annotations = &mut self.edit_metadata().annotations;
                 annotations.insert(RESERVED_ANNOTATION.into(), site.into());
                 self.send(site, self.workload.order(site, Intent::Run));
-                self.announce("Placed", false, format!("placed at {site}"));
+                // The status tells of a guest's first site, and an event would add a seventh to what it costs.
+                if !self.instances.is_empty() {
+                    self.announce("Placed", false, format!("placed at {site}"));
+                }
             }
             Err(verdict) => self.unplaced = Some(verdict),
         }

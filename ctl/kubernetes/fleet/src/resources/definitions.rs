@@ -128,6 +128,11 @@ pub fn definition(kind: Kind) -> Value {
     if let Some(condition) = first_condition(kind) {
         status["default"] = json!({ "conditions": [condition.following(&[], Now::default())] });
     }
+    // These have one writer. The API server would otherwise record an owner for each of their keys at every write.
+    status["x-kubernetes-map-type"] = "atomic".into();
+    if kind == Kind::Placement {
+        spec["x-kubernetes-map-type"] = "atomic".into();
+    }
     let mut root = json!({
         "type": "object",
         "description": spec["description"],

@@ -18,8 +18,10 @@ use crate::{Event, Now, Reference, Write};
 
 /// How long the cluster may be without an answer before the site says so. An election takes far less.
 const OUTAGE_GRACE: Duration = Duration::from_secs(10);
-/// The least time between two writes of the site's status that only change its figures.
-const FIGURES_INTERVAL: Duration = Duration::from_secs(5);
+/// The least time between two writes of the site's status that change its condition.
+const CONDITION_INTERVAL: Duration = Duration::from_secs(5);
+/// The same for those that only change its figures. It is the largest object, and the placer counts its own orders.
+const FIGURES_INTERVAL: Duration = Duration::from_secs(30);
 /// A status that is about to change again is held back for so long.
 const TRANSIENT_DELAY: Duration = Duration::from_secs(2);
 /// The pause before a step is repeated. It doubles with each further attempt.
@@ -390,9 +392,13 @@ impl SiteOperator {
         let departure = self.newest_departure();
         let is_urgent = (&status.session, status.is_known(), &status.remembered)
             != (&stored.session, stored.is_known(), &stored.remembered);
-        let is_due = self.site_written.is_none_or(|(at, covered)| {
-            now.elapsed >= at + FIGURES_INTERVAL || covered != departure
-        });
+        let interval = match status.conditions == stored.conditions {
+            true => FIGURES_INTERVAL,
+            false => CONDITION_INTERVAL,
+        };
+        let is_due = self
+            .site_written
+            .is_none_or(|(at, covered)| now.elapsed >= at + interval || covered != departure);
         if status == *stored || !(is_urgent || is_due) {
             return None;
         }
