@@ -141,6 +141,9 @@ impl Election {
                         failed = run(&session) => failed,
                     }
                 }
+                Err(Error::Refused(why)) => Err(Error::Refused(format!(
+                    "{why}. Check --fleet, the site's name, and whose kubeconfig this is"
+                ))),
                 Err(error) => Err(error),
             };
             if tried_at.elapsed() > self.candidate.lease_duration {

@@ -1,7 +1,7 @@
 //! Connects the two controllers of `hearth-fleet` to a Kubernetes API server.
 //!
-//! Each runs in *sessions*. A session takes a Lease, lists all objects, and follows them. Any doubt about the API server
-//! ends it, since that may have been restored from a backup, and the next one begins with nothing in its caches.
+//! Each runs in *sessions*. A session takes a Lease, lists all objects, and follows them. Any doubt about the API
+//! server ends it, since that may have been restored from a backup, and the next one begins with empty caches.
 //!
 //! In reading order:
 //! - `api` makes requests, and `watch` follows objects. `site_lease` reads what a site has written.

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, value_parser};
-use hearth_client::{ClusterConfig, ConfigSource, Environment};
+use hearth_client::{ClusterConfig, Code, ConfigSource, Environment};
 use hearth_fleet::placer::Settings;
 use hearth_operator::{ApiServer, Candidate, placer, site};
 use tokio::signal::unix::{SignalKind, signal};
@@ -72,6 +72,9 @@ struct SiteOptions {
         default_value = "cluster.toml"
     )]
     cluster: PathBuf,
+    /// The name that the cluster must have; by default the site's.
+    #[arg(long, value_name = "NAME", env = "HEARTH_CLUSTER_NAME")]
+    cluster_name: Option<String>,
     /// The cluster's key; by default the one that the configuration names, or cluster.key beside it.
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
@@ -98,7 +101,15 @@ impl SiteOptions {
             at: self.at,
         };
         // A standby would find a mistake only on the day that it is needed.
-        ClusterConfig::load(&source)?;
+        let cluster = ClusterConfig::load(&source)?.outline.cluster;
+        // With another site's cluster it would report that site's guests as duplicates, and then remove them.
+        if cluster.as_str() != self.cluster_name.as_ref().unwrap_or(&self.name) {
+            return Err(Code::Configuration.error(format!(
+                "{} describes the cluster {cluster}. If that is the one of site {}, add --cluster-name {cluster}",
+                source.cluster.display(),
+                self.name
+            )));
+        }
         #[cfg(feature = "lab")]
         let environment = self.lab.map_or_else(Environment::default, lab::environment);
         #[cfg(not(feature = "lab"))]

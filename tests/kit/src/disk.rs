@@ -59,6 +59,8 @@ pub struct Pool {
     pub damaged_chunks: BTreeSet<u32>,
     /// The bytes of all frames that its exports have sent.
     pub exported_bytes: usize,
+    /// The volumes that it lists as still being written.
+    pub unfinished: BTreeSet<String>,
     /// Changes to running guests' volumes that their other copies have yet to get.
     pub(crate) unreplicated: BTreeMap<GuestId, Vec<JobTask>>,
 }
@@ -71,6 +73,7 @@ impl Default for Pool {
             fails: None,
             damaged_chunks: BTreeSet::new(),
             exported_bytes: 0,
+            unfinished: BTreeSet::new(),
             unreplicated: BTreeMap::new(),
         }
     }

@@ -93,6 +93,7 @@ impl Disk {
     pub(crate) fn datasets(&self, from: u16) -> DatasetPage {
         let mut all = Vec::new();
         for (name, volume) in &self.volumes {
+            let is_unfinished = self.pool.iter().any(|it| it.unfinished.contains(name));
             let differing = volume
                 .snapshots
                 .iter()
@@ -100,7 +101,8 @@ impl Disk {
             all.push(DatasetEntry {
                 snapshot_bytes: Some(differing.map(|it| used_bytes(&it.bytes)).sum()),
                 is_thin: volume.is_thin,
-                is_taken: self.is_open(name),
+                is_taken: self.is_open(name) || is_unfinished,
+                is_ready: !is_unfinished,
                 replica: volume.is_replica.into(),
                 version: volume.version(),
                 ..entry(DatasetKind::Volume, name, &volume.bytes)

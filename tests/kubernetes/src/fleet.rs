@@ -74,7 +74,8 @@ impl Fleet {
         }
     }
 
-    fn program(&self, folder: &std::path::Path) -> Command {
+    /// `hearth-operator` with the credentials in that folder.
+    pub fn program(&self, folder: &std::path::Path) -> Command {
         let built = std::env::var_os("HEARTH_OPERATOR");
         let mut command = Command::new(
             built.map_or_else(|| project().join("target/hearth-operator"), PathBuf::from),

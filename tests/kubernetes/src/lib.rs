@@ -1,7 +1,7 @@
 //! The harness for `scripts/test kubernetes` and `scripts/bench fleet`.
 //!
-//! A [`Fleet`] is a real etcd and `kube-apiserver` ([`ControlPlane`]) with the chart installed by Helm, the real placer,
-//! and [`FakeSite`]s: the test kit's boards behind the real client library. Everything listens on loopback alone.
+//! A [`Fleet`] is a real etcd and `kube-apiserver` ([`ControlPlane`]) with the chart installed by Helm, the real
+//! placer, and [`FakeSite`]s: the test kit's boards behind the real client library. All listen on loopback alone.
 //! Functions panic where a test should fail, and each program's output is in the fleet's folder under
 //! `target/kubernetes-tests`.
 

@@ -76,6 +76,17 @@ fn a_site_can_neither_read_nor_change_what_is_not_its_own() {
         "east"
     );
 
+    let mut impostor = fleet.program(&fleet.sites["oslo"].folder);
+    let refusal = output(
+        impostor.args(["site", "oslo", "--cluster=../bergen/cluster.toml"]),
+        "",
+    )
+    .unwrap_err();
+    assert!(
+        refusal.contains("describes the cluster bergen"),
+        "{refusal}"
+    );
+
     let key = std::fs::read_to_string(fleet.sites["oslo"].folder.join("cluster.key")).unwrap();
     let everything = fleet
         .api

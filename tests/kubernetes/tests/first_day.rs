@@ -223,9 +223,13 @@ fn the_api_server_refuses_what_cannot_work() {
     );
 
     let mut values = fleet.values.clone();
+    values["sites"]["oslo"]["cordoned"] = true.into();
+    fleet.api.install(&values);
+    let mut values = fleet.values.clone();
     values["placer"] =
         json!({ "image": "hearth-operator", "args": ["--replace-after-seconds", "600"] });
     fleet.api.install(&values);
+    assert_eq!(fleet.get(&site("oslo")).unwrap()["spec"]["cordoned"], false);
     let placer = fleet.get("deployment hearth-placer").unwrap();
     assert_eq!(
         placer["spec"]["template"]["spec"]["containers"][0]["args"],
@@ -279,6 +283,13 @@ fn a_guest_that_was_made_by_hand_is_left_alone_until_it_is_adopted() {
     );
 
     (guest["spec"]["adopt"], guest["spec"]["onDelete"]) = (true.into(), "KeepGuest".into());
+    let mut careless = guest.clone();
+    careless["spec"]["template"]["disks"] = json!([{ "name": "data", "size": "2Mi" }]);
+    fleet.apply(&careless);
+    fleet.expect(
+        "guest db",
+        "False Failed: at oslo: db would give up its volume mine",
+    );
     fleet.apply(&guest);
     fleet.expect("guest db", "True Running");
     assert_eq!(

@@ -15,8 +15,9 @@ use super::rehearsal::rehearsed;
 use super::step::{Change, ObjectKind, Step};
 use super::types::ApplyRequest;
 use crate::planned::refusal;
+use crate::replicas::names_of;
 use crate::volumes::provision::{Provision, Scope, create_missing, place_replicas, survey};
-use crate::{Client, Code, Result, WithCode as _};
+use crate::{Client, ClusterView, Code, Result, WithCode as _};
 
 const MANAGER: Manager = Manager::Kubernetes;
 
@@ -33,6 +34,7 @@ impl GuestChanges {
     pub fn prepare(client: &mut Client, plan: pack::Plan) -> Result<Self> {
         let view = client.view()?;
         let wanted = plan.first_cluster_state().code(Code::InvalidRequest)?;
+        refuse_exchange(&view, &wanted)?;
         let mut changes = compare(client, &view, &plan, &wanted, MANAGER)?;
         changes.retain(|it| {
             it.step.kind() == ObjectKind::Guest && !matches!(it.step, Step::Delete { .. })
@@ -83,4 +85,26 @@ impl GuestChanges {
         };
         executor.run(&self.volumes.small)
     }
+}
+
+/// Refuses to take one volume from a guest and give it another. That is what a renamed disk looks like, or an adoption
+/// that has forgotten `volume`, and the guest would restart on empty storage.
+fn refuse_exchange(view: &ClusterView, wanted: &FullClusterState) -> Result<()> {
+    for (slot, _, guest) in wanted.guests() {
+        let name = guest.spec.name.as_str();
+        let present = view.guest_named(name);
+        let old = present.map_or(Vec::new(), |it| names_of(&view.state, it));
+        let new = names_of(wanted, slot);
+        let taken = old.iter().find(|it| !new.contains(it));
+        if let Some((taken, given)) = taken.zip(new.iter().find(|it| !old.contains(it))) {
+            return Err(refusal(
+                Code::Conflict,
+                format!(
+                    "{name} would give up its volume {taken}, and get {given} instead. To keep its data, give the disk \
+                     `volume: {taken}`; otherwise remove the one disk and add the other in two changes"
+                ),
+            ));
+        }
+    }
+    Ok(())
 }

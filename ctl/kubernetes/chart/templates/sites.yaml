@@ -21,7 +21,10 @@ metadata:
   {{- with $site.labels }}
   labels: {{ toJson . }}
   {{- end }}
-spec: {{ pick $site "cordoned" "lost" | toJson }}
+# Both keys are always given. Helm's server-side apply turns a spec that has lost its last key into null.
+spec:
+  cordoned: {{ $site.cordoned | default false }}
+  lost: {{ $site.lost | default false }}
 ---
 apiVersion: v1
 kind: ServiceAccount

@@ -217,8 +217,8 @@ impl InProcess {
             is_ending: Arc::default(),
             threads: Vec::new(),
         };
-        for site in sites.iter().cloned() {
-            let (stop, stopped) = oneshot::channel();
+        for site in &sites {
+            let (site, (stop, stopped)) = (site.clone(), oneshot::channel());
             all.stops.push(stop);
             all.spawn(move || operate(&site, stopped));
         }

@@ -116,17 +116,11 @@ fn growth_and_new_volumes_must_fit_together() {
 #[test]
 fn no_guest_gets_a_volume_that_is_still_being_written() {
     let rig = Rig::with_pools();
-    let (mut client, mut other) = (rig.connect(), rig.connect());
-    fs::write(rig.path("big.img"), vec![1; 8 * MIB]).unwrap();
-    rig.add_guest("nas", "volume = 'big', image = 'big.img'");
-    let (sender, codes) = std::sync::mpsc::channel();
-    rig.at("Transfer", move |_| {
-        let refusal = plan_apply(&mut other, request!()).err();
-        sender.send(refusal.map(|it| it.code)).unwrap();
-    });
-    let create = request!("name": "big", "image": rig.path("big.img"), "boards": ["alpha"]);
-    stored(volumes::plan_create(&mut client, create))
-        .execute(&mut client)
-        .unwrap();
-    assert_eq!(codes.try_recv(), Ok(Some(Code::Busy)));
+    let client = &mut rig.connect();
+    rig.put(ALPHA, "half", "part", 1);
+    rig.pool(ALPHA, |it| it.unfinished = ["half".into()].into());
+    rig.add_guest("nas", "volume = 'half', image = 'seed.img'");
+    assert_fails(apply(client, false), Code::Busy);
+    rig.pool(ALPHA, |it| it.unfinished.clear());
+    apply(client, false).unwrap();
 }

@@ -213,7 +213,7 @@ impl<'a> Pass<'a> {
             Some(None) => {
                 "no Site matches its selector: `kubectl get sites -A --show-labels`".into()
             }
-            None => "no site has one of its guests".into(),
+            None => "no site has one of its guests: `kubectl get guests` lists their names".into(),
         };
         Verdict {
             reason: "NoMatchingSite",
@@ -221,8 +221,8 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Checks that no site can have the guest unknown to the placer. A site that could get the guest is waited for until
-    /// it reports, and any other for as long as one that is well may take.
+    /// Checks that no site can have the guest unknown to the placer. A site that could get the guest is waited for
+    /// until it reports, and any other for as long as one that is well may take.
     pub(super) fn check_all_have_reported(&mut self) -> Result<(), Verdict> {
         if self.workload.allows_duplicates() {
             return Ok(());

@@ -7,7 +7,6 @@ use hearth_client::managed::Subject;
 
 use super::room::{Demand, Room};
 use super::site_state::SiteState;
-use super::workload::Workload;
 use crate::resources::{Guest, GuestService, Intent, Placement};
 
 /// How a placer is set up.
@@ -45,13 +44,6 @@ impl Fleet {
             guests: BTreeMap::new(),
             services: BTreeMap::new(),
             placements: BTreeMap::new(),
-        }
-    }
-
-    pub(super) fn workload(&self, subject: &Subject) -> Option<Workload<'_>> {
-        match subject {
-            Subject::Guest(name) => self.guests.get(name).map(Workload::Guest),
-            Subject::Service(name) => self.services.get(name).map(Workload::Service),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Decides the next writes for one guest or service.
 //!
-//! A plan takes one step, such as a wave of a rollout or one stage of a move. Where that is written down is all that the
-//! next plan needs, so a placer can be killed between any two writes.
+//! A plan takes one step, such as a wave of a rollout or one stage of a move. The next plan needs only what that has
+//! written, so a placer can be killed between any two writes.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ pub struct Plan {
 
 /// Plans the next step for a guest or service; `None` if the API server has no such object. Its placements then stay.
 pub fn plan(fleet: &Fleet, subject: &Subject, now: Now) -> Option<Plan> {
-    let workload = fleet.workload(subject)?;
+    let workload = Workload::of(fleet, subject)?;
     let placed = fleet.placements.get(subject).into_iter().flatten();
     let instances = placed.filter_map(|(site, placed)| {
         Some(Instance {

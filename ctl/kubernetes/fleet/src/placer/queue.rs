@@ -9,6 +9,7 @@ use super::fleet::{Fleet, Settings};
 use super::plan::{Plan, plan};
 use super::room::Demand;
 use super::site_state::{LeaseState, SiteState};
+use super::workload::Workload;
 use crate::resources::{
     AnyObject, ConditionStatus, Metadata, Object, Placement, READY, Site, SiteStatus, condition,
     no_operator, site_of_namespace, subject_of,
@@ -312,7 +313,7 @@ impl Placer {
             show_refusal(&mut plan, why);
         }
         if plan.writes.is_empty() {
-            let workload = self.fleet.workload(&subject)?;
+            let workload = Workload::of(&self.fleet, &subject)?;
             if plan.status == *workload.status() {
                 return None;
             }

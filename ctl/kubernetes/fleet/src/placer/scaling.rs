@@ -79,7 +79,7 @@ impl Pass<'_> {
         }
     }
 
-    /// Adds one of the `missing` instances. Two placers agree on its site, since the guest's metadata are written first.
+    /// Adds one of the `missing` instances. Two placers agree on its site, since its reservation is written first.
     fn scale_up(&mut self, missing: usize) {
         let mut leaving = self.with_intent(Intent::Remove);
         leaving.retain(|it| !self.is_given_up(it));

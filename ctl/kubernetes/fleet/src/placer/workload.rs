@@ -16,6 +16,13 @@ pub enum Workload<'a> {
 }
 
 impl<'a> Workload<'a> {
+    pub fn of(fleet: &'a Fleet, subject: &Subject) -> Option<Self> {
+        match subject {
+            Subject::Guest(name) => fleet.guests.get(name).map(Self::Guest),
+            Subject::Service(name) => fleet.services.get(name).map(Self::Service),
+        }
+    }
+
     pub fn kind(self) -> Kind {
         match self {
             Self::Guest(_) => Kind::Guest,
