@@ -201,7 +201,16 @@ fn a_move_that_the_new_site_cannot_take_stops_nothing_and_can_be_called_off() {
         board.disk.as_mut().unwrap().pool.as_mut().unwrap().fails = Some(|_| true);
     }
     bergen.cluster.lock().script.image_capacity = Some(0);
+    let mut mistaken = database(&fleet, "bergen", "16Mi");
+    mistaken["spec"]["template"]["kernel"]["sha256"] = "0".repeat(64).into();
+    fleet.apply(&mistaken);
     fs::write(&configuration, whole).unwrap();
+    fleet.expect(
+        "guest db",
+        "False Moving: *at bergen: *has the SHA-256 digest",
+    );
+    assert_eq!(oslo.cluster.lock().script.presses, 0);
+    fleet.apply(&database(&fleet, "bergen", "16Mi"));
     fleet.expect(
         "guest db",
         "False Moving: *it is restored at the new site; at bergen",

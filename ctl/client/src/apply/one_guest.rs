@@ -101,7 +101,7 @@ fn refuse_exchange(view: &ClusterView, wanted: &FullClusterState) -> Result<()> 
                 Code::Conflict,
                 format!(
                     "{name} would give up its volume {taken}, and get {given} instead. To keep its data, give the disk \
-                     `volume: {taken}`; otherwise remove the one disk and add the other in two changes"
+                     `volume: {taken}`; otherwise remove the disk at all sites first, and then add the other"
                 ),
             ));
         }

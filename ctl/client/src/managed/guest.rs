@@ -44,6 +44,18 @@ pub fn check_guest(client: &mut Client, name: &str, template: &GuestTemplate) ->
     with_changes(client, name, template, |_, _| Ok(()))
 }
 
+/// The same without its volumes, for a guest that will bring its own.
+///
+/// # Errors
+/// The template has mistakes, or an image that it starts from cannot be fetched.
+pub fn check_template(client: &mut Client, name: &str, template: &GuestTemplate) -> Result<()> {
+    let view = client.view()?;
+    let configuration = configuration(client, &view, (name, None), template)?;
+    let checked = check_configuration(client, &configuration.source);
+    client.images = Default::default();
+    checked.map(drop).map_err(without_lines)
+}
+
 /// Creates a guest, which is then stopped, or changes it. One that runs is restarted if the change needs that.
 ///
 /// `had_volumes` are those that the guest is known to have had here. They are never created again.

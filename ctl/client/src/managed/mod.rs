@@ -23,7 +23,9 @@ mod transfer;
 pub(crate) use claim::refuse_departed;
 pub use claim::{Subject, claim, release};
 pub use cluster_proto::state::types::{PlacementStage, SitePlacement, SitePlacements};
-pub use guest::{adopt, apply_guest, check_guest, remove_guest, remove_volumes, shut_down, start};
+pub use guest::{
+    adopt, apply_guest, check_guest, check_template, remove_guest, remove_volumes, shut_down, start,
+};
 pub use observer::Observer;
 pub use report::{
     BoardReport, GuestReport, ObservedGuest, ObservedService, ServiceReport, SiteReport,

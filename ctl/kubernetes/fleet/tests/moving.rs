@@ -81,3 +81,16 @@ fn a_guest_leaves_a_site_that_no_longer_matches() {
     world.expect("db", "True Running", &["c"]);
     assert_eq!(world.volumes(), ["c/db-data"]);
 }
+
+#[test]
+fn a_move_with_a_renamed_disk_does_not_begin() {
+    let mut world = at_a();
+    let mut template = with_volume();
+    template["disks"][0]["name"] = "other".into();
+    world.apply("db", json!({ "site": "b", "template": template }));
+    world.expect(
+        "db",
+        "False Unplaceable: it stays at a: it cannot get other volumes",
+        &["a"],
+    );
+}

@@ -176,16 +176,31 @@ fn a_site_that_claims_the_last_generation_causes_no_endless_writes() {
 
 #[test]
 fn the_copy_that_a_move_has_left_is_not_resumed_beside_newer_volumes() {
-    let mut world = three_guests();
-    let monday = world.store.clone();
-    world.apply("db", json!({ "site": "b", "template": with_volume() }));
-    world.run_until("the start", |it| it.running("db") == ["b"]);
-    world.stop_operator("a");
-    world.delete("db");
-    world.settle();
-    world.restore(monday);
-    world.start_operator("a");
-    world.settle();
-    world.resume("db");
-    world.expect("db", "False DataElsewhere: b has volumes", &[]);
+    for knows_destination in [false, true] {
+        let mut world = three_guests();
+        let mut copy = world.store.clone();
+        world.apply("db", json!({ "site": "b", "template": with_volume() }));
+        if knows_destination {
+            world.run_until("the order", |it| {
+                it.store
+                    .get(Kind::Placement, "hearth-site-b", "db")
+                    .is_some()
+            });
+            copy = world.store.clone();
+        }
+        world.run_until("the start", |it| it.running("db") == ["b"]);
+        world.stop_operator("a");
+        world.delete("db");
+        world.settle();
+        world.restore(copy);
+        world.start_operator("a");
+        world.settle();
+        world.resume("db");
+        world.expect("db", "False DataElsewhere: b has volumes", &[]);
+        world.apply(
+            "db",
+            json!({ "site": "b", "adopt": true, "template": with_volume() }),
+        );
+        world.expect("db", "True Running", &["b"]);
+    }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use hearth_client::words::listed;
 
-use super::plan::{Pass, Verdict};
+use super::plan::{Instance, Pass, Verdict};
 use super::room::{Demand, Shortage};
 use super::site_state::SiteState;
 use crate::resources::Intent;
@@ -118,21 +118,19 @@ impl<'a> Pass<'a> {
             || self.workload.adopts() && status.guests.contains_key(name)
     }
 
-    /// The sites that have data of the guest, and no placement of it.
+    /// The sites that have data of the guest, and not the guest itself.
     fn homes(&self) -> Vec<&'a str> {
         let all = self.fleet.sites.iter().map(|it| (it.0.as_str(), it.1));
         let homes = all.filter(|(site, state)| {
-            !state.is_lost() && self.instance(site).is_none() && self.has_its_data(state)
+            let has_left = |it: Instance<'_>| it.spec().remembered.is_some_and(|it| !it.present);
+            !state.is_lost() && self.instance(site).is_none_or(has_left) && self.has_its_data(state)
         });
         homes.map(|it| it.0).collect()
     }
 
     /// Checks that a single guest which starts at one of `sites` leaves no data of its own unused at another site.
     pub(super) fn check_data_is_at(&self, sites: &[&str]) -> Result<(), Verdict> {
-        let spec = self.workload.guest().map(|it| &it.spec);
-        if self.workload.replicas() != Some(1)
-            || spec.is_some_and(|it| it.adopt && it.site.is_some())
-        {
+        if self.workload.replicas() != Some(1) || self.workload.insists_on_site() {
             return Ok(());
         }
         let (reason, what) = match self.homes()[..] {

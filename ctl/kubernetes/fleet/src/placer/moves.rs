@@ -10,6 +10,10 @@
 //!
 //! Until `Run` is written the destination cannot have started it, so the move can be called off.
 
+use std::collections::BTreeSet;
+
+use hearth_client::managed::GuestTemplate;
+
 use super::choice::some_of;
 use super::plan::{Instance, Pass, Verdict};
 use crate::resources::{Intent, PlacementSpec, Removal};
@@ -25,7 +29,10 @@ impl<'a> Pass<'a> {
             });
             return;
         };
-        match self.choose_site(true) {
+        match self
+            .check_volumes_can_move(source)
+            .and_then(|()| self.choose_site(true))
+        {
             Ok(destination) => {
                 self.order_source(source, Intent::BackUp, destination);
                 let message = format!("moves from {} to {destination}", source.site);
@@ -35,6 +42,27 @@ impl<'a> Pass<'a> {
                 let message = format!("it stays at {}: {message}", source.site);
                 self.unplaced = Some(Verdict { reason, message });
             }
+        }
+    }
+
+    /// Checks for the changes of volumes that the new site would refuse only when the guest is down already.
+    fn check_volumes_can_move(&self, source: &Instance<'_>) -> Result<(), Verdict> {
+        let Some(template) = self.workload.guest_template() else {
+            return Ok(());
+        };
+        let name = self.subject.name();
+        let volumes =
+            |it: &GuestTemplate| BTreeSet::from_iter(it.volumes().map(|it| it.volume_name(name)));
+        let copies = |it: &GuestTemplate| it.volumes().map(|it| it.copies.unwrap_or(1)).max();
+        let old = source.spec().guest.as_ref().unwrap_or(template);
+        let (had, wanted) = (volumes(old), volumes(template));
+        let is_exchange = !had.is_subset(&wanted) && !wanted.is_subset(&had);
+        match is_exchange || !wanted.is_empty() && copies(template) < copies(old) {
+            false => Ok(()),
+            true => Err(Verdict {
+                reason: "Unplaceable",
+                message: "it cannot get other volumes or fewer copies while it moves".into(),
+            }),
         }
     }
 

@@ -132,7 +132,8 @@ impl Pass<'_> {
         }
         for instance in observed {
             let (site, remembered) = (instance.site, instance.remembered());
-            let is_needed = self.workload.replicas().is_none_or(|it| active < it);
+            let is_needed = self.workload.replicas().is_none_or(|it| active < it)
+                && (self.is_selected(instance) || !self.workload.insists_on_site());
             let is_current = remembered.revision == self.workload.revision(site);
             match (remembered.present, remembered.held) {
                 (false, _) => {

@@ -94,6 +94,12 @@ impl<'a> Workload<'a> {
         }
     }
 
+    /// True if the manifest says that what its site has counts, whatever other sites have.
+    pub fn insists_on_site(self) -> bool {
+        self.guest()
+            .is_some_and(|it| it.spec.adopt && it.spec.site.is_some())
+    }
+
     pub fn on_delete(self) -> DeletePolicy {
         let named = self.guest().and_then(|it| it.spec.on_delete);
         named.unwrap_or_default()

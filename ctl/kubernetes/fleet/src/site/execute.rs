@@ -35,7 +35,10 @@ pub fn execute(client: &mut Client, task: &Task) -> Result<Option<BackupReferenc
         Action::Start => managed::start(client, name)?,
         Action::ShutDown(timeout_s) => managed::shut_down(client, name, *timeout_s)?,
         Action::BackUp => return managed::back_up(client, name).map(Some),
-        Action::Check(_, Some(backup)) => managed::check_restore(client, name, backup)?,
+        Action::Check(template, Some(backup)) => {
+            managed::check_restore(client, name, backup)?;
+            managed::check_template(client, name, template)?;
+        }
         Action::Check(template, None) => managed::check_guest(client, name, template)?,
         Action::Restore(backup) => managed::restore(client, name, backup)?,
         Action::ApplyService(template, adopt) => {
@@ -51,10 +54,7 @@ pub fn execute(client: &mut Client, task: &Task) -> Result<Option<BackupReferenc
             managed::remove_volumes(client, volumes, *keep_snapshots)?;
         }
         Action::Remove { .. } => managed::remove_service(client, name, false)?,
-        Action::Release if is_guest => match managed::release(client, name) {
-            Err(error) if error.code != Code::NotFound => return Err(error),
-            _ => {}
-        },
+        Action::Release if is_guest => drop(managed::release(client, name)?),
         Action::Release => managed::remove_service(client, name, true)?,
     }
     if task.completes && task.order.stage == PlacementStage::Leaving {

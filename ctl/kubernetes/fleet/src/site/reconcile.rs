@@ -216,6 +216,7 @@ impl Context<'_> {
             },
             (Intent::Remove, _) => match (self.removal(), running) {
                 (Action::Remove { .. }, Some(running)) => self.shut_down(running),
+                (Action::Release, _) if guest.is_none() => self.task(Action::Record, true),
                 (action, _) => self.task(action, true),
             },
             (Intent::Expect | Intent::Receive | Intent::Observe, _) => no_template(),
