@@ -5,6 +5,7 @@
 
 mod cluster;
 mod definitions;
+mod events;
 mod histories;
 mod moving;
 mod outages;

@@ -20,8 +20,8 @@ const BOARDS_PER_SITE: usize = 4;
 const LEASE: Duration = Duration::from_secs(30);
 /// It covers every periodic thing that a controller does.
 const REST: Duration = Duration::from_secs(45);
-/// Figures and events may follow the last guest by so much.
-const AFTERMATH: Duration = Duration::from_secs(15);
+/// A site's figures follow its last guest by up to 30 s, and by 10 s more if only a thorough poll finds them.
+const AFTERMATH: Duration = Duration::from_secs(45);
 const SINGLE_GUESTS: usize = 9;
 const TIMEOUT: Duration = Duration::from_secs(1_800);
 const TICK: Duration = Duration::from_millis(100);
