@@ -119,7 +119,7 @@ impl<'a> Pass<'a> {
     }
 
     /// The sites that have data of the guest, and not the guest itself.
-    fn homes(&self) -> Vec<&'a str> {
+    pub(super) fn homes(&self) -> Vec<&'a str> {
         let all = self.fleet.sites.iter().map(|it| (it.0.as_str(), it.1));
         let homes = all.filter(|(site, state)| {
             let has_left = |it: Instance<'_>| it.spec().remembered.is_some_and(|it| !it.present);
@@ -128,19 +128,19 @@ impl<'a> Pass<'a> {
         homes.map(|it| it.0).collect()
     }
 
-    /// Checks that a single guest which starts at one of `sites` leaves no data of its own unused at another site.
-    pub(super) fn check_data_is_at(&self, sites: &[&str]) -> Result<(), Verdict> {
+    /// Checks that a single guest which starts at one of `sites` leaves no data unused at one of its `homes`.
+    pub(super) fn check_data_is_at(&self, sites: &[&str], homes: &[&str]) -> Result<(), Verdict> {
         if self.workload.replicas() != Some(1) || self.workload.insists_on_site() {
             return Ok(());
         }
-        let (reason, what) = match self.homes()[..] {
+        let (reason, what) = match homes {
             [] => return Ok(()),
-            [home] if sites.contains(&home) => return Ok(()),
+            [home] if sites.contains(home) => return Ok(()),
             [home] => (
                 "DataElsewhere",
                 format!("{home} has volumes of its name, which may be the newest"),
             ),
-            ref homes => (
+            _ => (
                 "Ambiguous",
                 format!("{} each have volumes of its name", some_of(homes)),
             ),
@@ -158,9 +158,9 @@ impl<'a> Pass<'a> {
             return Err(self.no_matching_site());
         }
         if !moves {
-            self.check_data_is_at(&Vec::from_iter(sites.iter().map(|it| it.0)))?;
-            // Anywhere else it would start with empty volumes, while its data lay unused.
             let homes = self.homes();
+            self.check_data_is_at(&Vec::from_iter(sites.iter().map(|it| it.0)), &homes)?;
+            // Anywhere else it would start with empty volumes, while its data lay unused.
             if sites.iter().any(|it| homes.contains(&it.0)) {
                 sites.retain(|it| homes.contains(&it.0));
             }

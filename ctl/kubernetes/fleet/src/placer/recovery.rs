@@ -126,7 +126,7 @@ impl Pass<'_> {
         if starts_held
             && let Err(Verdict { reason, message }) = self
                 .check_all_have_reported()
-                .and_then(|()| self.check_data_is_at(&[]))
+                .and_then(|()| self.check_data_is_at(&[], &self.homes()))
         {
             return self.conclude(reason, message);
         }
