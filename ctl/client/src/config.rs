@@ -132,3 +132,24 @@ impl ClusterConfig {
         ]
     }
 }
+
+/// Reads a board's address, which has the default port unless it names one.
+///
+/// # Errors
+/// How to write one.
+pub fn parse_address(text: &str) -> Result<SocketAddrV4, &'static str> {
+    let without_port = |_| text.parse().map(|ip| SocketAddrV4::new(ip, PORT));
+    let address = text.parse().or_else(without_port);
+    address.map_err(|_| "write it like this: 10.7.0.1, or 10.7.0.1:7266")
+}
+
+/// Reads `BOARD=ADDRESS[:PORT]` as an entry of [`ConfigSource::at`].
+///
+/// # Errors
+/// How to write one.
+pub fn parse_board_address(text: &str) -> Result<(String, SocketAddrV4), &'static str> {
+    let parts = text.split_once('=');
+    let parts =
+        parts.and_then(|(board, address)| Some((board.into(), parse_address(address).ok()?)));
+    parts.ok_or("write it like this: alpha=10.7.0.1, or alpha=10.7.0.1:7266")
+}

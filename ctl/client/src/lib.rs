@@ -112,7 +112,7 @@ pub mod wait;
 pub mod why;
 pub mod words;
 
-pub use config::{ClusterConfig, ConfigSource};
+pub use config::{ClusterConfig, ConfigSource, parse_address, parse_board_address};
 pub use connection::{Client, ClusterView};
 pub use environment::{CancelToken, Environment};
 pub use error::{Code, ConfigProblem, Error, Result, WithCode};

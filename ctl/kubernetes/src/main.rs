@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, value_parser};
-use hearth_client::{ClusterConfig, Code, ConfigSource, Environment};
+use hearth_client::{ClusterConfig, Code, ConfigSource, Environment, parse_board_address};
 use hearth_fleet::placer::Settings;
 use hearth_operator::{ApiServer, Candidate, placer, site};
 use tokio::signal::unix::{SignalKind, signal};
@@ -83,14 +83,8 @@ struct SiteOptions {
     #[arg(long, value_name = "LAB", env = "HEARTH_LAB")]
     lab: Option<String>,
     /// Override the configured address of a board or witness; may be given several times.
-    #[arg(long, value_name = "BOARD=ADDRESS:PORT", value_parser = parse_board_address)]
+    #[arg(long, value_name = "BOARD=ADDRESS[:PORT]", value_parser = parse_board_address)]
     at: Vec<(String, SocketAddrV4)>,
-}
-
-fn parse_board_address(text: &str) -> Result<(String, SocketAddrV4), &'static str> {
-    let parts = text.split_once('=');
-    let parts = parts.and_then(|(board, address)| Some((board.into(), address.parse().ok()?)));
-    parts.ok_or("write it like this: alpha=10.7.0.1:7266")
 }
 
 impl SiteOptions {

@@ -4,10 +4,10 @@ use std::net::SocketAddrV4;
 use std::path::PathBuf;
 
 use hearth_client::kept_config::{PullRequest, pull};
-use hearth_client::{Environment, Result};
+use hearth_client::{Environment, Result, parse_address};
 use hearth_common::report::EXIT_CODES;
 
-use super::target::{environment_for, parse_address};
+use super::target::environment_for;
 use super::{Output, cancel_on_interrupt, cancel_token};
 use crate::render;
 
@@ -30,7 +30,7 @@ enum Command {
         /// The cluster's name.
         name: String,
         /// The address of one of its boards; may be given several times.
-        #[arg(long, required = true, value_name = "ADDRESS[:PORT]", value_parser = address)]
+        #[arg(long, required = true, value_name = "ADDRESS[:PORT]", value_parser = parse_address)]
         from: Vec<SocketAddrV4>,
         /// The cluster's key.
         #[arg(long, value_name = "FILE", default_value = "cluster.key")]
@@ -42,10 +42,6 @@ enum Command {
         #[arg(long, value_name = "LAB", env = "HEARTH_LAB")]
         lab: Option<String>,
     },
-}
-
-fn address(text: &str) -> Result<SocketAddrV4, &'static str> {
-    parse_address(text).ok_or("write it like this: 10.7.0.1, or 10.7.0.1:7266")
 }
 
 /// Pulls a configuration.

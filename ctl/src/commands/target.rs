@@ -1,6 +1,6 @@
 //! The options that say which cluster is meant, and the clock and network by which the tool reaches it.
 
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::SocketAddrV4;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,8 +9,9 @@ use hearth_client::clock::Clock;
 use hearth_client::transport::{Transport, Udp};
 use hearth_client::{
     Client, ClusterConfig, Code, ConfigSource, Environment, Result, WithCode as _,
+    parse_board_address,
 };
-use hearth_common::wire::{PORT, Wire};
+use hearth_common::wire::Wire;
 use hearth_pack::Outline;
 use lab_clock::{Instant, instant};
 
@@ -39,20 +40,6 @@ pub struct Target {
     /// Override the configured address of a board or witness; may be given several times.
     #[arg(long = "at", value_name = "BOARD=ADDRESS[:PORT]", value_parser = parse_board_address)]
     pub at: Vec<(String, SocketAddrV4)>,
-}
-
-/// `BOARD=ADDRESS`, perhaps with a port.
-fn parse_board_address(text: &str) -> Result<(String, SocketAddrV4), String> {
-    let parts = text.split_once('=');
-    let parts =
-        parts.and_then(|(board, address)| Some((board.to_string(), parse_address(address)?)));
-    parts.ok_or_else(|| "write it like this: alpha=10.7.0.1, or alpha=10.7.0.1:7266".to_string())
-}
-
-/// A board's address, perhaps with a port.
-pub fn parse_address(text: &str) -> Option<SocketAddrV4> {
-    let bare = || Some(SocketAddrV4::new(text.parse::<Ipv4Addr>().ok()?, PORT));
-    text.parse().ok().or_else(bare)
 }
 
 impl Target {
