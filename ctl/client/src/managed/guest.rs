@@ -50,10 +50,7 @@ pub fn check_guest(client: &mut Client, name: &str, template: &GuestTemplate) ->
 /// The template has mistakes, or an image that it starts from cannot be fetched.
 pub fn check_template(client: &mut Client, name: &str, template: &GuestTemplate) -> Result<()> {
     let view = client.view()?;
-    let configuration = configuration(client, &view, (name, None), template)?;
-    let checked = check_configuration(client, &configuration.source);
-    client.images = Default::default();
-    checked.map(drop).map_err(without_lines)
+    with_plan(client, &view, (name, None), template, |_, _| Ok(()))
 }
 
 /// Creates a guest, which is then stopped, or changes it. One that runs is restarted if the change needs that.
@@ -111,9 +108,22 @@ fn with_changes(
     if present.is_some_and(|it| view.state.machine_options(it).has_firmware()) {
         pins::record(client, &view)?;
     }
-    let configuration = configuration(client, &view, (name, present), template)?;
-    let (plan, _) = check_configuration(client, &configuration.source).map_err(without_lines)?;
-    let result = GuestChanges::prepare(client, plan).and_then(|it| action(client, it));
+    with_plan(client, &view, (name, present), template, |client, plan| {
+        GuestChanges::prepare(client, plan).and_then(|it| action(client, it))
+    })
+}
+
+/// Checks a template as the configuration of `guest`, which is a name and its slot unless it is new.
+fn with_plan(
+    client: &mut Client,
+    view: &ClusterView,
+    guest: (&str, Option<GuestId>),
+    template: &GuestTemplate,
+    action: impl FnOnce(&mut Client, hearth_pack::Plan) -> Result<()>,
+) -> Result<()> {
+    let configuration = configuration(client, view, guest, template)?;
+    let checked = check_configuration(client, &configuration.source).map_err(without_lines);
+    let result = checked.and_then(|(plan, _)| action(client, plan));
     // A controller's client lives for months, and must not keep every image that it has unpacked.
     client.images = Default::default();
     result

@@ -4,7 +4,7 @@ use hearth_client::ids::{GuestState, ManagerId};
 use hearth_client::managed::{ObservedGuest, PlacementStage, SitePlacement, SiteReport};
 use hearth_fleet::resources::{AnyObject, Kind};
 use hearth_fleet::site::{Decision, reconcile};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::world::with_volume;
 
@@ -24,7 +24,15 @@ fn decide(
         "spec": { "generation": 5, "intent": intent, "revision": 7, "guest": with_volume() },
         "status": { "completed": completed },
     });
-    let Ok(AnyObject::Placement(placement)) = AnyObject::parse(Kind::Placement, &placement) else {
+    decide_on(&placement, guest, record)
+}
+
+fn decide_on(
+    placement: &Value,
+    guest: Option<(ManagerId, GuestState)>,
+    record: Option<(u32, PlacementStage)>,
+) -> String {
+    let Ok(AnyObject::Placement(placement)) = AnyObject::parse(Kind::Placement, placement) else {
         panic!("it is a placement");
     };
     let mut site = SiteReport::default();
@@ -105,4 +113,15 @@ fn a_guest_is_removed_or_handed_over_only_once_it_is_stopped_and_held() {
         decide("HandOver", stopped, Some((4, Active)), 0),
         "recording the order, Held"
     );
+}
+
+#[test]
+fn a_guest_that_is_to_be_kept_is_not_stopped_and_may_be_gone_already() {
+    let placement = json!({
+        "metadata": { "name": "db" },
+        "spec": { "generation": 5, "intent": "Remove", "revision": 7, "removal": { "release": true } },
+    });
+    let decide = |guest| decide_on(&placement, guest, Some((4, Active)));
+    assert_eq!(decide(Some((Kubernetes, Running))), "releasing it, Leaving");
+    assert_eq!(decide(None), "recording the order, Leaving");
 }

@@ -1,6 +1,6 @@
 //! The placer, which decides which sites have which guests and services.
 //!
-//! [`Fleet`] is all that it knows, and [`plan()`] a function from that to the next writes for one guest or service.
+//! `Fleet` is all that it knows, and `plan` a function from that to the next writes for one guest or service.
 //! [`Placer`] keeps the first up to date, and says when to call the second.
 //!
 //! In reading order:
@@ -24,7 +24,6 @@ mod site_state;
 mod status;
 mod workload;
 
-pub use fleet::{Fleet, Settings};
-pub use plan::{Plan, plan};
+pub use fleet::Settings;
 pub use queue::{Job, Outcome, Placer};
 pub use site_state::LeaseState;

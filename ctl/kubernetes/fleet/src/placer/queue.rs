@@ -98,11 +98,6 @@ impl Placer {
         }
     }
 
-    /// What it knows.
-    pub fn fleet(&self) -> &Fleet {
-        &self.fleet
-    }
-
     fn site_of(&self, namespace: &str) -> Option<String> {
         site_of_namespace(&self.fleet.settings.namespace, namespace).map(String::from)
     }
