@@ -104,7 +104,7 @@ impl Pass<'_> {
                 let annotations = &mut self.edit_metadata().annotations;
                 annotations.insert(RESERVED_ANNOTATION.into(), site.into());
                 self.send(site, self.workload.order(site, Intent::Run));
-                // The status tells of a guest's first site, and an event would add a seventh to what it costs.
+                // The status tells of a guest's first site, and an event would add a fifth to what it costs.
                 if !self.instances.is_empty() {
                     self.announce("Placed", false, format!("placed at {site}"));
                 }

@@ -9,6 +9,7 @@ use hearth_client::ids::GuestState;
 use hearth_client::managed::{BackupReference, PlacementStage, SiteReport, Subject};
 use hearth_client::{Code, Error};
 
+use super::events::EventFilter;
 use super::{Action, Decision, Task, events, reconcile, status};
 use crate::resources::{
     AnyObject, Condition, ConditionStatus, Intent, Kind, Placement, PlacementStatus, Problem,
@@ -49,6 +50,7 @@ pub struct SiteOperator {
     report_round: u64,
     /// When the site's status was last written, and the newest departure that it covered.
     site_written: Option<(Duration, Option<u32>)>,
+    event_filter: EventFilter,
     events: VecDeque<Event>,
 }
 
@@ -146,6 +148,7 @@ impl SiteOperator {
             round: 0,
             report_round: 0,
             site_written: None,
+            event_filter: EventFilter::default(),
             events: VecDeque::new(),
         }
     }
@@ -339,7 +342,8 @@ impl SiteOperator {
     pub fn happened(&mut self, records: &[EventRecord], now: Now) {
         for record in records {
             let regarding = self.reference(events::subject(record).as_ref());
-            self.queue(regarding.and_then(|it| events::event(record, it, now)));
+            let event = regarding.and_then(|it| self.event_filter.pass(record, it, now));
+            self.queue(event);
         }
     }
 
