@@ -4,6 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::rc::Rc;
 use std::time::Duration;
 
 use hearth_client::replicas::{ReplicaStatus, SyncState};
@@ -27,7 +28,7 @@ pub struct Cluster {
     folder: PathBuf,
     configuration: PathBuf,
     lab: String,
-    _slots: Slots,
+    slot: Rc<Slots>,
 }
 
 impl Cluster {
@@ -36,13 +37,25 @@ impl Cluster {
     /// # Panics
     /// If the description cannot be written.
     pub fn new(test: &str, package: &Package) -> Self {
-        let cluster = Self::of(test, Path::new("cluster.toml"));
+        Self::in_slot(test, package, slots::take(1).into())
+    }
+
+    /// As [`new`](Self::new), for a second cluster of the same test. It shares this one's slot.
+    ///
+    /// # Panics
+    /// If the description cannot be written.
+    pub fn sibling(&self, test: &str, package: &Package) -> Self {
+        Self::in_slot(test, package, self.slot.clone())
+    }
+
+    fn in_slot(test: &str, package: &Package, slot: Rc<Slots>) -> Self {
+        let cluster = Self::of(test, Path::new("cluster.toml"), slot);
         fs::write(&cluster.configuration, package.configuration()).expect("the description");
         cluster
     }
 
     /// With a description that lies in its folder, unless its path is absolute.
-    fn of(test: &str, configuration: &Path) -> Self {
+    fn of(test: &str, configuration: &Path, slot: Rc<Slots>) -> Self {
         let folder = paths::results().join(test);
         // Of a drill's traces only this run's.
         let _ = fs::remove_dir_all(folder.join("drill"));
@@ -51,7 +64,7 @@ impl Cluster {
             configuration: folder.join(configuration),
             folder,
             lab: format!("{}-{}", test.replace('_', "-"), std::process::id()),
-            _slots: slots::take(1),
+            slot,
         }
     }
 
@@ -70,7 +83,8 @@ impl Cluster {
     /// If it does not come up.
     #[track_caller]
     pub fn from_file(test: &str, file: &str, guest: &str, options: &[&str]) -> Self {
-        Self::of(test, &paths::project().join(file)).start(guest, options)
+        let file = paths::project().join(file);
+        Self::of(test, &file, slots::take(1).into()).start(guest, options)
     }
 
     #[track_caller]
@@ -104,6 +118,11 @@ impl Cluster {
     /// Where its description is.
     pub fn folder(&self) -> &Path {
         &self.folder
+    }
+
+    /// The name of its lab.
+    pub fn lab(&self) -> &str {
+        &self.lab
     }
 
     /// A command, to be run.
