@@ -5,7 +5,7 @@ use cluster_proto::agent::{AgentHost, GuestHost, Provision, RestoreProgress, Str
 use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamKey};
 use cluster_proto::encryption::Keyring;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, ServiceId};
-use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES};
+use cluster_proto::limits::{BOARD_STANDBYS, BOARDS, GUESTS, VOLUMES};
 use cluster_proto::node::{Journal, Local};
 use cluster_proto::service::alerts::Alert;
 use cluster_proto::service::balancing::{AnnouncerReport, BackendReport, LearnedAddresses};
@@ -299,6 +299,7 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
 
     fn checkpoints(&self) -> BoardCheckpoints {
         self.guest_ids()
+            .take(BOARD_STANDBYS)
             .map(|guest| self.script.standbys.stats(guest))
             .collect()
     }
