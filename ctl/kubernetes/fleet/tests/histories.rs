@@ -44,6 +44,8 @@ fn history(seed: u64, deletes: bool, restores: bool) {
     let mut world = World::new(&SITES.map(|it| (it, "east")));
     let mut copies = vec![world.store.clone()];
     world.apply("db", manifest(&mut rng));
+    // Its operator falls behind, so that its orders are overtaken by what happens at the other sites.
+    let mut stalled = None;
     for _ in 0..STEPS {
         let site = SITES[rng.usize(..SITES.len())];
         match rng.u32(..1_000) {
@@ -64,9 +66,11 @@ fn history(seed: u64, deletes: bool, restores: bool) {
             }
             20..22 => world.resume("db"),
             22..25 => drop(world.cluster(site).start("db")),
-            25..60 => world.tick(),
+            25 => stalled = rng.bool().then_some(site),
+            26..60 => world.tick(),
             60..220 => world.watch(Kind::ALL[rng.usize(..Kind::ALL.len())], rng.usize(1..6)),
             220..400 => drop(world.step_placer()),
+            _ if stalled == Some(site) => {}
             _ => world.step_operator(site, rng.usize(..4)),
         }
         check(&world, deletes);

@@ -1,6 +1,7 @@
 //! Sites fall silent, and the API server forgets.
 
-use hearth_fleet::resources::Kind;
+use hearth_fleet::resources::{AnyObject, Intent, Kind};
+use hearth_fleet::site::Action;
 use serde_json::json;
 
 use crate::store::Store;
@@ -203,4 +204,71 @@ fn the_copy_that_a_move_has_left_is_not_resumed_beside_newer_volumes() {
         );
         world.expect("db", "True Running", &["b"]);
     }
+}
+
+/// `db` has moved from a to b and has written there, and a has not heard of that. Returns the store as it was before
+/// the move, and as it was when a had to hand over.
+fn moved_unknown_to_its_source() -> (World, [Store; 2]) {
+    let mut world = World::new(&[("a", "east"), ("b", "west"), ("c", "west")]);
+    world.apply("db", json!({ "site": "a", "template": with_volume() }));
+    world.settle();
+    let before = world.store.clone();
+    world.apply("db", json!({ "site": "b", "template": with_volume() }));
+    world.run_until("the order to hand over", |it| {
+        let source = it.store.get(Kind::Placement, "hearth-site-a", "db");
+        matches!(source, Some(AnyObject::Placement(it)) if it.spec.intent == Intent::HandOver)
+    });
+    let during = world.store.clone();
+    world.run_until("the start", |it| it.running("db") == ["b"]);
+    world.stop_operator("a");
+    world.settle();
+    (world, [before, during])
+}
+
+/// Restores a store, and asks for `db` at a.
+fn resume_at_source(world: &mut World, store: &Store) {
+    world.restore(store.clone());
+    world.start_operator("a");
+    world.start_operator("b");
+    world.apply("db", json!({ "site": "a", "template": with_volume() }));
+    world.settle();
+    world.resume("db");
+}
+
+#[test]
+fn a_person_chooses_between_two_held_copies() {
+    for copy in 0..2 {
+        let (mut world, stores) = moved_unknown_to_its_source();
+        world.cluster("b").fails = Some(|it| matches!(it, Action::Remove { .. }));
+        world.delete("db");
+        world.run_until("the shutdown", |it| it.running("db").is_empty());
+        world.stop_operator("b");
+        world.cluster("b").fails = None;
+        resume_at_source(&mut world, &stores[copy]);
+        world.expect("db", "False Ambiguous: a and b each have volumes", &[]);
+        world.apply(
+            "db",
+            json!({ "site": "b", "adopt": true, "template": with_volume() }),
+        );
+        world.expect("db", "True Running", &["b"]);
+    }
+}
+
+#[test]
+fn a_move_that_the_store_believes_unfinished_is_not_called_off_once_its_guest_is_deleted() {
+    let (mut world, [_, during]) = moved_unknown_to_its_source();
+    world.delete("db");
+    world.settle();
+    resume_at_source(&mut world, &during);
+    world.expect("db", "False DataElsewhere: b has volumes", &[]);
+}
+
+#[test]
+fn a_move_that_the_store_believes_unfinished_is_not_called_off_once_its_guest_has_moved_on() {
+    let (mut world, [_, during]) = moved_unknown_to_its_source();
+    world.apply("db", json!({ "site": "c", "template": with_volume() }));
+    world.settle();
+    assert_eq!(world.running("db"), ["c"]);
+    resume_at_source(&mut world, &during);
+    world.expect("db", "True Running", &["a"]);
 }

@@ -66,7 +66,7 @@ impl<'a> Pass<'a> {
         }
     }
 
-    fn destination_of(&self, source: &Instance<'_>) -> Option<Instance<'a>> {
+    pub(super) fn destination_of(&self, source: &Instance<'_>) -> Option<Instance<'a>> {
         self.instance(source.spec().destination.as_ref()?)
     }
 

@@ -13,6 +13,11 @@ impl Instance<'_> {
     fn remembered(&self) -> Remembered {
         self.spec().remembered.unwrap_or_default()
     }
+
+    /// True if it is observed, and its site has a copy that was being moved or removed.
+    fn is_held(&self) -> bool {
+        self.remembered().present && self.remembered().held
+    }
 }
 
 impl Pass<'_> {
@@ -42,26 +47,62 @@ impl Pass<'_> {
                     self.announce("Superseded", true, message);
                 }
                 None if self.is_deleted() => {}
-                _ => self.write(
-                    site,
-                    PlacementSpec {
-                        generation: remembered.generation,
-                        revision: remembered.revision,
-                        remembered: Some(remembered),
-                        ..PlacementSpec::default()
-                    },
-                ),
+                _ => self.observe(site, remembered),
             }
         }
     }
 
+    fn observe(&mut self, site: &str, remembered: Remembered) {
+        let order = PlacementSpec {
+            generation: remembered.generation,
+            revision: remembered.revision,
+            remembered: Some(remembered),
+            ..PlacementSpec::default()
+        };
+        self.write(site, order);
+    }
+
+    /// Observes the source of a move whose destination has had later orders. The guest may have run there, and have
+    /// left again, so the move must not be called off or repeated. Returns false if there is no such move.
+    fn abandon_overtaken_move(&mut self) -> bool {
+        let is_overtaken = |source: &Instance<'_>| {
+            let destination = self.destination_of(source);
+            destination.is_some_and(|it| it.intent() == Intent::Observe)
+                && !self.has_arrived(source)
+        };
+        let Some(source) = self
+            .with_intent(Intent::HandOver)
+            .into_iter()
+            .find(is_overtaken)
+        else {
+            return false;
+        };
+        if source.state.takes_orders() {
+            let remembered = Remembered {
+                generation: source.spec().generation,
+                revision: source.spec().revision,
+                present: true,
+                held: true,
+            };
+            self.observe(source.site, remembered);
+        }
+        let message = format!("it was leaving {}, which has to report", source.site);
+        self.conclude("WaitingForSites", message);
+        true
+    }
+
     /// Ends the observing, or says why not. Returns false if no instance is observed.
     pub(super) fn recover(&mut self) -> bool {
-        let observed = self.with_intent(Intent::Observe);
+        let mut observed = self.with_intent(Intent::Observe);
         if observed.is_empty() {
             return false;
         }
         self.plan.watches_all_sites = true;
+        if self.abandon_overtaken_move() {
+            return true;
+        }
+        // A held copy at a lost site is started only if there is no other.
+        observed.sort_by_key(|it| it.state.is_lost());
         let annotations = &self.workload.metadata().annotations;
         let is_asked = annotations.contains_key(RESUME_ANNOTATION);
         match self.disagreement(&observed).filter(|_| !is_asked) {
@@ -116,18 +157,30 @@ impl Pass<'_> {
         Some(format!("{active} sites have it, and not {wanted}"))
     }
 
+    /// Checks that a held copy may start. It is out of date if the guest has run elsewhere since, and of two copies
+    /// nothing says which is the newer.
+    fn check_held_copy_is_newest(&mut self) -> Result<(), Verdict> {
+        self.check_all_have_reported()?;
+        self.check_data_is_at(&[], &self.homes())?;
+        let template = self.workload.guest_template();
+        if template.is_none_or(|it| it.volumes().all(|it| it.read_only)) {
+            return Ok(());
+        }
+        // What a removal leaves counts among the homes only once its placement is gone.
+        let copies = self
+            .instances
+            .iter()
+            .filter(|it| !it.state.is_lost() && (it.is_held() || it.intent() == Intent::Remove));
+        let sites = Vec::from_iter(copies.map(|it| it.site));
+        self.check_data_is_at(&sites, &sites)
+    }
+
     /// Makes observed instances ordinary ones. The later stages then do what the manifest asks, one step at a time.
     fn resume(&mut self, observed: &[Instance<'_>]) {
         let mut active = self.count_active();
-        // A copy that a move has left is out of date if the guest has run at its destination since.
-        let is_held = |it: &Instance<'_>| it.remembered().present && it.remembered().held;
-        let starts_held =
-            observed.iter().any(is_held) && self.workload.replicas().is_some_and(|it| active < it);
-        if starts_held
-            && let Err(Verdict { reason, message }) = self
-                .check_all_have_reported()
-                .and_then(|()| self.check_data_is_at(&[], &self.homes()))
-        {
+        let starts_held = observed.iter().any(Instance::is_held)
+            && self.workload.replicas().is_some_and(|it| active < it);
+        if starts_held && let Err(Verdict { reason, message }) = self.check_held_copy_is_newest() {
             return self.conclude(reason, message);
         }
         for instance in observed {
