@@ -272,3 +272,54 @@ fn a_move_that_the_store_believes_unfinished_is_not_called_off_once_its_guest_ha
     resume_at_source(&mut world, &during);
     world.expect("db", "True Running", &["a"]);
 }
+
+/// The store has forgotten `db`, which runs at a, and a has said that it has it.
+fn forgotten_at_a() -> World {
+    let mut world = World::new(&[("a", "east"), ("b", "west")]);
+    let empty = world.store.clone();
+    world.apply("db", json!({ "site": "a" }));
+    world.settle();
+    world.restore(empty);
+    world.settle();
+    world
+}
+
+#[test]
+fn a_silent_site_that_has_said_that_it_has_a_guest_is_waited_for() {
+    let mut world = forgotten_at_a();
+    world.stop_operator("a");
+    world.restart_placer();
+    world.apply("db", json!({ "site": "b" }));
+    world.expect("db", "False WaitingForSites: a had it", &["a"]);
+}
+
+#[test]
+fn a_guest_is_not_placed_while_another_placers_observation_is_on_its_way() {
+    let mut world = forgotten_at_a();
+    world.apply("db", json!({ "site": "b" }));
+    world.watch(Kind::Guest, usize::MAX);
+    assert!(world.step_placer());
+    world.restart_placer();
+    world.step_stale_placer();
+    world.step_stale_placer();
+    // The site has a placement now, so its status no longer names the guest as forgotten.
+    [0, 1, 3]
+        .into_iter()
+        .for_each(|it| world.step_operator("a", it));
+    world.watch(Kind::Site, usize::MAX);
+    world.watch(Kind::Guest, usize::MAX);
+    world.tick();
+    while world.step_placer() {}
+    assert!(
+        world
+            .store
+            .get(Kind::Placement, "hearth-site-a", "db")
+            .is_some()
+    );
+    assert!(
+        world
+            .store
+            .get(Kind::Placement, "hearth-site-b", "db")
+            .is_none()
+    );
+}

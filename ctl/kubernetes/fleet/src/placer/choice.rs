@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use hearth_client::ids::ManagerId;
 use hearth_client::words::listed;
 
 use super::plan::{Instance, Pass, Verdict};
@@ -219,12 +220,35 @@ impl<'a> Pass<'a> {
         }
     }
 
+    /// Checks that no site without a placement has the guest by its status. That status may be out of date, or the
+    /// placement that another placer has written may not have arrived yet.
+    fn check_none_lists_it(&self) -> Result<(), Verdict> {
+        let lists_it = |(site, state): &(&String, &SiteState)| {
+            let guest = state
+                .status()
+                .and_then(|it| it.guests.get(self.subject.name()));
+            guest.is_some_and(|it| it.manager == ManagerId::Kubernetes)
+                && !state.is_lost()
+                && self.instance(site).is_none()
+        };
+        match self.fleet.sites.iter().find(lists_it) {
+            None => Ok(()),
+            Some((site, _)) => Err(Verdict {
+                reason: "WaitingForSites",
+                message: format!(
+                    "{site} had it when it last reported. If that site is gone for good, give it `lost: true`"
+                ),
+            }),
+        }
+    }
+
     /// Checks that no site can have the guest unknown to the placer. A site that could get the guest is waited for
     /// until it reports, and any other for as long as one that is well may take.
     pub(super) fn check_all_have_reported(&mut self) -> Result<(), Verdict> {
         if self.workload.allows_duplicates() {
             return Ok(());
         }
+        self.check_none_lists_it()?;
         let (fleet, mut awaited) = (self.fleet, Vec::new());
         for (site, state) in fleet.sites.iter().filter(|it| !it.1.takes_orders()) {
             let could_get_it = !state.is_cordoned() && self.workload.selects(fleet, site, false);
