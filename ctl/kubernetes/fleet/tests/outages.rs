@@ -245,7 +245,7 @@ fn a_person_chooses_between_two_held_copies() {
         world.stop_operator("b");
         world.cluster("b").fails = None;
         resume_at_source(&mut world, &stores[copy]);
-        world.expect("db", "False Ambiguous: a and b each have volumes", &[]);
+        world.expect("db", "False Ambiguous: a and b each have a copy", &[]);
         world.apply(
             "db",
             json!({ "site": "b", "adopt": true, "template": with_volume() }),
@@ -271,6 +271,68 @@ fn a_move_that_the_store_believes_unfinished_is_not_called_off_once_its_guest_ha
     assert_eq!(world.running("db"), ["c"]);
     resume_at_source(&mut world, &during);
     world.expect("db", "True Running", &["a"]);
+}
+
+#[test]
+fn a_move_to_a_lost_site_is_not_called_off_once_its_guest_has_moved_on() {
+    for is_deleted in [false, true] {
+        let (mut world, [_, during]) = moved_unknown_to_its_source();
+        world.apply("db", json!({ "site": "c", "template": with_volume() }));
+        world.settle();
+        if is_deleted {
+            world.delete("db");
+            world.settle();
+        }
+        world.stop_operator("b");
+        world.restore(during);
+        world.start_operator("a");
+        world.apply_site("b", "west", json!({ "lost": true }));
+        world.apply("db", json!({ "site": "a", "template": with_volume() }));
+        world.settle();
+        world.resume("db");
+        match is_deleted {
+            true => world.expect("db", "Unknown DataElsewhere: c has volumes", &[]),
+            false => world.expect("db", "True Running", &["a"]),
+        }
+    }
+}
+
+#[test]
+fn a_held_copy_starts_only_once_the_other_has_stopped() {
+    let (mut world, [before, _]) = moved_unknown_to_its_source();
+    world.cluster("b").fails = Some(|it| matches!(it, Action::ShutDown(_)));
+    world.delete("db");
+    (0..10).for_each(|_| world.second());
+    resume_at_source(&mut world, &before);
+    world.apply(
+        "db",
+        json!({ "site": "a", "adopt": true, "template": with_volume() }),
+    );
+    (0..30).for_each(|_| world.second());
+    assert_eq!(world.running("db"), ["b"]);
+    assert!(
+        world.ready("db").contains("it may still be running at b"),
+        "{}",
+        world.ready("db")
+    );
+}
+
+#[test]
+fn a_held_copy_waits_for_a_destination_whose_order_may_be_an_old_one() {
+    let (mut world, [_, during]) = moved_unknown_to_its_source();
+    world.cluster("a").fails = Some(|it| matches!(it, Action::Remove { .. }));
+    world.start_operator("a");
+    (0..10).for_each(|_| world.second());
+    world.stop_operator("b");
+    world.restore(during);
+    world.apply("db", json!({ "site": "a", "template": with_volume() }));
+    world.settle();
+    world.resume("db");
+    world.expect(
+        "db",
+        "Unknown WaitingForSites: it may still be running at b",
+        &["b"],
+    );
 }
 
 /// The store has forgotten `db`, which runs at a, and a has said that it has it.

@@ -125,3 +125,16 @@ fn a_guest_that_is_to_be_kept_is_not_stopped_and_may_be_gone_already() {
     assert_eq!(decide(Some((Kubernetes, Running))), "releasing it, Leaving");
     assert_eq!(decide(None), "recording the order, Leaving");
 }
+
+#[test]
+fn the_clean_up_after_a_move_spares_a_guest_that_has_run_since() {
+    let removal =
+        json!({ "volumes": [{ "name": "db-data", "boards": ["alpha"] }], "keepSnapshots": true });
+    let placement = json!({
+        "metadata": { "name": "db" },
+        "spec": { "generation": 5, "intent": "Remove", "revision": 7, "removal": removal },
+    });
+    let decide = |stage| decide_on(&placement, Some((Kubernetes, Stopped)), Some((4, stage)));
+    assert_eq!(decide(Held), "removing it, Leaving");
+    assert!(decide(Active).contains("it has run here since"));
+}

@@ -141,6 +141,14 @@ impl<'a> Pass<'a> {
         source: &Instance<'_>,
         destination: Option<Instance<'_>>,
     ) -> &'static str {
+        // After a restored store, a lost site cannot tell that the guest has started there and gone on.
+        if source.intent() == Intent::HandOver
+            && destination.is_some_and(|it| it.state.is_lost())
+            && let Err(verdict) = self.check_has_not_run_elsewhere()
+        {
+            self.conclude(verdict.reason, verdict.message);
+            return "it cannot be called off yet";
+        }
         if let Some(destination) = destination.filter(Instance::is_arriving) {
             // They are a copy of what the source has.
             let volumes = destination.placement.status.volumes().to_vec();

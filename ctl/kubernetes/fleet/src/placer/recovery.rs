@@ -3,6 +3,7 @@
 //! The placer then only observes. It takes the guest over again if the manifest says what the sites have. Otherwise
 //! nobody can tell which of the two is out of date, and a person decides.
 
+use super::choice::some_of;
 use super::plan::{Instance, Pass, Verdict};
 use crate::Write;
 use crate::resources::{
@@ -62,12 +63,12 @@ impl Pass<'_> {
         self.write(site, order);
     }
 
-    /// Observes the source of a move whose destination has had later orders. The guest may have run there, and have
-    /// left again, so the move must not be called off or repeated. Returns false if there is no such move.
+    /// Observes the source of a move whose destination has had later orders, or cannot tell. The guest may have run
+    /// there and left again, so the move must not be called off or repeated. Returns false if there is no such move.
     fn abandon_overtaken_move(&mut self) -> bool {
         let is_overtaken = |source: &Instance<'_>| {
             let destination = self.destination_of(source);
-            destination.is_some_and(|it| it.intent() == Intent::Observe)
+            destination.is_some_and(|it| it.intent() == Intent::Observe || it.state.is_lost())
                 && !self.has_arrived(source)
         };
         let Some(source) = self
@@ -86,8 +87,8 @@ impl Pass<'_> {
             };
             self.observe(source.site, remembered);
         }
-        let message = format!("it was leaving {}, which has to report", source.site);
-        self.conclude("WaitingForSites", message);
+        let Verdict { reason, message } = waits_for(source.site, "it was being moved from");
+        self.conclude(reason, message);
         true
     }
 
@@ -157,51 +158,91 @@ impl Pass<'_> {
         Some(format!("{active} sites have it, and not {wanted}"))
     }
 
-    /// Checks that a held copy may start. It is out of date if the guest has run elsewhere since, and of two copies
-    /// nothing says which is the newer.
-    fn check_held_copy_is_newest(&mut self) -> Result<(), Verdict> {
+    /// Checks that the guest has not run at another site since a copy of it was held, as far as its volumes show.
+    pub(super) fn check_has_not_run_elsewhere(&mut self) -> Result<(), Verdict> {
         self.check_all_have_reported()?;
-        self.check_data_is_at(&[], &self.homes())?;
-        let template = self.workload.guest_template();
-        if template.is_none_or(|it| it.volumes().all(|it| it.read_only)) {
-            return Ok(());
-        }
-        // What a removal leaves counts among the homes only once its placement is gone.
-        let copies = self
-            .instances
+        self.check_data_is_at(&[], &self.homes())
+    }
+
+    /// Checks that a held copy may start. Of two with volumes, nothing says which is the newer.
+    fn check_held_copy_may_start(&mut self) -> Result<(), Verdict> {
+        self.check_has_not_run_elsewhere()?;
+        let others = Vec::from_iter(self.instances.iter().filter(|it| !it.state.is_lost()));
+        // The order of a site that has not reported may be an old one, and a held guest may not have stopped yet.
+        let awaited = others
             .iter()
-            .filter(|it| !it.state.is_lost() && (it.is_held() || it.intent() == Intent::Remove));
-        let sites = Vec::from_iter(copies.map(|it| it.site));
-        self.check_data_is_at(&sites, &sites)
+            .find(|it| !it.state.takes_orders() || it.intent() == Intent::Remove);
+        if let Some(Instance { site, .. }) = awaited {
+            return Err(waits_for(site, "it may still be running at"));
+        }
+        let held = Vec::from_iter(others.iter().filter(|it| it.is_held()).map(|it| it.site));
+        let has_data = others
+            .iter()
+            .any(|it| !it.placement.status.volumes().is_empty())
+            || self
+                .workload
+                .guest_template()
+                .is_some_and(|it| it.volumes().next().is_some());
+        let needs_choice =
+            has_data && self.workload.replicas() == Some(1) && !self.workload.insists_on_site();
+        match needs_choice && held.len() > 1 {
+            false => Ok(()),
+            true => Err(Verdict {
+                reason: "Ambiguous",
+                message: format!(
+                    "{} each have a copy of it. Name the `site` where it ran last, with `adopt: true`",
+                    some_of(&held)
+                ),
+            }),
+        }
     }
 
     /// Makes observed instances ordinary ones. The later stages then do what the manifest asks, one step at a time.
     fn resume(&mut self, observed: &[Instance<'_>]) {
-        let mut active = self.count_active();
-        let starts_held = observed.iter().any(Instance::is_held)
-            && self.workload.replicas().is_some_and(|it| active < it);
-        if starts_held && let Err(Verdict { reason, message }) = self.check_held_copy_is_newest() {
+        let (replicas, active) = (self.workload.replicas(), self.count_active());
+        let missing = replicas.map_or(usize::MAX, |it| it.saturating_sub(active));
+        let (held, others): (Vec<&Instance<'_>>, Vec<_>) =
+            observed.iter().partition(|it| it.is_held());
+        if replicas.is_some()
+            && missing > 0
+            && !held.is_empty()
+            && let Err(Verdict { reason, message }) = self.check_held_copy_may_start()
+        {
             return self.conclude(reason, message);
         }
-        for instance in observed {
+        for instance in others {
             let (site, remembered) = (instance.site, instance.remembered());
-            let is_needed = self.workload.replicas().is_none_or(|it| active < it)
-                && (self.is_selected(instance) || !self.workload.insists_on_site());
-            let is_current = remembered.revision == self.workload.revision(site);
-            match (remembered.present, remembered.held) {
-                (false, _) => {
-                    let placement = Box::new(instance.placement.clone());
-                    self.plan.writes.push(Write::Delete(placement));
-                }
-                (true, true) if !is_needed => drop(self.remove(instance, Removal::default())),
-                (true, held) if held || is_current => {
-                    active += usize::from(held);
-                    self.send(site, self.workload.order(site, Intent::Run));
-                }
+            if !remembered.present {
+                let placement = Box::new(instance.placement.clone());
+                self.plan.writes.push(Write::Delete(placement));
+            } else if remembered.revision == self.workload.revision(site) {
+                self.send(site, self.workload.order(site, Intent::Run));
+            } else {
                 // It gets its template with its wave of the rollout.
-                (true, _) => drop(self.send(site, instance.order(Intent::Run))),
+                self.send(site, instance.order(Intent::Run));
+            }
+        }
+        let (mut needed, mut surplus): (Vec<_>, Vec<_>) = held
+            .into_iter()
+            .partition(|it| self.is_selected(it) || !self.workload.insists_on_site());
+        surplus.extend(needed.split_off(missing.min(needed.len())));
+        for instance in &surplus {
+            self.remove(instance, Removal::default());
+        }
+        // A copy starts only once the others are known to have stopped.
+        if surplus.is_empty() || replicas.is_none() {
+            for Instance { site, .. } in needed {
+                self.send(site, self.workload.order(site, Intent::Run));
             }
         }
         self.conclude("Recovering", "takes over what the sites have".into());
+    }
+}
+
+/// The verdict on a guest that waits for a site. `why` ends before the site's name.
+fn waits_for(site: &str, why: &str) -> Verdict {
+    Verdict {
+        reason: "WaitingForSites",
+        message: format!("{why} {site}. If that site is gone for good, give it `lost: true`"),
     }
 }

@@ -214,6 +214,12 @@ impl Context<'_> {
                 Some(backup) => self.task(Action::Restore(backup.clone()), true),
                 None => self.task(self.apply(template, false), true),
             },
+            (Intent::Remove, _) if guest.is_some() && self.mistakes_it_for_a_copy() => {
+                Decision::Blocked(format!(
+                    "a restored API server takes {name} for the copy that a move has left, but it has run here since. \
+                 Run `hearth guest release {name}` here, and give the manifest this `site` with `adopt: true`"
+                ))
+            }
             (Intent::Remove, _) => match (self.removal(), running) {
                 (Action::Remove { .. }, Some(running)) => self.shut_down(running),
                 (Action::Release, _) if guest.is_none() => self.task(Action::Record, true),
@@ -221,6 +227,15 @@ impl Context<'_> {
             },
             (Intent::Expect | Intent::Receive | Intent::Observe, _) => no_template(),
         }
+    }
+
+    /// True if the order cleans up after a move, and the guest is not held. Generations do not catch that when a store
+    /// is restored that is newer than one which was restored before.
+    fn mistakes_it_for_a_copy(&self) -> bool {
+        let removal = self.placement.spec.removal.as_ref();
+        let recorded = self.site.placements.get(self.order.key);
+        removal.is_some_and(|it| it.keep_snapshots && !it.volumes.is_empty())
+            && recorded.is_some_and(|it| it.stage == PlacementStage::Active)
     }
 
     /// Somebody else manages the guest of that name.
