@@ -7,9 +7,12 @@ use super::leftovers::Leftovers;
 use super::new_guest::NewGuest;
 use super::placement::Capacity;
 use super::{GuestRestore, How, RestoreRequest};
+use crate::backup::catalog::Selection;
+use crate::backup::record::{record_time, succeeded_at};
 use crate::backup::scratch::exclude_others;
 use crate::backup::store::Store;
-use crate::{Client, Code, Result};
+use crate::backup::stored::Stored;
+use crate::{Client, ClusterView, Code, Result};
 
 /// A restore that has passed all checks. It replaces no guest, and overwrites no volume.
 pub struct Arrival(GuestRestore);
@@ -55,4 +58,32 @@ impl Arrival {
         client.notes(notes.map(|it| format!("what had its volume's name here is now {it}")));
         Ok(())
     }
+}
+
+/// Refuses to choose a backup unasked that a guest of Kubernetes has not made since it came to this site. If it has
+/// been at another one meanwhile, newer ones are listed under that cluster's name.
+pub(super) fn refuse_earlier_stay(
+    view: &ClusterView,
+    request: &RestoreRequest,
+    stored: &Stored,
+) -> Result<()> {
+    let name = &request.guest;
+    let is_managed = view
+        .guest_named(name)
+        .is_ok_and(|it| view.state.manager(it) == Manager::Kubernetes);
+    let is_chosen = request.backup != Selection::default() || request.from_cluster.is_some();
+    let succeeded_at = succeeded_at(view, name);
+    let is_own = stored
+        .series
+        .iter()
+        .any(|it| record_time(it.time) == succeeded_at);
+    if !is_managed || is_chosen || is_own {
+        return Ok(());
+    }
+    Err(Code::Conflict.error(format!(
+        "{name} has not been backed up since Kubernetes created or moved it here, and {} is from before that. \
+         `--number {}` chooses it all the same. If {name} has moved here, `--from-cluster SITE` chooses the last \
+         backup at its old site",
+        stored.backup, stored.backup.number
+    )))
 }

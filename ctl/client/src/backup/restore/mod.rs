@@ -146,6 +146,7 @@ fn prepare(
     let (stored, warning) = store.find(&request.guest, succeeded_at, &request.backup)?;
     let capacity = &mut Capacity::query(client)?;
     require_services(&capacity.view, "backups")?;
+    arrival::refuse_earlier_stay(&capacity.view, request, &stored)?;
     let restore = match &request.name {
         None if !request.addresses.is_empty() => {
             return Err(

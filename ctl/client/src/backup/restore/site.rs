@@ -255,11 +255,14 @@ impl SiteBackups {
             .filter(|it| it.series == backup.series);
         let is_same = series
             .any(|it| record_time(it.time) == succeeded_at || !guest.holders(it.source).is_empty());
+        // Its record is of its last backup at the site that it has come from.
+        let has_moved_here =
+            succeeded_at != 0 && guest.view.state.manager(guest.guest) == Manager::Kubernetes;
         let has_volumes = guest
             .volumes
             .iter()
             .all(|name| guest.disks.iter().any(|it| it.1.volume(name).is_some()));
-        Ok(is_same && has_volumes)
+        Ok((is_same || has_moved_here) && has_volumes)
     }
 
     /// Creates a group unless the cluster has one of that name, and returns whether it has.

@@ -1,6 +1,7 @@
 //! A guest that Kubernetes moves here from another cluster.
 
-use cluster_proto::state::types::{Operation, Wanted};
+use cluster_proto::state::types::{BackupRecord, Operation, Wanted};
+use hearth_client::backup::{RestoreRequest, Restored, Selection, plan_restore, plan_restore_site};
 use hearth_client::managed;
 
 use super::*;
@@ -39,4 +40,48 @@ fn a_repeated_arrival_replaces_its_own_copy_and_keeps_any_other() {
     managed::restore(&mut site.client, "db", &backup).unwrap();
     assert_eq!(count(&site), 4);
     assert!(site.bytes(ALPHA, "data-before-1")[SEGMENT..].starts_with(b"written since"));
+}
+
+#[test]
+fn a_backup_from_an_earlier_stay_is_restored_only_by_its_number() {
+    let mut site = Site::new();
+    site.run(&[]).unwrap();
+    // It has been away, and has come back from another cluster's backup.
+    for board in [ALPHA, BETA] {
+        site.rig.disk(board, |it| {
+            it.volumes.get_mut("data").unwrap().snapshots.clear()
+        });
+    }
+    let record = BackupRecord {
+        succeeded_at: 1,
+        ..BackupRecord::NONE
+    };
+    site.rig
+        .fake
+        .cluster
+        .lock()
+        .submit(Operation::RecordBackup { guest: DB, record });
+    managed::adopt(&mut site.client, "db").unwrap();
+    let plan = |site: &mut Site, number| {
+        let request = RestoreRequest {
+            guest: "db".into(),
+            backup: Selection {
+                number,
+                before: None,
+            },
+            ..RestoreRequest::default()
+        };
+        plan_restore(&mut site.client, &request).map(drop)
+    };
+
+    let refusal = plan(&mut site, None).unwrap_err().message;
+    assert!(refusal.contains("`--number 1` chooses it"), "{refusal}");
+    plan(&mut site, Some(1)).unwrap();
+    let whole = plan_restore_site(&mut site.client, request!()).unwrap();
+    assert_eq!(
+        whole.execute(&mut site.client).unwrap(),
+        Restored::default()
+    );
+    site.back_up("db");
+    plan(&mut site, None).unwrap();
 }
