@@ -184,9 +184,11 @@ fn disk_table(client: &Client, guest: &str, disk: &DiskTemplate) -> Result<Table
 }
 
 fn cloud_table(cloud: &CloudInit, user_data: Option<&Path>) -> Result<Table> {
-    if !cloud.ssh_keys.iter().all(|it| cloud::is_inline_key(it)) {
-        return Err(Code::InvalidRequest
-            .error("each of sshKeys must be a public key, such as \"ssh-ed25519 AAAA...\""));
+    let mut keys = cloud.ssh_keys.iter();
+    if let Some(index) = keys.position(|it| !cloud::is_inline_key(it)) {
+        return Err(Code::InvalidRequest.error(format!(
+            "sshKeys[{index}] is not a public key: give the whole line of a file such as id_ed25519.pub"
+        )));
     }
     let mut table = Table::new();
     set(&mut table, "user", cloud.user.as_ref());
