@@ -17,7 +17,8 @@ const VARIABLE: &str = "/sys/firmware/efi/efivars/Hearth-cfc8fc79-be2e-4ddc-97f0
 const MOUNT: &str =
     "mount -t efivarfs none /sys/firmware/efi/efivars && mount -t vfat /dev/vda1 /data";
 /// The serial number has cloud-init's instance ID and host name.
-const READ_IDENTITY: &str = "cat /sys/class/dmi/id/product_uuid /sys/class/dmi/id/product_serial /sys/class/net/eth0/address";
+const READ_IDENTITY: &str =
+    "cat /sys/class/dmi/id/product_uuid /sys/class/dmi/id/product_serial /sys/class/net/e*/address";
 
 /// A site whose boards are a lab's, and its operator. That ends first.
 struct LabSite {
