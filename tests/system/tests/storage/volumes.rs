@@ -105,10 +105,12 @@ fn volumes_are_made_of_images_and_copied_while_their_guest_writes() {
     assert!(same.status.success(), "{same:?}");
     let twice = |name| ["volume", "create", name, "--size", "1M", "--copies", "2"];
     let made = cluster.good(&twice("ahead"));
-    assert!(
-        made.contains("on gamma and"),
-        "it has the most free space: {made}"
-    );
+    // Of pools, those with the most free space come first. Disks with extents keep their order.
+    let expected = match Format::of_run() {
+        Format::Pool => "on gamma and",
+        Format::Extents => "on alpha and beta",
+    };
+    assert!(made.contains(expected), "{made}");
     let refused = cluster.run(&twice("again"));
     assert_eq!(refused.status.code(), Some(3), "gamma has one: {refused:?}");
 
