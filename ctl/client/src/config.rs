@@ -136,7 +136,7 @@ impl ClusterConfig {
 /// Reads a board's address, which has the default port unless it names one.
 ///
 /// # Errors
-/// How to write one.
+/// The text is not an IPv4 address; host names are not resolved. The message has an example for the user.
 pub fn parse_address(text: &str) -> Result<SocketAddrV4, &'static str> {
     let without_port = |_| text.parse().map(|ip| SocketAddrV4::new(ip, PORT));
     let address = text.parse().or_else(without_port);
@@ -146,7 +146,7 @@ pub fn parse_address(text: &str) -> Result<SocketAddrV4, &'static str> {
 /// Reads `BOARD=ADDRESS[:PORT]` as an entry of [`ConfigSource::at`].
 ///
 /// # Errors
-/// How to write one.
+/// There is no `=`, or [`parse_address`] refuses what follows it. Whether the board exists is not checked here.
 pub fn parse_board_address(text: &str) -> Result<(String, SocketAddrV4), &'static str> {
     let parts = text.split_once('=');
     let parts =
