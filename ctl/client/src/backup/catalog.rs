@@ -51,6 +51,11 @@ pub struct Backup {
 }
 
 impl Backup {
+    /// True if it is the last backup of a guest whose record at the cluster says `succeeded_at`.
+    pub(super) fn is_recorded_as(&self, succeeded_at: u32) -> bool {
+        record_time(self.time) == succeeded_at
+    }
+
     /// The arguments that give restic's snapshot these properties.
     pub(super) fn arguments(&self) -> Vec<String> {
         let subject = self.guest.as_ref().map(|it| format!("guest={it}"));
@@ -240,7 +245,7 @@ impl Catalog {
         let mut all = self
             .of(Some(guest))
             .filter(|it| it.repository == chosen.repository);
-        let recorded = all.rfind(|it| record_time(it.time) == succeeded_at);
+        let recorded = all.rfind(|it| it.is_recorded_as(succeeded_at));
         let Some(recorded) = recorded.filter(|_| *selection == Selection::default()) else {
             return Ok(chosen);
         };

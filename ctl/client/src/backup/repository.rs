@@ -66,7 +66,7 @@ impl Repository {
         let recorded = self
             .catalog
             .of(Some(name))
-            .rfind(|it| record::record_time(it.time) == succeeded_at);
+            .rfind(|it| it.is_recorded_as(succeeded_at));
         let previous = recorded.or(base.filter(|it| it.guest.as_deref() == Some(name)));
         snapshot::delete_others(client, name, base.map(|it| it.source));
         let taken = snapshot::take(client, name)?;

@@ -56,6 +56,11 @@ impl Stored {
         format!("{} ({time})", self.backup)
     }
 
+    /// True if a guest whose record at the cluster says `succeeded_at` continues this backup's series.
+    pub fn is_continued_by(&self, succeeded_at: u32) -> bool {
+        self.series.iter().any(|it| it.is_recorded_as(succeeded_at))
+    }
+
     /// The position of its guest in [`Self::site`].
     pub fn position(&self) -> Result<usize> {
         let position = self

@@ -8,7 +8,7 @@ use super::new_guest::NewGuest;
 use super::placement::Capacity;
 use super::{GuestRestore, How, RestoreRequest};
 use crate::backup::catalog::Selection;
-use crate::backup::record::{record_time, succeeded_at};
+use crate::backup::record::succeeded_at;
 use crate::backup::scratch::exclude_others;
 use crate::backup::store::Store;
 use crate::backup::stored::Stored;
@@ -72,12 +72,7 @@ pub(super) fn refuse_earlier_stay(
         .guest_named(name)
         .is_ok_and(|it| view.state.manager(it) == Manager::Kubernetes);
     let is_chosen = request.backup != Selection::default() || request.from_cluster.is_some();
-    let succeeded_at = succeeded_at(view, name);
-    let is_own = stored
-        .series
-        .iter()
-        .any(|it| record_time(it.time) == succeeded_at);
-    if !is_managed || is_chosen || is_own {
+    if !is_managed || is_chosen || stored.is_continued_by(succeeded_at(view, name)) {
         return Ok(());
     }
     Err(Code::Conflict.error(format!(

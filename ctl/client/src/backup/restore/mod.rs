@@ -253,8 +253,7 @@ impl GuestRestore {
         if !matches!(self.how, How::Beside(_)) {
             // From now on it is the guest of this series, also to its next backup.
             record::update(client, name, |record| {
-                let mut series = self.stored.series.iter();
-                if !series.any(|it| record::record_time(it.time) == record.succeeded_at) {
+                if !self.stored.is_continued_by(record.succeeded_at) {
                     record.succeeded_at = record::record_time(backup.time);
                 }
             })?;

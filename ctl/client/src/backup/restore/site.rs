@@ -12,7 +12,7 @@ use super::new_guest::upload;
 use super::placement::Capacity;
 use super::{GuestRestore, Restored};
 use crate::backup::catalog::{Backup, Catalog, Selection};
-use crate::backup::record::{self, record_time};
+use crate::backup::record;
 use crate::backup::scratch::exclude_others;
 use crate::backup::site::Site;
 use crate::backup::store::Store;
@@ -249,15 +249,14 @@ impl SiteBackups {
     fn is_intact(&self, client: &mut Client, name: &str, backup: &Backup) -> Result<bool> {
         let guest = GuestVolumes::query(client, name)?;
         let succeeded_at = guest.view.state.backup_record(guest.guest).succeeded_at;
-        let mut series = self
-            .catalog
-            .of(Some(name))
-            .filter(|it| it.series == backup.series);
-        let is_same = series
-            .any(|it| record_time(it.time) == succeeded_at || !guest.holders(it.source).is_empty());
-        // Its record is of its last backup at the site that it has come from.
-        let has_moved_here =
-            succeeded_at != 0 && guest.view.state.manager(guest.guest) == Manager::Kubernetes;
+        let all = || self.catalog.of(Some(name));
+        let is_same = all()
+            .filter(|it| it.series == backup.series)
+            .any(|it| it.is_recorded_as(succeeded_at) || !guest.holders(it.source).is_empty());
+        // Its record is of its last backup at the site that it has come from, which is newer than any from here.
+        let has_moved_here = guest.view.state.manager(guest.guest) == Manager::Kubernetes
+            && succeeded_at != 0
+            && !all().any(|it| it.is_recorded_as(succeeded_at));
         let has_volumes = guest
             .volumes
             .iter()

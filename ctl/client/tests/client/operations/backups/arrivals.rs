@@ -1,7 +1,9 @@
 //! A guest that Kubernetes moves here from another cluster.
 
 use cluster_proto::state::types::{BackupRecord, Operation, Wanted};
-use hearth_client::backup::{RestoreRequest, Restored, Selection, plan_restore, plan_restore_site};
+use hearth_client::backup::{
+    RestoreRequest, RestoreSiteRequest, Restored, Selection, plan_restore, plan_restore_site,
+};
 use hearth_client::managed;
 
 use super::*;
@@ -82,6 +84,14 @@ fn a_backup_from_an_earlier_stay_is_restored_only_by_its_number() {
         whole.execute(&mut site.client).unwrap(),
         Restored::default()
     );
-    site.back_up("db");
+    let stay = site.back_up("db");
     plan(&mut site, None).unwrap();
+
+    // With a backup of its own it is like any other guest, which a restore of the site to an earlier time rolls back.
+    let earlier = RestoreSiteRequest {
+        before: Some(stay.time),
+        ..RestoreSiteRequest::default()
+    };
+    let steps = plan_restore_site(&mut site.client, &earlier).unwrap().steps;
+    assert!(steps[0].starts_with("db returns to backup 1"), "{steps:?}");
 }
