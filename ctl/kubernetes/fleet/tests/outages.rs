@@ -290,11 +290,109 @@ fn a_move_to_a_lost_site_is_not_called_off_once_its_guest_has_moved_on() {
         world.apply("db", json!({ "site": "a", "template": with_volume() }));
         world.settle();
         world.resume("db");
-        match is_deleted {
-            true => world.expect("db", "Unknown DataElsewhere: c has volumes", &[]),
-            false => world.expect("db", "True Running", &["a"]),
+        if !is_deleted {
+            world.expect("db", "True Running", &["a"]);
+            continue;
         }
+        world.expect("db", "Unknown DataElsewhere: c has volumes", &[]);
+        world.apply(
+            "db",
+            json!({ "site": "c", "adopt": true, "template": with_volume() }),
+        );
+        world.expect("db", "True Running", &["c"]);
     }
+}
+
+#[test]
+fn the_source_of_a_move_to_a_lost_site_starts_only_when_asked() {
+    let (mut world, [_, during]) = moved_unknown_to_its_source();
+    world.stop_operator("b");
+    world.cluster("b").state.guests.clear();
+    world.restore(during);
+    world.start_operator("a");
+    world.apply_site("b", "west", json!({ "lost": true }));
+    world.expect("db", "Unknown Superseded", &[]);
+    // Whoever resumes it gives up what was written at b.
+    world.outside.newest = vec![world.cluster("a").volumes["db-data"].writes];
+    world.resume("db");
+    world.settle();
+    assert_eq!(world.running("db"), ["a"]);
+}
+
+/// `db` has been handed over at a, and b has not carried out the order to receive it.
+fn handed_over() -> World {
+    let mut world = World::new(&[("a", "east"), ("b", "west"), ("c", "west")]);
+    world.apply("db", json!({ "site": "a", "template": with_volume() }));
+    world.settle();
+    world.cluster("b").fails = Some(|it| matches!(it, Action::Restore(_)));
+    world.apply("db", json!({ "site": "b", "template": with_volume() }));
+    world.run_until("the order to receive it", |it| {
+        let destination = it.store.get(Kind::Placement, "hearth-site-b", "db");
+        matches!(destination, Some(AnyObject::Placement(it)) if it.spec.intent == Intent::Receive)
+    });
+    world.stop_operator("b");
+    world.cluster("b").fails = None;
+    world
+}
+
+#[test]
+fn a_move_goes_on_without_a_source_that_is_lost_after_it_has_handed_over() {
+    for is_restarted in [false, true] {
+        let mut world = handed_over();
+        world.stop_operator("a");
+        if is_restarted {
+            world.restart_placer();
+        }
+        world.apply_site("a", "east", json!({ "lost": true }));
+        world.start_operator("b");
+        if is_restarted {
+            world.expect("db", "Unknown Superseded", &[]);
+            world.resume("db");
+        }
+        world.expect("db", "True Running", &["b"]);
+    }
+}
+
+#[test]
+fn a_move_is_called_off_if_its_destination_is_lost_before_the_start() {
+    let mut world = handed_over();
+    world.apply_site("b", "west", json!({ "lost": true }));
+    world.settle();
+    assert_eq!(world.running("db"), ["a"]);
+}
+
+#[test]
+fn a_move_from_a_lost_site_does_not_go_on_once_its_guest_has_gone_elsewhere() {
+    let mut world = handed_over();
+    let during = world.store.clone();
+    world.apply("db", json!({ "site": "c", "template": with_volume() }));
+    world.run_until("the start", |it| it.running("db") == ["c"]);
+    world.settle();
+    world.delete("db");
+    world.settle();
+    world.stop_operator("a");
+    world.restore(during);
+    world.apply_site("a", "east", json!({ "lost": true }));
+    world.start_operator("b");
+    world.settle();
+    world.resume("db");
+    world.expect("db", "Unknown DataElsewhere: c has volumes", &[]);
+}
+
+#[test]
+fn a_held_copy_does_not_start_beside_a_guest_that_was_released() {
+    let (mut world, [before, _]) = moved_unknown_to_its_source();
+    let spec = json!({ "site": "b", "onDelete": "KeepGuest", "template": with_volume() });
+    world.apply("db", spec);
+    world.delete("db");
+    world.settle();
+    resume_at_source(&mut world, &before);
+    world.expect("db", "False DataElsewhere: b has", &["b"]);
+    world.apply(
+        "db",
+        json!({ "site": "b", "adopt": true, "template": with_volume() }),
+    );
+    world.expect("db", "True Running", &["b"]);
 }
 
 #[test]
@@ -352,7 +450,11 @@ fn a_silent_site_that_has_said_that_it_has_a_guest_is_waited_for() {
     world.stop_operator("a");
     world.restart_placer();
     world.apply("db", json!({ "site": "b" }));
-    world.expect("db", "False WaitingForSites: a had it", &["a"]);
+    world.expect(
+        "db",
+        "False WaitingForSites: it was last reported at a",
+        &["a"],
+    );
 }
 
 #[test]

@@ -215,7 +215,11 @@ fn a_new_guest_never_starts_on_empty_or_older_volumes_unasked() {
     put(&mut world, "a", 1, false);
     put(&mut world, "a", 0, false);
     put(&mut world, "b", 1, false);
-    world.expect("db", "False DataElsewhere: a has volumes of its name", &[]);
+    world.expect(
+        "db",
+        "False DataElsewhere: a has volumes or a guest of its name",
+        &[],
+    );
     put(&mut world, "b", 1, true);
     world.expect("db", "True Running", &["b"]);
     put(&mut world, "b", 0, false);

@@ -129,7 +129,7 @@ fn a_guest_that_is_to_be_kept_is_not_stopped_and_may_be_gone_already() {
 #[test]
 fn the_clean_up_after_a_move_spares_a_guest_that_has_run_since() {
     let removal =
-        json!({ "volumes": [{ "name": "db-data", "boards": ["alpha"] }], "keepSnapshots": true });
+        json!({ "volumes": [{ "name": "db-data", "boards": ["alpha"] }], "leftByMove": true });
     let placement = json!({
         "metadata": { "name": "db" },
         "spec": { "generation": 5, "intent": "Remove", "revision": 7, "removal": removal },

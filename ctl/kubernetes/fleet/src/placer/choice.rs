@@ -9,7 +9,7 @@ use hearth_client::words::listed;
 use super::plan::{Instance, Pass, Verdict};
 use super::room::{Demand, Shortage};
 use super::site_state::SiteState;
-use crate::resources::Intent;
+use crate::resources::{Intent, SiteStatus};
 
 /// The most sites that a message names for one reason.
 const MAX_NAMED_SITES: usize = 3;
@@ -119,19 +119,19 @@ impl<'a> Pass<'a> {
             || self.workload.adopts() && status.guests.contains_key(name)
     }
 
-    /// The sites that have data of the guest, and not the guest itself.
-    pub(super) fn homes(&self) -> Vec<&'a str> {
+    /// The sites that have no instance of the guest, and of which `has_data` holds.
+    fn homes(&self, has_data: impl Fn(&SiteState) -> bool) -> Vec<&'a str> {
         let all = self.fleet.sites.iter().map(|it| (it.0.as_str(), it.1));
         let homes = all.filter(|(site, state)| {
             let has_left = |it: Instance<'_>| it.spec().remembered.is_some_and(|it| !it.present);
-            !state.is_lost() && self.instance(site).is_none_or(has_left) && self.has_its_data(state)
+            !state.is_lost() && self.instance(site).is_none_or(has_left) && has_data(state)
         });
         homes.map(|it| it.0).collect()
     }
 
     /// Checks that a single guest which starts at one of `sites` leaves no data unused at one of its `homes`.
-    pub(super) fn check_data_is_at(&self, sites: &[&str], homes: &[&str]) -> Result<(), Verdict> {
-        if self.workload.replicas() != Some(1) || self.workload.insists_on_site() {
+    fn check_data_is_at(&self, sites: &[&str], homes: &[&str]) -> Result<(), Verdict> {
+        if !self.workload.follows_its_data() {
             return Ok(());
         }
         let (reason, what) = match homes {
@@ -139,17 +139,29 @@ impl<'a> Pass<'a> {
             [home] if sites.contains(home) => return Ok(()),
             [home] => (
                 "DataElsewhere",
-                format!("{home} has volumes of its name, which may be the newest"),
+                format!("{home} has volumes or a guest of its name, which may be the newest"),
             ),
             _ => (
                 "Ambiguous",
-                format!("{} each have volumes of its name", some_of(homes)),
+                format!(
+                    "{} each have volumes or a guest of its name",
+                    some_of(homes)
+                ),
             ),
         };
         let message = format!(
             "{what}. Remove those that are out of date, or name the right `site` with `adopt: true`, and move it from there"
         );
         Err(Verdict { reason, message })
+    }
+
+    /// Checks that the guest has not run at another site since a copy of it was held, as far as the sites show.
+    pub(super) fn check_has_not_run_elsewhere(&mut self) -> Result<(), Verdict> {
+        self.check_all_have_reported()?;
+        // Where it was released from Kubernetes, its volumes are in use.
+        let lists_it = |it: &SiteStatus| it.guests.contains_key(self.subject.name());
+        let homes = self.homes(|it| self.has_its_data(it) || it.status().is_some_and(lists_it));
+        self.check_data_is_at(&[], &homes)
     }
 
     /// The best site for one more instance, or for one that `moves`.
@@ -159,7 +171,7 @@ impl<'a> Pass<'a> {
             return Err(self.no_matching_site());
         }
         if !moves {
-            let homes = self.homes();
+            let homes = self.homes(|it| self.has_its_data(it));
             self.check_data_is_at(&Vec::from_iter(sites.iter().map(|it| it.0)), &homes)?;
             // Anywhere else it would start with empty volumes, while its data lay unused.
             if sites.iter().any(|it| homes.contains(&it.0)) {
@@ -233,12 +245,7 @@ impl<'a> Pass<'a> {
         };
         match self.fleet.sites.iter().find(lists_it) {
             None => Ok(()),
-            Some((site, _)) => Err(Verdict {
-                reason: "WaitingForSites",
-                message: format!(
-                    "{site} had it when it last reported. If that site is gone for good, give it `lost: true`"
-                ),
-            }),
+            Some((site, _)) => Err(Verdict::waits_for(site, "it was last reported at")),
         }
     }
 

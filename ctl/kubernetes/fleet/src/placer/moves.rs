@@ -141,14 +141,6 @@ impl<'a> Pass<'a> {
         source: &Instance<'_>,
         destination: Option<Instance<'_>>,
     ) -> &'static str {
-        // After a restored store, a lost site cannot tell that the guest has started there and gone on.
-        if source.intent() == Intent::HandOver
-            && destination.is_some_and(|it| it.state.is_lost())
-            && let Err(verdict) = self.check_has_not_run_elsewhere()
-        {
-            self.conclude(verdict.reason, verdict.message);
-            return "it cannot be called off yet";
-        }
         if let Some(destination) = destination.filter(Instance::is_arriving) {
             // They are a copy of what the source has.
             let volumes = destination.placement.status.volumes().to_vec();
@@ -156,7 +148,7 @@ impl<'a> Pass<'a> {
                 volumes: Vec::from_iter(
                     volumes.into_iter().filter(|_| source.state.is_reachable()),
                 ),
-                keep_snapshots: true,
+                left_by_move: true,
                 ..Removal::default()
             };
             if !self.remove(&destination, removal) {
@@ -211,8 +203,11 @@ impl<'a> Pass<'a> {
                 "it is shut down, and backed up once more"
             }
             _ => {
-                if is_source_done && is_done {
-                    self.send(to, self.workload.order(to, Intent::Run));
+                match is_source_done && is_done {
+                    // It cannot tell whether this move was called off, and the guest has run on.
+                    true if source.state.is_lost_unheard() => self.hold(&destination),
+                    true => drop(self.send(to, self.workload.order(to, Intent::Run))),
+                    false => {}
                 }
                 "it is restored at the new site"
             }
@@ -233,7 +228,7 @@ impl<'a> Pass<'a> {
             volumes.retain(|old| arrived.iter().any(|it| it.name == old.name));
             let removal = Removal {
                 volumes,
-                keep_snapshots: true,
+                left_by_move: true,
                 ..Removal::default()
             };
             if self.remove(source, removal) {

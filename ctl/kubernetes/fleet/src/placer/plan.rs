@@ -104,6 +104,16 @@ pub(super) struct Verdict {
     pub message: String,
 }
 
+impl Verdict {
+    /// The verdict on a guest that waits for a site. `why` ends before the site's name.
+    pub fn waits_for(site: &str, why: &str) -> Self {
+        Self {
+            reason: "WaitingForSites",
+            message: format!("{why} {site}. If that site is gone for good, give it `lost: true`"),
+        }
+    }
+}
+
 /// One run through the stages.
 pub(super) struct Pass<'a> {
     pub fleet: &'a Fleet,
@@ -209,7 +219,7 @@ impl<'a> Pass<'a> {
                     DeletePolicy::DeleteVolumes => volumes.to_vec(),
                     _ => Vec::new(),
                 },
-                keep_snapshots: false,
+                left_by_move: false,
             };
             if instance.intent() != Intent::Remove {
                 self.remove(&instance, removal);

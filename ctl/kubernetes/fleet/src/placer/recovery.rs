@@ -63,12 +63,24 @@ impl Pass<'_> {
         self.write(site, order);
     }
 
+    /// Observes one end of a move as a held copy, which starts only when a person asks for that.
+    pub(super) fn hold(&mut self, instance: &Instance<'_>) {
+        let remembered = Remembered {
+            generation: instance.spec().generation,
+            revision: instance.spec().revision,
+            present: true,
+            held: true,
+        };
+        self.observe(instance.site, remembered);
+    }
+
     /// Observes the source of a move whose destination has had later orders, or cannot tell. The guest may have run
     /// there and left again, so the move must not be called off or repeated. Returns false if there is no such move.
     fn abandon_overtaken_move(&mut self) -> bool {
         let is_overtaken = |source: &Instance<'_>| {
             let destination = self.destination_of(source);
-            destination.is_some_and(|it| it.intent() == Intent::Observe || it.state.is_lost())
+            destination
+                .is_some_and(|it| it.intent() == Intent::Observe || it.state.is_lost_unheard())
                 && !self.has_arrived(source)
         };
         let Some(source) = self
@@ -79,29 +91,25 @@ impl Pass<'_> {
             return false;
         };
         if source.state.takes_orders() {
-            let remembered = Remembered {
-                generation: source.spec().generation,
-                revision: source.spec().revision,
-                present: true,
-                held: true,
-            };
-            self.observe(source.site, remembered);
+            self.hold(&source);
         }
-        let Verdict { reason, message } = waits_for(source.site, "it was being moved from");
+        self.plan.watches_all_sites = true;
+        let Verdict { reason, message } =
+            Verdict::waits_for(source.site, "it was being moved from");
         self.conclude(reason, message);
         true
     }
 
-    /// Ends the observing, or says why not. Returns false if no instance is observed.
+    /// Ends the observing, or says why not. Returns false if no instance is observed, or has to be.
     pub(super) fn recover(&mut self) -> bool {
+        if self.abandon_overtaken_move() {
+            return true;
+        }
         let mut observed = self.with_intent(Intent::Observe);
         if observed.is_empty() {
             return false;
         }
         self.plan.watches_all_sites = true;
-        if self.abandon_overtaken_move() {
-            return true;
-        }
         // A held copy at a lost site is started only if there is no other.
         observed.sort_by_key(|it| it.state.is_lost());
         let annotations = &self.workload.metadata().annotations;
@@ -158,12 +166,6 @@ impl Pass<'_> {
         Some(format!("{active} sites have it, and not {wanted}"))
     }
 
-    /// Checks that the guest has not run at another site since a copy of it was held, as far as its volumes show.
-    pub(super) fn check_has_not_run_elsewhere(&mut self) -> Result<(), Verdict> {
-        self.check_all_have_reported()?;
-        self.check_data_is_at(&[], &self.homes())
-    }
-
     /// Checks that a held copy may start. Of two with volumes, nothing says which is the newer.
     fn check_held_copy_may_start(&mut self) -> Result<(), Verdict> {
         self.check_has_not_run_elsewhere()?;
@@ -173,7 +175,7 @@ impl Pass<'_> {
             .iter()
             .find(|it| !it.state.takes_orders() || it.intent() == Intent::Remove);
         if let Some(Instance { site, .. }) = awaited {
-            return Err(waits_for(site, "it may still be running at"));
+            return Err(Verdict::waits_for(site, "it may still be running at"));
         }
         let held = Vec::from_iter(others.iter().filter(|it| it.is_held()).map(|it| it.site));
         let has_data = others
@@ -183,9 +185,7 @@ impl Pass<'_> {
                 .workload
                 .guest_template()
                 .is_some_and(|it| it.volumes().next().is_some());
-        let needs_choice =
-            has_data && self.workload.replicas() == Some(1) && !self.workload.insists_on_site();
-        match needs_choice && held.len() > 1 {
+        match has_data && self.workload.follows_its_data() && held.len() > 1 {
             false => Ok(()),
             true => Err(Verdict {
                 reason: "Ambiguous",
@@ -236,13 +236,5 @@ impl Pass<'_> {
             }
         }
         self.conclude("Recovering", "takes over what the sites have".into());
-    }
-}
-
-/// The verdict on a guest that waits for a site. `why` ends before the site's name.
-fn waits_for(site: &str, why: &str) -> Verdict {
-    Verdict {
-        reason: "WaitingForSites",
-        message: format!("{why} {site}. If that site is gone for good, give it `lost: true`"),
     }
 }

@@ -72,6 +72,11 @@ impl SiteState {
         self.spec().is_some_and(|it| it.lost)
     }
 
+    /// True if it was lost before it could report. The store may be old, so its placements say nothing for certain.
+    pub fn is_lost_unheard(&self) -> bool {
+        self.is_lost() && !self.has_reported
+    }
+
     /// True if it gets no new guests, and nothing waits for it.
     pub fn is_cordoned(&self) -> bool {
         self.spec().is_some_and(|it| it.cordoned || it.lost)

@@ -103,9 +103,9 @@ pub struct Removal {
     /// These volumes are deleted, and no others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<VolumeCopies>,
-    /// Those of them that have snapshots stay all the same.
+    /// They are the spare copy that a move has left. Those that have snapshots stay all the same.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub keep_snapshots: bool,
+    pub left_by_move: bool,
 }
 
 /// The site's answer.

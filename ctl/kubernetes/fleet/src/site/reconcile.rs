@@ -217,7 +217,7 @@ impl Context<'_> {
             (Intent::Remove, _) if guest.is_some() && self.mistakes_it_for_a_copy() => {
                 Decision::Blocked(format!(
                     "a restored API server takes {name} for the copy that a move has left, but it has run here since. \
-                 Run `hearth guest release {name}` here, and give the manifest this `site` with `adopt: true`"
+                     Run `hearth guest release {name}` here, and give the manifest this `site` with `adopt: true`"
                 ))
             }
             (Intent::Remove, _) => match (self.removal(), running) {
@@ -234,7 +234,7 @@ impl Context<'_> {
     fn mistakes_it_for_a_copy(&self) -> bool {
         let removal = self.placement.spec.removal.as_ref();
         let recorded = self.site.placements.get(self.order.key);
-        removal.is_some_and(|it| it.keep_snapshots && !it.volumes.is_empty())
+        removal.is_some_and(|it| it.left_by_move && !it.volumes.is_empty())
             && recorded.is_some_and(|it| it.stage == PlacementStage::Active)
     }
 
@@ -336,7 +336,7 @@ impl Context<'_> {
             true => Action::Release,
             false => Action::Remove {
                 volumes: removal.volumes,
-                keep_snapshots: removal.keep_snapshots,
+                keep_snapshots: removal.left_by_move,
             },
         }
     }
