@@ -275,7 +275,7 @@ fn a_move_that_the_store_believes_unfinished_is_not_called_off_once_its_guest_ha
 
 #[test]
 fn a_move_to_a_lost_site_is_not_called_off_once_its_guest_has_moved_on() {
-    for is_deleted in [false, true] {
+    for (is_deleted, answers) in [(false, false), (true, false), (true, true)] {
         let (mut world, [_, during]) = moved_unknown_to_its_source();
         world.apply("db", json!({ "site": "c", "template": with_volume() }));
         world.settle();
@@ -283,10 +283,13 @@ fn a_move_to_a_lost_site_is_not_called_off_once_its_guest_has_moved_on() {
             world.delete("db");
             world.settle();
         }
-        world.stop_operator("b");
+        if !answers {
+            world.stop_operator("b");
+        }
         world.restore(during);
-        world.start_operator("a");
         world.apply_site("b", "west", json!({ "lost": true }));
+        world.settle();
+        world.start_operator("a");
         world.apply("db", json!({ "site": "a", "template": with_volume() }));
         world.settle();
         world.resume("db");
@@ -355,10 +358,26 @@ fn a_move_goes_on_without_a_source_that_is_lost_after_it_has_handed_over() {
 
 #[test]
 fn a_move_is_called_off_if_its_destination_is_lost_before_the_start() {
-    let mut world = handed_over();
-    world.apply_site("b", "west", json!({ "lost": true }));
-    world.settle();
-    assert_eq!(world.running("db"), ["a"]);
+    for is_restarted in [false, true] {
+        let mut world = handed_over();
+        let mut larger = with_volume();
+        larger["memory"] = "128Mi".into();
+        world.apply(
+            "db",
+            json!({ "site": "b", "adopt": true, "template": larger }),
+        );
+        if is_restarted {
+            world.restart_placer();
+        }
+        world.apply_site("b", "west", json!({ "lost": true }));
+        if is_restarted {
+            world.expect("db", "Unknown Superseded", &[]);
+            world.resume("db");
+        }
+        world.settle();
+        assert_eq!(world.running("db"), ["a"]);
+        assert_eq!(world.cluster("a").templates["db"].memory.0, 64);
+    }
 }
 
 #[test]

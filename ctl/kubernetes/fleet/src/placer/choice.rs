@@ -107,6 +107,18 @@ impl<'a> Pass<'a> {
         Ok(state.room.check(&demand)?)
     }
 
+    /// True if the manifest says that what its site has counts, whatever other sites have. A lost one has nothing.
+    pub(super) fn insists_on_site(&self) -> bool {
+        let spec = self.workload.guest().map(|it| &it.spec);
+        let site = spec.filter(|it| it.adopt).and_then(|it| it.site.as_ref());
+        site.is_some_and(|it| !self.fleet.sites.get(it).is_some_and(SiteState::is_lost))
+    }
+
+    /// True for a single guest that belongs wherever its newest data is, and waits while that is in doubt.
+    pub(super) fn follows_its_data(&self) -> bool {
+        self.workload.replicas() == Some(1) && !self.insists_on_site()
+    }
+
     /// True if a site has volumes that the guest would get, or the guest that it would adopt.
     fn has_its_data(&self, state: &SiteState) -> bool {
         let (Some(template), Some(status)) = (self.workload.guest_template(), state.status())
@@ -131,7 +143,7 @@ impl<'a> Pass<'a> {
 
     /// Checks that a single guest which starts at one of `sites` leaves no data unused at one of its `homes`.
     fn check_data_is_at(&self, sites: &[&str], homes: &[&str]) -> Result<(), Verdict> {
-        if !self.workload.follows_its_data() {
+        if !self.follows_its_data() {
             return Ok(());
         }
         let (reason, what) = match homes {

@@ -71,7 +71,12 @@ impl Pass<'_> {
             present: true,
             held: true,
         };
-        self.observe(instance.site, remembered);
+        let order = PlacementSpec {
+            generation: remembered.generation,
+            remembered: Some(remembered),
+            ..instance.order(Intent::Observe)
+        };
+        self.write(instance.site, order);
     }
 
     /// Observes the source of a move whose destination has had later orders, or cannot tell. The guest may have run
@@ -185,7 +190,7 @@ impl Pass<'_> {
                 .workload
                 .guest_template()
                 .is_some_and(|it| it.volumes().next().is_some());
-        match has_data && self.workload.follows_its_data() && held.len() > 1 {
+        match has_data && self.follows_its_data() && held.len() > 1 {
             false => Ok(()),
             true => Err(Verdict {
                 reason: "Ambiguous",
@@ -224,15 +229,20 @@ impl Pass<'_> {
         }
         let (mut needed, mut surplus): (Vec<_>, Vec<_>) = held
             .into_iter()
-            .partition(|it| self.is_selected(it) || !self.workload.insists_on_site());
+            .partition(|it| self.is_selected(it) || !self.insists_on_site());
         surplus.extend(needed.split_off(missing.min(needed.len())));
         for instance in &surplus {
             self.remove(instance, Removal::default());
         }
         // A copy starts only once the others are known to have stopped.
         if surplus.is_empty() || replicas.is_none() {
-            for Instance { site, .. } in needed {
-                self.send(site, self.workload.order(site, Intent::Run));
+            for instance in needed {
+                // The template that is meant for its next site may not suit this one.
+                let order = match instance.spec().guest.is_some() && !self.is_selected(&instance) {
+                    true => instance.order(Intent::Run),
+                    false => self.workload.order(instance.site, Intent::Run),
+                };
+                self.send(instance.site, order);
             }
         }
         self.conclude("Recovering", "takes over what the sites have".into());

@@ -117,7 +117,8 @@ impl SiteState {
         // Only a site that lies has used up its generations.
         let is_exhausted = self.generation == u32::MAX;
         let is_out = status.is_none() || self.is_silent(now) || self.is_lost() || is_exhausted;
-        self.has_reported |= is_current;
+        // What a lost site remembers is ignored, so its report vouches for nothing.
+        self.has_reported |= is_current && !self.is_lost();
         self.reach = match self.reach {
             Reach::Unreachable(since) if is_out => Reach::Unreachable(since),
             _ if is_out => Reach::Unreachable(now),

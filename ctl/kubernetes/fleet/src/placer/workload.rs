@@ -94,17 +94,6 @@ impl<'a> Workload<'a> {
         }
     }
 
-    /// True if the manifest says that what its site has counts, whatever other sites have.
-    pub fn insists_on_site(self) -> bool {
-        self.guest()
-            .is_some_and(|it| it.spec.adopt && it.spec.site.is_some())
-    }
-
-    /// True for a single guest that belongs wherever its newest data is, and waits while that is in doubt.
-    pub fn follows_its_data(self) -> bool {
-        self.replicas() == Some(1) && !self.insists_on_site()
-    }
-
     pub fn on_delete(self) -> DeletePolicy {
         let named = self.guest().and_then(|it| it.spec.on_delete);
         named.unwrap_or_default()
