@@ -134,6 +134,16 @@ pub fn why<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     id: GuestId,
 ) -> Option<Explanation<B>> {
+    why_with_spare(state, id, missing_spare(state))
+}
+
+/// The same as [`why`], given the result of [`missing_spare`]. That is most of the work, and the same for all guests.
+#[must_use]
+pub fn why_with_spare<const B: usize, const G: usize, const D: usize>(
+    state: &ClusterState<B, G, D>,
+    id: GuestId,
+    no_spare_for: Option<BoardId>,
+) -> Option<Explanation<B>> {
     let guest = state.guest(id)?;
     Some(Explanation {
         wanted: guest.wanted,
@@ -147,7 +157,7 @@ pub fn why<const B: usize, const G: usize, const D: usize>(
         choice: choose(state, id),
         // B is at most 64.
         verdicts: core::array::from_fn(|board| verdict(state, id, BoardId(board as u8))),
-        no_spare_for: missing_spare(state),
+        no_spare_for,
     })
 }
 

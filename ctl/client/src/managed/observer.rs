@@ -131,6 +131,7 @@ fn guests<'a>(
     view: &'a ClusterView,
     status: &'a ClusterStatus,
 ) -> impl Iterator<Item = (String, ObservedGuest)> + 'a {
+    let explain = why::explainer(view);
     status.guests.iter().map(move |row| {
         let (state, id) = (&view.state, GuestId(row.number));
         let boards = || boards_of(state, id).iter().map(|it| view.board_name(it));
@@ -145,13 +146,17 @@ fn guests<'a>(
             is_stopping: is_leaving || state.forced_shutdown(id).is_some(),
             lacks_image: lost_images::trouble(state, id).is_some(),
             volumes: volumes.collect(),
-            report: guest_report(view, status, row),
+            report: guest_report(status, row, explain(id).map(|it| it.in_short())),
         };
         (row.name.clone(), guest)
     })
 }
 
-fn guest_report(view: &ClusterView, status: &ClusterStatus, row: &GuestStatus) -> GuestReport {
+fn guest_report(
+    status: &ClusterStatus,
+    row: &GuestStatus,
+    explanation: Option<String>,
+) -> GuestReport {
     let runs = matches!(row.state(), GuestState::Running | GuestState::Suspended);
     let is_failing =
         |it: &&BackendStatus| it.guest == row.name && it.state != BackendState::Healthy;
@@ -161,7 +166,6 @@ fn guest_report(view: &ClusterView, status: &ClusterStatus, row: &GuestStatus) -
     });
     let silent = row.silent_s.map(|_| "it shows no sign of life".to_string());
     let symptom = silent.or(failing).filter(|_| runs);
-    let explanation = why::explain(view, GuestId(row.number)).map(|it| it.in_short());
     let addresses = row.addresses.iter().take(MAX_ADDRESSES);
     let last_backup = row.last_backup.as_ref().and_then(|it| it.time);
     GuestReport {

@@ -217,7 +217,21 @@ pub fn query(client: &mut Client, name: &str) -> Result<Explanation> {
 
 /// Explains a guest from the view alone, without further queries.
 pub fn explain(view: &ClusterView, id: GuestId) -> Option<GuestExplanation> {
-    let why = placement::why(&view.state, id)?;
+    explainer(view)(id)
+}
+
+/// Returns [`explain`] for many guests of one view. It works out only once whether a board can be spared.
+pub(crate) fn explainer(view: &ClusterView) -> impl Fn(GuestId) -> Option<GuestExplanation> {
+    let no_spare_for = placement::missing_spare(&view.state);
+    move |id| explain_with_spare(view, id, no_spare_for)
+}
+
+fn explain_with_spare(
+    view: &ClusterView,
+    id: GuestId,
+    no_spare_for: Option<BoardId>,
+) -> Option<GuestExplanation> {
+    let why = placement::why_with_spare(&view.state, id, no_spare_for)?;
     let board = |board: BoardId| view.board_name(board);
     let guest = |guest: GuestId| view.guest_name(guest);
     let name = guest(id);
