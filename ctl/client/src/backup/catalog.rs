@@ -39,6 +39,9 @@ pub struct Backup {
     pub repository: String,
     /// The ID of restic's snapshot.
     pub id: String,
+    /// True if Kubernetes had stopped the guest, to move it to another cluster.
+    #[serde(skip)]
+    pub(super) held: bool,
     /// The ID of the volumes' snapshot that was read; for a site, a digest of what it holds.
     #[serde(skip)]
     pub(super) source: u64,
@@ -76,6 +79,9 @@ impl Backup {
         }
         if self.frozen {
             tags += ",frozen";
+        }
+        if self.held {
+            tags += ",held";
         }
         let time = Timestamp::from_second(self.time.cast_signed()).unwrap_or_default();
         vec![
@@ -145,6 +151,7 @@ impl Snapshot {
                 .ok()?,
             data_bytes: self.value("bytes")?.parse().ok()?,
             frozen: self.has("frozen"),
+            held: self.has("held"),
             cluster: self.hostname.clone(),
             repository: repository.into(),
             id: self.id.clone(),
@@ -176,6 +183,8 @@ pub struct Catalog {
     pub complete: Vec<Backup>,
     /// The passes of backups that are in flight, or have failed.
     pub partial: Vec<Backup>,
+    /// The complete backups of the other clusters, once one is chosen.
+    foreign: Vec<Backup>,
 }
 
 impl Catalog {
@@ -198,7 +207,8 @@ impl Catalog {
 
     /// Leaves only what that cluster has made.
     pub fn retain_cluster(&mut self, cluster: &str) {
-        self.complete.retain(|it| it.cluster == cluster);
+        let foreign = self.complete.extract_if(.., |it| it.cluster != cluster);
+        self.foreign.extend(foreign);
         self.partial.retain(|it| it.cluster == cluster);
     }
 
@@ -256,6 +266,29 @@ impl Catalog {
             .rfind(is_its_own)
             .unwrap_or(recorded)
             .clone())
+    }
+
+    /// Refuses to choose unasked the backup with which a guest has left its cluster, if another has a newer one. The
+    /// guest may have come back since, and not have been backed up there again.
+    pub fn refuse_outdated(
+        &self,
+        chosen: &Backup,
+        succeeded_at: u32,
+        selection: &Selection,
+    ) -> Result<()> {
+        let has_left = chosen.held && !chosen.is_recorded_as(succeeded_at);
+        let later = self.foreign.iter();
+        let later = later.filter(|it| it.guest == chosen.guest && it.time > chosen.time);
+        match later.max_by_key(|it| it.time) {
+            Some(Backup { cluster, .. }) if has_left && *selection == Selection::default() => {
+                Err(Code::Conflict.error(format!(
+                    "{chosen} was made when it moved away from {}, and {cluster} has a newer one. Restore that with \
+                     `--from-cluster {cluster}`, or this one with `--number {}`",
+                    chosen.cluster, chosen.number
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn no_backup(&self, guest: Option<&str>) -> crate::Error {

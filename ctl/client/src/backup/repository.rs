@@ -73,6 +73,7 @@ impl Repository {
         let backup = Backup {
             time: taken.time,
             frozen: taken.freeze == Some(FreezeOutcome::Frozen),
+            held: before.view.state.is_held(before.guest),
             source: taken.id,
             keep: client
                 .outline

@@ -175,6 +175,7 @@ impl Store {
         let own = own.filter(|it| it.select(Some(guest), selection).is_ok());
         let catalog = own.map_or_else(|| self.catalog(), Ok)?;
         let backup = catalog.select_for(guest, succeeded_at, selection)?;
+        catalog.refuse_outdated(&backup, succeeded_at, selection)?;
         let warning = catalog.earlier_series(&backup, &self.environment);
         Ok((
             self.open(&catalog, backup)?,

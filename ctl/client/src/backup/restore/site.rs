@@ -241,6 +241,8 @@ impl SiteBackups {
         if exists && self.is_intact(client, name, &backup)? {
             return Ok(None);
         }
+        self.catalog
+            .refuse_outdated(&backup, succeeded_at, &self.selection)?;
         GuestRestore::in_its_place(client, self.store.open(&self.catalog, backup)?, capacity)
             .map(Some)
     }

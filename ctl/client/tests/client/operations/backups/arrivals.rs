@@ -4,7 +4,7 @@ use cluster_proto::state::types::{BackupRecord, Operation, Wanted};
 use hearth_client::backup::{
     RestoreRequest, RestoreSiteRequest, Restored, Selection, plan_restore, plan_restore_site,
 };
-use hearth_client::managed;
+use hearth_client::managed::{self, PlacementStage, SitePlacement};
 
 use super::*;
 
@@ -94,4 +94,41 @@ fn a_backup_from_an_earlier_stay_is_restored_only_by_its_number() {
     };
     let steps = plan_restore_site(&mut site.client, &earlier).unwrap().steps;
     assert!(steps[0].starts_with("db returns to backup 1"), "{steps:?}");
+}
+
+#[test]
+fn the_backup_with_which_a_guest_has_left_is_not_chosen_over_a_newer_one() {
+    let mut site = Site::new();
+    site.run(&[]).unwrap();
+    managed::adopt(&mut site.client, "db").unwrap();
+    let order = SitePlacement {
+        key: SitePlacement::guest_key("db"),
+        generation: 1,
+        revision: 1,
+        stage: PlacementStage::Held,
+    };
+    managed::claim(&mut site.client, order).unwrap();
+    site.rig.want(DB, Wanted::Stopped);
+    managed::back_up(&mut site.client, "db").unwrap();
+    managed::remove_guest(&mut site.client, "db").unwrap();
+    plan_restore(&mut site.client, request!("guest": "db")).unwrap();
+
+    site.shell(
+        "restic backup --host=oslo --time='2100-01-01 00:00:00' env \
+         --tag=hearth,complete,guest=db,number=1,series=1,source=0,bytes=0,key=0",
+    );
+    let advice = "`--from-cluster oslo`, or this one with `--number 2`";
+    let refusal = plan_restore(&mut site.client, request!("guest": "db")).unwrap_err();
+    assert!(refusal.message.contains(advice), "{refusal}");
+    let whole = plan_restore_site(&mut site.client, request!()).unwrap();
+    assert!(whole.steps[0].contains(advice), "{:?}", whole.steps);
+    let chosen = RestoreRequest {
+        guest: "db".into(),
+        backup: Selection {
+            number: Some(2),
+            before: None,
+        },
+        ..RestoreRequest::default()
+    };
+    plan_restore(&mut site.client, &chosen).unwrap();
 }
