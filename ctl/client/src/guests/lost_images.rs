@@ -1,7 +1,7 @@
 //! Images that no board holds. Most uploaded ones are only in boards' memory, so the cluster state can outlive them.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::state::types::{Digest, Phase};
+use cluster_proto::state::types::{Digest, Manager, Phase};
 use hearth_pack::FullClusterState;
 
 /// Whether any board holds an image.
@@ -29,6 +29,7 @@ pub(crate) fn trouble(state: &FullClusterState, id: GuestId) -> Option<String> {
     }
     let remedy = match state.groups().find(|it| it.1.outdated.has(id)) {
         Some(_) => "`hearth apply --restart` replaces this outdated member",
+        None if state.manager(id) == Manager::Kubernetes => "the site's operator uploads it again",
         None if state.machine_options(id).has_firmware() => "`hearth apply` uploads it again",
         None => "`hearth apply` uploads it again if cluster.toml names it",
     };

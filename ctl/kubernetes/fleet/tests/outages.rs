@@ -102,6 +102,19 @@ fn an_older_store_neither_moves_a_guest_back_nor_undoes_a_change() {
 }
 
 #[test]
+fn a_superseded_guest_is_shown_where_it_runs() {
+    let mut world = three_guests();
+    let monday = world.store.clone();
+    let mut larger = with_volume();
+    larger["memory"] = "128Mi".into();
+    world.apply("db", json!({ "site": "b", "template": larger }));
+    world.settle();
+    world.restore(monday);
+    world.expect("db", "False Superseded", &["b"]);
+    assert_eq!(world.status("db").unwrap().instances[0].site, "b");
+}
+
+#[test]
 fn a_cordoned_site_is_given_time_to_say_what_it_has() {
     let mut world = three_guests();
     world.stop_operator("a");
@@ -314,7 +327,11 @@ fn the_source_of_a_move_to_a_lost_site_starts_only_when_asked() {
     world.restore(during);
     world.start_operator("a");
     world.apply_site("b", "west", json!({ "lost": true }));
-    world.expect("db", "Unknown Superseded", &[]);
+    world.expect(
+        "db",
+        "Unknown Superseded: it was moving when b was lost",
+        &[],
+    );
     // Whoever resumes it gives up what was written at b.
     world.outside.newest = vec![world.cluster("a").volumes["db-data"].writes];
     world.resume("db");
@@ -349,7 +366,11 @@ fn a_move_goes_on_without_a_source_that_is_lost_after_it_has_handed_over() {
         world.apply_site("a", "east", json!({ "lost": true }));
         world.start_operator("b");
         if is_restarted {
-            world.expect("db", "Unknown Superseded", &[]);
+            world.expect(
+                "db",
+                "Unknown Superseded: it was moving when a was lost",
+                &[],
+            );
             world.resume("db");
         }
         world.expect("db", "True Running", &["b"]);
@@ -374,8 +395,11 @@ fn a_move_is_called_off_if_its_destination_is_lost_before_the_start() {
             world.expect("db", "Unknown Superseded", &[]);
             world.resume("db");
         }
-        world.settle();
-        assert_eq!(world.running("db"), ["a"]);
+        world.expect(
+            "db",
+            "False Unplaceable: it stays at a: at b the site is lost",
+            &["a"],
+        );
         assert_eq!(world.cluster("a").templates["db"].memory.0, 64);
     }
 }

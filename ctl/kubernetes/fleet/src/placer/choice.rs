@@ -18,6 +18,7 @@ const MAX_NAMED_SITES: usize = 3;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Obstacle {
     Occupied,
+    Lost,
     Cordoned,
     OutOfReach,
     NameTaken,
@@ -30,6 +31,7 @@ impl Obstacle {
     fn text(self) -> &'static str {
         match self {
             Self::Occupied => "it has an instance already",
+            Self::Lost => "the site is lost, so choose another",
             Self::Cordoned => "the site is cordoned",
             Self::OutOfReach => "the site is out of reach",
             Self::NameTaken => "another guest has its name (`adopt: true` takes that over)",
@@ -90,7 +92,10 @@ impl<'a> Pass<'a> {
         }
         let template = self.workload.guest_template();
         if state.is_cordoned() && template.is_some() {
-            return Err(Obstacle::Cordoned);
+            return Err(match state.is_lost() {
+                true => Obstacle::Lost,
+                false => Obstacle::Cordoned,
+            });
         }
         let status = state.status().filter(|_| state.is_reachable());
         let status = status.ok_or(Obstacle::OutOfReach)?;

@@ -121,20 +121,32 @@ impl Pass<'_> {
         let is_asked = annotations.contains_key(RESUME_ANNOTATION);
         match self.disagreement(&observed).filter(|_| !is_asked) {
             None => self.resume(&observed),
-            Some(what) => {
-                let (kind, name) = (
-                    self.workload.kind().name().to_lowercase(),
-                    self.subject.name(),
-                );
-                let message = format!(
-                    "the sites have had orders that this API server does not know, so nothing is changed: {what}. \
-                     Apply the current manifest, or have this one carried out with `kubectl annotate {kind} {name} \
-                     {RESUME_ANNOTATION}=true`"
-                );
-                self.conclude("Superseded", message);
-            }
+            Some(what) => self.conclude("Superseded", self.ask_to_resume(&what)),
         }
         true
+    }
+
+    /// Tells a person what they have to decide. `what` is the disagreement.
+    fn ask_to_resume(&self, what: &str) -> String {
+        let (kind, name) = (self.workload.kind().name(), self.subject.name());
+        let command = format!(
+            "`kubectl annotate {} {name} {RESUME_ANNOTATION}=true`",
+            kind.to_lowercase()
+        );
+        let ends = self.instances.iter();
+        let ends = ends.filter(|it| it.is_leaving() || it.is_arriving() || it.is_held());
+        let (lost, others): (Vec<&Instance<'_>>, Vec<_>) = ends.partition(|it| it.state.is_lost());
+        match (&lost[..], &others[..]) {
+            ([Instance { site, .. }], [copy]) if self.count_active() == 0 => format!(
+                "it was moving when {site} was lost, and may have run on there: see that site's backups. {command} \
+                 starts the stopped copy at {}",
+                copy.site
+            ),
+            _ => format!(
+                "the sites have had orders that this API server does not know, so nothing is changed: {what}. Apply \
+                 the current manifest, or have this one carried out with {command}"
+            ),
+        }
     }
 
     /// The instances that run, or ran until a move that has not reached its destination.

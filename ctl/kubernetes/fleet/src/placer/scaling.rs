@@ -25,7 +25,7 @@ impl Pass<'_> {
         for (site, state) in self.selected_sites() {
             match self.check_site(site, state, false) {
                 Ok(()) => drop(self.send(site, self.workload.order(site, Intent::Run))),
-                Err(Obstacle::Occupied | Obstacle::Cordoned) => {}
+                Err(Obstacle::Occupied | Obstacle::Lost | Obstacle::Cordoned) => {}
                 Err(why) => obstacles.entry(why).or_default().push(site),
             }
         }

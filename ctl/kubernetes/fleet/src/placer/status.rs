@@ -96,7 +96,15 @@ impl Pass<'_> {
         // The first is the one that `kubectl get` shows, so a copy that a move has left or brought comes last.
         listed.sort_by_key(|it| {
             let is_copy = it.is_arriving() || self.has_arrived(it) || it.intent() == Intent::Remove;
-            (is_copy, it.is_known_up())
+            let is_gone = it
+                .spec()
+                .remembered
+                .is_some_and(|it| it.held || !it.present);
+            (
+                is_copy || is_gone,
+                it.intent() == Intent::Observe,
+                it.is_known_up(),
+            )
         });
         let running = self.with_intent(Intent::Run);
         let up = running.iter().filter(|it| it.is_known_up()).count();
