@@ -7,7 +7,7 @@ use hearth_client::apply::{ApplyRequest, plan_apply};
 use hearth_client::create::{CreateGuestRequest, plan_create};
 use hearth_client::ids::ManagerId;
 use hearth_client::{Plan as _, status};
-use kubernetes::{eventually, output};
+use kubernetes::{eventually, output, project};
 use serde_json::json;
 
 use crate::common::*;
@@ -111,6 +111,29 @@ fn manifests_make_change_and_delete_guests_and_services() {
     assert_eq!((oslo.count_guests(), oslo.volumes()), ((0, 0), Vec::new()));
     assert_eq!(oslo.cluster.lock().state().services().count(), 0);
     assert_eq!(fleet.api.kubectl("get placements --all-namespaces"), "");
+}
+
+#[test]
+fn the_guides_commands_upgrade_the_definitions_and_free_a_fleet_without_its_placer() {
+    let mut fleet = fleet("removal", &[("oslo", "east")]);
+    fleet.apply(&database(&fleet, "oslo", "16Mi"));
+    let running = start_all(&mut fleet);
+    fleet.expect("guest db", "True Running");
+    drop(running);
+
+    let guide = fs::read_to_string(project().join("docs/how-to/fleet.md")).unwrap();
+    let (_, section) = guide.split_once("## Upgrade, and remove").unwrap();
+    for commands in section.split("```").skip(1).step_by(2) {
+        let mut shell = fleet.api.command("bash");
+        shell.current_dir(project());
+        output(shell.args(["-eo", "pipefail", "-c", commands]), "").unwrap();
+    }
+    for object in ["guest db", "placement db --namespace=hearth-site-oslo"] {
+        fleet.api.kubectl(&format!("delete {object} --wait=false"));
+    }
+    let left = fleet.api.kubectl("get guests,placements --all-namespaces");
+    assert_eq!(left, "");
+    assert_eq!(fleet.sites["oslo"].count_guests(), (1, 1));
 }
 
 #[test]
