@@ -1,5 +1,6 @@
 //! The backups in a repository, as restic's snapshots and their tags describe them.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use hearth_pack::backup::Retention;
@@ -279,16 +280,19 @@ impl Catalog {
         let has_left = chosen.held && !chosen.is_recorded_as(succeeded_at);
         let later = self.foreign.iter();
         let later = later.filter(|it| it.guest == chosen.guest && it.time > chosen.time);
-        match later.max_by_key(|it| it.time) {
-            Some(Backup { cluster, .. }) if has_left && *selection == Selection::default() => {
-                Err(Code::Conflict.error(format!(
-                    "{chosen} was made when it moved away from {}, and {cluster} has a newer one. Restore that with \
-                     `--from-cluster {cluster}`, or this one with `--number {}`",
-                    chosen.cluster, chosen.number
-                )))
-            }
-            _ => Ok(()),
+        // Some may be of other replicas, so only a person can choose.
+        let clusters = Vec::from_iter(BTreeSet::from_iter(later.map(|it| it.cluster.clone())));
+        if !has_left || clusters.is_empty() || *selection != Selection::default() {
+            return Ok(());
         }
+        let (name, own) = (chosen.guest.as_deref().unwrap_or_default(), &chosen.cluster);
+        let command = format!("hearth backup restore {name} --from-cluster");
+        Err(Code::Conflict.error(format!(
+            "{chosen} was made when it moved away from {own}, and there are newer ones of that name from {}. \
+             `{command} SITE` restores that of the site where it ran later, and `{command} {own} --number {}` this one",
+            listed(&clusters, "and"),
+            chosen.number
+        )))
     }
 
     fn no_backup(&self, guest: Option<&str>) -> crate::Error {

@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::repository::{GuestBackup, Repository};
+use super::schedule::is_scheduled;
 use super::scratch::exclude_others;
 use super::site::is_backed_up;
 use super::store::{not_configured, policy_of};
@@ -127,7 +128,7 @@ fn targets(
         let guests = view
             .state
             .guests()
-            .filter(|it| is_backed_up(&view.state, it.0));
+            .filter(|it| is_scheduled(&view.state, it.0));
         names.extend(guests.map(|it| it.2.spec.name.to_string()));
         names.retain(|it| client.outline.backup.policy(it).is_some());
     }

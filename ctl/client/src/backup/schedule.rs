@@ -3,6 +3,7 @@
 //! Nothing is remembered between two calls. So a server that was off catches up exactly once, and cron and the server
 //! can take turns. All times are in seconds since 1970.
 
+use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{BackupRecord, TrialOutcome};
 use hearth_pack::FullClusterState;
 use hearth_pack::backup::{BackupConfig, BackupPolicy, Schedule};
@@ -30,10 +31,16 @@ pub struct Due {
     pub trials: Vec<String>,
 }
 
+/// True if a guest is backed up without being named. The copy that a move has left is not, since its old data would
+/// get a new date.
+pub fn is_scheduled(state: &FullClusterState, id: GuestId) -> bool {
+    is_backed_up(state, id) && !state.is_held(id)
+}
+
 /// Everything that is due in a cluster.
 pub fn due(state: &FullClusterState, config: &BackupConfig, now: u64, zone: &TimeZone) -> Due {
     let mut due = Due::default();
-    for (id, _, guest) in state.guests().filter(|it| is_backed_up(state, it.0)) {
+    for (id, _, guest) in state.guests().filter(|it| is_scheduled(state, it.0)) {
         let (name, record) = (guest.spec.name.to_string(), state.backup_record(id));
         let Some(policy) = config.policy(&name) else {
             continue;

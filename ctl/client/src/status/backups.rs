@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::troubles::rough_duration;
 use super::types::ClusterStatus;
 use crate::ClusterView;
-use crate::backup::schedule::{is_backed_up, is_overdue};
+use crate::backup::schedule::{is_overdue, is_scheduled};
 use crate::ids::{TroubleId, identifiers};
 
 identifiers! {
@@ -106,7 +106,7 @@ impl ClusterStatus {
             let (id, name) = (GuestId(row.number), &row.name);
             let policy = config
                 .policy(name)
-                .filter(|_| is_backed_up(&view.state, id));
+                .filter(|_| is_scheduled(&view.state, id));
             row.last_backup = LastBackup::new(
                 policy.map(|it| it.schedule),
                 &view.state.backup_record(id),

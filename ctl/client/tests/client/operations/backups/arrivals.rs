@@ -109,7 +109,10 @@ fn the_backup_with_which_a_guest_has_left_is_not_chosen_over_a_newer_one() {
     };
     managed::claim(&mut site.client, order).unwrap();
     site.rig.want(DB, Wanted::Stopped);
-    managed::back_up(&mut site.client, "db").unwrap();
+    let handed_over = managed::back_up(&mut site.client, "db").unwrap();
+    let unnamed = site.run(&[]).unwrap().guests;
+    assert!(unnamed.iter().all(|it| it.guest != "db"), "{unnamed:?}");
+    assert_eq!(handed_over.number, 2);
     managed::remove_guest(&mut site.client, "db").unwrap();
     plan_restore(&mut site.client, request!("guest": "db")).unwrap();
 
@@ -117,7 +120,8 @@ fn the_backup_with_which_a_guest_has_left_is_not_chosen_over_a_newer_one() {
         "restic backup --host=oslo --time='2100-01-01 00:00:00' env \
          --tag=hearth,complete,guest=db,number=1,series=1,source=0,bytes=0,key=0",
     );
-    let advice = "`--from-cluster oslo`, or this one with `--number 2`";
+    let advice =
+        "newer ones of that name from oslo. `hearth backup restore db --from-cluster SITE`";
     let refusal = plan_restore(&mut site.client, request!("guest": "db")).unwrap_err();
     assert!(refusal.message.contains(advice), "{refusal}");
     let whole = plan_restore_site(&mut site.client, request!()).unwrap();
