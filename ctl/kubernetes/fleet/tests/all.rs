@@ -6,6 +6,7 @@
 mod cluster;
 mod definitions;
 mod events;
+mod held_copies;
 mod histories;
 mod moving;
 mod outages;
