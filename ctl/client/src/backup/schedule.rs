@@ -10,7 +10,7 @@ use hearth_pack::backup::{BackupConfig, BackupPolicy, Schedule};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-pub use super::site::is_backed_up;
+use super::site::is_backed_up;
 
 const HOUR_S: u64 = 3_600;
 /// A recorded time that is further ahead comes from a wrong clock, and counts as none.
@@ -33,7 +33,7 @@ pub struct Due {
 
 /// True if a guest is backed up without being named. The copy that a move has left is not, since its old data would
 /// get a new date.
-pub fn is_scheduled(state: &FullClusterState, id: GuestId) -> bool {
+pub(crate) fn is_scheduled(state: &FullClusterState, id: GuestId) -> bool {
     is_backed_up(state, id) && !state.is_held(id)
 }
 

@@ -73,7 +73,7 @@ impl<'a> Pass<'a> {
     /// True for the source of a move whose destination may have started the guest.
     pub(super) fn has_arrived(&self, source: &Instance<'_>) -> bool {
         let has_started = |it: Instance<'_>| match it.spec().remembered {
-            Some(remembered) => remembered.present && !remembered.held,
+            Some(remembered) => remembered.is_active(),
             None => it.intent() == Intent::Run,
         };
         source.is_leaving() && self.destination_of(source).is_some_and(has_started)

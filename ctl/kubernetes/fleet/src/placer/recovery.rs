@@ -154,7 +154,7 @@ impl Pass<'_> {
         let is_active = |it: &&Instance<'_>| match it.intent() {
             Intent::Run => true,
             Intent::BackUp | Intent::HandOver => !self.has_arrived(it),
-            Intent::Observe => it.remembered().present && !it.remembered().held,
+            Intent::Observe => it.remembered().is_active(),
             Intent::Expect | Intent::Receive | Intent::Remove => false,
         };
         self.instances.iter().filter(is_active).count()

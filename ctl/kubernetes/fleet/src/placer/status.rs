@@ -96,10 +96,7 @@ impl Pass<'_> {
         // The first is the one that `kubectl get` shows, so a copy that a move has left or brought comes last.
         listed.sort_by_key(|it| {
             let is_copy = it.is_arriving() || self.has_arrived(it) || it.intent() == Intent::Remove;
-            let is_gone = it
-                .spec()
-                .remembered
-                .is_some_and(|it| it.held || !it.present);
+            let is_gone = it.spec().remembered.is_some_and(|it| !it.is_active());
             (
                 is_copy || is_gone,
                 it.intent() == Intent::Observe,

@@ -99,3 +99,10 @@ pub struct Remembered {
     /// Whether it was being moved or removed.
     pub held: bool,
 }
+
+impl Remembered {
+    /// True if the site has it, and may run it.
+    pub(crate) fn is_active(self) -> bool {
+        self.present && !self.held
+    }
+}
