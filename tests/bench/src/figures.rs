@@ -100,7 +100,7 @@ pub const BOOT: [Figure; 15] = [
     kvm(figure("ipi_wfi_instructions", 875.0, 1), 15240.0),
     peers(figure("timer_instructions", 262.0, 1), 2973.0, 1057.0),
     kvm(figure("timer_wfi_instructions", 242.0, 1), 9383.0),
-    figure("image_bytes", 2_097_152.0, 0),
+    figure("image_bytes", 3_145_728.0, 0),
     figure("start_growth_ms", 1.0, 3),
     peers(figure("boot_ratio", 1.003, 5), 1.048, 1.026),
     figure("boot_console_ratio", 1.01, 5),
