@@ -5,17 +5,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, exit};
 
-/// What `scripts/build` makes image and guest from.
-const SOURCES: [&str; 10] = [
+/// What `scripts/build` makes image and guest from, beside the [`board_crates`].
+const SOURCES: [&str; 6] = [
     ".cargo",
     "Cargo.lock",
     "Cargo.toml",
-    "cluster-proto",
-    "el2-hyp",
-    "kernel",
-    "platform",
     "scripts/build",
-    "scripts/lib/paths",
+    "scripts/lib",
     "tests/guests",
 ];
 
@@ -27,6 +23,14 @@ fn main() {
     board_files(&project, &out);
 }
 
+/// Every crate at the top of the project but the tool. They are found, not listed, so that a new one is not forgotten.
+fn board_crates(project: &Path) -> impl Iterator<Item = PathBuf> {
+    fs::read_dir(project)
+        .expect("the project's folder")
+        .map(|entry| entry.expect("an entry of it").path())
+        .filter(|it| it.join("Cargo.toml").is_file() && !it.ends_with("ctl"))
+}
+
 /// The board's image and the web guest: made for a release; empty otherwise, since a checkout has them beside the tool.
 fn board_files(project: &Path, out: &Path) {
     if env::var("PROFILE").as_deref() != Ok("release") {
@@ -36,8 +40,8 @@ fn board_files(project: &Path, out: &Path) {
         }
         return;
     }
-    for source in SOURCES {
-        println!("cargo::rerun-if-changed={}", project.join(source).display());
+    for source in board_crates(project).chain(SOURCES.map(|it| project.join(it))) {
+        println!("cargo::rerun-if-changed={}", source.display());
     }
     // The cargo that runs this is the one to go on with, whether it is in PATH or not. What wraps the compiler for this
     // package (clippy does) is not for others.
