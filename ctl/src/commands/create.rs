@@ -23,7 +23,7 @@ use super::waiting::{WaitOptions, cancel_on_interrupt};
 const ABOUT: &str = "\
 With --image or --iso the guest is called NAME, and boots that disk by UEFI:
 
-  hearth guest create nas --image debian-13-genericcloud-arm64.qcow2 --size 16G --ssh-key ~/.ssh/id_ed25519.pub
+  hearth guest create nas --image debian-12-genericcloud-arm64.qcow2 --size 16G --ssh-key ~/.ssh/id_ed25519.pub
 
 It gets 1G of memory, a NIC, and a new thin volume NAME-root with two copies where the cluster can. The command prints \
 what it chose, and offers to add the guest to cluster.toml. Ctrl-C removes what it has created.

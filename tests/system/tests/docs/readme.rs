@@ -50,7 +50,7 @@ const COMMANDS: [(&str, &str); 37] = [
     ),
     ("hearth up", "quick::an_empty_folder_becomes_a_cluster"),
     (
-        "hearth guest create nas --image debian-13-genericcloud-arm64.qcow2 --memory 1G --size 16G \
+        "hearth guest create nas --image debian-12-genericcloud-arm64.qcow2 --memory 1G --size 16G \
          --ssh-key ~/.ssh/id_ed25519.pub",
         CLOUD,
     ),
