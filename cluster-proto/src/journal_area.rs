@@ -10,8 +10,8 @@ use core::fmt;
 use crate::checksum::fnv1a;
 use crate::ids::BoardId;
 use crate::limits::{
-    BASE_GUESTS, BASE_VOLUMES, GUESTS, JOURNAL_GROWTH, LOG, MAX_RECORD, PAYLOAD, SECTOR_BODY,
-    VOLUMES,
+    BASE_GUESTS, BASE_VOLUMES, GUESTS, JOURNAL_GROWTH, LOG, MAX_LOG_COMMAND, MAX_RECORD, PAYLOAD,
+    SECTOR_BODY, VOLUMES,
 };
 use crate::node::Journal;
 use crate::state::size::max_encoded_bytes;
@@ -38,6 +38,8 @@ const _: () = assert!(SECTOR_BYTES == 512 && MAX_RECORD <= u16::MAX as usize);
 
 /// What a record adds to a page: its length, kind and checksum.
 const PAGE_RECORD_BYTES: usize = LENGTH_BYTES + 1 + CHECKSUM_BYTES;
+/// The longest record of a log entry, which also has the entry's index and term.
+const LONG_RECORD_BYTES: usize = PAGE_RECORD_BYTES + 2 * size_of::<u64>() + MAX_LOG_COMMAND;
 /// The longest record of a log entry that is not an operator's.
 const SHORT_RECORD_BYTES: usize = 128;
 
@@ -47,7 +49,7 @@ const fn max_journal_bytes(guests: usize, volumes: usize) -> usize {
     // Two pages in a row hold more than one could.
     let pages = 2 * state.div_ceil(PAYLOAD);
     // Operators' commands are refused while half of the log is not applied.
-    let log = LOG / 2 * (MAX_RECORD + SHORT_RECORD_BYTES);
+    let log = LOG / 2 * (LONG_RECORD_BYTES + SHORT_RECORD_BYTES);
     let snapshot = (state + pages * PAGE_RECORD_BYTES + log).div_ceil(SECTOR_BODY);
     // Besides, there are the head, the identity and votes, and the input that exceeds the allowed growth.
     let rest = 2 + 2 * MAX_RECORD.div_ceil(SECTOR_BODY);

@@ -64,6 +64,18 @@ pub const SERVICE_PORTS: usize = 8;
 pub const SERVICE_MEMORY_MIB: u32 = 8;
 /// The longest path of an HTTP health check, in bytes.
 pub const CHECK_PATH_BYTES: usize = 64;
+/// The longest start-up allowance of a guest's check, in seconds.
+pub const CHECK_STARTUP_MAX_S: u16 = 60 * 60;
+/// The longest interval of a guest's check, in seconds.
+pub const CHECK_INTERVAL_MAX_S: u16 = 10 * 60;
+/// The most failures in a row that a guest's check can allow.
+pub const CHECK_FAILURES_MAX: u8 = 100;
+/// The longest failover delay of a guest, in milliseconds.
+pub const FAILOVER_DELAY_MAX_MS: u32 = 10 * 60 * 1_000;
+/// The default rejoin grace, in milliseconds.
+pub const REJOIN_GRACE_MS: u32 = 15_000;
+/// The longest rejoin grace, in milliseconds.
+pub const REJOIN_GRACE_MAX_MS: u32 = 10 * 60 * 1_000;
 /// How long a back end that was taken out may finish its connections, in seconds.
 pub(crate) const DRAIN_TIMEOUT_S: u8 = 60;
 /// Groups of a cluster.

@@ -40,6 +40,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             } => self.shut_down_cluster(*force_after_s, *wake_after_s),
             Operation::CancelClusterShutdown {} => self.cancel_cluster_shutdown(),
             Operation::RecordPlacement { placement } => self.placements.record(placement),
+            Operation::SetPolicy { guest, policy } => self.change_policy(*guest, policy),
+            Operation::SetRejoinGrace { grace_ms } => self.set_rejoin_grace(*grace_ms),
             Operation::Migrate { .. } | Operation::Restore { .. } if self.is_shutting_down() => {
                 Err(Denied::ShuttingDown)
             }

@@ -140,15 +140,6 @@ choice! {
 }
 
 impl EventKind {
-    /// Whether boards and tools of that version know it.
-    pub(super) fn is_known(self, version: u8) -> bool {
-        match version {
-            ..VERSION_6 => (self as u8) < Self::Admitted as u8,
-            VERSION_6 => (self as u8) < Self::ServiceCreated as u8,
-            _ => true,
-        }
-    }
-
     /// What wanting a guest to run or not is noted as.
     pub(super) fn want(wanted: Wanted) -> Self {
         match wanted {

@@ -34,6 +34,8 @@ pub(crate) mod operation;
 mod options;
 pub mod page;
 mod page_v7;
+mod page_v8;
+mod policy;
 mod protection;
 pub mod readiness;
 mod reconcile;
@@ -51,6 +53,7 @@ pub(crate) mod start_order;
 pub mod timestamps;
 pub mod types;
 mod updates;
+mod versions;
 mod volume_options;
 mod volume_table;
 mod volumes;
@@ -60,7 +63,7 @@ pub use images::Images;
 pub use volume_table::{GuestVolumes, VolumeTable};
 
 use crate::ids::{BoardId, BoardSet, Epoch, GuestId, Index, Tenure, Term};
-use crate::limits::{ANSWERS, DISCARDED_VOLUMES, EVENTS, GROUPS, SERVICES};
+use crate::limits::{ANSWERS, DISCARDED_VOLUMES, EVENTS, GROUPS, REJOIN_GRACE_MS, SERVICES};
 use announcers::Announcement;
 use cluster_shutdown::ClusterShutdown;
 use disks::BoardDisks;
@@ -69,6 +72,7 @@ use fault::Fault;
 use groups::Group;
 use membership::Membership;
 use options::GuestOptions;
+use policy::GuestPolicy;
 use records::{Board, CompletedRequest, Digest, Guest, Phase, RequestId};
 use services::Service;
 use settings::{ClusterSettings, GuestExtensions};
@@ -118,6 +122,10 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     pub outfits: [GuestExtensions; G],
     /// Guests' addresses, managers, machine options, shutdowns and backup records, by slot.
     pub options: [GuestOptions; G],
+    /// Guests' failover delays and checks, by slot.
+    pub policies: [GuestPolicy; G],
+    /// The [rejoin grace](Self::rejoin_grace), in milliseconds.
+    pub rejoin_grace_ms: u32,
     /// The services, by slot.
     pub services: [Option<Service>; SERVICES],
     /// Which board has each service address.
@@ -228,6 +236,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 terms: ClusterSettings::FIRST,
                 outfits: [const { GuestExtensions::NONE }; G],
                 options: [const { GuestOptions::NONE }; G],
+                policies: [const { GuestPolicy::NONE }; G],
+                rejoin_grace_ms: REJOIN_GRACE_MS,
                 services: [const { None }; SERVICES],
                 announcements: Vec::new(),
                 unreachable: BoardSet(0),
@@ -263,6 +273,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.terms = ClusterSettings::FIRST;
         self.outfits.fill(GuestExtensions::NONE);
         self.options.fill(GuestOptions::NONE);
+        self.policies.fill(GuestPolicy::NONE);
+        self.rejoin_grace_ms = REJOIN_GRACE_MS;
         self.services.fill(None);
         self.announcements.clear();
         self.unreachable = BoardSet(0);
@@ -382,6 +394,8 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
             terms,
             outfits,
             options,
+            policies,
+            rejoin_grace_ms,
             services,
             announcements,
             unreachable,
@@ -404,6 +418,8 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
         self.guests.clone_from_slice(guests);
         self.outfits.clone_from_slice(outfits);
         self.options.clone_from_slice(options);
+        self.policies.clone_from_slice(policies);
+        self.rejoin_grace_ms = *rejoin_grace_ms;
         self.services.clone_from_slice(services);
         self.groups.clone_from_slice(groups);
         self.volumes.clone_from_slice(volumes.as_slice());

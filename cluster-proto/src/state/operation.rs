@@ -6,6 +6,7 @@ use super::class::Class;
 use super::groups::{GroupSpec, Template};
 use super::machine_options::{MachineOptions, PowerOffAction};
 use super::options::Manager;
+use super::policy::GuestPolicy;
 use super::protection::Protection;
 use super::records::{Digest, GuestSpec, Name, Volume, VolumeKind, Wanted};
 use super::replica_rules::{ReplicaObstacle, ReplicaRules};
@@ -16,7 +17,7 @@ use super::volume_options::VolumeOptionList;
 use crate::ids::{BoardId, BoardSet, GroupId, GuestId, GuestSet, MigrationId, ServiceId, VolumeId};
 use crate::values::devices::MAX_DISKS;
 use crate::wire::codec::tagged;
-use crate::wire::frame::{SERVICES_SINCE, VERSION};
+use crate::wire::frame::{SERVICES_SINCE, VERSION, VERSION_8};
 
 tagged! {
     /// An operator's command.
@@ -386,6 +387,18 @@ tagged! {
             /// The order.
             placement: SitePlacement,
         },
+        /// Sets a guest's failover delay and check, even while it runs. This and what follows is known since version 8.
+        51 => SetPolicy {
+            /// The guest, or a group's template for the whole group.
+            guest: GuestId,
+            /// The whole policy.
+            policy: GuestPolicy,
+        },
+        /// Sets how long boards that are still silent after a period without quorum have to return.
+        52 => SetRejoinGrace {
+            /// In milliseconds, up to [`REJOIN_GRACE_MAX_MS`](crate::limits::REJOIN_GRACE_MAX_MS).
+            grace_ms: u32,
+        },
     }
 }
 
@@ -457,6 +470,7 @@ impl Operation {
             | Self::ShutDownCluster { .. }
             | Self::CancelClusterShutdown {}
             | Self::RecordPlacement { .. } => SERVICES_SINCE,
+            Self::SetPolicy { .. } | Self::SetRejoinGrace { .. } => VERSION_8,
             _ => VERSION,
         }
     }

@@ -36,7 +36,7 @@ fn put_some<T: Wire>(value: Option<&T>, to: &mut Writer<'_>) -> Result<(), Full>
     value.map_or(Ok(()), |value| value.put(to))
 }
 
-fn get_valid<T: Wire>(
+pub(super) fn get_valid<T: Wire>(
     from: &mut Reader<'_>,
     is_valid: impl FnOnce(&T) -> bool,
 ) -> Result<T, Malformed> {

@@ -5,7 +5,6 @@ use heapless::String;
 use super::class::Class;
 use crate::ids::{BoardId, BoardSet, GuestId, Incarnation, Index, MigrationId, Tenure};
 use crate::wire::codec::{choice, record, tagged};
-use crate::wire::frame::SERVICES_SINCE;
 
 /// A name of a board, guest or volume: at most 63 bytes of UTF-8, as in a manifest.
 pub type Name = String<{ crate::values::Name::MAX_BYTES }, u8>;
@@ -363,19 +362,6 @@ choice! {
 impl Reason {
     /// The first protocol version that knows [`Self::PoolFull`].
     pub(crate) const POOL_FULL_SINCE: u8 = 7;
-
-    /// What boards and tools of that version are told.
-    pub(super) fn for_version(self, version: u8) -> Self {
-        match self {
-            Self::PoolFull if version < Self::POOL_FULL_SINCE => Self::StartFailed,
-            Self::PoweredOff if version < SERVICES_SINCE => Self::Crashed,
-            Self::ShutDown if version < SERVICES_SINCE => Self::Operator,
-            Self::Balanced | Self::Needed | Self::OldVolumes | Self::NoVolume if version < 6 => {
-                Self::Operator
-            }
-            known => known,
-        }
-    }
 }
 
 choice! {
@@ -479,11 +465,8 @@ impl CompletedRequest {
     /// What tools of `version` are told.
     pub(super) fn for_version(&self, version: u8) -> Self {
         let mut told = self.clone();
-        if let Outcome::Refused { why } = &mut told.outcome
-            && version < SERVICES_SINCE
-            && *why as u8 >= Denied::AddressTaken as u8
-        {
-            *why = Denied::Invalid;
+        if let Outcome::Refused { why } = &mut told.outcome {
+            *why = why.for_version(version);
         }
         told
     }

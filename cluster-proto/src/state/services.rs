@@ -21,6 +21,10 @@ pub const RESERVED_UDP_PORTS: core::ops::RangeInclusive<u16> = 7266..=7269;
 /// The path that an HTTP health check requests.
 pub type CheckPath = String<CHECK_PATH_BYTES, u8>;
 
+pub(super) fn is_valid_check_path(path: &str) -> bool {
+    path.starts_with('/') && path.bytes().all(|it| it.is_ascii_graphic())
+}
+
 choice! {
     /// A transport protocol, by its number in the IPv4 header.
     Protocol {
@@ -102,9 +106,7 @@ impl HealthCheck {
         match self {
             Self::None {} => true,
             Self::Tcp { port } => *port != 0,
-            Self::Http { port, path } => {
-                *port != 0 && path.starts_with('/') && path.bytes().all(|it| it.is_ascii_graphic())
-            }
+            Self::Http { port, path } => *port != 0 && is_valid_check_path(path),
         }
     }
 }

@@ -5,7 +5,6 @@
 use super::announcers::Announcement;
 use super::backups::BackupRecord;
 use super::cluster_shutdown::ClusterShutdown;
-use super::events::Event;
 use super::groups::Group;
 use super::machine_options::MachineOptions;
 use super::page::ITEM_HEAD;
@@ -15,16 +14,20 @@ use super::services::Service;
 use super::shutdown::Shutdown;
 use super::timestamps::LogTimestamp;
 use crate::limits::{
-    ANSWERS, BOARDS, DEPENDENCIES, DISCARDED_VOLUMES, DNS_SERVERS, EVENTS, GROUPS, IMAGES,
-    MAX_DEVICE_SPEC, MAX_LOG_COMMAND, SERVICES, SITE_PLACEMENTS,
+    ANSWERS, BOARDS, CHECK_PATH_BYTES, DEPENDENCIES, DISCARDED_VOLUMES, DNS_SERVERS, EVENTS,
+    GROUPS, IMAGES, MAX_DEVICE_SPEC, SERVICES, SITE_PLACEMENTS,
 };
-use crate::values::Name;
 use crate::values::devices::{MAX_DISKS, MAX_GUEST_DISKS, MAX_NICS};
+use crate::values::{CommandLine, Name};
 
 /// The items that a state has once.
 const HEAD_BYTES: usize = 256 + ITEM_HEAD + size_of::<Digest>() + item_bytes::<ClusterShutdown>();
-/// A guest's extensions without its device spec.
-const EXTENSION_BYTES: usize = 192;
+/// A guest's slot: its name and command line, the rest of its spec, and its epoch, owner and migration.
+const GUEST_BYTES: usize = 2 + Name::MAX_BYTES + 2 + CommandLine::MAX_BYTES + 87 + 59;
+/// What a guest's extensions add to [`MAX_DEVICE_SPEC`].
+const EXTENSION_BYTES: usize = 163;
+/// An event: its index, kind, reason, board, guest, name, epoch, service, size and cap.
+const EVENT_BYTES: usize = 8 + 1 + 1 + 2 + 3 + 2 + Name::MAX_BYTES + 8 + 2 + 2 + 2;
 /// The addresses of a guest's NICs, each with its prefix, gateway and name servers.
 const ADDRESSES_BYTES: usize = 2 + MAX_NICS * (1 + 4 + 1 + 5 + 2 + 4 * DNS_SERVERS);
 /// The options of a guest's volumes, and the names of their templates.
@@ -45,6 +48,8 @@ const OPTIONS_BYTES: usize = ADDRESSES_BYTES
     + size_of::<BackupRecord>()
     + 2
     + DEPENDENCIES;
+/// A guest's policy: its failover delay, and a check with its probe, port, path and timing.
+const POLICY_BYTES: usize = 4 + 1 + 1 + 2 + 2 + CHECK_PATH_BYTES + 2 + 2 + 1;
 
 /// Lengths and options can take more bytes in the encoding than in memory, but not an eighth of any record.
 const fn item_bytes<T>() -> usize {
@@ -59,17 +64,22 @@ const fn table_bytes(count: usize, run: usize, bytes: usize) -> usize {
 /// The most bytes that the pages of a state with so many guests and volumes can have.
 #[must_use]
 pub const fn max_encoded_bytes(guests: usize, volumes: usize) -> usize {
-    let guest = 3 * ITEM_HEAD + MAX_LOG_COMMAND + MAX_DEVICE_SPEC + EXTENSION_BYTES + OPTIONS_BYTES;
+    let guest = 4 * ITEM_HEAD
+        + GUEST_BYTES
+        + MAX_DEVICE_SPEC
+        + EXTENSION_BYTES
+        + OPTIONS_BYTES
+        + POLICY_BYTES;
     HEAD_BYTES
         + guests * guest
         + volumes * (ITEM_HEAD + VOLUME_BYTES)
         + BOARDS * item_bytes::<Board>()
         + table_bytes(IMAGES, 1, IMAGE_BYTES)
-        + EVENTS * (item_bytes::<Event>() + item_bytes::<LogTimestamp>())
+        + EVENTS * (ITEM_HEAD + EVENT_BYTES + item_bytes::<LogTimestamp>())
         + ANSWERS * item_bytes::<CompletedRequest>()
         + SERVICES * (item_bytes::<Service>() + item_bytes::<Announcement>())
         + GROUPS * item_bytes::<Group>()
         + table_bytes(DISCARDED_VOLUMES, DISCARDED_RUN, size_of::<u64>())
         + table_bytes(SITE_PLACEMENTS, PLACEMENT_RUN, PLACEMENT_BYTES)
-        + item_bytes::<u32>()
+        + 2 * item_bytes::<u32>()
 }

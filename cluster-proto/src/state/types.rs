@@ -18,6 +18,7 @@ pub use super::machine_options::{
 pub use super::membership::Membership;
 pub use super::operation::Operation;
 pub use super::options::{GuestOptions, Manager};
+pub use super::policy::{CheckProbe, GuestCheck, GuestPolicy};
 pub use super::protection::{Protection, ProtectionState, Standby};
 pub use super::reconcile::ServiceChange;
 pub use super::records::*;

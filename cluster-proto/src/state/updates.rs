@@ -4,6 +4,7 @@
 use super::ClusterState;
 use super::events::EventKind;
 use super::options::GuestOptions;
+use super::policy::GuestPolicy;
 use super::records::{Denied, Guest, Name, Phase, Reason, Wanted};
 use super::settings::{DeviceSpec, GuestExtensions};
 use crate::ids::{BoardSet, GuestId};
@@ -131,6 +132,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.options[id.at()].addresses = options.addresses;
         self.options[id.at()].volumes = options.volumes;
         self.options[id.at()].machine = options.machine;
+        self.policies[by.at()] = GuestPolicy::NONE;
         self.leave_services(by);
         self.leave_start_order(by);
         let extensions = core::mem::replace(&mut self.outfits[by.at()], GuestExtensions::NONE);
@@ -171,6 +173,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             next = core::mem::replace(&mut self.outfits[id.at()], GuestExtensions::NONE).successor;
             self.guests[id.at()].guest = None;
             self.options[id.at()] = GuestOptions::NONE;
+            self.policies[id.at()] = GuestPolicy::NONE;
             self.leave_services(id);
             self.leave_group(id);
             self.leave_start_order(id);

@@ -275,6 +275,7 @@ fn longest_extensions() -> GuestExtensions {
         tenure: Tenure(1),
         ready: true,
     });
+    extensions.shelter.lapsed_on = Some(board);
     extensions
 }
 
@@ -285,7 +286,7 @@ fn filled<T: Clone, const N: usize, L: heapless::LenType>(item: T) -> heapless::
 #[test]
 fn the_longest_guests_and_volumes_are_within_the_bound_and_are_read_back() {
     let mut state = Box::<FullState>::default();
-    (state.terms.version, state.disks.has_raised_limits) = (7, true);
+    (state.terms.version, state.disks.has_raised_limits) = (8, true);
     let address = NicAddress {
         address: [10, 7, 0, 1],
         prefix: 24,
@@ -310,6 +311,8 @@ fn the_longest_guests_and_volumes_are_within_the_bound_and_are_read_back() {
             downtime: Some(9),
         });
         state.outfits[at] = longest_extensions();
+        let path = "/".repeat(CHECK_PATH_BYTES).as_str().try_into().unwrap();
+        state.policies[at].check = Some(GuestCheck::new(CheckProbe::Http { port: 80, path }));
         state.options[at].addresses = filled(Some(address.clone()));
         state.options[at].volumes = filled(VolumeOptions {
             template: Some(name("template", 0)),
@@ -327,6 +330,10 @@ fn the_longest_guests_and_volumes_are_within_the_bound_and_are_read_back() {
         });
     }
     (0..VOLUMES).for_each(|at| state.volumes[at] = Some(volume(at % GUESTS, at, 0)));
+    let bytes = read_back(&state) - read_back(&Box::default());
+    let bound = max_encoded_bytes(GUESTS, VOLUMES) - max_encoded_bytes(0, 0);
+    assert!(bytes <= bound, "{bytes} bytes exceed {bound}");
+
     (0..DISCARDED_VOLUMES as u64).for_each(|hash| state.discarded.push(hash));
     state.placements.floor = 1;
     state.placements.records = filled(SitePlacement {
@@ -335,7 +342,11 @@ fn the_longest_guests_and_volumes_are_within_the_bound_and_are_read_back() {
         revision: 3,
         stage: PlacementStage::Departed,
     });
+    assert!(read_back(&state) - bytes <= max_encoded_bytes(0, 0));
+}
 
+/// Checks that a state's pages give the same state again, and returns their size in bytes.
+fn read_back(state: &FullState) -> usize {
     let (mut copy, mut at, mut bytes) = (Box::<FullState>::default(), Cursor::START, 0);
     while at != Cursor::END {
         let mut page = [0; PATH_FRAME - FRAME_HEADS];
@@ -345,13 +356,12 @@ fn the_longest_guests_and_volumes_are_within_the_bound_and_are_read_back() {
         copy.read_page(to.bytes()).unwrap();
         bytes += to.used();
     }
-    assert!(copy == state);
+    assert!(*copy == *state);
     assert!(
         GuestSet::ALL
             .iter()
             .all(|it| copy.volumes_of(it).eq(state.volumes_of(it))),
         "with and without the index"
     );
-    let bound = max_encoded_bytes(GUESTS, VOLUMES) - max_encoded_bytes(0, 0);
-    assert!(bytes <= bound, "{bytes} bytes exceed {bound}");
+    bytes
 }

@@ -195,6 +195,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             volumes: self.options[original.at()].volumes.clone(),
             ..GuestOptions::NONE
         };
+        self.policies[id.at()] = self.guest_policy(original).clone();
         // Free slots fill in ascending order, which keeps the order of the disks.
         for at in 0..D {
             if let Some(volume) = self.volumes[at]

@@ -1,0 +1,51 @@
+//! The items of a snapshot that came with version 8. They stand in the head's section, from [`FIRST_ITEM`] on.
+//!
+//! An item that has its default is left out. Each one also counts in [`size`](super::size).
+
+use super::ClusterState;
+use super::page_v7::{self, get_valid, put_unless};
+use super::policy::GuestPolicy;
+use crate::ids::GuestSet;
+use crate::limits::{REJOIN_GRACE_MAX_MS, REJOIN_GRACE_MS};
+use crate::wire::codec::{Full, Malformed, Reader, Writer};
+
+/// Beyond all items of version 7.
+pub(super) const FIRST_ITEM: u16 = 0x9000;
+
+const REJOIN_GRACE: usize = FIRST_ITEM as usize;
+const FIRST_POLICY: usize = REJOIN_GRACE + 1;
+/// Behind the last item. A table has a number for every possible guest slot, whatever the capacity for guests.
+pub(super) const END: usize = FIRST_POLICY + GuestSet::SLOTS;
+
+const _: () = assert!(page_v7::FIRST_OPTIONS + GuestSet::SLOTS <= FIRST_ITEM as usize);
+
+impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
+    pub(super) fn put_v8_item(&self, item: usize, to: &mut Writer<'_>) -> Result<(), Full> {
+        match item {
+            REJOIN_GRACE => put_unless(Some(&self.rejoin_grace_ms), &REJOIN_GRACE_MS, to),
+            FIRST_POLICY..END => {
+                let policy = self.policies.get(item - FIRST_POLICY);
+                put_unless(policy, &GuestPolicy::NONE, to)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn read_v8_item(
+        &mut self,
+        item: usize,
+        from: &mut Reader<'_>,
+    ) -> Result<(), Malformed> {
+        match item {
+            REJOIN_GRACE => {
+                self.rejoin_grace_ms = get_valid(from, |ms| *ms <= REJOIN_GRACE_MAX_MS)?;
+            }
+            FIRST_POLICY..END => {
+                let slot = self.policies.get_mut(item - FIRST_POLICY);
+                *slot.ok_or(Malformed::Range)? = get_valid(from, GuestPolicy::is_valid)?;
+            }
+            _ => return Err(Malformed::Range),
+        }
+        Ok(())
+    }
+}
