@@ -5,6 +5,8 @@
 //!
 //! A thaw is owed from the moment that the freeze command is queued until the agent has confirmed one. It is sent
 //! whenever it is owed and no tool holds the freeze.
+//!
+//! A ping is a synchronisation without a command. Any byte from the agent answers it, so it holds up no request.
 
 #[cfg(not(target_os = "none"))]
 pub mod testing;
@@ -25,6 +27,8 @@ const MAX_COMMAND_BYTES: usize = 80;
 
 /// An agent that has not answered after this time counts as silent. Only the freeze itself may take longer.
 pub const ANSWER_TIMEOUT_MS: u64 = 2_000;
+/// The least time between two pings.
+pub const PING_INTERVAL_MS: u64 = 4_000;
 /// A freeze ends this long after its tool last asked for it.
 pub const FREEZE_LEASE_MS: u64 = 15_000;
 /// An unanswered thaw is sent again after this time, without end.
@@ -141,6 +145,15 @@ struct Listing {
     expires_ms: u64,
 }
 
+/// What is known of the agent's liveness since the port was opened, or the guest came to this board.
+#[derive(Default)]
+struct Pings {
+    next_ms: u64,
+    /// When the oldest unanswered ping was due.
+    unanswered_since_ms: Option<u64>,
+    has_answered: bool,
+}
+
 /// The board's end of one guest's agent port.
 #[derive(Default)]
 pub struct Session {
@@ -152,7 +165,7 @@ pub struct Session {
     /// The time of the newest poll or request.
     now_ms: u64,
     phase: Phase,
-    /// When the newest synchronisation was queued.
+    /// When the synchronisation for the newest command was queued.
     began_ms: u64,
     output: heapless::Vec<u8, MAX_COMMAND_BYTES>,
     output_sent: usize,
@@ -161,6 +174,7 @@ pub struct Session {
     /// The token of the newest freeze that lasted until its tool ended it.
     completed: Option<u64>,
     listing: Option<Listing>,
+    pings: Pings,
     /// Allocated by the first request, so never on a guest's exit path.
     interfaces: Vec<u8>,
 }
@@ -204,6 +218,34 @@ impl Session {
         self.phase != Phase::Idle || self.owes_thaw()
     }
 
+    /// Pings the agent if that is due, and returns its [`liveness`](Self::liveness).
+    pub fn ping(&mut self, now_ms: u64) -> Status {
+        self.now_ms = now_ms;
+        if self.pings.next_ms <= now_ms && !matches!(self.liveness(), Status::Absent | Status::Busy)
+        {
+            self.pings.next_ms = now_ms + PING_INTERVAL_MS;
+            self.pings.unanswered_since_ms.get_or_insert(now_ms);
+            // A command in flight serves as the ping.
+            if self.phase == Phase::Idle && self.output().is_empty() {
+                self.synchronise(Phase::Idle);
+            }
+        }
+        self.liveness()
+    }
+
+    /// Whether the agent answers pings (`Done`), does not (`Silent`), or does not have the port open (`Absent`). There
+    /// is no verdict before the first answer is due (`Pending`), or while it works on a freeze or thaw (`Busy`).
+    pub fn liveness(&self) -> Status {
+        let is_overdue = |since_ms| self.now_ms >= since_ms + ANSWER_TIMEOUT_MS;
+        match self.phase {
+            _ if !self.is_connected => Status::Absent,
+            Phase::Executing(Command::Freeze | Command::Thaw) | Phase::BackingOff => Status::Busy,
+            _ if self.pings.unanswered_since_ms.is_some_and(is_overdue) => Status::Silent,
+            _ if self.pings.has_answered => Status::Done,
+            _ => Status::Pending,
+        }
+    }
+
     /// Whether the guest's file systems may be frozen.
     pub fn owes_thaw(&self) -> bool {
         self.thaw_attempts > 0
@@ -212,6 +254,7 @@ impl Session {
     /// Reports that a program in the guest has opened or closed the port. Either way, bytes in flight are lost.
     pub fn set_connected(&mut self, is_connected: bool) {
         self.is_connected = is_connected;
+        self.pings = Pings::default();
         self.listing = None;
         self.end_freeze(Status::Lost);
         self.become_idle();
@@ -230,6 +273,10 @@ impl Session {
 
     /// Takes bytes from the agent.
     pub fn receive(&mut self, bytes: &[u8]) {
+        if !bytes.is_empty() {
+            self.pings.unanswered_since_ms = None;
+            self.pings.has_answered = true;
+        }
         for &byte in bytes {
             match self.phase {
                 Phase::Idle | Phase::BackingOff => return,
@@ -360,7 +407,8 @@ impl Session {
         self.freeze.as_ref().is_some_and(|it| it.token == token)
     }
 
-    fn is_freeze_held(&self) -> bool {
+    /// Whether a tool keeps the guest's file systems frozen.
+    pub fn is_freeze_held(&self) -> bool {
         self.freeze.as_ref().is_some_and(Freeze::is_held)
     }
 
@@ -393,8 +441,12 @@ impl Session {
 
     /// Abandons the command in flight, if any, and synchronises for another.
     fn begin(&mut self, command: Command) {
-        self.serial = self.serial.wrapping_add(1);
         self.began_ms = self.now_ms;
+        self.synchronise(Phase::Syncing(command));
+    }
+
+    fn synchronise(&mut self, phase: Phase) {
+        self.serial = self.serial.wrapping_add(1);
         let mut sync = heapless::String::<MAX_COMMAND_BYTES>::new();
         writeln!(
             sync,
@@ -402,7 +454,7 @@ impl Session {
             self.serial
         )
         .expect("every command fits");
-        self.enter(Phase::Syncing(command), &[&[DELIMITER], sync.as_bytes()]);
+        self.enter(phase, &[&[DELIMITER], sync.as_bytes()]);
     }
 
     fn become_idle(&mut self) {

@@ -45,6 +45,11 @@ impl Scene {
         self.session.poll(self.now_ms)
     }
 
+    fn ping_after(&mut self, duration_ms: u64) -> Status {
+        self.wait(duration_ms);
+        self.session.ping(self.now_ms)
+    }
+
     fn migrate(&mut self) {
         let mut bytes = [0; 6];
         self.session.to_record(&mut Encoder::new(&mut bytes));
@@ -61,6 +66,42 @@ fn without_an_agent_nothing_is_sent_or_waited_for() {
         [Status::Absent; 2]
     );
     assert!(scene.session.output().is_empty() && !scene.wait(0));
+}
+
+#[test]
+fn pings_tell_whether_the_agent_answers() {
+    let mut scene = Scene::connected();
+    assert_eq!(scene.ping_after(0), Status::Pending);
+    scene.serve();
+    assert_eq!(scene.ping_after(PING_INTERVAL_MS - 1), Status::Done);
+    assert!(scene.session.output().is_empty());
+    assert_eq!(scene.ping_after(1), Status::Done);
+    assert_eq!(scene.ping_after(ANSWER_TIMEOUT_MS), Status::Silent);
+    assert_eq!(scene.ping_after(PING_INTERVAL_MS), Status::Silent);
+    scene.serve();
+    assert_eq!(scene.session.liveness(), Status::Done);
+    scene.session.set_connected(false);
+    assert_eq!(scene.ping_after(PING_INTERVAL_MS), Status::Absent);
+    assert!(scene.session.output().is_empty());
+}
+
+#[test]
+fn pings_and_a_slow_freeze_do_not_disturb_each_other() {
+    for ping_bytes_sent in [0, 10, usize::MAX] {
+        let mut scene = Scene::connected();
+        scene.ping_after(0);
+        scene.agent.accept(&mut scene.session, ping_bytes_sent);
+        scene.ask(Freeze(1));
+        scene.agent.accept(&mut scene.session, usize::MAX);
+        while let Some(answer) = scene.agent.execute() {
+            scene.session.receive(&answer);
+        }
+        assert_eq!(scene.ping_after(2 * PING_INTERVAL_MS), Status::Busy);
+        assert!(scene.serve());
+        assert_eq!(scene.ping_after(0), Status::Done);
+        assert!(scene.serve());
+        assert_eq!(scene.ask(Freeze(1)), Status::Done);
+    }
 }
 
 #[test]

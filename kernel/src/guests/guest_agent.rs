@@ -1,4 +1,4 @@
-//! Relaying tools' requests to a guest's `qemu-guest-agent`, and running the timers that thaw its file systems.
+//! Relaying tools' requests to a guest's `qemu-guest-agent`, pinging it, and thawing its file systems in time.
 
 use cluster_proto::service::guest_agent::{
     GuestAgentCommand, GuestAgentReply, GuestAgentRequest, GuestAgentStatus,
@@ -43,6 +43,22 @@ impl Guests {
             self.request_poll(id);
         }
         relayed
+    }
+
+    /// Pings a guest's agent if that is due, and tells whether it answers. A paused or sleeping guest is `Busy`.
+    #[cold]
+    pub fn ping_guest_agent(&self, host: &impl Host, id: usize) -> GuestAgentStatus {
+        let lifecycle = self.lifecycles[id].lock();
+        let Some(slot) = self
+            .find(id)
+            .filter(|it| lifecycle.is_active() && !it.guest.is_asleep())
+        else {
+            return GuestAgentStatus::Busy;
+        };
+        let mut status = Status::Absent;
+        slot.guest
+            .with_agent(host, &mut |session, now_ms| status = session.ping(now_ms));
+        wire_status(status)
     }
 }
 

@@ -76,7 +76,10 @@ impl Scene {
                 let _ = self.port.serve(ram, &self.port_signals);
             }
             4 => self.migrate(),
-            5 => self.now_ms += u64::from(u.arbitrary::<u16>()?),
+            5 => {
+                session.ping(self.now_ms);
+                self.now_ms += u64::from(u.arbitrary::<u16>()?);
+            }
             6 => session.set_connected(u.ratio(3, 4)?),
             7 | 8 => {
                 let token = u.int_in_range(0..=2)?;
