@@ -88,7 +88,7 @@ pub const CLOCK_SPI: u32 = 4;
 
 /// The firmware configuration device.
 pub const FW_CFG_BASE: u64 = 0x0902_0000;
-/// The size of its registers.
+/// The size of its registers, with the unused DMA register that the device tree of earlier releases included.
 pub const FW_CFG_BYTES: u64 = 0x18;
 /// The shared interrupt of ACPI's power button.
 pub const POWER_BUTTON_SPI: u32 = 5;

@@ -9,8 +9,8 @@ use vm_fdt::{FdtWriter, FdtWriterResult as Written};
 use super::{GIC, LEVEL_HIGH, SHARED, leaf};
 use crate::device::pci::BusDevice;
 use crate::machine::{
-    FW_CFG_BASE, FW_CFG_BYTES, PCI_ECAM_BASE, PCI_ECAM_BYTES, PCI_IO_BASE, PCI_IO_BYTES,
-    PCI_MEMORY_BASE, PCI_MEMORY_BYTES, VARIABLES_BASE, VARIABLES_BYTES,
+    FW_CFG_BASE, PCI_ECAM_BASE, PCI_ECAM_BYTES, PCI_IO_BASE, PCI_IO_BYTES, PCI_MEMORY_BASE,
+    PCI_MEMORY_BYTES, VARIABLES_BASE, VARIABLES_BYTES,
 };
 
 /// Fields in the first cell of a PCI address.
@@ -19,6 +19,10 @@ const MEMORY_SPACE: u32 = 2 << 24;
 const DEVICE_SHIFT: u32 = 11;
 
 const INTA: u32 = 1;
+
+/// The region ends before the DMA register. If it covered that, EDK2 2026.08 would use DMA without looking at the
+/// device's features, and wait for ever.
+const FW_CFG_BYTES_WITHOUT_DMA: u64 = 0x10;
 
 /// The variable bank and fw_cfg. The bank with the firmware takes no commands, so it is not listed.
 pub fn firmware_devices(fdt: &mut FdtWriter) -> Written<()> {
@@ -29,7 +33,7 @@ pub fn firmware_devices(fdt: &mut FdtWriter) -> Written<()> {
     })?;
     leaf(fdt, &format!("fw-cfg@{FW_CFG_BASE:x}"), |fdt| {
         fdt.property_string("compatible", "qemu,fw-cfg-mmio")?;
-        fdt.property_array_u64("reg", &[FW_CFG_BASE, FW_CFG_BYTES])
+        fdt.property_array_u64("reg", &[FW_CFG_BASE, FW_CFG_BYTES_WITHOUT_DMA])
     })
 }
 

@@ -243,7 +243,8 @@ fn a_guest_with_firmware_and_pci() {
     );
     assert_eq!(
         words(&node("/fw-cfg@9020000"), "reg"),
-        [0, 0x902_0000, 0, 0x18]
+        [0, 0x902_0000, 0, 0x10],
+        "a larger region promises DMA"
     );
     assert_eq!(words(&node("/rtc@9010000"), "interrupts"), [0, 4, 4]);
     let (pci, gic) = (
