@@ -46,6 +46,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             steering.begin(now, unix_ms, self.node.cluster_state());
         }
         steering.observe(now, self.node.cluster_state(), self.loads.reports());
+        steering
+            .balancer
+            .set_unresponsive(self.loads.unresponsive(now));
         // G is a small capacity, far below 65,536.
         for guest in (0..self.node.copy_slots()).map(|at| GuestId(at as u16)) {
             // Whoever leads next places guests at once, and by this.

@@ -22,6 +22,7 @@ use crate::service::damage::{DamageLog, DamagePage};
 use crate::service::datasets::{DatasetPage, DiskFormat, DiskReport};
 use crate::service::fetch::Store;
 use crate::service::guest_agent::{GuestAgentReply, GuestAgentRequest};
+use crate::service::guest_health::GuestHealthList;
 use crate::service::health::BoardHealth;
 use crate::service::jobs::{JobError, JobRequest, JobStatus};
 use crate::service::load::{Counts, Totals};
@@ -197,6 +198,11 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     /// The running guests that show no sign of life.
     fn silent(&self) -> SilentGuests {
         SilentGuests::new()
+    }
+
+    /// The running guests that are dead, or seem so.
+    fn guest_health(&self) -> GuestHealthList {
+        GuestHealthList::new()
     }
 
     /// Disks of the board's guests that are full, or nearly so.

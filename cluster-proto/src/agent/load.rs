@@ -3,11 +3,14 @@
 //!
 //! Nothing is agreed about it, and nothing here rests on it. Boards that do not know of it are told nothing, and tell
 //! nothing.
+//!
+//! A dead guest often spins, and so looks like one that needs more CPU time. Boards therefore name those, too.
 
 use super::messages::encode_optional;
 use super::{Agent, AgentHost};
-use crate::ids::{BoardId, Micros};
+use crate::ids::{BoardId, GuestSet, Micros};
 use crate::service::ServiceMessage;
+use crate::service::guest_health::{self, GuestHealthList};
 use crate::service::load::{
     BoardLoad, LoadHistories, MAX_LOAD, PERIOD, STALE, Totals, record_period,
 };
@@ -27,6 +30,8 @@ pub(super) struct Loads<const B: usize> {
     last_sample: Option<(Micros, Totals)>,
     /// What boards said of themselves last, and when that came; its own is among them.
     reports: [Option<(Micros, BoardLoad)>; B],
+    /// The guests that each board last named as dead or seemingly so, and when.
+    unresponsive: [(Micros, GuestSet); B],
     /// Its own last minutes.
     history: LoadHistories,
 }
@@ -38,6 +43,7 @@ impl<const B: usize> Loads<B> {
             polled_at: None,
             last_sample: None,
             reports: [const { None }; B],
+            unresponsive: [(Micros(0), GuestSet::EMPTY); B],
             history: LoadHistories::new(),
         }
     }
@@ -61,6 +67,21 @@ impl<const B: usize> Loads<B> {
     pub(super) fn recent(&self, board: BoardId, now: Micros) -> Option<&BoardLoad> {
         let (at, load) = self.reports.get(board.at())?.as_ref()?;
         (now.since(*at) < STALE).then_some(load)
+    }
+
+    /// The guests that are dead or seem so. A report lasts for several periods, since the next one may get lost.
+    pub(super) fn unresponsive(&self, now: Micros) -> GuestSet {
+        let recent = self
+            .unresponsive
+            .iter()
+            .filter(|it| now.since(it.0) < STALE);
+        recent.flat_map(|it| it.1.iter()).collect()
+    }
+
+    fn record_health(&mut self, board: BoardId, now: Micros, guests: &GuestHealthList) {
+        if let Some(entry) = self.unresponsive.get_mut(board.at()) {
+            *entry = (now, guests.iter().map(|it| it.guest).collect());
+        }
     }
 
     fn record(&mut self, board: BoardId, now: Micros, load: BoardLoad) {
@@ -89,6 +110,24 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
+    /// Another board names its dead guests.
+    pub(super) fn on_guest_health(&mut self, from: Party, guests: &[u8]) {
+        if let (Party::Board(board), Ok(guests)) = (from, whole(guests)) {
+            self.loads.record_health(board, self.now, &guests);
+        }
+    }
+
+    pub(super) fn send_guest_health<H: AgentHost<B, G, D>>(
+        &mut self,
+        to: Party,
+        guests: &GuestHealthList,
+        host: &mut H,
+    ) {
+        let mut buffer = [0; guest_health::MAX_BYTES];
+        let guests = encode_optional(Some(guests), &mut buffer);
+        self.send_message(to, &ServiceMessage::GuestHealth { guests }, host);
+    }
+
     /// Looks how busy boards are, when that is due, tells the others of this one, and does what follows.
     pub(super) fn poll_load<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
         let polled_at = self.loads.polled_at;
@@ -97,15 +136,20 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         self.loads.polled_at = Some(self.now);
         if let Some(load) = self.own_load(host) {
-            let own = self.node.board();
+            let (own, health) = (self.node.board(), host.guest_health());
             if self.node.common_version() >= MIN_VERSION {
                 let mut room = [0; MAX_LOAD];
                 let load = encode_optional(Some(&load), &mut room);
                 for board in self.node.live_boards().iter().filter(|it| *it != own) {
                     self.send_message(Party::Board(board), &ServiceMessage::Load { load }, host);
+                    // Earlier releases drop this message, as they do any that they do not know.
+                    if !health.is_empty() {
+                        self.send_guest_health(Party::Board(board), &health, host);
+                    }
                 }
             }
             self.loads.record(own, self.now, load);
+            self.loads.record_health(own, self.now, &health);
         }
         self.poll_balancer(host);
     }

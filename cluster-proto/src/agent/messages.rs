@@ -127,6 +127,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 let guests = encode_optional(Some(&host.silent()), &mut buffer);
                 self.send_message(from, &ServiceMessage::Silent { guests }, host);
             }
+            Ok(ServiceMessage::AskGuestHealth {}) => {
+                self.send_guest_health(from, &host.guest_health(), host)
+            }
+            Ok(ServiceMessage::GuestHealth { guests }) => self.on_guest_health(from, guests),
             Ok(ServiceMessage::AskCheckpoints {}) => {
                 let mut buffer = [0; checkpoints::MAX_BYTES];
                 let guests = encode_optional(Some(&host.checkpoints()), &mut buffer);

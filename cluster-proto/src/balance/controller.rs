@@ -76,6 +76,7 @@ impl<const B: usize, const G: usize> Controller<B, G> {
     pub(crate) fn reset(&mut self) {
         self.balancer.boards.fill(super::BoardHistory::NONE);
         self.balancer.guests.fill(super::GuestHistory::NEW);
+        self.balancer.unresponsive = crate::ids::GuestSet::EMPTY;
         self.scalers.fill(CapScaler::NONE);
         self.caps.fill(0);
         self.shortages.fill(Shortage::NONE);

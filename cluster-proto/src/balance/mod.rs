@@ -22,7 +22,7 @@ pub use groups::GroupScaling;
 pub use rule::Rule;
 
 use crate::contention::contention_on;
-use crate::ids::{BoardId, GuestId, Micros, Span};
+use crate::ids::{BoardId, GuestId, GuestSet, Micros, Span};
 use crate::limits::MIGRATIONS_PER_DAY;
 use crate::placement::{Verdict, displaces_standby, is_more_crowded, shares_cores, verdict_live};
 use crate::service::load::{BoardLoad, GuestLoad};
@@ -80,6 +80,7 @@ pub struct Rebalancing {
 pub struct Balancer<const B: usize, const G: usize> {
     boards: [BoardHistory; B],
     guests: [GuestHistory; G],
+    unresponsive: GuestSet,
     /// The rule that it breaks: a deliberate fault.
     #[cfg(feature = "mutations")]
     pub broken: Option<Rule>,
@@ -196,6 +197,7 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
     pub const NEW: Self = Self {
         boards: [BoardHistory::NONE; B],
         guests: [GuestHistory::NEW; G],
+        unresponsive: GuestSet::EMPTY,
         #[cfg(feature = "mutations")]
         broken: None,
     };
@@ -215,6 +217,11 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
             board.busy = busy;
             board.short.observe(now, is_short);
         }
+    }
+
+    /// Names the guests that are dead or seem so. They are not migrated, but their load still counts for their boards.
+    pub fn set_unresponsive(&mut self, guests: GuestSet) {
+        self.unresponsive = guests;
     }
 
     /// A guest is moved from one board to another, for whatever reason, or its move has failed: it rests, and both
@@ -307,7 +314,7 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
     }
 
     /// Whether the cluster may move a guest by itself: not one that is to stay, or was moved lately or too often today,
-    /// or is protected: it has no standby while it moves.
+    /// or seems dead, or is protected: it has no standby while it moves.
     fn may_migrate<const D: usize>(
         &self,
         now: Micros,
@@ -322,7 +329,7 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
         let rests = is_tired && self.obeys(Rule::Rest);
         let often =
             history.migrations_today(now) == MIGRATIONS_PER_DAY && self.obeys(Rule::MovesADay);
-        !stays && !rests && !often && !state.is_protected(guest)
+        !stays && !rests && !often && !state.is_protected(guest) && !self.unresponsive.has(guest)
     }
 
     /// Whether the cluster has nothing more important to do.

@@ -385,6 +385,11 @@ impl<'a> ServiceMessage<'a> {
                 86u8.put(to)?;
                 id.put(to)
             }
+            Self::AskGuestHealth {} => 87u8.put(to),
+            Self::GuestHealth { guests } => {
+                88u8.put(to)?;
+                to.put(guests)
+            }
         }
     }
 
@@ -653,6 +658,10 @@ impl<'a> ServiceMessage<'a> {
             },
             86 => Self::CancelJob {
                 id: Wire::get(from)?,
+            },
+            87 => Self::AskGuestHealth {},
+            88 => Self::GuestHealth {
+                guests: from.rest(),
             },
             _ => return Err(Malformed::Range),
         };

@@ -8,8 +8,8 @@
 //! - Consoles and a board's [`log`] are read from a byte position on, so a lost answer loses nothing. Console [`input`]
 //!   is acknowledged.
 //! - Saves: only the request and a refusal are service messages. The guest travels in a [bulk stream](crate::bulk).
-//! - Guests: migration [`progress`], [`checkpoints`], counters of [`nics`], [`silent`] guests, full [`overlays`], and
-//!   the [`balancing`] of services. Requests to a [`guest_agent`] are relayed by its board.
+//! - Guests: migration [`progress`], [`checkpoints`], counters of [`nics`], [`silent`] guests, full [`overlays`],
+//!   [`guest_health`] and the [`balancing`] of services. Requests to a [`guest_agent`] are relayed by its board.
 //! - Disks: [`volumes`], their [`contents`], a pool's [`datasets`] and [`jobs`], and [`damage`]. Imports and exports
 //!   travel in a [`volume_stream`].
 //! - Boards: [`load`], [`health`], [`alerts`], the [`time`] of day, and upgrades of the [`sd_card`] under a [`seal`].
@@ -23,6 +23,7 @@ pub mod damage;
 pub mod datasets;
 pub mod fetch;
 pub mod guest_agent;
+pub mod guest_health;
 pub mod health;
 pub mod image_stream;
 pub mod input;
@@ -591,6 +592,13 @@ pub enum ServiceMessage<'a> {
     CancelJob {
         /// The job.
         id: u64,
+    },
+    /// From a tool: which of the board's guests are dead, or seem so? Known since version 8, as the answer.
+    AskGuestHealth {},
+    /// Answers [`AskGuestHealth`](Self::AskGuestHealth). Unless it is empty, other boards get it with each load report.
+    GuestHealth {
+        /// A [`GuestHealthList`](guest_health::GuestHealthList), encoded.
+        guests: &'a [u8],
     },
 }
 

@@ -129,6 +129,8 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
             status: super::jobs::JobError::InUse.into()
         },
         ServiceMessage::CancelJob { id: 7 },
+        ServiceMessage::AskGuestHealth {},
+        ServiceMessage::GuestHealth { guests: &[0, 0] },
         ServiceMessage::AskGuestAgent { guest, request },
         ServiceMessage::GuestAgent {
             request,
@@ -422,6 +424,10 @@ fn what_a_full_board_tells_of_its_load_has_room() {
     let all: checkpoints::BoardCheckpoints =
         [one; crate::limits::BOARD_STANDBYS].into_iter().collect();
     fills(&all, checkpoints::MAX_BYTES);
+    let one: guest_health::GuestHealth = Wire::get(&mut Reader::new(&[1; MAX_BODY])).unwrap();
+    let all: guest_health::GuestHealthList =
+        [one; crate::limits::BOARD_GUESTS].into_iter().collect();
+    fills(&all, guest_health::MAX_BYTES);
 }
 
 #[test]
@@ -438,6 +444,7 @@ fn what_is_cut_off_or_too_long_is_refused() {
                 | ServiceMessage::Said { .. }
                 | ServiceMessage::Type { .. }
                 | ServiceMessage::Silent { .. }
+                | ServiceMessage::GuestHealth { .. }
                 | ServiceMessage::Input { .. }
                 | ServiceMessage::Log { .. }
                 | ServiceMessage::Alert { .. }

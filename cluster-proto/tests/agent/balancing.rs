@@ -1,6 +1,7 @@
 //! Agents that are told how busy their boards are: which guests leave, and which caps change.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, Span};
+use cluster_proto::service::guest_health::Symptom;
 use cluster_proto::service::load::{GuestTotals, Totals};
 use cluster_proto::state::types::{
     CapLimits, EventKind, Operation, Outcome, Overload, Phase, Reason,
@@ -22,11 +23,27 @@ struct Scene {
 
 /// Three boards of two cores; `job` may run where `web` runs, and nowhere else.
 fn scene() -> Scene {
+    scene_on(|cluster, board| cluster.owner(WEB) == Some(board))
+}
+
+/// The same on a board that `is_chosen` accepts.
+fn scene_on(is_chosen: impl Fn(&Cluster, usize) -> bool) -> Scene {
     let mut cluster = new_cluster(&[0, 1, 2]);
     cluster.run_until("a guest", Span::millis(3_000), |cluster| {
         cluster.owner(WEB).is_some()
     });
-    let board = cluster.owner(WEB).expect("just seen");
+    let board = (0..3).find(|it| is_chosen(&cluster, *it)).expect("a board");
+    if cluster.owner(WEB) != Some(board) {
+        // A migration would start the guest's cooldown, so it is restarted there.
+        let spec = cluster.state().guest(WEB).expect("there").spec.clone();
+        let mut pinned = spec.clone();
+        pinned.allowed = BoardSet(1 << board);
+        cluster.submit(Operation::revise(WEB, pinned, true));
+        cluster.run_until("a restart", Span::millis(3_000), |it| {
+            it.owner(WEB) == Some(board)
+        });
+        cluster.submit(Operation::revise(WEB, spec, false));
+    }
     let kernel = cluster.state().guest(WEB).expect("there").spec.kernel;
     let mut job = guest_spec("job", kernel);
     (job.vcpus, job.allowed) = (2, BoardSet(1 << board));
@@ -106,6 +123,26 @@ fn a_new_cluster_has_a_guest_leave_a_busy_board_and_says_why() {
     };
     assert_eq!(board, BoardId(scene.board as u8));
     assert!((950..=1_000).contains(&busy) && (200..400).contains(&waited));
+}
+
+#[test]
+fn a_dead_guest_is_not_migrated_whichever_board_leads() {
+    for owner_leads in [true, false] {
+        let mut scene =
+            scene_on(|cluster, board| cluster.agents[board].node().leads() == owner_leads);
+        let is_migrating =
+            |scene: &Scene| scene.cluster.state().guest(WEB).unwrap().moving.is_some();
+        scene
+            .cluster
+            .script
+            .symptoms
+            .insert(WEB, Symptom::KernelPanic);
+        scene.run(90, BUSY);
+        assert!(!is_migrating(&scene));
+        scene.cluster.script.symptoms.clear();
+        scene.run(15, BUSY);
+        assert!(is_migrating(&scene));
+    }
 }
 
 #[test]

@@ -15,6 +15,7 @@ use cluster_proto::service::damage::DamagePage;
 use cluster_proto::service::datasets::{DatasetPage, DiskFormat, DiskReport};
 use cluster_proto::service::fetch::Store;
 use cluster_proto::service::guest_agent::{GuestAgentReply, GuestAgentRequest};
+use cluster_proto::service::guest_health::{GuestHealth, GuestHealthList};
 use cluster_proto::service::health::BoardHealth;
 use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus, ResumePoint};
 use cluster_proto::service::load::Totals;
@@ -339,6 +340,12 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
                 .map(|seconds| SilentGuest { guest, seconds })
         };
         self.guest_ids().filter_map(silent).collect()
+    }
+
+    fn guest_health(&self) -> GuestHealthList {
+        let own = self.script.symptoms.iter().filter(|it| self.has(*it.0));
+        own.map(|(&guest, &symptom)| GuestHealth { guest, symptom })
+            .collect()
     }
 
     fn health(&mut self) -> Option<BoardHealth> {

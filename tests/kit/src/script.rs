@@ -10,6 +10,7 @@ use cluster_proto::service::balancing::{
 };
 use cluster_proto::service::checkpoints::Checkpoints;
 use cluster_proto::service::guest_agent::{GuestAgentReply, GuestAgentRequest};
+use cluster_proto::service::guest_health::Symptom;
 use cluster_proto::service::log::LogRing;
 use cluster_proto::wire::frame::{HEADER, is_service_message};
 
@@ -49,6 +50,8 @@ pub struct Script {
     pub presses: usize,
     /// For how long guests have shown no sign of life.
     pub silent_seconds: Option<u32>,
+    /// The guests that are dead, or seem so.
+    pub symptoms: BTreeMap<GuestId, Symptom>,
     /// If set, guests' disks are nearly full, and this many writes have failed.
     pub failed_writes: Option<u64>,
     /// The volumes that a board without a [`Disk`](crate::Disk) pretends to have.
