@@ -3,7 +3,7 @@
 //! - `run`: loading a vCPU onto a core, the loop of entries and exits, and unloading it.
 //! - `traps`: handling each kind of exit. `mmio`: dispatching an access to its device.
 //! - `bus`, [`devices`], `disks`, `nic`, `management`: the virtio devices.
-//! - `liveness`: the watchdog and the panic register.
+//! - `liveness`: the watchdog and the panic register. `sampling`: what kind of code the guest runs.
 //! - `flash`: the banks with the firmware and its variables.
 //! - `rtc`: the clock and its alarm. `power_button`: asking the guest to shut down.
 //! - `asleep`: suspend to RAM. `contention`: detecting a vCPU that spins on a lock.
@@ -28,6 +28,7 @@ mod power_button;
 pub mod record;
 mod rtc;
 mod run;
+mod sampling;
 #[cfg(test)]
 pub(crate) mod tests;
 mod traps;
@@ -57,6 +58,7 @@ use crate::vgic::{ConfigError, Intid, MappedInterrupt, Version, Vgic};
 pub use devices::Device;
 pub use liveness::WatchdogStatus;
 pub use run::Leave;
+pub use sampling::CodeSeen;
 
 #[cfg(target_os = "none")]
 pub use crate::deprecated::in_guest::*;
@@ -211,6 +213,7 @@ pub struct Guest {
     stopping: AtomicBool,
     stop: Mutex<Option<Stop>>,
     generation: Mutex<machine::Generation>,
+    sampler: sampling::CodeSampler,
 }
 
 impl Guest {
@@ -271,6 +274,7 @@ impl Guest {
             frozen: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             stop: Mutex::new(None),
+            sampler: sampling::CodeSampler::default(),
             memory,
             hardware,
         })

@@ -109,6 +109,7 @@ impl Guest {
     #[cold]
     #[inline(never)]
     fn check_preemption<H: Host>(&self, host: &H, context: &Context) -> Option<Leave> {
+        self.sampler.record(&context.frame);
         if host.should_leave(self.may_hold_lock(context)) {
             return Some(Leave::Preempted);
         }

@@ -20,6 +20,7 @@ use cluster_proto::service::damage::DamagePage;
 use cluster_proto::service::datasets::{DatasetPage, DiskReport};
 use cluster_proto::service::fetch::Store;
 use cluster_proto::service::guest_agent::{GuestAgentReply, GuestAgentRequest};
+use cluster_proto::service::guest_health::GuestHealthList;
 use cluster_proto::service::health::BoardHealth;
 use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus, JobTask};
 use cluster_proto::service::load::{Counts, Totals};
@@ -383,6 +384,10 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
             Some(SilentGuest { guest, seconds })
         });
         silent.take(MAX_SILENT).collect()
+    }
+
+    fn guest_health(&self) -> GuestHealthList {
+        self.guests_with_symptoms()
     }
 
     fn health(&mut self) -> Option<BoardHealth> {

@@ -60,6 +60,8 @@ struct Locked {
     logged: LoggedStatus,
     /// The longest that a heartbeat was overdue since the status was last logged.
     worst_delay: Span,
+    /// When the guests' health is sampled next. The first heartbeat after that is soon enough.
+    sample_due: Ticks,
 }
 
 impl Default for Member {
@@ -85,6 +87,7 @@ impl Member {
                 balancer: BalancerSync::NEW,
                 logged: LoggedStatus::NONE,
                 worst_delay: Span(0),
+                sample_due: AT_ONCE,
             }),
         }
     }
@@ -218,6 +221,9 @@ impl Locked {
         self.worst_delay = self.worst_delay.max(delay);
         if agent.deadline() <= now_micros() || host.journal().has_progress() {
             agent.tick(now_micros(), turn);
+            if self.sample_due <= time::now() {
+                self.sample_due = turn.sample_guests();
+            }
             // A new guest must be able to migrate to every board, including those that have not been upgraded yet.
             let version = agent.node().common_version();
             has_older_peers.store(version < POOLS_SINCE, Ordering::Relaxed);

@@ -17,7 +17,7 @@
 //! - `departures`, `arrivals`, `standbys`, `saves`: opening the streams that carry guests. `image_pacer`: image
 //!   streams.
 //! - `addresses`, `services`: keeping the switch and its balancer in line with the cluster state.
-//! - `load`, `status`: reports for tools and for the console. `halt`: the end of a cluster's shutdown.
+//! - `load`, `guest_health`, `status`: reports for tools and for the console. `halt`: the end of a cluster's shutdown.
 //!
 //! **Locks.** The agent's lock comes before all others. Only the housekeeping core takes it, so it never waits.
 
@@ -27,6 +27,7 @@ mod callbacks;
 mod conversion;
 mod copy;
 mod departures;
+mod guest_health;
 mod halt;
 mod host;
 mod image_pacer;

@@ -6,6 +6,7 @@ use el2_hyp::guest::{Leave, Stop};
 use el2_hyp::host::Host;
 
 use super::announce::Announcements;
+use super::health::HealthMonitor;
 use super::lifecycle::{GuestEvent, Holds, Lifecycle, Stage, Teardown};
 use super::silence::SilenceDetector;
 use super::slot::GuestSlot;
@@ -202,6 +203,7 @@ impl Guests {
         lifecycle.stage = Stage::Stopped;
         lifecycle.announcements = Announcements::NONE;
         lifecycle.silence = SilenceDetector::OFF;
+        lifecycle.health = HealthMonitor::NEW;
         self.emit(lifecycle, GuestEvent::Ended(reason));
         self.release_all_holds(slot, lifecycle);
         self.tear_down_if_doomed(slot.guest.id, lifecycle);

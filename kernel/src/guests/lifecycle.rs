@@ -23,6 +23,7 @@ use el2_hyp::guest::Stop;
 use el2_hyp::published::Withdrawn;
 
 use super::announce::Announcements;
+use super::health::HealthMonitor;
 use super::loader::LoadError;
 use super::silence::SilenceDetector;
 use super::slot::{GuestSlot, Resources};
@@ -142,6 +143,7 @@ pub(super) struct Lifecycle {
     pub has_departed: bool,
     pub announcements: Announcements,
     pub silence: SilenceDetector,
+    pub health: HealthMonitor,
     pub events: PendingEvents,
 }
 
@@ -155,6 +157,7 @@ impl Lifecycle {
             has_departed: false,
             announcements: Announcements::NONE,
             silence: SilenceDetector::OFF,
+            health: HealthMonitor::NEW,
             events: PendingEvents::NONE,
         }
     }

@@ -11,6 +11,7 @@
 //! - `control`: freezing, stopping and destroying.
 //! - `copies`: the two ends of a migration or a failover.
 //! - `housekeeping`, `announce`, `silence`: timers and teardown. `guest_agent`: requests to `qemu-guest-agent`.
+//! - `health`: noticing a dead guest.
 //!
 //! **Locks.** A slot's lifecycle lock comes before all locks of its guest, except for the context of a vCPU that the
 //! core has loaded. No long work is done under it.
@@ -24,6 +25,7 @@ mod devices;
 mod flash;
 mod fw_cfg;
 mod guest_agent;
+pub(crate) mod health;
 mod host;
 mod housekeeping;
 mod lifecycle;

@@ -25,6 +25,9 @@ pub const KEY_POWER_OFF: u8 = b'o';
 pub const KEY_RESET: u8 = b'r';
 /// Starts the watchdog, which the guest never refreshes.
 pub const KEY_WATCHDOG: u8 = b'w';
+/// Prints [`PANIC`], and spins for ever.
+pub const KEY_PANIC: u8 = b'p';
+const PANIC: &[u8] = b"\n---[ end Kernel panic - not syncing: test ]---\n";
 /// The watchdog resets the guest after two of these.
 pub const WATCHDOG_US: u64 = 50_000;
 
@@ -44,6 +47,7 @@ const MAC_LOW: usize = 3;
 const MAC_HIGH: usize = 4;
 const COUNT: usize = 19;
 const DEADLINE: usize = 20;
+const PANIC_PRINTED: usize = 21;
 
 /// One instruction. After a fault it is executed again.
 #[derive(Clone, Copy, PartialEq)]
@@ -146,6 +150,7 @@ fn execute(frame: &mut Frame) -> Result<(), Exit> {
             KEY_POWER_OFF => return Err(psci(frame, SYSTEM_OFF)),
             KEY_RESET => return Err(psci(frame, SYSTEM_RESET)),
             KEY_WATCHDOG => return Err(store(frame, WATCHDOG_CONTROL_BASE, 1)),
+            KEY_PANIC => return Err(print_panic(frame)),
             _ => {}
         },
         Op::Wait if now < frame.x[DEADLINE] => return Err(yield_core(frame)),
@@ -157,6 +162,16 @@ fn execute(frame: &mut Frame) -> Result<(), Exit> {
     }
     frame.pc += 4;
     Ok(())
+}
+
+fn print_panic(frame: &mut Frame) -> Exit {
+    let Some(&byte) = PANIC.get(frame.x[PANIC_PRINTED] as usize) else {
+        return yield_core(frame);
+    };
+    frame.x[PANIC_PRINTED] += 1;
+    // EL2 steps over the store, and the guest is to come here again.
+    frame.pc -= 4;
+    store(frame, UART_BASE, byte.into())
 }
 
 /// Drops the frame if the queue is full.

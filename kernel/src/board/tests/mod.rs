@@ -5,6 +5,7 @@
 
 mod cluster;
 mod conversion;
+mod dead_guests;
 mod failover;
 mod flash;
 mod guest_agent;
