@@ -187,7 +187,9 @@ pub const REPORT_GAP: Span = Span::millis(50);
 pub const BACKOFF_MIN: Span = Span::millis(200);
 /// The longest pause before a guest that failed is started again.
 pub const BACKOFF_MAX: Span = Span::millis(20_000);
-/// A guest that has run for so long may fail again as if it never had.
+/// A board is unsteady after this many fences, unless it has stayed in for [`STEADY`] between them.
+pub const UNSTEADY_DROPOUTS: u8 = 3;
+/// The failures of a guest that has run for this long are forgotten, and so are those of a board that has stayed in.
 pub const STEADY: Span = Span::millis(300_000);
 /// Between two presses of a guest's power button. A guest that is still booting misses a press.
 pub const BUTTON_REPEAT: Span = Span::millis(5_000);

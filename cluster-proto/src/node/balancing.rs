@@ -44,8 +44,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Whether all is well between the boards, as far as this one knows: all voters are there, each board hears each
-    /// other one by all networks that both are on, and has a lease. Else the cluster has better things to do than to
-    /// balance itself.
+    /// other one by all networks that both are on, has a lease, and is steady. Else the cluster has better things to
+    /// do than to balance itself.
     #[must_use]
     pub fn is_fully_connected(&self) -> bool {
         let mut membership = self.cluster_state.seats.iter();
@@ -64,7 +64,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             && self.live_statuses().all(has_lease)
             && (self.own_tenure().0 == 0 || self.lease.holds(self.now))
             && self.linked().all(has_link)
-            && self.cut_off().is_empty()
+            && (self.cut_off() | self.unsteady_boards()).is_empty()
     }
 
     /// Says what a guest wants of the cores, thousandths of one, if that is known: guests go where they would not wait

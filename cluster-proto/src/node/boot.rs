@@ -1,8 +1,10 @@
 //! Initialises a node: before its boot, at its boot, and when it leaves an era.
 
+use super::dropouts::Dropouts;
 use super::durable::Announced;
 use super::guest_copy::{Backoff, GuestCopy};
 use super::keys::Keys;
+use super::outage::Outage;
 use super::readiness::OwnVolumes;
 use super::services::ServiceState;
 use super::stable::Stable;
@@ -100,6 +102,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             promises: Promises::NEW,
             pending_fences: BoardSet(0),
             to_fence: BoardSet(0),
+            outage: Outage::new(Micros(0)),
+            dropouts: [Dropouts::NONE; B],
             cpu_demand: [None; G],
             lease: Lease::NEW,
             leaseless_since: Micros(0),
@@ -180,6 +184,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         for copy in &mut self.copies {
             *copy = GuestCopy::NONE;
         }
+        self.outage = Outage::new(now);
         self.cpu_demand.fill(None);
         self.set_requests.clear();
         self.services = ServiceState::NEW;
@@ -239,6 +244,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         (self.recovery, self.announced) = (None, Announced::NONE);
         self.pending_fences = BoardSet(0);
         self.to_fence = BoardSet(0);
+        self.dropouts.fill(Dropouts::NONE);
         self.lease = Lease::NEW;
         self.leaseless_since = self.now;
         self.froze_at = self.now;

@@ -2,8 +2,8 @@
 //!
 //! Both ends of a failover are here. The old owner freezes its copies as soon as its own clock says that its lease has
 //! expired, without needing any message. It resumes them only when it has a lease again and a leader has confirmed its
-//! cluster state, and destroys them if it was fenced. The new owner sees a guest assigned to it, starts a copy, and
-//! reports to the leader.
+//! cluster state, and destroys those that a fence has taken away. The new owner sees a guest assigned to it, starts a
+//! copy, and reports to the leader.
 
 use super::guest_copy::{CopyReport, GuestCopy};
 use super::{CopyState, Effect, Node, Sink};
@@ -57,7 +57,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         let holds = self.lease.holds(self.now);
         let confirmed = holds && self.confirmed > self.froze_at;
-        let tenure = self.own_tenure();
         let is_due = self.standbys_at.take_if(|at| *at <= self.now).is_some();
         self.drop_shutdown_timers();
         for at in 0..self.copy_slots() {
@@ -68,10 +67,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             // G is a small capacity, far below 65,536.
             let id = GuestId(at as u16);
             let guest = slot.guest.as_ref();
-            let guest = guest.filter(|guest| self.is_ours(guest, tenure));
+            let guest = guest.filter(|guest| self.is_ours(guest));
             let assignment = Assignment {
                 epoch: slot.epoch,
-                tenure,
+                tenure: guest.map_or(Tenure(0), |guest| guest.tenure),
                 phase: guest.map(|guest| guest.phase),
                 origin: guest.map_or(Origin::Fresh {}, |guest| guest.origin.clone()),
                 migration: guest.and_then(|guest| guest.moving.clone()),
@@ -89,17 +88,24 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.retry_set_requests(out);
     }
 
-    /// True if `guest` was assigned to this board in its current `tenure`.
-    fn is_ours(&self, guest: &Guest, tenure: Tenure) -> bool {
+    /// True if `guest` was assigned to this incarnation. If the board was fenced since, the guest is waiting for it.
+    pub(super) fn is_ours(&self, guest: &Guest) -> bool {
+        let entry = self.cluster_state.board(self.board);
         guest.phase != Phase::Unowned
             && guest.owner == self.board
-            && guest.tenure == tenure
-            && tenure.0 != 0
+            && entry.is_some_and(|it| it.incarnation == self.incarnation)
     }
 
     /// Takes one copy a step towards its assignment. A copy of an earlier epoch or tenure is destroyed first.
     fn reconcile_copy(&mut self, id: GuestId, assignment: &Assignment, out: &mut dyn Sink) {
         self.renew_copy(id, assignment, out);
+        #[cfg(feature = "mutations")]
+        if self.mutated(super::Mutation::StaleCopyResumed)
+            && self.copies[id.at()].frozen
+            && assignment.phase.is_none()
+        {
+            return;
+        }
         let copy = &mut self.copies[id.at()];
         let current = assignment.phase.is_some()
             && copy.epoch == assignment.epoch
@@ -320,17 +326,22 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Asks the leader for a new tenure, if this board has none and all copies of its last tenure are gone.
+    /// Asks the leader for a new tenure, if this board has none and the copies of the guests that it lost are gone.
     pub(super) fn request_join(&mut self, out: &mut dyn Sink) {
         let Some(entry) = self.cluster_state.board(self.board) else {
             return;
         };
         let needs_tenure = entry.tenure.0 == 0 || entry.incarnation != self.incarnation;
-        let clean = self.copies[..self.copy_slots()]
-            .iter()
-            .all(|copy| copy.state == CopyState::None);
+        let mut copies = (0..).map(GuestId).zip(&self.copies[..self.copy_slots()]);
+        // The join must know which of the waiting guests have started, since those need a new epoch.
+        let clean = copies.all(|(id, copy)| {
+            copy.state == CopyState::None
+                || self.cluster_state.awaits_board(id) && copy.report != Some(CopyReport::Running)
+        });
         #[cfg(feature = "mutations")]
-        let clean = clean || self.mutated(super::Mutation::EpochIgnored);
+        let clean = clean
+            || self.mutated(super::Mutation::EpochIgnored)
+            || self.mutated(super::Mutation::StaleCopyResumed);
         if self.era.is_blank() || entry.witness || !needs_tenure || !clean {
             return;
         }
@@ -353,7 +364,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 /// Everything that decides what this board should do with one guest.
 pub(super) struct Assignment {
     pub epoch: Epoch,
-    /// This board's current tenure.
+    /// The tenure in which this board owns the guest.
     pub tenure: Tenure,
     /// The guest's phase; `None` unless this board owns it.
     pub phase: Option<Phase>,

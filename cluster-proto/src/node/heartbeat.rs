@@ -31,6 +31,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         };
         self.retire_former_key();
         self.poll_recovery(out);
+        self.poll_outage();
+        self.count_dropouts();
         let status = self.status();
         let mut scratch = [0; ECHO * BOARDS_MAX];
         let note = self.announce_durable().or_else(|| self.edition_note());
@@ -120,6 +122,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             note.append(&mut to);
         }
         self.append_disk_notes(&mut to);
+        for note in self.absence_notes().chain(self.unsteady_note()) {
+            note.append(&mut to);
+        }
         let used = to.used();
         &scratch[..used]
     }
@@ -264,9 +269,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let has_changed =
             peer.hears != hears || old.map(leader_inputs) != Some(leader_inputs(&status));
         peer.promised = promised;
+        let has_lost_us = (peer.hears - hears).has(self.board);
         peer.hears = hears;
-        (peer.volumes, peer.disk) = (VolumeReport::READY, None);
+        (peer.volumes, peer.disk, peer.unsteady) = (VolumeReport::READY, None, BoardSet(0));
         peer.status = Some(status);
+        if has_lost_us {
+            self.poll_outage();
+        }
         if has_changed && self.role == Role::Leader {
             // An input to the leader's decisions has changed, so do not wait for the next periodic poll.
             self.leader_poll_at = now;
@@ -288,6 +297,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Note::Edition { edition } => self.peers[board.at()].edition = edition,
             Note::Volumes { part } => self.peers[board.at()].volumes.merge(part),
             Note::Disk { disk } => self.peers[board.at()].disk = Some(disk),
+            Note::Absent {
+                board: absent,
+                grace_ms,
+                ..
+            } => self.on_absence_note(board, absent, grace_ms),
+            Note::Unsteady { boards } => self.peers[board.at()].unsteady = boards,
             Note::ReturnBlocked { .. } | Note::Encryption { .. } => {}
         }
     }

@@ -140,6 +140,8 @@ pub enum Mutation {
     AnnounceWithoutLease,
     /// The leader gives a revoked service address away before its announcer has confirmed that it stopped.
     ReleaseUnconfirmed,
+    /// A fenced board keeps the copies that it has lost, and resumes them if it gets their guests back.
+    StaleCopyResumed,
 }
 
 /// An action for the driver. Effects must be carried out in the order in which they are emitted.
@@ -215,8 +217,9 @@ pub enum Effect<'a> {
         /// The standby's id.
         id: MigrationId,
     },
-    /// The hand-over was decided for the source: move the paused copy to a new epoch. It stays paused until
-    /// [`Effect::Resume`]. If it has ended meanwhile, report [`Local::Gone`] in the new epoch.
+    /// The hand-over was decided for the source, or this board has returned within the guest's failover delay: move
+    /// the paused copy to a new epoch. It stays paused until [`Effect::Resume`]. If it has ended meanwhile, report
+    /// [`Local::Gone`] in the new epoch.
     Renew {
         /// The guest.
         guest: GuestId,

@@ -1,4 +1,4 @@
-//! The leader's decisions: fencing lost boards, admitting boards, and placing guests.
+//! The leader's decisions: [fencing](super::fencing) lost boards, admitting boards, and placing guests.
 //!
 //! A failover takes three steps here. The leader finds a board lost and says so in its heartbeat, so that voters stop
 //! renewing the board's [lease](crate::lease). When its own promise to the board has expired, it proposes a fence,
@@ -13,10 +13,10 @@ use core::cmp::Reverse;
 
 use super::guest_copy::is_board_failure;
 use super::{Node, Sink};
-use crate::ids::{BoardId, BoardSet, GuestId, GuestSet, Incarnation, Micros, Span, StorageId};
-use crate::limits::{DETECT_MIN, LEASELESS_TIMEOUT, REPORT_GAP};
+use crate::ids::{BoardId, BoardSet, GuestId, GuestSet, Incarnation, Micros};
+use crate::limits::REPORT_GAP;
 use crate::placement::{Choice, PlacementHints, choose_except, choose_live_except, fits_except};
-use crate::state::types::{Command, Guest, Observation, Phase, Reason, ShutdownStage, Wanted};
+use crate::state::types::{Command, Guest, Observation, Phase, Reason, Wanted};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{HandOver, JoinRequest, Report, Role};
 
@@ -47,147 +47,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.watch_reachability(away, out);
             // Decide one thing at a time, on a cluster state that includes all earlier decisions.
             if self.cluster_state.index == self.log.last() && !self.log.is_full() {
-                self.place_guests(away, out);
+                self.place_guests(away | self.outage.awaited(), out);
                 self.timestamp_events(out);
             }
             self.advance_commit(out);
         }
         self.broadcast_append(out);
         self.leader_poll_at = self.leader_poll_at.max(Micros(self.now.0 + 1));
-    }
-
-    /// Marks lost boards for fencing, and proposes each fence once this voter's promise to the board has expired.
-    ///
-    /// Returns the lost boards that are *disarmed*, which means that an operator has turned their failover off. They
-    /// keep their guests, and get no new ones.
-    fn fence_lost_boards(&mut self, out: &mut dyn Sink) -> BoardSet {
-        let mut away = BoardSet(0);
-        for at in 0..B {
-            // B is at most 64.
-            let board = BoardId(at as u8);
-            let mut reason = self.loss_reason(board);
-            // A disarmed board that has rebooted has no guests left to keep, so it is fenced anyway.
-            if self.is_disarmed(board) && reason != Some(Reason::Rebooted) {
-                away.set(board, reason.is_some());
-                reason = None;
-            }
-            let wanted = reason.is_some();
-            if wanted && !self.to_fence.has(board) {
-                // Send a heartbeat at once, so that all voters stop promising at the same time.
-                self.heartbeat_at = self.heartbeat_at.min(self.now);
-            }
-            self.to_fence.set(board, wanted);
-            let Some(reason) = reason else { continue };
-            if self.pending_fences.has(board) {
-                continue;
-            }
-            let tenure = self.cluster_state.tenure(board);
-            match self.fence_delay(board, tenure) {
-                Some(wait) => self.leader_poll_at = self.leader_poll_at.min(self.now.after(wait)),
-                None => {
-                    self.propose(
-                        Command::Fence {
-                            board,
-                            tenure,
-                            reason,
-                        },
-                        out,
-                    );
-                }
-            }
-        }
-        away
-    }
-
-    fn is_disarmed(&self, board: BoardId) -> bool {
-        match self.cluster_state.shutdown_stage() {
-            // A guest on a lost board would hold the shutdown up, and a fence starts it nowhere else.
-            Some(ShutdownStage::Guests) => false,
-            // Boards fall silent because they halt.
-            Some(ShutdownStage::Boards) => true,
-            None => {
-                let entry = self.cluster_state.board(board);
-                self.cluster_state.disarmed || entry.is_some_and(|entry| entry.disarmed)
-            }
-        }
-    }
-
-    /// Why `board` must be fenced; `None` if it is healthy or has not joined.
-    fn loss_reason(&mut self, board: BoardId) -> Option<Reason> {
-        let entry = self.cluster_state.board(board)?;
-        if entry.tenure.0 == 0 {
-            return None;
-        }
-        let (tenure, incarnation) = (entry.tenure, entry.incarnation);
-        if board == self.board {
-            return if incarnation == self.incarnation {
-                None
-            } else {
-                Some(Reason::Rebooted)
-            };
-        }
-        let peer = self.peers.get(board.at())?;
-        if peer.incarnation.0 != 0 && peer.incarnation != incarnation {
-            return Some(Reason::Rebooted);
-        }
-        // `terms` holds the cluster's settings, and has nothing to do with Raft's terms.
-        if peer.status.is_some() && peer.version() < self.cluster_state.terms.version {
-            // Its release is too old for this cluster state, so it gets no more log entries.
-            return Some(Reason::Silent);
-        }
-        let awaits_contact =
-            self.now.since(self.led_since) < self.quorum_timeout() && peer.incarnation.0 == 0;
-        if awaits_contact && !self.is_disarmed(board) {
-            // A new leader has no session with this board yet, and gives it time to make contact.
-            return None;
-        }
-        // Only a status from the current tenure counts, since the board could have no lease before it joined.
-        let present = peer
-            .status
-            .as_ref()
-            .filter(|status| status.tenure == tenure);
-        let leaseless = present.map_or(0, |status| u64::from(status.leaseless_ms));
-        let heard_here = peer.detector.is_alive(self.now);
-        // Restarted voters promise only once they follow a leader, so the time before this leadership does not count.
-        let leaseless = Span::millis(leaseless).min(self.now.since(self.led_since));
-        if heard_here && leaseless > self.timing.scaled(LEASELESS_TIMEOUT) {
-            return Some(Reason::Leaseless);
-        }
-        if let Some(deadline) = peer.detector.deadline().filter(|_| heard_here) {
-            self.leader_poll_at = self.leader_poll_at.min(Micros(deadline.0 + 1));
-        }
-        let listens_until = self.woke_at.after(self.timing.scaled(DETECT_MIN));
-        if self.now < listens_until {
-            // This leader has just resumed from a pause, so its peers' silence proves nothing yet.
-            self.leader_poll_at = self.leader_poll_at.min(listens_until);
-            return None;
-        }
-        let heard = self.voters_hearing(board, heard_here);
-        (heard < self.config.majority()).then_some(Reason::Silent)
-    }
-
-    /// How many voters receive the heartbeats of `board`. If it is a voter and any other hears it, it counts too.
-    fn voters_hearing(&self, board: BoardId, heard_here: bool) -> usize {
-        let hears = |voter: BoardId| {
-            if voter == self.board {
-                return heard_here;
-            }
-            let Some(peer) = self.peers.get(voter.at()) else {
-                return false;
-            };
-            if !peer.detector.is_alive(self.now) {
-                return false;
-            }
-            peer.hears.has(board)
-        };
-        let counts = |voter: BoardId, storage_id: StorageId| {
-            voter == self.board || self.has_storage_id(voter, storage_id)
-        };
-        let others = || self.config.members().filter(|slot| slot.1 != board);
-        let heard = others()
-            .filter(|&(_, voter, storage_id)| counts(voter, storage_id) && hears(voter))
-            .count();
-        heard + usize::from(heard > 0 && self.config.members().any(|slot| slot.1 == board))
     }
 
     /// Proposes a new tenure for a board that asks to join.
@@ -236,6 +102,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if self.cluster_state.epoch(report.guest) != report.epoch || guest.phase == Phase::Unowned {
             return;
         }
+        // A fenced owner changes nothing about its guest, but may still say whether it has the copy.
+        let is_lifecycle = matches!(
+            report.seen,
+            Observation::Running {} | Observation::Gone { .. }
+        );
+        if self.cluster_state.awaits_board(report.guest) && !is_lifecycle {
+            return;
+        }
         // `Unbacked` asks to drop the guest's standby.
         if matches!(report.seen, Observation::Unbacked { .. }) && self.needs_standby(report.guest) {
             return;
@@ -258,7 +132,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let Some(guest) = self.cluster_state.guest(request.guest) else {
             return;
         };
-        if self.cluster_state.epoch(request.guest) != request.epoch || guest.phase != Phase::Running
+        if self.cluster_state.epoch(request.guest) != request.epoch
+            || guest.phase != Phase::Running
+            || self.cluster_state.awaits_board(request.guest)
         {
             return;
         }
@@ -298,9 +174,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         false
     }
 
-    /// Proposes the most urgent step: placing a guest, else evacuating a drained board, else assigning a standby.
-    /// `away` are the boards that are lost but not fenced.
+    /// Proposes the most urgent step: ending a failover delay, placing a guest, evacuating a drained board, or
+    /// assigning a standby. `away` are the boards that are lost but not fenced.
     fn place_guests(&mut self, away: BoardSet, out: &mut dyn Sink) {
+        if let Some(command) = self.next_delayed_failover() {
+            self.propose(command, out);
+            return;
+        }
         if self.cluster_state.is_shutting_down() {
             return self.start_order.clear();
         }
@@ -343,7 +223,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 continue;
             }
             let away = hints.away | self.unready_boards(id);
-            match choose_except(&self.cluster_state, id, PlacementHints { away, ..hints }) {
+            let choose = |hints| choose_except(&self.cluster_state, id, hints);
+            let fits = |hints| matches!(choose(hints), Choice::Board(_));
+            let hints = self.prefer_steady(PlacementHints { away, ..hints }, fits);
+            match choose(hints) {
+                // An awaited board may have space, so no running guest is stopped yet.
+                Choice::Displace(..) if self.is_in_outage() => {}
                 Choice::Board(board) if self.endangers_standby(id, board) => {}
                 Choice::Board(board) if self.awaits_joining_board(id, board) => {}
                 Choice::Board(board) if !self.to_fence.has(board) && !cleared.has(board) => {
@@ -463,7 +348,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         // `stay` is why the guest's last migration was aborted.
         let (owner, movable) = (guest.owner, guest.stay != Reason::CannotMove);
         let (epoch, reason) = (self.cluster_state.epoch(id), Reason::Drained);
-        match choose_live_except(&self.cluster_state, id, hints).filter(|_| movable) {
+        match self.live_destination(id, hints).filter(|_| movable) {
             Some(to) if self.endangers_standby(id, to) => None,
             Some(to) => self.may_migrate(id).then(|| Command::Send {
                 guest: id,
@@ -472,7 +357,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 tenure: self.cluster_state.tenure(to),
                 reason,
             }),
-            None if self.cluster_state.forced_shutdown(id).is_some() => None,
+            None if self.is_in_outage() || self.cluster_state.forced_shutdown(id).is_some() => None,
             None => {
                 hints.away.set(owner, true);
                 fits_except(&self.cluster_state, id, hints.away).then_some(Command::Retire {
@@ -482,6 +367,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 })
             }
         }
+    }
+
+    /// The best destination for a live migration of guest `id`.
+    pub(super) fn live_destination(
+        &self,
+        id: GuestId,
+        hints: PlacementHints<'_>,
+    ) -> Option<BoardId> {
+        let choose = |hints| choose_live_except(&self.cluster_state, id, hints);
+        choose(self.prefer_steady(hints, |hints| choose(hints).is_some()))
     }
 
     /// True if this board is the leader and has applied its whole log, so that its cluster state is the newest.

@@ -534,6 +534,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.find_fences();
         }
         self.adopt_timing();
+        self.count_dropouts();
         let tenure = self.own_tenure();
         if self.lease.tenure() != tenure {
             self.lease.begin_tenure(tenure, self.now);

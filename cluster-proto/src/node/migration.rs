@@ -47,7 +47,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     && (guest.origin == Origin::Arrived { id }
                         || guest.origin == Origin::Restored { id })
                     && guest.phase == Phase::Starting
-                    && here((guest.owner, guest.tenure)))
+                    && self.is_ours(guest))
         });
         if awaited {
             Arrival::Awaited
@@ -63,16 +63,22 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         copy.is_some_and(|copy| copy.handover.is_some())
     }
 
-    /// The cluster state leaves a guest here for whose hand-over this board had asked: its copy goes on in the next
-    /// epoch.
+    /// Carries a copy over into the next epoch or tenure, if the cluster state keeps its guest here: after a hand-over
+    /// that was decided for the source, or after a fence that the guest has waited out.
     pub(super) fn renew_copy(&mut self, id: GuestId, charge: &Assignment, out: &mut dyn Sink) {
         let copy = &mut self.copies[id.at()];
-        let kept = charge.phase.is_some()
-            && charge.origin == Origin::Kept {}
-            && copy.state == CopyState::Running
-            && copy.tenure == charge.tenure
-            && copy.epoch.0 + 1 == charge.epoch.0;
-        if !kept {
+        // A copy without a tenure is from an earlier era.
+        if charge.phase.is_none() || copy.tenure.0 == 0 {
+            return;
+        }
+        if copy.epoch == charge.epoch {
+            copy.tenure = charge.tenure;
+            return;
+        }
+        let kept = charge.origin == Origin::Kept {} && copy.epoch.0 + 1 == charge.epoch.0;
+        #[cfg(feature = "mutations")]
+        let kept = kept || self.mutation == Some(super::Mutation::StaleCopyResumed);
+        if !kept || copy.state != CopyState::Running {
             return;
         }
         let from = copy.epoch;

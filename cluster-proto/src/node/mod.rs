@@ -8,7 +8,9 @@
 //!
 //! - `heartbeat`: heartbeats, promises, and the renewal of this board's lease.
 //! - `election`: Raft's leader election, with pre-vote.
-//! - `leader`: fences lost boards and places guests.
+//! - `outage`: tells an outage of the network from the loss of a board.
+//! - `fencing`: the leader fences lost boards.
+//! - `leader`: admits boards and places guests, avoiding the boards that `dropouts` finds unsteady.
 //! - `log_replication`, `snapshot`: Raft's AppendEntries and InstallSnapshot.
 //! - `guests`, `guest_copy`: start, freeze and destroy this board's copies of guests.
 //!
@@ -28,9 +30,11 @@ mod balancing;
 mod boot;
 mod bootstrap;
 mod disks;
+mod dropouts;
 mod durable;
 mod election;
 mod encryption;
+mod fencing;
 mod guest_copy;
 mod guests;
 mod halting;
@@ -43,6 +47,7 @@ mod log_replication;
 mod membership;
 mod migration;
 mod operators;
+mod outage;
 mod paths;
 mod power_button;
 mod readiness;
@@ -85,9 +90,11 @@ use crate::timing::Timing;
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::{Party, Recipient};
 use crate::wire::message::{Message, Role};
+use dropouts::Dropouts;
 use durable::Announced;
 use guest_copy::{Backoff, CopyReport, GuestCopy};
 use keys::Keys;
+use outage::Outage;
 use readiness::OwnVolumes;
 use recovery::Recovery;
 use services::ServiceState;
@@ -208,6 +215,8 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     pending_fences: BoardSet,
     /// The boards that the leader intends to fence. They get no new promises either.
     to_fence: BoardSet,
+    outage: Outage<B>,
+    dropouts: [Dropouts; B],
     /// Each guest's CPU demand in thousandths of a core, as reported by the driver.
     cpu_demand: [Option<u16>; G],
     lease: Lease,
@@ -275,6 +284,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             // A replayed journal may end in a torn record, after which nothing may be appended.
             self.rewrite = false;
             self.persist_snapshot(out);
+        }
+        if !self.outage.has_contact(self.now) {
+            self.poll_outage();
         }
         self.freeze_if_leaseless(out);
     }

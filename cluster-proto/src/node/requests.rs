@@ -4,7 +4,7 @@ use super::state::Forwarding;
 use super::{Node, Sink};
 use crate::ids::Span;
 use crate::limits::BOARDS_MAX;
-use crate::placement::{PlacementHints, choose_live_except};
+use crate::placement::PlacementHints;
 use crate::state::page::Cursor;
 use crate::state::types::{Command, Denied, Operation, Outcome, RequestId};
 use crate::wire::auth::Authenticator;
@@ -147,7 +147,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             && (!is_first_use || others.all(|it| self.peers[it.at()].version() >= version))
     }
 
-    /// An order to move a guest anywhere names a board that is on the guests' network, if only some are: the cluster
+    /// An order to move a guest anywhere names a steady board on the guests' network, if only some are: the cluster
     /// state does not know which.
     fn with_destination(&self, operation: Operation) -> Operation {
         let Operation::Migrate {
@@ -163,13 +163,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .cluster_state
             .guest(guest)
             .is_none_or(|it| it.moving.is_some());
-        if away.is_empty() || is_moving {
+        if (away | self.unsteady_boards()).is_empty() || is_moving {
             return operation;
         }
         let wants = &self.cpu_demand;
         Operation::Migrate {
             guest,
-            to: choose_live_except(&self.cluster_state, guest, PlacementHints { away, wants }),
+            to: self.live_destination(guest, PlacementHints { away, wants }),
             downtime,
         }
     }

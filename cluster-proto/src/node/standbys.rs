@@ -136,11 +136,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         );
         let is_drained = |board| self.cluster_state.board(board).is_some_and(|it| it.drained);
         let wants_one = protection.backup.is_none_or(|it| is_drained(it.board));
-        let runs = guest.is_settled() && !self.to_fence.has(guest.owner);
+        let runs = guest.is_settled()
+            && !self.to_fence.has(guest.owner)
+            && !self.cluster_state.awaits_board(id);
         if !wants_one || !runs || self.common_version() < MIN_VERSION {
             return None;
         }
-        let to = choose_standby(&self.cluster_state, id, away)?;
+        let choose = |away| choose_standby(&self.cluster_state, id, away);
+        let to = choose(away | self.unsteady_boards()).or_else(|| choose(away))?;
         if let Some(standby) = protection.backup {
             return Some(Command::Unback {
                 guest: id,

@@ -109,6 +109,8 @@ pub(super) struct Peer {
     pub volumes: VolumeReport,
     /// Its disk, by its newest heartbeat.
     pub disk: Option<DiskSummary>,
+    /// The boards that it has seen to keep dropping out, by its newest heartbeat.
+    pub unsteady: BoardSet,
 }
 
 impl Peer {
@@ -134,6 +136,7 @@ impl Peer {
         edition: 0,
         volumes: VolumeReport::READY,
         disk: None,
+        unsteady: BoardSet(0),
     };
 
     /// A peer that has not been heard yet.

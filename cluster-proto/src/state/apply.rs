@@ -111,6 +111,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                     entry.tenure = Tenure(index.0);
                     entry.capacity = capacity.clone();
                     self.record_event(EventKind::Joined, Reason::None, *board, None);
+                    self.end_wait_for_board(*board, has_booted);
                     if has_booted && self.shutdown_stage() == Some(ShutdownStage::Boards) {
                         self.resume_cluster(*board);
                     }
@@ -175,7 +176,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     /// True if `board` may begin a new tenure. It must have none, and must either have rebooted or have applied its
-    /// last fence, and so destroyed its guests. `after` is the last index that it has applied.
+    /// last fence, and so destroyed the guests that it lost. `after` is the last index that it has applied.
     #[must_use]
     pub fn may_join(&self, board: BoardId, incarnation: Incarnation, after: Index) -> bool {
         self.board(board).is_some_and(|entry| {
@@ -217,8 +218,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.record_event(EventKind::Owned, reason, board, Some(id));
     }
 
-    /// Marks a guest as leaving, so that its owner destroys its copy and reports that.
+    /// Marks a guest as leaving, so that its owner destroys its copy and reports that. A guest that waits for its
+    /// fenced board leaves at once.
     pub(super) fn retire(&mut self, id: GuestId, epoch: Epoch, reason: Reason) {
+        if self.awaits_board(id) && self.epoch(id) == epoch {
+            return self.take_from_fenced_board(id, reason);
+        }
         let Some(slot) = self.guests.get_mut(id.at()) else {
             return;
         };

@@ -45,6 +45,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Operation::Migrate { .. } | Operation::Restore { .. } if self.is_shutting_down() => {
                 Err(Denied::ShuttingDown)
             }
+            Operation::Migrate { guest, .. }
+            | Operation::Relocate { guest, .. }
+            | Operation::Replicate { guest, .. }
+            | Operation::Localize { guest }
+                if self.awaits_board(*guest) =>
+            {
+                Err(Denied::NotRunning)
+            }
             Operation::DeleteGuest { guest } => self.delete_guest(*guest),
             Operation::Want { guest, wanted } => {
                 self.set_wanted(*guest, *wanted, EventKind::want(*wanted))

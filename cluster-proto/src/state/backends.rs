@@ -43,7 +43,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         // Checks never leave the board, so they would pass with its cable pulled.
         let is_reachable = |guest| {
             self.guest(guest)
-                .is_some_and(|it| !self.unreachable.has(it.owner))
+                .is_some_and(|it| !self.unreachable.has(it.owner) && !self.awaits_board(guest))
         };
         staying.filter(|guest| {
             self.is_live(guest) && is_reachable(guest) && self.backend_nic(id, guest).is_some()

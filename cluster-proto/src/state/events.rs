@@ -136,6 +136,9 @@ choice! {
         ClusterHalting = 60,
         /// The cluster's shutdown is over: a board has booted again, or an operator has cancelled it.
         ClusterResumed = 61,
+        /// A guest resumes with its memory, because its fenced board has returned within its failover delay. This and
+        /// what follows is known since version 8.
+        Resumed = 62,
     }
 }
 

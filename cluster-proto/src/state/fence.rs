@@ -3,16 +3,17 @@
 //! Voters accept a fence only after their promises to the board have expired. So when it is applied, the board's
 //! [lease](crate::lease) is over, its guests can send no output, and they may safely start elsewhere.
 
+use super::ClusterState;
 use super::events::EventKind;
-use super::records::{Guest, Phase, Reason};
-use super::{ClusterState, GuestEntry};
+use super::records::{Phase, Reason};
 use crate::ids::{BoardId, GuestId, Tenure};
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Fences `board`, unless `tenure` is stale.
     ///
-    /// Each of its guests fails over to its standby if one is ready, and otherwise becomes unowned, for the leader to
-    /// place. The board also loses its service addresses, the standbys that it holds, and the migrations to it.
+    /// Each of its guests fails over to its standby if one is ready. Otherwise it
+    /// [waits](Self::awaits_board) if it has a failover delay, or becomes unowned, for the leader to place. The board
+    /// also loses its service addresses, the standbys that it holds, and the migrations to it.
     pub(super) fn fence(&mut self, board: BoardId, tenure: Tenure, reason: Reason) {
         let index = self.index;
         let Some(Some(entry)) = self.boards.get_mut(board.at()) else {
@@ -29,33 +30,34 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             // at is below G, a small capacity.
             let id = GuestId(at as u16);
             self.lose_standby(id, board);
-            let is_lost = |guest: &Guest| guest.owner == board && guest.tenure == tenure;
-            if self.guest(id).is_some_and(is_lost) && self.fail_over_to_standby(id, reason) {
-                continue;
-            }
-            let Some(GuestEntry {
-                guest: Some(guest), ..
-            }) = self.guests.get_mut(at)
-            else {
+            let Some(guest) = self.guest(id).filter(|it| it.phase != Phase::Unowned) else {
                 continue;
             };
-            if guest.phase != Phase::Unowned && guest.owner == board && guest.tenure == tenure {
-                let was_leaving = guest.phase == Phase::Leaving;
-                guest.phase = Phase::Unowned;
-                guest.reason = reason;
-                guest.moving = None;
-                if self.is_protected(id) && !was_leaving {
-                    self.record_event(EventKind::Unbacked, reason, board, Some(id));
-                }
-                self.record_event(EventKind::Left, reason, board, Some(id));
-            } else if guest
-                .moving
-                .as_ref()
-                .is_some_and(|migration| migration.to == board)
-            {
+            let destination = guest.moving.as_ref().map(|it| it.to);
+            if destination == Some(board) {
                 self.abort_migration(id, Reason::DestinationLost);
+            } else if guest.owner == board && !self.fail_over_to_standby(id, reason) {
+                if !self.may_await_board(id, reason) {
+                    self.take_from_fenced_board(id, reason);
+                } else if destination.is_some() {
+                    self.abort_migration(id, Reason::Busy);
+                }
             }
         }
+    }
+
+    /// Leaves a guest unowned without its owner's report. That is safe because the owner has been fenced.
+    pub(super) fn take_from_fenced_board(&mut self, id: GuestId, reason: Reason) {
+        let Some(guest) = self.guest_mut(id) else {
+            return;
+        };
+        let was_wanted = guest.phase != Phase::Leaving && reason != Reason::Operator;
+        let board = guest.owner;
+        (guest.phase, guest.reason, guest.moving) = (Phase::Unowned, reason, None);
+        if self.is_protected(id) && was_wanted {
+            self.record_event(EventKind::Unbacked, reason, board, Some(id));
+        }
+        self.record_event(EventKind::Left, reason, board, Some(id));
     }
 
     /// Turns this into the first state of a new era, after a majority has lost its state. Every board but `keeper`,
@@ -67,6 +69,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             let tenure = self.tenure(board);
             if board != keeper && tenure.0 != 0 {
                 self.fence(board, tenure, Reason::Reformed);
+            }
+        }
+        // The state may lack the entry that ended a wait, and the guest may have run elsewhere since.
+        for id in (0..).map(GuestId).take(self.guest_slots()) {
+            if self.awaits_board(id) {
+                self.take_from_fenced_board(id, Reason::Reformed);
             }
         }
         self.clear_in_sync_sets();

@@ -29,6 +29,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let still = guest.phase == Phase::Running
             && guest.owner != to
             && guest.moving.is_none()
+            && !self.awaits_board(id)
             && self.epoch(id) == epoch;
         let fits = matches!(verdict_live(self, id, to), Verdict::Fits { .. });
         let fits = fits && pinned_by_volume(self, id).is_none();
@@ -86,7 +87,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let Some(guest) = self.guest(id) else {
             return;
         };
-        if self.epoch(id) != epoch || guest.phase != Phase::Running {
+        if self.epoch(id) != epoch || guest.phase != Phase::Running || self.awaits_board(id) {
             return;
         }
         let goes = guest.wanted == Wanted::Running;

@@ -22,6 +22,7 @@ pub mod command;
 mod conversion;
 pub(crate) mod disks;
 pub mod events;
+mod failover_delay;
 pub mod fault;
 mod fence;
 mod groups;

@@ -276,7 +276,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             }
             let Some(guest) = self
                 .guest(id)
-                .filter(|it| it.is_settled() && !self.is_shutting_down())
+                .filter(|it| it.is_settled() && !self.is_shutting_down() && !self.awaits_board(id))
             else {
                 self.outfits[at].shelter.reset(None);
                 continue;

@@ -5,7 +5,7 @@
 
 use super::codec::{Reader, Wire, Writer, tagged};
 use super::message::ECHO;
-use crate::ids::{BoardSet, Index, StorageId};
+use crate::ids::{BoardId, BoardSet, Index, StorageId};
 use crate::state::disks::DiskSummary;
 use crate::state::readiness::ReportPart;
 
@@ -62,6 +62,20 @@ tagged! {
             messages: u32,
             /// Streams as well.
             streams: u32,
+        },
+        /// The sender waits for a board: after an outage, or for the `failover_delay` of the board's guests.
+        7 => Absent {
+            /// The board that is waited for.
+            board: BoardId,
+            /// What is left of its `rejoin_grace`, in milliseconds.
+            grace_ms: u32,
+            /// How long it has been absent while there was a quorum, in milliseconds.
+            absent_ms: u32,
+        },
+        /// The sender has seen boards drop out repeatedly.
+        8 => Unsteady {
+            /// Those that have not been steady since.
+            boards: BoardSet,
         },
     }
 }

@@ -214,6 +214,7 @@ pub fn event(what: EventKind) -> &'static str {
         EventKind::ButtonMissing => "has no power button on",
         EventKind::ClusterStopping => "is shutting down",
         EventKind::ClusterHalting => "has shut its guests down, and halts its boards",
+        EventKind::Resumed => "has waited for its board, and resumes with its memory on",
         EventKind::ClusterResumed => "is no longer shutting down",
     }
 }

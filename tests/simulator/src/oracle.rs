@@ -500,6 +500,10 @@ fn note(command: &Command, stats: &mut Stats) {
             reason: Reason::Drained,
             ..
         } => stats.see("guest_drained"),
+        Command::Retire {
+            reason: Reason::Silent,
+            ..
+        } => stats.see("failover_delay_over"),
         Command::Send { .. } => stats.see("drained_live"),
         Command::Hand { .. } => stats.see("hand_over"),
         Command::Operate {
@@ -580,5 +584,6 @@ pub fn name(what: EventKind) -> &'static str {
         EventKind::Backed => "backed",
         EventKind::Unbacked => "unbacked",
         EventKind::Continued => "continued",
+        EventKind::Resumed => "resumed",
     }
 }
