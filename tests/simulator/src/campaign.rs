@@ -10,8 +10,8 @@ use cluster_proto::wire::note::Note;
 use crate::dice::Dice;
 use crate::machine::{BOARDS, Machine, Running};
 use crate::plan::{
-    Act, Plan, cast, leader, multicast, pace, packages, perform, plan, protections, removals,
-    restores,
+    Act, Plan, cast, failover_delays, leader, multicast, pace, packages, perform, plan,
+    protections, removals, restores,
 };
 use crate::protection::unprotected;
 use crate::stats::Stats;
@@ -244,7 +244,7 @@ pub fn run_seed(seed: u64) -> (Stats, Option<Failure>) {
     run_and_shrink(seed, cast, plan)
 }
 
-/// A seed's [`design`] with other timeouts, new packages and protected guests.
+/// A seed's [`design`] with other timeouts, new packages, protected guests and failover delays.
 pub(crate) fn full_design(seed: u64) -> (ClusterSpec, Plan) {
     let (mut cast, mut plan) = design(seed);
     cast.pace = pace(&mut Dice::new(seed ^ 0x9ace));
@@ -252,6 +252,9 @@ pub(crate) fn full_design(seed: u64) -> (ClusterSpec, Plan) {
     // The seeds that tests keep for what they once met are among the others.
     if matches!(seed % 5, 1 | 2) {
         protections(&mut Dice::new(seed ^ 0xbac4), &cast, &mut plan);
+    }
+    if seed % 2 == 1 && seed % 5 != 4 {
+        failover_delays(&mut Dice::new(seed ^ 0xde1a), &cast, &mut plan);
     }
     (cast, plan)
 }

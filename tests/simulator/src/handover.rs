@@ -53,7 +53,7 @@ impl HandOvers {
         self.asked.insert((board, life, guest.at()), epoch);
     }
 
-    /// A board goes on with a copy that arrived.
+    /// A board resumes a copy that arrived or was frozen. It must be in the state that the guest has last shown.
     pub fn taken_over(&self, board: usize, guest: GuestId, count: u64) -> Result<(), Violation> {
         let shown = self.counts[guest.at()];
         let had_no_effects = count.trailing_zeros() >= EFFECTS;

@@ -14,6 +14,7 @@
 //! 5. [`campaign`]: a whole run. [`services`] adds service addresses and groups to it.
 //!
 //! [`steps`] lets a test inject a fault at every step of one scenario, and [`figures`] measures failover time and cost.
+//! [`outages`] checks that an outage of the whole network is only a pause.
 //!
 //! Three parts have a world of their own:
 //!
@@ -31,6 +32,7 @@ pub mod load;
 pub mod machine;
 pub mod model;
 pub mod oracle;
+pub mod outages;
 pub mod plan;
 pub mod protection;
 pub mod services;

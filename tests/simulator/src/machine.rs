@@ -11,7 +11,7 @@ use cluster_proto::wire::auth::{Authenticator, IncarnationKey, TAG};
 use cluster_proto::wire::frame::Recipient;
 
 /// Boards of a simulated cluster at most.
-pub const BOARDS: usize = 8;
+pub const BOARDS: usize = 16;
 /// Guests.
 pub const GUESTS: usize = 6;
 /// Volumes.

@@ -1,7 +1,7 @@
 //! What goes wrong in a run, decided before it begins, so that a failing run can be shrunk by leaving things out.
 
 use cluster_proto::ids::{BoardId, GuestId, MigrationId};
-use cluster_proto::state::types::{Operation, Protection, Wanted};
+use cluster_proto::state::types::{GuestPolicy, Operation, Protection, Wanted};
 use cluster_proto::timing::{LEASE_MS_MAX, Timing};
 
 use crate::dice::Dice;
@@ -281,6 +281,39 @@ pub fn protections(dice: &mut Dice, cast: &ClusterSpec, plan: &mut Plan) {
             let by = dice.pick(cast.boards.into());
             plan.push((at, Act::Order(by, Operation::Protect { guest, wanted })));
         }
+    }
+    plan.sort_by_key(|(at, _)| *at);
+}
+
+/// The operation that gives a guest a failover delay.
+#[must_use]
+pub fn set_failover_delay(guest: GuestId, failover_delay_ms: u32) -> Operation {
+    let policy = GuestPolicy {
+        failover_delay_ms,
+        ..GuestPolicy::NONE
+    };
+    Operation::SetPolicy { guest, policy }
+}
+
+/// Gives guests failover delays, and the cluster a rejoin grace, that are short enough to run out amid other faults.
+/// Cables are pulled for about as long.
+pub fn failover_delays(dice: &mut Dice, cast: &ClusterSpec, plan: &mut Plan) {
+    let end = plan.last().map_or(0, |(at, _)| *at).max(1_500_000);
+    let boards = usize::from(cast.boards);
+    let grace_ms = [0, 1_000][dice.pick(2)];
+    plan.push((
+        1_200_000,
+        Act::Order(0, Operation::SetRejoinGrace { grace_ms }),
+    ));
+    for guest in (0..cast.guests.into()).map(GuestId) {
+        let delay_ms = [0, 500, 1_000, 10_000][dice.pick(4)];
+        plan.push((
+            1_200_000,
+            Act::Order(dice.pick(boards), set_failover_delay(guest, delay_ms)),
+        ));
+        let pulled = dice.between(1_500_000, end);
+        plan.push((pulled, Act::Isolate(dice.pick(boards))));
+        plan.push((pulled + dice.between(250_000, 1_500_000), Act::Repair));
     }
     plan.sort_by_key(|(at, _)| *at);
 }

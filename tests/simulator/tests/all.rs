@@ -22,6 +22,7 @@ mod moves;
 mod multicast;
 mod mutations;
 mod old_journals;
+mod outages;
 mod pace;
 mod placement;
 mod power;

@@ -35,6 +35,18 @@ fn a_majority_that_forgot_is_safe() {
     }
 }
 
+#[test]
+fn a_guest_that_waits_for_its_board_is_safe() {
+    for (witness, fenced) in [(false, 0), (false, 1), (true, 1)] {
+        let scope = Scope::delayed(witness, fenced, crate::sample::campaign(3, 5));
+        let checker = scope.checker().spawn_dfs().join();
+        println!("{} states", checker.unique_state_count());
+        checker.assert_no_discovery("safe");
+        checker.assert_any_discovery("a guest has resumed after a fence");
+        checker.assert_any_discovery("a guest has left a silent board");
+    }
+}
+
 mod mutations {
     use super::*;
     use cluster_proto::node::Mutation;
@@ -97,6 +109,16 @@ mod mutations {
     #[test]
     fn an_ignored_epoch_is_seen() {
         demand(Mutation::EpochIgnored, scope(false, 300, 7, APART));
+    }
+
+    #[test]
+    fn a_stale_copy_that_resumes_is_seen() {
+        let scope = Scope {
+            step_ms: 400,
+            faults: APART.to_vec(),
+            ..Scope::delayed(false, 1, 6)
+        };
+        demand(Mutation::StaleCopyResumed, scope);
     }
 
     #[test]

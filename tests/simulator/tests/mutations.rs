@@ -41,6 +41,11 @@ fn an_answer_before_the_disk_has_it_is_seen() {
 }
 
 #[test]
+fn a_stale_copy_that_resumes_is_seen() {
+    demand(Mutation::StaleCopyResumed);
+}
+
+#[test]
 fn an_empty_promise_is_seen() {
     demand(Mutation::EmptyPromise);
 }

@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use cluster_proto::ids::{BoardId, Epoch, Era, GuestId};
-use cluster_proto::state::types::Phase;
+use cluster_proto::state::types::{EventKind, Phase, Reason};
 use cluster_proto::wire::message::Role;
 
 use super::{GUESTS, Situation, VOTERS};
@@ -57,6 +57,13 @@ impl Situation {
         }
     }
 
+    /// True if some board has applied an entry that recorded this event.
+    pub(super) fn has_event(&self, what: EventKind, reason: Reason) -> bool {
+        let states = self.stations.iter().map(|it| it.node.cluster_state());
+        let mut events = states.flat_map(|it| it.events.iter());
+        events.any(|it| (it.what, it.reason) == (what, reason))
+    }
+
     /// Whether nobody has led in this history: its founder does so at once.
     fn is_new(&self, era: Era) -> bool {
         let mut led = self.leaders.range((era, 0)..=(era, u64::MAX));
@@ -82,6 +89,9 @@ impl Situation {
         let Some(epoch) = self.effective(board, guest) else {
             return;
         };
+        if self.started_on[guest] != board {
+            self.violation = Some("newest memory");
+        }
         let others = (0..VOTERS).filter(|&other| other != board);
         if others
             .clone()

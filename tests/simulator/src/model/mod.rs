@@ -74,6 +74,8 @@ pub struct Situation {
     agreed: Arc<BTreeMap<(Era, u64), u64>>,
     /// Who led, by history and term.
     leaders: Arc<BTreeMap<(Era, u64), u8>>,
+    /// The board on which each guest was last started. Any copy elsewhere has stale memory.
+    started_on: [usize; GUESTS],
     request: u64,
     violation: Option<&'static str>,
 }
@@ -124,6 +126,7 @@ impl Situation {
             sent: Vec::new(),
             agreed: Arc::default(),
             leaders: Arc::default(),
+            started_on: [0; GUESTS],
             request: 0,
             violation: None,
         };

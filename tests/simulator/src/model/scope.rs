@@ -1,5 +1,6 @@
 //! What a model check explores.
 
+use cluster_proto::state::types::{EventKind, Reason};
 use stateright::{Model, Property};
 
 use super::{Situation, VOTERS};
@@ -31,6 +32,10 @@ pub enum Fault {
     Order(u8, u8),
     /// A move of the first guest is ordered at a board.
     Migrate(u8),
+    /// The first board is told to give a guest a failover delay of so many milliseconds.
+    Delay(u16, u32),
+    /// A restart of the first guest is ordered at a board, while another is cut off.
+    Restart(u8, u8),
     /// A reform is ordered at a board, while another is cut off. Boards without power or a disk are said to be lost,
     /// which is true.
     Reform(u8, u8),
@@ -94,6 +99,21 @@ impl Scope {
         }
     }
 
+    /// The board `fenced` is cut off and has been fenced. Its guest waits for it, and the delay runs out in the third
+    /// step. Meanwhile any board can be cut off, stall or reboot, and the guest can be restarted.
+    #[must_use]
+    pub fn delayed(witness: bool, fenced: u8, depth: u8) -> Self {
+        let mut scope = Self::whole(witness, depth);
+        scope.step_ms = 150;
+        scope.before = vec![Fault::Delay(0, 650), Fault::Delay(1, 650)];
+        scope.before.extend([Fault::Isolate(fenced); 3]);
+        scope
+            .faults
+            .retain(|it| !matches!(it, Fault::Reform(..) | Fault::Again(_)));
+        scope.faults.push(Fault::Restart(2, fenced));
+        scope
+    }
+
     /// Two of the three voters have lost their memory and come back; a witness keeps its own. The cluster is about to
     /// take up its state again, which takes half a second more, and until then boards crash again, links are cut, and
     /// frames are late.
@@ -145,11 +165,14 @@ impl Model for Scope {
             | Fault::Stop(board)
             | Fault::Hold(board)
             | Fault::Again(board) => on(*board),
-            Fault::Order(board, _) | Fault::Reform(board, _) | Fault::Migrate(board) => on(*board),
+            Fault::Order(board, _)
+            | Fault::Restart(board, _)
+            | Fault::Reform(board, _)
+            | Fault::Migrate(board) => on(*board),
             Fault::Cut(from, to) => on(*from) && on(*to),
             Fault::Only(board) => on(*board),
             Fault::Deliver => !state.mail.is_empty(),
-            Fault::None => true,
+            Fault::None | Fault::Delay(..) => true,
         }));
     }
 
@@ -172,6 +195,13 @@ impl Model for Scope {
                     .stations
                     .iter()
                     .any(|station| station.copies.iter().any(Option::is_some))
+            }),
+            Property::sometimes(
+                "a guest has resumed after a fence",
+                |_, state: &Situation| state.has_event(EventKind::Resumed, Reason::None),
+            ),
+            Property::sometimes("a guest has left a silent board", |_, state: &Situation| {
+                state.has_event(EventKind::Left, Reason::Silent)
             }),
             Property::sometimes("a guest has moved", |_, state: &Situation| {
                 state

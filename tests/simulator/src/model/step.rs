@@ -9,6 +9,7 @@ use cluster_proto::state::types::{Operation, Reason, RequestId};
 use cluster_proto::wire::frame::{Party, Recipient};
 
 use crate::known::Known;
+use crate::plan::set_failover_delay;
 
 use super::{EVENTS, Fault, MEMORY, Mail, ModelNode, Scope, Situation, VOTERS};
 
@@ -65,23 +66,22 @@ impl Situation {
                     });
                 self.mail.extend(again);
             }
-            Fault::Order(board, _) | Fault::Migrate(board) => {
-                self.request += 1;
-                let id = RequestId {
-                    operator: 1,
-                    request: self.request,
+            Fault::Order(board, _) => {
+                self.submit(board, &Operation::DisarmAll { on: false }, &weather)
+            }
+            Fault::Migrate(board) => {
+                let migrate = Operation::Migrate {
+                    guest: GuestId(0),
+                    to: None,
+                    downtime: None,
                 };
-                let order = match fault {
-                    Fault::Migrate(_) => Operation::Migrate {
-                        guest: GuestId(0),
-                        to: None,
-                        downtime: None,
-                    },
-                    _ => Operation::DisarmAll { on: false },
-                };
-                self.call(usize::from(board), &weather, &mut |node, now, out| {
-                    node.command(now, id.clone(), order.clone(), out)
-                });
+                self.submit(board, &migrate, &weather);
+            }
+            Fault::Delay(guest, ms) => {
+                self.submit(0, &set_failover_delay(GuestId(guest), ms), &weather)
+            }
+            Fault::Restart(board, _) => {
+                self.submit(board, &Operation::Restart { guest: GuestId(0) }, &weather)
             }
             Fault::Reform(board, _) => {
                 self.request += 1;
@@ -116,6 +116,17 @@ impl Situation {
             }
         }
         self.violation = Some("the nodes never rest");
+    }
+
+    fn submit(&mut self, board: u8, operation: &Operation, weather: &StepFaults<'_>) {
+        self.request += 1;
+        let id = RequestId {
+            operator: 1,
+            request: self.request,
+        };
+        self.call(usize::from(board), weather, &mut |node, now, out| {
+            node.command(now, id.clone(), operation.clone(), out)
+        });
     }
 
     fn stopped(weather: &StepFaults<'_>, board: usize) -> bool {
@@ -213,6 +224,7 @@ impl Situation {
             }
             Effect::Start { guest, epoch, .. } => {
                 copies[guest.at()] = Some((epoch, false));
+                self.started_on[guest.at()] = board;
                 events.push(Local::Started { guest, epoch });
             }
             Effect::Freeze { guest, .. } => {
@@ -274,6 +286,7 @@ impl Situation {
                 | Fault::CrashWithout(_, cut)
                 | Fault::BootWithout(_, cut)
                 | Fault::Order(_, cut)
+                | Fault::Restart(_, cut)
                 | Fault::Reform(_, cut) => cut == from || cut == board,
                 Fault::Reboot(..) => (from, board) == (1, 0),
                 _ => false,

@@ -26,11 +26,15 @@ fn key(number: u8) -> FrameKey {
 pub(super) const REFORMER: u64 = 2;
 
 impl World {
-    fn first_cluster_state(cast: &ClusterSpec, state: &mut ClusterState<BOARDS, GUESTS, VOLUMES>) {
+    fn first_cluster_state(
+        cast: &ClusterSpec,
+        non_voters: BoardSet,
+        state: &mut ClusterState<BOARDS, GUESTS, VOLUMES>,
+    ) {
         let mut membership = Membership::NONE;
         for at in 0..cast.boards {
             let witness = cast.witness && at + 1 == cast.boards;
-            let votes = !(cast.seatless && at + 1 == cast.boards);
+            let votes = !(cast.seatless && at + 1 == cast.boards || non_voters.has(BoardId(at)));
             state.boards[usize::from(at)] = Some(Board::new(
                 format!("board{at}").as_str().try_into().unwrap_or_default(),
                 votes,
@@ -109,7 +113,7 @@ impl World {
         };
         let memory = machine.node.storage_id();
         let first = |state: &mut ClusterState<BOARDS, GUESTS, VOLUMES>| {
-            Self::first_cluster_state(&cast, state);
+            Self::first_cluster_state(&cast, self.non_voters, state);
             state.fault = self.cluster_state_fault;
         };
         machine.node.boot(&setup, local, first);

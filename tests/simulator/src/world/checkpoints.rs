@@ -90,7 +90,10 @@ impl World {
             staged: [None; 2],
             memory: [None; 2],
         };
-        let timeout = self.dice.between(TRIES_MIN, TRIES_MAX);
+        let timeout = match self.pauses_standby_timers {
+            true => TRIES_MAX,
+            false => self.dice.between(TRIES_MIN, TRIES_MAX),
+        };
         let stream = Stream {
             from: board,
             life: machine.life,
@@ -240,6 +243,7 @@ impl World {
             Step::Deliver(half) => self.carries(from, to) && self.stage(&stream, half),
             Step::Acknowledge => self.carries(to, from),
         };
+        let is_paused = self.pauses_standby_timers && self.machines[from].node.is_in_outage();
         let lives = self.lives(from, stream.life);
         let copy = self.machines[from].copies[guest.at()].as_mut();
         let Some(copy) = copy.filter(|it| lives && it.epoch == epoch) else {
@@ -254,7 +258,7 @@ impl World {
         };
         match stream.step {
             step if !is_done && stream.tries < stream.timeout => {
-                self.plan_step(stream, step, stream.tries + 1)
+                self.plan_step(stream, step, stream.tries + u64::from(!is_paused))
             }
             _ if !is_done => self.give_standby_up(from, guest, Reason::DestinationLost),
             Step::Stop => {

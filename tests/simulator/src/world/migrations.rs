@@ -133,6 +133,9 @@ impl World {
         if let Some(copy) = &mut self.machines[board].copies[guest.at()]
             && copy.epoch == from
         {
+            if copy.moved.is_none() && !copy.stopped {
+                self.stats.see("guest_waited_for_board");
+            }
             (copy.epoch, copy.frozen) = (to, true);
             (copy.moved, copy.stopped) = (None, false);
             return;

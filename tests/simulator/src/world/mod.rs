@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use cluster_proto::ids::{Epoch, GuestId, Micros, MigrationId};
+use cluster_proto::ids::{BoardSet, Epoch, GuestId, Micros, MigrationId};
 use cluster_proto::node::Local;
 use cluster_proto::replication::fault::Fault;
 use cluster_proto::state::types::{Class, Outcome, Reason};
@@ -135,6 +135,11 @@ pub struct World {
     pub packed: Vec<Packed>,
     /// The longest pace of any package that there was.
     pub longest_pace: Timing,
+    /// Further boards that their packages give no vote.
+    pub non_voters: BoardSet,
+    /// Whether owners wait for their standbys as real boards do, and not during outages. Otherwise they give up at any
+    /// moment.
+    pub pauses_standby_timers: bool,
     /// A board without random numbers.
     pub nameless: Option<usize>,
     /// Frames from the first to the second do not arrive.
@@ -202,6 +207,8 @@ impl World {
             .collect();
         let operator = operator::Operator::new(cast.boards, dice.roll());
         Self {
+            non_voters: BoardSet(0),
+            pauses_standby_timers: false,
             nameless: None,
             packed: vec![Packed::first(&cast); cast.boards.into()],
             longest_pace: cast.pace,
@@ -448,6 +455,8 @@ impl World {
                     && copy.epoch == epoch
                 {
                     copy.frozen = false;
+                    let verdict = self.oracle.moves.taken_over(board, guest, copy.count);
+                    self.judge(verdict)?;
                 }
             }
             Work::Destroy(guest, epoch) => {
@@ -501,6 +510,7 @@ impl World {
                 None => self.take_over(board, guest, (epoch, id))?,
             },
             None => {
+                self.stats.see("guest_booted");
                 self.data_planes.started_at[guest.at()] = self.now;
                 self.oracle.moves.begin()
             }

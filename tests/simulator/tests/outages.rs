@@ -1,0 +1,270 @@
+//! A network outage is a pause, a guest can wait for its board, and a board that keeps dropping out is avoided.
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::limits::{STEADY, UNSTEADY_DROPOUTS};
+use cluster_proto::state::types::{Operation, Protection};
+use simulator::campaign::{HEAL, until_healthy};
+use simulator::figures::percentile;
+use simulator::oracle::Violation;
+use simulator::outages::{
+    OUTAGES_PER_SEED, all_guests_run, cluster, configure, run_seed, set_ports_down,
+};
+use simulator::plan::{leader, set_failover_delay};
+use simulator::world::World;
+
+use crate::sample::{campaign, seed};
+
+type Verdict = Result<(), Violation>;
+
+const ALL: &[usize] = &[0, 1, 2];
+/// The guest that may share a board with any other.
+const GUEST: GuestId = GuestId(2);
+
+/// Runs a scenario on three boards, with seeds that elect different leaders.
+fn on_three_boards(disks: u64, scenario: impl Fn(&mut World) -> Verdict) -> Verdict {
+    (0..8).try_for_each(|seed| scenario(&mut cluster(seed, 3, false, disks)?))
+}
+
+fn pass(world: &mut World, down: &[usize], ms: u64) -> Verdict {
+    set_ports_down(world, down);
+    world.run_to(world.now + ms * 1_000)
+}
+
+fn count(world: &World, what: &str) -> u64 {
+    world.stats.seen.get(what).copied().unwrap_or(0)
+}
+
+fn reboots(world: &World) -> u64 {
+    count(world, "guest_booted") - u64::from(world.cast.guests)
+}
+
+/// Where the guest was last started.
+fn home(world: &World) -> usize {
+    world.started[GUEST.at()].1
+}
+
+fn is_in(world: &World, board: usize) -> bool {
+    let node = &world.machines[leader(world).expect("a leader")].node;
+    node.cluster_state().tenure(BoardId(board as u8)).0 != 0
+}
+
+#[test]
+fn no_outage_reboots_a_guest() {
+    let first = seed();
+    let mut resume_ms = Vec::new();
+    for seed in first..first + campaign(200, 10_000) / OUTAGES_PER_SEED {
+        resume_ms.extend(run_seed(seed).unwrap_or_else(|it| panic!("seed {seed}: {it:?}")));
+    }
+    resume_ms.sort_by(f64::total_cmp);
+    let [median, worst] = [50, 100].map(|percent| percentile(&resume_ms, percent));
+    println!(
+        "{} outages; all guests ran after {median} ms (median), {worst} ms at worst",
+        resume_ms.len()
+    );
+    assert!(median <= 600.0);
+}
+
+#[test]
+fn a_board_that_stays_silent_is_fenced_after_the_grace() -> Verdict {
+    for grace_ms in [None, Some(3_000)] {
+        on_three_boards(0, |world| {
+            if let Some(grace_ms) = grace_ms {
+                configure(world, Operation::SetRejoinGrace { grace_ms })?;
+            }
+            let silent = home(world);
+            pass(world, ALL, 20_000)?;
+            pass(
+                world,
+                &[silent],
+                u64::from(grace_ms.unwrap_or(15_000)) - 100,
+            )?;
+            assert!(is_in(world, silent));
+            pass(world, &[silent], 500)?;
+            assert!(!is_in(world, silent) && all_guests_run(world));
+            Ok(())
+        })?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_board_that_is_heard_at_the_last_moment_has_time_for_its_lease() -> Verdict {
+    on_three_boards(0, |world| {
+        pass(world, ALL, 1_000)?;
+        pass(world, &[2], 14_950)?;
+        pass(world, &[], 2_000)?;
+        assert_eq!(count(world, "fenced"), 0);
+        Ok(())
+    })
+}
+
+#[test]
+fn repeated_outages_do_not_put_a_failover_off_for_ever() -> Verdict {
+    on_three_boards(0, |world| {
+        for _ in 0..4 {
+            pass(world, ALL, 1_000)?;
+            pass(world, &[2], 5_000)?;
+        }
+        assert!(!is_in(world, 2));
+        Ok(())
+    })
+}
+
+#[test]
+fn a_board_that_returns_deaf_is_fenced() -> Verdict {
+    on_three_boards(0, |world| {
+        pass(world, ALL, 2_000)?;
+        set_ports_down(world, &[]);
+        (world.cut[0][2], world.cut[1][2]) = (true, true);
+        world.run_to(world.now + 16_000_000)?;
+        assert!(!is_in(world, 2));
+        Ok(())
+    })
+}
+
+#[test]
+fn a_board_that_has_returned_gets_no_further_grace() -> Verdict {
+    on_three_boards(0, |world| {
+        pass(world, ALL, 2_000)?;
+        pass(world, &[], 3_000)?;
+        world.crash(2);
+        pass(world, &[], 600)?;
+        assert!(!is_in(world, 2));
+        Ok(())
+    })
+}
+
+#[test]
+fn a_power_cut_of_the_boards_gives_no_grace() -> Verdict {
+    for (seed, witness) in (0..8).zip([false, true].into_iter().cycle()) {
+        let world = &mut cluster(seed, 3, witness, 0b111)?;
+        let boards = 3 - usize::from(witness);
+        (0..boards).for_each(|board| world.crash(board));
+        pass(world, &[], 3_000)?;
+        (1..boards).for_each(|board| world.boot(board));
+        // Restarted voters listen for five seconds first.
+        pass(world, &[], 10_000)?;
+        assert!(!is_in(world, 0), "seed {seed}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_witness_that_restarts_with_the_switch_learns_of_the_grace() -> Verdict {
+    for seed in 0..12 {
+        let world = &mut cluster(seed, 3, true, 0)?;
+        world.crash(2);
+        pass(world, ALL, 3_000)?;
+        world.boot(2);
+        pass(world, &[1], 12_000)?;
+        pass(world, &[], 2_000)?;
+        assert_eq!(count(world, "fenced"), 0, "seed {seed}");
+    }
+    Ok(())
+}
+
+/// Gives the guest a delay of ten seconds, and returns its board.
+fn delay(world: &mut World) -> Result<usize, Violation> {
+    configure(world, set_failover_delay(GUEST, 10_000))?;
+    Ok(home(world))
+}
+
+#[test]
+fn a_guest_resumes_in_a_new_epoch_when_its_cable_is_replugged() -> Verdict {
+    on_three_boards(0, |world| {
+        let board = delay(world)?;
+        let epoch = world.started[GUEST.at()].2;
+        pass(world, &[board], 9_000)?;
+        assert!(!is_in(world, board));
+        pass(world, &[], 600)?;
+        assert!(all_guests_run(world));
+        let copy = world.machines[board].copies[GUEST.at()].expect("its copy");
+        assert_eq!((reboots(world), copy.epoch.0), (0, epoch.0 + 1));
+        Ok(())
+    })
+}
+
+#[test]
+fn the_delay_counts_only_time_with_quorum() -> Verdict {
+    on_three_boards(0, |world| {
+        configure(world, Operation::SetRejoinGrace { grace_ms: 0 })?;
+        let board = delay(world)?;
+        pass(world, &[board], 4_000)?;
+        pass(world, ALL, 30_000)?;
+        pass(world, &[board], 5_500)?;
+        assert_eq!(home(world), board);
+        pass(world, &[board], 1_000)?;
+        assert_ne!(home(world), board);
+        pass(world, &[], 1_000)?;
+        assert_eq!(world.machines[board].copies[GUEST.at()], None);
+        Ok(())
+    })
+}
+
+#[test]
+fn a_board_that_has_rebooted_ends_the_delay() -> Verdict {
+    on_three_boards(0, |world| {
+        let board = delay(world)?;
+        world.crash(board);
+        pass(world, &[], 1_000)?;
+        world.boot(board);
+        pass(world, &[], 2_000)?;
+        assert!(all_guests_run(world));
+        assert_eq!(reboots(world), 1);
+        Ok(())
+    })
+}
+
+#[test]
+fn a_guest_with_a_ready_standby_does_not_wait() -> Verdict {
+    on_three_boards(0, |world| {
+        let board = delay(world)?;
+        let (guest, wanted) = (GUEST, Protection::Memory);
+        configure(world, Operation::Protect { guest, wanted })?;
+        pass(world, &[board], 600)?;
+        assert!(all_guests_run(world));
+        assert_eq!(reboots(world), 0);
+        Ok(())
+    })
+}
+
+/// Makes the guest's board drop out until it counts as unsteady, and returns it. It is then the only empty board.
+fn make_unsteady(world: &mut World) -> Result<usize, Violation> {
+    let board = home(world);
+    for _ in 0..UNSTEADY_DROPOUTS {
+        world.crash(board);
+        pass(world, &[], 2_000)?;
+        world.boot(board);
+        until_healthy(world, HEAL)?;
+    }
+    Ok(board)
+}
+
+#[test]
+fn an_unsteady_board_gets_no_guest_or_standby_until_it_has_been_steady() -> Verdict {
+    let world = &mut cluster(1, 3, false, 0)?;
+    let unsteady = make_unsteady(world)?;
+    let (guest, wanted) = (GUEST, Protection::Memory);
+    configure(world, Operation::Restart { guest })?;
+    assert_ne!(home(world), unsteady);
+    configure(world, Operation::Protect { guest, wanted })?;
+    let state = world.machines[0].node.cluster_state();
+    let standby = state.protection_state(guest).backup.expect("a standby");
+    assert_ne!(standby.board.at(), unsteady);
+    world.run_to(world.now + STEADY.0)?;
+    configure(world, Operation::Restart { guest })?;
+    assert_eq!(home(world), unsteady);
+    Ok(())
+}
+
+#[test]
+fn an_unsteady_board_takes_what_fits_nowhere_else() -> Verdict {
+    on_three_boards(0, |world| {
+        let unsteady = make_unsteady(world)?;
+        // The first two guests must stay apart.
+        world.crash(world.started[0].1);
+        pass(world, &[], 1_000)?;
+        assert_eq!(world.started[0].1, unsteady);
+        Ok(())
+    })
+}
