@@ -4,6 +4,7 @@
 //! checks board numbers, `view` combines the boards' answers into a [`ClusterView`], `follower` keeps one up to date,
 //! `names` looks things up in one, and `time_of_day` sets and reads the boards' clocks.
 
+mod absence;
 mod channel;
 mod follower;
 mod names;

@@ -5,7 +5,7 @@ use cluster_proto::placement::{free_mib, missing_spare};
 use cluster_proto::state::types::{Board, Guest, Phase};
 
 use super::links::Links;
-use super::troubles::{notes, troubles};
+use super::troubles::{notes, troubles, unsteady_notes};
 use super::types::{BoardStatus, ClusterStatus, GuestStatus, Quorum};
 use crate::groups::{GroupStatus, Sources};
 use crate::guests::addresses::LearnedAddressTable;
@@ -74,7 +74,7 @@ impl ClusterStatus {
             status.add_trouble(id, text);
         }
         status.notes = notes(&status);
-
+        status.notes.extend(unsteady_notes(view));
         status
     }
 }

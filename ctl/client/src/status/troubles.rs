@@ -1,6 +1,7 @@
 //! Finds what is wrong with a cluster, its boards and its guests, and says what to do about it.
 
 use cluster_proto::ids::BoardId;
+use cluster_proto::limits::STEADY;
 
 use super::leaderless::no_leader;
 use super::types::{BoardStatus, ClusterStatus, Quorum};
@@ -49,8 +50,8 @@ pub(super) fn troubles(status: &ClusterStatus, view: &ClusterView) -> Vec<Troubl
             "{present} of {voters} voters are there: the loss of one more stops the cluster from deciding"
         )));
     }
-    for board in &status.boards {
-        troubles.extend(board_troubles(board, status));
+    for ((id, _), board) in view.state.boards().zip(&status.boards) {
+        troubles.extend(board_troubles(board, status, view.grace_left_s(id)));
     }
     troubles.extend(
         status
@@ -107,6 +108,18 @@ pub fn notes(status: &ClusterStatus) -> Vec<String> {
         .collect()
 }
 
+/// A note for each board that keeps dropping out.
+pub(super) fn unsteady_notes(view: &ClusterView) -> impl Iterator<Item = String> {
+    view.unsteady_boards().iter().map(|board| {
+        format!(
+            "{} keeps dropping out, so it gets no guests or copies until it has been steady for {}, unless nothing \
+             else fits. Check its cable and its power supply",
+            view.board_name(board),
+            rough_duration(STEADY.0 / 1_000)
+        )
+    })
+}
+
 /// A note if the time with which the cluster dates its events is missing or wrong.
 pub(crate) fn clock_note(status: &ClusterStatus, view: &ClusterView) -> Option<String> {
     let older = view.reports.iter().position(|report| {
@@ -161,11 +174,19 @@ pub(super) fn rough_duration(ms: u64) -> String {
     }
 }
 
-fn board_troubles(board: &BoardStatus, status: &ClusterStatus) -> Vec<Trouble> {
+fn board_troubles(
+    board: &BoardStatus,
+    status: &ClusterStatus,
+    grace_left_s: Option<u32>,
+) -> Vec<Trouble> {
     let name = &board.name;
     let mut troubles = Vec::new();
     let gone = board.life.is_none() && !board.answers;
-    if gone {
+    if let Some(seconds) = grace_left_s.filter(|_| gone) {
+        troubles.push(TroubleId::BoardSilent.with(format!(
+            "{name} is still silent after a network outage, and has {seconds} s left to return (`rejoin_grace`)"
+        )));
+    } else if gone {
         let role = if board.witness { "witness" } else { "board" };
         troubles.push(TroubleId::BoardSilent.with(format!(
             "nobody hears {role} {name}: it is off or cut off, or was packed with another key"

@@ -173,6 +173,7 @@ impl Survey<'_> {
         boards.sort_by_key(|it| {
             (
                 *it != volume.home,
+                self.view.unsteady_boards().has(*it),
                 Reverse(self.free_mib(*it)),
                 !volume.boards.has(*it),
             )

@@ -1,0 +1,156 @@
+//! What the boards report about absent boards that they wait for, and about boards that keep dropping out.
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::wire::note::Note;
+
+use super::ClusterView;
+
+/// The timers of an absent board, in milliseconds.
+#[derive(Default)]
+struct Absence {
+    grace_ms: u32,
+    absent_ms: u32,
+}
+
+impl ClusterView {
+    fn absence(&self, absent: BoardId) -> Absence {
+        let mut notes = self
+            .report(self.source)
+            .into_iter()
+            .flat_map(|it| &it.notes);
+        let found = notes.find_map(|note| match *note {
+            Note::Absent {
+                board,
+                grace_ms,
+                absent_ms,
+            } if board == absent => Some(Absence {
+                grace_ms,
+                absent_ms,
+            }),
+            _ => None,
+        });
+        found.unwrap_or_default()
+    }
+
+    /// The seconds that `board` has left of its `rejoin_grace`, if that is running.
+    pub(crate) fn grace_left_s(&self, board: BoardId) -> Option<u32> {
+        let left = self.absence(board).grace_ms.div_ceil(1_000);
+        (self.leader.is_some() && left > 0).then_some(left)
+    }
+
+    /// Describes a guest that is paused on an absent board, and has not failed over yet because the cluster waits.
+    pub(crate) fn failover_wait(&self, id: GuestId) -> Option<String> {
+        let owner = self.owner(id)?;
+        let is_fenced = self.state.awaits_board(id);
+        if !is_fenced && self.grace_left_s(owner).is_none() {
+            return None;
+        }
+        let (name, board) = (self.guest_name(id), self.board_name(owner));
+        let paused = format!("paused until {board} returns");
+        let is_disarmed = self.state.disarmed || self.state.board(owner)?.disarmed;
+        if is_disarmed || self.leader.is_none() {
+            return Some(paused);
+        }
+        let absence = self.absence(owner);
+        let delay_ms = match self.state.protection_state(id).backup {
+            Some(standby) if standby.ready => 0,
+            _ => self.state.guest_policy(id).failover_delay_ms,
+        };
+        let (left_ms, setting) = match delay_ms.saturating_sub(absence.absent_ms) {
+            left_ms if left_ms >= absence.grace_ms => (left_ms, "failover_delay"),
+            _ => (absence.grace_ms, "rejoin_grace"),
+        };
+        let text = format!(
+            "{paused}, for at most {} s more (`{setting}`)",
+            left_ms.div_ceil(1_000)
+        );
+        Some(match is_fenced {
+            true => format!(
+                "{text}. `hearth guest restart {name}` gives up its memory and ends the wait"
+            ),
+            false => text,
+        })
+    }
+
+    /// The boards that keep dropping out, according to any board.
+    pub(crate) fn unsteady_boards(&self) -> BoardSet {
+        let notes = self.reports.iter().flatten().flat_map(|it| &it.notes);
+        notes.fold(BoardSet(0), |all, note| match note {
+            Note::Unsteady { boards } => all | (*boards & self.state.board_set()),
+            _ => all,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_proto::state::types::{GuestPolicy, Operation};
+
+    use super::*;
+    use crate::status::ClusterStatus;
+    use crate::testing::{ALPHA, BETA, Scene, WEB};
+
+    /// The status when alpha is silent, and beta leads and sends this note.
+    fn status_with(scene: &mut Scene, note: Note) -> ClusterStatus {
+        scene.pack([1; 3]);
+        (scene.0.source, scene.0.leader) = (BETA, Some(BETA));
+        scene.0.reports[ALPHA.at()] = None;
+        scene.0.reports[BETA.at()].as_mut().unwrap().notes = vec![note];
+        ClusterStatus::of("home", &scene.0)
+    }
+
+    fn absent(grace_ms: u32, absent_ms: u32) -> Note {
+        Note::Absent {
+            board: ALPHA,
+            grace_ms,
+            absent_ms,
+        }
+    }
+
+    #[test]
+    fn status_counts_the_grace_down() {
+        let troubles = status_with(&mut Scene::new(), absent(11_200, 3_800))
+            .troubles
+            .join("\n");
+        assert!(
+            troubles.contains("alpha is still silent after a network outage, and has 12 s"),
+            "{troubles}"
+        );
+        assert!(
+            troubles.ends_with(
+                "web: paused until alpha returns, for at most 12 s more (`rejoin_grace`)"
+            )
+        );
+    }
+
+    #[test]
+    fn status_counts_the_longer_of_delay_and_grace_down() {
+        let mut scene = Scene::new();
+        let policy = GuestPolicy {
+            failover_delay_ms: 10_000,
+            ..GuestPolicy::NONE
+        };
+        scene.submit(Operation::SetPolicy { guest: WEB, policy });
+        scene.fence(ALPHA);
+        for (grace_ms, expected) in [
+            (0, "7 s more (`failover_delay`)"),
+            (9_000, "9 s more (`rejoin_grace`)"),
+        ] {
+            let status = status_with(&mut scene, absent(grace_ms, 3_000));
+            let trouble = status.guests[0].trouble.as_ref().unwrap();
+            assert!(trouble.contains(expected), "{trouble}");
+        }
+    }
+
+    #[test]
+    fn status_names_an_unsteady_board_in_a_note() {
+        let boards = BoardSet::of(ALPHA);
+        let status = status_with(&mut Scene::new(), Note::Unsteady { boards });
+        assert!(
+            status
+                .notes
+                .iter()
+                .any(|it| it.starts_with("alpha keeps dropping out"))
+        );
+    }
+}
