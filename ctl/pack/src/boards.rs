@@ -10,6 +10,7 @@ use toml::de::DeTable;
 use super::keys::{Keys, Located};
 use super::lock::Lock;
 use super::network::{EXAMPLE_ADDRESS, Macs, read_ipv4_settings, read_mac};
+use super::reported::{Checked, report};
 use super::values::{limit, note_twice, read_memory, read_name};
 
 /// The name of the only board of a cluster that lists none.
@@ -20,12 +21,11 @@ const EXAMPLE_LINK: &str = "[[board.link]]";
 const MAX_LINKS: usize = 1;
 
 /// A board as far as it could be read.
-#[derive(Default)]
 pub struct ReadBoard {
     /// Its number in the cluster.
     pub number: u8,
     /// The board, if all of it is sound.
-    pub board: Option<Board>,
+    pub board: Checked<Board>,
     /// Its name.
     pub name: Option<Name>,
     /// Its memory.
@@ -93,20 +93,20 @@ pub fn number_boards(
     }
 }
 
-/// Boards and witnesses by number, with what keeps the places of removed ones; none if one is not sound.
-pub fn in_order(boards: impl IntoIterator<Item = ReadBoard>) -> Option<Vec<Board>> {
+/// Boards and witnesses by number, with what keeps the places of removed ones.
+pub fn in_order(boards: impl IntoIterator<Item = ReadBoard>) -> Checked<Vec<Board>> {
     let read = boards.into_iter();
-    let read: Option<Vec<_>> = read.map(|read| Some((read.number, read.board?))).collect();
+    let read: Checked<Vec<_>> = read.map(|read| Ok((read.number, read.board?))).collect();
     let mut read = read?;
     read.sort_by_key(|it| it.0);
     let mut all: Vec<Board> = Vec::new();
     for (number, board) in read {
         while all.len() < number.into() {
-            all.push(Board::unused(all.len()).ok()?);
+            all.push(Board::unused(all.len()).expect("a board's number makes a valid name"));
         }
         all.push(board);
     }
-    Some(all)
+    Ok(all)
 }
 
 /// Reads the tables of boards and those of witnesses.
@@ -134,17 +134,17 @@ pub fn read_boards(
 
 /// The board of a cluster that lists none.
 fn lone_board() -> ReadBoard {
-    let name = Name::new(LONE_BOARD).ok();
+    let name = Name::new(LONE_BOARD).expect("the constant is a valid name");
     ReadBoard {
         number: 0,
-        board: name.clone().map(|name| Board {
-            name,
+        board: Ok(Board {
+            name: name.clone(),
             memory: None,
             address: None,
             mac: None,
             witness: false,
         }),
-        name,
+        name: Some(name),
         memory: None,
         link: None,
     }
@@ -160,7 +160,7 @@ fn read_board(
 ) -> ReadBoard {
     let mut keys = Keys::new(table.value, table.span.clone(), "[[board]]", problems);
     let name = read_name(&mut keys, "name = \"alpha\"");
-    if let Some(name) = &name {
+    if let Ok(name) = &name {
         note_twice(&mut keys, name, &mut taken.names, "board");
     }
     let memory = read_memory(&mut keys, "memory", "memory = \"2G\"");
@@ -192,7 +192,7 @@ fn read_board(
     ReadBoard {
         number: 0,
         board,
-        name,
+        name: name.ok(),
         memory,
         link: links.first().map(|link| link.span.clone()),
     }
@@ -219,7 +219,7 @@ fn read_witness(
 ) -> ReadBoard {
     let mut keys = Keys::new(table.value, table.span.clone(), "[[witness]]", problems);
     let name = read_name(&mut keys, "name = \"witness\"");
-    if let Some(name) = &name {
+    if let Ok(name) = &name {
         note_twice(&mut keys, name, &mut taken.names, "board or witness");
     }
     let address = read_ipv4_settings(&mut keys, &mut taken.addresses);
@@ -235,7 +235,7 @@ fn read_witness(
     ReadBoard {
         number: 0,
         board,
-        name,
+        name: name.ok(),
         memory: None,
         link: None,
     }
@@ -247,30 +247,31 @@ pub fn choose_board(
     lone: bool,
     wanted: Option<&str>,
     problems: &mut Vec<Problem>,
-) -> Option<BoardNumber> {
+) -> Checked<BoardNumber> {
     let names: Vec<_> = boards
         .iter()
         .filter_map(|board| board.name.as_ref())
         .map(Name::as_str)
         .collect();
-    let place = match wanted {
-        Some(wanted) => names.iter().position(|name| *name == wanted),
-        None if lone => Some(0),
-        None => None,
+    let chosen = match wanted {
+        Some(wanted) => boards
+            .iter()
+            .find(|it| it.name.as_ref().is_some_and(|name| name.as_str() == wanted)),
+        None => boards.first().filter(|_| lone),
     };
-    if place.is_none() {
-        let message = match wanted {
-            Some(wanted) => format!("there is no board called \"{wanted}\""),
-            None => "the cluster has several boards, and a package is for one of them".to_string(),
-        };
-        let help = format!(
-            "choose one with --board; the boards are: {}",
-            names.join(", ")
-        );
-        problems.push(Problem::in_arguments(message, help));
-    }
-    let named = boards.iter().filter(|board| board.name.is_some());
-    place
-        .and_then(|place| named.clone().nth(place))
+    chosen
         .map(|board| BoardNumber(board.number))
+        .ok_or_else(|| {
+            let message = match wanted {
+                Some(wanted) => format!("there is no board called \"{wanted}\""),
+                None => {
+                    "the cluster has several boards, and a package is for one of them".to_string()
+                }
+            };
+            let help = format!(
+                "choose one with --board; the boards are: {}",
+                names.join(", ")
+            );
+            report(problems, Problem::in_arguments(message, help))
+        })
 }

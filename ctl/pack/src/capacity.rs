@@ -19,7 +19,7 @@ const POOL_MIB: u64 = 16;
 /// do without pools.
 fn storage_mib(guests: &[&ReadGuest], boards: usize) -> u64 {
     let replicas = guests.iter().filter_map(|it| {
-        Some(it.copies * u64::from(replica_rules(&it.planned.as_ref()?.guest)?.copies))
+        Some(it.copies * u64::from(replica_rules(&it.planned.as_ref().ok()?.guest)?.copies))
     });
     let extra_replicas = replicas
         .sum::<u64>()

@@ -12,12 +12,13 @@ use toml::de::DeTable;
 
 use super::keys::{Keys, Located};
 use super::nic_address::DhcpOptions;
+use super::reported::Checked;
 use super::values::read_name;
 
 /// The table of the cluster, as far as it could be read.
 pub struct ReadCluster {
-    pub name: Option<Name>,
-    pub console: Option<ConsoleMode>,
+    pub name: Checked<Name>,
+    pub console: ConsoleMode,
     /// Where the key is, if it says so.
     pub key: Option<PathBuf>,
     /// The server that boards ask for the time.
@@ -35,14 +36,13 @@ pub fn read_cluster(table: &Located<&DeTable<'_>>, problems: &mut Vec<Problem>) 
     let mut keys = Keys::new(table.value, table.span.clone(), "[cluster]", problems);
     let name = read_name(&mut keys, "name = \"home\"").map(|name| name.value);
     let console = match keys.text("console", "console = \"focus\"") {
-        None if table.value.contains_key("console") => None,
-        None => Some(ConsoleMode::default()),
-        Some(Located { value: "focus", .. }) => Some(ConsoleMode::Focus),
-        Some(Located { value: "all", .. }) => Some(ConsoleMode::All),
+        None => ConsoleMode::default(),
+        Some(Located { value: "focus", .. }) => ConsoleMode::Focus,
+        Some(Located { value: "all", .. }) => ConsoleMode::All,
         Some(Located { value, span }) => {
             let help = "write \"focus\" for one guest at a time, or \"all\" for every guest's lines behind its name";
             keys.problem(span, format!("there is no console mode \"{value}\""), help);
-            None
+            ConsoleMode::default()
         }
     };
     let key = keys.text("key", "key = \"cluster.key\"");

@@ -7,11 +7,12 @@ use cluster_proto::manifest::{Backing, MAX_DISKS};
 use hearth_common::source::Problem;
 use toml::de::DeTable;
 
-use super::disks::{EXAMPLE_IMAGE, Owner, PlannedDisk, Volumes, read_disk};
+use super::disks::{Owner, PlannedDisk, Volumes, read_disk};
 use super::images::Images;
 use super::iso::{EXAMPLE_ISO, read_iso};
 use super::keys::{Keys, Located};
 use super::replica_rules::DeclaredRules;
+use super::reported::Checked;
 use super::role::Role;
 use super::values::limit;
 use super::volume_options::check_disposable;
@@ -42,9 +43,12 @@ pub fn read_disks(
     owner: &Owner<'_>,
     (images, volumes): (&mut Images, &mut Volumes),
     problems: &mut Vec<Problem>,
-) -> Option<Vec<PlannedDisk>> {
+) -> Checked<Vec<PlannedDisk>> {
     let mut names = HashSet::new();
-    let (mut disks, mut declared) = (BTreeMap::<_, PlannedDisk>::new(), DeclaredRules::default());
+    let (mut disks, mut declared) = (
+        BTreeMap::<_, Checked<PlannedDisk>>::new(),
+        DeclaredRules::default(),
+    );
     let mut ordered: Vec<_> = tables.iter().take(MAX_DISKS).enumerate().collect();
     // An ISO takes its defaults from the other disks.
     ordered.sort_by_key(|it| it.1.value.contains_key("iso"));
@@ -56,7 +60,6 @@ pub fn read_disks(
             problems,
         );
         if owner.role != Role::Guest && !keys.has("template") {
-            keys.require("image", EXAMPLE_IMAGE);
             for key in VOLUME_KEYS {
                 keys.refuse(
                     key,
@@ -70,7 +73,10 @@ pub fn read_disks(
             keys.refuse("iso", "install in a [[guest]], and give the group a `template` that is made from its volume");
         }
         let disk = if keys.has("iso") {
-            let model = disks.values().find(|it| it.written_volume().is_some());
+            let model = disks
+                .values()
+                .flatten()
+                .find(|it| it.written_volume().is_some());
             read_iso(&mut keys, owner, model, images, volumes, &mut names)
         } else {
             // Asking for the key lets a misspelt one get its suggestion.
@@ -82,18 +88,22 @@ pub fn read_disks(
             .as_ref()
             .map_or(Some(REPLICAS as u8), PlannedDisk::copies);
         declared.read(&mut keys, copies.unwrap_or(1));
+        // A disk with a mistake may not have been read as far as its image's keys.
+        if disk.is_err() {
+            keys.skip("sha256");
+            keys.skip("raw");
+        }
         keys.finish();
-        disks.extend(disk.map(|it| (position, it)));
+        disks.insert(position, disk);
     }
-    let mut disks: Vec<_> = disks.into_values().collect();
+    let mut disks: Vec<_> = disks.into_values().collect::<Checked<_>>()?;
     for planned in &mut disks {
         if let Backing::Replicated { rules, .. } = &mut planned.disk.backing {
             *rules = declared.rules(rules.copies);
         }
     }
-    let all = (disks.len() == tables.len()).then_some(disks)?;
-    check_copies(tables, &all, problems);
-    Some(all)
+    check_copies(tables, &disks, problems);
+    Ok(disks)
 }
 
 /// Notes a volume on fewer boards than another: it would keep the guest on those, and the other's further copies would

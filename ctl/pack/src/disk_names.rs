@@ -8,35 +8,36 @@ use sha2::{Digest as _, Sha256};
 
 use super::image_store::Download;
 use super::keys::{Keys, Located};
+use super::reported::Checked;
+use super::values::parse_name;
 
 /// How much of its digest ends a name that is too long.
 const DIGEST_BYTES: usize = 4;
 
-/// What the disk is called in its guest: as given, else as its file or volume, made a label.
-pub fn disk_name(
+/// The serial of a disk of `guest`. The disk is called as `given`, or else after `source`, its file or volume.
+pub fn disk_serial(
     keys: &mut Keys<'_, '_, '_>,
+    guest: &Name,
     given: Option<Located<&str>>,
-    source: Option<&Located<&str>>,
+    source: &str,
     names: &mut HashSet<String>,
-) -> Option<String> {
+) -> Checked<Serial> {
     let name = match &given {
-        Some(given) => Name::new(given.value)
-            .map_err(|rule| {
-                let message = format!("\"{}\" cannot be a name", given.value);
-                keys.problem(given.span.clone(), message, rule.to_string());
-            })
-            .ok()?
-            .to_string(),
-        None if keys.has("name") => return None,
-        None => label(source?.value),
+        Some(given) => parse_name(keys, given, "a name")?.value.to_string(),
+        None => label(source),
     };
     let span = given.map_or(keys.span.clone(), |given| given.span);
     if names.insert(name.clone()) {
-        return Some(name);
+        return serial(guest, &name).ok_or_else(|| {
+            keys.problem(
+                span,
+                format!("\"{name}\" makes no serial"),
+                "give the disk another `name`",
+            )
+        });
     }
     let message = format!("this guest has another disk called \"{name}\"");
-    keys.problem(span, message, "give each of its disks a `name` of its own");
-    None
+    Err(keys.problem(span, message, "give each of its disks a `name` of its own"))
 }
 
 /// A path's last part up to its first dot, in letters, digits and hyphens.
@@ -55,7 +56,7 @@ fn label(path: &str) -> String {
 }
 
 /// `GUEST-DISK`, or as much of it as leaves room for a hyphen and eight digits of its SHA-256.
-pub fn serial(guest: &Name, disk: &str) -> Option<Serial> {
+fn serial(guest: &Name, disk: &str) -> Option<Serial> {
     Serial::new(&shortened(&format!("{guest}-{disk}"), Serial::MAX_BYTES)?).ok()
 }
 

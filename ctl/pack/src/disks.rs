@@ -11,15 +11,16 @@ use hearth_common::source::resolve;
 use hearth_common::units::Unit;
 
 use super::content::Use;
-use super::disk_names::{disk_name, serial};
-use super::images::{Images, VolumeImage};
+use super::disk_names::disk_serial;
+use super::images::Images;
 use super::keys::{Keys, Located};
 use super::new_volume::{NewVolume, VolumeOrigin};
+use super::reported::{Checked, Reported};
 use super::role::Role;
-use super::values::read_memory;
+use super::values::{parse_name, read_memory};
 use super::volume_options::{PoolKeys, read_pool_keys};
 
-pub const EXAMPLE_IMAGE: &str = "image = \"root.ext4\"";
+const EXAMPLE_IMAGE: &str = "image = \"root.ext4\"";
 const EXAMPLE_VOLUME: &str = "volume = \"web-data\"";
 pub const EXAMPLE_COPIES: &str = "copies = 2";
 const EXAMPLE_SIZE: &str = "size = \"8G\"";
@@ -107,32 +108,34 @@ pub fn read_disk(
     images: &mut Images,
     volumes: &mut Volumes,
     names: &mut HashSet<String>,
-) -> Option<PlannedDisk> {
-    let given = keys.text("name", "name = \"root\"");
-    let (image, volume) = (
-        keys.text("image", EXAMPLE_IMAGE),
-        keys.text("volume", EXAMPLE_VOLUME),
-    );
-    let read_only = keys.truth("read_only", false);
-    let path = image.as_ref().map(|path| resolve(owner.folder, path.value));
+) -> Checked<PlannedDisk> {
+    let given = keys.optional_text("name", "name = \"root\"");
+    let image = keys.optional_text("image", EXAMPLE_IMAGE);
+    let volume = keys.optional_text("volume", EXAMPLE_VOLUME);
+    let read_only = keys.truth("read_only", false).is_some_and(|it| it.value);
     let size = keys.amount("size", Unit::MIB, 1..=MAX_SIZE_MIB, EXAMPLE_SIZE);
     let overlay = read_memory(keys, "overlay", EXAMPLE_OVERLAY);
     let copies = keys.number("copies", 1..=REPLICAS as u32, EXAMPLE_COPIES);
-    let name = disk_name(keys, given, image.as_ref().or(volume.as_ref()), names);
     let PoolKeys { thin, template } = read_pool_keys(keys);
-    let read_only = read_only?.value;
-    let mut new_volume = None;
-    let backing = match (keys.has("image"), keys.has("volume")) {
-        (true, false) => {
+    let (image, volume) = (image?, volume?);
+    let Some(source) = image.as_ref().or(volume.as_ref()) else {
+        return Err(no_source(keys, owner.role));
+    };
+    let serial = given.and_then(|given| disk_serial(keys, owner.guest, given, source.value, names));
+    let (backing, new_volume) = match &volume {
+        None => {
             if keys.has("copies") {
                 let message = "`copies` is for a disk that is a volume";
                 let help =
                     "remove it; a disk over an image is made again wherever the guest starts";
                 keys.problem(keys.span.clone(), message, help);
             }
-            read_image(keys, owner, images, &image?, (size, overlay, read_only))
+            (
+                read_image(keys, owner, images, source, (size, overlay, read_only))?,
+                None,
+            )
         }
-        (has_image, true) => {
+        Some(volume) => {
             if keys.has("overlay") {
                 let help = "remove it; what is written to a volume takes no memory";
                 keys.problem(
@@ -141,89 +144,83 @@ pub fn read_disk(
                     help,
                 );
             }
-            new_volume = volume.as_ref().and_then(|volume| {
-                let name = Name::new(volume.value).ok()?;
-                let size = size.as_ref().map(|it| u64::from(it.value) << 20);
-                let origin = match template {
-                    Some(template) => VolumeOrigin::Template(template),
-                    None if has_image => VolumeOrigin::Image,
-                    None if size.is_some() => VolumeOrigin::Zeros,
-                    None => VolumeOrigin::Manual,
-                };
-                Some(NewVolume {
-                    name,
-                    origin,
-                    image: None,
-                    is_raw: false,
-                    download: None,
-                    bytes: size.unwrap_or(0),
-                    size,
-                    thin,
-                })
-            });
-            if has_image {
-                let image = images.volume_image(keys, owner.folder, &image?)?;
-                if image.source.is_some() {
-                    new_volume = Some(with_image(keys, image, new_volume, size)?);
-                }
-            }
-            let copies = match copies {
-                None if keys.has("copies") => return None,
-                copies => copies.filter(|copies| copies.value > 1),
+            let name = volume_name(keys, volume);
+            let image = image
+                .as_ref()
+                .map(|it| images.volume_image(keys, owner.folder, it));
+            let (name, image) = (name?, image.transpose()?);
+            let bytes = size.as_ref().map(|it| u64::from(it.value) << 20);
+            let origin = match template {
+                Some(template) => VolumeOrigin::Template(template),
+                None if image.is_some() => VolumeOrigin::Image,
+                None if size.is_some() => VolumeOrigin::Zeros,
+                None => VolumeOrigin::Manual,
             };
-            read_volume(keys, owner, volumes, &volume?, (read_only, copies))
-        }
-        (false, false) if owner.role != Role::Guest => None,
-        (false, false) => {
-            let message = "[[guest.disk]] has no `image` and no `volume`";
-            let help = format!(
-                "add {EXAMPLE_IMAGE}, fresh at every start; or {EXAMPLE_VOLUME}, which keeps what is written; or both, for a volume that is made of the image"
-            );
-            keys.problem(keys.span.clone(), message, help);
-            None
+            let mut new_volume = NewVolume {
+                name: name.value.clone(),
+                origin,
+                image: None,
+                is_raw: false,
+                download: None,
+                bytes: bytes.unwrap_or(0),
+                size: bytes,
+                thin,
+            };
+            if let Some(image) = image.filter(|it| it.source.is_some()) {
+                new_volume = NewVolume {
+                    bytes: holding(keys, image.length.unwrap_or(0), size)?,
+                    ..new_volume.with_source(image.source)
+                };
+            }
+            let copies = keys.optional("copies", copies)?.filter(|it| it.value > 1);
+            (
+                read_volume(keys, owner, volumes, name, (read_only, copies))?,
+                Some(new_volume),
+            )
         }
     };
-    let disk = Disk {
-        backing: backing?,
-        read_only,
-        serial: serial(owner.guest, &name?)?,
-    };
-    Some(PlannedDisk {
-        disk,
-        path,
+    Ok(PlannedDisk {
+        disk: Disk {
+            backing,
+            read_only,
+            serial: serial?,
+        },
+        path: image.map(|path| resolve(owner.folder, path.value)),
         new_volume,
     })
 }
 
-/// Completes a new volume with the image that it is made of.
-fn with_image(
-    keys: &mut Keys<'_, '_, '_>,
-    image: VolumeImage,
-    volume: Option<NewVolume>,
-    size: Option<Located<u32>>,
-) -> Option<NewVolume> {
-    let length = image.length.unwrap_or(0);
-    let bytes = match &size {
-        Some(size) => holding(keys, length, size)?,
-        None if keys.has("size") => return None,
-        None => length,
-    };
-    Some(NewVolume {
-        bytes,
-        ..volume?.with_source(image.source)
-    })
+/// Notes a disk that has neither an image nor a volume.
+fn no_source(keys: &mut Keys<'_, '_, '_>, role: Role) -> Reported {
+    match role {
+        Role::Template { .. } if keys.has("template") => keys.missing("volume", EXAMPLE_VOLUME),
+        Role::Template { .. } => keys.missing("image", EXAMPLE_IMAGE),
+        Role::Guest => {
+            let message = "[[guest.disk]] has no `image` and no `volume`";
+            let help = format!(
+                "add {EXAMPLE_IMAGE}, fresh at every start; or {EXAMPLE_VOLUME}, which keeps what is written; or both, for a volume that is made of the image"
+            );
+            keys.problem(keys.span.clone(), message, help)
+        }
+    }
 }
 
-/// A disk's `size` in bytes, if an image of `length` bytes fits.
-fn holding(keys: &mut Keys<'_, '_, '_>, length: u64, size: &Located<u32>) -> Option<u64> {
+pub fn volume_name(keys: &mut Keys<'_, '_, '_>, text: &Located<&str>) -> Checked<Located<Name>> {
+    parse_name(keys, text, "a volume's name")
+}
+
+/// A disk's `size` in bytes, if an image of `length` bytes fits. The default is that length.
+fn holding(keys: &mut Keys<'_, '_, '_>, length: u64, size: Option<Located<u32>>) -> Checked<u64> {
+    let Some(size) = keys.optional("size", size)? else {
+        return Ok(length);
+    };
     let bytes = u64::from(size.value) << 20;
     if bytes < length {
         let message = format!("the image is larger, {} MiB", length.div_ceil(1 << 20));
         let help = "give the disk the image's size or more, or leave `size` out";
-        keys.problem(size.span.clone(), message, help);
-        return None;
+        return Err(keys.problem(size.span, message, help));
     }
-    Some(bytes)
+    Ok(bytes)
 }
 
 fn read_image(
@@ -232,42 +229,41 @@ fn read_image(
     images: &mut Images,
     path: &Located<&str>,
     (size, overlay, read_only): (Option<Located<u32>>, Option<Located<MemoryMib>>, bool),
-) -> Option<Backing> {
+) -> Checked<Backing> {
     let image = images.add(keys, owner.folder, (path, Use::Disk))?;
     let length = u64::from(images.image(image).length);
-    let size = match size {
-        Some(size) => holding(keys, length, &size)?,
-        None if keys.has("size") => return None,
-        None => length,
-    };
+    let size = holding(keys, length, size)?;
     let whole = || {
         let mib = size.div_ceil(1 << 20).next_multiple_of(2);
         u32::try_from(mib)
             .ok()
             .and_then(|mib| MemoryMib::new(mib).ok())
     };
-    let overlay = match overlay {
+    let overlay = match keys.optional("overlay", overlay)? {
         Some(overlay) if read_only => {
             let help = "remove one of them: what nobody writes needs no memory";
-            keys.problem(
+            return Err(keys.problem(
                 overlay.span,
                 "an `overlay` for a disk that is `read_only`",
                 help,
-            );
-            return None;
+            ));
         }
         Some(overlay) => Some(overlay.value),
-        None if keys.has("overlay") => return None,
         None if read_only => None,
-        None => Some(whole().or_else(|| {
+        None => Some(whole().ok_or_else(|| {
             let message = "the disk is too large to be held in memory as a whole";
             let help = format!("say how much may be written: {EXAMPLE_OVERLAY}");
-            keys.problem(keys.span.clone(), message, help);
-            None
+            keys.problem(keys.span.clone(), message, help)
         })?),
     };
-    let size = DiskSize::holding(size).ok()?;
-    Some(Backing::Ephemeral {
+    let size = DiskSize::holding(size).map_err(|rule| {
+        keys.problem(
+            path.span.clone(),
+            format!("a disk cannot have {size} bytes"),
+            rule.to_string(),
+        )
+    })?;
+    Ok(Backing::Ephemeral {
         image,
         size,
         overlay,
@@ -278,22 +274,14 @@ pub fn read_volume(
     keys: &mut Keys<'_, '_, '_>,
     owner: &Owner<'_>,
     volumes: &mut Volumes,
-    text: &Located<&str>,
+    name: Located<Name>,
     (read_only, copies): (bool, Option<Located<u32>>),
-) -> Option<Backing> {
-    let volume = match Name::new(text.value) {
-        Ok(volume) => volume,
-        Err(rule) => {
-            let message = format!("\"{}\" cannot be a volume's name", text.value);
-            keys.problem(text.span.clone(), message, rule.to_string());
-            return None;
-        }
-    };
+) -> Checked<Backing> {
+    let volume = name.value;
     if let Some(copies) = &copies
         && let Some((message, help)) = not_replicated(owner, read_only, copies.value as usize)
     {
-        keys.problem(copies.span.clone(), message, help);
-        return None;
+        return Err(keys.problem(copies.span.clone(), message, help));
     }
     if !owner.claim(
         volumes,
@@ -303,9 +291,9 @@ pub fn read_volume(
     ) {
         let message = format!("another disk of the same board is the volume \"{volume}\"");
         let help = "give each disk a volume of its own, or make all that share one `read_only`";
-        keys.problem(text.span.clone(), message, help);
+        keys.problem(name.span, message, help);
     }
-    Some(match copies {
+    Ok(match copies {
         Some(copies) => Backing::Replicated {
             volume,
             rules: ReplicaRules {

@@ -13,6 +13,7 @@ use super::address_map::Claim;
 use super::guest::{PlannedGuest, ReadGuest, Shared, read_machine};
 use super::keys::{Keys, Located};
 use super::parse::{self, GroupSize, Ipv4Range};
+use super::reported::Checked;
 use super::role::Role;
 use super::values::{note_twice, read_name};
 
@@ -35,14 +36,14 @@ pub struct PlannedGroup {
 /// A group as far as it could be read.
 pub struct ReadGroup {
     /// The group, if all of it is valid.
-    pub spec: Option<GroupSpec>,
+    pub spec: Checked<GroupSpec>,
     /// Its template, under the group's name.
     pub template: ReadGuest,
 }
 
 impl ReadGroup {
-    pub fn planned(self) -> Option<PlannedGroup> {
-        Some(PlannedGroup {
+    pub fn planned(self) -> Checked<PlannedGroup> {
+        Ok(PlannedGroup {
             spec: self.spec?,
             template: self.template.planned?,
         })
@@ -65,7 +66,7 @@ pub fn read_groups(
     let (mut least, mut most) = (shared.names.len(), shared.names.len());
     for table in tables {
         let group = read_group(table, &mut names, shared, problems);
-        if let Some(spec) = &group.spec {
+        if let Ok(spec) = &group.spec {
             least += 1 + usize::from(spec.min);
             most += 1 + usize::from(spec.max);
             if least > MAX_GUESTS {
@@ -95,14 +96,14 @@ fn read_group(
 ) -> ReadGroup {
     let mut keys = Keys::new(table.value, table.span.clone(), HEADING, problems);
     let name = read_name(&mut keys, "name = \"web\"");
-    if let Some(name) = &name {
+    if let Ok(name) = &name {
         note_twice(&mut keys, name, names, "group");
         check_name(&mut keys, name, shared);
     }
-    keys.require("size", EXAMPLE_SIZE);
     let size = keys
         .parsed("size", EXAMPLE_SIZE, parse::size)
         .map(|it| it.value);
+    let size = keys.required("size", EXAMPLE_SIZE, size);
     let busy = keys.number("busy", 1..=100, "busy = 70");
     let busy = busy.and_then(|it| u8::try_from(it.value).ok());
     let range = keys.parsed("addresses", EXAMPLE_ADDRESSES, parse::range);
@@ -114,7 +115,7 @@ fn read_group(
     keys.refuse("uuid", "remove it; the cluster gives each member its own");
     keys.refuse("wanted", "remove it; `size` says how many members run");
     let role = Role::Template {
-        scales: size.is_some_and(|it| it.min < it.max),
+        scales: size.is_ok_and(|it| it.min < it.max),
         has_range: keys.has("addresses"),
         range: range.as_ref().map(|it| it.value),
     };
@@ -123,17 +124,24 @@ fn read_group(
 
     let mut keys = Keys::new(table.value, table.span.clone(), HEADING, problems);
     let mut spec = || {
-        let (name, size) = (template.name.as_ref()?.as_str(), size?);
-        let nic = template.planned.as_mut()?.guest.nics.first_mut();
+        let (name, size) = (template.name.clone()?, size?);
+        let name = name.as_str();
+        let nic = template
+            .planned
+            .as_mut()
+            .map_err(|it| *it)?
+            .guest
+            .nics
+            .first_mut();
         let addresses = match &range {
             Some(Located { value, span }) => {
                 let claimed = claim_range(name, *value, size, nic, shared);
-                Some(keys.checked(span.clone(), claimed)?)
+                Some(claimed.map_err(|error| keys.error(span.clone(), &error))?)
             }
             None => None,
         };
-        Some(GroupSpec {
-            name: name.try_into().ok()?,
+        Ok(GroupSpec {
+            name: name.try_into().unwrap_or_default(),
             min: size.min,
             max: size.max,
             busy_percent: busy.unwrap_or(DEFAULT_BUSY_PERCENT),

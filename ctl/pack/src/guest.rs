@@ -29,6 +29,7 @@ use super::new_volume::NewVolume;
 use super::nic_address::DhcpOptions;
 use super::pins::{FirmwareStore, Pin};
 use super::protect;
+use super::reported::Checked;
 use super::role::{Role, template_name};
 use super::start::{read_command_line, read_firmware, read_kernel};
 use super::uuid::Uuid;
@@ -74,11 +75,11 @@ impl PlannedGuest {
 /// A guest as far as it could be read.
 pub struct ReadGuest {
     /// Its name, or its group's.
-    pub name: Option<Name>,
+    pub name: Checked<Name>,
     /// How many of it there are at least.
     pub copies: u64,
     /// The guest, if all of it is sound.
-    pub planned: Option<PlannedGuest>,
+    pub planned: Checked<PlannedGuest>,
     /// Its memory.
     pub memory: Option<Located<MemoryMib>>,
     /// The board, by its place, that it cannot leave or shall start on.
@@ -106,7 +107,7 @@ impl ReadGuest {
 /// What all guests have in common while they are read.
 pub struct Shared<'s> {
     folder: &'s Path,
-    pub cluster: Option<&'s Name>,
+    pub cluster: Checked<&'s Name>,
     boards: &'s [ReadBoard],
     pub lock: &'s Lock,
     /// The guests' names, and where they stand.
@@ -129,7 +130,7 @@ impl<'s> Shared<'s> {
     /// What the guests of `cluster` share: `boards`, and the addresses that these have taken.
     pub fn new(
         folder: &'s Path,
-        (cluster, lock): (Option<&'s Name>, &'s Lock),
+        (cluster, lock): (Checked<&'s Name>, &'s Lock),
         boards: &'s [ReadBoard],
         macs: Macs,
         images: Images,
@@ -199,7 +200,7 @@ pub fn read_guest(
 ) -> ReadGuest {
     let mut keys = Keys::new(table.value, table.span.clone(), "[[guest]]", problems);
     let name = read_name(&mut keys, "name = \"web\"");
-    if let Some(name) = &name {
+    if let Ok(name) = &name {
         note_twice(&mut keys, name, &mut shared.names, "guest");
     }
     keys.skip("backup");
@@ -210,39 +211,38 @@ pub fn read_guest(
 /// Reads the keys that a `[[guest]]` and a `[[group]]` have in common, and finishes the table.
 pub fn read_machine(
     mut keys: Keys<'_, '_, '_>,
-    name: Option<Name>,
+    name: Checked<Name>,
     role: Role,
     shared: &mut Shared<'_>,
 ) -> ReadGuest {
     let own_name = match role {
         Role::Guest => name.clone(),
-        Role::Template { .. } => name.as_ref().and_then(template_name),
+        // A group's name that is too long for this has been reported.
+        Role::Template { .. } => name
+            .clone()
+            .map(|group| template_name(&group).unwrap_or(group)),
     };
     let former = read_former(&mut keys);
     let board = read_board(&mut keys, shared.boards);
-    let allowed = read_allowed(&mut keys, shared.boards, board.flatten());
+    let allowed = read_allowed(&mut keys, shared.boards, board.ok().flatten());
     let [apart, prefer_apart] = ["apart", "prefer_apart"].map(|key| {
         let set = keys.number(key, 0..=255, &format!("{key} = 1"));
         set.map_or(0, |set| u8::try_from(set.value).unwrap_or(0))
     });
     let starts = read_wanted(&mut keys);
-    let most = u32::from(VcpuCount::MAX);
-    let vcpus = keys.number("vcpus", 1..=most, EXAMPLE_VCPUS);
-    let vcpus = vcpus.map_or(1, |vcpus| vcpus.value);
+    let vcpus = read_vcpus(&mut keys);
     let has_firmware = starts_by_firmware(&mut keys);
     let memory = read_guest_memory(&mut keys, has_firmware);
-    let priority = match keys.number("priority", 0..=255, "priority = 100") {
-        Some(priority) => u8::try_from(priority.value).ok().map(Priority),
-        None => Some(DEFAULT_PRIORITY),
-    };
+    let priority = keys.number("priority", 0..=255, "priority = 100");
+    let priority = priority.and_then(|it| u8::try_from(it.value).ok());
     let command_line = read_command_line(&mut keys);
     let seed = Seed::of(
         shared.lock,
         shared.cluster,
-        own_name.as_ref(),
+        own_name.as_ref().map_err(|it| *it),
         former.as_ref(),
     );
-    let pin = shared.pin(own_name.as_ref(), former.as_ref());
+    let pin = shared.pin(own_name.as_ref().ok(), former.as_ref());
     let (start, defaults) = if has_firmware {
         let pinned = pin
             .filter(|_| !keys.has("firmware"))
@@ -251,7 +251,7 @@ pub fn read_machine(
             &mut keys,
             &mut shared.images,
             shared.folder,
-            memory.as_ref(),
+            memory.as_ref().ok(),
             pinned.as_deref(),
         );
         let uuid = shared.claim_uuid(&mut keys, pin.map(|it| it.uuid).or(seed.uuid()));
@@ -262,7 +262,7 @@ pub fn read_machine(
                 &mut keys,
                 &mut shared.images,
                 shared.folder,
-                memory.as_ref(),
+                memory.as_ref().ok(),
             ),
             MachineOptions::KERNEL,
         )
@@ -290,10 +290,13 @@ pub fn read_machine(
         },
         problems,
     );
-    let nobody = Name::new("guest").ok();
+    let nobody = Name::new("guest").expect("it is a valid name");
     // A group has no `board`, so its volumes are checked as if they began on the first one that it may use.
     let may_be_first = |number: &u8| {
-        role == Role::Guest || allowed.is_none_or(|it| it == 0 || it >> number & 1 != 0)
+        role == Role::Guest
+            || allowed
+                .ok()
+                .is_none_or(|it| it == 0 || it >> number & 1 != 0)
     };
     let first = shared
         .boards
@@ -302,10 +305,10 @@ pub fn read_machine(
         .filter(may_be_first)
         .min();
     let first = BoardNumber(first.unwrap_or(0));
-    let disks = name.as_ref().or(nobody.as_ref()).and_then(|guest| {
-        let board = board.flatten().unwrap_or(first);
+    let disks = {
+        let board = board.ok().flatten().unwrap_or(first);
         let owner = Owner {
-            guest,
+            guest: name.as_ref().unwrap_or(&nobody),
             role,
             board,
             replicas: &replica_boards(shared.boards, board, allowed.unwrap_or(0)),
@@ -327,17 +330,16 @@ pub fn read_machine(
             &owner,
             (&mut shared.images, volumes),
             problems,
-        )?;
-        if has_firmware {
+        );
+        if has_firmware && let Ok(disks) = &mut disks {
             problems.extend(
-                firmware_disks::append(&mut disks, extras, &owner, &mut shared.images, volumes)
-                    .err(),
+                firmware_disks::append(disks, extras, &owner, &mut shared.images, volumes).err(),
             );
         }
-        Some(disks)
-    });
+        disks
+    };
 
-    let amount = memory.as_ref().map(|memory| memory.value);
+    let amount = memory.clone().map(|memory| memory.value);
     let planned = || {
         let (start, disks) = (start?, disks?);
         let new_volumes = disks.iter().filter_map(|disk| disk.new_volume.clone());
@@ -346,9 +348,9 @@ pub fn read_machine(
         let (disks, disk_paths): (Vec<_>, _) = disks.into_iter().map(split).unzip();
         let guest = Guest {
             name: own_name?,
-            vcpus: VcpuCount::new(u8::try_from(vcpus).ok()?).ok()?,
+            vcpus: vcpus?,
             memory: amount?,
-            priority: priority?,
+            priority: priority.map_or(DEFAULT_PRIORITY, Priority),
             kernel: start.kernel,
             initrd: start.initrd,
             command_line: command_line?,
@@ -361,12 +363,12 @@ pub fn read_machine(
             starts: starts? && role == Role::Guest,
             disks: disks.into_iter().collect(),
             nics: nics?.into_iter().collect(),
-            virtio_console: virtio_console?.value,
-            entropy: entropy?.value,
-            stay: stay?.value,
+            virtio_console: virtio_console.is_some_and(|it| it.value),
+            entropy: entropy.is_some_and(|it| it.value),
+            stay: stay.is_some_and(|it| it.value),
             protect: protection.as_ref().map_or(Protection::None, |it| it.value),
         };
-        Some(PlannedGuest {
+        Ok(PlannedGuest {
             guest,
             former,
             after: GuestSet::EMPTY,
@@ -378,20 +380,23 @@ pub fn read_machine(
         })
     };
     let planned = planned();
-    if let (Some(key), Some(planned)) = (protection, &planned) {
+    if let (Some(key), Ok(planned)) = (protection, &planned) {
         problems.extend(protect::check(key, &planned.guest, shared.boards.len()));
     }
     let bound = role == Role::Guest
-        && planned.as_ref().is_some_and(|planned| {
+        && planned.as_ref().is_ok_and(|planned| {
             let local = |backing: &Backing| matches!(backing, Backing::Local { .. });
             let guest = &planned.guest;
             guest.board.is_some() || guest.disks.iter().any(|disk| local(&disk.backing))
         });
-    let first = planned.as_ref().map(|planned| planned.guest.first_board());
+    let first = planned
+        .as_ref()
+        .ok()
+        .map(|planned| planned.guest.first_board());
     ReadGuest {
         name,
         copies: 1,
-        memory,
+        memory: memory.ok(),
         board: first.filter(|_| bound).map(|board| usize::from(board.0)),
         planned,
     }
@@ -401,31 +406,31 @@ pub fn read_machine(
 fn read_guest_memory(
     keys: &mut Keys<'_, '_, '_>,
     has_firmware: bool,
-) -> Option<Located<MemoryMib>> {
-    let memory = read_memory(keys, "memory", EXAMPLE_MEMORY);
-    if has_firmware && !keys.has("memory") {
-        let value = MemoryMib::new(DEFAULT_FIRMWARE_MEMORY_MIB).ok()?;
-        return Some(Located {
-            value,
-            span: keys.span.clone(),
-        });
-    }
-    keys.require("memory", EXAMPLE_MEMORY);
-    memory.filter(|memory| can_be_used(keys, memory))
-}
-
-/// Whether a guest can address all of its memory. Notes it if not.
-fn can_be_used(keys: &mut Keys<'_, '_, '_>, memory: &Located<MemoryMib>) -> bool {
-    let fits = memory.value.bytes() <= MAX_MEMORY;
-    if !fits {
+) -> Checked<Located<MemoryMib>> {
+    let span = keys.span.clone();
+    let default = MemoryMib::new(DEFAULT_FIRMWARE_MEMORY_MIB)
+        .ok()
+        .filter(|_| has_firmware && !keys.has("memory"));
+    let memory = read_memory(keys, "memory", EXAMPLE_MEMORY)
+        .or(default.map(|value| Located { value, span }));
+    let memory = keys.required("memory", EXAMPLE_MEMORY, memory)?;
+    if memory.value.bytes() > MAX_MEMORY {
         let message = format!("a guest cannot use {} MiB of memory", memory.value.get());
         let help = format!(
             "give it {} MiB (63 GiB) at most: what is above lies beyond the 36 bits of its addresses",
             MAX_MEMORY >> 20
         );
-        keys.problem(memory.span.clone(), message, help);
+        return Err(keys.problem(memory.span, message, help));
     }
-    fits
+    Ok(memory)
+}
+
+fn read_vcpus(keys: &mut Keys<'_, '_, '_>) -> Checked<VcpuCount> {
+    let count = keys.number("vcpus", 1..=VcpuCount::MAX.into(), EXAMPLE_VCPUS);
+    let count = count
+        .and_then(|it| u8::try_from(it.value).ok())
+        .unwrap_or(1);
+    keys.required("vcpus", EXAMPLE_VCPUS, VcpuCount::new(count).ok())
 }
 
 /// What a guest was called before, if it says so.
@@ -440,22 +445,21 @@ fn read_former(keys: &mut Keys<'_, '_, '_>) -> Option<Name> {
 }
 
 /// Whether a guest is started in the beginning.
-fn read_wanted(keys: &mut Keys<'_, '_, '_>) -> Option<bool> {
-    let Some(text) = keys.text("wanted", "wanted = \"stopped\"") else {
-        return (!keys.has("wanted")).then_some(true);
+fn read_wanted(keys: &mut Keys<'_, '_, '_>) -> Checked<bool> {
+    let Some(text) = keys.optional_text("wanted", "wanted = \"stopped\"")? else {
+        return Ok(true);
     };
     match text.value {
-        "running" => Some(true),
-        "stopped" => Some(false),
+        "running" => Ok(true),
+        "stopped" => Ok(false),
         other => {
             let help =
                 "write \"running\", or \"stopped\" for a guest that `hearth guest start` starts";
-            keys.problem(
+            Err(keys.problem(
                 text.span,
                 format!("a guest cannot be wanted \"{other}\""),
                 help,
-            );
-            None
+            ))
         }
     }
 }

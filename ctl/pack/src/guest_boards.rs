@@ -5,16 +5,15 @@ use cluster_proto::manifest::{BoardNumber, Name};
 
 use super::boards::ReadBoard;
 use super::keys::{Keys, Located};
+use super::reported::Checked;
 
-/// The `board` of a guest: none outside if it is wrong, none inside if it is not there.
+/// The `board` of a guest, if it names one.
 pub fn read_board(
     keys: &mut Keys<'_, '_, '_>,
     boards: &[ReadBoard],
-) -> Option<Option<BoardNumber>> {
-    let Some(text) = keys.text("board", "board = \"alpha\"") else {
-        return (!keys.has("board")).then_some(None);
-    };
-    Some(Some(find_board(keys, &text, boards)?))
+) -> Checked<Option<BoardNumber>> {
+    let text = keys.optional_text("board", "board = \"alpha\"")?;
+    text.map(|text| find_board(keys, &text, boards)).transpose()
 }
 
 /// The board called `text`; noted if there is none.
@@ -22,20 +21,21 @@ fn find_board(
     keys: &mut Keys<'_, '_, '_>,
     text: &Located<&str>,
     boards: &[ReadBoard],
-) -> Option<BoardNumber> {
+) -> Checked<BoardNumber> {
     let names = || {
         boards
             .iter()
             .map(|board| board.name.as_ref().map(Name::as_str))
     };
     let place = names().position(|name| name == Some(text.value));
-    if place.is_none() {
-        let known: Vec<_> = names().flatten().collect();
-        let message = format!("there is no board called \"{}\"", text.value);
-        let help = format!("name one of the boards: {}", known.join(", "));
-        keys.problem(text.span.clone(), message, help);
-    }
-    Some(BoardNumber(boards.get(place?)?.number))
+    place
+        .map(|at| BoardNumber(boards[at].number))
+        .ok_or_else(|| {
+            let known: Vec<_> = names().flatten().collect();
+            let message = format!("there is no board called \"{}\"", text.value);
+            let help = format!("name one of the boards: {}", known.join(", "));
+            keys.problem(text.span.clone(), message, help)
+        })
 }
 
 /// The boards that can have the replicated volumes of a guest: where it starts, and the next by number that may run it.
@@ -62,13 +62,14 @@ pub fn read_allowed(
     keys: &mut Keys<'_, '_, '_>,
     boards: &[ReadBoard],
     first: Option<BoardNumber>,
-) -> Option<u16> {
-    let texts = keys.texts("allowed", "allowed = [\"alpha\", \"beta\"]")?;
+) -> Checked<u16> {
+    let texts = keys.texts("allowed", "allowed = [\"alpha\", \"beta\"]");
+    let texts = keys.optional("allowed", texts)?.unwrap_or_default();
     let found: Vec<_> = texts
         .iter()
         .map(|text| find_board(keys, text, boards))
         .collect();
-    let found: Option<Vec<BoardNumber>> = found.into_iter().collect();
+    let found: Checked<Vec<BoardNumber>> = found.into_iter().collect();
     let allowed = found?.into_iter().fold(0, |all, board| all | bit(board));
     if let (Some(text), Some(first)) = (texts.first(), first)
         && allowed & bit(first) == 0
@@ -80,5 +81,5 @@ pub fn read_allowed(
             help,
         );
     }
-    Some(allowed)
+    Ok(allowed)
 }

@@ -21,6 +21,7 @@ use super::image_store::{
 };
 use super::keys::{Keys, Located};
 use super::progress::Progress;
+use super::reported::{Checked, Reported};
 use super::uefi;
 
 /// How much of a file is read at once.
@@ -169,15 +170,13 @@ impl Images {
         keys: &mut Keys<'_, '_, '_>,
         folder: &Path,
         (path, used): (&Located<&str>, Use),
-    ) -> Option<ImageNumber> {
+    ) -> Checked<ImageNumber> {
         let source = match used {
             Use::Disk => read_source(keys, folder, path)?,
             _ => ImageSource::File(resolve(folder, path.value)),
         };
         let added = self.add_source(&source, used);
-        added
-            .map_err(|why| note_unusable(keys, path, &source, why))
-            .ok()
+        added.map_err(|why| note_unusable(keys, path, &source, why))
     }
 
     fn add_source(&mut self, source: &ImageSource, used: Use) -> Result<ImageNumber, Unusable> {
@@ -207,7 +206,7 @@ impl Images {
         keys: &mut Keys<'_, '_, '_>,
         folder: &Path,
         named: Option<&Located<&str>>,
-    ) -> Option<(ImageNumber, PathBuf)> {
+    ) -> Checked<(ImageNumber, PathBuf)> {
         let span = named.map_or(keys.span.clone(), |it| it.span.clone());
         let path = match named {
             Some(named) => resolve(folder, named.value),
@@ -215,11 +214,13 @@ impl Images {
                 let found = self
                     .default_firmware
                     .get_or_insert_with(|| uefi::locate(self.progress.observer()));
-                keys.checked(span.clone(), found.clone())?
+                found
+                    .clone()
+                    .map_err(|error| keys.error(span.clone(), &error))?
             }
         };
         if let Some(number) = self.firmware.get(&path) {
-            return Some((*number, path));
+            return Ok((*number, path));
         }
         let text = path.to_string_lossy();
         let name = Located {
@@ -228,11 +229,10 @@ impl Images {
         };
         let read = self.read(&path, Format::Firmware);
         let number = read
-            .map_err(|why| note_unusable(keys, &name, &(&path).into(), why))
-            .ok()?
+            .map_err(|why| note_unusable(keys, &name, &(&path).into(), why))?
             .number;
         self.firmware.insert(path.clone(), number);
-        Some((number, path))
+        Ok((number, path))
     }
 
     /// Checks the image that a volume is created from, or notes why it is unusable. The volume usually exists already,
@@ -242,20 +242,20 @@ impl Images {
         keys: &mut Keys<'_, '_, '_>,
         folder: &Path,
         location: &Located<&str>,
-    ) -> Option<VolumeImage> {
+    ) -> Checked<VolumeImage> {
         let source = read_source(keys, folder, location)?;
         let length = match &source {
             ImageSource::Url(_) => None,
-            ImageSource::File(path) if path.exists() => disk_length(path)
-                .map_err(|why| note_unusable(keys, location, &source, why))
-                .ok()?,
+            ImageSource::File(path) if path.exists() => {
+                disk_length(path).map_err(|why| note_unusable(keys, location, &source, why))?
+            }
             ImageSource::Raw(path) if path.exists() => None,
             ImageSource::File(_) | ImageSource::Raw(_) => {
                 self.missing.insert(location.value.into());
-                return Some(VolumeImage::default());
+                return Ok(VolumeImage::default());
             }
         };
-        Some(VolumeImage {
+        Ok(VolumeImage {
             source: Some(source),
             length,
         })
@@ -391,21 +391,21 @@ fn read_source(
     keys: &mut Keys<'_, '_, '_>,
     folder: &Path,
     location: &Located<&str>,
-) -> Option<ImageSource> {
+) -> Checked<ImageSource> {
     let sha256 = keys.text("sha256", "sha256 = \"9f86d081…\"");
     let span = sha256.as_ref().unwrap_or(location).span.clone();
     let path = match ImageSource::is_url(location.value) {
         true => location.value.into(),
         false => resolve(folder, location.value),
     };
-    let raw = keys.truth("raw", false)?;
-    match keys.checked(span, ImageSource::new(&path, sha256.map(|it| it.value)))? {
-        ImageSource::File(path) => Some(ImageSource::file(&path, raw.value)),
-        _ if raw.value => keys.checked(
-            raw.span,
-            Err("`raw` is for a file: download the image first".into()),
-        ),
-        url => Some(url),
+    let raw = keys.truth("raw", false).filter(|it| it.value);
+    let source = ImageSource::new(&path, sha256.map(|it| it.value));
+    match (source.map_err(|error| keys.error(span, &error))?, raw) {
+        (ImageSource::File(path), raw) => Ok(ImageSource::file(&path, raw.is_some())),
+        (_, Some(raw)) => {
+            Err(keys.problem(raw.span, "`raw` is for a file", "download the image first"))
+        }
+        (url, None) => Ok(url),
     }
 }
 
@@ -430,7 +430,7 @@ fn note_unusable(
     path: &Located<&str>,
     source: &ImageSource,
     why: Unusable,
-) {
+) -> Reported {
     let (message, help) = match why {
         Unusable::Refused { what, help } => (format!("{} {what}", path.value), help),
         Unusable::Io(error) => (
@@ -438,7 +438,7 @@ fn note_unusable(
             "paths start from the folder of the file that names them".into(),
         ),
     };
-    keys.problem(path.span.clone(), message, help);
+    keys.problem(path.span.clone(), message, help)
 }
 
 /// What one pass over a file finds.

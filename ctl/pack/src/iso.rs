@@ -5,12 +5,13 @@ use std::collections::HashSet;
 use cluster_proto::limits::REPLICAS;
 use cluster_proto::manifest::{Disk, Name};
 
-use super::disk_names::{disk_name, iso_name, serial};
-use super::disks::{EXAMPLE_COPIES, Owner, PlannedDisk, Volumes, read_volume};
+use super::disk_names::{disk_serial, iso_name};
+use super::disks::{EXAMPLE_COPIES, Owner, PlannedDisk, Volumes, read_volume, volume_name};
 use super::image_store::ImageSource;
 use super::images::Images;
 use super::keys::{Keys, Located};
 use super::new_volume::{NewVolume, VolumeOrigin};
+use super::reported::Checked;
 
 pub const EXAMPLE_ISO: &str = "iso = \"installer.iso\"";
 
@@ -22,19 +23,19 @@ pub fn read_iso(
     images: &mut Images,
     volumes: &mut Volumes,
     names: &mut HashSet<String>,
-) -> Option<PlannedDisk> {
+) -> Checked<PlannedDisk> {
     for key in ["image", "template", "size", "overlay", "thin", "read_only"] {
         keys.refuse(
             key,
             "an `iso` is a read-only disk of its own; to install on, add another [[guest.disk]]",
         );
     }
-    let given = keys.text("name", "name = \"installer\"");
+    let given = keys.optional_text("name", "name = \"installer\"");
     let volume = keys.text("volume", "volume = \"installer\"");
     let copies = keys.number("copies", 1..=REPLICAS as u32, EXAMPLE_COPIES);
-    let path = keys.text("iso", EXAMPLE_ISO)?;
+    let path = keys.required_text("iso", EXAMPLE_ISO)?;
     let image = images.volume_image(keys, owner.folder, &path)?;
-    let name = disk_name(keys, given, Some(&path), names)?;
+    let serial = disk_serial(keys, owner.guest, given?, path.value, names)?;
 
     let derived = iso_name(
         model
@@ -51,23 +52,24 @@ pub fn read_iso(
         value: derived,
         span: path.span.clone(),
     });
+    let name = volume_name(keys, &volume)?;
     let inherited = model.and_then(PlannedDisk::copies).map(|it| Located {
         value: it.into(),
         span: path.span,
     });
     let copies = copies.or(inherited).filter(|it| it.value > 1);
     // A board lets one guest at a time use a volume, so it is claimed as if the guest wrote to it.
-    let backing = read_volume(keys, owner, volumes, &volume, (false, copies))?;
-    Some(PlannedDisk {
+    let backing = read_volume(keys, owner, volumes, name.clone(), (false, copies))?;
+    Ok(PlannedDisk {
         disk: Disk {
             backing,
             read_only: true,
-            serial: serial(owner.guest, &name)?,
+            serial,
         },
         path: None,
         new_volume: Some(
             NewVolume {
-                name: Name::new(volume.value).ok()?,
+                name: name.value,
                 origin: VolumeOrigin::Image,
                 image: None,
                 is_raw: false,

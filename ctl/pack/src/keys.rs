@@ -10,6 +10,8 @@ use hearth_common::units::Unit;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use super::reported::{self, Checked, Reported, report};
+
 /// How alike a wrong key and a known one must be to be taken for a slip (Jaro-Winkler, 0 to 1).
 const ALIKE: f64 = 0.75;
 
@@ -65,8 +67,8 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         span: Range<usize>,
         message: impl Into<String>,
         help: impl Into<String>,
-    ) {
-        self.problems.push(Problem::at(span, message, help));
+    ) -> Reported {
+        report(self.problems, Problem::at(span, message, help))
     }
 
     /// The value of `key`, if it is there.
@@ -181,11 +183,51 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
 
     /// The value of `result`. An error, of the form "what is wrong: what to do", is noted at `span`.
     pub fn checked<T>(&mut self, span: Range<usize>, result: Result<T, String>) -> Option<T> {
-        let note = |error: String| {
-            let (message, help) = error.rsplit_once(": ").unwrap_or((&error, "correct it"));
-            self.problem(span, message, help);
+        result.map_err(|error| self.error(span, &error)).ok()
+    }
+
+    /// Notes an error of the form "what is wrong: what to do".
+    pub fn error(&mut self, span: Range<usize>, error: &str) -> Reported {
+        let (message, help) = error.rsplit_once(": ").unwrap_or((error, "correct it"));
+        self.problem(span, message, help)
+    }
+
+    /// Tells apart the two cases in which a getter gives no `value` for `key`: it is missing, or it is wrong.
+    pub fn optional<T>(&mut self, key: &str, value: Option<T>) -> Checked<Option<T>> {
+        let Some(wrong) = self
+            .table
+            .get(key)
+            .filter(|_| value.is_none() && self.has(key))
+        else {
+            return Ok(value);
         };
-        result.map_err(note).ok()
+        let span = wrong.span();
+        let is_there = |it: &Problem| it.span.as_ref().is_some_and(|it| span.contains(&it.start));
+        Err(reported::find(self.problems, is_there).unwrap_or_else(|| {
+            self.problem(span, format!("`{key}` has an invalid value"), "correct it")
+        }))
+    }
+
+    /// As [`Self::optional`], for a key that must be there.
+    pub fn required<T>(&mut self, key: &str, example: &str, value: Option<T>) -> Checked<T> {
+        self.optional(key, value)?
+            .ok_or_else(|| self.missing(key, example))
+    }
+
+    /// As [`Self::text`], for a reader that cannot go on after a wrong value.
+    pub fn optional_text(
+        &mut self,
+        key: &'static str,
+        example: &str,
+    ) -> Checked<Option<Located<&'a str>>> {
+        let text = self.text(key, example);
+        self.optional(key, text)
+    }
+
+    /// The text of `key`, which must be there.
+    pub fn required_text(&mut self, key: &'static str, example: &str) -> Checked<Located<&'a str>> {
+        let text = self.text(key, example);
+        self.required(key, example, text)
     }
 
     /// Notes `key` if it is there, and says `why` it makes no sense here. From then on it counts as missing.
@@ -399,13 +441,18 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
     /// Notes that `key` is missing unless it is there, if only with a wrong value.
     pub fn require(&mut self, key: &'static str, example: &str) {
         if !self.table.contains_key(key) {
-            let message = format!("{} has no `{key}`", self.what);
-            self.problem(
-                self.span.clone(),
-                message,
-                format!("add a line like this: {example}"),
-            );
+            self.missing(key, example);
         }
+    }
+
+    /// Notes that `key` is missing.
+    pub fn missing(&mut self, key: &str, example: &str) -> Reported {
+        let message = format!("{} has no `{key}`", self.what);
+        self.problem(
+            self.span.clone(),
+            message,
+            format!("add a line like this: {example}"),
+        )
     }
 
     /// Notes every key that was not asked for. Returns all mistakes so far, for the tables within this one.

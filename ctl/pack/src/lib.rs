@@ -6,6 +6,7 @@
 //!
 //! In reading order:
 //! - `operations`: the entry points. `plan` parses and checks the text, using the table reader in `keys`.
+//!   `reported` ensures that every refusal has a diagnostic.
 //! - `boards`, `guest`, `disks`, `network`, [`protect`], `group`, `service`: one part of the configuration each.
 //! - `start`, `machine`, [`cloud`], `iso`, `firmware_disks`, `pins`: how a guest boots, and what UEFI needs for that.
 //! - [`backup`], [`notify`]: what only the tool and the server act on.
@@ -62,6 +63,7 @@ mod planned;
 mod progress;
 pub mod protect;
 mod replica_rules;
+mod reported;
 mod role;
 pub mod secret;
 mod service;

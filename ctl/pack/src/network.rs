@@ -15,6 +15,7 @@ use super::keys::{Keys, Located};
 use super::lock::Lock;
 use super::nic::{Listed, read_rules};
 use super::nic_address::{DhcpOptions, read_settings};
+use super::reported::Checked;
 use super::role::Role;
 use super::uuid::Uuid;
 use super::values::limit;
@@ -148,30 +149,28 @@ pub fn check_listed(macs: &Macs, problems: &mut Vec<Problem>) {
 /// From what a guest's addresses are made: the cluster's id, or its name where it has none, and the name that the guest
 /// had first.
 pub struct Seed {
-    text: Option<String>,
+    text: Checked<String>,
     /// The addresses that the lock records for the guest, which take precedence.
     pinned: Vec<String>,
 }
 
 impl Seed {
-    /// That of `guest`, which was called `former` before. None for a guest or a cluster without a name.
+    /// That of `guest`, which was called `former` before.
     pub fn of(
         lock: &Lock,
-        cluster: Option<&Name>,
-        guest: Option<&Name>,
+        cluster: Checked<&Name>,
+        guest: Checked<&Name>,
         former: Option<&Name>,
     ) -> Self {
-        let cluster = lock.id.as_deref().or(cluster.map(Name::as_str));
+        let cluster = lock.id.as_deref().map_or(cluster.map(Name::as_str), Ok);
         let first = |guest: &Name| match (lock.names.get(guest.as_str()), former) {
             (None, Some(former)) => lock.seed(former.as_str()).to_string(),
             _ => lock.seed(guest.as_str()).to_string(),
         };
-        let mut names = lock.pin_names(guest, former);
+        let mut names = lock.pin_names(guest.ok(), former);
         let pinned = names.find_map(|name| lock.addresses.get(name.as_str()));
         Self {
-            text: cluster
-                .zip(guest)
-                .map(|(cluster, guest)| format!("{cluster}/{}", first(guest))),
+            text: cluster.and_then(|cluster| Ok(format!("{cluster}/{}", first(guest?)))),
             pinned: pinned.cloned().unwrap_or_default(),
         }
     }
@@ -179,17 +178,19 @@ impl Seed {
     /// The UUID of a new guest. It changes when the addresses do: cloud-init ties a guest's network configuration to
     /// those, and writes it again only for a new instance.
     pub fn uuid(&self) -> Option<Uuid> {
-        Some(Uuid::derived(&format!("{}/uuid", self.text.as_ref()?)))
+        Some(Uuid::derived(&format!("{}/uuid", self.text.as_ref().ok()?)))
     }
 
     /// The address of NIC `index` if the configuration gives none: the same whenever and wherever it is packed.
     /// 02, and the first five bytes of the SHA-256 of `CLUSTER/GUEST/INDEX`.
-    fn mac(&self, index: usize) -> Option<Mac> {
-        if let Some(pinned) = self.pinned.get(index) {
-            return pinned.parse().ok();
+    fn mac(&self, index: usize) -> Checked<Mac> {
+        // A lock with a malformed address is refused when it is read.
+        if let Some(pinned) = self.pinned.get(index).and_then(|it| it.parse().ok()) {
+            return Ok(pinned);
         }
-        let hash = Sha256::digest(format!("{}/{index}", self.text.as_ref()?));
-        Mac::new([2, hash[0], hash[1], hash[2], hash[3], hash[4]]).ok()
+        let hash = Sha256::digest(format!("{}/{index}", self.text.clone()?));
+        let octets = [2, hash[0], hash[1], hash[2], hash[3], hash[4]];
+        Ok(Mac::new(octets).expect("02 begins a locally administered unicast address"))
     }
 }
 
@@ -211,7 +212,7 @@ pub fn read_nics(
     seed: &Seed,
     shared: NicContext<'_>,
     problems: &mut Vec<Problem>,
-) -> Option<Vec<Nic>> {
+) -> Checked<Vec<Nic>> {
     let mut nics = Vec::new();
     for (index, table) in tables.iter().enumerate().take(MAX_NICS) {
         let mut keys = Keys::new(
@@ -223,18 +224,17 @@ pub fn read_nics(
         if role != Role::Guest {
             keys.refuse("mac", "remove it; the cluster gives each member its own");
         }
-        let mac = match read_mac(&mut keys) {
-            None if !keys.has("mac") => seed.mac(index).map(|value| Located {
-                value,
-                span: table.span.clone(),
-            }),
-            mac => mac,
-        };
-        let is_made = !keys.has("mac");
-        let mac = mac.filter(|mac| shared.macs.take(&mut keys, mac, is_made));
+        let given = read_mac(&mut keys);
+        let mac = keys.optional("mac", given).and_then(|given| {
+            let (is_made, span) = (given.is_none(), table.span.clone());
+            let mac =
+                given.map_or_else(|| seed.mac(index).map(|value| Located { value, span }), Ok)?;
+            shared.macs.take(&mut keys, &mac, is_made);
+            Ok(mac.value)
+        });
         let rules = read_rules(&mut keys, &mut shared.macs.listed);
         let address = read_settings(&mut keys, role, index, shared.dhcp);
-        if let (Role::Guest, Some(address), Some(rules)) = (role, &address, &rules) {
+        if let (Role::Guest, Some(address)) = (role, &address) {
             let claim = Claim::guest(guest, &address.value, rules.vlan);
             keys.checked(address.span.clone(), shared.addresses.add(claim));
             if let Some(note) = shared.dhcp.gateway_note(guest, &address.value) {
@@ -242,14 +242,13 @@ pub fn read_nics(
             }
         }
         keys.finish();
-        let nic = mac.zip(rules);
-        nics.extend(nic.map(|(mac, rules)| Nic {
-            mac: mac.value,
+        nics.push(mac.map(|mac| Nic {
+            mac,
             rules,
             address: address.map(|it| it.value),
         }));
     }
-    (nics.len() == tables.len()).then_some(nics)
+    nics.into_iter().collect()
 }
 
 /// The tables of a guest's NICs.
@@ -272,7 +271,7 @@ mod tests {
         let name = |text: &'static str| Name::new(text).unwrap();
         let mac = |lock: &Lock, guest: &'static str, former: Option<&'static str>, index| {
             let (former, guest) = (former.map(name), name(guest));
-            let seed = Seed::of(lock, Some(&name("home")), Some(&guest), former.as_ref());
+            let seed = Seed::of(lock, Ok(&name("home")), Ok(&guest), former.as_ref());
             seed.mac(index).unwrap()
         };
         let mut lock = Lock::default();

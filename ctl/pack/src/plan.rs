@@ -31,6 +31,7 @@ use super::notify::{self, NotifyConfig};
 use super::pins::FirmwareStore;
 use super::planned::{GuestFiles, Plan};
 use super::progress::{Observer, Progress};
+use super::reported::{Checked, conclude};
 use super::service::{read_services, service_mac};
 use super::start_order;
 use super::state::check_cluster_state;
@@ -60,10 +61,7 @@ pub fn plan(
     let images = Images::new(progress);
     let plan = read(&document, &source.path, lock, board, images, &mut problems);
     problems.sort_by_key(|problem| problem.span.as_ref().map(|span| span.start));
-    match plan {
-        Some(plan) if problems.is_empty() => Ok(plan),
-        _ => Err(problems),
-    }
+    conclude(plan, problems)
 }
 
 /// What a configuration says of the cluster itself.
@@ -159,7 +157,7 @@ fn read_outline(source: &Source, is_whole: bool) -> Result<Outline, Vec<Problem>
     let mut problems = Vec::new();
     let mut keys = Keys::new(&document, 0..0, "the file", &mut problems);
     let cluster = keys.table("cluster", EXAMPLE_CLUSTER);
-    keys.require("cluster", "[cluster] and below it name = \"home\"");
+    let cluster = keys.required("cluster", "[cluster] and below it name = \"home\"", cluster);
     let boards = keys.tables("board", EXAMPLE_BOARD);
     let witnesses = keys.tables("witness", EXAMPLE_WITNESS);
     limit_witnesses(&mut keys, &boards, &witnesses);
@@ -173,10 +171,10 @@ fn read_outline(source: &Source, is_whole: bool) -> Result<Outline, Vec<Problem>
     let lock = lock_of(source, &mut problems);
     number_boards(&mut boards, &mut witnesses, &lock, &mut problems);
     let boards = in_order(boards.into_iter().chain(witnesses));
-    let made = cluster.zip(boards).and_then(|(cluster, boards)| {
-        Some(Outline {
+    let made = cluster.and_then(|cluster| {
+        Ok(Outline {
             cluster: cluster.name?,
-            boards,
+            boards: boards?,
             key: cluster.key,
             pace: cluster.pace,
             encrypt: cluster.encrypt,
@@ -186,10 +184,7 @@ fn read_outline(source: &Source, is_whole: bool) -> Result<Outline, Vec<Problem>
             notify,
         })
     });
-    match made {
-        Some(outline) if problems.is_empty() => Ok(outline),
-        _ => Err(problems),
-    }
+    conclude(made, problems)
 }
 
 /// Reads `[backup]`, the guests' own settings for that, and `[[notify]]`.
@@ -227,7 +222,9 @@ pub fn load_guest(
     let mut keys = Keys::new(&document, 0..0, "the file", &mut problems);
     let tables = keys.tables("guest", EXAMPLE_GUEST);
     limit(&mut keys, &tables, 1, ("this file", "guest"));
-    keys.require("guest", "[[guest]] and below it name, memory and kernel");
+    let table = tables
+        .first()
+        .ok_or_else(|| keys.missing("guest", "[[guest]] and below it name, memory and kernel"));
     if let Some((key, _)) = tables
         .first()
         .and_then(|it| it.value.get_key_value("backup"))
@@ -248,33 +245,31 @@ pub fn load_guest(
     let hosts: Vec<_> = hosts
         .map(|(number, board)| ReadBoard {
             number,
-            board: Some(board.clone()),
+            board: Ok(board.clone()),
             name: Some(board.name.clone()),
             memory: None,
             link: None,
         })
         .collect();
     let images = Images::new(Progress::new(observer));
-    let cluster = (Some(&outline.cluster), &outline.lock);
+    let cluster = (Ok(&outline.cluster), &outline.lock);
     let mut shared = Shared::new(folder, cluster, &hosts, Macs::default(), images);
     shared.dhcp = outline.dhcp.clone();
     shared.addresses = AddressMap::of_boards(&outline.boards);
-    let read = tables
-        .first()
-        .map(|table| read_guest(table, &mut shared, &mut problems));
+    let read = table.map(|table| read_guest(table, &mut shared, &mut problems));
     shared
         .images
         .notes()
         .iter()
         .for_each(|it| observer.note(it));
-    match read.and_then(|read| read.planned) {
-        Some(planned) if problems.is_empty() => Ok(GuestFiles {
+    let files = read
+        .and_then(|read| read.planned)
+        .map(|planned| GuestFiles {
             guest: planned.guest,
             new_volumes: planned.new_volumes,
             images: shared.images.iter().cloned().collect(),
-        }),
-        _ => Err(problems),
-    }
+        });
+    conclude(files, problems)
 }
 
 /// The text as TOML.
@@ -313,10 +308,14 @@ fn read(
     board: Option<&str>,
     images: Images,
     problems: &mut Vec<Problem>,
-) -> Option<Plan> {
+) -> Checked<Plan> {
     let mut keys = Keys::new(document, 0..0, "the file", problems);
     let cluster_table = keys.table("cluster", EXAMPLE_CLUSTER);
-    keys.require("cluster", "[cluster] and below it name = \"home\"");
+    let cluster_table = keys.required(
+        "cluster",
+        "[cluster] and below it name = \"home\"",
+        cluster_table,
+    );
     let board_tables = keys.tables("board", EXAMPLE_BOARD);
     let witness_tables = keys.tables("witness", EXAMPLE_WITNESS);
     let guest_tables = keys.tables("guest", EXAMPLE_GUEST);
@@ -361,7 +360,10 @@ fn read(
         read_boards(&board_tables, &witness_tables, &mut macs, problems);
     number_boards(&mut boards, &mut witnesses, lock, problems);
     let links = read_links(&boards, problems);
-    let cluster_name = cluster.as_ref().and_then(|cluster| cluster.name.as_ref());
+    let cluster_name = cluster
+        .as_ref()
+        .and_then(|cluster| cluster.name.as_ref())
+        .map_err(|it| *it);
     let mut shared = Shared::new(folder, (cluster_name, lock), &boards, macs, images);
     shared.firmware = Some(FirmwareStore::beside(path));
     shared.dhcp = cluster
@@ -397,12 +399,12 @@ fn read(
     let guests: Vec<_> = guests
         .into_iter()
         .map(|guest| guest.planned)
-        .collect::<Option<_>>()?;
+        .collect::<Checked<_>>()?;
     let boards = in_order(boards)?;
     let summary = Summary {
         cluster: cluster.name?,
         board: number?,
-        console: cluster.console?,
+        console: cluster.console,
         key: None,
         boards: 0,
         images: 0,
@@ -423,7 +425,7 @@ fn read(
         groups: groups
             .into_iter()
             .map(ReadGroup::planned)
-            .collect::<Option<_>>()?,
+            .collect::<Checked<_>>()?,
         services,
         images,
     };
@@ -432,7 +434,7 @@ fn read(
         let spans: Vec<_> = tables.into_iter().map(|table| table.span).collect();
         problems.extend(check_cluster_state(&plan, &spans));
     }
-    Some(plan)
+    Ok(plan)
 }
 
 /// The tables of groups or services, which live in the cluster state. A lone board has none.

@@ -92,7 +92,7 @@ impl ServiceReader<'_> {
         keys: &mut Keys<'_, '_, '_>,
         shared: &mut Shared<'_>,
     ) -> Option<ServiceSpec> {
-        let name = read_name(keys, "name = \"www\"");
+        let name = read_name(keys, "name = \"www\"").ok();
         if let Some(name) = &name {
             note_twice(keys, name, &mut self.names, "service");
         }
@@ -135,7 +135,7 @@ impl ServiceReader<'_> {
         Some(ServiceSpec {
             name: name.as_str().try_into().ok()?,
             address: address.octets(),
-            mac: service_mac(shared.lock, shared.cluster?, address, vlan),
+            mac: service_mac(shared.lock, shared.cluster.ok()?, address, vlan),
             vlan,
             ports: ports.as_slice().try_into().ok()?,
             backends: backends?,
@@ -208,6 +208,7 @@ fn find(kind: &str, all: &[&ReadGuest], name: &str, vlan: Option<u16>) -> Result
     let nics = all[usize::from(at)]
         .planned
         .as_ref()
+        .ok()
         .map(|it| &it.guest.nics);
     if nics.is_none_or(|nics| nics.iter().any(|it| it.rules.vlan == vlan)) {
         return Ok(at);

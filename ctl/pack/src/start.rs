@@ -9,6 +9,7 @@ use hearth_common::source::resolve;
 use super::content::Use;
 use super::images::Images;
 use super::keys::{Keys, Located};
+use super::reported::{Checked, Reported};
 
 const EXAMPLE_KERNEL: &str = "kernel = \"Image\"";
 const EXAMPLE_INITRD: &str = "initrd = \"initramfs.cpio.gz\"";
@@ -30,30 +31,25 @@ pub fn read_kernel(
     images: &mut Images,
     folder: &Path,
     memory: Option<&Located<MemoryMib>>,
-) -> Option<Start> {
-    keys.require("kernel", EXAMPLE_KERNEL);
-    let kernel_text = keys.text("kernel", EXAMPLE_KERNEL);
-    let initrd_text = keys.text("initrd", EXAMPLE_INITRD);
+) -> Checked<Start> {
+    let kernel_text = keys.required_text("kernel", EXAMPLE_KERNEL);
+    let initrd_text = keys.optional_text("initrd", EXAMPLE_INITRD);
     let mut add = |text: &Located<&str>, used| images.add(keys, folder, (text, used));
-    let kernel = kernel_text.as_ref().and_then(|text| add(text, Use::Kernel));
-    let initrd = initrd_text.as_ref().map(|text| add(text, Use::Initrd));
+    let kernel = kernel_text.clone().and_then(|text| add(&text, Use::Kernel));
+    let initrd = initrd_text
+        .clone()
+        .and_then(|text| text.map(|it| add(&it, Use::Initrd)).transpose());
 
     let (kernel, kernel_text) = (kernel?, kernel_text?);
     let length = |number| u64::from(images.image(number).length);
     let view = Kernel::new(images.head(kernel), length(kernel))
-        .map_err(|error| note_kernel(keys, &kernel_text, &error))
-        .ok()?;
-    let initrd = match initrd {
-        Some(initrd) => Some(initrd?),
-        None if keys.has("initrd") => return None,
-        None => None,
-    };
+        .map_err(|error| note_kernel(keys, &kernel_text, &error))?;
+    let (initrd, initrd_text) = (initrd?, initrd_text?);
     if let Some(memory) = memory {
         let layout = view.layout(memory.value.bytes(), initrd.map(length));
         if let Err(error) = layout {
             let help = "give the guest more memory";
-            keys.problem(memory.span.clone(), error.to_string(), help);
-            return None;
+            return Err(keys.problem(memory.span.clone(), error.to_string(), help));
         }
     }
     if view.pages() == Some(Pages::Kib16) {
@@ -64,7 +60,7 @@ pub fn read_kernel(
         ));
     }
     let path = |text: Located<&str>| resolve(folder, text.value);
-    Some(Start {
+    Ok(Start {
         kernel,
         kind: view.kind(),
         kernel_path: path(kernel_text),
@@ -80,22 +76,21 @@ pub fn read_firmware(
     folder: &Path,
     memory: Option<&Located<MemoryMib>>,
     pinned: Option<&Path>,
-) -> Option<Start> {
+) -> Checked<Start> {
     // Asking for the key lets a misspelt one get its suggestion.
     keys.text("kernel", EXAMPLE_KERNEL);
-    let named = keys.text("firmware", "firmware = \"QEMU_EFI.fd\"");
-    let (kernel, kernel_path) = if keys.has("firmware") {
-        images.add_firmware(keys, folder, Some(&named?))?
+    let named = keys.optional_text("firmware", "firmware = \"QEMU_EFI.fd\"")?;
+    let (kernel, kernel_path) = if named.is_some() {
+        images.add_firmware(keys, folder, named.as_ref())?
     } else if let Some(memory) = memory.filter(|it| it.value.get() < MIN_EDK2_MEMORY_MIB) {
         let message = format!(
             "a guest without `kernel` starts by UEFI, which needs {MIN_EDK2_MEMORY_MIB} MiB"
         );
-        keys.problem(
+        return Err(keys.problem(
             memory.span.clone(),
             message,
             "give the guest more memory, or a `kernel`",
-        );
-        return None;
+        ));
     } else {
         let pinned = pinned.and_then(Path::to_str).map(|value| Located {
             value,
@@ -103,7 +98,7 @@ pub fn read_firmware(
         });
         images.add_firmware(keys, Path::new(""), pinned.as_ref())?
     };
-    Some(Start {
+    Ok(Start {
         kernel,
         kind: KernelKind::Flat,
         kernel_path,
@@ -113,7 +108,7 @@ pub fn read_firmware(
 }
 
 /// Notes why a file is no kernel.
-fn note_kernel(keys: &mut Keys<'_, '_, '_>, path: &Located<&str>, error: &ImageError) {
+fn note_kernel(keys: &mut Keys<'_, '_, '_>, path: &Located<&str>, error: &ImageError) -> Reported {
     let help = match error {
         ImageError::Foreign(foreign) => foreign.advice(),
         _ => "give an arm64 Linux Image, or a flat binary for QEMU's virt machine",
@@ -124,14 +119,14 @@ fn note_kernel(keys: &mut Keys<'_, '_, '_>, path: &Located<&str>, error: &ImageE
         }
         other => format!("{}: {other}", path.value),
     };
-    keys.problem(path.span.clone(), message, help);
+    keys.problem(path.span.clone(), message, help)
 }
 
-pub fn read_command_line(keys: &mut Keys<'_, '_, '_>) -> Option<CommandLine> {
-    let Some(text) = keys.text("command_line", "command_line = \"console=ttyAMA0\"") else {
-        return (!keys.has("command_line")).then(CommandLine::default);
+pub fn read_command_line(keys: &mut Keys<'_, '_, '_>) -> Checked<CommandLine> {
+    let Some(text) = keys.optional_text("command_line", "command_line = \"console=ttyAMA0\"")?
+    else {
+        return Ok(CommandLine::default());
     };
     let line = CommandLine::new(text.value);
     line.map_err(|rule| keys.problem(text.span, "this cannot be a command line", rule.to_string()))
-        .ok()
 }

@@ -59,7 +59,7 @@ pub fn read(
         }
     }
     for (guest, after) in guests.iter_mut().zip(order) {
-        if let Some(planned) = &mut guest.planned {
+        if let Ok(planned) = &mut guest.planned {
             planned.after = after;
         }
     }

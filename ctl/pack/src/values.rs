@@ -8,24 +8,28 @@ use hearth_common::units::Unit;
 use toml::de::DeTable;
 
 use super::keys::{Keys, Located};
+use super::reported::Checked;
 
 /// The `name` of a table, which it must have.
-pub fn read_name(keys: &mut Keys<'_, '_, '_>, example: &str) -> Option<Located<Name>> {
-    keys.require("name", example);
-    let text = keys.text("name", example)?;
+pub fn read_name(keys: &mut Keys<'_, '_, '_>, example: &str) -> Checked<Located<Name>> {
+    let text = keys.required_text("name", example)?;
+    parse_name(keys, &text, "a name")
+}
+
+/// Checks that `text` can be `what`, such as "a volume's name".
+pub fn parse_name(
+    keys: &mut Keys<'_, '_, '_>,
+    text: &Located<&str>,
+    what: &str,
+) -> Checked<Located<Name>> {
+    let span = text.span.clone();
     match Name::new(text.value) {
-        Ok(value) => Some(Located {
-            value,
-            span: text.span,
-        }),
-        Err(rule) => {
-            keys.problem(
-                text.span,
-                format!("\"{}\" cannot be a name", text.value),
-                rule.to_string(),
-            );
-            None
-        }
+        Ok(value) => Ok(Located { value, span }),
+        Err(rule) => Err(keys.problem(
+            span,
+            format!("\"{}\" cannot be {what}", text.value),
+            rule.to_string(),
+        )),
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod devices;
+mod diagnostics;
 mod files;
 mod firmware;
 mod pools;
