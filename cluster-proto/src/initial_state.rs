@@ -103,8 +103,8 @@ pub fn initial_state<const B: usize, const G: usize, const D: usize>(
     Ok(state.package_digest())
 }
 
-/// Adds volumes' options, the start order, groups and services. Slots were taken in order, so the manifest's positions
-/// are their ids.
+/// Adds volumes' options, the start order, policies, groups and services. Slots were taken in order, so the manifest's
+/// positions are their ids.
 #[inline(never)] // Keeps their records off the stack while guests are added.
 fn add_services<const B: usize, const G: usize, const D: usize>(
     manifest: &ManifestView<'_>,
@@ -124,6 +124,12 @@ fn add_services<const B: usize, const G: usize, const D: usize>(
         let set = state.set_dependencies(GuestId(u16::from(at)), after);
         set.map_err(|denied| InitialStateError::Guest(at, denied))?;
     }
+    for (at, policy) in (0..).zip(manifest.policies()) {
+        let set = state.set_policy(GuestId(u16::from(at)), &policy);
+        set.map_err(|denied| InitialStateError::Guest(at, denied))?;
+    }
+    let set = state.set_rejoin_grace(manifest.rejoin_grace_ms());
+    debug_assert!(set.is_ok(), "the manifest's parser has checked the range");
     for (at, group) in (0..).zip(manifest.groups()) {
         let guest = group.template;
         let made =

@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::extension::{self, EXTENSION_BYTES, Extension, Group, GuestExtension, Workload};
 use super::nic::NicRulesRecord;
+use super::policies::{POLICIES_BYTES, Policies, PoliciesView};
 use super::{
     Board, CommandLine, Guest, Image, MAX_BOARDS, MAX_GUEST_DISKS, MAX_GUESTS, MAX_IMAGES,
     MAX_NIC_RULES, MAX_NICS, Name, Protection, Serial, Summary,
@@ -15,7 +16,7 @@ use crate::checksum::crc32c;
 use crate::ids::GuestSet;
 use crate::limits::{BASE_GUESTS, GROUPS, SERVICES};
 use crate::state::start_order::dependency_set;
-use crate::state::types::{ServiceSpec, VolumeOptionList};
+use crate::state::types::{GuestPolicy, ServiceSpec, VolumeOptionList};
 use crate::wire::codec::{Reader, Writer};
 
 /// The first bytes of a manifest.
@@ -36,6 +37,8 @@ const WITH_PROTECTION: u32 = 7;
 /// The version of one with an [`Extension`], which takes the place of the sets. Only it can have more than
 /// [`BASE_GUESTS`] guests.
 const WITH_SERVICES: u32 = 8;
+/// The version of one with [`Policies`] behind that extension.
+const WITH_POLICIES: u32 = 9;
 /// Bytes before the records: magic, then version, length and CRC-32C of the records as little-endian words.
 pub const HEAD_BYTES: usize = 20;
 /// The longest manifest, head included.
@@ -54,6 +57,7 @@ const _: () = assert!(
     HEAD_BYTES
         + SETS_BYTES
         + EXTENSION_BYTES
+        + POLICIES_BYTES
         + RECORD_BYTES
         + Name::MAX_BYTES
         + MAX_BOARDS * (RECORD_BYTES + Name::MAX_BYTES)
@@ -178,13 +182,29 @@ pub fn encode<'b>(
 /// # Errors
 /// [`EncodeError`] where a list is too long or the buffer too small.
 pub fn encode_workload<'b>(
-    mut summary: Summary,
+    summary: Summary,
     boards: &[Board],
     images: &[Image],
     workload: Workload<'_>,
     buffer: &'b mut [u8],
 ) -> Result<&'b [u8], EncodeError> {
-    let (guests, is_extended) = (workload.guests, workload.needs_extension());
+    encode_with_policies(summary, boards, images, workload, Policies::DEFAULT, buffer)
+}
+
+/// Like [`encode_workload`], with failover delays, checks and the rejoin grace.
+///
+/// # Errors
+/// [`EncodeError`] where a list is too long or the buffer too small.
+pub fn encode_with_policies<'b>(
+    mut summary: Summary,
+    boards: &[Board],
+    images: &[Image],
+    workload: Workload<'_>,
+    policies: Policies<'_>,
+    buffer: &'b mut [u8],
+) -> Result<&'b [u8], EncodeError> {
+    let has_policies = !policies.is_default();
+    let (guests, is_extended) = (workload.guests, has_policies || workload.needs_extension());
     let count = |length: usize, most: usize| {
         u16::try_from(length)
             .ok()
@@ -224,6 +244,11 @@ pub fn encode_workload<'b>(
         workload
             .put_extension(&mut to)
             .map_err(|_| EncodeError::Buffer)?;
+        if has_policies {
+            policies
+                .put(guests.len(), &mut to)
+                .map_err(|_| EncodeError::Buffer)?;
+        }
         end += to.used();
     } else if protects {
         put(&[stays, snapshot, memory], buffer, &mut end)?;
@@ -243,6 +268,7 @@ pub fn encode_workload<'b>(
     head[..8].copy_from_slice(&MAGIC);
     let gaps = boards.iter().any(Board::is_unused);
     let version = match end > plain {
+        _ if has_policies => WITH_POLICIES,
         _ if is_extended => WITH_SERVICES,
         _ if protects => WITH_PROTECTION,
         _ if stays != 0 => WITH_STAYS,
@@ -279,6 +305,7 @@ pub struct ManifestView<'a> {
     guests: &'a [u8],
     sets: Sets,
     extension: Extension<'a>,
+    policies: PoliciesView<'a>,
     rules: &'a [u8],
 }
 
@@ -317,6 +344,10 @@ impl<'a> ManifestView<'a> {
             WITH_SERVICES.. => Extension::take(&mut behind, summary.guests),
             _ => Some(Extension::default()),
         };
+        let policies = match version {
+            WITH_POLICIES.. => PoliciesView::take(&mut behind, summary.guests),
+            _ => Some(PoliciesView::DEFAULT),
+        };
         let index = boards_said + images_said + guests_said;
         let (extension, rules) = (
             extension.ok_or(ManifestError::Record { index })?,
@@ -333,6 +364,7 @@ impl<'a> ManifestView<'a> {
             guests,
             sets,
             extension,
+            policies: policies.ok_or(ManifestError::Record { index })?,
             rules,
         };
         view.check_rules(boards_said + images_said)?;
@@ -415,6 +447,16 @@ impl<'a> ManifestView<'a> {
             .map(|it| dependency_set(&it.after))
     }
 
+    /// Each guest's failover delay and check, in the order of [`Self::guests`]. Earlier versions yield nothing.
+    pub fn policies(&self) -> impl Iterator<Item = GuestPolicy> + use<'a> {
+        extension::decode(self.policies.guests)
+    }
+
+    /// The cluster's rejoin grace, in milliseconds.
+    pub fn rejoin_grace_ms(&self) -> u32 {
+        self.policies.rejoin_grace_ms
+    }
+
     /// The groups, in the operator's order.
     pub fn groups(&self) -> impl Iterator<Item = Group> + use<'a> {
         extension::decode(self.extension.groups)
@@ -482,7 +524,7 @@ fn check_head(bytes: &[u8]) -> Result<(u32, &[u8]), ManifestError> {
             .ok_or(ManifestError::NotAManifest)
     };
     let (version, said, checksum) = (word(0)?, word(1)?, word(2)?);
-    if !(VERSION..=WITH_SERVICES).contains(&version) {
+    if !(VERSION..=WITH_POLICIES).contains(&version) {
         return Err(ManifestError::Version { found: version });
     }
     let found = saturated(records.len());

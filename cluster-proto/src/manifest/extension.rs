@@ -147,7 +147,7 @@ impl<'a> Extension<'a> {
 }
 
 /// The bytes of the next `count` records, if all of them are valid.
-fn take_list<'a, T: Wire>(
+pub(super) fn take_list<'a, T: Wire>(
     from: &mut Reader<'a>,
     count: u8,
     is_valid: impl Fn(&T) -> bool,

@@ -10,12 +10,13 @@
 //! [`Board`]s, [`Image`]s and [`Guest`]s as that says. Where a network card may do more than the usual ([`NicRules`]),
 //! or a guest is to stay on its board or is protected, that follows, and the version is another. Records are decoded
 //! one at a time, so that a board needs no room for all of them at once. Module `extension` has addresses, groups and
-//! services.
+//! services, and `policies` has failover delays, checks and the rejoin grace.
 
 mod codec;
 mod disk;
 mod extension;
 mod nic;
+mod policies;
 #[cfg(test)]
 mod tests;
 
@@ -32,11 +33,12 @@ pub use crate::values::devices::{
 pub use crate::values::{CommandLine, Digest, MemoryMib, Name, OutOfRange, VcpuCount};
 pub use codec::{
     EncodeError, HEAD_BYTES, MAX_MANIFEST_BYTES, ManifestError, ManifestView, encode,
-    encode_workload,
+    encode_with_policies, encode_workload,
 };
 pub use disk::{Backing, Disk};
 pub use extension::{Group, Workload};
 pub use nic::{Nic, addresses_of, rules_of};
+pub use policies::Policies;
 
 pub use crate::deprecated::in_manifest::*;
 

@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
+use cluster_proto::limits::{REJOIN_GRACE_MAX_MS, REJOIN_GRACE_MS};
 use cluster_proto::manifest::{ConsoleMode, Name};
 use cluster_proto::timing::{LEASE_MS_MAX, LEASE_MS_MIN, Timing};
 use hearth_common::source::Problem;
@@ -29,6 +30,7 @@ pub struct ReadCluster {
     pub encrypt: bool,
     /// How patient the cluster is.
     pub pace: Timing,
+    pub rejoin_grace_ms: u32,
     pub dhcp: DhcpOptions,
 }
 
@@ -56,10 +58,17 @@ pub fn read_cluster(table: &Located<&DeTable<'_>>, problems: &mut Vec<Problem>) 
         range,
         "failover_timeout = \"250ms\"",
     );
+    let grace = keys.time(
+        "rejoin_grace",
+        Unit::MILLISECONDS,
+        0..=REJOIN_GRACE_MAX_MS,
+        "rejoin_grace = \"15s\"",
+    );
     let dhcp = DhcpOptions::read(&mut keys);
     keys.finish();
     ReadCluster {
         dhcp,
+        rejoin_grace_ms: grace.map_or(REJOIN_GRACE_MS, |it| it.value),
         name,
         console,
         key: key.map(|key| PathBuf::from(key.value)),

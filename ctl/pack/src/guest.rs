@@ -9,6 +9,7 @@ use cluster_proto::manifest::{
     Backing, BoardNumber, DEFAULT_PRIORITY, Guest, Image, MachineOptions, MemoryMib, Name,
     Priority, Protection, VcpuCount,
 };
+use cluster_proto::state::types::GuestPolicy;
 use el2_hyp::image::{KernelKind, MAX_MEMORY};
 use hearth_common::source::Problem;
 use toml::de::DeTable;
@@ -28,6 +29,7 @@ use super::network::{Macs, NicContext, Seed, nic_tables, read_nics};
 use super::new_volume::NewVolume;
 use super::nic_address::DhcpOptions;
 use super::pins::{FirmwareStore, Pin};
+use super::policy::{self, CheckContext};
 use super::protect;
 use super::reported::Checked;
 use super::role::{Role, template_name};
@@ -47,6 +49,8 @@ pub struct PlannedGuest {
     pub former: Option<Name>,
     /// The guests that it starts after, by their positions in the file.
     pub after: GuestSet,
+    /// Its failover delay and check.
+    pub policy: GuestPolicy,
     /// What kind of kernel it starts.
     pub kind: KernelKind,
     /// The kernel's or firmware's file.
@@ -274,6 +278,13 @@ pub fn read_machine(
     let stay = keys.truth("stay", false);
     let protection = protect::read(&mut keys);
     let (disk_tables, nic_tables) = (disk_tables(&mut keys, role), nic_tables(&mut keys, role));
+    let context = CheckContext {
+        role,
+        has_nic: !nic_tables.is_empty(),
+        has_agent_port: machine.has_agent_port,
+        is_standalone: shared.boards.len() < 2,
+    };
+    let policy = policy::read(&mut keys, &context);
     let span = keys.span.clone();
     let problems = keys.finish();
 
@@ -372,6 +383,7 @@ pub fn read_machine(
             guest,
             former,
             after: GuestSet::EMPTY,
+            policy,
             kind: start.kind,
             kernel_path: start.kernel_path,
             initrd_path: start.initrd_path,

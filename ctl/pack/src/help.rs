@@ -16,6 +16,7 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   ntp = "10.7.0.254"         # optional: the server that boards ask for the time of day
   escape = "^o"              # the escape key of boards' own consoles, Ctrl and a letter; default "^]"
   failover_timeout = "250ms" # how long a board may be silent before its guests fail over; 250ms to 10s
+  rejoin_grace = "15s"       # after a time without quorum, how long silent boards have to return; up to 10m
   gateway = "10.7.0.254"     # optional: for guests' NICs with an `address` in its subnet
   dns = ["10.7.0.254"]       # optional: up to 3 name servers for guests' NICs with an `address`
 
@@ -54,6 +55,11 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   wanted = "running"         # or "stopped"; default "running"
   stay = true                # the cluster leaves it on a board that is short of cores; default false
   protect = "memory"         # it resumes on a standby when its board is lost; or "snapshot"; default "none"
+  failover_delay = "10s"     # how long it waits for its lost board, to resume there; up to 10m; default 0
+  check = "http:8080/health" # it is restarted when this keeps failing; or "tcp:22", or "agent"; default none
+  check_startup = "2m"       # failures do not count for so long after a boot; default 2m
+  check_interval = "10s"     # between two probes; default 10s
+  check_failures = 3         # so many in a row restart it; default 3
   virtio_console = true      # besides its PL011; default false
   entropy = false            # a source of random numbers; default true
 

@@ -322,6 +322,26 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         self.within(key, value.span(), number, range, &format!(" {}", unit.name))
     }
 
+    /// As [`Self::amount`], for a time that must have its unit unless it is zero.
+    pub fn time(
+        &mut self,
+        key: &'static str,
+        unit: Unit,
+        range: RangeInclusive<u32>,
+        example: &str,
+    ) -> Option<Located<u32>> {
+        let value = self.get(key)?;
+        let is_zero = value
+            .get_ref()
+            .as_integer()
+            .is_some_and(|it| it.as_str() == "0");
+        if !value.get_ref().is_str() && !is_zero {
+            self.wrong_type(value, key, "a time with its unit, in quotes", example);
+            return None;
+        }
+        self.amount(key, unit, range, example)
+    }
+
     /// The name under which this table has the timeout `key`: that, or [`FORMER_TIMEOUT_KEY`].
     pub fn timeout_key(&self, key: &'static str) -> &'static str {
         match self.table.contains_key(FORMER_TIMEOUT_KEY) && !self.table.contains_key(key) {
@@ -340,19 +360,15 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         example: &str,
     ) -> Option<Located<u32>> {
         let key = self.timeout_key(key);
-        if key != FORMER_TIMEOUT_KEY {
-            let value = self.get(key)?;
-            if let Some(former) = self.table.get(FORMER_TIMEOUT_KEY) {
-                self.refused.push(FORMER_TIMEOUT_KEY);
-                let message = format!("`{FORMER_TIMEOUT_KEY}` and `{key}` are the same setting");
-                self.problem(former.span(), message, format!("keep `{key}`"));
-            }
-            if !value.get_ref().is_str() {
-                self.wrong_type(value, key, "a time with its unit, in quotes", example);
-                return None;
-            }
+        if key == FORMER_TIMEOUT_KEY {
+            return self.amount(key, unit, range, example);
         }
-        self.amount(key, unit, range, example)
+        if let Some(former) = self.table.get(FORMER_TIMEOUT_KEY).filter(|_| self.has(key)) {
+            self.refused.push(FORMER_TIMEOUT_KEY);
+            let message = format!("`{FORMER_TIMEOUT_KEY}` and `{key}` are the same setting");
+            self.problem(former.span(), message, format!("keep `{key}`"));
+        }
+        self.time(key, unit, range, example)
     }
 
     /// `number` if it is in `range`; otherwise notes the range, with `suffix` behind it.

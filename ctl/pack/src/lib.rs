@@ -7,7 +7,7 @@
 //! In reading order:
 //! - `operations`: the entry points. `plan` parses and checks the text, using the table reader in `keys`.
 //!   `reported` ensures that every refusal has a diagnostic.
-//! - `boards`, `guest`, `disks`, `network`, [`protect`], `group`, `service`: one part of the configuration each.
+//! - `boards`, `guest`, `disks`, `network`, [`protect`], [`policy`], `group`, `service`: one part of the file each.
 //! - `start`, `machine`, [`cloud`], `iso`, `firmware_disks`, `pins`: how a guest boots, and what UEFI needs for that.
 //! - [`backup`], [`notify`]: what only the tool and the server act on.
 //! - `address_map`, `capacity`, `start_order`, `state`: checks across these parts.
@@ -60,6 +60,7 @@ pub mod parse;
 mod pins;
 mod plan;
 mod planned;
+pub mod policy;
 mod progress;
 pub mod protect;
 mod replica_rules;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::limits::{GROUPS, SERVICES};
+use cluster_proto::limits::{GROUPS, REJOIN_GRACE_MS, SERVICES};
 use cluster_proto::manifest::{Board, MAX_BOARDS, MAX_GUESTS, Name, NicAddress, Summary};
 use cluster_proto::package::Settings;
 use cluster_proto::timing::Timing;
@@ -266,6 +266,7 @@ pub fn load_guest(
         .and_then(|read| read.planned)
         .map(|planned| GuestFiles {
             guest: planned.guest,
+            policy: planned.policy,
             new_volumes: planned.new_volumes,
             images: shared.images.iter().cloned().collect(),
         });
@@ -410,7 +411,7 @@ fn read(
         images: 0,
         guests: 0,
     };
-    let plan = Plan {
+    let mut plan = Plan {
         summary,
         boards,
         settings: Settings {
@@ -421,6 +422,7 @@ fn read(
             links,
             ..Settings::default()
         },
+        rejoin_grace_ms: cluster.rejoin_grace_ms,
         guests,
         groups: groups
             .into_iter()
@@ -429,6 +431,11 @@ fn read(
         services,
         images,
     };
+    let has_delay = plan.machines().any(|it| it.policy.failover_delay_ms != 0);
+    if is_lone && (has_delay || plan.rejoin_grace_ms != REJOIN_GRACE_MS) {
+        plan.images
+            .note("`failover_delay` and `rejoin_grace` have no effect on a single board");
+    }
     if problems.is_empty() {
         let tables = [guest_tables, group_tables, service_tables].concat();
         let spans: Vec<_> = tables.into_iter().map(|table| table.span).collect();

@@ -7,8 +7,8 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::initial_state::{InitialStateError, initial_state};
 use cluster_proto::limits::{BOARD_REPLICAS, GUESTS, VOLUMES};
 use cluster_proto::manifest::{
-    Board, BoardNumber, Group, Guest, Image, MAX_MANIFEST_BYTES, ManifestView, Workload,
-    encode_workload,
+    Board, BoardNumber, Group, Guest, Image, MAX_MANIFEST_BYTES, ManifestView, Policies, Workload,
+    encode_with_policies,
 };
 use cluster_proto::package::{MAX_SETTINGS_BYTES, Settings};
 use cluster_proto::state::types::ClusterSettings;
@@ -46,11 +46,22 @@ impl Plan {
             groups: &groups,
             services: &self.services,
         };
+        let policies = Policies {
+            rejoin_grace_ms: self.rejoin_grace_ms,
+            guests: &Vec::from_iter(self.machines().map(|it| it.policy.clone())),
+        };
         let images: Vec<Image> = self.images.iter().map(|found| found.image).collect();
         let mut summary = self.summary.clone();
         summary.key = key;
         let mut buffer = vec![0; MAX_MANIFEST_BYTES];
-        let bytes = encode_workload(summary, &self.boards, &images, workload, &mut buffer);
+        let bytes = encode_with_policies(
+            summary,
+            &self.boards,
+            &images,
+            workload,
+            policies,
+            &mut buffer,
+        );
         Ok(bytes.map_err(|error| error.to_string())?.to_vec())
     }
 

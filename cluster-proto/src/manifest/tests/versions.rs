@@ -1,6 +1,7 @@
 //! What older boards would get wrong is written in a version that they refuse.
 
 use super::*;
+use crate::state::types::{CheckProbe, GuestCheck, GuestPolicy};
 
 #[test]
 fn guests_that_stay_or_are_protected_are_another_version_for_older_boards() {
@@ -46,5 +47,48 @@ fn guests_that_stay_or_are_protected_are_another_version_for_older_boards() {
     for (version, last) in [(6, &[0b100][..]), (6, &[0]), (6, &[]), (3, &[1]), (5, &[1])] {
         let found = forged(version, last);
         assert_eq!(found, Err(ManifestError::Trailing), "{version}, {last:?}");
+    }
+}
+
+#[test]
+fn policies_are_version_9_and_their_ranges_are_checked() {
+    let written = |rejoin_grace_ms, failover_delay_ms| {
+        let check = Some(GuestCheck::new(CheckProbe::Tcp { port: 22 }));
+        let policies = Policies {
+            rejoin_grace_ms,
+            guests: &[GuestPolicy {
+                failover_delay_ms,
+                check,
+            }],
+        };
+        let workload = Workload {
+            guests: &[plain_guest("a"), plain_guest("b")],
+            ..Workload::default()
+        };
+        let mut buffer = vec![0; MAX_MANIFEST_BYTES];
+        encode_with_policies(
+            summary(0),
+            &[board("a")],
+            &[],
+            workload,
+            policies,
+            &mut buffer,
+        )
+        .unwrap()
+        .to_vec()
+    };
+    let bytes = written(5, 7);
+    assert_eq!(bytes[8], 9);
+    assert!(bytes.ends_with(&[
+        5, 0, 0, 0, 7, 0, 0, 0, 1, 1, 22, 0, 120, 0, 10, 0, 3, 0, 0, 0, 0, 0
+    ]));
+    let view = ManifestView::parse(&bytes).unwrap();
+    assert_eq!(view.rejoin_grace_ms(), 5);
+    assert!(view.policies().map(|it| it.failover_delay_ms).eq([7, 0]));
+    for wrong in [written(600_001, 0), written(0, 600_001)] {
+        assert_eq!(
+            ManifestView::parse(&wrong).err(),
+            Some(ManifestError::Record { index: 3 })
+        );
     }
 }

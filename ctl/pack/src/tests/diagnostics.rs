@@ -12,6 +12,7 @@ const EVERYTHING: &str = "[cluster]; name = 'home'; console = 'all'; failover_ti
 [[witness]]; name = 'desk'
 [[guest]]; name = 'db'; memory = 16; vcpus = 2; kernel = 'flat.bin'; initrd = 'initrd'; command_line = 'quiet'
 board = 'alpha'; allowed = ['alpha', 'beta']; priority = 1; wanted = 'running'; stay = true; protect = 'memory'
+failover_delay = '1s'; check = 'tcp:22'; check_startup = '1m'; check_interval = '1s'; check_failures = 2
 [[guest.nic]]; mac = '02:00:00:00:00:02'; macs = 'any'; xdp = true; vlan = 2; trunk = false; address = '10.7.0.9/24'
 [[guest.disk]]; image = 'initrd'; volume = 'data'; copies = 2; size = 2; read_only = false; raw = true
 [[guest.disk]]; name = 'root'; image = 'initrd'; size = 2; overlay = 2

@@ -5,6 +5,7 @@ mod devices;
 mod diagnostics;
 mod files;
 mod firmware;
+mod policy;
 mod pools;
 mod services;
 mod start_order;
