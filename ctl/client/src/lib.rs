@@ -44,7 +44,7 @@
 //! |---|---|
 //! | talking to boards | [`clock`], [`transport`], [`connection`], [`submit`], [`wait`] |
 //! | queries | [`status`], [`why`], [`events`], [`metrics`], [`inventory`] |
-//! | boards and guests | [`boards`], [`guests`], [`migrate`], [`scheduling`], [`protection`], [`replicas`] |
+//! | boards and guests | [`boards`], [`guests`], [`migrate`], [`scheduling`], [`protection`], [`policy`], [`replicas`] |
 //! | guests' files and data | [`create`], [`clone`], [`volumes`], [`snapshots`], [`templates`], [`save`], [`restore`] |
 //! | after a loss | [`backup`], [`kept_config`] |
 //! | inside a guest | [`guest_agent`] |
@@ -88,6 +88,7 @@ pub mod migrate;
 mod partial_file;
 mod plan;
 mod planned;
+pub mod policy;
 pub mod power;
 mod progress;
 pub mod protection;

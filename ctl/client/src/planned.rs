@@ -46,6 +46,14 @@ impl<R> Planned<R> {
         }
     }
 
+    pub(crate) fn map_request<T>(self, convert: impl FnOnce(R) -> T) -> Planned<T> {
+        Planned {
+            request: convert(self.request),
+            steps: self.steps,
+            destroys: self.destroys,
+        }
+    }
+
     pub(crate) fn to_preview(&self) -> Preview {
         Preview {
             steps: self.steps.clone(),

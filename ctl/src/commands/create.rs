@@ -6,7 +6,11 @@ use std::path::PathBuf;
 
 use clap::ArgGroup;
 use cluster_proto::manifest::DEFAULT_PRIORITY;
-use hearth_client::create::{CreateGuestRequest, ImageGuestRequest, plan_from_image};
+use cluster_proto::state::types::CheckProbe;
+use hearth_client::create::{
+    CreateGuestRequest, ImageGuestRequest, ImageGuestWithPolicy, plan_from_image_with_policy,
+};
+use hearth_client::policy::Policy;
 use hearth_client::{Client, Planned, Result};
 use hearth_common::report::EXIT_CODES;
 use hearth_common::source::Source;
@@ -87,6 +91,43 @@ pub struct Arguments {
     target: Target,
     #[command(flatten)]
     uefi: ImageOptions,
+    #[command(flatten)]
+    policy: PolicyOptions,
+}
+
+/// The options that say how the cluster reacts to a guest's trouble.
+#[derive(clap::Args)]
+#[group(requires = "described")]
+#[command(next_help_heading = "Failover and checks")]
+struct PolicyOptions {
+    /// How long it waits for its lost board before it restarts elsewhere; by default 10s with --image or --iso,
+    /// otherwise 0. A bare number is seconds.
+    #[arg(long, value_name = "TIME", value_parser = milliseconds)]
+    failover_delay: Option<u32>,
+    /// Restart it when this keeps failing: tcp:PORT, http:PORT/PATH or agent.
+    #[arg(long, value_name = "PROBE", value_parser = pack::policy::probe)]
+    check: Option<CheckProbe>,
+    /// How long after a boot failures of the check do not count; by default 2m.
+    #[arg(long, value_name = "TIME", value_parser = seconds, requires = "check")]
+    check_startup: Option<u16>,
+    /// The time between two probes; by default 10s.
+    #[arg(long, value_name = "TIME", value_parser = seconds, requires = "check")]
+    check_interval: Option<u16>,
+    /// How many probes in a row must fail; by default 3.
+    #[arg(long, value_name = "N", requires = "check")]
+    check_failures: Option<u8>,
+}
+
+impl PolicyOptions {
+    fn given(&self) -> Policy {
+        let mut policy = Policy::default();
+        policy.failover_delay_ms = self.failover_delay;
+        policy.check = self.check.as_ref().map(pack::policy::probe_text);
+        policy.check_startup_s = self.check_startup;
+        policy.check_interval_s = self.check_interval;
+        policy.check_failures = self.check_failures;
+        policy
+    }
 }
 
 /// The options of a guest that starts by UEFI.
@@ -142,6 +183,18 @@ fn mib(text: &str) -> Result<u32, String> {
     Unit::MIB.parse_option(text)
 }
 
+fn seconds(text: &str) -> Result<u16, String> {
+    Unit::SECONDS.parse_option(text)
+}
+
+/// Parses a time into milliseconds. A bare number is seconds, as in the other options.
+fn milliseconds(text: &str) -> Result<u32, String> {
+    match text.parse::<u64>() {
+        Ok(_) => Unit::MILLISECONDS.parse_option(&format!("{text}s")),
+        Err(_) => Unit::MILLISECONDS.parse_option(text),
+    }
+}
+
 impl ImageOptions {
     fn wants_saving(&self) -> Result<bool> {
         let prompt = Prompt {
@@ -193,7 +246,7 @@ impl Arguments {
         }
         // A JSON string is also a valid TOML string.
         let quoted = |text: &str| serde_json::Value::from(text).to_string();
-        let mut text = String::from("[[guest]]\n");
+        let mut text = format!("[[guest]]\n{}", self.policy.given().to_toml());
         let mut line = |key: &str, value: String| {
             let _ = writeln!(text, "{key} = {value}"); // Writing to a string cannot fail.
         };
@@ -208,6 +261,9 @@ impl Arguments {
         }
         if let Some(kind) = &self.protect {
             line("protect", quoted(kind));
+        }
+        if self.policy.check == Some(CheckProbe::Agent {}) {
+            line("agent", "true".into());
         }
         if let Some(address) = &self.address {
             line("nic", format!("[{{ address = {} }}]", quoted(address)));
@@ -227,12 +283,12 @@ impl Arguments {
     }
 }
 
-fn run_from_image(client: &mut Client, request: &ImageGuestRequest) -> Result<Output> {
+fn run_from_image(client: &mut Client, request: &ImageGuestWithPolicy) -> Result<Output> {
     // Planning may download and unpack the image.
     cancel_on_interrupt()?;
-    let plan = plan_from_image(client, request)?;
+    let plan = plan_from_image_with_policy(client, request)?;
     show(&plan.steps);
-    let answer = match request.save {
+    let answer = match request.guest.save {
         true => applied::saving(client, |client| run_plan(client, plan))?,
         false => run_plan(client, plan)?,
     };
@@ -242,7 +298,8 @@ fn run_from_image(client: &mut Client, request: &ImageGuestRequest) -> Result<Ou
 pub fn run(arguments: &Arguments) -> Result<Output> {
     arguments.target.change(|client| {
         if arguments.uefi.image.is_some() || arguments.uefi.iso.is_some() {
-            return run_from_image(client, &arguments.image_request()?);
+            let (guest, policy) = (arguments.image_request()?, arguments.policy.given());
+            return run_from_image(client, &ImageGuestWithPolicy { guest, policy });
         }
         let Source { path, text } = arguments.source()?;
         let request = CreateGuestRequest {

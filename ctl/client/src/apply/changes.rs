@@ -8,6 +8,7 @@ use hearth_pack::{FullClusterState, protect};
 use super::groups::GroupChanges;
 use super::machine::{Machine, rule_differences};
 use super::managers::{adoption, may_take};
+use super::policies::{grace_change, policy_change};
 use super::services::{self, KeptGuests};
 use super::step::{Change, Step, difference};
 use crate::connection::SUCCESSOR_SUFFIX;
@@ -89,6 +90,12 @@ pub fn changes(
             device_spec,
         };
         all.extend(live_change(&present, &configured, goal.manager));
+        all.extend(policy_change(
+            now,
+            guest,
+            &wanted.spec.name,
+            goal.state.guest_policy(id),
+        ));
         let kind = goal.state.protection_state(id).wanted;
         let mut protection = protection_change(now, guest, &wanted.spec.name, kind);
         // If the guest's current volumes rule the protection out, it is set after they have changed.
@@ -117,6 +124,7 @@ pub fn changes(
     all.extend(groups.removed);
     all.extend(gone);
     all.extend(left);
+    all.extend(grace_change(now, goal.state));
     let timeout = difference(
         "failover_timeout",
         now.terms.lease_ms,

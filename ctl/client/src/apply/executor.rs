@@ -86,6 +86,15 @@ impl Executor<'_> {
                 submit(self.client, Operation::Protect { guest, wanted }).map(|_| ())
             }
             Step::SetRules { guest, rules } => self.set_rules(guest, rules),
+            Step::SetPolicy {
+                guest, ref policy, ..
+            } => {
+                let policy = policy.clone();
+                submit(self.client, Operation::SetPolicy { guest, policy }).map(drop)
+            }
+            Step::SetRejoinGrace { grace_ms } => {
+                submit(self.client, Operation::SetRejoinGrace { grace_ms }).map(drop)
+            }
             Step::Replace { guest, by } => self.replace(guest, by, name),
             Step::DropPending { by, .. } => {
                 submit(self.client, Operation::DeleteGuest { guest: by }).map(|_| ())

@@ -8,6 +8,7 @@ use hearth_pack::{FullClusterState, options_text, protect};
 
 use super::machine::{Machine, rule_differences};
 use super::managers::adoption;
+use super::policies::policy_change;
 use super::step::{Change, Step, difference};
 use crate::groups::endangered_by_size;
 use crate::{Code, Result};
@@ -59,6 +60,10 @@ impl GroupChanges {
             );
             return self.set.push(change(step, new, &text));
         };
+        // This comes before a new template, so that it reaches the present members.
+        let policy = goal.guest_policy(new.template);
+        self.set
+            .extend(policy_change(now, old.template, &new.spec.name, policy));
         let template = template_differences(now, old.template, goal, new.template);
         let new_template = !template.is_empty();
         let keeps_address = |member| match (&new.spec.addresses, now.nic_address(member, 0)) {

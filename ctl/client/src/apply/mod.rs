@@ -5,7 +5,7 @@
 //! objects belong to the file. `rehearsal` orders the steps, and `checks` and `capacity` refuse what would fail
 //! halfway. `executor` runs the steps, with `rollout` for groups and services and `starting` for restarts, and `report`
 //! describes the result. `replace_board` applies only what follows from new hardware, and `one_guest` only what
-//! Kubernetes asks of a guest.
+//! Kubernetes asks of a guest. `policies` compares failover delays, checks and the rejoin grace.
 
 mod capacity;
 mod changes;
@@ -16,6 +16,7 @@ mod images;
 mod machine;
 mod managers;
 mod one_guest;
+mod policies;
 mod prepare;
 mod rehearsal;
 mod replace_board;

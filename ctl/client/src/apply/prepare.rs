@@ -30,7 +30,7 @@ use crate::volumes::provision::{
     Compared, Configured, Provision, Scope, create_missing, place_replicas, survey,
 };
 use crate::volumes::template_copy;
-use crate::{Client, ClusterView, Code, Result, WithCode as _, managed, templates};
+use crate::{Client, ClusterView, Code, Result, WithCode as _, managed, policy, templates};
 
 /// Changes that have passed all checks against `view`.
 pub struct Prepared<'a> {
@@ -94,6 +94,9 @@ impl<'a> Prepared<'a> {
             postpone_restarts(&view, &mut volumes, &mut changes);
         }
         if replaced.is_none() {
+            if wanted.is_version_8() {
+                policy::require_support(&view)?;
+            }
             let encrypt = plan.settings.encrypt;
             if (view.state.boards()).any(|(board, _)| has_other_setting(&view, board, encrypt)) {
                 volumes.notes.push(format!(

@@ -139,6 +139,8 @@ impl Rehearsal<'_> {
             | Step::Dismiss { .. }
             | Step::Protect { .. }
             | Step::SetRules { .. }
+            | Step::SetPolicy { .. }
+            | Step::SetRejoinGrace { .. }
             | Step::Upload { .. }
             | Step::Pack => Ok(()),
         }

@@ -1,7 +1,7 @@
 //! The steps that applying a configuration consists of.
 
 use cluster_proto::ids::{BoardId, GroupId, GuestId, ServiceId};
-use cluster_proto::state::types::{Digest, Protection, ReplicaRules};
+use cluster_proto::state::types::{Digest, GuestPolicy, Protection, ReplicaRules};
 
 use crate::ids::identifiers;
 use crate::{Code, Error};
@@ -23,6 +23,14 @@ pub enum Step {
     Protect { guest: GuestId, wanted: Protection },
     /// The rules for a guest's replicated volumes change while it runs.
     SetRules { guest: GuestId, rules: ReplicaRules },
+    /// The failover delay or check of a guest, or of a group's template and members, changes while they run.
+    SetPolicy {
+        kind: ObjectKind,
+        guest: GuestId,
+        policy: GuestPolicy,
+    },
+    /// The cluster's rejoin grace changes.
+    SetRejoinGrace { grace_ms: u32 },
     /// A change that needs a restart. It is recorded as a second guest, the successor, which takes over at the next
     /// start.
     Replace {
@@ -68,7 +76,8 @@ impl Step {
             }
             Self::SetService | Self::DeleteService { .. } => ObjectKind::Service,
             Self::Upload { .. } => ObjectKind::Image,
-            Self::Pack => ObjectKind::Cluster,
+            Self::SetPolicy { kind, .. } => *kind,
+            Self::SetRejoinGrace { .. } | Self::Pack => ObjectKind::Cluster,
         }
     }
 

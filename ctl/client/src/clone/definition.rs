@@ -5,7 +5,9 @@ use std::net::Ipv4Addr;
 use cluster_proto::guest_from_state::{GuestDefinition, guest_definition};
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::manifest::{Backing, BoardNumber, Disk, Guest, ImageNumber, Name};
-use cluster_proto::state::types::{Digest, Manager, Operation, Protection, VolumeOptions};
+use cluster_proto::state::types::{
+    Digest, GuestPolicy, Manager, Operation, Protection, VolumeOptions,
+};
 use el2_hyp::volume::Label;
 use hearth_pack::{Uuid, variables_name};
 
@@ -24,6 +26,7 @@ pub struct CloneDefinition {
     /// The digests of its images, by number.
     images: Vec<Digest>,
     replica_boards: Option<BoardSet>,
+    policy: GuestPolicy,
 }
 
 impl CloneDefinition {
@@ -88,6 +91,7 @@ impl CloneDefinition {
             volumes,
             images,
             replica_boards: view.state.replicas(original.guest).map(|it| it.boards),
+            policy: view.state.guest_policy(original.guest).clone(),
         })
     }
 
@@ -107,6 +111,7 @@ impl CloneDefinition {
             images: self.images.clone(),
             replica_boards: self.replica_boards,
             manager: Manager::Command,
+            policy: &self.policy,
             volume_options: self.guest.disks.iter().map(options).collect(),
         };
         entry.submit(submit, Purpose::Stopped)

@@ -16,33 +16,38 @@ pub const REPORTS_SINCE: u8 = 7;
 /// Names those of an earlier release. Until the cluster has used such a feature, it also names those that do not
 /// answer, because the first use locks earlier releases out for good.
 pub(crate) fn require_services(view: &ClusterView, what: &str) -> Result<()> {
-    let (mut earlier, mut silent) = (Vec::new(), Vec::new());
-    for (id, board) in view.state.boards() {
-        match view.report(id) {
-            Some(report) if report.status.speaks < SERVICES_SINCE => {
-                earlier.push(board.name.to_string())
+    view.require_version(SERVICES_SINCE, what)
+}
+
+impl ClusterView {
+    /// As [`require_services`], for a feature of any protocol version from 7 on.
+    pub(crate) fn require_version(&self, version: u8, what: &str) -> Result<()> {
+        let (mut earlier, mut silent) = (Vec::new(), Vec::new());
+        for (id, board) in self.state.boards() {
+            match self.report(id) {
+                Some(report) if report.status.speaks < version => {
+                    earlier.push(board.name.to_string())
+                }
+                None if self.state.terms.version < version => silent.push(board.name.to_string()),
+                _ => {}
             }
-            None if view.state.terms.version < SERVICES_SINCE => {
-                silent.push(board.name.to_string())
-            }
-            _ => {}
         }
-    }
-    if !earlier.is_empty() {
-        let runs = if earlier.len() == 1 { "runs" } else { "run" };
-        return Err(Code::Unsupported.error(format!(
+        if !earlier.is_empty() {
+            let runs = if earlier.len() == 1 { "runs" } else { "run" };
+            return Err(Code::Unsupported.error(format!(
             "{} {runs} an earlier release, which does not support {what}: run `hearth upgrade` first",
             listed(&earlier, "and")
         )));
-    }
-    if !silent.is_empty() {
-        return Err(Code::Unreachable.error(format!(
+        }
+        if !silent.is_empty() {
+            return Err(Code::Unreachable.error(format!(
             "no answer from {}: every board and witness must answer when {what} are first used, because one with an \
              earlier release could not rejoin afterwards",
             listed(&silent, "and")
         )));
+        }
+        Ok(())
     }
-    Ok(())
 }
 
 #[cfg(test)]

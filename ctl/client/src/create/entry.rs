@@ -6,8 +6,8 @@ use cluster_proto::guest_from_manifest::{
 use cluster_proto::ids::{BoardSet, GuestId};
 use cluster_proto::manifest::{Guest, Image, ImageNumber, MachineOptions, Nic, addresses_of};
 use cluster_proto::state::types::{
-    self, Digest, GuestSpec, Manager, Name, Operation, Protection, ReplicaRules, Volume,
-    VolumeOptionList, Wanted,
+    self, Digest, GuestPolicy, GuestSpec, Manager, Name, Operation, Protection, ReplicaRules,
+    Volume, VolumeOptionList, Wanted,
 };
 use hearth_pack::{AddressMap, Claim, FullClusterState, GuestFiles, is_member_name};
 
@@ -118,6 +118,7 @@ pub struct GuestEntry<'a> {
     pub replica_boards: Option<BoardSet>,
     pub manager: Manager,
     pub volume_options: VolumeOptionList,
+    pub policy: &'a GuestPolicy,
 }
 
 impl<'a> GuestEntry<'a> {
@@ -128,6 +129,7 @@ impl<'a> GuestEntry<'a> {
             replica_boards: None,
             manager: Manager::File,
             volume_options: files.volume_options(),
+            policy: &files.policy,
         }
     }
 
@@ -155,7 +157,7 @@ impl<'a> GuestEntry<'a> {
         }
         // Volumes can be added only while the guest has no owner.
         spec.wanted = Wanted::Stopped;
-        // A successor inherits protection and `prefer_apart`, and may have the same addresses.
+        // A successor inherits protection, policy and `prefer_apart`, and may have the same addresses.
         let replaces = match purpose {
             Purpose::Successor(of) => Some(of),
             _ => None,
@@ -212,6 +214,10 @@ impl<'a> GuestEntry<'a> {
                 }
                 if set != 0 && replaces.is_none() {
                     submit(Operation::PreferApart { guest, set })?;
+                }
+                if *self.policy != GuestPolicy::NONE && replaces.is_none() {
+                    let policy = self.policy.clone();
+                    submit(Operation::SetPolicy { guest, policy })?;
                 }
                 if self.manager != Manager::File {
                     submit(Operation::SetManager {

@@ -20,6 +20,7 @@ use crate::firmware::pins;
 use crate::guests::lost_images::is_archived;
 use crate::load::{check_configuration, load_guest};
 use crate::planned::{Planned, authorize, refusal};
+use crate::policy::{DefaultDelay, Policy};
 use crate::replicas::board_names;
 use crate::submit::submit;
 use crate::volumes::cleanup::clean_up;
@@ -44,6 +45,23 @@ pub struct CreatedFromImage {
     pub saved: bool,
 }
 
+/// Asks for a guest from a disk image with a failover delay or a check.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ImageGuestWithPolicy {
+    /// The guest.
+    pub guest: ImageGuestRequest,
+    /// Its failover delay and check.
+    pub policy: Policy,
+}
+
+impl From<ImageGuestRequest> for ImageGuestWithPolicy {
+    fn from(guest: ImageGuestRequest) -> Self {
+        let policy = Policy::default();
+        Self { guest, policy }
+    }
+}
+
 /// Plans a guest from a disk image, which is fetched and unpacked for that if need be.
 ///
 /// # Errors
@@ -52,16 +70,29 @@ pub fn plan_from_image(
     client: &mut Client,
     request: &ImageGuestRequest,
 ) -> Result<Planned<ImageGuestRequest>> {
+    let plan = plan_from_image_with_policy(client, &request.clone().into())?;
+    Ok(plan.map_request(|it| it.guest))
+}
+
+/// Like [`plan_from_image`], with a failover delay or a check.
+///
+/// # Errors
+/// Also if a board does not support those.
+pub fn plan_from_image_with_policy(
+    client: &mut Client,
+    request: &ImageGuestWithPolicy,
+) -> Result<Planned<ImageGuestWithPolicy>> {
     wait_for_boards(client)?;
     let Prepared {
         view,
         text,
         volumes,
+        delay_step,
         ..
     } = Prepared::new(client, request)?;
     let mut plan = Planned::new(
         request,
-        format!("guest {} is new:", request.name),
+        format!("guest {} is new:", request.guest.name),
         Vec::new(),
     );
     // The random values are drawn again when the plan is executed.
@@ -72,6 +103,7 @@ pub fn plan_from_image(
     );
     plan.steps
         .extend(volumes.new.iter().map(|it| it.describe(&view)));
+    plan.steps.extend(delay_step);
     Ok(plan)
 }
 
@@ -107,13 +139,25 @@ impl Plan for Planned<ImageGuestRequest> {
     }
 
     fn execute(self, client: &mut Client) -> Result<CreatedFromImage> {
+        self.map_request(ImageGuestWithPolicy::from).execute(client)
+    }
+}
+
+impl Plan for Planned<ImageGuestWithPolicy> {
+    type Output = CreatedFromImage;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<CreatedFromImage> {
         let ImageGuestRequest {
             name,
             save,
             stopped,
             wait,
             ..
-        } = &self.request;
+        } = &self.request.guest;
         let mut prepared = Prepared::new(client, &self.request)?;
         authorize(client, &self.destroys, &prepared.volumes.losses)?;
         client.notes(&prepared.volumes.notes);
@@ -149,15 +193,24 @@ struct Prepared {
     text: String,
     files: GuestFiles,
     volumes: Provision,
+    /// Says which failover delay was chosen, if the request has none.
+    delay_step: Option<String>,
 }
 
 impl Prepared {
-    fn new(client: &mut Client, request: &ImageGuestRequest) -> Result<Self> {
+    fn new(client: &mut Client, request: &ImageGuestWithPolicy) -> Result<Self> {
+        let (mut policy, request) = (request.policy.clone(), &request.guest);
         let (view, path) = (client.view()?, client.config().path.clone());
         check_new_name(&view.state, volume_name(&request.name)?.as_str())?;
         let disks = disks(client, &view, &[])?;
+        let mut delay_step = None;
+        if policy.failover_delay_ms.is_none() {
+            let default = DefaultDelay::of(&view, &request.name);
+            (policy.failover_delay_ms, delay_step) = (default.delay_ms, Some(default.step));
+        }
         let table = TableBuilder {
             request,
+            policy: &policy,
             client,
             view: &view,
             disks: &disks,
@@ -172,7 +225,7 @@ impl Prepared {
             &table,
         )?;
         let (files, notes) = load_guest(client, alone.clone())?;
-        check_guest(client, &view, &files.guest)?;
+        check_guest(client, &view, &files)?;
         refuse_existing(&view, &disks, &files)?;
         if request.save {
             check_configuration(client, &extended)?;
@@ -207,6 +260,7 @@ impl Prepared {
             text: alone.text,
             files,
             volumes,
+            delay_step,
         })
     }
 

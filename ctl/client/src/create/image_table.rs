@@ -12,6 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use toml_edit::{Array, ArrayOfTables, Table, Value, value};
 
+use crate::policy::Policy;
 use crate::volumes::disks::{Disk, hosts, optional_board};
 use crate::{Client, ClusterView, Code, Error, Result, Wait, WithCode as _};
 
@@ -80,6 +81,7 @@ pub struct ImageGuestRequest {
 /// A request, and the cluster that it is for.
 pub struct TableBuilder<'a> {
     pub request: &'a ImageGuestRequest,
+    pub policy: &'a Policy,
     pub client: &'a Client,
     pub view: &'a ClusterView,
     pub disks: &'a [(BoardId, Disk)],
@@ -97,6 +99,7 @@ impl TableBuilder<'_> {
         guest["board"] = value(self.view.board_name(self.home(memory_mib)?));
         set(&mut guest, "priority", request.priority.map(i64::from));
         set(&mut guest, "protect", request.protect.as_ref());
+        guest.extend(self.policy.table());
         set(&mut guest, "wanted", request.stopped.then_some("stopped"));
         set(
             &mut guest,

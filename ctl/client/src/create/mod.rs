@@ -13,17 +13,18 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::manifest::Guest;
-use cluster_proto::state::types::{Manager, Phase};
+use cluster_proto::state::types::{GuestPolicy, Manager, Phase};
 use hearth_common::source::Source;
 use hearth_pack::{AddressMap, GuestFiles};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use toml_edit::DocumentMut;
 
 use crate::connection::require_services;
 use crate::guests::lifecycle::wait_running;
 use crate::load::load_guest;
 use crate::planned::{Planned, authorize, refusal};
+use crate::policy::{self, DefaultDelay};
 use crate::volumes::provision::{Configured, Growth, Provision, Scope, create_missing, survey};
 use crate::wait::POLL_INTERVAL;
 use crate::why::{self, GuestExplanation};
@@ -31,7 +32,9 @@ use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait};
 use entry::{Purpose, check_addresses, check_new_name, newer_keys, rehearse_guest, spec_of};
 use images::{upload_and_create, upload_target};
 
-pub use from_image::{CreatedFromImage, plan_from_image};
+pub use from_image::{
+    CreatedFromImage, ImageGuestWithPolicy, plan_from_image, plan_from_image_with_policy,
+};
 pub use image_table::ImageGuestRequest;
 
 /// How long the cluster may take to choose a board.
@@ -80,11 +83,13 @@ pub fn plan_create(
         view,
         files,
         volumes,
+        delay_step,
         ..
     } = prepare(client, request)?;
     let mut steps: Vec<_> = volumes.new.iter().map(|it| it.describe(&view)).collect();
     steps.extend(volumes.effects.into_iter().map(|it| it.text));
     steps.push(format!("guest {} is new", files.guest.name));
+    steps.extend(delay_step);
     Ok(Planned {
         request: request.clone(),
         steps,
@@ -105,9 +110,11 @@ impl Plan for Planned<CreateGuestRequest> {
             files,
             volumes,
             notes,
+            delay_step,
         } = prepare(client, &self.request)?;
         authorize(client, &self.destroys, &volumes.losses)?;
         client.notes(notes);
+        client.notes(delay_step);
         volumes
             .effects
             .iter()
@@ -162,6 +169,8 @@ struct Prepared {
     files: GuestFiles,
     volumes: Provision,
     notes: Vec<String>,
+    /// Says which failover delay was chosen for a guest with firmware.
+    delay_step: Option<String>,
 }
 
 fn prepare(client: &mut Client, request: &CreateGuestRequest) -> Result<Prepared> {
@@ -169,22 +178,42 @@ fn prepare(client: &mut Client, request: &CreateGuestRequest) -> Result<Prepared
         path: request.origin.clone(),
         text: request.table.clone(),
     };
-    let (files, notes) = load_guest(client, source)?;
+    let (mut files, notes) = load_guest(client, source)?;
     let view = client.view()?;
-    check_guest(client, &view, &files.guest)?;
+    check_guest(client, &view, &files)?;
+    let mut delay_step = None;
+    if files.guest.machine.has_firmware() && !names_delay(&request.table) {
+        let default = DefaultDelay::of(&view, files.guest.name.as_str());
+        files.policy.failover_delay_ms = default.delay_ms.unwrap_or(0);
+        delay_step = Some(default.step);
+    }
     let volumes = volumes_for(client, &view, &files)?;
     Ok(Prepared {
         view,
         files,
         volumes,
         notes,
+        delay_step,
     })
 }
 
+/// True if a `[[guest]]` table has a `failover_delay`, even one of zero.
+fn names_delay(table: &str) -> bool {
+    let document: DocumentMut = table.parse().unwrap_or_default();
+    document
+        .get("guest")
+        .and_then(|it| it.get(0)?.get("failover_delay"))
+        .is_some()
+}
+
 /// Checks that the boards support a new guest, and that its name, UUID and addresses are free.
-fn check_guest(client: &Client, view: &ClusterView, guest: &Guest) -> Result<()> {
+fn check_guest(client: &Client, view: &ClusterView, files: &GuestFiles) -> Result<()> {
+    let guest = &files.guest;
     check_new_name(&view.state, guest.name.as_str())?;
     newer_keys(guest).map_or(Ok(()), |what| require_services(view, what))?;
+    if files.policy != GuestPolicy::NONE {
+        policy::require_support(view)?;
+    }
     let has_uuid = |id| {
         guest.machine.has_firmware() && view.state.machine_options(id).uuid == guest.machine.uuid
     };

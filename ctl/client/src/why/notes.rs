@@ -13,7 +13,7 @@ use crate::power::order;
 use crate::replicas::{self, ReplicaSetStatus};
 use crate::scheduling::shares::shortfall;
 use crate::status::{blocked_return, quorum};
-use crate::{ClusterView, power, words};
+use crate::{ClusterView, policy, power, words};
 
 /// A note if a full pool has caused the guest's last change of boards.
 fn left_full_pool(view: &ClusterView, id: GuestId) -> Option<String> {
@@ -112,6 +112,7 @@ match explanation.failures { 1 => "once".into(), count => format!("{count} times
     notes.extend(replicas::degraded(view, id).or(copies));
     notes.extend(owner.and_then(|owner| shared_cores_note(view, id, owner)));
     notes.extend(auto_cap_note(view, id).filter(|_| owner.is_some()));
+    notes.extend(policy::delay_note(view, id));
     let after = view.state.dependencies(id);
     if !after.is_empty() && !is_held {
         notes.push(format!(

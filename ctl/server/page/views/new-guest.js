@@ -136,6 +136,7 @@ function request(fields, source) {
     vcpus: number(fields.vcpus),
     protect: fields.protect && "memory",
     address: fields.address,
+    policy: { failover_delay_ms: number(fields.delay, 1_000), check: fields.check },
     save: !!fields.save,
     user: keys.length ? fields.user : undefined,
     ssh_keys: keys,
@@ -168,6 +169,10 @@ function Machine({ status }) {
       <summary>More options</summary>
       <div class="stack">
         <${Input} label="Fixed address" name="address" placeholder="By DHCP" hint="Such as 192.168.1.20/24." />
+        <${Input} label="Failover delay in seconds" name="delay" type="number" min="0" max="600" placeholder="10"
+          hint="If its board drops out and returns within this time, the guest resumes there without a reboot." />
+        <${Input} label="Health check" name="check" placeholder="None"
+          hint="Such as tcp:22, http:8080/health or agent. The guest is restarted when this keeps failing." />
         ${isAdmin() && checkbox("save", "Add it to cluster.toml", "Otherwise hearth apply leaves it alone.")}
       </div>
     </details>

@@ -7,8 +7,9 @@ use cluster_proto::state::types::{Manager, Operation};
 use hearth_client::apply::configuration_digest;
 use hearth_client::clone::{CloneRequest, Cloned, plan_clone};
 use hearth_client::create::{
-    self, CreateGuestRequest, Created, CreatedFromImage, ImageGuestRequest,
+    self, CreateGuestRequest, Created, CreatedFromImage, ImageGuestRequest, ImageGuestWithPolicy,
 };
+use hearth_client::policy::Policy;
 use hearth_client::submit::submit;
 use hearth_client::{Plan as _, Wait, volumes};
 use schemars::JsonSchema;
@@ -47,6 +48,9 @@ struct NewGuest {
     priority: Option<u8>,
     /// `memory` has it resume on a standby when its board is lost.
     protect: Option<String>,
+    /// Its failover delay and check.
+    #[serde(default)]
+    policy: Policy,
     /// The address of its NIC, such as `10.7.0.11/24`. The default is to ask the network's DHCP server.
     address: Option<String>,
     /// The board for the first copy of its volumes. The default has the most free memory.
@@ -92,6 +96,11 @@ struct NewKernelGuest {
     priority: Option<u8>,
     /// `memory` or `snapshot`.
     protect: Option<String>,
+    /// Its failover delay and check.
+    #[serde(default)]
+    policy: Policy,
+    /// Whether it has a port for qemu-guest-agent.
+    agent: Option<bool>,
     /// The board that it prefers, and that has its local volumes.
     board: Option<String>,
     #[serde(default)]
@@ -176,7 +185,7 @@ fn from_image(job: &mut Job, new: NewGuest) -> ApiResult<CreatedFromImage> {
             "an ssh key is the text of a .pub file, like \"ssh-ed25519 AAAA...\"",
         ));
     }
-    let request = ImageGuestRequest {
+    let guest = ImageGuestRequest {
         image: path_text(job.optional_image(new.image.as_ref())?),
         iso: path_text(job.optional_image(new.iso.as_ref())?),
         firmware: job.optional_image(new.firmware.as_ref())?,
@@ -200,15 +209,19 @@ fn from_image(job: &mut Job, new: NewGuest) -> ApiResult<CreatedFromImage> {
         stopped: new.stopped,
         wait: new.wait,
     };
-    let plan = create::plan_from_image(&mut job.client, &request)?;
+    let request = ImageGuestWithPolicy {
+        guest,
+        policy: new.policy,
+    };
+    let plan = create::plan_from_image_with_policy(&mut job.client, &request)?;
     job.approve(plan.preview())?;
-    let lab = job.app.host.lab().filter(|_| request.save);
+    let lab = job.app.host.lab().filter(|_| new.save);
     let before = lab.map(|_| configuration_digest(&job.client)).transpose()?;
     let mut answer = plan.execute(&mut job.client)?;
     if let Some((lab, before)) = lab.zip(before) {
         lab.record_edit(&job.client, &before);
     }
-    if !request.save {
+    if !new.save {
         mark_as_ours(job, &mut answer.created);
     }
     Ok(answer)
@@ -312,12 +325,16 @@ fn guest_table(job: &Job, new: &NewKernelGuest) -> ApiResult<String> {
         "vcpus": new.vcpus,
         "priority": new.priority,
         "protect": new.protect,
+        "agent": new.agent,
         "board": new.board,
         "nic": nics.collect::<Vec<_>>(),
         "disk": disks,
     }));
-    toml::to_string(&serde_json::json!({ "guest": [guest] }))
-        .map_err(|error| ApiError::invalid(format!("the guest cannot be described: {error}")))
+    let text = toml::to_string(&serde_json::json!({ "guest": [guest] }))
+        .map_err(|error| ApiError::invalid(format!("the guest cannot be described: {error}")))?;
+    // The guest's own keys must come before the tables of its NICs and disks.
+    let (heading, rest) = text.split_once('\n').unwrap_or_default();
+    Ok(format!("{heading}\n{}{rest}", new.policy.to_toml()))
 }
 
 /// TOML has no null.

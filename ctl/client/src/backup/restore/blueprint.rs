@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::manifest::{Backing, BoardNumber, Guest, Image, NicRules, Priority};
 use cluster_proto::state::types::{
-    Manager, Operation, Protection, VolumeKind, VolumeOptionList, VolumeOptions,
+    GuestPolicy, Manager, Operation, Protection, VolumeKind, VolumeOptionList, VolumeOptions,
 };
 use el2_hyp::volume::Label;
 use hearth_pack::{FullClusterState, Uuid};
@@ -16,6 +16,7 @@ use crate::backup::stored::Stored;
 use crate::clone::addresses::{self, random_mac};
 use crate::clone::definition::{clone_name, manifest_name, name_variables};
 use crate::create::entry::{GuestEntry, Purpose, assume_image};
+use crate::policy::require_support;
 use crate::submit::rehearse;
 use crate::volumes::disks::hosts;
 use crate::volumes::volume_name;
@@ -36,6 +37,7 @@ pub struct Blueprint {
     /// A group's template names the templates of its volumes here.
     options: VolumeOptionList,
     replica_boards: Option<BoardSet>,
+    policy: GuestPolicy,
 }
 
 /// A volume of a backup, and what it becomes.
@@ -92,6 +94,17 @@ impl Blueprint {
                 });
             }
         }
+        let mut policy = site.policies[position].clone();
+        // A guest without these settings is better than no guest.
+        if policy != GuestPolicy::NONE
+            && let Err(why) = require_support(view)
+        {
+            policy = GuestPolicy::NONE;
+            changes.push(format!(
+                "{} gets no `failover_delay` or `check` ({why})",
+                guest.name
+            ));
+        }
         let after = site.after[position].iter();
         let after = after.filter_map(|it| Some(site.guests.get(it.at())?.name.to_string()));
         Ok(Self {
@@ -103,6 +116,7 @@ impl Blueprint {
             images: site.images.clone(),
             options: site.volume_options[position].clone(),
             replica_boards: None,
+            policy,
         })
     }
 
@@ -158,6 +172,7 @@ impl Blueprint {
         (self.guest.priority, self.guest.board, self.guest.stay) = (Priority(0), None, true);
         self.manager = Manager::Trial;
         self.after.clear();
+        self.policy = GuestPolicy::NONE;
         self.set_copies(1);
         Ok(())
     }
@@ -250,6 +265,7 @@ impl Blueprint {
                 self.manager
             },
             volume_options,
+            policy: &self.policy,
         };
         entry.submit(submit, purpose)
     }

@@ -293,6 +293,7 @@ impl SiteBackups {
             return Ok(false);
         }
         let blueprint = Blueprint::of(stored, group.template.at(), &capacity.view)?;
+        client.notes(&blueprint.changes);
         upload(client, stored, blueprint.name())?;
         let guest = blueprint.submit(&mut |it| submit(client, it), Purpose::Template)?;
         let spec = GroupSpec {

@@ -1,0 +1,75 @@
+//! Changes of `failover_delay`, `check` and `rejoin_grace`. None of them restarts a guest or outdates a group's member.
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::state::types::GuestPolicy;
+use hearth_pack::FullClusterState;
+use hearth_pack::policy::probe_text;
+
+use super::step::{Change, ObjectKind, Step, difference};
+use crate::policy::time_text;
+
+/// Gives `guest` the `wanted` policy. For a template, `name` is its group's.
+pub fn policy_change(
+    now: &FullClusterState,
+    guest: GuestId,
+    name: &str,
+    wanted: &GuestPolicy,
+) -> Option<Change> {
+    let differences = differences(now.guest_policy(guest), wanted);
+    let kind = match now.is_template(guest) {
+        true => ObjectKind::Group,
+        false => ObjectKind::Guest,
+    };
+    (!differences.is_empty()).then(|| Change {
+        step: Step::SetPolicy {
+            kind,
+            guest,
+            policy: wanted.clone(),
+        },
+        name: name.into(),
+        text: format!("{kind} {name}: {}", differences.join("; ")),
+    })
+}
+
+pub fn grace_change(now: &FullClusterState, goal: &FullClusterState) -> Option<Change> {
+    let grace_ms = goal.rejoin_grace_ms;
+    Some(Change {
+        step: Step::SetRejoinGrace { grace_ms },
+        name: "cluster".into(),
+        text: difference(
+            "rejoin_grace",
+            time_text(now.rejoin_grace_ms),
+            time_text(grace_ms),
+        )?,
+    })
+}
+
+fn differences(old: &GuestPolicy, new: &GuestPolicy) -> Vec<String> {
+    let delay = |it: &GuestPolicy| time_text(it.failover_delay_ms);
+    let probe = |it: &GuestPolicy| {
+        it.check
+            .as_ref()
+            .map_or("none".into(), |it| probe_text(&it.probe))
+    };
+    let mut all = vec![
+        difference("failover_delay", delay(old), delay(new)),
+        difference("check", probe(old), probe(new)),
+    ];
+    if let (Some(old), Some(new)) = (&old.check, &new.check) {
+        let seconds = |it| format!("{it}s");
+        all.extend([
+            difference(
+                "check_startup",
+                seconds(old.startup_s),
+                seconds(new.startup_s),
+            ),
+            difference(
+                "check_interval",
+                seconds(old.interval_s),
+                seconds(new.interval_s),
+            ),
+            difference("check_failures", old.failures, new.failures),
+        ]);
+    }
+    all.into_iter().flatten().collect()
+}
