@@ -191,6 +191,7 @@ fn guest_status(
         vcpus: guest.spec.vcpus,
         memory_mib: guest.spec.memory_mib,
         priority: guest.spec.priority,
+        policy: view.state.guest_policy(id).into(),
         failures: guest.failures,
         reason: words::guest_reason(guest).into(),
         reason_id: guest.reason.into(),

@@ -20,6 +20,7 @@ use crate::ids::{
     BoardState, DesiredState, EncryptionId, GuestState, ManagerId, PhaseId, ReasonId, TroubleId,
 };
 use crate::migrate::progress::{self, MigrationProgress};
+use crate::policy::Policy;
 use crate::protection::ProtectionStatus;
 use crate::replicas::{ReplicaSetStatus, ResyncStatus};
 use crate::services::ServiceStatus;
@@ -257,6 +258,9 @@ pub struct GuestStatus {
     pub volumes_renewing: Option<ResyncStatus>,
     /// Its protection against the loss of its board.
     pub protection: ProtectionStatus,
+    /// Its failover delay and check.
+    #[serde(default)]
+    pub policy: Policy,
     /// Its last backup and last tried restore; `null` if it neither has backups nor is meant to.
     pub last_backup: Option<LastBackup>,
     /// Disks that are full or nearly so.

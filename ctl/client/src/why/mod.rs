@@ -17,6 +17,7 @@ use crate::guests::addresses::{GuestAddress, LearnedAddressTable};
 use crate::guests::nics::{self, NicStats};
 use crate::guests::{boot_failure, overlays, silent, stopping, unstarted};
 use crate::ids::{DesiredState, FormatId, ManagerId, PhaseId, ReasonId, VerdictId};
+use crate::policy::Policy;
 use crate::protection::ProtectionStatus;
 use crate::replicas::{self, ReplicaSetStatus};
 use crate::scheduling::advice;
@@ -97,6 +98,9 @@ pub struct GuestExplanation {
     pub replicas: Option<ReplicaSetStatus>,
     /// Its protection against the loss of its board.
     pub protection: ProtectionStatus,
+    /// Its failover delay and check.
+    #[serde(default)]
+    pub policy: Policy,
 }
 
 impl GuestExplanation {
@@ -323,6 +327,7 @@ fn explain_with_spare(
         cards: Vec::new(),
         replicas: ReplicaSetStatus::of(view, id),
         protection: ProtectionStatus::of(view, id),
+        policy: view.state.guest_policy(id).into(),
     };
     explanation.notes = notes(&explanation, view, id, why.owner);
     explanation.notes.splice(..0, stopping::progress(view, id));

@@ -47,6 +47,8 @@ export function GuestSummary({ guest }) {
           ["Waits for a core", percent(guest.cpu_waited_percent)],
           ["CPU cap", guest.cpu_cap ? percent(guest.cpu_cap) : "None"],
           ["Priority", guest.priority],
+          ["Failover delay", guest.policy.failover_delay_ms ? `${guest.policy.failover_delay_ms / 1_000} s` : "None"],
+          ["Health check", guest.policy.check ?? "None"],
           ["Recent failures", guest.failures],
           ["Managed by", guest.group ? `Group ${guest.group}` : MANAGERS[guest.manager]],
         ]} />
