@@ -118,7 +118,14 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             sizes: sizes.iter().take(MAX_GUEST_VOLUMES).copied().collect(),
             queue: RequestQueue::new(),
             peers: [const { Peer::VACANT }; PEERS],
-            position: setup.position,
+            // A resync passes this position on, so copies that the guest never writes still match at its next start.
+            position: match setup.position {
+                Position::UNKNOWN => Position {
+                    epoch: setup.epoch,
+                    number: 0,
+                },
+                known => known,
+            },
             metadata: setup.mark,
             pending_metadata: None,
             membership: SetMembership::new(now, setup.has_failed),
