@@ -66,9 +66,8 @@ pub fn check_data(view: &ClusterView, wanted: &FullClusterState, found: &[Change
         if let Some(holder) = holder.filter(|it| replicas::lacks_data(view, *guest, *it)) {
             let holder = view.board_name(holder);
             return Err(Code::Conflict.error(format!(
-                "guest {name} is to have its volumes on {holder} only, which does not have \
-                 all of its data: `hearth why {name}` names a `board` that has. Nothing was \
-                 changed"
+                "guest {name} is to have its volumes on {holder} only, which is not known to have all of its data: \
+                 `hearth why {name}` names a `board` that has. Nothing was changed"
             )));
         }
     }

@@ -4,6 +4,7 @@
 
 mod record;
 mod reported;
+mod resyncs;
 #[cfg(test)]
 mod tests;
 

@@ -70,6 +70,7 @@ impl EventRecord {
         let text = match (&service, event.size) {
             (Some(service), _) => service_text(event, service, board.as_deref()),
             (None, Some(size)) => group_text(event, size),
+            (None, None) if let Some(text) = super::resyncs::text_at_start(view, event) => text,
             (None, None) => text(event, board.as_deref(), guest.as_deref()),
         };
         Self {

@@ -123,6 +123,6 @@ pub(crate) fn nearest_fit(view: &ClusterView, id: GuestId) -> String {
     let best = verdicts.min_by_key(|(_, verdict)| rank(verdict));
     best.map_or_else(
         || "there is no board".into(),
-        |(board, verdict)| view.verdict_text(board, &verdict),
+        |(board, verdict)| replicas::verdict_text(view, id, board, &verdict),
     )
 }

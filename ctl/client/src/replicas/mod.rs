@@ -9,7 +9,9 @@ use std::fmt;
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::placement::Verdict;
 use cluster_proto::service::ServiceMessage;
+use cluster_proto::service::datasets::POOLS_SINCE;
 use cluster_proto::service::volumes::{ResyncProgress, Resyncs};
 use cluster_proto::state::types::{self, Phase, Reason, ReplicaObstacle, VolumeKind, Wanted};
 use cluster_proto::wire::codec::whole;
@@ -111,7 +113,15 @@ impl fmt::Display for ReplicaSetStatus {
             let all: Vec<_> = self.boards.iter().map(|it| it.board.clone()).collect();
             write!(f, "its volumes are on {}", listed(&all, "and"))
         } else {
-            write!(f, "its volumes are in sync on {}", listed(&current, "and"))
+            write!(f, "its volumes are in sync on {}", listed(&current, "and"))?;
+            match &self.with(SyncState::Interrupted)[..] {
+                [] => Ok(()),
+                others => write!(
+                    f,
+                    ", and were on {} when they were last used",
+                    listed(others, "and")
+                ),
+            }
         }
     }
 }
@@ -217,10 +227,55 @@ fn unopened(view: &ClusterView, id: GuestId) -> Option<String> {
     ))
 }
 
+/// Whether a guest runs, but its owner has yet to establish an in-sync set. A resync of every other copy follows.
+fn awaits_first_resync(view: &ClusterView, id: GuestId) -> bool {
+    view.state.guest(id).is_some_and(|guest| {
+        // An earlier release does that only when the guest uses its disk, which may be never.
+        guest.phase == Phase::Running
+            && view.supports(guest.owner, POOLS_SINCE)
+            && is_member(view, guest.owner)
+            && !view.state.in_sync(id).has(guest.owner)
+    })
+}
+
+/// Why a guest does not start on `board`, if the only flaw of the copy there is that the board has restarted.
+pub(crate) fn unverified(view: &ClusterView, id: GuestId, board: BoardId) -> Option<String> {
+    let intact = view.state.in_sync(id);
+    let has_restarted =
+        is_member(view, board) && sync_state(view, id, board) == SyncState::Interrupted;
+    (has_restarted && !intact.is_empty()).then(|| {
+        format!(
+            "has a copy, but has restarted since it was in sync: the guest starts on {} if that is in the cluster, and \
+             then verifies this copy",
+            listed(&names(view, intact, |_| true), "or")
+        )
+    })
+}
+
+/// Like [`ClusterView::verdict_text`], but it does not call an [`unverified`] copy incomplete.
+pub(crate) fn verdict_text(
+    view: &ClusterView,
+    id: GuestId,
+    board: BoardId,
+    verdict: &Verdict,
+) -> String {
+    match (verdict, unverified(view, id, board)) {
+        (Verdict::NoReplica(_), Some(why)) => format!("{} {why}", view.board_name(board)),
+        _ => view.verdict_text(board, verdict),
+    }
+}
+
 /// Describes the replicas of a running guest that are out of sync, if there are any.
 pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
     if let Some(why) = unopened(view, id) {
         return Some(why);
+    }
+    if awaits_first_resync(view, id) {
+        let others = view.state.replicas(id)?.boards.without(view.owner(id)?);
+        return Some(format!(
+            "its volumes are not in sync on {} yet",
+            board_names(view, others)
+        ));
     }
     let lagging = Some(view.state.lagging(id)).filter(|it| !it.is_empty())?;
     let in_sync = names(view, view.state.in_sync(id), |_| true);
@@ -318,8 +373,12 @@ pub fn wait_in_sync(
 /// Lists the guests that have a resync in flight, worded as in the status.
 pub(crate) fn resyncing(view: &ClusterView) -> Vec<String> {
     let waits = |id| {
-        let mut lagging = view.state.lagging(id).iter();
+        let lagging = match awaits_first_resync(view, id) {
+            true => view.state.replicas(id)?.boards.without(view.owner(id)?),
+            false => view.state.lagging(id),
+        };
         lagging
+            .iter()
             .find(|board| is_member(view, *board) && view.state.obstacle(id, *board).is_none())?;
         Some(format!(
             "guest {}: {}",

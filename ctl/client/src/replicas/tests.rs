@@ -92,6 +92,41 @@ fn of_three_copies_each_that_lacks_something_is_told() {
 }
 
 #[test]
+fn a_guest_is_not_well_until_its_copies_are_in_sync() {
+    let mut scene = Scene::new();
+    scene.pack([1; 3]);
+    scene.replicate();
+    let not_yet = "its volumes are not in sync on beta yet";
+    assert_eq!(explanations(&mut scene).1, not_yet);
+    assert_eq!(resyncing(&scene.0), [format!("guest web: {not_yet}")]);
+
+    // The same holds after a power cut.
+    scene.in_sync(&[ALPHA, BETA]);
+    for board in [ALPHA, BETA] {
+        scene.fence(board);
+        come_back(&mut scene, board);
+    }
+    scene.place(WEB, ALPHA);
+    assert_eq!(explanations(&mut scene).1, not_yet);
+}
+
+#[test]
+fn a_restart_does_not_make_a_stopped_guests_copy_incomplete() {
+    let mut scene = Scene::new();
+    scene.replicate();
+    scene.in_sync(&[ALPHA, BETA]);
+    let reason = Reason::Operator;
+    scene.observe(WEB, Observation::Gone { reason });
+    come_back(&mut scene, BETA);
+    let why = why::explain(&scene.0, WEB).unwrap();
+    let [_, beta, gamma] = &why.boards[..] else {
+        panic!("there are three boards")
+    };
+    assert!(beta.why.starts_with("has a copy, but"), "{}", beta.why);
+    assert!(gamma.why.starts_with("does not have"), "{}", gamma.why);
+}
+
+#[test]
 fn after_a_power_cut_either_board_will_do() {
     let mut scene = Scene::new();
     scene.replicate();

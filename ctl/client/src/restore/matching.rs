@@ -15,7 +15,7 @@ use el2_hyp::volume::table::UNIT_SECTORS;
 use hearth_pack::{FullClusterState, Size};
 
 use crate::firmware::is_seed;
-use crate::replicas::names_of;
+use crate::replicas::{names_of, verdict_text};
 use crate::saved::Contents;
 use crate::saved::devices::SavedDisk;
 use crate::volumes::disks::hosts;
@@ -271,7 +271,7 @@ pub fn refusal(
                 .filter(|(board, entry)| !entry.witness && to.is_none_or(|to| to == *board));
             let verdicts = asked.map(|(board, _)| {
                 let verdict = verdict_in_class(&view.state, id, &class, board);
-                view.verdict_text(board, &verdict)
+                verdict_text(view, id, board, &verdict)
             });
             let verdicts: Vec<_> = verdicts.collect();
             format!(

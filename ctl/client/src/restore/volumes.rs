@@ -10,7 +10,7 @@ use hearth_pack::{DiskImage, Size};
 
 use super::matching::class;
 use crate::planned::{Loss, LossKind, VolumeSize};
-use crate::replicas::names_of;
+use crate::replicas::{names_of, verdict_text};
 use crate::saved::Contents;
 use crate::saved::volumes::StoredVolume;
 use crate::submit::submit;
@@ -79,7 +79,7 @@ impl VolumeRestore {
         else {
             let why: Vec<_> = verdicts
                 .iter()
-                .map(|it| view.verdict_text(it.0, &it.1))
+                .map(|it| verdict_text(view, guest, it.0, &it.1))
                 .collect();
             return Err(Code::Refused.error(format!(
                 "no board can take {} as it was saved: {}",

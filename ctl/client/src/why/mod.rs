@@ -280,6 +280,7 @@ fn explain_with_spare(
             (view.state.replicas(id)).is_some_and(|it| it.in_sync.is_empty() && !it.forced);
         let mut text = match verdict {
             Verdict::NoReplica(_) if is_unknown => "has no copy of the guest's volumes".into(),
+            Verdict::NoReplica(_) if let Some(why) = replicas::unverified(view, id, at) => why,
             _ => words::verdict(verdict, &board, &guest),
         };
         if let (true, Some((vcpus, cores))) = (fits, placement::shares_cores(&view.state, id, at)) {
