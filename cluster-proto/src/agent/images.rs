@@ -15,7 +15,7 @@ use heapless::Vec;
 use super::{Agent, AgentHost};
 use crate::ids::{BoardId, BoardSet, GuestId, Micros, Span};
 use crate::node::Setup;
-use crate::service::fetch::{Fetch, State};
+use crate::service::fetch::{self, Fetch, State};
 use crate::service::{ImageRefusal, PIECE, ServiceMessage, WINDOW, piece_range};
 use crate::state::ClusterState;
 use crate::state::types::{Digest, Image};
@@ -187,6 +187,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Err(ImageRefusal::Silent) => since,
             Err(_) => return None,
         };
+        let since = since.max(self.outages.ran_at());
         (self.now.since(since) < super::START_TIMEOUT).then_some(since)
     }
 
@@ -244,8 +245,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let Some(download) = self.images.download(origin) else {
                 continue;
             };
-            if download.fetch.is_stuck(self.now) {
-                let untried = download.untried;
+            let untried = download.untried;
+            if download.fetch.is_stuck(self.now) && !self.retry_after_outage(origin, untried) {
                 self.switch_source(origin, untried, host);
             }
             self.request_stream(origin, host);
@@ -253,6 +254,19 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 self.request_pieces(origin, host);
             }
         }
+    }
+
+    /// Gives a silent board another timeout if an outage may be the cause, and no other source is heard. Returns true
+    /// if it has.
+    #[cold]
+    fn retry_after_outage(&mut self, origin: Origin, untried: BoardSet) -> bool {
+        let retries = origin == Origin::Board
+            && self.now.since(self.outages.ran_at()) < fetch::TIMEOUT
+            && self.next_source(untried).is_none();
+        if retries && let Some(download) = self.images.download(origin) {
+            download.fetch.switch_source(self.now);
+        }
+        retries
     }
 
     /// Continues a download from one of the `untried` boards, or gives it up.

@@ -22,6 +22,7 @@ mod host;
 pub mod images;
 mod load;
 mod messages;
+mod outage_clock;
 pub mod peers;
 mod readiness;
 mod repairs;
@@ -50,6 +51,7 @@ pub use host::{
 };
 use images::Images;
 use load::Loads;
+use outage_clock::OutageClock;
 use peers::{Destination, Endpoint, Linked, PeerTable};
 pub use repairs::Provision;
 use repairs::Repairs;
@@ -85,6 +87,7 @@ pub struct Agent<A, const B: usize, const G: usize, const D: usize, const L: usi
     sessions: Sessions,
     images: Images,
     clock: Clock,
+    outages: OutageClock,
     loads: Loads<B>,
     balancer: BalancerState<B, G>,
     repairs: Repairs<G>,
@@ -149,6 +152,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             sessions: Sessions::new(),
             images: Images::new(),
             clock: Clock::new(),
+            outages: OutageClock::new(Micros(0)),
             loads: Loads::new(),
             balancer: BalancerState::NEW,
             repairs: Repairs::NONE,
@@ -182,6 +186,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.sessions.stop();
         self.images.reset(setup);
         self.clock = Clock::new();
+        self.outages = OutageClock::new(now);
         self.loads = Loads::new();
         self.balancer.reset();
         self.repairs.reset();
@@ -226,6 +231,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     #[must_use]
     pub fn node(&self) -> &Node<A, B, G, D, L> {
         &self.node
+    }
+
+    /// The time since the boot that no timeout for another board may count, because the network was down. It grows
+    /// only in [`tick`](Self::tick).
+    #[must_use]
+    pub fn outage_time(&self) -> Span {
+        self.outages.total()
     }
 
     /// Where frames for `board` are sent.
@@ -324,6 +336,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.report_volumes(host);
             let (node, out) = node_and_out!(self, host);
             node.tick(now, out);
+            self.outages
+                .update(self.now, self.node.outage_time(), self.node.lease().until());
         }
         self.step_handshakes(is_due, host);
         self.poll_journal(host);

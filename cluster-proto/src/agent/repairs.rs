@@ -27,7 +27,7 @@ pub enum Provision {
     OfferAgain,
 }
 
-/// What a board remembers between two looks.
+/// What a board remembers between two looks. Vacancies are timed by a clock that stands still during outages.
 pub(super) struct Repairs<const G: usize> {
     polled_at: Micros,
     /// When a vacancy last ended. That has changed the boards' free space, so their turns begin again.
@@ -127,13 +127,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// What this board has to say of a guest's copies.
     fn repair<H: AgentHost<B, G, D>>(&mut self, guest: GuestId, host: &mut H) -> Option<Operation> {
         let (state, board) = (self.node.cluster_state(), self.node.board());
+        let now = Micros(self.now.0.saturating_sub(self.outages.total().0));
         let (vacancy, since) = (state.vacancy(guest), &mut self.repairs.vacant[guest.at()]);
         if since.is_some() && vacancy.is_none() {
-            self.repairs.filled_at = self.now;
+            self.repairs.filled_at = now;
         }
         *since = vacancy.map(|it| {
             let known = since.filter(|known| known.1 == it.board);
-            known.unwrap_or((self.now, it.board))
+            known.unwrap_or((now, it.board))
         });
         let set = state.replicas(guest)?;
         // The cluster state of a board that is out may be old.
@@ -148,7 +149,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .0
             .after(vacancy?.after)
             .max(self.repairs.filled_at);
-        if self.now < due.after(self.volunteer_delay(guest)) || !state.may_volunteer(guest, board) {
+        if now < due.after(self.volunteer_delay(guest)) || !state.may_volunteer(guest, board) {
             return None;
         }
         let offer = match set.former.has(board) {

@@ -25,6 +25,8 @@ const GRACE: Span = Span::millis(10);
 const INITIAL_ROUND_TRIP: Span = Span::millis(20);
 /// How often the retransmission timeout doubles while the receiver is silent.
 const MAX_BACKOFF: u32 = 4;
+/// The timeout to which an outage cuts the backoff, so that the stream continues soon after the network returns.
+const OUTAGE_TIMEOUT: Span = Span::millis(100);
 
 /// The chunks in flight. `R` is the ring that holds them for retransmission.
 pub struct SendWindow<R> {
@@ -47,6 +49,8 @@ pub struct SendWindow<R> {
     heard_at: Micros,
     /// When a chunk was last newly acknowledged, or sent into an empty window.
     progress_at: Micros,
+    /// Where outages have moved the start of the receiver's silence.
+    discounted_until: Micros,
     /// The length of new chunks. `proven_length` is the longest that the path is known to carry.
     length: usize,
     proven_length: usize,
@@ -89,6 +93,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
             shrunk_at: now,
             heard_at: now,
             progress_at: now,
+            discounted_until: now,
             length: CHUNK,
             proven_length: SAFE_CHUNK,
             probe: None,
@@ -137,10 +142,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
     /// When the receiver last showed that the stream is alive. While chunks are in flight, only an ack that reports
     /// progress counts, so that a path which carries nothing but acks times out.
     pub fn last_heard(&self) -> Micros {
-        if self.first > 0 && !self.is_all_acked() {
-            return self.heard_at.min(self.progress_at);
-        }
-        self.heard_at
+        let heard_at = match self.first > 0 && !self.is_all_acked() {
+            true => self.heard_at.min(self.progress_at),
+            false => self.heard_at,
+        };
+        heard_at.max(self.discounted_until)
     }
 
     /// The most bytes that the next chunk should have.
@@ -296,6 +302,18 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
         for number in self.first..self.next {
             let chunk = self.chunk(number);
             (chunk.sent_at, chunk.overtaken, chunk.probe_losses) = (now, 0, 0);
+        }
+    }
+
+    /// Takes `outage`, which has just passed, off the receiver's silence. It is no sign of congestion either.
+    pub(crate) fn discount_outage(&mut self, now: Micros, outage: Span) {
+        self.discounted_until = self.last_heard().after(outage).min(now);
+        while self.backoff > 0 && self.timeout() > OUTAGE_TIMEOUT {
+            self.backoff -= 1;
+        }
+        // A NIC without a link may keep these chunks until the outage ends, so their acks yield no round-trip sample.
+        for number in self.first..self.next {
+            self.chunk(number).previously_sent_at = Micros(0);
         }
     }
 

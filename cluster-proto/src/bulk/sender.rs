@@ -192,6 +192,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Sender<R> {
         now.since(self.window.last_heard()) >= timeout
     }
 
+    /// Takes a network `outage`, which has just passed, off the receiver's [silence](Self::is_silent).
+    #[cold]
+    pub fn discount_outage(&mut self, now: Micros, outage: Span) {
+        self.window.discount_outage(now, outage);
+    }
+
     /// True if the path seems to have lost a chunk. A board with two networks then uses both for a while.
     pub fn has_lost(&self, now: Micros) -> bool {
         !self.is_blocked() && self.window.has_lost(now)

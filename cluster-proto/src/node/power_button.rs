@@ -15,6 +15,8 @@ pub(super) struct ShutdownTimer {
     /// When the next press is due, or after the deadline the next report.
     due: Micros,
     has_button: bool,
+    /// The node's outage time that `deadline` already allows for.
+    outage_time: Span,
 }
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
@@ -38,7 +40,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         else {
             return;
         };
-        let epoch = copy.epoch;
+        let (epoch, outage_time) = (copy.epoch, self.outage_time());
         if self.shutdown_timer(guest).is_none() {
             // There is a place for each guest that a board can run.
             let _ = self.shutdown_timers.push(ShutdownTimer {
@@ -47,11 +49,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 deadline: now.after(Span::millis(u64::from(shutdown.timeout_s) * 1_000)),
                 due: now,
                 has_button: true,
+                outage_time,
             });
         }
         let Some(timer) = self.shutdown_timer(guest).filter(|it| it.due <= now) else {
             return;
         };
+        // A guest that runs during an outage may be waiting for a replica or a standby.
+        let outage = Span(outage_time.0.saturating_sub(timer.outage_time.0));
+        if timer.has_button {
+            (timer.deadline, timer.outage_time) = (timer.deadline.after(outage), outage_time);
+        }
         if now < timer.deadline {
             timer.due = now.after(BUTTON_REPEAT).min(timer.deadline);
             if shutdown.mode != ShutdownMode::Withdrawn {

@@ -68,11 +68,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.replica_wait_since[id.at()] = Micros(0);
             return false;
         }
+        // The wait is timed by a clock that stands still during outages.
+        let outages = self.outage_time();
         let since = &mut self.replica_wait_since[id.at()];
         if *since == Micros(0) {
-            *since = self.now;
+            *since = Micros(self.now.0.saturating_sub(outages.0));
         }
-        let until = since.after(self.timing.scaled(REPLICA_WAIT));
+        let until = since.after(outages).after(self.timing.scaled(REPLICA_WAIT));
         !self.is_due(until)
     }
 

@@ -154,6 +154,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Does what follows from the time and from newly applied log entries.
     pub(super) fn poll_services(&mut self, out: &mut dyn Sink) {
         self.release_addresses(out);
+        let is_in_outage = self.is_in_outage();
         let state = &mut self.services;
         let is_tick = self.now >= state.tick_at;
         if !is_tick && state.seen == self.cluster_state.index {
@@ -168,6 +169,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 self.now.after(TICK)
             };
         }
+        // During an outage, connections cannot finish and members cannot warm up.
+        let is_tick = is_tick && !is_in_outage;
         state.seen = self.cluster_state.index;
         for (id, service) in self.cluster_state.services() {
             state.draining[id.at()].advance(service.draining, is_tick.into());
@@ -246,7 +249,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             }
         }
         let boards = away | self.cut_off();
-        if core::mem::replace(&mut self.services.unreachable, boards) != boards {
+        if core::mem::replace(&mut self.services.unreachable, boards) != boards
+            || self.is_in_outage()
+        {
             self.services.unreachable_since = self.now;
         }
         // Boards notice a cut one after another, and no address should move for the views in between.

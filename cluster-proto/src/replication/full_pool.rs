@@ -46,6 +46,11 @@ pub(super) struct FullPool {
 }
 
 impl FullPool {
+    /// Since when an update has waited for space.
+    pub fn stalled_since(&mut self) -> Option<&mut Micros> {
+        self.stall.as_mut().map(|it| &mut it.since)
+    }
+
     /// Stops holding the guest's requests back.
     pub fn release(&mut self) {
         (self.holds_writes, self.holds_discards) = (false, false);

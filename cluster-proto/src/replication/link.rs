@@ -188,6 +188,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
         budget
     }
 
+    /// See [`SendWindow::discount_outage`].
+    pub fn discount_outage(&mut self, now: Micros, outage: Span) {
+        self.window.discount_outage(now, outage);
+    }
+
     /// Handles a credit from the follower. A lost one is repeated along with the status.
     pub fn on_credit(&mut self, credit: Credit) {
         if credit.sequence > self.credit.sequence {

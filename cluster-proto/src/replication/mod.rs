@@ -16,7 +16,7 @@
 //! The other modules keep the replicas equal across failures:
 //!
 //! - `membership` decides which followers a write waits for, by what `members` finds out about them. `newest` finds
-//!   the newest replica when the cluster state does not know it.
+//!   the newest replica when the cluster state does not know it. `outage` keeps them through a network outage.
 //! - [`changes`] is the dirty bitmap. A *barrier*, a periodic flush of all replicas, clears it.
 //! - `resync` brings a replica back in sync, and [`comparison`] verifies replicas on request.
 //! - [`intents`] knows which checksums can be trusted after a power cut. [`repair`] and [`read_repair`] replace the
@@ -45,6 +45,7 @@ mod members;
 mod membership;
 mod newest;
 mod numbered;
+mod outage;
 pub mod owner;
 mod peer;
 pub mod pool;

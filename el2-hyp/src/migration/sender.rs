@@ -224,6 +224,11 @@ impl<P: Migratable> Sender<P> {
         self.round.began = timer::now();
     }
 
+    /// Leaves `ticks` in which the network was down out of the round's duration.
+    pub fn discount_stall(&mut self, ticks: u64) {
+        self.round.began = (self.round.began + ticks).min(timer::now());
+    }
+
     /// True if the next step ends a round. That step measures the round's duration and may pause the guest, so the
     /// caller should first wait until the receiver has acknowledged everything.
     pub fn is_round_over(&self) -> bool {

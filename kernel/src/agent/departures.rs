@@ -11,7 +11,7 @@ use crate::guests::CopyError;
 use crate::migration::{self, Departure, MAX_DEPARTURES, Stage, Target};
 use crate::stream::{Role, Route};
 use crate::tasks::{Task, TaskHost};
-use crate::{info, warn};
+use crate::{info, time, warn};
 
 /// Starts pending migrations, as many as may run at once. A guest's save or protection has to end first.
 pub fn start_pending(state: &mut AgentState, host: &impl TaskHost, era: Era) {
@@ -24,6 +24,8 @@ pub fn start_pending(state: &mut AgentState, host: &impl TaskHost, era: Era) {
         };
         let must_wait = inboxes.save_stream(slot).is_some()
             || inboxes.stream(slot, Role::Protector).is_some()
+            // The guest is frozen until the board has its lease back.
+            || !host.guests().gate(slot).permit().covers(time::now())
             || inboxes.count(Role::Departure) >= MAX_DEPARTURES
             || host
                 .migrations()

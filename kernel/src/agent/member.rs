@@ -197,7 +197,7 @@ impl Locked {
         has_older_peers: &AtomicBool,
     ) -> Micros {
         let (agent, net) = (&mut self.agent, host.net());
-        let batch = net.batch(host);
+        let (batch, outage_time) = (net.batch(host), agent.outage_time());
         let turn = &mut Turn {
             state: &mut self.state,
             balancer: &mut self.balancer,
@@ -238,6 +238,11 @@ impl Locked {
         batch.ring_doorbells();
 
         // Bring the rest of the board in line with what the agent now knows.
+        if agent.outage_time() > outage_time {
+            let outage = Span(agent.outage_time().0 - outage_time.0);
+            host.streams().inboxes.add_outage(outage);
+            host.replication().discount_outage(outage);
+        }
         if let Some(time) = agent.time_of_day(now_micros()) {
             host.wall_clock().set(TimeSample {
                 at: now_micros(),

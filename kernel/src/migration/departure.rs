@@ -116,6 +116,9 @@ pub(crate) struct Departure {
     has_hard_limit: bool,
     /// The pauses that were given up because of the disk.
     failed_pauses: u8,
+    /// When the record last advanced, and whether the network has been down since.
+    advanced_at: Ticks,
+    was_interrupted: bool,
 }
 
 impl Departure {
@@ -130,6 +133,8 @@ impl Departure {
             unsent: 0..0,
             has_hard_limit: limits.at_worst == limits.downtime,
             failed_pauses: 0,
+            advanced_at: time::now(),
+            was_interrupted: false,
         })
     }
 
@@ -152,6 +157,7 @@ impl Departure {
         {
             return Poll::Until(due);
         }
+        self.discount_outage(host);
         self.receive_acks(host);
         if let Some(due) = self.check_breakpoint(host) {
             return Poll::Until(due);
@@ -175,6 +181,27 @@ impl Departure {
         })
     }
 
+    fn discount_outage(&mut self, host: &impl MigrationHost) {
+        let Some(outage) = self.stream.discount_outage(host) else {
+            return;
+        };
+        self.was_interrupted = true;
+        // Replicated writes cannot finish meanwhile, so further pauses would fail too.
+        if let Phase::Postponed(until) = &mut self.phase {
+            *until = until.after(time::ticks(outage.0));
+        }
+    }
+
+    /// Keeps a stall during an outage out of the measured bandwidth, by which the migration could never converge.
+    fn note_advance(&mut self) {
+        let before = core::mem::replace(&mut self.advanced_at, time::now());
+        if core::mem::take(&mut self.was_interrupted) {
+            self.precopy
+                .record
+                .discount_stall(self.advanced_at.since(before).0);
+        }
+    }
+
     fn receive_acks(&mut self, host: &impl MigrationHost) {
         let was_accepted = self.stream.sender.is_accepted();
         self.stream.receive_acks(host);
@@ -196,6 +223,7 @@ impl Departure {
         {
             return Ok(self.transmit(host));
         }
+        self.note_advance();
         match self.phase {
             Phase::AwaitingSnapshot if host.take_snapshot(self.route().id().id) => {
                 self.resume_after_save(guest)

@@ -158,6 +158,7 @@ impl Protector {
     pub fn poll(&mut self, host: &impl ProtectionHost) -> Poll {
         let (started, slot) = (time::now(), self.route().slot);
         let guest = &StreamedGuest::pinned(host, slot);
+        self.stream.discount_outage(host);
         self.stream.receive_acks(host);
         let is_cancelled = host.streams().inboxes.is_cancelled(slot);
         // Checked before every step, so that a checkpoint of a half-destroyed guest is never completed.

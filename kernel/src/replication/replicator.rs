@@ -19,7 +19,7 @@ use core::sync::atomic::{AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering};
 
 use cluster_proto::bulk::frame::{StreamId, peek};
 use cluster_proto::encryption::Keyring;
-use cluster_proto::ids::{Epoch, GuestId};
+use cluster_proto::ids::{Epoch, GuestId, Span};
 use cluster_proto::limits::GUESTS;
 use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::state::types::{Reason, SetChange};
@@ -290,6 +290,18 @@ impl<D: DiskDriver> Replicator<D> {
             self.request_poll();
         }
         is_done
+    }
+
+    /// Takes a network `outage`, which has just passed, off the owners' timeouts.
+    #[cold]
+    pub(crate) fn discount_outage(&self, outage: Span) {
+        for index in self.attached() {
+            self.with(index, |replica| {
+                if let Some(owner) = replica.group.owner_mut() {
+                    owner.discount_outage(now_micros(), outage);
+                }
+            });
+        }
     }
 
     /// Calls `propose` for each change of an in-sync set that the cluster has to commit.

@@ -8,11 +8,12 @@
 //! **Lock order.** No other lock is taken while an inbox is locked.
 
 use alloc::boxed::Box;
-use core::sync::atomic::{AtomicU16, AtomicU32, Ordering};
+use core::sync::atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering};
 
 use cluster_proto::agent::RestoreProgress;
 use cluster_proto::bulk::MAX_RING;
 use cluster_proto::bulk::frame::{StreamId, StreamKey};
+use cluster_proto::ids::Span;
 use el2_hyp::lock::Mutex;
 use el2_hyp::migration::sender::Report;
 use el2_hyp::record::intake::GuestState;
@@ -90,6 +91,8 @@ pub struct Inboxes {
     tags: [AtomicU32; MAX_BOARD_GUESTS],
     /// One bit for each slot whose task needs a core.
     runnable: AtomicU16,
+    /// For each slot, the microseconds of network outage that its task has yet to take off its timeouts.
+    outages: [AtomicU64; MAX_BOARD_GUESTS],
 }
 
 /// Identifies a stream's guest by a number that differs from [`NO_STREAM`].
@@ -104,11 +107,27 @@ impl Inboxes {
             slots: [const { Mutex::new(None) }; MAX_BOARD_GUESTS],
             tags: [const { AtomicU32::new(NO_STREAM) }; MAX_BOARD_GUESTS],
             runnable: AtomicU16::new(0),
+            outages: [const { AtomicU64::new(0) }; MAX_BOARD_GUESTS],
         }
+    }
+
+    /// Tells all tasks that the network has been down for another `outage`.
+    pub(crate) fn add_outage(&self, outage: Span) {
+        for pending in &self.outages {
+            pending.fetch_add(outage.0, Ordering::Relaxed);
+        }
+    }
+
+    /// For how long the network has been down since the last call for this slot, if at all.
+    #[inline]
+    pub(super) fn take_outage(&self, slot: usize) -> Option<Span> {
+        let pending = &self.outages[slot];
+        (pending.load(Ordering::Relaxed) != 0).then(|| Span(pending.swap(0, Ordering::Relaxed)))
     }
 
     /// Opens an inbox for a task that starts out parked.
     pub(crate) fn open(&self, slot: usize, key: &StreamKey, role: Role) {
+        self.outages[slot].store(0, Ordering::Relaxed);
         let inbox = Box::new(Inbox {
             id: key.name(),
             role,

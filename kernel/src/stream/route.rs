@@ -92,6 +92,14 @@ impl StreamSender {
         }
     }
 
+    /// Takes any new network outage off the receiver's silence, and returns it.
+    #[inline]
+    pub fn discount_outage(&mut self, host: &impl StreamHost) -> Option<Span> {
+        let outage = host.streams().inboxes.take_outage(self.route.slot)?;
+        self.sender.discount_outage(time::now_micros(), outage);
+        Some(outage)
+    }
+
     /// Handles all acks in the inbox.
     pub fn receive_acks(&mut self, host: &impl StreamHost) {
         let route = &mut self.route;

@@ -110,7 +110,7 @@ fn an_isolated_owner_never_releases_what_it_holds() {
     cluster.isolate(OWNER);
     cluster.run_ms(20);
     cluster.boards[OWNER].uart.take_output();
-    cluster.run_until_logged(OWNER, "drops its standby");
+    cluster.run_ms(4_000);
     cluster.heal();
     cluster.run_until("the old copy is gone", |cluster| {
         !cluster.boards[OWNER].parts.guests.is_running(0)
