@@ -233,8 +233,8 @@ impl<S: Store> ReplicaGroup<S> {
 
     /// Takes an unauthenticated frame with a chunk for the follower.
     ///
-    /// Only the current epoch is accepted, which shuts out a former owner. Chunk 0 of a newer stream replaces the
-    /// stream that is being followed.
+    /// Only the current epoch is accepted, which shuts out a former owner. An owner that has kept its guest also keeps
+    /// its open stream. Chunk 0 of a newer stream replaces the stream that is being followed.
     pub fn receive_chunk(&mut self, keyring: &Keyring, name: StreamId, chunk: u32, frame: &[u8]) {
         let (Some(view), Role::Follower(follower)) = (&self.view, &mut self.role) else {
             return;
@@ -243,7 +243,10 @@ impl<S: Store> ReplicaGroup<S> {
             return;
         };
         let follows_any = self.fault.is(Mutation::OldStreamFollowed);
-        if name.epoch != view.epoch && !follows_any || !follower.can_accept() {
+        let is_kept =
+            |it: &FollowedStream| view.is_kept && it.sender == sender && it.key.name() == name;
+        let is_current = name.epoch == view.epoch || self.stream.as_ref().is_some_and(is_kept);
+        if !is_current && !follows_any || !follower.can_accept() {
             return;
         }
         let (keyring, mut plaintext) = (Some(keyring), Plaintext::new());

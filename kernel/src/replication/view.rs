@@ -4,11 +4,11 @@
 //! different eras cannot be compared.
 
 use cluster_proto::bulk::frame::StreamSecret;
-use cluster_proto::ids::{BoardId, BoardSet, Epoch, Era, GuestId, Incarnation};
+use cluster_proto::ids::{BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Tenure};
 use cluster_proto::placement::{Verdict, verdict};
 use cluster_proto::replication::owner::{PeerBoard, PeerBoards};
 use cluster_proto::state::ClusterState;
-use cluster_proto::state::types::{Phase, Replicas};
+use cluster_proto::state::types::{Origin, Phase, Replicas};
 
 /// This board's identity.
 #[derive(Clone)]
@@ -30,6 +30,10 @@ pub struct ClusterView {
     pub(super) others: PeerBoards,
     pub(super) epoch: Epoch,
     pub(super) owner: Option<BoardId>,
+    /// The tenure in which the owner was given the guest.
+    tenure: Tenure,
+    /// The owner has kept the running guest from the epoch before.
+    pub(super) is_kept: bool,
     /// Where the guest could go if this board's pool is full. It is empty unless the guest is here.
     pub(super) failover_targets: BoardSet,
 }
@@ -51,11 +55,21 @@ impl ClusterView {
             others: PeerBoard::all(state, replicas, local.board),
             epoch: state.epoch(id),
             owner: (guest.phase != Phase::Unowned).then_some(guest.owner),
+            tenure: guest.tenure,
+            is_kept: guest.origin == Origin::Kept {},
             failover_targets: match (guest.phase, guest.owner) == (Phase::Running, local.board) {
                 true => failover_targets(state, id, replicas, local.board),
                 false => BoardSet(0),
             },
         })
+    }
+
+    /// True if this board was fenced while it owned the guest in the `earlier` view, and now resumes it.
+    pub(super) fn resumes(&self, earlier: &Self) -> bool {
+        self.is_kept
+            && self.is_owned_here()
+            && self.epoch.0 == earlier.epoch.0 + 1
+            && self.tenure != earlier.tenure
     }
 
     pub(super) fn is_owned_here(&self) -> bool {

@@ -14,7 +14,7 @@ use simulator::volumes::scenes::{
     silent_destination, slow_flush, stalled_exclusion, stalled_question, third_unmarked, too_few,
     uneven, unheard, unheard_after_rest, unmarked_after_flush,
 };
-use simulator::volumes::{Formats, Plan, RARE, Strikes, run, run_seed};
+use simulator::volumes::{Formats, Plan, RARE, Strike, Strikes, run, run_plan, run_seed};
 
 use crate::sample::{campaign, seed};
 
@@ -54,6 +54,31 @@ fn what_was_acknowledged_outlives_whatever_happens() {
         Vec::<&str>::new(),
         "what is never seen is not tested"
     );
+}
+
+#[test]
+fn a_guest_that_resumes_on_its_fenced_board_loses_no_request() {
+    let (mut stats, first) = (Stats::default(), seed());
+    for seed in first..first + campaign(20, 1_000) {
+        let (mut plan, mut dice) = (design(seed), Dice::new(!seed));
+        // Two copies do not survive a failing disk together with a lost board.
+        plan.strikes.retain(|it| !matches!(it.1, Strike::Fail(..)));
+        for _ in 0..8 {
+            let fence = (
+                dice.below(50_000),
+                Strike::Fence(dice.pick(plan.copies.into())),
+            );
+            plan.strikes
+                .insert(dice.pick(plan.strikes.len() + 1), fence);
+        }
+        // The boards must know of the delay before the first fence.
+        let delay = [(1, Strike::DelayFailover), (300_000, Strike::Loss(0))];
+        plan.strikes.splice(..0, delay);
+        let (run, failure) = run_plan(seed, plan);
+        assert!(failure.is_none(), "{failure:#?}");
+        stats.add(&run);
+    }
+    assert!(stats.never_seen(&["resumed"]).is_empty());
 }
 
 #[test]

@@ -21,6 +21,14 @@ impl<S: Store> ReplicaGroup<S> {
             .view
             .as_ref()
             .is_some_and(|it| it.local.era != view.local.era);
+        // A new owner would fail the requests that the frozen guest has in flight.
+        if self.owned_epoch() == Some(self.epoch)
+            && self.view.as_ref().is_some_and(|it| view.resumes(it))
+            && let Role::Owner(owner) = &mut self.role
+        {
+            owner.continue_in_next_epoch();
+            self.epoch = view.epoch;
+        }
         self.view = Some(view);
     }
 

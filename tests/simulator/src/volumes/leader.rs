@@ -2,7 +2,9 @@
 //! agreed.
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::state::types::{Capacity, Command, Phase, Reason, Replica};
+use cluster_proto::state::types::{
+    Capacity, Command, GuestPolicy, Operation, Phase, Reason, Replica,
+};
 
 use super::world::{GUEST, World};
 
@@ -31,8 +33,35 @@ impl World {
         });
     }
 
+    /// Gives the guest a failover delay. The dice decide when that is over.
+    pub(super) fn delay_failover(&mut self) {
+        let policy = GuestPolicy {
+            failover_delay_ms: 1_000,
+            check: None,
+        };
+        self.submit(Operation::SetPolicy {
+            guest: GUEST,
+            policy,
+        });
+    }
+
+    /// Whether the guest is frozen on this board, and would resume if the board joined now.
+    pub(super) fn waits_on(&self, at: usize) -> bool {
+        let (state, instance) = (self.newest(), self.boards[at].instance);
+        state.awaits_board(GUEST)
+            && instance.is_some_and(|it| it.stop_reason.is_none() && it.epoch == state.epoch(GUEST))
+    }
+
     /// What a leader does, on the newest cluster state.
     pub fn lead(&mut self) {
+        if self.newest().awaits_board(GUEST) && self.dice.below(400) == 0 {
+            let (epoch, reason) = (self.newest().epoch(GUEST), Reason::Silent);
+            self.commit(Command::Retire {
+                guest: GUEST,
+                epoch,
+                reason,
+            });
+        }
         for at in 0..self.boards.len() {
             let id = self.boards[at].id;
             let is_noticed = self.dice.below(100) == 0;
@@ -45,7 +74,11 @@ impl World {
                     tenure,
                     reason,
                 });
-            } else if tenure.0 == 0 && board.is_up && board.instance.is_none() && is_noticed {
+            } else if tenure.0 == 0
+                && board.is_up
+                && (board.instance.is_none() || self.waits_on(at))
+                && is_noticed
+            {
                 let (incarnation, after) = (board.incarnation, self.newest().index);
                 self.commit(Command::Join {
                     board: id,
@@ -53,6 +86,10 @@ impl World {
                     after,
                     capacity: Capacity::new(64, 1),
                 });
+                let epoch = self.newest().epoch(GUEST);
+                if self.boards[at].resume_guest(epoch) {
+                    self.stats.see("resumed");
+                }
                 self.boards[at].is_frozen = false;
                 self.boards[at].sees = self.states.len() - 1;
             }

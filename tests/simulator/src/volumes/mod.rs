@@ -130,6 +130,8 @@ pub enum Strike {
     Move,
     /// A board loses its lease.
     Fence(usize),
+    /// From now on the guest waits a while for its fenced board, and may resume there.
+    DelayFailover,
     /// The cluster is founded anew around a board without a replica, and forgets who was in step.
     Reform,
     /// A board is switched off and gets a new disk, if another replica has everything.
@@ -312,6 +314,10 @@ impl World {
             Strike::Fence(at) => {
                 self.fence(at);
                 "fence"
+            }
+            Strike::DelayFailover => {
+                self.delay_failover();
+                "delay_failover"
             }
             Strike::Reform if self.may_reform() => {
                 (0..self.boards.len()).for_each(|at| self.fence(at));

@@ -433,6 +433,14 @@ impl Node {
         }
     }
 
+    /// Has the frozen guest continue in `epoch`. Returns false if it is not here.
+    pub(super) fn resume_guest(&mut self, epoch: Epoch) -> bool {
+        if let Some(instance) = &mut self.instance {
+            (instance.epoch, self.last_epoch) = (epoch, epoch);
+        }
+        self.instance.is_some()
+    }
+
     fn manage_guest(&mut self, state: &Agreed) {
         let (guest, epoch) = (
             state.guest(GUEST).filter(|it| it.owner == self.id),
@@ -446,6 +454,7 @@ impl Node {
                 matches!(it.phase, Phase::Starting | Phase::Running)
                     && it.tenure == state.tenure(self.id)
             });
+        let may_resume = state.failover_delay(GUEST).0 > 0 && state.is_live(GUEST);
         match self.instance {
             Some(Instance {
                 epoch,
@@ -455,7 +464,7 @@ impl Node {
                 self.wake_group().detach();
                 (self.instance, self.host.output.ended) = (None, Some((epoch, reason)));
             }
-            Some(instance) if !should_run || instance.epoch != epoch => {
+            Some(instance) if !(should_run || may_resume) || instance.epoch != epoch => {
                 self.stop_guest(Reason::Operator)
             }
             None if should_run && epoch > self.last_epoch && !self.group().is_retired() => {

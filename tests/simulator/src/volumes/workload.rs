@@ -35,7 +35,7 @@ impl World {
         {
             return violation("enough copies", format!("board {at} answers with {set:?}"));
         }
-        let is_running = self.runs_on(at);
+        let is_running = self.runs_on(at) || self.waits_on(at);
         if done.data.is_some() && !done.succeeded && is_running {
             self.stats.see("read_lost");
         }
