@@ -16,6 +16,7 @@ mod local_volumes;
 mod long_requests;
 mod members;
 mod migration;
+mod outages;
 mod packages;
 mod protection;
 mod replicas;

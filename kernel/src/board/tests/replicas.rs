@@ -2,6 +2,7 @@
 
 mod divergence;
 mod full_pools;
+mod outages;
 mod power;
 mod recovery;
 mod slow_disks;

@@ -16,7 +16,7 @@ use crate::testing::package;
 const ADDRESS: [u8; 4] = [10, 7, 0, 50];
 const MAC: [u8; 6] = [0x06, 0x48, 0x53, 0, 0, 50];
 
-fn create_service(cluster: &mut Cluster) {
+pub fn create_service(cluster: &mut Cluster) {
     let spec = ServiceSpec {
         name: "www".try_into().unwrap(),
         address: ADDRESS,
@@ -43,7 +43,7 @@ fn create_service(cluster: &mut Cluster) {
 }
 
 /// Asks for the service's address by ARP for two seconds. Returns the boards that answered, without repetitions.
-fn announcers(cluster: &mut Cluster) -> Vec<usize> {
+pub fn announcers(cluster: &mut Cluster) -> Vec<usize> {
     const ARP_REQUEST: [u8; 10] = [0x08, 0x06, 0, 1, 0x08, 0, 6, 4, 0, 1];
     let request = [
         &[0xff; 6][..],
