@@ -96,9 +96,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let state = self.node.cluster_state();
         // A copy on extents would lack the guest's snapshots.
         let merit = |board| {
+            let is_steady = !self.node.unsteady_boards().has(board);
             self.node
                 .disk_of(board)
-                .map(|it| (it.has_pool, it.free_mib))
+                .map(|it| (is_steady, it.has_pool, it.free_mib))
         };
         let is_better = |other: &BoardId| {
             merit(*other) > merit(self.node.board()) && state.may_volunteer(guest, *other)
