@@ -41,6 +41,7 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
         times => format!(" after it failed {times} times"),
     };
     Some(match (guest.wanted, guest.phase) {
+        _ if let Some(wait) = view.failover_wait(id) => TroubleId::BoardSilent.with(wait),
         (Wanted::Running, Phase::Running)
             if view.leader.is_some() && !view.is_heard(guest.owner) =>
         {
