@@ -31,7 +31,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             }
             self.to_fence.set(board, wanted);
             let Some(reason) = reason else { continue };
-            if self.pending_fences.has(board) {
+            if self.pending_fences.has(board) || !self.has_fresh_contact() {
                 continue;
             }
             let tenure = self.cluster_state.tenure(board);
@@ -57,8 +57,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let state = &self.cluster_state;
         let (guest, epoch, _) = state.guests().find(|(id, _, guest)| {
             let is_over = || self.outage.absent_for(guest.owner) >= state.failover_delay(*id);
-            state.awaits_board(*id)
-                && (state.is_shutting_down() || is_over() && !self.keeps_guests(guest.owner))
+            let must_end = || state.is_shutting_down() || state.forced_shutdown(*id).is_some();
+            state.awaits_board(*id) && (must_end() || is_over() && !self.keeps_guests(guest.owner))
         })?;
         Some(Command::Retire {
             guest,

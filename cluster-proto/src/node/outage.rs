@@ -25,7 +25,7 @@ pub(super) struct Outage<const B: usize> {
     /// The boards that have been heard since `lost_at`.
     heard: BoardSet,
     grace_left: [Span; B],
-    /// How long each board has been silent, without a lease, or fenced.
+    /// How long each board has been fenced or awaited since it last had a lease.
     absent_for: [Span; B],
 }
 
@@ -69,8 +69,8 @@ impl<const B: usize> Outage<B> {
         Span(self.total.0 + now.since(self.updated_at).0 - undisturbed.0)
     }
 
-    /// Runs the timers up to `now`. `present` are the boards that are in and hold a lease.
-    fn advance(&mut self, now: Micros, contact_until: Micros, present: BoardSet) {
+    /// Runs the timers up to `now`. `present` are the boards that hold a lease, and `fenced` those without a tenure.
+    fn advance(&mut self, now: Micros, contact_until: Micros, present: BoardSet, fenced: BoardSet) {
         if self.has_contact(self.updated_at) {
             self.contact_until = self.contact_until.max(contact_until);
         }
@@ -78,10 +78,11 @@ impl<const B: usize> Outage<B> {
         self.total = self.total_at(now);
         (self.updated_at, self.contact_until) = (now, contact_until);
         for (board, absent_for) in (0..).map(BoardId).zip(&mut self.absent_for) {
-            absent_for.0 = match present.has(board) {
-                true => 0,
-                false => absent_for.0 + elapsed.0,
-            };
+            if present.has(board) {
+                absent_for.0 = 0;
+            } else if (fenced | self.awaited).has(board) {
+                absent_for.0 += elapsed.0;
+            }
         }
         for board in self.awaited.iter() {
             let left = &mut self.grace_left[board.at()];
@@ -131,15 +132,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let expected = self.expected_boards();
         let present = self.boards_with_lease();
         let contact_until = self.quorum_contact_until(expected);
-        self.outage.advance(self.now, contact_until, present);
+        let fenced = self.cluster_state.boards().filter(|it| it.1.tenure.0 == 0);
+        let fenced = fenced.map(|it| it.0).collect();
+        self.outage
+            .advance(self.now, contact_until, present, fenced);
         let time_for_lease = self.timing.scaled(LEASELESS_TIMEOUT);
         if !self.outage.has_contact(self.now) {
             (self.outage.lost_at, self.outage.heard) = (self.now, BoardSet(0));
             if self.has_had_leader() {
                 // A running grace does not start over, or a poor link could put a failover off for ever.
-                let grace = self.cluster_state.rejoin_grace();
+                let grace = self.cluster_state.rejoin_grace().max(time_for_lease);
                 self.outage.grant(expected - self.outage.awaited, grace);
-                self.outage.grant(expected, time_for_lease);
             }
             return;
         }
@@ -186,28 +189,52 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         present.map(|it| it.0).collect()
     }
 
-    /// Until when the heartbeats so far show two-way contact with a majority. It ends as soon as the majority's silence
-    /// would be long enough to suspect one of the `expected` boards.
+    /// Until when the heartbeats so far show contact with a majority. It ends as soon as the majority's silence would
+    /// be long enough to suspect one of the `expected` boards.
     fn quorum_contact_until(&self, expected: BoardSet) -> Micros {
-        let mut heard_at = [None; VOTER_SLOTS];
+        let timeout = |board: BoardId| {
+            self.peers[board.at()]
+                .detector
+                .timeout()
+                .min(self.quorum_timeout())
+        };
+        let shortest = expected
+            .iter()
+            .map(timeout)
+            .fold(self.quorum_timeout(), Span::min);
+        // A witness is often on a worse link than the boards, and its usual gaps are no outage.
+        self.majority_heard_until(&|voter| match self.is_witness(voter) {
+            true => timeout(voter),
+            false => shortest,
+        })
+    }
+
+    /// True if a majority was heard just now, so that a board's silence is its own. Contact alone does not show that,
+    /// since the timeouts of the voters end at different moments.
+    pub(super) fn has_fresh_contact(&self) -> bool {
+        self.now < self.majority_heard_until(&|_| Span(2 * self.heartbeat.0))
+    }
+
+    /// Until when a majority counts as heard, if each voter that hears this node may be silent for its `timeout`.
+    fn majority_heard_until(&self, timeout: &dyn Fn(BoardId) -> Span) -> Micros {
+        let mut deadlines = [Micros(0); VOTER_SLOTS];
         for (slot, board, storage_id) in self.config.members() {
             let peer = self.peers.get(board.at());
-            heard_at[slot] = match peer.filter(|it| it.hears.has(self.board)) {
+            let heard_at = match peer.filter(|it| it.hears.has(self.board)) {
                 _ if board == self.board => self.may_vote().then_some(self.now),
                 Some(peer) if self.has_storage_id(board, storage_id) => peer.detector.last(),
                 _ => None,
             };
+            deadlines[slot] = heard_at.map_or(Micros(0), |at| at.after(timeout(board)));
         }
-        let is_majority = |since: &Micros| {
-            let heard = heard_at.iter().filter(|it| **it >= Some(*since));
-            heard.count() >= self.config.majority()
-        };
-        let last = heard_at.into_iter().flatten().filter(is_majority).max();
-        let timeouts = expected
-            .iter()
-            .map(|board| self.peers[board.at()].detector.timeout());
-        let timeout = timeouts.fold(self.quorum_timeout(), Span::min);
-        last.map_or(Micros(0), |last| last.after(timeout))
+        let majority = self.config.majority();
+        let has_majority =
+            |until: &Micros| deadlines.iter().filter(|it| *it >= until).count() >= majority;
+        deadlines
+            .into_iter()
+            .filter(has_majority)
+            .max()
+            .unwrap_or(Micros(0))
     }
 
     /// True if this is a witness, and all boards that it hears have rebooted. Their power has failed, not the network.

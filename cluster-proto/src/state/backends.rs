@@ -43,10 +43,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         // Checks never leave the board, so they would pass with its cable pulled.
         let is_reachable = |guest| {
             self.guest(guest)
-                .is_some_and(|it| !self.unreachable.has(it.owner) && !self.awaits_board(guest))
+                .is_some_and(|it| !self.unreachable.has(it.owner))
         };
         staying.filter(|guest| {
-            self.is_live(guest) && is_reachable(guest) && self.backend_nic(id, guest).is_some()
+            self.can_serve(guest) && is_reachable(guest) && self.backend_nic(id, guest).is_some()
         })
     }
 
@@ -65,6 +65,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Phase::Starting => matches!(guest.origin, Origin::Arrived { .. }),
             Phase::Unowned | Phase::Leaving => false,
         })
+    }
+
+    /// True if a guest is live, and is not paused on a fenced board.
+    pub(super) fn can_serve(&self, id: GuestId) -> bool {
+        self.is_live(id) && !self.awaits_board(id)
     }
 
     /// True if `change` would alter the state of a back end.

@@ -2,7 +2,7 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::limits::{STEADY, UNSTEADY_DROPOUTS};
-use cluster_proto::state::types::{Operation, Protection};
+use cluster_proto::state::types::{Operation, PowerOffAction, Protection};
 use simulator::campaign::{HEAL, until_healthy};
 use simulator::figures::percentile;
 use simulator::oracle::Violation;
@@ -10,7 +10,7 @@ use simulator::outages::{
     OUTAGES_PER_SEED, all_guests_run, cluster, configure, run_seed, set_ports_down,
 };
 use simulator::plan::{leader, set_failover_delay};
-use simulator::world::World;
+use simulator::world::{FAIR, NetworkConditions, World};
 
 use crate::sample::{campaign, seed};
 
@@ -34,8 +34,9 @@ fn count(world: &World, what: &str) -> u64 {
     world.stats.seen.get(what).copied().unwrap_or(0)
 }
 
-fn reboots(world: &World) -> u64 {
-    count(world, "guest_booted") - u64::from(world.cast.guests)
+/// The epoch in which the guest was last started. Resuming a frozen copy is no start.
+fn started_in(world: &World) -> u64 {
+    world.started[GUEST.at()].2.0
 }
 
 /// Where the guest was last started.
@@ -62,6 +63,25 @@ fn no_outage_reboots_a_guest() {
         resume_ms.len()
     );
     assert!(median <= 600.0);
+}
+
+/// Lost heartbeats give each peer a timeout of its own, so that some are suspected well before others.
+#[test]
+fn an_outage_after_packet_loss_fences_nobody() -> Verdict {
+    for seed in 0..campaign(60, 1_000) {
+        let world = &mut cluster(seed, 3 + seed as u8 % 3, seed % 2 == 0, 0)?;
+        world.weather = NetworkConditions {
+            loss: 10_000,
+            ..FAIR
+        };
+        pass(world, &[], 3_000 + seed)?;
+        world.weather = FAIR;
+        pass(world, &[], 100)?;
+        pass(world, &[0, 1, 2, 3, 4], 1_000)?;
+        pass(world, &[], 1_000)?;
+        assert_eq!(count(world, "fenced"), 0, "seed {seed}");
+    }
+    Ok(())
 }
 
 #[test]
@@ -173,13 +193,13 @@ fn delay(world: &mut World) -> Result<usize, Violation> {
 fn a_guest_resumes_in_a_new_epoch_when_its_cable_is_replugged() -> Verdict {
     on_three_boards(0, |world| {
         let board = delay(world)?;
-        let epoch = world.started[GUEST.at()].2;
+        let epoch = started_in(world);
         pass(world, &[board], 9_000)?;
         assert!(!is_in(world, board));
         pass(world, &[], 600)?;
         assert!(all_guests_run(world));
         let copy = world.machines[board].copies[GUEST.at()].expect("its copy");
-        assert_eq!((reboots(world), copy.epoch.0), (0, epoch.0 + 1));
+        assert_eq!((started_in(world), copy.epoch.0), (epoch, epoch + 1));
         Ok(())
     })
 }
@@ -205,12 +225,31 @@ fn the_delay_counts_only_time_with_quorum() -> Verdict {
 fn a_board_that_has_rebooted_ends_the_delay() -> Verdict {
     on_three_boards(0, |world| {
         let board = delay(world)?;
+        let epoch = started_in(world);
         world.crash(board);
         pass(world, &[], 1_000)?;
         world.boot(board);
         pass(world, &[], 2_000)?;
         assert!(all_guests_run(world));
-        assert_eq!(reboots(world), 1);
+        assert_eq!(started_in(world), epoch + 1);
+        Ok(())
+    })
+}
+
+#[test]
+fn a_forced_shutdown_ends_the_delay() -> Verdict {
+    on_three_boards(0, |world| {
+        let board = delay(world)?;
+        pass(world, &[board], 1_000)?;
+        let shutdown = Operation::Shutdown {
+            guest: GUEST,
+            then: PowerOffAction::Restart,
+            timeout_s: 1,
+            force: true,
+        };
+        world.order((board + 1) % 3, shutdown)?;
+        pass(world, &[board], 1_500)?;
+        assert_ne!(home(world), board);
         Ok(())
     })
 }
@@ -223,7 +262,7 @@ fn a_guest_with_a_ready_standby_does_not_wait() -> Verdict {
         configure(world, Operation::Protect { guest, wanted })?;
         pass(world, &[board], 600)?;
         assert!(all_guests_run(world));
-        assert_eq!(reboots(world), 0);
+        assert_eq!(count(world, "guest_continued"), 1);
         Ok(())
     })
 }

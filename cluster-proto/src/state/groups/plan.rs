@@ -90,7 +90,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let cold = self
             .groups()
             .fold(GuestSet::EMPTY, |all, it| all | (it.1.active() - it.1.warm));
-        (cold - self.checked_guests()).filter(|member| self.is_live(member))
+        (cold - self.checked_guests()).filter(|member| self.can_serve(member))
     }
 
     /// The back ends of a service, unless none has a NIC in its VLAN: such a service says nothing about them.
@@ -107,11 +107,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let checking = self
             .services()
             .filter(|it| it.1.spec.check != HealthCheck::None {});
-        checking.fold(group.warm, |all, it| all | it.1.healthy) & group.members
+        checking.fold(group.warm, |all, it| all | it.1.healthy)
+            & group.members.filter(|it| !self.awaits_board(it))
     }
 
     fn ready(&self, group: &Group) -> GuestSet {
-        let live = group.active().filter(|member| self.is_live(member));
+        let live = group.active().filter(|member| self.can_serve(member));
         self.services().fold(live, |ready, (id, it)| {
             ready - (self.judged_by(id) - it.healthy)
         })

@@ -44,7 +44,7 @@ pub(crate) fn stop_operation(view: &ClusterView, guest: GuestId) -> Operation {
 /// The command to advise for stopping a guest. Only one with firmware can be expected to handle its button.
 pub(crate) fn stop_command(state: &FullClusterState, guest: GuestId) -> String {
     let name = state.guest(guest).map_or("", |it| &it.spec.name);
-    if state.machine_options(guest).has_firmware() {
+    if state.machine_options(guest).has_firmware() && !state.awaits_board(guest) {
         format!("hearth guest shutdown {name}")
     } else {
         format!("hearth guest stop {name} --wait")

@@ -129,6 +129,9 @@ fn obstacle(view: &ClusterView, id: GuestId, replicas: &Replicas, from: BoardId)
             "{on} has no copy of the volumes of {name}: they are on {boards}"
         ));
     }
+    if let Some(wait) = view.failover_wait(id) {
+        return Some(format!("{name} is {wait}"));
+    }
     if view.owner(id) == Some(from) {
         return Some(format!(
             "{name} runs on {on}, and writes there: run `hearth migrate {name}` first"

@@ -99,13 +99,13 @@ impl Scope {
         }
     }
 
-    /// The board `fenced` is cut off and has been fenced. Its guest waits for it, and the delay runs out in the third
+    /// The board `fenced` is cut off and has been fenced. Its guest waits for it, and the delay runs out in the second
     /// step. Meanwhile any board can be cut off, stall or reboot, and the guest can be restarted.
     #[must_use]
     pub fn delayed(witness: bool, fenced: u8, depth: u8) -> Self {
         let mut scope = Self::whole(witness, depth);
         scope.step_ms = 150;
-        scope.before = vec![Fault::Delay(0, 650), Fault::Delay(1, 650)];
+        scope.before = vec![Fault::Delay(0, 450), Fault::Delay(1, 450)];
         scope.before.extend([Fault::Isolate(fenced); 3]);
         scope
             .faults
