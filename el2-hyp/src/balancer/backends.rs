@@ -7,7 +7,7 @@ use core::net::Ipv4Addr;
 use super::config::{MAX_SERVICES, Service, members};
 use super::filter::PortFilter;
 use super::fragments::Fragments;
-use super::health::{self, CHECK_INTERVAL_MS, CheckFailure, Probe, Target};
+use super::health::{CHECK_INTERVAL_MS, CheckFailure, Probe, Target};
 use super::memory::NoMemory;
 use super::packet::{Flow, Packet};
 use super::table::Table;
@@ -15,8 +15,6 @@ use crate::frame::Mac;
 use crate::frame::build::{Arp, Built};
 use crate::port_id::{MAX_PORTS, PortId};
 
-/// Addresses for which a guest without a known one is asked at each poll.
-const SCAN_STEP: usize = 8;
 /// Fragmented datagrams that one NIC can send at once: one for each vCPU.
 const FRAGMENTED_ANSWERS: usize = crate::psci::MAX_VCPUS;
 
@@ -102,10 +100,13 @@ impl Nic {
     ) -> impl Iterator<Item = (&'a mut Probe, Target<'a>)> {
         let (mac, address) = (self.mac, Ipv4Addr::from_bits(self.address));
         self.bindings.iter_mut().filter_map(move |binding| {
-            let service_id = binding.service_id;
+            let service = services[binding.service_id].as_ref()?;
             let target = Target {
-                service_id,
-                service: services[service_id].as_ref()?,
+                port_block: binding.service_id,
+                check: &service.check,
+                source_mac: service.frontend.mac,
+                source: service.frontend.address,
+                host: service.frontend.address,
                 mac: mac?,
                 address,
             };
@@ -262,20 +263,21 @@ impl Backends {
         {
             let send = &mut |frame: &Built| send(PortId::from_index(index), frame);
             let first = nic.next_scanned;
-            nic.next_scanned = first.wrapping_add(SCAN_STEP as u8);
+            let mut next = first;
             for (probe, target) in nic.probes(&self.services) {
                 probe.poll(&target, self.now_ms, send);
                 if target.address.is_unspecified() {
-                    let [a, b, c, own] = target.service.frontend.address.octets();
-                    for last in (first..=u8::MAX).take(SCAN_STEP).filter(|it| *it != own) {
-                        send(&health::arp_request(
-                            target.service,
-                            target.mac,
-                            [a, b, c, last].into(),
-                        ));
-                    }
+                    next = target.scan(first, send);
                 }
             }
+            nic.next_scanned = next;
+        }
+    }
+
+    /// Has the checks in flight end without a result.
+    pub fn abandon_checks(&mut self) {
+        for binding in self.nics.iter_mut().flat_map(|nic| &mut nic.bindings) {
+            binding.probe.awaits_result = false;
         }
     }
 
@@ -288,14 +290,9 @@ impl Backends {
 
     /// The health check that a guest's TCP segment answers, if any.
     pub fn probe_for(&mut self, port: PortId, flow: &Flow) -> Option<(&mut Probe, Target<'_>)> {
-        let service_id = health::service_of(flow.destination.port)?;
         self.nics[port.index()]
             .probes(&self.services)
-            .find(|(_, target)| {
-                target.service_id == service_id
-                    && target.service.frontend.address.to_bits() == flow.destination.address
-                    && target.service.check.port() == Some(flow.source.port)
-            })
+            .find(|(_, target)| target.is_answered_by(flow))
     }
 
     /// Gives a guest's TCP segment to its health check, and returns the reply.

@@ -1,4 +1,4 @@
-//! The health check of one back end for one service.
+//! The health check of one back end for one service, or of a guest for its own `check`.
 //!
 //! Its frames go straight into the guest's NIC and are not reordered, so this TCP client needs no buffer.
 
@@ -9,7 +9,7 @@ use core::ops::Range;
 use heapless::{String, Vec};
 use smoltcp::wire::TcpControl;
 
-use super::config::{Check, MAX_CHECK_PATH, MAX_SERVICES, Service};
+use super::config::{Check, MAX_CHECK_PATH, MAX_SERVICES};
 use super::packet::{Flow, Packet, flag};
 use crate::frame::Mac;
 use crate::frame::build::{Arp, Built, Envelope};
@@ -21,6 +21,8 @@ const REPEAT_AFTER_MS: u64 = 400;
 /// Failures in a row that take a back end out, and successes that bring it back.
 const FALL: u8 = 3;
 const RISE: u8 = 2;
+/// Addresses for which a guest without a known one is asked at each poll.
+const SCAN_STEP: u8 = 8;
 
 /// The ports from which checks come, by turns, so that a late answer is not taken for the next check's.
 pub(super) const CHECK_PORTS: Range<u16> = 512..1024;
@@ -46,17 +48,53 @@ pub enum CheckFailure {
     NotHttp,
 }
 
-/// The back end that is checked.
+/// What is checked, and in whose name.
 pub(super) struct Target<'a> {
-    pub service_id: usize,
-    pub service: &'a Service,
+    /// Which block of [`CHECK_PORTS`] is used: for a service, its number.
+    pub port_block: usize,
+    pub check: &'a Check,
+    pub source_mac: Mac,
+    pub source: Ipv4Addr,
+    /// The `Host` of an HTTP request.
+    pub host: Ipv4Addr,
     pub mac: Mac,
     /// Unspecified while it is not known.
     pub address: Ipv4Addr,
 }
 
-/// The service whose checks come from that port.
-pub(super) fn service_of(port: u16) -> Option<usize> {
+impl Target<'_> {
+    /// True if a guest's TCP segment is for this check.
+    pub fn is_answered_by(&self, flow: &Flow) -> bool {
+        block_of(flow.destination.port) == Some(self.port_block)
+            && self.source.to_bits() == flow.destination.address
+            && self.check.port() == Some(flow.source.port)
+    }
+
+    /// An ARP packet from the source to the guest.
+    pub fn arp(&self, is_request: bool, target: Ipv4Addr) -> Built {
+        Arp {
+            is_request,
+            sender_mac: self.source_mac,
+            sender: self.source,
+            target,
+        }
+        .build(self.mac)
+    }
+
+    /// Asks the guest for some addresses of the source's /24, from last byte `first` on. Returns where to continue.
+    pub fn scan(&self, first: u8, send: &mut dyn FnMut(&Built)) -> u8 {
+        let [a, b, c, own] = self.source.octets();
+        for last in (first..=u8::MAX)
+            .take(SCAN_STEP.into())
+            .filter(|it| *it != own)
+        {
+            send(&self.arp(true, [a, b, c, last].into()));
+        }
+        first.wrapping_add(SCAN_STEP)
+    }
+}
+
+fn block_of(port: u16) -> Option<usize> {
     CHECK_PORTS
         .contains(&port)
         .then(|| usize::from((port - CHECK_PORTS.start) / PORTS_PER_SERVICE))
@@ -83,7 +121,7 @@ pub(super) struct Probe {
     pub failure: Option<CheckFailure>,
     /// Checks in a row that have all passed or all failed.
     streak: u8,
-    awaits_result: bool,
+    pub awaits_result: bool,
     due_ms: u64,
     phase: Phase,
     round: u16,
@@ -96,26 +134,40 @@ pub(super) struct Probe {
 impl Probe {
     /// Ends the check in flight and begins the next if it is time, or else repeats what has not been answered.
     pub fn poll(&mut self, target: &Target, now_ms: u64, send: &mut dyn FnMut(&Built)) {
-        if now_ms >= self.due_ms {
-            self.conclude(Some(CheckFailure::Timeout));
-            if self.phase != Phase::Closed {
-                send(&self.close(target));
-            }
-            self.begin(target, now_ms);
-        } else if now_ms + CHECK_INTERVAL_MS < self.due_ms + REPEAT_AFTER_MS {
-            return;
+        if self.has_expired(now_ms) {
+            self.end(target, send);
+            self.begin(target, now_ms, send);
+        } else {
+            self.repeat(target, now_ms, send);
         }
-        if let Some(question) = self.question(target) {
+    }
+
+    pub fn has_expired(&self, now_ms: u64) -> bool {
+        now_ms >= self.due_ms
+    }
+
+    /// Ends the check in flight. If it has no result yet, it has timed out.
+    pub fn end(&mut self, target: &Target, send: &mut dyn FnMut(&Built)) {
+        self.conclude(Some(CheckFailure::Timeout));
+        if self.phase != Phase::Closed {
+            send(&self.close(target));
+        }
+    }
+
+    pub fn repeat(&mut self, target: &Target, now_ms: u64, send: &mut dyn FnMut(&Built)) {
+        if now_ms + CHECK_INTERVAL_MS >= self.due_ms + REPEAT_AFTER_MS
+            && let Some(question) = self.question(target)
+        {
             send(&question);
         }
     }
 
-    fn begin(&mut self, target: &Target, now_ms: u64) {
+    pub fn begin(&mut self, target: &Target, now_ms: u64, send: &mut dyn FnMut(&Built)) {
         self.due_ms = now_ms + CHECK_INTERVAL_MS;
         self.awaits_result = true;
         if target.address.is_unspecified() {
             self.conclude(Some(CheckFailure::NoAddress));
-        } else if target.service.check != Check::Arp {
+        } else if *target.check != Check::Arp {
             // Sequence numbers rise by 250 a millisecond (RFC 9293, section 3.4.1).
             self.initial_sequence = (now_ms as u32).wrapping_mul(250);
             self.sequence = self.initial_sequence.wrapping_add(1);
@@ -123,19 +175,22 @@ impl Probe {
             self.phase = Phase::Connecting;
             self.status_line.clear();
         }
+        if let Some(question) = self.question(target) {
+            send(&question);
+        }
     }
 
     /// The ARP request, SYN or HTTP request to which the check in flight awaits an answer.
     fn question(&mut self, target: &Target) -> Option<Built> {
         let envelope = self.envelope(target);
-        match (self.phase, &target.service.check) {
+        match (self.phase, target.check) {
             _ if !self.awaits_result => None,
-            (_, Check::Arp) => Some(arp_request(target.service, target.mac, target.address)),
+            (_, Check::Arp) => Some(target.arp(true, target.address)),
             (Phase::Connecting, _) => {
                 Some(envelope.tcp(TcpControl::Syn, self.initial_sequence, None, &[]))
             }
             (Phase::Reading { start, received: 0 }, Check::Http(_, path)) => {
-                let request = http_request(path, target.service.frontend.address);
+                let request = http_request(path, target.host);
                 let first = self.initial_sequence.wrapping_add(1);
                 self.sequence = first.wrapping_add(request.len() as u32);
                 Some(envelope.tcp(TcpControl::Psh, first, Some(start), request.as_bytes()))
@@ -146,7 +201,7 @@ impl Probe {
 
     /// Takes in an ARP reply of the guest's.
     pub fn hear_arp(&mut self, target: &Target, arp: &Arp) {
-        if target.service.check == Check::Arp && arp.sender == target.address {
+        if *target.check == Check::Arp && arp.sender == target.address {
             self.conclude(None);
         }
     }
@@ -188,7 +243,7 @@ impl Probe {
     }
 
     fn connected(&mut self, target: &Target, start: u32) -> Option<Built> {
-        if let Check::Tcp(_) = target.service.check {
+        if let Check::Tcp(_) = target.check {
             // A reset instead of the last ACK keeps the check out of the server's log.
             self.conclude(None);
             return Some(self.close(target));
@@ -240,29 +295,14 @@ impl Probe {
     }
 
     fn envelope(&self, target: &Target) -> Envelope {
-        let port = CHECK_PORTS.start + target.service_id as u16 * PORTS_PER_SERVICE + self.round;
+        let port = CHECK_PORTS.start + target.port_block as u16 * PORTS_PER_SERVICE + self.round;
         Envelope {
-            source_mac: target.service.frontend.mac,
+            source_mac: target.source_mac,
             destination_mac: target.mac,
-            source: SocketAddrV4::new(target.service.frontend.address, port),
-            destination: SocketAddrV4::new(
-                target.address,
-                target.service.check.port().unwrap_or(0),
-            ),
+            source: SocketAddrV4::new(target.source, port),
+            destination: SocketAddrV4::new(target.address, target.check.port().unwrap_or(0)),
         }
     }
-}
-
-/// Asks a guest, in a service's name, whether it has that address.
-pub(super) fn arp_request(service: &Service, guest: Mac, target: Ipv4Addr) -> Built {
-    let frontend = &service.frontend;
-    Arp {
-        is_request: true,
-        sender_mac: frontend.mac,
-        sender: frontend.address,
-        target,
-    }
-    .build(guest)
 }
 
 fn http_request(path: &str, host: Ipv4Addr) -> String<MAX_REQUEST> {

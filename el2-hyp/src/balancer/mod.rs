@@ -8,6 +8,7 @@
 //! - `config`: a service as the kernel describes it. `packet`: the headers that are rewritten.
 //! - `announcer`, with `claim` (ARP), `maglev` (the hash) and `detours` (connections that are elsewhere).
 //! - `backends`, with `filter`, `translation`, `connection`, `table`, `health` and `record` (migration).
+//! - `guest_checks`: the same prober for a guest's own check. Its lock comes after that of the back ends.
 //!
 //! Each role has a lock, taken after a NIC's transmit half and before anything that a switch port takes. No frame
 //! causes an allocation.
@@ -20,6 +21,7 @@ mod connection;
 mod detours;
 mod filter;
 mod fragments;
+mod guest_checks;
 mod hash;
 mod health;
 mod maglev;
@@ -42,6 +44,7 @@ pub use config::{
     Check, Frontend, MAC_PREFIX, MAX_BACKENDS, MAX_CHECK_PATH, MAX_SERVICE_PORTS, MAX_SERVICES,
     PortMapping, Protocol, Service, is_service_mac,
 };
+pub use guest_checks::{ProbeOutcome, ProbeRequest, ReturnPath};
 pub use health::CheckFailure;
 pub use memory::NoMemory;
 pub(crate) use packet::Packet;
@@ -58,21 +61,24 @@ use crate::record::codec::Encoder;
 use announcer::Announcer;
 use backends::Backends;
 use filter::PortFilter;
+use guest_checks::{Answer, GuestChecks};
 
 /// Milliseconds between two calls of [`Switch::poll_services`](crate::switch::Switch::poll_services).
 pub const POLL_INTERVAL_MS: u64 = 50;
 /// The large blocks that [`Balancer::enable`] takes from the heap, in bytes. Each is a power of two.
 pub const HEAP_BLOCKS: [usize; 3] = [table::POOL_BYTES, table::INDEX_BYTES, detours::BYTES];
 
-/// A board's balancer. Until it is [enabled](Self::enable) it has no tables and does nothing.
+/// A board's balancer. Until it is [enabled](Self::enable) it has no tables, and only probes guests.
 pub struct Balancer {
     /// Open for as long as the board has a lease. Nothing is announced or forwarded beyond that.
     pub gate: Gate,
     /// Copies of what is behind the locks, by which other frames pass without taking one.
     has_addresses: AtomicBool,
     filters: [AtomicU64; MAX_PORTS.next_power_of_two()],
+    are_checks_paused: AtomicBool,
     announcer: Mutex<Option<Box<Announcer>>>,
     backends: Mutex<Option<Box<Backends>>>,
+    guest_checks: Mutex<GuestChecks>,
 }
 
 /// What the kernel and a guest's record use.
@@ -156,12 +162,29 @@ impl Balancer {
             .unwrap_or(Ok(()))
     }
 
+    /// Stops or resumes the services' health checks. Back ends keep their verdicts meanwhile.
+    pub fn set_checks_paused(&self, are_paused: bool) {
+        self.are_checks_paused.store(are_paused, Ordering::Relaxed);
+    }
+
+    /// Forgets the probes of a NIC whose guest no longer has a check.
+    pub fn end_probes(&self, port: PortId) {
+        self.guest_checks.lock().remove(port);
+        self.change_nic(port, |_| ());
+    }
+
+    /// Makes a change if there are tables, and publishes the NIC's filter in any case.
     fn change_nic<T>(&self, port: PortId, change: impl FnOnce(&mut Backends) -> T) -> Option<T> {
         let mut backends = self.backends.lock();
-        let backends = backends.as_mut()?;
-        let result = change(backends);
-        self.filters[port.index()].store(backends.nics[port.index()].filter.0, Ordering::Relaxed);
-        Some(result)
+        let result = backends.as_deref_mut().map(change);
+        let mut filter = backends
+            .as_ref()
+            .map_or(PortFilter::NONE, |it| it.nics[port.index()].filter);
+        if let Some(checked) = self.guest_checks.lock().guest_port(port) {
+            filter.add(checked);
+        }
+        self.filters[port.index()].store(filter.0, Ordering::Relaxed);
+        result
     }
 }
 
@@ -172,13 +195,54 @@ impl Balancer {
             gate: Gate::shut(),
             has_addresses: AtomicBool::new(false),
             filters: [const { AtomicU64::new(PortFilter::NONE.0) }; _],
+            are_checks_paused: AtomicBool::new(false),
             announcer: Mutex::new(None),
             backends: Mutex::new(None),
+            guest_checks: Mutex::new(GuestChecks::NEW),
         }
     }
 
     pub(crate) fn release(&self, port: PortId) {
+        self.guest_checks.lock().remove(port);
         self.change_nic(port, |backends| backends.release(port));
+    }
+
+    pub(crate) fn begin_probe(
+        &self,
+        port: PortId,
+        request: ProbeRequest,
+        now_ms: u64,
+        send: &mut dyn FnMut(&Built),
+    ) {
+        // The filter must match before the guest can answer.
+        let mut filter = PortFilter::NONE;
+        request
+            .check
+            .port()
+            .into_iter()
+            .for_each(|it| filter.add(it));
+        self.filters[port.index()].fetch_or(filter.0, Ordering::Relaxed);
+        self.guest_checks.lock().begin(port, request, now_ms, send);
+    }
+
+    pub(crate) fn poll_probe(
+        &self,
+        port: PortId,
+        now_ms: u64,
+        send: &mut dyn FnMut(&Built),
+    ) -> Option<ProbeOutcome> {
+        self.guest_checks.lock().poll(port, now_ms, send)
+    }
+
+    /// Shows a guest's frame to its probe. Returns true if that has consumed it.
+    #[inline(never)]
+    pub(crate) fn answer_probe(
+        &self,
+        port: PortId,
+        packet: &Packet,
+        send: &mut dyn FnMut(&Built),
+    ) -> bool {
+        Answer::of(packet).is_some_and(|it| self.guest_checks.lock().hear(port, &it, packet, send))
     }
 
     /// True if this board announces some address, and has a lease.
@@ -233,8 +297,10 @@ impl Balancer {
         if let Some(backends) = self.backends.lock().as_mut() {
             backends.expire(now_ms);
             // Without a lease the guests are frozen, which says nothing of their health.
-            if has_lease {
+            if has_lease && !self.are_checks_paused.load(Ordering::Relaxed) {
                 backends.check(to_guest);
+            } else {
+                backends.abandon_checks();
             }
         }
         let mut announcer = self.announcer.lock();

@@ -138,6 +138,21 @@ impl Guest {
         })
     }
 
+    /// True if the board keeps the guest waiting for a disk: a request has been in flight since the last call, or none
+    /// is accepted at all.
+    pub fn poll_disk_stall(&self) -> bool {
+        let mut is_stalled = self.flash().is_some_and(|it| it.is_in_flight());
+        let refused = self.stalled.load(Ordering::Acquire);
+        for (slot, device) in self.devices.iter().enumerate() {
+            if let Device::Block(_, block) = device {
+                let mut block = block.lock();
+                is_stalled |=
+                    block.poll_stall() || (refused >> slot & 1 != 0 && block.in_flight() == 0);
+            }
+        }
+        is_stalled
+    }
+
     /// The number of this guest's requests at the board's disk. They may do DMA, so the guest's RAM must not be reused
     /// before this is zero.
     pub fn in_flight(&self) -> usize {

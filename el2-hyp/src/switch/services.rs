@@ -8,7 +8,8 @@ use super::dhcp::{DhcpLease, Request};
 use super::vlan::{with_tag, without_tag};
 use super::{Delivery, Loss, NotForwarded, PortId, Ports, Reach, Switch, Ticks, Untagged, Vlans};
 use crate::balancer::{
-    Balancer, Directed, Inbound, MAX_BACKENDS, Outbound, Packet, is_service_mac, refusal,
+    Balancer, Directed, Inbound, MAX_BACKENDS, Outbound, Packet, ProbeOutcome, ProbeRequest,
+    is_service_mac, refusal,
 };
 use crate::frame::build::{Arp, Built};
 use crate::frame::{Frame, Mac, Vlan};
@@ -49,6 +50,35 @@ impl Switch {
         for (vlan, arp) in self.balancer.poll(now, now_ms, to_guest) {
             self.send_built(vlan, &arp.build(Mac::BROADCAST), ports);
         }
+    }
+
+    /// Begins a probe for a guest's own check, in place of the last one.
+    pub fn begin_probe(
+        &self,
+        port: PortId,
+        request: ProbeRequest,
+        now_ms: u64,
+        ports: &impl Ports,
+    ) {
+        let send = &mut |built: &Built| self.send_probe(port, built, ports);
+        self.balancer.begin_probe(port, request, now_ms, send);
+    }
+
+    /// Continues that probe, and returns its outcome within two seconds. Call it as often as
+    /// [`poll_services`](Self::poll_services).
+    pub fn poll_probe(
+        &self,
+        port: PortId,
+        now_ms: u64,
+        ports: &impl Ports,
+    ) -> Option<ProbeOutcome> {
+        let send = &mut |built: &Built| self.send_probe(port, built, ports);
+        self.balancer.poll_probe(port, now_ms, send)
+    }
+
+    #[cold]
+    fn send_probe(&self, port: PortId, built: &Built, ports: &impl Ports) {
+        self.to_guest(port, &built.frame(), ports);
     }
 
     /// Lets the announcer see a broadcast, which may be ARP for one of its addresses.
@@ -230,7 +260,12 @@ impl Switch {
         let verdict = self.balancer.outbound(from, packet);
         let answer = frame.with_head(packet.head());
         match verdict {
-            Outbound::Pass => {}
+            Outbound::Pass => {
+                let send = &mut |built: &Built| self.send_probe(from, built, ports);
+                if self.balancer.answer_probe(from, packet, send) {
+                    return Ok(());
+                }
+            }
             // The client's own frames go to the announcer, so this board may never have heard it. Answers to it are no
             // flood all the same.
             Outbound::Translated => self.stations.learn(answer.destination(), self.second(now)),

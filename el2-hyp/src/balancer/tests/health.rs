@@ -91,3 +91,17 @@ fn a_guest_that_loses_most_frames_stays_healthy() {
         }
     });
 }
+
+#[test]
+fn a_pause_discards_the_check_in_flight_and_begins_none() {
+    let mut lan = Lan::new(Vlan::NONE);
+    let deaf = |lan: &mut Lan| drop(lan.take(1));
+    lan.run_with(2_000, deaf);
+    lan.balancer(1).set_checks_paused(true);
+    lan.run_with(10_000, deaf);
+    lan.balancer(1).set_checks_paused(false);
+    lan.run_with(1_000, deaf);
+    assert_eq!(lan.stats(1).failure, None);
+    lan.run_with(2_000, deaf);
+    assert_eq!(lan.stats(1).failure, Some(CheckFailure::Timeout));
+}

@@ -55,7 +55,7 @@ impl Ports for Ends {
 
 pub struct Board {
     pub switch: Rc<Switch>,
-    ends: Ends,
+    pub ends: Ends,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod connections;
+mod guest_checks;
 mod health;
 mod host;
 pub mod lan;

@@ -244,6 +244,14 @@ impl<'a> Block<'a> {
         }
     }
 
+    /// True if a request has been in flight since the last call.
+    pub(crate) fn poll_stall(&mut self) -> bool {
+        match &mut self.backend {
+            Backend::Ephemeral(_) => false,
+            Backend::Local(local) => local.poll_stall(),
+        }
+    }
+
     /// A bit for the tag of each request in flight whose driver has reset the device or stopped the queue since.
     pub fn orphans(&self) -> u32 {
         match &self.backend {

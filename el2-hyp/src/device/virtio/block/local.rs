@@ -42,6 +42,8 @@ struct Slot {
     orphan: bool,
     /// The write has completed, and the flush that follows it is in flight.
     flushing: bool,
+    /// It was in flight at the last [`Local::poll_stall`].
+    lingers: bool,
     /// The bytes that follow the [part](PART_BYTES) that was submitted last.
     bytes_left: u32,
     /// The bytes that precede that part.
@@ -93,6 +95,7 @@ impl Local {
             request: Request::NONE,
             orphan: false,
             flushing: false,
+            lingers: false,
             bytes_left: 0,
             bytes_done: 0,
         });
@@ -130,6 +133,15 @@ impl Local {
 
     pub fn in_flight(&self) -> usize {
         self.submitted().count_ones() as usize
+    }
+
+    /// True if a request has been in flight since the last call.
+    pub fn poll_stall(&mut self) -> bool {
+        let mut is_stalled = false;
+        for tag in self.tags() {
+            is_stalled |= core::mem::replace(&mut self.slots[tag.0 as usize].lingers, true);
+        }
+        is_stalled
     }
 
     pub fn has_next_part(&self) -> bool {
@@ -219,6 +231,7 @@ impl Local {
             return Ok(true);
         };
         (slot.request, slot.orphan, slot.flushing) = (request, false, false);
+        slot.lingers = false;
         (slot.bytes_done, slot.bytes_left) = (0, 0);
         match self.dispatch(index, memory, shape, disk) {
             Dispatched::InFlight => self.free &= !(1 << index),
