@@ -70,6 +70,12 @@ pub const CHECK_STARTUP_MAX_S: u16 = 60 * 60;
 pub const CHECK_INTERVAL_MAX_S: u16 = 10 * 60;
 /// The most failures in a row that a guest's check can allow.
 pub const CHECK_FAILURES_MAX: u8 = 100;
+/// For how long a guest must fail its check before its second restart. It doubles with each further one.
+pub const CHECK_BACKOFF_MIN: Span = Span::millis(30_000);
+/// The longest back-off between two restarts by a check.
+pub const CHECK_BACKOFF_MAX: Span = Span::millis(600_000);
+/// How long a guest with firmware may take to shut down when its check restarts it, in seconds.
+pub const CHECK_SHUTDOWN_S: u16 = 30;
 /// The longest failover delay of a guest, in milliseconds.
 pub const FAILOVER_DELAY_MAX_MS: u32 = 10 * 60 * 1_000;
 /// The default rejoin grace, in milliseconds.
@@ -191,6 +197,8 @@ pub const BACKOFF_MAX: Span = Span::millis(20_000);
 pub const UNSTEADY_DROPOUTS: u8 = 3;
 /// The failures of a guest that has run for this long are forgotten, and so are those of a board that has stayed in.
 pub const STEADY: Span = Span::millis(300_000);
+/// Reboots in a row, each within [`STEADY`] of the last, that are not yet a reset loop.
+pub const QUICK_REBOOTS: u8 = 5;
 /// Between two presses of a guest's power button. A guest that is still booting misses a press.
 pub const BUTTON_REPEAT: Span = Span::millis(5_000);
 /// How long a guest with firmware may take to shut down for a drain or a new configuration, in seconds.

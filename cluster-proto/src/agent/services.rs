@@ -2,11 +2,12 @@
 
 use super::messages::encode_optional;
 use super::{Agent, AgentHost, EffectSink, node_and_out};
-use crate::ids::{GuestId, GuestSet, ServiceId, Span};
+use crate::ids::{GuestId, GuestSet, Micros, ServiceId, Span};
 use crate::service::ServiceMessage;
 use crate::service::balancing::{
     GuestReport, MAX_LEARNED_ADDRESSES, MAX_SERVICE_REPORT, ServiceReport,
 };
+use crate::state::types::CheckReport;
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::Party;
 
@@ -29,6 +30,21 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 node.report_backend(self.now, service, guest, &report, out);
             }
         }
+    }
+
+    /// Proposes a report about the check of a guest that runs here. Repeat it until the cluster state reflects it.
+    pub fn report_check<H: AgentHost<B, G, D>>(
+        &mut self,
+        now: Micros,
+        guest: GuestId,
+        report: CheckReport,
+        host: &mut H,
+    ) {
+        self.now = self.now.max(now);
+        let (node, out) = node_and_out!(self, host);
+        node.report_check(now, guest, report, out);
+        self.poll_journal(host);
+        self.finish_input(host);
     }
 
     fn own_backends(&self, id: ServiceId) -> GuestSet {

@@ -6,6 +6,7 @@ use super::guest_copy::{Backoff, GuestCopy};
 use super::keys::Keys;
 use super::outage::Outage;
 use super::readiness::OwnVolumes;
+use super::reboots::ResetStreak;
 use super::services::ServiceState;
 use super::stable::Stable;
 use super::start_order::StartOrder;
@@ -117,6 +118,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             set_requests: heapless::Vec::new(),
             backoff: [const { Backoff::NONE }; G],
             migration_backoff: [const { Backoff::NONE }; G],
+            resets: [ResetStreak::NONE; G],
             standby_backoff: [const { Backoff::NONE }; G],
             services: ServiceState::NEW,
             heartbeat_at: Micros(0),
@@ -254,6 +256,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.start_order.clear();
         self.backoff.fill(Backoff::NONE);
         self.migration_backoff.fill(Backoff::NONE);
+        self.resets.fill(ResetStreak::NONE);
         self.standby_backoff.fill(Backoff::NONE);
         self.replica_wait_since.fill(Micros(0));
         self.volumes = OwnVolumes::NONE;

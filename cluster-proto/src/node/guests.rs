@@ -11,6 +11,7 @@ use crate::ids::{BoardId, Epoch, GuestId, MigrationId, Tenure};
 use crate::limits::{REPORT_GAP, STEADY};
 use crate::state::types::{Guest, Migration, Observation, Origin, Phase, ProtectionState, Reason};
 use crate::wire::auth::Authenticator;
+use crate::wire::frame::VERSION_8;
 use crate::wire::message::{JoinRequest, Message, Report, Role};
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
@@ -249,6 +250,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             && !self.can_report_full_pool()
         {
             *reason = Reason::StartFailed;
+        }
+        if let Observation::Gone {
+            reason: reason @ Reason::Reset,
+        } = &mut seen
+            && self.common_version() < VERSION_8
+        {
+            *reason = Reason::Crashed;
         }
         seen
     }

@@ -24,6 +24,8 @@ use crate::wire::message::{HandOver, JoinRequest, Report, Role};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct QueuePosition {
     priority: Reverse<u8>,
+    /// A guest that reboots itself must not lose its memory on its board to one that was waiting.
+    is_rebooting: Reverse<bool>,
     guest: GuestId,
 }
 
@@ -114,10 +116,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if matches!(report.seen, Observation::Unbacked { .. }) && self.needs_standby(report.guest) {
             return;
         }
-        let command = Command::Observe {
-            guest: report.guest,
-            epoch: report.epoch,
-            seen: self.known_to_all(report.seen.clone()),
+        let command = match self.known_to_all(report.seen.clone()) {
+            Observation::Gone {
+                reason: Reason::Reset,
+            } => self.command_for_reset(report.guest, report.epoch),
+            seen => Command::Observe {
+                guest: report.guest,
+                epoch: report.epoch,
+                seen,
+            },
         };
         if !self.is_pending(&command) {
             self.propose(command, out);
@@ -277,16 +284,18 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .filter(|(_, _, guest)| waits(guest))
             .map(|(id, _, guest)| QueuePosition {
                 priority: Reverse(guest.spec.priority),
+                is_rebooting: Reverse(guest.cause() == Reason::Reset),
                 guest: id,
             })
             .filter(|&position| Some(position) > last)
             .min()
     }
 
-    /// True if the backoff after a guest's failures has passed. There is none if the guest only lost its board.
+    /// True if the backoff after a guest's failures has passed. There is none after a reboot or a lost board.
     fn may_restart(&mut self, id: GuestId) -> bool {
         let guest = self.cluster_state.guest(id);
-        let guest = guest.filter(|guest| !is_board_failure(guest.reason));
+        let guest =
+            guest.filter(|guest| !is_board_failure(guest.reason) && guest.cause() != Reason::Reset);
         let failures = guest.map_or(0, |guest| guest.failures);
         let until = self.backoff[id.at()].until(failures, self.now);
         self.is_due(until)

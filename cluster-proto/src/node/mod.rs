@@ -29,6 +29,7 @@ mod auto_reform;
 mod balancing;
 mod boot;
 mod bootstrap;
+mod checks;
 mod disks;
 mod dropouts;
 mod durable;
@@ -51,6 +52,7 @@ mod outage;
 mod paths;
 mod power_button;
 mod readiness;
+mod reboots;
 mod recovery;
 mod reform;
 mod replicas;
@@ -240,6 +242,8 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     start_order: StartOrder<G>,
     backoff: [Backoff; G],
     migration_backoff: [Backoff; G],
+    /// Each guest's recent resets, as far as this board has seen them as leader.
+    resets: [reboots::ResetStreak; G],
     standby_backoff: [Backoff; G],
     services: ServiceState<G>,
 

@@ -262,7 +262,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Passes a change to the leader once.
-    fn submit(&mut self, change: ServiceChange, out: &mut dyn Sink) {
+    pub(super) fn submit(&mut self, change: ServiceChange, out: &mut dyn Sink) {
         let proposal = ServiceProposal {
             era: self.era,
             change,

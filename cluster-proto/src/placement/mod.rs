@@ -149,7 +149,7 @@ pub fn why_with_spare<const B: usize, const G: usize, const D: usize>(
         wanted: guest.wanted,
         phase: guest.phase,
         owner: (guest.phase != Phase::Unowned).then_some(guest.owner),
-        reason: guest.reason,
+        reason: guest.cause(),
         failures: guest.failures,
         moving: guest.moving.clone(),
         stays: guest.stays,
@@ -288,7 +288,7 @@ fn evaluate<const B: usize, const G: usize, const D: usize>(
 }
 
 /// Chooses the best board on which guest `id` fits, or else one on which preemption makes it fit. After a failed start,
-/// the boards that fit are tried in turn.
+/// the boards that fit are tried in turn. A guest that reboots itself keeps its board.
 #[must_use]
 pub fn choose<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -339,6 +339,12 @@ pub fn choose_except<const B: usize, const G: usize, const D: usize>(
     id: GuestId,
     hints: PlacementHints<'_>,
 ) -> Choice {
+    if let Some(board) = state.reboots_on(id)
+        && !hints.away.has(board)
+        && matches!(verdict(state, id, board), Verdict::Fits { .. })
+    {
+        return Choice::Board(board);
+    }
     let verdicts = state
         .boards()
         .map(|(board, _)| (board, verdict(state, id, board)));

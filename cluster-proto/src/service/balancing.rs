@@ -34,6 +34,8 @@ tagged! {
         },
         /// The guest's answer is not HTTP.
         4 => NotHttp {},
+        /// The guest cannot answer, because its gateway does not. Only for a guest's own check; known since version 8.
+        5 => NoRoute {},
     }
 }
 

@@ -139,6 +139,10 @@ choice! {
         /// A guest resumes with its memory, because its fenced board has returned within its failover delay. This and
         /// what follows is known since version 8.
         Resumed = 62,
+        /// A guest passes its check for the first time, or again.
+        CheckPassed = 63,
+        /// A guest fails its check.
+        CheckFailed = 64,
     }
 }
 

@@ -16,6 +16,7 @@ mod backends;
 mod backups;
 mod balancing;
 mod boards;
+mod checks;
 pub mod class;
 mod cluster_shutdown;
 pub mod command;
@@ -39,6 +40,7 @@ mod page_v8;
 mod policy;
 mod protection;
 pub mod readiness;
+mod reboots;
 mod reconcile;
 pub(crate) mod records;
 mod replica_policy;
@@ -66,6 +68,7 @@ pub use volume_table::{GuestVolumes, VolumeTable};
 use crate::ids::{BoardId, BoardSet, Epoch, GuestId, Index, Tenure, Term};
 use crate::limits::{ANSWERS, DISCARDED_VOLUMES, EVENTS, GROUPS, REJOIN_GRACE_MS, SERVICES};
 use announcers::Announcement;
+use checks::CheckStatus;
 use cluster_shutdown::ClusterShutdown;
 use disks::BoardDisks;
 use events::Event;
@@ -125,6 +128,8 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     pub options: [GuestOptions; G],
     /// Guests' failover delays and checks, by slot.
     pub policies: [GuestPolicy; G],
+    /// The state of guests' checks, by slot.
+    pub checks: [CheckStatus; G],
     /// The [rejoin grace](Self::rejoin_grace), in milliseconds.
     pub rejoin_grace_ms: u32,
     /// The services, by slot.
@@ -238,6 +243,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 outfits: [const { GuestExtensions::NONE }; G],
                 options: [const { GuestOptions::NONE }; G],
                 policies: [const { GuestPolicy::NONE }; G],
+                checks: [CheckStatus::NONE; G],
                 rejoin_grace_ms: REJOIN_GRACE_MS,
                 services: [const { None }; SERVICES],
                 announcements: Vec::new(),
@@ -275,6 +281,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.outfits.fill(GuestExtensions::NONE);
         self.options.fill(GuestOptions::NONE);
         self.policies.fill(GuestPolicy::NONE);
+        self.checks.fill(CheckStatus::NONE);
         self.rejoin_grace_ms = REJOIN_GRACE_MS;
         self.services.fill(None);
         self.announcements.clear();
@@ -396,6 +403,7 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
             outfits,
             options,
             policies,
+            checks,
             rejoin_grace_ms,
             services,
             announcements,
@@ -420,6 +428,7 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
         self.outfits.clone_from_slice(outfits);
         self.options.clone_from_slice(options);
         self.policies.clone_from_slice(policies);
+        self.checks.copy_from_slice(checks);
         self.rejoin_grace_ms = *rejoin_grace_ms;
         self.services.clone_from_slice(services);
         self.groups.clone_from_slice(groups);

@@ -87,7 +87,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     ) -> Result<(), Full> {
         match section {
             0 if item >= usize::from(page_v8::FIRST_ITEM) => self.put_v8_item(item, to),
-            0 if item >= usize::from(page_v7::FIRST_ITEM) => self.put_v7_item(item, to),
+            0 if item >= usize::from(page_v7::FIRST_ITEM) => self.put_v7_item(item, version, to),
             0 if item >= usize::from(FIRST_EXTENSIONS) => {
                 let extensions = self.outfits.get(item - usize::from(FIRST_EXTENSIONS));
                 match extensions {

@@ -44,7 +44,12 @@ pub(super) fn get_valid<T: Wire>(
 }
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
-    pub(super) fn put_v7_item(&self, item: usize, to: &mut Writer<'_>) -> Result<(), Full> {
+    pub(super) fn put_v7_item(
+        &self,
+        item: usize,
+        version: u8,
+        to: &mut Writer<'_>,
+    ) -> Result<(), Full> {
         match item {
             ..FIRST_ANNOUNCEMENT => put_unless(Some(&self.unreachable), &BoardSet(0), to),
             FIRST_ANNOUNCEMENT..FIRST_SERVICE => {
@@ -71,11 +76,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 let run = runs.nth(item - FIRST_PLACEMENT).unwrap_or_default();
                 run.iter().try_for_each(|placement| placement.put(to))
             }
-            FIRST_OPTIONS.. => put_unless(
-                self.options.get(item - FIRST_OPTIONS),
-                &GuestOptions::NONE,
-                to,
-            ),
+            FIRST_OPTIONS.. => {
+                let mut options = self.options.get(item - FIRST_OPTIONS).cloned();
+                if let Some(shutdown) = options.as_mut().and_then(|it| it.shutdown.as_mut()) {
+                    shutdown.reason = shutdown.reason.for_version(version);
+                }
+                put_unless(options.as_ref(), &GuestOptions::NONE, to)
+            }
         }
     }
 

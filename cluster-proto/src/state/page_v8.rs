@@ -3,19 +3,21 @@
 //! An item that has its default is left out. Each one also counts in [`size`](super::size).
 
 use super::ClusterState;
+use super::checks::CheckStatus;
 use super::page_v7::{self, get_valid, put_unless};
 use super::policy::GuestPolicy;
 use crate::ids::GuestSet;
 use crate::limits::{REJOIN_GRACE_MAX_MS, REJOIN_GRACE_MS};
-use crate::wire::codec::{Full, Malformed, Reader, Writer};
+use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
 
 /// Beyond all items of version 7.
 pub(super) const FIRST_ITEM: u16 = 0x9000;
 
 const REJOIN_GRACE: usize = FIRST_ITEM as usize;
 const FIRST_POLICY: usize = REJOIN_GRACE + 1;
+const FIRST_CHECK: usize = FIRST_POLICY + GuestSet::SLOTS;
 /// Behind the last item. A table has a number for every possible guest slot, whatever the capacity for guests.
-pub(super) const END: usize = FIRST_POLICY + GuestSet::SLOTS;
+pub(super) const END: usize = FIRST_CHECK + GuestSet::SLOTS;
 
 const _: () = assert!(page_v7::FIRST_OPTIONS + GuestSet::SLOTS <= FIRST_ITEM as usize);
 
@@ -23,9 +25,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     pub(super) fn put_v8_item(&self, item: usize, to: &mut Writer<'_>) -> Result<(), Full> {
         match item {
             REJOIN_GRACE => put_unless(Some(&self.rejoin_grace_ms), &REJOIN_GRACE_MS, to),
-            FIRST_POLICY..END => {
+            FIRST_POLICY..FIRST_CHECK => {
                 let policy = self.policies.get(item - FIRST_POLICY);
                 put_unless(policy, &GuestPolicy::NONE, to)
+            }
+            FIRST_CHECK..END => {
+                put_unless(self.checks.get(item - FIRST_CHECK), &CheckStatus::NONE, to)
             }
             _ => Ok(()),
         }
@@ -40,9 +45,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             REJOIN_GRACE => {
                 self.rejoin_grace_ms = get_valid(from, |ms| *ms <= REJOIN_GRACE_MAX_MS)?;
             }
-            FIRST_POLICY..END => {
+            FIRST_POLICY..FIRST_CHECK => {
                 let slot = self.policies.get_mut(item - FIRST_POLICY);
                 *slot.ok_or(Malformed::Range)? = get_valid(from, GuestPolicy::is_valid)?;
+            }
+            FIRST_CHECK..END => {
+                let slot = self.checks.get_mut(item - FIRST_CHECK);
+                *slot.ok_or(Malformed::Range)? = Wire::get(from)?;
             }
             _ => return Err(Malformed::Range),
         }

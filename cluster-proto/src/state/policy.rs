@@ -158,6 +158,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             self.require_version_8();
         }
         for guest in (members.unwrap_or(GuestSet::EMPTY) | GuestSet::of(id)).iter() {
+            if self.guest_check(guest).is_some_and(|old| {
+                policy
+                    .check
+                    .as_ref()
+                    .is_none_or(|new| new.probe != old.probe)
+            }) {
+                self.checks[guest.at()].revise();
+            }
             self.policies[guest.at()].clone_from(policy);
         }
         Ok(id.0)

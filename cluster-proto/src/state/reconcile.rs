@@ -2,6 +2,7 @@
 
 use super::ClusterState;
 use super::backends::BackendChange;
+use super::checks::CheckReport;
 use crate::ids::{BoardId, BoardSet, Epoch, GroupId, GuestId, Index, ServiceId};
 use crate::wire::codec::tagged;
 use crate::wire::frame::SERVICES_SINCE;
@@ -51,6 +52,17 @@ tagged! {
             /// Its ownership epoch at that time.
             epoch: Epoch,
         },
+        /// An owner has news about a guest's own check. Known since version 8.
+        5 => Check {
+            /// The guest.
+            guest: GuestId,
+            /// Its ownership epoch at that time.
+            epoch: Epoch,
+            /// The check's revision at that time.
+            revision: u8,
+            /// The news.
+            report: CheckReport,
+        },
     }
 }
 
@@ -91,6 +103,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             ServiceChange::Warm { guest, epoch } => {
                 self.epoch(guest) == epoch && self.warming_members().has(guest)
             }
+            ServiceChange::Check {
+                guest,
+                epoch,
+                revision,
+                report,
+            } => self.epoch(guest) == epoch && self.alters_check(guest, revision, report),
         }
     }
 
@@ -111,6 +129,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             }
             ServiceChange::Unreachable { boards } => self.unreachable = boards,
             ServiceChange::Resize { group, to, .. } => self.resize_group(group, to),
+            ServiceChange::Check { guest, report, .. } => self.apply_check_report(guest, report),
             ServiceChange::Warm { guest, .. } => {
                 if let Some(group) = self.group_of(guest).and_then(|id| self.group_mut(id)) {
                     group.warm.set(guest, true);
@@ -130,5 +149,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             GroupId::all().for_each(|id| self.reconcile_group(id));
         }
         self.reconcile_announcers();
+        if self.is_version_8() {
+            self.reconcile_checks();
+        }
     }
 }

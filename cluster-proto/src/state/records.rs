@@ -356,6 +356,10 @@ choice! {
         PoweredOff = 25,
         /// It powered off after its power button was pressed.
         ShutDown = 26,
+        /// It rebooted itself. Only its owner's report has this reason. This and what follows is known since version 8.
+        Reset = 27,
+        /// It kept failing its check.
+        CheckFailed = 28,
     }
 }
 

@@ -9,7 +9,7 @@ use super::events::EventKind;
 use super::machine_options::PowerOffAction;
 use super::records::{Denied, Phase, Reason, Wanted};
 use crate::ids::{Epoch, GuestId, Index};
-use crate::limits::{SHUTDOWN_GRACE_S, SHUTDOWN_TIMEOUT_MAX_S};
+use crate::limits::{CHECK_SHUTDOWN_S, SHUTDOWN_GRACE_S, SHUTDOWN_TIMEOUT_MAX_S};
 use crate::wire::codec::{choice, record};
 
 choice! {
@@ -36,7 +36,7 @@ record! {
         mode: ShutdownMode,
         /// How long the guest may take, in seconds.
         timeout_s: u16,
-        /// [`Reason::Operator`] or [`Reason::Drained`].
+        /// [`Reason::Operator`], [`Reason::Drained`] or [`Reason::CheckFailed`].
         reason: Reason,
     }
 }
@@ -108,7 +108,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(id.0)
     }
 
-    /// Like [`retire`](Self::retire), but a guest with firmware first gets [`SHUTDOWN_GRACE_S`] to shut down.
+    /// Like [`retire`](Self::retire), but a guest with firmware first gets time to shut down.
     #[inline(never)]
     pub(super) fn retire_cleanly(&mut self, id: GuestId, epoch: Epoch, reason: Reason) {
         if !self.machine_options(id).has_firmware() {
@@ -124,7 +124,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                     .shutdown(id)
                     .map_or(PowerOffAction::Restart, |it| it.then),
                 mode: ShutdownMode::Force,
-                timeout_s: SHUTDOWN_GRACE_S,
+                timeout_s: match reason {
+                    Reason::CheckFailed => CHECK_SHUTDOWN_S,
+                    _ => SHUTDOWN_GRACE_S,
+                },
                 reason,
             };
             self.begin_shutdown(id, shutdown);
@@ -140,7 +143,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.record_on_owner(what, shutdown.reason, id);
     }
 
-    fn record_on_owner(&mut self, what: EventKind, reason: Reason, id: GuestId) {
+    pub(super) fn record_on_owner(&mut self, what: EventKind, reason: Reason, id: GuestId) {
         if let Some(owner) = self.guest(id).map(|it| it.owner) {
             self.record_event(what, reason, owner, Some(id));
         }

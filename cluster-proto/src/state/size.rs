@@ -50,6 +50,8 @@ const OPTIONS_BYTES: usize = ADDRESSES_BYTES
     + DEPENDENCIES;
 /// A guest's policy: its failover delay, and a check with its probe, port, path and timing.
 const POLICY_BYTES: usize = 4 + 1 + 1 + 2 + 2 + CHECK_PATH_BYTES + 2 + 2 + 1;
+/// The state of its check: revision, verdict with an HTTP status, whether it has passed, and restarts.
+const CHECK_BYTES: usize = 1 + 4 + 1 + 1;
 
 /// Lengths and options can take more bytes in the encoding than in memory, but not an eighth of any record.
 const fn item_bytes<T>() -> usize {
@@ -64,12 +66,13 @@ const fn table_bytes(count: usize, run: usize, bytes: usize) -> usize {
 /// The most bytes that the pages of a state with so many guests and volumes can have.
 #[must_use]
 pub const fn max_encoded_bytes(guests: usize, volumes: usize) -> usize {
-    let guest = 4 * ITEM_HEAD
+    let guest = 5 * ITEM_HEAD
         + GUEST_BYTES
         + MAX_DEVICE_SPEC
         + EXTENSION_BYTES
         + OPTIONS_BYTES
-        + POLICY_BYTES;
+        + POLICY_BYTES
+        + CHECK_BYTES;
     HEAD_BYTES
         + guests * guest
         + volumes * (ITEM_HEAD + VOLUME_BYTES)

@@ -117,7 +117,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// False for a failover, and for any other start that only continues a guest's service.
     fn starts_afresh(&self, guest: &Guest, present: BoardSet) -> bool {
-        match guest.reason {
+        match guest.cause() {
             Reason::None | Reason::Operator | Reason::PoweredOff | Reason::ShutDown => true,
             // If no board has outlasted its owner, the power has failed for all of them.
             Reason::Silent | Reason::Leaseless | Reason::Rebooted | Reason::Reformed => {

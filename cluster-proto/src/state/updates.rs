@@ -2,6 +2,7 @@
 //! successor, which takes its place when it has ended next.
 
 use super::ClusterState;
+use super::checks::CheckStatus;
 use super::events::EventKind;
 use super::options::GuestOptions;
 use super::policy::GuestPolicy;
@@ -133,6 +134,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.options[id.at()].volumes = options.volumes;
         self.options[id.at()].machine = options.machine;
         self.policies[by.at()] = GuestPolicy::NONE;
+        self.checks[by.at()] = CheckStatus::NONE;
+        if self.guest_check(id).is_some() {
+            self.checks[id.at()].revise();
+        }
         self.leave_services(by);
         self.leave_start_order(by);
         let extensions = core::mem::replace(&mut self.outfits[by.at()], GuestExtensions::NONE);
@@ -174,6 +179,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             self.guests[id.at()].guest = None;
             self.options[id.at()] = GuestOptions::NONE;
             self.policies[id.at()] = GuestPolicy::NONE;
+            self.checks[id.at()] = CheckStatus::NONE;
             self.leave_services(id);
             self.leave_group(id);
             self.leave_start_order(id);

@@ -23,6 +23,8 @@ impl Reason {
     /// What boards and tools of that version are told.
     pub(super) fn for_version(self, version: u8) -> Self {
         match self {
+            Self::Reset if version < VERSION_8 => Self::Crashed,
+            Self::CheckFailed if version < VERSION_8 => Self::Hung,
             Self::PoolFull if version < Self::POOL_FULL_SINCE => Self::StartFailed,
             Self::PoweredOff if version < SERVICES_SINCE => Self::Crashed,
             Self::ShutDown if version < SERVICES_SINCE => Self::Operator,

@@ -3,6 +3,7 @@
 mod addresses;
 mod announcers;
 mod backends;
+mod checks;
 mod groups;
 mod power;
 mod rolls;

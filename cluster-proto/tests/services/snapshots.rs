@@ -6,7 +6,7 @@ use cluster_proto::wire::codec::{Malformed, Writer};
 
 use super::*;
 
-fn pages(cluster: &Cluster, version: u8) -> Vec<Vec<u8>> {
+pub fn pages(cluster: &Cluster, version: u8) -> Vec<Vec<u8>> {
     let (mut pages, mut at) = (Vec::new(), Cursor::START);
     while at != Cursor::END {
         let mut buffer = [0; 300];
@@ -17,7 +17,7 @@ fn pages(cluster: &Cluster, version: u8) -> Vec<Vec<u8>> {
     pages
 }
 
-fn read<const G: usize>(pages: &[Vec<u8>]) -> Result<ClusterState<4, G, 16>, Malformed> {
+pub fn read<const G: usize>(pages: &[Vec<u8>]) -> Result<ClusterState<4, G, 16>, Malformed> {
     let mut state = ClusterState::new();
     pages.iter().try_for_each(|page| state.read_page(page))?;
     Ok(state)

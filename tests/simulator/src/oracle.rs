@@ -579,6 +579,8 @@ pub fn name(what: EventKind) -> &'static str {
         EventKind::ClusterStopping => "cluster stopping",
         EventKind::ClusterHalting => "cluster halting",
         EventKind::ClusterResumed => "cluster resumed",
+        EventKind::CheckPassed => "check passed",
+        EventKind::CheckFailed => "check failed",
         EventKind::Protected => "protected",
         EventKind::Unprotected => "unprotected",
         EventKind::Backed => "backed",
