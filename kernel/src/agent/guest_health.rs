@@ -6,7 +6,7 @@ use super::host::MemberHost;
 use super::turn::Turn;
 use crate::cores;
 use crate::guests::GuestSlot;
-use crate::guests::health::{SAMPLE_INTERVAL_US, Sample};
+use crate::guests::health::{SAMPLE_INTERVAL_US, Sample, has_crashed};
 use crate::time::{self, Ticks};
 
 impl<H: MemberHost> Turn<'_, H> {
@@ -28,6 +28,13 @@ impl<H: MemberHost> Turn<'_, H> {
             cores::reschedule_all();
         }
         time::after_us(SAMPLE_INTERVAL_US)
+    }
+
+    /// Whether a guest's reset follows a panic, as with Linux's `panic=10`, and so is no reboot.
+    pub(super) fn resets_after_crash(&self, id: usize) -> bool {
+        let read_console =
+            |from, to: &mut [u8]| self.host.consoles().read(id, from, to).map_or(0, |it| it.1);
+        has_crashed(self.host.console_position(id), &read_console)
     }
 
     fn sample(&self, slot: &GuestSlot) -> Sample {

@@ -17,6 +17,7 @@ use el2_hyp::lock::Mutex;
 use el2_hyp::machine::Version;
 
 use super::addresses::AddressSync;
+use super::checks::Checks;
 use super::host::{BoardInfo as _, MemberHost};
 use super::image_pacer::ImagePacer;
 use super::services::BalancerSync;
@@ -57,6 +58,7 @@ struct Locked {
     archive: ImageArchive,
     addresses: AddressSync,
     balancer: BalancerSync,
+    checks: Checks,
     logged: LoggedStatus,
     /// The longest that a heartbeat was overdue since the status was last logged.
     worst_delay: Span,
@@ -85,6 +87,7 @@ impl Member {
                 archive: ImageArchive::NEW,
                 addresses: AddressSync::NEW,
                 balancer: BalancerSync::NEW,
+                checks: Checks::NEW,
                 logged: LoggedStatus::NONE,
                 worst_delay: Span(0),
                 sample_due: AT_ONCE,
@@ -252,6 +255,7 @@ impl Locked {
         reconcile_streams(agent, turn.state, host);
         turn.apply_cpu_shares(agent.node().cluster_state());
         reconcile_volumes(agent, turn);
+        self.checks.poll(agent, turn);
         if host.pool().is_present()
             && self
                 .archive
@@ -280,6 +284,7 @@ impl Locked {
             .deadline()
             .into_iter()
             .chain(self.archive.deadline())
+            .chain(self.checks.deadline())
             .fold(agent.deadline(), Ord::min)
     }
 }

@@ -17,6 +17,7 @@
 //! - `departures`, `arrivals`, `standbys`, `saves`: opening the streams that carry guests. `image_pacer`: image
 //!   streams.
 //! - `addresses`, `services`: keeping the switch and its balancer in line with the cluster state.
+//! - `checks`: probing the guests that have a `check`.
 //! - `load`, `guest_health`, `status`: reports for tools and for the console. `halt`: the end of a cluster's shutdown.
 //!
 //! **Locks.** The agent's lock comes before all others. Only the housekeeping core takes it, so it never waits.
@@ -24,6 +25,7 @@
 pub(crate) mod addresses;
 mod arrivals;
 mod callbacks;
+mod checks;
 mod conversion;
 mod copy;
 mod departures;

@@ -139,6 +139,8 @@ impl BalancerSync {
         }
         if self.poll_at <= now {
             self.poll_at = now.after(POLL_INTERVAL);
+            // A guest may have a lease and still wait for a standby or replica that has not rejoined.
+            balancer.set_checks_paused(node.is_in_outage());
             batch.poll_services(milliseconds(now));
         }
     }
@@ -150,7 +152,7 @@ impl BalancerSync {
     }
 }
 
-fn milliseconds(time: Micros) -> u64 {
+pub(super) fn milliseconds(time: Micros) -> u64 {
     time.0 / 1000
 }
 
@@ -178,16 +180,20 @@ pub fn report_backend(
     let stats = ports.find_map(|port| balancer.backend_stats(*port, service.at()))?;
     Some(BackendReport {
         verdict: stats.is_healthy,
-        failure: stats.failure.map(|failure| match failure {
-            balancer::CheckFailure::NoAddress => CheckFailure::NoAddress {},
-            balancer::CheckFailure::Timeout => CheckFailure::Timeout {},
-            balancer::CheckFailure::Refused => CheckFailure::Refused {},
-            balancer::CheckFailure::Status(code) => CheckFailure::Status { code },
-            balancer::CheckFailure::NotHttp => CheckFailure::NotHttp {},
-        }),
+        failure: stats.failure.map(wire_failure),
         connections: stats.connections,
         accepted: stats.accepted,
     })
+}
+
+pub(super) fn wire_failure(failure: balancer::CheckFailure) -> CheckFailure {
+    match failure {
+        balancer::CheckFailure::NoAddress => CheckFailure::NoAddress {},
+        balancer::CheckFailure::Timeout => CheckFailure::Timeout {},
+        balancer::CheckFailure::Refused => CheckFailure::Refused {},
+        balancer::CheckFailure::Status(code) => CheckFailure::Status { code },
+        balancer::CheckFailure::NotHttp => CheckFailure::NotHttp {},
+    }
 }
 
 /// As many of each NIC's learned addresses as a report holds, the IPv4 ones first.

@@ -194,6 +194,9 @@ impl<H: MemberHost> Turn<'_, H> {
                         .note_start(guest, Some(&format_args!("{reason}: {advice}")));
                     self.fail_guest(slot, Reason::StartFailed);
                 }
+                GuestEvent::Ended(Stop::Reset) if !self.resets_after_crash(slot) => {
+                    self.fail_guest(slot, Reason::Reset)
+                }
                 GuestEvent::Ended(Stop::Watchdog) => self.fail_guest(slot, Reason::Hung),
                 GuestEvent::Ended(Stop::PowerOff) => self.fail_guest(slot, Reason::PoweredOff),
                 GuestEvent::Ended(_) => self.fail_guest(slot, Reason::Crashed),

@@ -163,6 +163,11 @@ impl Guests {
         self.lifecycles[id].lock().is_running()
     }
 
+    /// Whether the guest is running, and neither frozen nor stopped for a migration.
+    pub(crate) fn is_active(&self, id: usize) -> bool {
+        self.lifecycles[id].lock().is_active()
+    }
+
     /// Whether a guest was frozen and not resumed.
     pub fn is_frozen(&self, id: usize) -> bool {
         self.lifecycles[id].lock().holds.frozen

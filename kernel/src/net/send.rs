@@ -2,6 +2,7 @@
 
 use cluster_proto::agent::peers::{Destination, Endpoint};
 use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamKey};
+use el2_hyp::balancer::{ProbeOutcome, ProbeRequest};
 use el2_hyp::frame::{Frame, Mac};
 use el2_hyp::gate::Cleared;
 use el2_hyp::switch::{Delivery, Forwarded, Loss, OwnFrame, PortId};
@@ -13,6 +14,17 @@ use super::neighbours::{self, UNKNOWN_MAC};
 use super::nic::Nic;
 use super::{BulkHeaders, FrameBatch, NetHost};
 use crate::time::{now, now_micros};
+
+/// Probes for guests' own checks.
+impl<H: NetHost> Batch<'_, H> {
+    pub(crate) fn begin_probe(&self, port: PortId, request: ProbeRequest, now_ms: u64) {
+        self.network.switch.begin_probe(port, request, now_ms, self);
+    }
+
+    pub(crate) fn poll_probe(&self, port: PortId, now_ms: u64) -> Option<ProbeOutcome> {
+        self.network.switch.poll_probe(port, now_ms, self)
+    }
+}
 
 impl<H: NetHost> FrameBatch for Batch<'_, H> {
     #[inline(never)]

@@ -154,6 +154,16 @@ impl<H: ProtectionHost> Traffic<'_, H> {
         self.state().output_since.load(Ordering::SeqCst) != NO_OUTPUT
     }
 
+    /// The newest checkpoint that has been captured, or that output already waits for.
+    pub(crate) fn awaited_checkpoint(&self) -> u64 {
+        let next = self.gate().awaited();
+        if self.is_output_waiting() {
+            next
+        } else {
+            next.saturating_sub(1)
+        }
+    }
+
     /// Returns since when output has waited for the checkpoint that is being captured, and resets that time.
     pub(super) fn take_output_since(&self) -> Option<Ticks> {
         Some(self.state().output_since.swap(NO_OUTPUT, Ordering::SeqCst))

@@ -3,6 +3,7 @@
 //! Only the hardware is fake (`hardware`). `cluster` connects boards and runs them under virtual time. A
 //! failed test prints the logs of all its boards.
 
+mod checks;
 mod cluster;
 mod conversion;
 mod dead_guests;
@@ -19,6 +20,7 @@ mod migration;
 mod outages;
 mod packages;
 mod protection;
+mod reboots;
 mod replicas;
 mod saves;
 mod scrub;

@@ -97,16 +97,9 @@ impl HealthMonitor {
             self.quiet = None;
             return;
         };
-        let quiet = self.quiet.get_or_insert_with(|| {
-            let mut tail = [0; TAIL_BYTES];
-            let length = read_console(
-                now.console_position.saturating_sub(TAIL_BYTES as u64),
-                &mut tail,
-            );
-            QuietPeriod {
-                crash: crash_at_end(&tail[..length]),
-                ..QuietPeriod::default()
-            }
+        let quiet = self.quiet.get_or_insert_with(|| QuietPeriod {
+            crash: last_crash(now.console_position, read_console),
+            ..QuietPeriod::default()
         });
         quiet.samples += 1;
         quiet.spinning_samples += u32::from(now.has_spun_since(&last));
@@ -144,6 +137,17 @@ impl HealthMonitor {
             _ => (self.samples_without_answer >= STALL_SAMPLES).then_some(Symptom::AgentSilent),
         }
     }
+}
+
+/// Whether the console output up to `position` ends in a crash.
+pub fn has_crashed(position: u64, read_console: &dyn Fn(u64, &mut [u8]) -> usize) -> bool {
+    last_crash(position, read_console).is_some()
+}
+
+fn last_crash(position: u64, read_console: &dyn Fn(u64, &mut [u8]) -> usize) -> Option<Crash> {
+    let mut tail = [0; TAIL_BYTES];
+    let length = read_console(position.saturating_sub(TAIL_BYTES as u64), &mut tail);
+    crash_at_end(&tail[..length])
 }
 
 impl Guests {

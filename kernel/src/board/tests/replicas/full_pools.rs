@@ -1,9 +1,12 @@
 //! What goes on while a pool is full.
 
-use cluster_proto::state::types::{EventKind, Origin, Phase, Reason, Wanted};
+use cluster_proto::state::types::{
+    CheckProbe, CheckVerdict, EventKind, Origin, Phase, Reason, Wanted,
+};
 use storage::dataset_info::{Metadata, Role};
 
 use super::*;
+use crate::board::tests::checks::strict_check;
 
 impl Lab {
     /// Boards 0 and 1 are in sync, and have 4 MiB of ballast. The guest has written only its first block.
@@ -267,4 +270,25 @@ fn a_deletion_frees_a_full_copy_even_if_that_has_missed_a_growth() {
         assert_eq!(lab.first_byte(0, "data@one"), None, "grows: {grows}");
         lab.wait_for_members(&[0, 1]);
     }
+}
+
+#[test]
+fn a_check_does_not_fail_while_a_write_waits_for_space() {
+    let mut lab = Lab::with_ballast(&[replicated("data"), local("log")]);
+    let finish = lab.overfill(&[0]);
+    let mut policy = strict_check(CheckProbe::Agent {});
+    policy.check.as_mut().unwrap().startup_s = 1;
+    lab.cluster
+        .execute(Operation::SetPolicy { guest: DB, policy });
+    let is_pending = |it: &Cluster| {
+        it.state(2, |it| {
+            it.check_status(DB).unwrap().verdict == CheckVerdict::Pending {}
+        })
+    };
+    lab.cluster.run_ms(3_000);
+    assert!(is_pending(&lab.cluster));
+    lab.delete_ballast(0);
+    finish(&mut lab);
+    lab.cluster
+        .run_until("the check fails", |it| !is_pending(it));
 }
