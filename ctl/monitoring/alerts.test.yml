@@ -197,6 +197,14 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'hearth_guest_trouble{guest="web",kind="check_failing"}', values: _x10 1+0x80 }
+    promql_expr_test:
+      - expr: &firing 'count(ALERTS{alertstate="firing", alertname="HearthCheckFailing"})'
+        eval_time: 11m
+      - { expr: *firing, eval_time: 12m, exp_samples: [{ value: 1 }] }
+
+  - interval: 1m
+    input_series:
       - { series: 'hearth_guest_trouble{guest="web",kind="image_lost"}', values: _x10 1+0x80 }
     promql_expr_test:
       - expr: &firing 'count(ALERTS{alertstate="firing", alertname="HearthImageLost"})'

@@ -247,6 +247,15 @@ groups:
             It would reboot if its board failed. `hearth why {{ $labels.guest }}` says what keeps it from getting a
             standby.
 
+      - alert: HearthCheckFailing
+        expr: hearth_guest_trouble{kind="check_failing"} == 1
+        for: 2m
+        labels: { severity: critical, trouble: check_failing }
+        annotations:
+          summary: Guest {{ $labels.guest }} fails its check
+          description: >-
+            `hearth why {{ $labels.guest }}` says how it fails, and whether it will be restarted.
+
       - alert: HearthImageLost
         expr: hearth_guest_trouble{kind="image_lost"} == 1
         for: 2m

@@ -152,6 +152,8 @@ identifiers! {
         PoolFull = "pool_full",
         PoweredOff = "powered_off",
         ShutDown = "shut_down",
+        Reset = "guest_rebooted",
+        CheckFailed = "check_failed",
         NotRestored = "restore_failed",
         Busy = "busy",
     }
@@ -209,6 +211,8 @@ identifiers! {
         ShuttingDown = "shutting_down",
         /// The configuration has `encrypt = true`, and a board does not follow it.
         Unencrypted = "unencrypted",
+        /// A guest fails its `check`, or has yet to pass it after the restart that this caused.
+        CheckFailing = "check_failing",
     }
 }
 

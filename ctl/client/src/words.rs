@@ -65,6 +65,8 @@ pub fn reason(reason: Reason) -> &'static str {
         Reason::Crashed => "it ended by itself",
         Reason::PoweredOff => "it powered itself off",
         Reason::ShutDown => "it shut down after its power button was pressed",
+        Reason::Reset => "it rebooted itself",
+        Reason::CheckFailed => "it kept failing its check",
         Reason::Hung => "it hung, and its watchdog ended it",
         Reason::NotConverged => "it wrote to its memory faster than that could be copied",
         Reason::DestinationRefused => "the other board would not take it",
@@ -102,8 +104,8 @@ pub fn migration_reason(why: Reason) -> &'static str {
 /// Why a guest's placement last changed.
 pub fn guest_reason(guest: &Guest) -> &'static str {
     match guest.origin {
-        Origin::Arrived { .. } => migration_reason(guest.reason),
-        _ => reason(guest.reason),
+        Origin::Arrived { .. } => migration_reason(guest.cause()),
+        _ => reason(guest.cause()),
     }
 }
 
@@ -199,6 +201,8 @@ pub fn event(what: EventKind) -> &'static str {
         EventKind::Announced => "is announced by",
         EventKind::Healthy => "is healthy",
         EventKind::Unhealthy => "fails its health check",
+        EventKind::CheckPassed => "passes its check on",
+        EventKind::CheckFailed => "fails its check on",
         EventKind::GroupCreated => "was created",
         EventKind::GroupChanged => "was changed",
         EventKind::GroupDeleted => "was deleted",

@@ -59,6 +59,10 @@ pub(crate) fn happened_at(view: &ClusterView, index: Index) -> Option<u64> {
 
 impl EventRecord {
     pub(super) fn of(view: &ClusterView, event: &Event) -> Self {
+        let event = &Event {
+            reason: event.cause(),
+            ..event.clone()
+        };
         let at = happened_at(view, event.index);
         let named = || event.guest.is_none() && event.service.is_none() && !event.name.is_empty();
         let board = event.board.map(|board| match named() {

@@ -3,6 +3,7 @@
 
 pub mod addresses;
 pub(crate) mod boot_failure;
+pub(crate) mod checks;
 pub mod console;
 pub mod lifecycle;
 pub(crate) mod lost_images;

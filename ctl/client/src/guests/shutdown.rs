@@ -248,7 +248,7 @@ impl Watch<'_> {
         let events = view.state.events.iter();
         for event in events.filter(|it| it.index > self.since && it.guest == Some(self.plan.guest))
         {
-            let ending = match (event.what, event.reason) {
+            let ending = match (event.what, event.cause()) {
                 (EventKind::ShuttingDown | EventKind::Rebooting, _) => {
                     (self.has_begun, self.ending) = (true, None);
                     continue;

@@ -133,7 +133,7 @@ impl MigrationWatch {
             matches!(event.what, EventKind::Leaving | EventKind::Left)
                 && (event.guest, event.epoch) == (Some(self.guest), at)
         });
-        left.map(|event| event.reason)
+        left.map(Event::cause)
     }
 
     /// Learns the migration's ID and destination, if `view` shows them.

@@ -81,7 +81,7 @@ impl Watch {
     fn read_events(&mut self, view: &ClusterView) -> bool {
         self.has_seen_halt |= view.state.shutdown_stage() == Some(ShutdownStage::Boards);
         for event in view.state.events.iter().filter(|it| it.index > self.since) {
-            let why = match (event.what, event.reason) {
+            let why = match (event.what, event.cause()) {
                 (EventKind::ClusterResumed, _) => return true,
                 (EventKind::ButtonIgnored, _) => {
                     "it did not shut down in time, so its plug was pulled"

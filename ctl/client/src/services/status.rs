@@ -352,7 +352,9 @@ pub(crate) fn recovering(before: &[ServiceStatus], view: &ClusterView) -> Vec<St
 fn explain(failure: &CheckFailure) -> (&'static str, String) {
     match failure {
         CheckFailure::NoAddress {} => ("no_address", "its IP address is not known yet".into()),
-        CheckFailure::Timeout {} => ("timeout", "the check timed out".into()),
+        CheckFailure::Timeout {} | CheckFailure::NoRoute {} => {
+            ("timeout", "the check timed out".into())
+        }
         CheckFailure::Refused {} => ("refused", "nothing listens on the checked port".into()),
         CheckFailure::Status { code } => {
             ("http_status", format!("the check got HTTP status {code}"))

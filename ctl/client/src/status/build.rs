@@ -194,7 +194,7 @@ fn guest_status(
         policy: view.state.guest_policy(id).into(),
         failures: guest.failures,
         reason: words::guest_reason(guest).into(),
-        reason_id: guest.reason.into(),
+        reason_id: guest.cause().into(),
         moves_to: guest.moving.as_ref().map(|order| view.board_name(order.to)),
         move_progress: MigrationProgress::of(view, id),
         changes_at_next_start: view.state.successor(id).is_some(),

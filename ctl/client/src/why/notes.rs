@@ -6,7 +6,7 @@ use cluster_proto::state::types::{EventKind, Guest, Reason};
 
 use super::GuestExplanation;
 use crate::boards::storage::FREE_SPACE_ADVICE;
-use crate::guests::lost_images;
+use crate::guests::{checks, lost_images};
 use crate::ids::{DesiredState, PhaseId};
 use crate::migrate::stage;
 use crate::power::order;
@@ -48,6 +48,7 @@ pub(super) fn notes(
     }
     notes.extend(replicas::why_waiting(view, id));
     notes.extend(left_full_pool(view, id));
+    notes.extend(checks::notes(view, id));
     if explanation.failures > 0 {
         notes.push(format!(
             "it failed {} recently; it is tried again after a pause that grows with each failure, up to 20 s",

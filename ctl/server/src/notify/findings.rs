@@ -187,6 +187,7 @@ fn of_trouble(status: &ClusterStatus, id: TroubleId, text: &str) -> Option<Findi
             TroubleId::ReplicasDegraded | TroubleId::Unprotected => {
                 (Kind::Degraded, "lacks a copy")
             }
+            TroubleId::CheckFailing => (Kind::CheckFailing, "fails its check"),
             TroubleId::BackupOverdue => (Kind::BackupOverdue, "has no fresh backup"),
             _ => (Kind::NotWell, "is not well"),
         };
@@ -318,6 +319,9 @@ pub fn in_event(event: &EventRecord, status: &ClusterStatus) -> Option<Finding> 
                 is_counted: true,
                 ..crashing(guest, text).with_grace(Duration::MAX)
             }
+        }
+        ("checkfailed", _, Some(guest)) => {
+            Finding::of_guest(Kind::CheckFailing, guest, "fails its check", &event.text)
         }
         ("clusterstopping", ..) => shutting_down(&event.text),
         ("founded", ..) if reason == ReasonId::Rebooted => Finding::new(

@@ -67,6 +67,8 @@ pub enum Kind {
     GuestFailedOver,
     /// A guest cannot run.
     GuestDown,
+    /// A guest fails its `check`.
+    CheckFailing,
     /// A service does not serve, or a group lacks members.
     ServiceDown,
     /// Boards do not hear each other, or one has no lease.
@@ -195,7 +197,9 @@ impl Kind {
             Self::GuestCrashing => {
                 "`hearth why {guest}` and `hearth guest console {guest}` show how it ends."
             }
-            Self::GuestFailedOver | Self::GuestDown => "`hearth why {guest}` has the details.",
+            Self::GuestFailedOver | Self::GuestDown | Self::CheckFailing => {
+                "`hearth why {guest}` has the details."
+            }
             Self::Network => "check the cables and the switch.",
             Self::PoolFull => {
                 "delete snapshots or volumes (`hearth volume list`), or run `fstrim` in the guests. A guest that \

@@ -5,6 +5,7 @@ mod balance;
 mod dates;
 mod drills;
 mod encryption;
+mod health;
 mod load;
 mod operate;
 mod power;
