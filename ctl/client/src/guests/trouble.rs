@@ -4,7 +4,7 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::placement::{Choice, Verdict, choose, verdict};
 use cluster_proto::state::types::{Guest, Origin, Phase, Wanted};
 
-use super::lost_images;
+use super::{checks, lost_images};
 use crate::ids::TroubleId;
 use crate::power::order;
 use crate::protection::obstacles;
@@ -52,7 +52,10 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
         }
         (Wanted::Running, Phase::Running) => match replicas::degraded(view, id) {
             Some(text) => TroubleId::ReplicasDegraded.with(text),
-            None => TroubleId::Unprotected.with(obstacles::trouble(view, id)?),
+            None if let Some(text) = obstacles::trouble(view, id) => {
+                TroubleId::Unprotected.with(text)
+            }
+            None => TroubleId::CheckFailing.with(checks::trouble(view, id)?),
         },
         (Wanted::Stopped, Phase::Unowned) => return None,
         (Wanted::Running, _) if let Some(lost) = lost_images::trouble(&view.state, id) => {
@@ -72,7 +75,7 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
         (_, Phase::Leaving) => TroubleId::Stopping.with(format!(
             "leaving {}: {}",
             owner(),
-            words::reason(guest.reason)
+            words::reason(guest.cause())
         )),
         (Wanted::Stopped, Phase::Running) => {
             TroubleId::Stopping.with(format!("still running on {}", owner()))

@@ -1,12 +1,13 @@
 //! Finds what is wrong with a cluster, its boards and its guests, and says what to do about it.
 
-use cluster_proto::ids::BoardId;
+use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::limits::STEADY;
 
 use super::leaderless::no_leader;
 use super::types::{BoardStatus, ClusterStatus, Quorum};
 use crate::connection::{ClusterTime, QUERIES_SINCE};
 use crate::groups::GroupStatus;
+use crate::guests::checks;
 use crate::guests::trouble::Trouble;
 use crate::ids::{BoardState, TroubleId};
 use crate::replicas::only_copy_note;
@@ -76,6 +77,12 @@ pub(super) fn troubles(status: &ClusterStatus, view: &ClusterView) -> Vec<Troubl
     for guest in &status.guests {
         if let Some((id, trouble)) = guest.trouble_id.zip(guest.trouble.as_ref()) {
             troubles.push(id.with(format!("guest {}: {trouble}", guest.name)));
+        }
+        // A guest's row has one trouble, which must not hide a failing check.
+        if guest.trouble_id != Some(TroubleId::CheckFailing)
+            && let Some(trouble) = checks::trouble(view, GuestId(guest.number))
+        {
+            troubles.push(TroubleId::CheckFailing.with(format!("guest {}: {trouble}", guest.name)));
         }
     }
     troubles
