@@ -1,6 +1,7 @@
 //! Shutdowns and `on_poweroff` in the cluster state.
 
 use cluster_proto::ids::*;
+use cluster_proto::placement::{Choice, choose};
 use cluster_proto::state::types::*;
 
 use crate::scene::{DESTINATION, GUEST, SOURCE, Scene};
@@ -182,4 +183,28 @@ fn a_successor_brings_its_options_when_the_guest_has_shut_down() {
         (scene.lifecycle(), scene.0.machine_options(GUEST)),
         (RESTARTING, MachineOptions::KERNEL)
     );
+}
+
+#[test]
+fn a_guest_that_reboots_leaves_a_drained_board_only_if_it_can() {
+    for (kind, board) in [
+        (VolumeKind::Local, SOURCE),
+        (VolumeKind::Ephemeral, DESTINATION),
+    ] {
+        let mut scene = Scene::new();
+        scene.run_with_volume(kind);
+        scene.0.boards[SOURCE.at()].as_mut().unwrap().drained = true;
+        scene.apply(Command::Retire {
+            guest: GUEST,
+            epoch: scene.epoch(),
+            reason: Reason::None,
+        });
+        scene.observe(
+            GUEST,
+            Observation::Gone {
+                reason: Reason::Crashed,
+            },
+        );
+        assert_eq!(choose(&scene.0, GUEST), Choice::Board(board));
+    }
 }

@@ -339,8 +339,8 @@ pub fn choose_except<const B: usize, const G: usize, const D: usize>(
     id: GuestId,
     hints: PlacementHints<'_>,
 ) -> Choice {
-    if let Some(board) = state.reboots_on(id)
-        && !hints.away.has(board)
+    let own = state.reboots_on(id).filter(|it| !hints.away.has(*it));
+    if let Some(board) = own
         && matches!(verdict(state, id, board), Verdict::Fits { .. })
     {
         return Choice::Board(board);
@@ -359,6 +359,12 @@ pub fn choose_except<const B: usize, const G: usize, const D: usize>(
     };
     let failed = state.guest(id).filter(failed).map(|guest| guest.owner);
     if let Some(board) = best_board(state, id, verdicts, hints, failed, Accounting::All) {
+        return Choice::Board(board);
+    }
+    // A drain leaves a guest running that no other board can take, and its reboot must not change that.
+    if let Some(board) = own
+        && verdict(state, id, board) == Verdict::Drained
+    {
         return Choice::Board(board);
     }
     displace(state, id, hints.away).map_or(Choice::Nowhere, |(board, guest)| {
