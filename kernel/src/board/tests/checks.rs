@@ -2,11 +2,14 @@
 
 use cluster_proto::manifest::{Guest, MachineOptions};
 use cluster_proto::service::balancing::CheckFailure;
-use cluster_proto::state::types::{CheckProbe, CheckVerdict, GuestCheck, GuestPolicy, Operation};
+use cluster_proto::state::types::{
+    CheckProbe, CheckVerdict, GuestCheck, GuestPolicy, Operation, Protection,
+};
 use el2_hyp::guest_agent::testing::FakeAgent;
 use el2_hyp::guest_agent::{Request, Session};
 
 use super::cluster::Cluster;
+use super::protection::ready_standby;
 use super::streams::WEB;
 use crate::testing::package::guest;
 
@@ -104,4 +107,24 @@ fn a_guest_with_frozen_file_systems_does_not_fail() {
         });
     });
     assert_eq!(verdict, CheckVerdict::Pending {});
+}
+
+#[test]
+fn a_protected_guest_fails_unless_it_waits_for_its_standby() {
+    fn protect(lab: &mut Cluster, loss_percent: u32) {
+        lab.execute(Operation::Protect {
+            guest: WEB,
+            wanted: Protection::Memory,
+        });
+        lab.run_until("it has a standby", |it| ready_standby(it, 0).is_some());
+        lab.lose_stream_frames(loss_percent);
+    }
+    assert_ne!(
+        verdict_after(|lab| protect(lab, 0)),
+        CheckVerdict::Pending {}
+    );
+    assert_eq!(
+        verdict_after(|lab| protect(lab, 100)),
+        CheckVerdict::Pending {}
+    );
 }
