@@ -338,7 +338,7 @@ pub fn denied(why: Denied) -> &'static str {
              one knows. Run the command for the other"
         }
         Denied::NotRunning => {
-            "it does not run, or not yet: only a running guest can migrate (`hearth guest start` starts it)"
+            "it does not run, or not yet, and this needs a running guest (`hearth why` says what it waits for)"
         }
         Denied::LocalVolume => {
             "a volume on a board's disk holds it there: `hearth why` names the boards of a guest's volumes"

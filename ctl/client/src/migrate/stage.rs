@@ -216,6 +216,7 @@ fn not_running(name: &str, on: &str, guest: &Guest) -> String {
             );
         }
         (Phase::Unowned, Wanted::Running) => "does not run now".into(),
+        (Phase::Running, _) => format!("is paused on {on}"),
         (phase, _) => format!("is {} on {on}", words::phase(phase)),
     };
     format!(
