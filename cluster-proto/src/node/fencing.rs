@@ -69,6 +69,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// True if the guests of `board` must not fail over now, even though it seems lost.
     fn keeps_guests(&self, board: BoardId) -> bool {
+        // With three voters the grace would hide this fault, but leaders of earlier releases give none.
+        #[cfg(feature = "mutations")]
+        if self.mutated(super::Mutation::NoQuietTime) {
+            return self.is_disarmed(board);
+        }
         self.is_disarmed(board)
             || !self.outage.has_contact(self.now)
             || self.outage.awaited().has(board)

@@ -131,7 +131,11 @@ mod mutations {
             BootWithout(2, 0),
             Isolate(0),
         ];
-        demand(Mutation::AmnesiacCounts, scope(false, 300, 7, &faults));
+        let scope = Scope {
+            before: vec![Isolate(1); 2],
+            ..scope(false, 300, 5, &faults)
+        };
+        demand(Mutation::AmnesiacCounts, scope);
     }
 
     #[test]
