@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::io::{IsTerminal as _, Write as _, stderr, stdin};
 
-use hearth_client::{Code, Result};
+use hearth_client::{Code, Preview, Result};
 
 /// A request for confirmation.
 #[derive(Clone, Copy)]
@@ -12,6 +12,11 @@ pub struct Prompt {
     pub question: &'static str,
     /// The advice to give if standard input is not a terminal.
     pub unattended: &'static str,
+}
+
+/// A preview's steps, and then what it destroys.
+pub fn lines(preview: Preview) -> Vec<String> {
+    [preview.steps, preview.destroys].concat()
 }
 
 /// Prints a plan to standard error, a line each.

@@ -12,7 +12,7 @@ use hearth_common::report::EXIT_CODES;
 use hearth_lab as lab;
 use hearth_pack as pack;
 
-use super::confirm::{Prompt, confirmed};
+use super::confirm::{Prompt, confirmed, lines};
 use super::output::Output;
 use super::target::Target;
 use super::volume::convert;
@@ -33,7 +33,7 @@ board as it was.
 Changes to guests in cluster.toml are made by `hearth apply`, before or after this.";
 
 const PROMPT: Prompt = Prompt {
-    question: "Restart them, one after another, while guests keep running?",
+    question: "Restart them, one after another?",
     unattended: "--yes upgrades these boards, --dry-run only shows them",
 };
 
@@ -92,7 +92,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         if plan.report.complete {
             return conclude(client, arguments, plan.report);
         }
-        if arguments.dry_run || !confirmed(&plan.report.boards, PROMPT, arguments.yes)? {
+        if arguments.dry_run || !confirmed(&lines(plan.preview()), PROMPT, arguments.yes)? {
             return Ok(Output::of(&plan.report));
         }
         cancel_on_interrupt()?;

@@ -26,7 +26,7 @@ fn image_with_id(boards: &Boards, id: u8) -> String {
 }
 
 #[test]
-fn boards_are_left_alone_until_all_is_well_and_somebody_agrees() {
+fn boards_are_left_alone_until_it_is_safe_and_somebody_agrees() {
     let boards = Boards::start(THREE, &NAMES, &[]);
     boards.well();
     let image = image(&boards);
@@ -52,7 +52,7 @@ fn boards_are_left_alone_until_all_is_well_and_somebody_agrees() {
     boards.off(NAMES[2]);
     boards.eventually(&["status"], |status| status["well"] == false);
     let refused = upgrade(3, &["--yes"]);
-    assert!(refused.contains("the cluster is not well"), "{refused}");
+    assert!(refused.contains("would cost the quorum"), "{refused}");
 }
 
 #[test]

@@ -112,7 +112,9 @@ fn reconfigure(
     let configured = wanted.guest(slot)?;
     let (guest, runs) = match *step {
         Step::Replace { guest, .. } => {
-            let runs = all.guest(guest)?.wanted == Wanted::Running;
+            // A guest that has no board now loses nothing if it still finds none.
+            let now = all.guest(guest)?;
+            let runs = now.wanted == Wanted::Running && now.phase != Phase::Unowned;
             remove(all, GuestSet::of(guest));
             (guest, runs)
         }
@@ -155,7 +157,7 @@ fn place(view: &ClusterView, state: &mut FullClusterState, id: GuestId) -> Resul
             });
             return Err(Code::NoSpace.error(format!(
                 "no board could run guest {name} as it is configured. Nothing was changed. \
-                 Give it less memory or smaller images, stop other guests, or add a board:{}",
+                 Give it less memory or smaller images, stop other guests, or add a board by an earlier `hearth apply`:{}",
                 why.collect::<String>()
             )));
         }

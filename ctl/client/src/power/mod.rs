@@ -5,7 +5,7 @@
 //! order that it reverses.
 
 pub(crate) mod order;
-mod preview;
+pub(crate) mod preview;
 mod watch;
 
 use std::time::Duration;

@@ -80,7 +80,7 @@ fn losses(view: &ClusterView) -> Vec<String> {
 }
 
 /// True if an image is in a boot package or in a pool.
-fn is_durable(state: &FullClusterState, digest: &Digest) -> bool {
+pub(crate) fn is_durable(state: &FullClusterState, digest: &Digest) -> bool {
     let record = state.images.iter().find(|it| it.digest == *digest);
     let is_packaged = record.is_some_and(|image| {
         let mut holders = image.holders().iter();

@@ -11,7 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Upgraded;
 use super::claim::{UpgradeClaim, already_claimed, running_image};
-use super::outdated::{OutdatedBoard, check_restartable};
+use super::downtime::Downtime;
+use super::outdated::{OutdatedBoard, check_accepted, check_restartable, predict_downtime};
+use super::readiness::silent_text;
 use super::rollout::{End, Rollout, has_rejoined, unchanged};
 use super::sd_card::card_state;
 use crate::planned::{refusal, stale_plan};
@@ -38,7 +40,7 @@ pub struct ConvertRequest {
     pub boards: Vec<String>,
 }
 
-/// A board whose disk has extents.
+/// A board whose disk has extents, or that does not answer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ExtentDisk {
     /// The board's name.
@@ -47,6 +49,9 @@ pub struct ExtentDisk {
     pub needs_bytes: u64,
     /// Why it stays as it is.
     pub not_convertible: Option<String>,
+    /// How its restart interrupts guests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub downtime: Vec<Downtime>,
 }
 
 /// What was found, and what was done about it.
@@ -74,8 +79,8 @@ pub struct ConvertPlan {
 /// Plans a conversion.
 ///
 /// # Errors
-/// A board runs an earlier release or an image on trial, the cluster is not well, a guest could not leave its board,
-/// or a named disk or every disk cannot be converted.
+/// A board runs an earlier release or an image on trial, there is no leader, a restart would cost the quorum because a
+/// voter is missing, or a named disk or every disk cannot be converted.
 pub fn plan_convert(client: &mut Client, request: &ConvertRequest) -> Result<ConvertPlan> {
     Ok(ConvertPlan {
         request: request.clone(),
@@ -94,10 +99,13 @@ impl Plan for ConvertPlan {
                 it.name, Size(it.needs_bytes)
             ),
         });
-        Preview {
-            steps: steps.chain([IRREVERSIBLE.into()]).collect(),
-            destroys: Vec::new(),
+        let mut preview = Preview::default();
+        for (step, board) in steps.zip(&self.report.boards) {
+            preview.steps.push(step);
+            board.downtime.iter().for_each(|it| it.add_to(&mut preview));
         }
+        preview.steps.push(IRREVERSIBLE.into());
+        preview
     }
 
     fn execute(self, client: &mut Client) -> Result<Converted> {
@@ -117,9 +125,12 @@ impl Plan for ConvertPlan {
         if let Some(board) = restarts.iter().find(|it| !is_planned(&it.name)) {
             return Err(stale_plan(format!("{} is converted", board.name)));
         }
+        let accepted = Vec::from_iter(self.report.boards.into_iter().flat_map(|it| it.downtime));
+        check_accepted(&restarts, &accepted)?;
         let mut rollout = Rollout {
             client,
             claim: UpgradeClaim::new()?,
+            accepted,
         };
         let end = rollout.run(&restarts, &mut report.converted, &|rollout, board| {
             rollout.while_drained(board, |rollout| convert(rollout, board))
@@ -140,7 +151,7 @@ impl Plan for ConvertPlan {
             .iter()
             .filter(|it| it.not_convertible.is_some())
         {
-            report.done += &format!("; {} keeps its extents", board.name);
+            report.done += &format!("; {} stays as it is", board.name);
         }
         Ok(report)
     }
@@ -201,9 +212,12 @@ fn report_of(client: &mut Client, view: &ClusterView, board: BoardId) -> Result<
     disk_report(client, view, board)?.ok_or_else(|| unresponsive(client, board))
 }
 
-/// A conversion ends the way back to an earlier release, so the whole cluster must be past that.
+/// A conversion ends the way back to an earlier release, so all boards that answer must be past that.
 fn check_images(client: &mut Client, view: &ClusterView) -> Result<()> {
-    for board in hosts(view) {
+    for board in hosts(view)
+        .into_iter()
+        .filter(|it| view.report(*it).is_some())
+    {
         require_release(client, view, board)?;
         if running_image(client, board)?.is_some_and(|it| it.claimant.is_some()) {
             return Err(already_claimed());
@@ -239,6 +253,17 @@ fn survey(client: &mut Client, request: &ConvertRequest) -> Result<Survey> {
         .into_iter()
         .filter(|it| named.is_empty() || named.contains(it))
     {
+        if view.report(board).is_none() {
+            let why = silent_text(&view, board);
+            refused.get_or_insert(refusal(Code::Unreachable, &why));
+            boards.push(ExtentDisk {
+                name: view.board_name(board),
+                needs_bytes: 0,
+                not_convertible: Some(why),
+                downtime: Vec::new(),
+            });
+            continue;
+        }
         let report = report_of(client, &view, board)?;
         match report.format {
             DiskFormat::Extents => {}
@@ -249,10 +274,13 @@ fn survey(client: &mut Client, request: &ConvertRequest) -> Result<Survey> {
             name: view.board_name(board),
             needs_bytes: report.convert_needs_bytes,
             not_convertible: None,
+            downtime: Vec::new(),
         };
         match report.convert_obstacle {
             None | Some(ConvertObstacle::Failed) => {
-                restarts.push(OutdatedBoard::to_restart(&view, board))
+                let mut restart = OutdatedBoard::to_restart(&view, board);
+                restart.limit_s = restart_timeout(&report).as_secs();
+                restarts.push(restart);
             }
             Some(obstacle) => {
                 let why = disk
@@ -270,8 +298,11 @@ fn survey(client: &mut Client, request: &ConvertRequest) -> Result<Survey> {
         return Err(error);
     }
     let complete = boards.is_empty();
-    if !complete {
-        check_restartable(client.outline.cluster.as_str(), &view, &restarts)?;
+    check_restartable(&view, &restarts)?;
+    predict_downtime(&view, &mut restarts);
+    let convertible = boards.iter_mut().filter(|it| it.not_convertible.is_none());
+    for (disk, restart) in convertible.zip(&restarts) {
+        disk.downtime.clone_from(&restart.downtime);
     }
     let done = if complete {
         "there is no disk with extents to convert"
@@ -290,12 +321,16 @@ fn survey(client: &mut Client, request: &ConvertRequest) -> Result<Survey> {
     })
 }
 
+fn restart_timeout(disk: &DiskReport) -> Duration {
+    RESTART_TIMEOUT + TIMEOUT_PER_GIB * u32::try_from(disk.used_bytes >> 30).unwrap_or(u32::MAX)
+}
+
 /// Has a drained board record the request and restart, and waits until it is back.
 fn convert(rollout: &mut Rollout<'_>, board: &OutdatedBoard) -> Result<End> {
     let (name, id, client) = (&board.name, board.id(), &mut *rollout.client);
     let view = client.view()?;
     let before = view.state.board(id).map(|it| it.incarnation);
-    let gib = u32::try_from(report_of(client, &view, id)?.used_bytes >> 30).unwrap_or(u32::MAX);
+    let timeout = restart_timeout(&report_of(client, &view, id)?);
     let (job, deadline) = (
         BoardJob::new(id, JobTask::Convert {})?,
         client.deadline(BUSY_TIMEOUT),
@@ -316,7 +351,7 @@ fn convert(rollout: &mut Rollout<'_>, board: &OutdatedBoard) -> Result<End> {
         }
     }
     client.step(format!("{name}: restarts and converts its disk"));
-    let waited = rollout.wait(Some(RESTART_TIMEOUT + TIMEOUT_PER_GIB * gib), |view| {
+    let waited = rollout.wait(Some(timeout), |view| {
         Vec::from_iter(
             (!has_rejoined(view, id, before)).then(|| format!("{name} is not in the cluster yet")),
         )

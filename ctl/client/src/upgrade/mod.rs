@@ -1,13 +1,16 @@
 //! A rolling upgrade: boards get a new image and boot package one after another, while guests keep running.
 //!
-//! `outdated` finds the boards that need it and checks that it is safe to begin, and `claim` keeps other clients from
-//! upgrading at the same time. `rollout` takes each board through its restart. A `loader` boots a board on trial;
-//! `sd_card` is the one for real boards. `convert` uses the same rolling restart to give boards' disks a pool.
+//! `outdated` finds the boards that need it, `downtime` says what their restarts cost, and `readiness` when they are
+//! safe. `claim` keeps other clients from upgrading at the same time. `rollout` takes each board through its restart.
+//! A `loader` boots a board on trial; `sd_card` is the one for real boards. `convert` uses the same rolling restart to
+//! give boards' disks a pool.
 
 mod claim;
 mod convert;
+mod downtime;
 mod loader;
 mod outdated;
+mod readiness;
 mod rollout;
 mod sd_card;
 
@@ -19,15 +22,16 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::load::load_configuration;
-use crate::planned::stale_plan;
+use crate::planned::{refusal, stale_plan};
 use crate::volumes::disks::optional_board;
 use crate::{Client, ClusterView, Code, Preview, Result, WithCode as _, lock};
 use claim::{UpgradeClaim, already_claimed, running_image};
-use outdated::{UpgradeGoal, check_restartable};
+use outdated::{UpgradeGoal, check_accepted, check_restartable, predict_downtime};
 use rollout::{End, NewImage, Rollout, loader_for};
 use sd_card::check_package;
 
 pub use convert::{ConvertPlan, ConvertRequest, Converted, ExtentDisk, plan_convert};
+pub use downtime::{Downtime, DowntimeKind};
 pub use loader::{Loader, UpgradeHost};
 pub use outdated::{OutdatedBoard, UpgradeReason};
 
@@ -93,7 +97,8 @@ pub struct UpgradePlan {
 /// Plans an upgrade.
 ///
 /// # Errors
-/// The cluster is not well, a guest could not leave its board, or the boot package is too large.
+/// There is no leader, a restart would cost the quorum because a voter is missing, only silent boards are left, or the
+/// boot package is too large.
 pub fn plan_upgrade(
     client: &mut Client,
     request: &UpgradeRequest,
@@ -110,12 +115,9 @@ pub fn plan_upgrade(
 }
 
 impl UpgradePlan {
-    /// The boards that will be restarted, and why.
+    /// The boards that will be restarted, why, and with what downtime.
     pub fn preview(&self) -> Preview {
-        Preview {
-            steps: self.report.boards.iter().map(ToString::to_string).collect(),
-            destroys: Vec::new(),
-        }
+        preview(&self.report.boards)
     }
 
     /// Upgrades the boards. If one fails its trial, or the client is cancelled, that board goes back to its old image
@@ -146,6 +148,8 @@ impl UpgradePlan {
             }
             loader_for(client, board, host)?;
         }
+        let accepted = Vec::from_iter(self.report.boards.into_iter().flat_map(|it| it.downtime));
+        check_accepted(&report.boards, &accepted)?;
         let new = NewImage {
             host,
             package: found.package,
@@ -154,6 +158,7 @@ impl UpgradePlan {
         let mut rollout = Rollout {
             client,
             claim: UpgradeClaim::new()?,
+            accepted,
         };
         let end = rollout.run(&report.boards, &mut report.upgraded, &|it, board| {
             it.upgrade(&new, board)
@@ -165,7 +170,7 @@ impl UpgradePlan {
         };
         match end? {
             End::Done => {
-                report.complete = true;
+                report.complete = found.silent.is_empty();
                 report.next.extend(convert::offer(client));
             }
             End::Stopped(why) => {
@@ -174,6 +179,15 @@ impl UpgradePlan {
         }
         Ok(report)
     }
+}
+
+fn preview(boards: &[OutdatedBoard]) -> Preview {
+    let mut preview = Preview::default();
+    for board in boards {
+        preview.steps.push(board.to_string());
+        board.downtime.iter().for_each(|it| it.add_to(&mut preview));
+    }
+    preview
 }
 
 /// The boards that need an upgrade according to `view`.
@@ -185,6 +199,8 @@ struct Outdated {
     boards: Vec<OutdatedBoard>,
     /// Instructions for the witnesses that have to be restarted by hand.
     next: Vec<String>,
+    /// What to do about each board that is left out because it does not answer.
+    silent: Vec<String>,
     /// True if another client is upgrading boards.
     is_claimed: bool,
 }
@@ -211,9 +227,11 @@ impl Outdated {
             encrypt: configuration.settings.encrypt,
             without_key: client.without_new_key()?.unwrap_or_default(),
             all: request.all,
+            limit_s: request.trial_timeout_s,
         };
         let only = optional_board(client, request.board.as_deref())?;
         let (mut boards, mut next, mut is_claimed) = (Vec::new(), Vec::new(), false);
+        let mut silent = Vec::new();
         for (board, _) in view
             .state
             .boards()
@@ -230,29 +248,37 @@ impl Outdated {
                     "{name}: restart the witness from the configuration (`hearth witness \
                      {name}`), or from a package of it"
                 )),
+                Some(_) if view.report(board).is_none() => {
+                    silent.push(readiness::silent_text(&view, board))
+                }
                 outdated => boards.extend(outdated),
             }
         }
+        predict_downtime(&view, &mut boards);
         Ok(Self {
             view,
             configuration,
             package: goal.package,
             boards,
             next,
+            silent,
             is_claimed,
         })
     }
 
     fn check(&self, client: &mut Client, host: &dyn UpgradeHost) -> Result<()> {
-        if self.boards.is_empty() {
-            return Ok(());
-        }
-        let troubles = outdated::troubles(client.outline.cluster.as_str(), &self.view);
-        if self.is_claimed && !troubles.is_empty() {
-            // The other upgrade explains a missing board, so nobody should set out to repair it.
-            return Err(already_claimed());
-        }
-        check_restartable(client.outline.cluster.as_str(), &self.view, &self.boards)?;
+        let restartable = match self.silent.first() {
+            Some(why) if self.boards.is_empty() => Err(refusal(Code::Conflict, why)),
+            _ => check_restartable(&self.view, &self.boards),
+        };
+        // Another upgrade explains a missing board, so nobody should set out to repair it.
+        restartable.map_err(|error| {
+            if self.is_claimed {
+                already_claimed()
+            } else {
+                error
+            }
+        })?;
         if !host.reads_pools() {
             convert::refuse_downgrade(client, &self.view, &self.boards)?;
         }
@@ -268,8 +294,10 @@ impl Outdated {
             ([], Some(board)) => format!("{board} has this image and this configuration"),
             ([], None) => "all boards have this image and this configuration".into(),
             (boards, _) => {
-                boards
+                let Preview { steps, destroys } = preview(boards);
+                steps
                     .iter()
+                    .chain(&destroys)
                     .map(|it| format!("  {it}\n"))
                     .collect::<String>()
                     + "nothing was changed"
@@ -277,11 +305,11 @@ impl Outdated {
         };
         let report = Upgraded {
             done,
-            complete: self.boards.is_empty(),
+            complete: self.boards.is_empty() && self.silent.is_empty(),
             image: format!("{:016x}", host.image_id()),
             boards: self.boards.clone(),
             upgraded: Vec::new(),
-            next: self.next.clone(),
+            next: [&self.silent[..], &self.next].concat(),
         };
         UpgradePlan {
             request: request.clone(),

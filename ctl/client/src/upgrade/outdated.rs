@@ -3,17 +3,13 @@
 use std::fmt;
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::placement::{absorbs, fits_elsewhere, pinned_by_volume};
-use hearth_pack::FullClusterState;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::guests::stopping::stop_command;
-use crate::planned::refusal;
-use crate::protection::obstacles;
-use crate::status::ClusterStatus;
+use super::downtime::{self, Downtime};
+use super::readiness::{Blocker, blocker};
+use crate::planned::{refusal, stale_plan};
 use crate::status::encryption::has_other_setting;
-use crate::status::troubles::package_mismatches;
 use crate::{ClusterView, Code, Result};
 
 /// A board that needs an upgrade.
@@ -31,6 +27,12 @@ pub struct OutdatedBoard {
     /// Their identifiers.
     #[serde(default)]
     pub why_ids: Vec<UpgradeReason>,
+    /// How its restart interrupts guests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub downtime: Vec<Downtime>,
+    /// How many seconds it may take to come back.
+    #[serde(skip)]
+    pub(super) limit_s: u64,
 }
 
 impl OutdatedBoard {
@@ -42,11 +44,20 @@ impl OutdatedBoard {
             witness: false,
             why: Vec::new(),
             why_ids: Vec::new(),
+            downtime: Vec::new(),
+            limit_s: 0,
         }
     }
 
     pub(super) fn id(&self) -> BoardId {
         BoardId(self.number)
+    }
+
+    /// True if its boot package may be why no cluster has been founded. Nothing runs then, so it can simply restart.
+    pub(super) fn holds_up_founding(&self, view: &ClusterView) -> bool {
+        let mut reports = view.reports.iter().flatten();
+        self.why_ids.contains(&UpgradeReason::OtherConfiguration)
+            && reports.all(|it| it.status.era.is_blank())
     }
 }
 
@@ -108,6 +119,8 @@ pub struct UpgradeGoal {
     pub without_key: Vec<String>,
     /// Count up-to-date boards as outdated too.
     pub all: bool,
+    /// The trial timeout.
+    pub limit_s: u64,
 }
 
 impl UpgradeGoal {
@@ -148,78 +161,42 @@ impl UpgradeGoal {
             witness: entry.witness,
             why: why.iter().map(|it| it.released_text().into()).collect(),
             why_ids: why,
+            downtime: Vec::new(),
+            limit_s: self.limit_s,
         })
     }
 }
 
-/// Refuses a rolling restart unless the cluster is well, and all guests can leave these boards.
-pub fn check_restartable(
-    cluster: &str,
-    view: &ClusterView,
-    boards: &[OutdatedBoard],
-) -> Result<()> {
-    let troubles = troubles(cluster, view);
-    if !troubles.is_empty() {
-        return Err(refusal(
-            Code::Conflict,
-            format!("the cluster is not well: {}", troubles.join("; ")),
-        ));
+/// Refuses a rolling restart that cannot be completed unless the operator acts.
+pub fn check_restartable(view: &ClusterView, boards: &[OutdatedBoard]) -> Result<()> {
+    if boards.iter().any(|it| it.holds_up_founding(view)) {
+        return Ok(());
     }
-    if let Some(why) = stuck(view, boards) {
-        return Err(refusal(Code::Conflict, why));
-    }
-    Ok(())
+    boards
+        .iter()
+        .try_for_each(|it| match blocker(view, it.id()) {
+            Some(Blocker::Lasting(why)) => Err(refusal(Code::Conflict, why)),
+            _ => Ok(()),
+        })
 }
 
-/// Says which guest could not leave one of these boards, if there is one.
-pub fn stuck(view: &ClusterView, boards: &[OutdatedBoard]) -> Option<String> {
+/// Fills in the downtime of each board.
+pub fn predict_downtime(view: &ClusterView, boards: &mut [OutdatedBoard]) {
     // A board that an interrupted upgrade has left drained takes guests again before the next one is drained.
     let mut state = view.state.clone();
-    for board in boards {
+    for board in &*boards {
         if let Some(entry) = &mut state.boards[board.id().at()] {
             entry.drained = false;
         }
     }
-    boards
-        .iter()
-        .find_map(|board| unplaceable_guest(&state, board))
-}
-
-/// The cluster's problems that hold up an upgrade. Those that it fixes do not count, nor do standbys that cannot be
-/// assigned.
-pub fn troubles(cluster: &str, view: &ClusterView) -> Vec<String> {
-    let mut expected = package_mismatches(view);
-    // A board that an interrupted upgrade has left drained may be the only one that could be a standby.
-    expected.extend(obstacles::troubles(view, true));
-    let status = ClusterStatus::of(cluster, view);
-    // A broken application must not keep boards from being upgraded. The rollout waits for those that worked.
-    expected.extend(status.service_troubles());
-    let mut troubles = status.troubles;
-    troubles.retain(|trouble| !expected.contains(trouble));
-    troubles
-}
-
-/// Says which guest would find no other board if this one were drained.
-fn unplaceable_guest(state: &FullClusterState, board: &OutdatedBoard) -> Option<String> {
-    let (name, board) = (&board.name, board.id());
-    for (id, _, guest) in state.owned_by(board) {
-        let guest = &guest.spec.name;
-        if pinned_by_volume(state, id).is_some() {
-            return Some(format!(
-                "guest {guest} has a local volume on {name}, and does not leave it by \
-                 itself: `hearth volume copies` gives it a second copy; or `{}` first, and start it again afterwards",
-                stop_command(state, id)
-            ));
-        }
-        if !fits_elsewhere(state, id, board) {
-            return Some(format!(
-                "no other board than {name} can run guest {guest} (`hearth why {guest}`)"
-            ));
-        }
+    for board in boards {
+        board.downtime = downtime::predict(view, &state, board.id(), board.limit_s);
     }
-    (!absorbs(state, board)).then(|| {
-        format!(
-            "the other boards have no capacity for all guests of {name}: stop one of them first"
-        )
-    })
+}
+
+/// Checks that the operator has `accepted` all downtime of these boards.
+pub fn check_accepted(boards: &[OutdatedBoard], accepted: &[Downtime]) -> Result<()> {
+    let mut all = boards.iter().flat_map(|it| &it.downtime);
+    all.find(|it| !it.is_among(accepted))
+        .map_or(Ok(()), |it| Err(stale_plan(&it.text)))
 }

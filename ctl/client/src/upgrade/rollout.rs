@@ -3,20 +3,23 @@
 use std::path::Path;
 use std::time::Duration;
 
-use cluster_proto::ids::{BoardId, Incarnation};
+use cluster_proto::ids::{BoardId, GuestId, Incarnation};
+use cluster_proto::state::types::{Guest, Phase, Wanted};
 
 use super::claim::{UpgradeClaim, running_image};
+use super::downtime::{self, Downtime, DowntimeKind, eviction, is_stuck};
 use super::loader::{Loader, UpgradeHost};
-use super::outdated::{self, OutdatedBoard, stuck};
+use super::outdated::OutdatedBoard;
+use super::readiness::{Blocker, blocker, unrecovered};
 use super::sd_card::{BY_HAND, SdCardLoader, check_package};
 use crate::boards::drain::{end_drain, shutdown_blockers, start_drain};
 use crate::protection::obstacles;
 use crate::replicas::resyncing;
-use crate::services::{ServiceReports, ServiceStatus, recovering};
-use crate::wait::wait_for;
+use crate::submit::submit;
+use crate::wait::{POLL_INTERVAL, wait_for};
 use crate::{Client, ClusterView, Code, Error, Result, Waited};
 
-/// How long the cluster may take to be well again after a board has come back.
+/// How long the cluster may take to recover after a board has come back.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long replicas and standbys may take to resync, if nothing else is wrong.
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
@@ -24,10 +27,15 @@ const RESYNC_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 /// by itself.
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(420);
 
+/// The advice if a restart would cause downtime that the operator has not accepted.
+const NEW_PLAN: &str = "Repeat the command for a plan that includes this";
+
 /// A rolling restart in flight.
 pub struct Rollout<'a> {
     pub client: &'a mut Client,
     pub claim: UpgradeClaim,
+    /// The downtime that the plan has named.
+    pub accepted: Vec<Downtime>,
 }
 
 /// What an upgrade gives each board.
@@ -64,7 +72,7 @@ pub fn loader_for<'a>(
 }
 
 impl Rollout<'_> {
-    /// Calls `restart` for each board while the cluster is well, and adds the names of those that succeed to `done`.
+    /// Calls `restart` for each board when it is ready, and adds the names of those that succeed to `done`.
     pub fn run(
         &mut self,
         boards: &[OutdatedBoard],
@@ -72,52 +80,52 @@ impl Rollout<'_> {
         restart: &dyn Fn(&mut Self, &OutdatedBoard) -> Result<End>,
     ) -> Result<End> {
         self.claim.renew(self.client)?;
-        let (mut remaining, mut services) = (boards.to_vec(), Vec::new());
-        loop {
-            if let End::Stopped(why) = self.settle(&services)? {
+        let (mut remaining, accepted) = (boards.to_vec(), self.accepted.clone());
+        while !remaining.is_empty() {
+            let waits_for =
+                |view: &ClusterView| Vec::from_iter(next(view, &remaining, &accepted).1);
+            if let End::Stopped(why) = self.settle("no board can restart", waits_for)? {
                 return Ok(End::Stopped(why));
-            }
-            if remaining.is_empty() {
-                if let Ok(view) = self.client.view() {
-                    obstacles::troubles(&view, true).for_each(|it| self.client.step(it));
-                }
-                return Ok(End::Done);
             }
             if self.client.is_cancelled() {
                 return Ok(End::Stopped("interrupted".into()));
             }
-            let view = self.client.view()?;
-            if !outdated::troubles(self.client.outline.cluster.as_str(), &view).is_empty() {
+            let before = self.client.view()?;
+            let (at, None) = next(&before, &remaining, &accepted) else {
                 // A witness restarts so quickly that the others may notice it only now.
                 continue;
+            };
+            let board = remaining.remove(at);
+            let restarted = restart(self, &board)?;
+            match restarted {
+                End::Done => done.push(board.name.clone()),
+                // Let the cluster recover all the same, for the operator's next command.
+                End::Stopped(_) => self.client.cancel_token().reset(),
             }
-            services = ServiceStatus::all(&view, &ServiceReports::default());
-            let board = remaining.remove(next(&view, &remaining));
-            if let Some(why) = stuck(&view, std::slice::from_ref(&board)) {
+            let failure = format!(
+                "the cluster has not recovered from the restart of {}",
+                board.name
+            );
+            let recovered = self.settle(&failure, |now| unrecovered(&before, now, board.id()))?;
+            if let (End::Stopped(why), _) | (_, End::Stopped(why)) = (restarted, recovered) {
                 return Ok(End::Stopped(why));
             }
-            if let End::Stopped(why) = restart(self, &board)? {
-                // Let the cluster recover, so that the operator's next command finds it well.
-                self.client.cancel_token().reset();
-                self.settle(&services)?;
-                return Ok(End::Stopped(why));
-            }
-            done.push(board.name);
         }
+        if let Ok(view) = self.client.view() {
+            obstacles::troubles(&view, true).for_each(|it| self.client.step(it));
+        }
+        Ok(End::Done)
     }
 
-    /// Waits until the cluster is well, and these services have their healthy back ends again.
-    fn settle(&mut self, services: &[ServiceStatus]) -> Result<End> {
-        let cluster = self.client.outline.cluster.to_string();
+    /// Waits until nothing is `pending`. Resyncs get hours for that, and anything else minutes.
+    fn settle(
+        &mut self,
+        failure: &str,
+        pending: impl Fn(&ClusterView) -> Vec<String>,
+    ) -> Result<End> {
         let started = self.client.stopwatch();
         let waited = loop {
-            let waited = self.wait(Some(SETTLE_TIMEOUT), |view| {
-                [
-                    outdated::troubles(&cluster, view),
-                    recovering(services, view),
-                ]
-                .concat()
-            })?;
+            let waited = self.wait(Some(SETTLE_TIMEOUT), &pending)?;
             let Waited::TimedOut(troubles) = &waited else {
                 break waited;
             };
@@ -133,7 +141,7 @@ impl Rollout<'_> {
             Waited::Complete => End::Done,
             Waited::Cancelled(_) => End::Stopped("interrupted".into()),
             Waited::TimedOut(troubles) => {
-                End::Stopped(format!("the cluster is not well: {}", troubles.join("; ")))
+                End::Stopped(format!("{failure}: {}", troubles.join("; ")))
             }
         })
     }
@@ -149,7 +157,7 @@ impl Rollout<'_> {
             .metadata()
             .map_err(|error| Error::file("read", &package, error))?;
         check_package(self.client, board, new.host, metadata.len())?;
-        if board.witness {
+        if board.witness || board.holds_up_founding(&self.client.view()?) {
             return self.restart(new, board, &package, &mut *loader);
         }
         self.while_drained(board, |it| it.restart(new, board, &package, &mut *loader))
@@ -164,13 +172,59 @@ impl Rollout<'_> {
         self.client
             .step(format!("{}: its guests leave, if it has any", board.name));
         start_drain(self.client, board.id(), None)?;
-        let end = match self.wait(None, |view| shutdown_blockers(view, board.id())) {
-            Ok(Waited::Complete) => restart(self),
-            Ok(_) => Ok(unchanged(board)),
-            Err(error) => Err(error),
+        let end = match self.evacuate(board) {
+            Ok(End::Done) => restart(self),
+            other => other,
         };
         let undrained = end_drain(self.client, board.id());
         end.and_then(|end| undrained.map(|_| end))
+    }
+
+    /// Waits until a drained board is empty. Guests that cannot leave are shut down last, to keep their downtime short.
+    fn evacuate(&mut self, board: &OutdatedBoard) -> Result<End> {
+        let (id, accepted) = (board.id(), self.accepted.clone());
+        let unaccepted = |view: &ClusterView| {
+            let mut names = stranded(view, id).into_iter().map(|it| view.guest_name(it));
+            let restarts = accepted
+                .iter()
+                .filter(|it| it.kind == DowntimeKind::GuestRestart);
+            let name =
+                names.find(|name| restarts.clone().all(|it| it.guest.as_ref() != Some(name)))?;
+            Some(format!(
+                "no other board can run guest {name} any more. {NEW_PLAN}"
+            ))
+        };
+        loop {
+            let waited = self.wait(None, |view| match stranded(view, id).is_empty() {
+                true => shutdown_blockers(view, id),
+                false => Vec::new(),
+            })?;
+            if waited != Waited::Complete {
+                return Ok(unchanged(board));
+            }
+            // A drain can take long, and another voter may have failed meanwhile.
+            let obstacle = |view: &ClusterView| {
+                unaccepted(view).or_else(|| blocker(view, id).map(Blocker::into_text))
+            };
+            let failure = format!("{} cannot restart", board.name);
+            if let End::Stopped(why) =
+                self.settle(&failure, |view| Vec::from_iter(obstacle(view)))?
+            {
+                return Ok(End::Stopped(why));
+            }
+            let view = self.client.view()?;
+            if obstacle(&view).is_some() {
+                continue;
+            }
+            if shutdown_blockers(&view, id).is_empty() {
+                return Ok(End::Done);
+            }
+            for guest in stranded(&view, id) {
+                submit(self.client, eviction(&view.state, guest))?;
+            }
+            // The board that answers may be behind.
+            self.client.sleep(POLL_INTERVAL);
+        }
     }
 
     /// Restarts a drained board on trial, and commits the new image if the board rejoins with it.
@@ -182,7 +236,9 @@ impl Rollout<'_> {
         loader: &mut dyn Loader,
     ) -> Result<End> {
         let (name, id) = (&board.name, board.id());
-        let before = self.client.view()?.state.board(id).map(|it| it.incarnation);
+        let view = self.client.view()?;
+        let before = view.state.board(id).map(|it| it.incarnation);
+        let cannot_join = board.witness || board.holds_up_founding(&view);
         self.client.step(format!("{name}: restarts"));
         self.claim.extend(self.client)?;
         match loader.start_trial(self.client, board, package, new.trial_timeout) {
@@ -191,7 +247,7 @@ impl Rollout<'_> {
         }
         let digest = new.package;
         let waited = self.wait(Some(new.trial_timeout), |view| {
-            let is_back = match board.witness {
+            let is_back = match cannot_join {
                 true => view
                     .report(id)
                     .is_some_and(|it| it.status.manifest == digest),
@@ -221,7 +277,7 @@ impl Rollout<'_> {
         self.client.cancel_token().reset();
         loader.roll_back(self.client, board)?;
         let waited = self.wait(Some(ROLLBACK_TIMEOUT), |view| {
-            let is_back = board.witness || has_rejoined(view, id, before);
+            let is_back = cannot_join || has_rejoined(view, id, before);
             Vec::from_iter((!is_back).then(|| format!("{name} is not back yet")))
         })?;
         Ok(End::Stopped(match waited {
@@ -257,17 +313,54 @@ pub fn unchanged(board: &OutdatedBoard) -> End {
     End::Stopped(format!("interrupted: {} is as it was", board.name))
 }
 
-/// The index of the board to upgrade next: drained ones come first, and the leader last.
-fn next(view: &ClusterView, remaining: &[OutdatedBoard]) -> usize {
-    let rank = |id| {
-        (
-            view.leader == Some(id),
-            !view.state.board(id).is_some_and(|it| it.drained),
-        )
+/// The index of the board to restart next, and what it waits for. Among those that are ready, drained ones come first,
+/// and the leader last.
+fn next(
+    view: &ClusterView,
+    remaining: &[OutdatedBoard],
+    accepted: &[Downtime],
+) -> (usize, Option<String>) {
+    let obstacle = |board: &OutdatedBoard| {
+        if board.holds_up_founding(view) {
+            return None;
+        }
+        blocker(view, board.id())
+            .map(Blocker::into_text)
+            .or_else(|| {
+                let all = downtime::predict(view, &view.state, board.id(), board.limit_s);
+                let unplanned = all.iter().find(|it| !it.is_among(accepted))?;
+                Some(format!(
+                    "if {} restarts now, {}. {NEW_PLAN}",
+                    board.name, unplanned.text
+                ))
+            })
     };
-    (0..remaining.len())
-        .min_by_key(|at| rank(remaining[*at].id()))
-        .unwrap_or(0)
+    let ranked = remaining
+        .iter()
+        .map(obstacle)
+        .enumerate()
+        .min_by_key(|(at, obstacle)| {
+            let id = remaining[*at].id();
+            let is_drained = view.state.board(id).is_some_and(|it| it.drained);
+            (obstacle.is_some(), view.leader == Some(id), !is_drained)
+        });
+    ranked.unwrap_or_default()
+}
+
+/// The guests of a drained board once none of them can leave it, and until then none.
+fn stranded(view: &ClusterView, board: BoardId) -> Vec<GuestId> {
+    let state = &view.state;
+    let stays = |id, guest: &Guest| {
+        guest.wanted == Wanted::Running
+            && guest.phase != Phase::Leaving
+            && guest.moving.is_none()
+            && state.forced_shutdown(id).is_none()
+            && is_stuck(state, id, board)
+    };
+    let all = state
+        .owned_by(board)
+        .map(|(id, _, guest)| stays(id, guest).then_some(id));
+    all.collect::<Option<_>>().unwrap_or_default()
 }
 
 /// True if a board answers, and is in the cluster with another incarnation than `before`.

@@ -8,7 +8,7 @@ use hearth_client::upgrade::{ConvertRequest, Converted, plan_convert};
 use hearth_client::{Client, Plan as _, Result};
 
 use crate::always_waits::AlwaysWaits;
-use crate::commands::confirm::{Prompt, confirmed, show};
+use crate::commands::confirm::{Prompt, confirmed, lines, show};
 use crate::commands::execute::{declined, run_plan};
 use crate::commands::output::Output;
 use crate::commands::target::Target;
@@ -64,7 +64,7 @@ pub fn offer(client: &mut Client) -> Result<Option<Converted>> {
         return Ok(None);
     };
     // Since the upgrade, Ctrl-C only cancels the client, and would not end a prompt on this thread.
-    let steps = plan.preview().steps;
+    let steps = lines(plan.preview());
     let prompt = std::thread::spawn(move || confirmed(&steps, OFFER, false));
     while !prompt.is_finished() {
         if client.pause(ANSWER_POLL) {
@@ -86,7 +86,7 @@ impl Convert {
         };
         self.target.change(|client| {
             let plan = plan_convert(client, &request)?;
-            if plan.report.complete || !self.accepts(&plan.preview().steps)? {
+            if plan.report.complete || !self.accepts(&lines(plan.preview()))? {
                 return Ok(Output::of(&plan.report));
             }
             let report = run_plan(client, plan)?;

@@ -16,4 +16,5 @@ mod pools;
 mod power;
 pub mod rig;
 mod snapshots;
+mod upgrade;
 mod volumes;

@@ -137,7 +137,7 @@ Run("guest wake files", ""),
         title: "boards are upgraded",
         covers: "upgrade",
         steps: &[
-            Refused("upgrade --yes --image hearth.img", 3, "has a local volume on gamma"),
+            Refused("upgrade --image hearth.img", 3, "has a local volume on gamma"),
             Run("guest stop files --wait", "stopped"),
             Asks("upgrade --image hearth.img", 3, "alpha: has another image"),
         ],

@@ -9,7 +9,7 @@ pub const ROWS: &[Row] = &[
         title: "disks are converted",
         covers: "volume convert",
         steps: &[
-            Refused("volume convert --yes", 3, "has a local volume on gamma"),
+            Refused("volume convert", 3, "has a local volume on gamma"),
             Refused("volume convert --board alpha", 3, "cannot be undone"),
             SAME,
         ],

@@ -1,0 +1,350 @@
+//! Rolling restarts: upgrades and conversions.
+
+use std::cell::RefCell;
+use std::fs::{self, File};
+use std::path::Path;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use cluster_proto::service::datasets::ConvertObstacle;
+use cluster_proto::state::types::Wanted;
+use hearth_client::boards::drain::plan_drain;
+use hearth_client::boards::failover::set_armed;
+use hearth_client::upgrade::{
+    DowntimeKind, Loader, OutdatedBoard, UpgradeHost, UpgradePlan, UpgradeReason, plan_convert,
+    plan_upgrade,
+};
+use hearth_client::{Client, Code, Plan as _, Result, status};
+use test_kit::BoardSpec;
+
+use super::rig::*;
+
+/// Restarts gamma, and records the loader's calls.
+struct Host<'a> {
+    rig: &'a Rig,
+    /// Fake boards always run image 0. Any other one hangs.
+    image: u64,
+    calls: RefCell<Vec<&'static str>>,
+}
+
+impl<'a> Host<'a> {
+    fn new(rig: &'a Rig, image: u64) -> Self {
+        Self {
+            rig,
+            image,
+            calls: RefCell::default(),
+        }
+    }
+
+    /// Gives a board the package for its next boot.
+    fn install(&self, board: usize, package: &Path) {
+        let mut cluster = self.rig.fake.cluster.lock();
+        let mut spec = BoardSpec::from_package(&fs::read(package).unwrap());
+        spec.setup.capacity.class = cluster.specs[board].setup.capacity.class;
+        cluster.specs[board] = spec;
+    }
+}
+
+impl UpgradeHost for Host<'_> {
+    fn image_id(&self) -> u64 {
+        self.image
+    }
+
+    fn reads_pools(&self) -> bool {
+        self.image == 0
+    }
+
+    fn pack(&self, board: &str, to: &Path) -> Result<()> {
+        pack_board(&self.rig.path("cluster.toml"), board, to)
+    }
+
+    fn check_package(&self, _: u64) -> Result<()> {
+        Ok(())
+    }
+
+    fn check_firmware(&self) -> Result<Option<String>> {
+        unreachable!("fake boards have no SD card")
+    }
+
+    fn write_boot_partition(&self, _: &File, _: u64, _: &str, _: &Path) -> Result<u64> {
+        unreachable!("fake boards have no SD card")
+    }
+
+    fn external_loader(&self) -> Option<Box<dyn Loader + '_>> {
+        Some(Box::new(self))
+    }
+}
+
+impl Loader for &Host<'_> {
+    fn start_trial(
+        &mut self,
+        _: &mut Client,
+        _: &OutdatedBoard,
+        package: &Path,
+        _: Duration,
+    ) -> Result<()> {
+        self.install(GAMMA, package);
+        self.calls.borrow_mut().push("trial");
+        let mut cluster = self.rig.fake.cluster.lock();
+        cluster.turn_off(GAMMA);
+        if self.image == 0 {
+            cluster.boot(GAMMA);
+        }
+        Ok(())
+    }
+
+    fn commit(&mut self, _: &mut Client, _: &OutdatedBoard) -> Result<()> {
+        self.calls.borrow_mut().push("commit");
+        Ok(())
+    }
+
+    fn roll_back(&mut self, _: &mut Client, _: &OutdatedBoard) -> Result<()> {
+        self.calls.borrow_mut().push("roll back");
+        self.rig.fake.cluster.lock().boot(GAMMA);
+        Ok(())
+    }
+}
+
+#[test]
+fn an_upgrade_is_committed_or_rolled_back_and_the_board_undrained() {
+    let rig = Rig::start();
+    let client = &mut rig.connect();
+    let (good, hanging) = (Host::new(&rig, 0), Host::new(&rig, 1));
+    let request = request!("board": "gamma", "all": true);
+    rig.want(FILES, Wanted::Stopped);
+    let plan = stored(plan_upgrade(client, request, &good));
+    assert_fails(plan.clone().execute(client, &hanging), Code::StalePlan);
+    assert_eq!(stored(plan.execute(client, &good)).upgraded, ["gamma"]);
+    assert_eq!(good.calls.take(), ["trial", "commit"]);
+
+    let plan = stored(plan_upgrade(client, request, &hanging));
+    assert_eq!(plan.report.boards[0].why_ids, [UpgradeReason::OtherImage]);
+    rig.cancel_at("gamma is not in the cluster yet");
+    let report = stored(plan.execute(client, &hanging));
+    assert!(
+        !report.complete
+            && report
+                .done
+                .starts_with("interrupted: it runs its old image"),
+        "{report:?}"
+    );
+    assert_eq!(hanging.calls.take(), ["trial", "roll back"]);
+    assert!(
+        rig.fake
+            .cluster
+            .lock()
+            .state()
+            .boards()
+            .all(|it| !it.1.drained)
+    );
+}
+
+#[test]
+fn a_second_upgrade_is_told_of_the_first_and_not_of_its_missing_board() {
+    let rig = Arc::new(Rig::start());
+    let (mut first, mut second) = (rig.connect(), rig.connect());
+    rig.want(FILES, Wanted::Stopped);
+    let hanging = Host::new(&rig, 1);
+    let plan = stored(plan_upgrade(
+        &mut first,
+        request!("board": "gamma"),
+        &hanging,
+    ));
+    let (shared, (sender, receiver)) = (rig.clone(), mpsc::channel());
+    rig.at("gamma is not in the cluster yet", move |cancel| {
+        shared.fake.cluster.sleep(Duration::from_secs(5));
+        let plan = plan_upgrade(&mut second, request!(), &Host::new(&shared, 1));
+        sender.send(plan).unwrap();
+        cancel.cancel();
+    });
+    plan.execute(&mut first, &hanging).unwrap();
+    let error = receiver.try_recv().unwrap().unwrap_err();
+    assert!(error.message.starts_with("somebody else"), "{error}");
+}
+
+#[test]
+fn a_conversion_restarts_a_drained_board_and_ends_the_way_back() {
+    let rig = Arc::new(Rig::start());
+    let client = &mut rig.connect();
+    let request = request!("boards": ["gamma"]);
+    let set_obstacle = |it| {
+        rig.fake.cluster.lock().boards[GAMMA]
+            .disk
+            .as_mut()
+            .unwrap()
+            .convert_obstacle = it
+    };
+    let losses = stored(plan_convert(client, request)).preview().destroys;
+    assert!(losses[0].starts_with("guest files"), "{losses:?}");
+    rig.want(FILES, Wanted::Stopped);
+    set_obstacle(Some(ConvertObstacle::NoSpace));
+    assert_fails(plan_convert(client, request), Code::NoSpace);
+    let without_gamma = stored(plan_convert(client, request!()));
+    set_obstacle(None);
+    assert_fails(without_gamma.execute(client), Code::StalePlan);
+    let up_to_date = stored(plan_upgrade(client, request!(), &Host::new(&rig, 0)));
+    assert!(up_to_date.report.next[0].contains("hearth volume convert"));
+
+    for succeeds in [false, true] {
+        let shared = rig.clone();
+        rig.at("gamma is not in the cluster yet", move |_| {
+            let mut cluster = shared.fake.cluster.lock();
+            assert_eq!(
+                cluster.state().boards().filter(|it| it.1.drained).count(),
+                1
+            );
+            let disk = cluster.boards[GAMMA].disk.as_mut().unwrap();
+            assert!(std::mem::take(&mut disk.wants_conversion));
+            disk.pool = succeeds.then(Default::default);
+            cluster.boot(GAMMA);
+        });
+        let report = stored(stored(plan_convert(client, request)).execute(client));
+        assert_eq!(
+            (report.complete, report.converted.len()),
+            (succeeds, succeeds.into()),
+            "{report:?}"
+        );
+        assert!(
+            rig.fake
+                .cluster
+                .lock()
+                .state()
+                .boards()
+                .all(|it| !it.1.drained)
+        );
+    }
+    assert!(stored(plan_convert(client, request)).report.complete);
+    assert_fails(
+        plan_upgrade(client, request!(), &Host::new(&rig, 1)),
+        Code::Unsupported,
+    );
+}
+
+fn downtime(plan: &UpgradePlan) -> Vec<(&str, DowntimeKind, Option<&str>)> {
+    let boards = plan.report.boards.iter();
+    boards
+        .flat_map(|board| {
+            board
+                .downtime
+                .iter()
+                .map(|it| (&*board.name, it.kind, it.guest.as_deref()))
+        })
+        .collect()
+}
+
+#[track_caller]
+fn completes(plan: UpgradePlan, client: &mut Client, host: &Host<'_>) {
+    let report = stored(plan.execute(client, host));
+    assert!(report.complete, "{report:?}");
+}
+
+#[test]
+fn a_guest_that_cannot_leave_is_restarted_only_if_the_plan_says_so() {
+    let rig = Rig::start();
+    let (client, host) = (&mut rig.connect(), Host::new(&rig, 0));
+    let request = request!("board": "gamma", "all": true);
+    rig.want(FILES, Wanted::Stopped);
+    let harmless = stored(plan_upgrade(client, request, &host));
+    assert_eq!(downtime(&harmless), []);
+    rig.want(FILES, Wanted::Running);
+    assert_fails(harmless.execute(client, &host), Code::StalePlan);
+
+    let plan = stored(plan_upgrade(client, request, &host));
+    assert_eq!(
+        downtime(&plan),
+        [("gamma", DowntimeKind::GuestRestart, Some("files"))]
+    );
+    assert!(plan.preview().destroys[0].contains("up to 120 s"));
+    completes(plan, client, &host);
+    assert!(rig.runs(FILES));
+}
+
+#[test]
+fn troubles_that_a_restart_does_not_make_worse_block_nothing() {
+    let rig = Rig::founded_with("[[guest]]\nname = 'huge'\nmemory = 4000\nkernel = 'count.elf'\n");
+    rig.fake.cluster.sleep(Duration::from_secs(20));
+    let (client, host) = (&mut rig.client(), Host::new(&rig, 0));
+    set_armed(client, request!("armed": false)).unwrap();
+    rig.settle();
+    assert!(status::query(client).unwrap().troubles.len() >= 2);
+    let plan = stored(plan_upgrade(
+        client,
+        request!("board": "gamma", "all": true),
+        &host,
+    ));
+    completes(plan, client, &host);
+}
+
+#[test]
+fn a_missing_voter_blocks_an_upgrade_until_it_is_back_or_removed() {
+    let rig = Rig::start();
+    let (client, host) = (&mut rig.connect(), Host::new(&rig, 0));
+    rig.want(DB, Wanted::Stopped);
+    let request = request!("all": true);
+    rig.power(GAMMA, false);
+    let error = plan_upgrade(client, request, &host).unwrap_err();
+    assert!(
+        error.message.contains("Bring gamma back, or remove"),
+        "{error}"
+    );
+    assert_fails(plan_convert(client, request!()), Code::Conflict);
+    rig.power(GAMMA, true);
+    stored(plan_upgrade(client, request, &host));
+
+    rig.power(GAMMA, false);
+    rig.edit("  { name = 'gamma', address = '10.7.0.3/24' },\n", "");
+    let text = fs::read_to_string(rig.path("cluster.toml")).unwrap();
+    rig.edit(&text[text.rfind("[[guest]]").unwrap()..], "");
+    apply(&mut rig.client(), false).unwrap();
+    let plan = stored(plan_upgrade(&mut rig.client(), request, &host));
+    assert_eq!(
+        downtime(&plan),
+        ["alpha", "beta"].map(|it| (it, DowntimeKind::ClusterPause, None))
+    );
+}
+
+#[test]
+fn a_guest_that_is_stranded_during_the_drain_stops_the_upgrade_and_keeps_running() {
+    let rig = Rig::start();
+    let (client, host) = (&mut rig.connect(), Host::new(&rig, 0));
+    let owner = rig.fake.cluster.lock().owner(DB).unwrap();
+    let [own, spare] = [owner, ALPHA + BETA - owner].map(|it| ["alpha", "beta"][it]);
+    let plan = stored(plan_upgrade(
+        client,
+        request!("board": own, "all": true),
+        &host,
+    ));
+    let mut other = rig.client();
+    rig.at("its guests leave", move |_| {
+        let drain = plan_drain(&mut other, request!("board": spare));
+        drain.unwrap().execute(&mut other).unwrap();
+    });
+    let report = stored(plan.execute(client, &host));
+    assert!(
+        report.done.contains("no other board can run guest db"),
+        "{report:?}"
+    );
+    assert!(rig.runs(DB) && host.calls.take().is_empty());
+}
+
+#[test]
+fn boards_that_cannot_found_a_cluster_are_repacked() {
+    let rig = Rig::start();
+    let (host, package) = (Host::new(&rig, 0), rig.path("boot.cpio"));
+    let lock = fs::read(rig.path("cluster.lock")).unwrap();
+    let more = "10.7.0.3/24' }, { name = 'd', address = '10.7.0.4/24' }, { name = 'e', address = '10.7.0.5/24";
+    rig.edit("10.7.0.3/24", more);
+    host.pack("gamma", &package).unwrap();
+    host.install(GAMMA, &package);
+    rig.edit(more, "10.7.0.3/24");
+    fs::write(rig.path("cluster.lock"), lock).unwrap();
+    rig.power(GAMMA, true);
+    let client = &mut rig.client();
+    assert!(!status::query(client).unwrap().founded);
+    completes(
+        stored(plan_upgrade(client, request!(), &host)),
+        client,
+        &host,
+    );
+    assert!(status::query(&mut rig.connect()).unwrap().well);
+}
