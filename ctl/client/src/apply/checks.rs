@@ -137,10 +137,25 @@ pub fn check_removed_boards(view: &ClusterView, found: &[Change]) -> Result<()> 
             there.find(|it| !view.state.is_successor(it.guest) && !changes_before(it.guest));
         if let Some(volume) = stays {
             let guest = view.guest_name(volume.guest);
+            let copies = view.state.boards_of(volume);
+            let has_spare = (view.state.boards())
+                .any(|(id, it)| it.tenure.0 != 0 && !it.witness && !copies.has(id));
             let advice = match volume.kind {
+                VolumeKind::Replicated if !has_spare && copies.len() > 2 => format!(
+                    "`hearth drain {name} --wait` and `hearth volume copies {} 2 --from {name}` give up that copy",
+                    volume.name
+                ),
+                VolumeKind::Replicated if !has_spare => format!(
+                    "`hearth drain {name} --wait` and `hearth volume copies {} 1` give up that copy",
+                    volume.name
+                ),
                 VolumeKind::Replicated => {
                     format!("`hearth volume move {guest} --from {name}` moves that copy")
                 }
+                _ if !view.is_heard(board) => format!(
+                    "`hearth guest stop {guest} --wait` and `hearth guest delete {guest}` give it up; to keep it, \
+                     bring {name} back and run `hearth migrate {guest}`"
+                ),
                 _ => format!(
                     "`hearth migrate {guest}` takes it along, and `hearth guest delete {guest}` gives it up"
                 ),

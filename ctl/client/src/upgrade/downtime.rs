@@ -100,7 +100,11 @@ pub(super) fn predict(
         }
         let copies = state.in_sync(id) | resync_targets(state, id);
         let needed = state.replicas(id).map_or(0, |it| it.rules.min_copies);
-        if view.is_owned(id) && needed > 1 && copies.has(board) && copies.len() == usize::from(needed) {
+        if view.is_owned(id)
+            && needed > 1
+            && copies.has(board)
+            && copies.len() == usize::from(needed)
+        {
             let text = format!(
                 "guest {} waits for its disks {until} and has resynced: it has min_copies = {needed}",
                 guest.name

@@ -1,6 +1,7 @@
 //! Applying a configuration.
 
 use std::fs;
+use std::time::Duration;
 
 use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::apply::{plan_apply, plan_replace_board};
@@ -158,4 +159,26 @@ fn apply_spares_a_guest_that_takes_the_slot_of_one_it_was_to_delete() {
     });
     assert_fails(plan.execute(client), Code::StalePlan);
     assert_eq!(client.view().unwrap().guest_name(FILES), "other");
+}
+
+#[test]
+fn a_dead_board_with_a_local_volume_is_replaced_as_the_refusal_advises() {
+    let rig = Rig::start();
+    let client = &mut rig.connect();
+    rig.power(GAMMA, false);
+    let request = request!("board": "gamma");
+    let error = plan_replace_board(client, request).unwrap_err();
+    assert!(
+        error
+            .message
+            .contains("`hearth guest stop files --wait` and `hearth guest delete files`"),
+        "{error}"
+    );
+    rig.want(FILES, Wanted::Stopped);
+    rig.fake
+        .cluster
+        .lock()
+        .submit(Operation::DeleteGuest { guest: FILES });
+    rig.fake.cluster.sleep(Duration::from_secs(1));
+    stored(stored(plan_replace_board(client, request)).execute(client));
 }

@@ -265,7 +265,7 @@ fn troubles_that_a_restart_does_not_make_worse_block_nothing() {
     rig.fake.cluster.sleep(Duration::from_secs(20));
     let (client, host) = (&mut rig.client(), Host::new(&rig, 0));
     set_armed(client, request!("armed": false)).unwrap();
-    rig.settle();
+    rig.fake.cluster.sleep(Duration::from_secs(1));
     assert!(status::query(client).unwrap().troubles.len() >= 2);
     let plan = stored(plan_upgrade(
         client,
