@@ -301,7 +301,11 @@ mod tests {
     fn every_released_command_and_option_stays() {
         let mut tool = super::Arguments::command();
         tool.build();
-        for line in include_str!("../../tests/releases/d9584c5/options.txt").lines() {
+        let releases = [
+            include_str!("../../tests/releases/d9584c5/options.txt"),
+            include_str!("../../tests/releases/9d2b74e/options.txt"),
+        ];
+        for line in releases.into_iter().flat_map(str::lines) {
             let (words, options) = line.split_once(": ").expect("a command and its options");
             let found = words
                 .split(' ')

@@ -4,9 +4,10 @@
 . "$(dirname "${BASH_SOURCE[0]}")/described.bash"
 # A back end has to find its clients by ARP, which `answer` does not.
 describe alpha beta gamma | sed s/answer.bin/web.bin/ >"$HEARTH_CLUSTER"
-# Another release's drill names its commit, and what `hearth balance` says of a cluster that it has founded.
+# Another release's drill names its commit, what `hearth balance` says of its clusters, and whether it has services.
 before=$(../lib/release "${1-0dbbcd2}")
 balances=${2-guests stay where they are}
+has_services=${3-}
 now=$PWD/../../target/hearth.img
 
 hearth lab up "$HEARTH_CLUSTER" --smp 1 --memory 512 --image "$before"
@@ -14,12 +15,16 @@ hearth drill watch web --service 10.7.0.11:7007
 hearth drill until web --members 3 --running --led
 
 create=(hearth service create echo 10.7.0.50 --port 7007/udp --to web)
+[ -z "$has_services" ] || "${create[@]}" --wait --timeout 60
 for board in alpha beta gamma; do
-    if refusal=$("${create[@]}" 2>&1) || [[ $refusal != *"$board"* ]]; then
+    if [ -n "$has_services" ]; then
+        hearth lab send 10.7.0.50:7007 1 | grep 10.7.0.50
+    elif refusal=$("${create[@]}" 2>&1) || [[ $refusal != *"$board"* ]]; then
         echo "a service must be refused because of $board, which is not upgraded yet: $refusal"
         exit 1
+    else
+        echo "$refusal"
     fi
-    echo "$refusal"
     hearth drain "$board" --wait --timeout 60
     hearth lab kill "$board"
     hearth drill until web --members 2 --running --not-owner "$board" --led
@@ -36,5 +41,5 @@ hearth balance | grep "$balances"
 hearth lab sleep 2s
 hearth drill judge --stall 2s --boots 1
 
-"${create[@]}" --wait --timeout 60
+[ -n "$has_services" ] || "${create[@]}" --wait --timeout 60
 hearth lab send 10.7.0.50:7007 1 | grep 10.7.0.50

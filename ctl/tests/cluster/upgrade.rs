@@ -1,5 +1,7 @@
 //! What `hearth upgrade` finds before it changes anything.
 
+pub mod released;
+
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::process::Stdio;

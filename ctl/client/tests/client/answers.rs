@@ -5,8 +5,8 @@ use std::fs;
 use hearth_client::ids::{PhaseId, TroubleId};
 use hearth_client::scheduling::{balance, scale};
 use hearth_client::{
-    Code, Error, apply, create, events, guests, metrics, migrate, protection, save, status,
-    upgrade, volumes, why,
+    Code, Done, Error, apply, backup, clone, create, events, groups, guests, inventory, metrics,
+    migrate, protection, save, services, snapshots, status, templates, upgrade, volumes, why,
 };
 use schemars::{JsonSchema, schema_for};
 use serde::Serialize;
@@ -51,9 +51,9 @@ pub fn round_trip<T: Serialize + DeserializeOwned + JsonSchema>(value: &T) -> Va
 }
 
 /// Reads a released answer as a `T`, and asserts that writing it again loses nothing.
-pub fn released<T: Serialize + DeserializeOwned + JsonSchema>(name: &str) {
+pub fn released<T: Serialize + DeserializeOwned + JsonSchema>(release: &str, name: &str) {
     let path = format!(
-        "{}/../../tests/releases/d9584c5/answers/{name}.json",
+        "{}/../../tests/releases/{release}/answers/{name}.json",
         env!("CARGO_MANIFEST_DIR")
     );
     let mut old: Value = serde_json::from_str(&fs::read_to_string(path).unwrap()).unwrap();
@@ -67,25 +67,51 @@ pub fn released<T: Serialize + DeserializeOwned + JsonSchema>(name: &str) {
 }
 
 #[test]
-fn released_answers_keep_their_keys_and_values() {
-    released::<balance::BalanceStatus>("balance");
-    released::<events::EventList>("events");
-    released::<status::GuestList>("guest-list");
-    released::<migrate::MigrationReport>("migrate");
-    released::<protection::ProtectionReport>("protect");
-    released::<scale::Scaled>("scale");
-    released::<status::ClusterStatus>("status");
-    released::<status::Top>("top");
-    released::<why::Explanation>("why");
-    released::<apply::Applied>("apply-dry-run");
-    released::<create::Created>("guest-create");
-    released::<save::SaveReport>("guest-save");
-    released::<upgrade::Upgraded>("upgrade-dry-run");
-    released::<volumes::CheckReport>("volume-check");
-    released::<volumes::Exported>("volume-export");
-    released::<volumes::VolumeList>("volume-list");
-    released::<volumes::VolumeChanged>("volume-snapshot");
-    released::<Error>("why-unknown");
+fn answers_of_9d2b74e_keep_their_keys_and_values() {
+    let release = "9d2b74e";
+    released::<apply::Applied>(release, "apply");
+    released::<Done>(release, "backup-init");
+    released::<backup::BackupList>(release, "backup-list");
+    released::<backup::BackedUp>(release, "backup-run");
+    released::<events::EventList>(release, "events");
+    released::<groups::GroupList>(release, "group-list");
+    released::<clone::Cloned>(release, "guest-clone");
+    released::<create::Created>(release, "guest-create");
+    released::<status::GuestList>(release, "guest-list");
+    released::<save::SaveReport>(release, "guest-save");
+    released::<snapshots::SnapshotChanged>(release, "guest-snapshot");
+    released::<templates::TemplateChanged>(release, "image-add");
+    released::<templates::TemplateList>(release, "image-list");
+    released::<inventory::Inventory>(release, "inventory");
+    released::<services::ServiceList>(release, "service-list");
+    released::<snapshots::SnapshotList>(release, "snapshot-list");
+    released::<status::ClusterStatus>(release, "status");
+    released::<volumes::VolumeList>(release, "volume-list");
+    released::<why::Explanation>(release, "why");
+    released::<why::Explanation>(release, "why-service");
+}
+
+#[test]
+fn answers_of_d9584c5_keep_their_keys_and_values() {
+    let release = "d9584c5";
+    released::<balance::BalanceStatus>(release, "balance");
+    released::<events::EventList>(release, "events");
+    released::<status::GuestList>(release, "guest-list");
+    released::<migrate::MigrationReport>(release, "migrate");
+    released::<protection::ProtectionReport>(release, "protect");
+    released::<scale::Scaled>(release, "scale");
+    released::<status::ClusterStatus>(release, "status");
+    released::<status::Top>(release, "top");
+    released::<why::Explanation>(release, "why");
+    released::<apply::Applied>(release, "apply-dry-run");
+    released::<create::Created>(release, "guest-create");
+    released::<save::SaveReport>(release, "guest-save");
+    released::<upgrade::Upgraded>(release, "upgrade-dry-run");
+    released::<volumes::CheckReport>(release, "volume-check");
+    released::<volumes::Exported>(release, "volume-export");
+    released::<volumes::VolumeList>(release, "volume-list");
+    released::<volumes::VolumeChanged>(release, "volume-snapshot");
+    released::<Error>(release, "why-unknown");
 }
 
 #[test]

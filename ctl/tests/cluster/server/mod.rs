@@ -7,6 +7,7 @@ mod limits;
 mod notify;
 mod operations;
 mod page;
+mod released;
 mod rig;
 mod streaming;
 mod tasks;

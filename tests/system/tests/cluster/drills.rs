@@ -37,12 +37,13 @@ const DRILLS: [&str; 20] = [
 const SAMPLE: usize = 2;
 /// Guests leave a busy board by themselves, or would if another had cores to spare; boards are upgraded from earlier
 /// releases, whose images are compiled for that. Each keeps cores busy for minutes, so only a long run has them.
-const BUSY: [&str; 6] = [
+const BUSY: [&str; 7] = [
     "balance",
     "balance-full",
     "balance-loss",
     "release-upgrade",
     "release-upgrade-d9584c5",
+    "release-upgrade-9d2b74e",
     "release-encrypt",
 ];
 

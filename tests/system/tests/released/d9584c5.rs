@@ -42,7 +42,7 @@ fn unpacked(test: &str) -> Cluster {
     cluster
 }
 
-fn up(cluster: &Cluster, more: &[&str]) {
+pub fn up(cluster: &Cluster, more: &[&str]) {
     let image = paths::image().display().to_string();
     cluster.good(&[&["up", "--folder=lab", "--image", &image], more].concat());
     let is_well = || cluster.run(&["status", "--check"]).status.success();
@@ -54,7 +54,7 @@ fn up(cluster: &Cluster, more: &[&str]) {
 }
 
 /// The numbers that a guest has said behind `word`, as soon as it has said one.
-fn numbers(cluster: &Cluster, guest: &str, word: &str) -> Vec<u64> {
+pub fn numbers(cluster: &Cluster, guest: &str, word: &str) -> Vec<u64> {
     let mut numbers = Vec::new();
     let has_said = cluster.until(WITHIN, || {
         let said = cluster.good(&["guest", "console", guest, "--once"]);
@@ -68,7 +68,7 @@ fn numbers(cluster: &Cluster, guest: &str, word: &str) -> Vec<u64> {
     numbers
 }
 
-fn json(cluster: &Cluster, line: &str) -> String {
+pub fn json(cluster: &Cluster, line: &str) -> String {
     let words: Vec<_> = line.split(' ').chain(["--json"]).collect();
     String::from_utf8_lossy(&cluster.run(&words).stdout).into_owned()
 }
@@ -97,7 +97,7 @@ fn answers(cluster: &Cluster, name: &str, line: &str) {
 }
 
 /// Waits for the resync of the volume of `count`, and compares its copies.
-fn has_equal_copies(cluster: &Cluster) {
+pub fn has_equal_copies(cluster: &Cluster) {
     let why = || cluster.good(&["why", "count"]);
     let is_in_sync = cluster.until(WITHIN, || why().contains("in sync on alpha and beta"));
     assert!(is_in_sync, "{}", why());

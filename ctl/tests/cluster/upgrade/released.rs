@@ -1,0 +1,187 @@
+//! What release 9d2b74e has stored opens without a board, and its published schemas still hold.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::NAMES;
+use crate::boards::command;
+
+fn release(file: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../tests/releases/9d2b74e")
+        .join(file)
+}
+
+#[track_caller]
+fn output_of(command: &mut Command) -> Vec<u8> {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{command:?}: {output:?}");
+    output.stdout
+}
+
+/// The release's folder as its operator left it.
+pub fn unpacked() -> TempDir {
+    let site = TempDir::new().unwrap();
+    output_of(
+        Command::new("tar")
+            .arg("-xf")
+            .arg(release("site.tar.xz"))
+            .current_dir(&site),
+    );
+    fs::copy(release("cluster.toml"), site.path().join("cluster.toml")).unwrap();
+    site
+}
+
+#[track_caller]
+fn answer(site: &TempDir, line: &str) -> Value {
+    let words: Vec<_> = line.split(' ').chain(["--json"]).collect();
+    let mut tool = command(site.path(), &words);
+    serde_json::from_slice(&output_of(
+        tool.env("XDG_CACHE_HOME", site.path().join("cache")),
+    ))
+    .unwrap()
+}
+
+#[track_caller]
+fn assert_checksum(site: &TempDir, file: &str) {
+    let line = String::from_utf8(output_of(
+        Command::new("sha256sum").arg(file).current_dir(site),
+    ))
+    .unwrap();
+    assert!(
+        fs::read_to_string(release("SHA256SUMS"))
+            .unwrap()
+            .contains(&line),
+        "{line}"
+    );
+}
+
+#[test]
+fn its_packages_open_and_its_configuration_packs_without_a_new_edition() {
+    let site = unpacked();
+    let lock = || fs::read_to_string(site.path().join("cluster.lock")).unwrap();
+    let before = lock();
+    for board in NAMES {
+        let released = answer(&site, &format!("show {board}.cpio"));
+        assert_eq!(released["board"], board);
+        assert_eq!(released["guests"][0]["name"], "count");
+        answer(
+            &site,
+            &format!("pack cluster.toml --board {board} -o new.cpio"),
+        );
+        assert_eq!(answer(&site, "show new.cpio")["guests"], released["guests"]);
+    }
+    assert_eq!(lock(), before);
+}
+
+#[test]
+fn its_pools_are_intact() {
+    let site = unpacked();
+    for board in NAMES {
+        answer(&site, &format!("volume check {board}.img"));
+    }
+    for board in ["alpha", "beta"] {
+        let listed = answer(&site, &format!("volume list {board}.img")).to_string();
+        assert!(
+            listed.contains("\"monday\"") && listed.contains("\"base\""),
+            "{listed}"
+        );
+        answer(
+            &site,
+            &format!("volume export {board}.img twin-data twin.img --force"),
+        );
+        assert_checksum(&site, "twin.img");
+    }
+}
+
+#[test]
+fn its_backups_are_restored() {
+    let site = unpacked();
+    for number in [1, 2] {
+        let file = format!("backup-{number}.img");
+        answer(
+            &site,
+            &format!("backup restore count --repository backups --number {number} --to {file}"),
+        );
+        assert_checksum(&site, &file);
+    }
+}
+
+/// The first place at which the schema `new` takes back something of `old`. Inputs must not get required keys either.
+fn breach(old: &Value, new: &Value, is_input: bool) -> Option<String> {
+    match old {
+        Value::Object(fields) => {
+            let is_input = is_input || old["additionalProperties"] == false;
+            let required = |it: &Value| it["required"].as_array().map_or(0, Vec::len);
+            if is_input && required(new) > required(old) {
+                return Some(format!(" requires {}", new["required"]));
+            }
+            fields.iter().find_map(|(key, value)| match key.as_str() {
+                "description" | "summary" | "version" if value.is_string() => None,
+                _ => Some(format!(
+                    "/{key}{}",
+                    breach(value, &new[key], is_input || key == "spec")?
+                )),
+            })
+        }
+        Value::Array(items) => {
+            let candidates = new.as_array().map_or(&[][..], Vec::as_slice);
+            let is_kept = |item| {
+                candidates
+                    .iter()
+                    .any(|it| breach(item, it, is_input).is_none())
+            };
+            let at = items.iter().position(|it| !is_kept(it))?;
+            Some(format!(
+                "/{at}{}",
+                breach(&items[at], &new[at], is_input).unwrap_or_default()
+            ))
+        }
+        _ => (old != new).then(|| format!(" was {old}, and is {new}")),
+    }
+}
+
+#[test]
+fn a_schema_may_only_grow() {
+    let old = json!({ "enum": ["a"], "description": "x" });
+    assert_eq!(
+        breach(
+            &old,
+            &json!({ "enum": ["b", "a"], "required": ["c"] }),
+            false
+        ),
+        None
+    );
+    assert!(breach(&old, &json!({ "enum": ["a"], "required": ["c"] }), true).is_some());
+    assert!(breach(&old, &json!({ "enum": ["b"] }), false).is_some());
+}
+
+#[test]
+fn its_http_api_stays() {
+    let text = output_of(
+        Command::new("xz")
+            .arg("-dc")
+            .arg(release("answers/openapi.json.xz")),
+    );
+    let released = serde_json::from_slice(&text).unwrap();
+    assert_eq!(breach(&released, &hearth_server::openapi(), false), None);
+}
+
+#[test]
+fn its_kubernetes_resources_stay() {
+    let (site, chart) = (
+        unpacked(),
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("kubernetes/chart"),
+    );
+    for kind in ["guests", "guestservices", "placements", "sites"] {
+        let [old, new] = [site.path(), &chart].map(|folder| {
+            serde_json::from_slice(&fs::read(folder.join(format!("crds/{kind}.json"))).unwrap())
+                .unwrap()
+        });
+        assert_eq!(breach(&old, &new, false), None, "{kind}");
+    }
+}
