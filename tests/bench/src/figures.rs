@@ -81,6 +81,14 @@ const fn kvm(mut figure: Figure, kvm: f64) -> Figure {
     figure
 }
 
+/// The figures of `bench outages`.
+pub const OUTAGES: [Figure; 4] = [
+    figure("needless_reboots", 0.0, 0),
+    figure("broken_connections", 0.0, 0),
+    figure("dropped_copies", 0.0, 0),
+    figure("resume_ms", 600.0, 0),
+];
+
 /// The figures of `bench crypto`. A handshake's step has to fit into the margin before a heartbeat.
 pub const CRYPTO: [Figure; 4] = [
     figure("chacha_instructions_per_byte", 8.0, 2),

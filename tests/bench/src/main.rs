@@ -10,7 +10,8 @@
 //! What Debian's programs get of network and disks ([`io_linux`]) is timed, with Hearth and without it in turn, and
 //! only the ratio is a figure: the network by this machine's clock, which whatever else it does disturbs, and the disks
 //! by their board's, which passes with instructions. [`web`] times the API and the page on fake boards,
-//! [`backup`] watches backups in a lab, and [`fleet`] times sites that Kubernetes steers.
+//! [`backup`] watches backups in a lab, and [`fleet`] times sites that Kubernetes steers. [`outages`] cuts a lab's
+//! links.
 
 mod backup;
 mod bare;
@@ -26,6 +27,7 @@ mod kvm;
 mod measure;
 mod migrate;
 mod orders;
+mod outages;
 mod pages;
 mod plot;
 mod protect;
@@ -45,7 +47,7 @@ use figures::{
 use io_linux::Clock;
 use measure::{Measured, Value};
 
-const USAGE: &str = "usage: scripts/bench boot|traps|firmware|io|frames|migrate|moves|pages|protect|checkpoints|volumes|pool|replicas|drbd|wireguard|services|connections|announcer|balancers|kvm|wall|web|backup|fleet|crypto [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
+const USAGE: &str = "usage: scripts/bench boot|traps|firmware|io|frames|migrate|moves|pages|protect|checkpoints|volumes|pool|replicas|drbd|wireguard|services|connections|announcer|balancers|kvm|wall|web|backup|fleet|outages|crypto [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
 
 /// What can be counted.
 struct Subject {
@@ -54,7 +56,7 @@ struct Subject {
     measure: fn() -> Measured,
 }
 
-const SUBJECTS: [Subject; 25] = [
+const SUBJECTS: [Subject; 26] = [
     Subject {
         command: "boot",
         figures: &BOOT,
@@ -183,6 +185,11 @@ const SUBJECTS: [Subject; 25] = [
         command: "fleet",
         figures: &figures::FLEET,
         measure: fleet::all,
+    },
+    Subject {
+        command: "outages",
+        figures: &figures::OUTAGES,
+        measure: outages::all,
     },
 ];
 

@@ -17,7 +17,8 @@
 //! boards on one Ethernet), [`cluster`] (boards that are one), a [`client`] of their guests, [`moves`] between them,
 //! [`replicas`] (a guest's volume on two of them), [`disk`] (what a power cut takes), [`postgres`] (a client of such a
 //! guest), [`programs`] of this machine, [`json`] (what the tool tells programs), [`card`] (what is on a board's SD
-//! card), [`loader`] (who boots a board of a lab from one), [`pages`] of the docs that are typed.
+//! card), [`loader`] (who boots a board of a lab from one), [`pages`] of the docs that are typed, network
+//! [`outages`].
 
 mod backup;
 pub mod board;
@@ -35,6 +36,7 @@ pub mod lab;
 pub mod loader;
 pub mod machine;
 pub mod moves;
+pub mod outages;
 pub mod package;
 pub mod pages;
 pub mod paths;

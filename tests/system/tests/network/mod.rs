@@ -4,4 +4,5 @@ mod io_neighbour;
 mod io_redis;
 mod links;
 mod nics;
+mod outages;
 mod services;
