@@ -249,7 +249,12 @@ impl Outdated {
                      {name}`), or from a package of it"
                 )),
                 Some(_) if view.report(board).is_none() => {
-                    silent.push(readiness::silent_text(&view, board))
+                    // One that has left the configuration needs no upgrade.
+                    silent.extend(
+                        wanted
+                            .board(board)
+                            .map(|_| readiness::silent_text(&view, board)),
+                    )
                 }
                 outdated => boards.extend(outdated),
             }
