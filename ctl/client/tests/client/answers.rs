@@ -57,12 +57,12 @@ pub fn released<T: Serialize + DeserializeOwned + JsonSchema>(release: &str, nam
         env!("CARGO_MANIFEST_DIR")
     );
     let mut old: Value = serde_json::from_str(&fs::read_to_string(path).unwrap()).unwrap();
-    let answer: T = from_value(old.clone()).unwrap_or_else(|error| panic!("{name}: {error}"));
-    let new = round_trip(&answer);
     // The command adds `ok` to every answer, and `lab` to that of a change.
     old.as_object_mut()
         .unwrap()
         .retain(|key, _| key != "ok" && (key != "lab" || ["status", "top"].contains(&name)));
+    let answer: T = from_value(old.clone()).unwrap_or_else(|error| panic!("{name}: {error}"));
+    let new = round_trip(&answer);
     assert_keeps(&old, Some(&new), name);
 }
 
