@@ -15,7 +15,9 @@ use super::guest_copy::is_board_failure;
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, GuestId, GuestSet, Incarnation, Micros};
 use crate::limits::REPORT_GAP;
-use crate::placement::{Choice, PlacementHints, choose_except, choose_live_except, fits_except};
+use crate::placement::{
+    Choice, PlacementHints, choose_except, choose_live_except, failed_board, fits_except,
+};
 use crate::state::types::{Command, Guest, Observation, Phase, Reason, Wanted};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{HandOver, JoinRequest, Report, Role};
@@ -231,7 +233,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             }
             let away = hints.away | self.unready_boards(id);
             let choose = |hints| choose_except(&self.cluster_state, id, hints);
-            let fits = |hints| matches!(choose(hints), Choice::Board(_));
+            // After a failed start every board gets its turn, since an unsteady one may have the newest copy.
+            let has_failed = failed_board(&self.cluster_state, id).is_some();
+            let fits = |hints| !has_failed && matches!(choose(hints), Choice::Board(_));
             let hints = self.prefer_steady(PlacementHints { away, ..hints }, fits);
             match choose(hints) {
                 // An awaited board may have space, so no running guest is stopped yet.

@@ -348,16 +348,7 @@ pub fn choose_except<const B: usize, const G: usize, const D: usize>(
     let verdicts = state
         .boards()
         .map(|(board, _)| (board, verdict(state, id, board)));
-    let failed = |guest: &&Guest| {
-        let could_not = matches!(
-            guest.reason,
-            Reason::StartFailed | Reason::NoImage | Reason::OldVolumes | Reason::NoVolume
-        );
-        // An operator's command or update resets `failures`, and so ends the rotation.
-        guest.phase == Phase::Unowned
-            && (could_not && guest.failures > 0 || guest.reason == Reason::PoolFull)
-    };
-    let failed = state.guest(id).filter(failed).map(|guest| guest.owner);
+    let failed = failed_board(state, id);
     if let Some(board) = best_board(state, id, verdicts, hints, failed, Accounting::All) {
         return Choice::Board(board);
     }
@@ -370,6 +361,23 @@ pub fn choose_except<const B: usize, const G: usize, const D: usize>(
     displace(state, id, hints.away).map_or(Choice::Nowhere, |(board, guest)| {
         Choice::Displace(board, guest)
     })
+}
+
+/// The board on which a guest has just been unable to run. The boards are then tried in turn.
+pub(crate) fn failed_board<const B: usize, const G: usize, const D: usize>(
+    state: &ClusterState<B, G, D>,
+    id: GuestId,
+) -> Option<BoardId> {
+    let failed = |guest: &&Guest| {
+        let could_not = matches!(
+            guest.reason,
+            Reason::StartFailed | Reason::NoImage | Reason::OldVolumes | Reason::NoVolume
+        );
+        // An operator's command or update resets `failures`, and so ends the rotation.
+        guest.phase == Phase::Unowned
+            && (could_not && guest.failures > 0 || guest.reason == Reason::PoolFull)
+    };
+    state.guest(id).filter(failed).map(|guest| guest.owner)
 }
 
 /// True if the guest's replicated volumes have no in-sync set yet, and were created on another board. That board should
