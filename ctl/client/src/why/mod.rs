@@ -253,6 +253,7 @@ fn explain_with_spare(
             format!("{name} is stopped, as an operator wants it: `hearth guest start {name}`")
         }
         (_, Phase::Unowned, _) => format!("{name} should run and does not"),
+        _ if let Some(wait) = view.failover_wait(id) => format!("{name} is {wait}"),
         (_, phase, owner) => {
             let on = owner.map_or_else(|| "nowhere".into(), board);
             let phase = words::phase(phase);
