@@ -171,6 +171,8 @@ fn a_fenced_board_resumes_a_guest_whose_standby_was_not_ready() {
         ([1], vec![0])
     );
     cluster.run_until("it has a standby", |it| ready_standby(it, 0).is_some());
+    // The failure detector is more tolerant just after a gap.
+    cluster.run_ms(1_000);
     cluster.boards[0].kill();
     cluster.expect_output();
 }
