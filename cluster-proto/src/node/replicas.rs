@@ -52,6 +52,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// since only it can show that another disk has gone back in time.
     pub(super) fn awaits_replica(&mut self, id: GuestId) -> bool {
         let set = self.cluster_state.replicas(id);
+        // Placement passes over an awaited board, whose disk may have the newest copy.
+        if set.is_some_and(|it| !(it.boards & self.outage.awaited()).is_empty()) {
+            return true;
+        }
         let members = || set.into_iter().flat_map(|set| &set.in_sync);
         let is_away = |replica: &Replica| {
             let entry = self.cluster_state.board(replica.board);
