@@ -207,31 +207,33 @@ fn a_tool_gets_a_back_ends_report_from_its_board_alone() {
 }
 
 #[test]
-fn version_7_is_refused_while_a_boards_version_is_unknown() {
+fn a_new_version_is_refused_while_a_boards_version_is_unknown() {
     let mut cluster = started(new_cluster(&[0, 1, 2]));
-    let board = BoardId(3);
-    done(
-        &mut cluster,
-        Operation::Admit {
-            board,
-            name: "off".try_into().unwrap(),
-            witness: false,
-            edition: 1,
-        },
-    );
-    let operation = Operation::PreferApart {
-        guest: GuestId(0),
-        set: 1,
-    };
-    assert_eq!(
-        cluster.submit(operation.clone()),
-        Outcome::Refused {
-            why: Denied::OldRelease
-        }
-    );
-    assert_eq!(cluster.state().terms.version, 6);
-    done(&mut cluster, Operation::Dismiss { board });
-    done(&mut cluster, operation);
+    let (guest, set) = (GuestId(0), 1);
+    for operation in [
+        Operation::PreferApart { guest, set },
+        Operation::SetRejoinGrace { grace_ms: 0 },
+    ] {
+        let board = BoardId(3);
+        done(
+            &mut cluster,
+            Operation::Admit {
+                board,
+                name: "off".try_into().unwrap(),
+                witness: false,
+                edition: 1,
+            },
+        );
+        assert_eq!(
+            cluster.submit(operation.clone()),
+            Outcome::Refused {
+                why: Denied::OldRelease
+            }
+        );
+        assert_eq!(cluster.state().terms.version, operation.version() - 1);
+        done(&mut cluster, Operation::Dismiss { board });
+        done(&mut cluster, operation);
+    }
 }
 
 #[test]

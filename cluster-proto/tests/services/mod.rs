@@ -5,6 +5,7 @@ mod announcers;
 mod backends;
 mod checks;
 mod groups;
+mod policies;
 mod power;
 mod rolls;
 mod snapshots;

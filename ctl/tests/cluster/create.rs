@@ -47,9 +47,18 @@ fn a_guest_is_made_while_the_cluster_runs() {
         "--disk",
         "disk",
         "--stopped",
+        "--failover-delay=5",
+        "--check=agent",
+        "--check-startup=5m",
     ];
     let text = boards.says(0, &[&["guest", "create"], &options[..]].concat());
     assert!(text.contains("later is stopped, as an operator"), "{text}");
+    let policy = serde_json::json!({
+        "failover_delay_ms": 5_000, "check": "agent",
+        "check_startup_s": 300, "check_interval_s": 10, "check_failures": 3,
+    });
+    assert_eq!(named(&boards.well(), "guests", "later")["policy"], policy);
+    assert!(text.contains("it has a `failover_delay` of 5s"), "{text}");
     boards.says(0, &["drain", "beta"]);
     boards.says(0, &["guest", "start", "later", "--wait"]);
     let text = boards.says(3, &[&["guest", "create"], &options[..]].concat());

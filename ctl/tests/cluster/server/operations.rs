@@ -151,8 +151,9 @@ fn services_groups_and_the_configuration_are_operated() {
     let kernel = admin.upload(&[1; 5_000]);
     admin.does(
         "POST /kernel-guests",
-        json!({ "name": "extra", "kernel": kernel, "memory_mib": 16 }),
+        json!({ "name": "extra", "kernel": kernel, "memory_mib": 16, "nics": [{}], "policy": { "check": "tcp:22" } }),
     );
+    assert_eq!(admin.get("/guests/extra/why")["policy"]["check"], "tcp:22");
     assert_eq!(
         admin.does("POST /cluster/apply", json!({}))["unmanaged"][0]["manager"],
         "api"

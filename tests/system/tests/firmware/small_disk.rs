@@ -68,6 +68,8 @@ fn a_disk_image_boots_and_keeps_its_variables_through_a_migration_and_a_failover
         &image,
         "--memory=256M",
         "--size=64M",
+        // Its board will not return, so the default would only make the test wait.
+        "--failover-delay=0",
     ]);
     let mut shell = Console::of_shell(cluster, GUEST);
     shell.run(

@@ -5,12 +5,15 @@ use std::sync::mpsc;
 
 use cluster_proto::manifest::MachineOptions;
 use hearth_client::clone::plan_clone;
-use hearth_client::create::{CreatedFromImage, ImageGuestRequest, plan_from_image};
+use hearth_client::create::{
+    CreatedFromImage, ImageGuestRequest, plan_from_image, plan_from_image_with_policy,
+};
 use hearth_client::guests::login_user;
 use hearth_client::snapshots::plan_rollback;
 use hearth_client::volumes::plan_remove;
 use hearth_client::{Client, Code, Plan as _, Result, templates};
 
+use super::policies::{KEYS, policy};
 use super::rig::*;
 use super::snapshots::take;
 
@@ -68,6 +71,28 @@ fn apply_finds_nothing_to_do_whatever_this_machine_has_lost() {
     assert_eq!(applied(client), "");
     rig.edit("[[guest.disk]]\nname = \"iso\"\niso = \"seed.img\"", "");
     assert!(applied(client).contains("volume nas-root-seed-img: guest nas gives it up"));
+}
+
+#[test]
+fn a_new_guest_gets_a_failover_delay_unless_it_asks_for_another() {
+    let (_rig, client, request) = &mut prepared();
+    let plan = plan_from_image(client, request).unwrap();
+    assert!(
+        plan.steps
+            .last()
+            .unwrap()
+            .starts_with("nas gets a `failover_delay` of 10s")
+    );
+    plan.execute(client).unwrap();
+    assert_eq!(policy(client, "nas"), "failover_delay = \"10s\"\n");
+    request.name = "box".into();
+    let request =
+        request!("guest": request, "policy": { "failover_delay_ms": 5_000, "check": "tcp:22" });
+    stored(plan_from_image_with_policy(client, request))
+        .execute(client)
+        .unwrap();
+    assert_eq!(policy(client, "box"), KEYS);
+    assert_eq!(applied(client), "");
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod kept_config;
 mod managed;
 mod members;
 mod new_volumes;
+mod policies;
 mod pools;
 mod power;
 pub mod rig;

@@ -9,6 +9,7 @@ use hearth_client::backup::{
 use hearth_client::{Code, LossKind, Planned};
 
 use super::*;
+use crate::operations::policies::{KEYS, policy};
 
 impl Site {
     fn restore(&mut self, request: &RestoreRequest) -> Result<Restored> {
@@ -152,6 +153,10 @@ fn a_guest_whose_only_board_is_dead_is_restored_on_another() {
         .edit("board = 'gamma'", "board = 'gamma'\nallowed = ['gamma']");
     site.rig
         .edit("name = 'db'", "name = 'db'\nafter = ['files']");
+    site.rig.edit(
+        "name = 'files'",
+        &format!("name = 'files'\nnic = [{{}}]\n{KEYS}"),
+    );
     apply(&mut site.client, true).unwrap();
     site.back_up("files");
     site.rig.power(GAMMA, false);
@@ -161,6 +166,7 @@ fn a_guest_whose_only_board_is_dead_is_restored_on_another() {
     let view = site.client.view().unwrap();
     let files = view.guest_named("files").unwrap();
     assert!(view.state.dependencies(DB).iter().eq([files]));
+    assert_eq!(policy(&mut site.client, "files"), KEYS);
 }
 
 #[test]

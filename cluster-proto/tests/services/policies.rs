@@ -1,0 +1,135 @@
+//! Failover delays, checks and the rejoin grace.
+
+use cluster_proto::limits::{FAILOVER_DELAY_MAX_MS, PAYLOAD, REJOIN_GRACE_MAX_MS};
+use cluster_proto::state::page::Cursor;
+use cluster_proto::wire::codec::{Wire as _, Writer};
+
+use super::*;
+
+const CHECK: GuestCheck = GuestCheck::new(CheckProbe::Tcp { port: 22 });
+const POLICY: GuestPolicy = GuestPolicy {
+    failover_delay_ms: 10_000,
+    check: Some(CHECK),
+};
+
+fn set(guest: GuestId, policy: GuestPolicy) -> Operation {
+    Operation::SetPolicy { guest, policy }
+}
+
+#[test]
+fn a_policy_restarts_nothing_and_stays_until_its_guest_is_deleted() {
+    let mut cluster = Cluster::without_guests();
+    let guest = cluster.running("db", 64, BOARDS[0]);
+    let before = cluster.0.guests.clone();
+    cluster.done(set(guest, POLICY));
+    assert_eq!(cluster.0.guests, before);
+    let by = cluster.stopped("next", 128);
+    cluster.done(Operation::Replace {
+        guest,
+        by,
+        now: false,
+    });
+    cluster.stop(guest);
+    assert_eq!(
+        (cluster.0.guest(by), cluster.0.guest_policy(guest)),
+        (None, &POLICY)
+    );
+    cluster.done(Operation::DeleteGuest { guest });
+    assert_eq!(cluster.stopped("other", 64), guest);
+    assert_eq!(cluster.0.guest_policy(guest), &GuestPolicy::NONE);
+}
+
+#[test]
+fn present_and_new_members_have_their_templates_policy() {
+    let mut cluster = Cluster::with_group(group(2, 4), 64);
+    cluster.done(set(cluster.0.group(WEB).unwrap().template, POLICY));
+    cluster.update(group(3, 4), None);
+    let Group {
+        members, outdated, ..
+    } = *cluster.0.group(WEB).unwrap();
+    assert_eq!((members.len(), outdated.len()), (3, 0));
+    for member in members.iter() {
+        assert_eq!(cluster.0.guest_policy(member), &POLICY);
+        cluster.refuses(set(member, GuestPolicy::NONE), Denied::Invalid);
+    }
+}
+
+#[test]
+fn values_out_of_range_are_refused() {
+    let mut cluster = Cluster::without_guests();
+    let guest = cluster.stopped("db", 64);
+    cluster.refuses(set(GuestId(999), POLICY), Denied::Unknown);
+    let failover_delay_ms = FAILOVER_DELAY_MAX_MS + 1;
+    cluster.refuses(
+        set(
+            guest,
+            GuestPolicy {
+                failover_delay_ms,
+                ..POLICY
+            },
+        ),
+        Denied::Invalid,
+    );
+    let grace_ms = REJOIN_GRACE_MAX_MS + 1;
+    cluster.refuses(Operation::SetRejoinGrace { grace_ms }, Denied::Invalid);
+    let path = "/a\r\n".try_into().unwrap();
+    for check in [
+        GuestCheck::new(CheckProbe::Tcp { port: 0 }),
+        GuestCheck::new(CheckProbe::Http { port: 80, path }),
+        GuestCheck {
+            interval_s: 0,
+            ..CHECK
+        },
+        GuestCheck {
+            failures: 0,
+            ..CHECK
+        },
+    ] {
+        let check = Some(check);
+        cluster.refuses(set(guest, GuestPolicy { check, ..POLICY }), Denied::Invalid);
+    }
+}
+
+#[test]
+fn only_pages_of_version_8_have_the_settings() {
+    let mut cluster = Cluster::with_group(group(2, 4), 64);
+    let guest = cluster.stopped("db", 64);
+    assert_eq!(
+        (cluster.0.terms.version, cluster.0.checksum()),
+        (7, cluster.0.checksum_for(7))
+    );
+    cluster.done(set(guest, POLICY));
+    cluster.done(Operation::SetRejoinGrace { grace_ms: 0 });
+    let [older, newer] = [7, 8].map(|version| {
+        let (mut state, mut at) = (cluster.0.clone(), Cursor::START);
+        state.clear();
+        while at != Cursor::END {
+            let mut buffer = [0; PAYLOAD];
+            let mut page = Writer::new(&mut buffer);
+            at = cluster.0.write_page_for(version, at, &mut page);
+            state.read_page(page.bytes()).unwrap();
+        }
+        state
+    });
+    assert!(newer == cluster.0 && older.groups == newer.groups && older.guests == newer.guests);
+    assert_eq!(
+        (older.guest_policy(guest), older.rejoin_grace()),
+        (&GuestPolicy::NONE, Span::millis(15_000))
+    );
+}
+
+#[test]
+fn the_operations_keep_their_encoding() {
+    let mut buffer = [0; 32];
+    let mut to = Writer::new(&mut buffer);
+    set(GuestId(2), POLICY).put(&mut to).unwrap();
+    Operation::SetRejoinGrace { grace_ms: 9 }
+        .put(&mut to)
+        .unwrap();
+    assert_eq!(
+        to.bytes(),
+        [
+            51, 2, 0, 16, 39, 0, 0, 1, 1, 22, 0, 120, 0, 10, 0, 3, 52, 9, 0, 0, 0
+        ]
+    );
+}
