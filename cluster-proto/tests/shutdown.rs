@@ -197,7 +197,7 @@ fn a_guest_that_reboots_leaves_a_drained_board_only_if_it_can() {
         scene.apply(Command::Retire {
             guest: GUEST,
             epoch: scene.epoch(),
-            reason: Reason::None,
+            reason: Reason::Placed,
         });
         scene.observe(
             GUEST,

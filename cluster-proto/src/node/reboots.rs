@@ -64,7 +64,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 return Command::Retire {
                     guest,
                     epoch,
-                    reason: Reason::None,
+                    reason: Reason::RESET_IN_LOG,
                 };
             }
         }

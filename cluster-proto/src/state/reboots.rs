@@ -1,20 +1,27 @@
 //! How the cluster state shows a guest that reboots itself (docs/internals/health.md, "Reboots").
 //!
-//! Such a guest is retired without a reason. Every release applies that alike and counts no failure, so a reboot needs
-//! no new protocol version. [`Reason::Reset`] itself is never in the log.
+//! Such a guest is retired with a reason that every release knows. All apply that alike and count no failure, so a
+//! reboot needs no new protocol version. [`Reason::Reset`] itself is never in the log.
 
 use super::ClusterState;
 use super::events::{Event, EventKind};
 use super::records::{Guest, Phase, Reason};
 use crate::ids::{BoardId, GuestId};
 
+impl Reason {
+    /// Stands for [`Self::Reset`] in the log. No release ends a guest for this reason, or has a rule that reads it.
+    pub(crate) const RESET_IN_LOG: Self = Self::Placed;
+}
+
 impl Guest {
     /// Its `reason`, or [`Reason::Reset`] while it reboots itself.
     #[must_use]
     pub fn cause(&self) -> Reason {
         match (self.phase, self.reason) {
-            // A guest that has never had an owner has no reason either.
-            (Phase::Leaving | Phase::Unowned, Reason::None) if self.tenure.0 != 0 => Reason::Reset,
+            // A successor inherits the reason, but has never had an owner.
+            (Phase::Leaving | Phase::Unowned, Reason::RESET_IN_LOG) if self.tenure.0 != 0 => {
+                Reason::Reset
+            }
             (_, reason) => reason,
         }
     }
@@ -25,7 +32,7 @@ impl Event {
     #[must_use]
     pub fn cause(&self) -> Reason {
         match (self.what, self.reason) {
-            (EventKind::Leaving | EventKind::Left, Reason::None) => Reason::Reset,
+            (EventKind::Leaving | EventKind::Left, Reason::RESET_IN_LOG) => Reason::Reset,
             (_, reason) => reason,
         }
     }

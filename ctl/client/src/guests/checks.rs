@@ -196,7 +196,7 @@ mod tests {
             scene.apply(Command::Retire {
                 guest: WEB,
                 epoch,
-                reason: Reason::None,
+                reason: Reason::Placed,
             });
             scene.observe(WEB, gone.clone());
             scene.place(WEB, ALPHA);
