@@ -181,6 +181,14 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'hearth_guest_trouble{guest="web",kind="guest_dead"}', values: _x10 1+0x80 }
+    promql_expr_test:
+      - expr: &firing 'count(ALERTS{alertstate="firing", alertname="HearthGuestDead"})'
+        eval_time: 10m
+      - { expr: *firing, eval_time: 11m, exp_samples: [{ value: 1 }] }
+
+  - interval: 1m
+    input_series:
       - { series: 'hearth_guest_trouble{guest="web",kind="replicas_degraded"}', values: _x10 1+0x80 }
     promql_expr_test:
       - expr: &firing 'count(ALERTS{alertstate="firing", alertname="HearthReplicasDegraded"})'

@@ -227,6 +227,16 @@ groups:
             Delete snapshots or volumes on its board (`hearth volume list`). The guest then continues, and loses
             nothing.
 
+      - alert: HearthGuestDead
+        expr: hearth_guest_trouble{kind="guest_dead"} == 1
+        for: 1m
+        labels: { severity: critical, trouble: guest_dead }
+        annotations:
+          summary: The kernel or firmware of guest {{ $labels.guest }} has crashed
+          description: >-
+            `hearth guest console {{ $labels.guest }}` shows why, and `hearth guest restart {{ $labels.guest }}` boots
+            it again.
+
       - alert: HearthReplicasDegraded
         expr: hearth_guest_trouble{kind="replicas_degraded"} == 1
         for: 15m

@@ -195,6 +195,8 @@ identifiers! {
         DiskDamage = "disk_damage",
         /// A guest is paused at a write to a full pool.
         WaitsForSpace = "waits_for_space",
+        /// A guest's kernel or firmware has crashed, and nothing has restarted it.
+        GuestDead = "guest_dead",
         ServiceDown = "service_down",
         GroupDegraded = "group_degraded",
         ReplicasDegraded = "replicas_degraded",

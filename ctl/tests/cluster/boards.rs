@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::service::damage::DamageLog;
+use cluster_proto::service::guest_health::Symptom;
 use cluster_proto::state::types::{Class, ReplicaObstacle};
 use hearth_common::wire::BULK_PORT;
 use serde_json::Value;
@@ -162,6 +163,12 @@ impl Boards {
     /// Why no board can start a guest from now on; none: all can.
     pub fn start_nothing(&self, why: Option<&'static str>) {
         self.cluster.lock().script.start_error = why;
+    }
+
+    /// Makes the first guest dead, or healthy again.
+    pub fn set_symptom(&self, symptom: Option<Symptom>) {
+        self.cluster.lock().script.symptoms =
+            symptom.map(|it| (GuestId(0), it)).into_iter().collect();
     }
 
     /// For how long guests have given no sign of life, seconds; none if they have.

@@ -7,6 +7,7 @@ mod cores;
 mod create;
 mod damage;
 mod data_safety;
+mod dead_guests;
 mod groups;
 mod inventory;
 mod monitoring;

@@ -1,10 +1,11 @@
 //! Single guests: their [`lifecycle`], [`shutdown`] and [`console`], and what their boards report about [`addresses`],
-//! [`nics`] and [`overlays`].
+//! [`health`], [`nics`] and [`overlays`].
 
 pub mod addresses;
 pub(crate) mod boot_failure;
 pub(crate) mod checks;
 pub mod console;
+pub mod health;
 pub mod lifecycle;
 pub(crate) mod lost_images;
 pub mod nics;

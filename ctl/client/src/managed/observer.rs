@@ -165,7 +165,11 @@ fn guest_report(
         Some(format!("for service {} it is {state}", service.name))
     });
     let silent = row.silent_s.map(|_| "it shows no sign of life".to_string());
-    let symptom = silent.or(failing).filter(|_| runs);
+    let dead = row
+        .symptom_id
+        .filter(|it| it.is_certain())
+        .and(row.symptom.clone());
+    let symptom = dead.or(silent).or(failing).filter(|_| runs);
     let addresses = row.addresses.iter().take(MAX_ADDRESSES);
     let last_backup = row.last_backup.as_ref().and_then(|it| it.time);
     GuestReport {

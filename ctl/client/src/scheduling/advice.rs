@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use cluster_proto::balance::{BUSY, Balancer, COOLDOWN, SHORTAGE_DURATION, WAITS, is_calm};
-use cluster_proto::ids::{BoardId, GuestId, Micros, Span};
+use cluster_proto::ids::{BoardId, GuestId, GuestSet, Micros, Span};
 use cluster_proto::limits::{BOARDS, GUESTS};
 use cluster_proto::service::load::{BoardLoad, PERIOD};
 use cluster_proto::state::types::{EventKind, Overload, Phase};
@@ -59,11 +59,15 @@ const LONG_OVERLOAD: Span = Span::millis(3_600_000);
 
 impl BalanceStatus {
     /// Predicts what the balancer would do if these loads lasted.
-    pub(crate) fn of(view: &ClusterView, loads: &[(BoardId, BoardLoad)]) -> Self {
+    pub(crate) fn of(
+        view: &ClusterView,
+        loads: &[(BoardId, BoardLoad)],
+        unresponsive: GuestSet,
+    ) -> Self {
         let calm = is_settled(view);
         Self {
             on: view.state.terms.balances,
-            would_move: advise(view, loads, SHORTAGE_DURATION).filter(|_| calm),
+            would_move: advise(view, loads, unresponsive, SHORTAGE_DURATION).filter(|_| calm),
             held_back: (!calm).then(|| HELD_BACK.into()),
             held_back_id: (!calm).then_some(HoldReason::Unsettled),
         }
@@ -100,9 +104,11 @@ fn replay_loads(
 fn advise(
     view: &ClusterView,
     loads: &[(BoardId, BoardLoad)],
+    unresponsive: GuestSet,
     lasted: Span,
 ) -> Option<SuggestedMigration> {
-    let (balancer, now) = replay_loads(loads, lasted);
+    let (mut balancer, now) = replay_loads(loads, lasted);
+    balancer.set_unresponsive(unresponsive);
     let relief = balancer.best_migration(now, &view.state)?;
     let from = view.state.guest(relief.guest)?.owner;
     Some(SuggestedMigration {
@@ -117,6 +123,7 @@ fn advise(
 pub(crate) fn why_not_moved(
     view: &ClusterView,
     loads: &[(BoardId, BoardLoad)],
+    unresponsive: GuestSet,
     id: GuestId,
 ) -> Option<String> {
     let guest = view.state.guest(id)?;
@@ -132,7 +139,7 @@ pub(crate) fn why_not_moved(
         busy,
         waited,
     };
-    let would_move = |lasted| advise(view, loads, lasted);
+    let would_move = |lasted| advise(view, loads, unresponsive, lasted);
     let rest = cooldown(view, id);
     let unless = match rest {
         Cooldown::Undated => {
@@ -140,7 +147,9 @@ pub(crate) fn why_not_moved(
         }
         Cooldown::Active | Cooldown::Over => "",
     };
-    let why = if view.state.is_protected(id) {
+    let why = if unresponsive.has(id) {
+        "the balancer does not migrate a guest that seems dead".into()
+    } else if view.state.is_protected(id) {
         "it is to be protected, and is not during a migration: `hearth migrate` moves it".into()
     } else if !view.state.terms.balances {
         "guests stay where they are: `hearth balance --on`".into()
@@ -279,7 +288,7 @@ mod tests {
     fn a_guest_that_waits_and_is_not_moved_says_why() {
         let (mut scene, loads) = scene();
         let why = |scene: &Scene| {
-            let text = why_not_moved(&scene.0, &loads, WEB).expect("it waits");
+            let text = why_not_moved(&scene.0, &loads, GuestSet::EMPTY, WEB).expect("it waits");
             let how = "alpha was 100 % busy, and web waited for a core 50 % of the time; ";
             text.strip_prefix(how).expect("how it is").to_owned()
         };
@@ -304,11 +313,15 @@ mod tests {
         scene.board(GAMMA).drained = true;
         assert!(why(&scene).starts_with("no guest is migrated now"));
         assert_eq!(
-            why_not_moved(&scene.0, &loads[1..], WEB),
+            why_not_moved(&scene.0, &loads[1..], GuestSet::EMPTY, WEB),
             None,
             "nobody knows"
         );
-        assert_eq!(why_not_moved(&scene.0, &loads, JOB), None, "it is to stay");
+        assert_eq!(
+            why_not_moved(&scene.0, &loads, GuestSet::EMPTY, JOB),
+            None,
+            "it is to stay"
+        );
     }
 
     #[test]
@@ -325,10 +338,10 @@ mod tests {
             scene.migrate(GAMMA);
             scene.abort_migration(Reason::DestinationLost);
             scene.apply(Command::Clock { at });
-            let text = why_not_moved(&scene.0, &loads, WEB).expect("it waits");
+            let text = why_not_moved(&scene.0, &loads, GuestSet::EMPTY, WEB).expect("it waits");
             assert!(text.ends_with(end), "{text}");
             scene.submit(Operation::Balance { on: false });
-            let text = why_not_moved(&scene.0, &loads, WEB).expect("it waits");
+            let text = why_not_moved(&scene.0, &loads, GuestSet::EMPTY, WEB).expect("it waits");
             assert!(text.ends_with("`hearth balance --on`"), "{text}");
         }
     }
@@ -363,9 +376,26 @@ mod tests {
     }
 
     #[test]
+    fn the_neighbour_of_a_dead_guest_is_migrated_instead() {
+        let ((scene, loads), dead) = (scene(), GuestSet::of(JOB));
+        assert_eq!(
+            BalanceStatus::of(&scene.0, &loads, dead)
+                .would_move
+                .unwrap()
+                .guest,
+            "web"
+        );
+        assert!(
+            why_not_moved(&scene.0, &loads, dead, JOB)
+                .unwrap()
+                .ends_with("seems dead")
+        );
+    }
+
+    #[test]
     fn the_guest_is_named_whose_move_would_help() {
         let (mut scene, loads) = scene();
-        let before = BalanceStatus::of(&scene.0, &loads);
+        let before = BalanceStatus::of(&scene.0, &loads, GuestSet::EMPTY);
         assert!(!before.on);
         let SuggestedMigration { guest, to, why, .. } = before.would_move.unwrap();
         assert_eq!([guest, to], ["job", "beta"]);
@@ -374,10 +404,10 @@ mod tests {
             "alpha was 100 % busy, and job waited for a core 50 % of the time"
         );
         scene.submit(Operation::Balance { on: true });
-        let calm = BalanceStatus::of(&scene.0, &loads[1..]);
+        let calm = BalanceStatus::of(&scene.0, &loads[1..], GuestSet::EMPTY);
         assert!(calm.on && calm.would_move.is_none() && calm.held_back.is_none());
         scene.board(GAMMA).drained = true;
-        let balance = BalanceStatus::of(&scene.0, &loads);
+        let balance = BalanceStatus::of(&scene.0, &loads, GuestSet::EMPTY);
         assert!(balance.would_move.is_none() && balance.held_back.is_some());
     }
 }

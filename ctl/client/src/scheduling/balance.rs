@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::boards::load;
+use crate::guests::health;
 use crate::migrate::{self, Migration, MigrationReport};
 use crate::submit::submit;
 use crate::{Client, Done, Plan, Preview, Result, Wait};
@@ -17,7 +18,9 @@ pub use super::advice::{BalanceStatus, HoldReason, SuggestedMigration};
 /// No board answers.
 pub fn query(client: &mut Client) -> Result<BalanceStatus> {
     let view = client.view()?;
-    Ok(BalanceStatus::of(&view, &load::ask_all(client, &view)?))
+    let loads = load::ask_all(client, &view)?;
+    let unresponsive = health::unresponsive(&health::ask(client, &view)?);
+    Ok(BalanceStatus::of(&view, &loads, unresponsive))
 }
 
 /// Turns automatic balancing on or off.

@@ -207,6 +207,8 @@ fn guest_status(
         trouble_id: trouble.as_ref().map(|it| it.id),
         trouble: trouble.map(|it| it.text),
         silent_s: None,
+        symptom: None,
+        symptom_id: None,
         replicas: ReplicaSetStatus::of(view, id),
         volumes_renewing: None,
         protection: ProtectionStatus::of(view, id),

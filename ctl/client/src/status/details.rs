@@ -17,6 +17,7 @@ use crate::boards::storage::{self, BoardStorage};
 use crate::connection::ClusterTime;
 use crate::groups::Sources;
 use crate::guest_agent::{ClaimedAddress, claimed_addresses};
+use crate::guests::health::{self, SymptomId};
 use crate::guests::overlays::{self, OverlayUsage};
 use crate::guests::silent;
 use crate::ids::FormatId;
@@ -47,6 +48,7 @@ pub struct StatusDetails {
     damage: Vec<(BoardId, BoardDamage)>,
     storage: Vec<(BoardId, BoardStorage)>,
     silent: Vec<(GuestId, u32)>,
+    symptoms: Vec<(GuestId, SymptomId)>,
     overlays: Vec<(GuestId, OverlayUsage)>,
     resyncs: Vec<(GuestId, ResyncStatus)>,
     checkpoints: Vec<(GuestId, CheckpointStats)>,
@@ -73,6 +75,7 @@ impl StatusDetails {
             damage: damage::ask_all(client, view)?,
             storage: ask_storage(client, view)?,
             silent: silent::ask(client, view, None)?,
+            symptoms: health::ask(client, view)?,
             overlays: overlays::ask(client, view, None)?,
             resyncs: replicas::ask_resyncs(client, view, None)?,
             checkpoints: checkpoints::ask(client, view, None)?,
@@ -135,6 +138,7 @@ impl StatusDetails {
             status.add_load(&view.board_name(*board), load);
         }
         status.add_alerts(&self.alerts);
+        status.add_symptoms(&self.symptoms);
         for (board, health) in &self.health {
             status.add_health(&view.board_name(*board), health);
         }

@@ -11,7 +11,8 @@ use crate::boards::damage::BoardDamage;
 use crate::boards::health::Throttle;
 use crate::boards::load::percent;
 use crate::boards::storage::{self, BoardStorage};
-use crate::ids::{FormatId, TroubleId};
+use crate::guests::health::SymptomId;
+use crate::ids::{FormatId, PhaseId, TroubleId};
 use crate::words::listed;
 
 impl ClusterStatus {
@@ -37,6 +38,26 @@ impl ClusterStatus {
             }
             if let Some(row) = self.boards.iter_mut().find(|it| it.name == alert.board) {
                 row.alerts.push(alert.clone());
+            }
+        }
+    }
+
+    /// Adds dead guests as troubles, and those that only seem dead as notes.
+    pub(super) fn add_symptoms(&mut self, symptoms: &[(GuestId, SymptomId)]) {
+        for &(guest, symptom) in symptoms {
+            let Some(row) = self
+                .guest_mut(guest)
+                .filter(|it| it.phase_id == PhaseId::Running)
+            else {
+                continue;
+            };
+            (row.symptom_id, row.symptom) = (Some(symptom), Some(symptom.fact().into()));
+            let text = format!("guest {}: {}", row.name, symptom.explain(&row.name));
+            if symptom.is_certain() {
+                (row.trouble_id, row.trouble) = (Some(TroubleId::GuestDead), row.symptom.clone());
+                self.add_trouble(TroubleId::GuestDead, text);
+            } else {
+                self.notes.push(text);
             }
         }
     }

@@ -15,6 +15,7 @@ use crate::connection::ClusterTime;
 use crate::groups::{GroupStatus, MemberState};
 use crate::guest_agent::ClaimedAddress;
 use crate::guests::addresses::GuestAddress;
+use crate::guests::health::SymptomId;
 use crate::guests::overlays::OverlayUsage;
 use crate::ids::{
     BoardState, DesiredState, EncryptionId, GuestState, ManagerId, PhaseId, ReasonId, TroubleId,
@@ -252,6 +253,10 @@ pub struct GuestStatus {
     pub trouble_id: Option<TroubleId>,
     /// For how many seconds it has run without a sign of life, if that is too long.
     pub silent_s: Option<u32>,
+    /// Why it is dead or seems so, although it runs.
+    pub symptom: Option<String>,
+    /// The identifier of `symptom`.
+    pub symptom_id: Option<SymptomId>,
     /// The state of the guest's replicated volumes.
     pub replicas: Option<ReplicaSetStatus>,
     /// The progress of a resync of its volumes.
@@ -318,6 +323,11 @@ impl GuestStatus {
             .iter()
             .cloned()
             .chain(self.volumes_renewing.iter().map(ResyncStatus::to_string))
+            .chain(
+                self.symptom
+                    .clone()
+                    .filter(|_| self.symptom != self.trouble),
+            )
             .chain(silent)
             .chain(full)
             .chain(moves)

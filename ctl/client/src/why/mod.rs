@@ -15,7 +15,7 @@ use crate::events::happened_at;
 use crate::guest_agent::{ClaimedAddress, claimed_addresses};
 use crate::guests::addresses::{GuestAddress, LearnedAddressTable};
 use crate::guests::nics::{self, NicStats};
-use crate::guests::{boot_failure, overlays, silent, stopping, unstarted};
+use crate::guests::{boot_failure, health, overlays, silent, stopping, unstarted};
 use crate::ids::{DesiredState, FormatId, ManagerId, PhaseId, ReasonId, VerdictId};
 use crate::policy::Policy;
 use crate::protection::ProtectionStatus;
@@ -166,9 +166,14 @@ pub fn query(client: &mut Client, name: &str) -> Result<Explanation> {
         explanation.notes.push(note);
     }
     let loads = load::ask_all(client, &view)?;
+    let symptoms = health::ask(client, &view)?;
+    if let Some((_, symptom)) = symptoms.iter().find(|it| it.0 == id) {
+        explanation.notes.insert(0, symptom.explain(name));
+    }
+    let unresponsive = health::unresponsive(&symptoms);
     explanation
         .notes
-        .extend(advice::why_not_moved(&view, &loads, id));
+        .extend(advice::why_not_moved(&view, &loads, unresponsive, id));
     explanation
         .notes
         .extend(advice::why_capped(&view, &loads, id));
