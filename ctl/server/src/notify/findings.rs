@@ -138,8 +138,21 @@ pub fn in_status(status: &ClusterStatus) -> Vec<Finding> {
         all.push(crashing(&guest.name, text));
     }
     all.extend(status.guests.iter().flat_map(of_backups));
+    all.extend(status.guests.iter().filter_map(unresponsive));
     all.retain(|it| !is_of_trial(it, status));
     all
+}
+
+/// A symptom that is only a guess. A certain one is among the troubles.
+fn unresponsive(guest: &GuestStatus) -> Option<Finding> {
+    guest.symptom_id.filter(|it| !it.is_certain())?;
+    let text = format!("guest {}: {}", guest.name, guest.symptom.as_ref()?);
+    Some(Finding::of_guest(
+        Kind::GuestUnresponsive,
+        &guest.name,
+        "seems to hang",
+        text,
+    ))
 }
 
 fn of_backups(guest: &GuestStatus) -> Vec<Finding> {
@@ -187,6 +200,7 @@ fn of_trouble(status: &ClusterStatus, id: TroubleId, text: &str) -> Option<Findi
             TroubleId::ReplicasDegraded | TroubleId::Unprotected => {
                 (Kind::Degraded, "lacks a copy")
             }
+            TroubleId::GuestDead => (Kind::GuestDead, "is dead"),
             TroubleId::CheckFailing => (Kind::CheckFailing, "fails its check"),
             TroubleId::BackupOverdue => (Kind::BackupOverdue, "has no fresh backup"),
             _ => (Kind::NotWell, "is not well"),

@@ -19,6 +19,8 @@ const CATCHING_UP: Duration = Duration::from_hours(1);
 const CALM: Duration = Duration::from_secs(30);
 /// The same for a guest's crashes.
 const CRASH_CALM: Duration = Duration::from_hours(1);
+/// The same for a guest that seems to hang. After a migration or a stray frame, its board needs time to tell again.
+const UNRESPONSIVE_CALM: Duration = Duration::from_mins(2);
 /// The crashes that make a message, unless [`CRASH_CALM`] lies between them.
 pub const CRASHES: u8 = 3;
 /// A fault that comes this often is reported even if it never outlasts its grace.
@@ -67,6 +69,8 @@ pub enum Kind {
     GuestFailedOver,
     /// A guest cannot run.
     GuestDown,
+    /// A guest's kernel or firmware has crashed, and nothing has restarted it.
+    GuestDead,
     /// A guest fails its `check`.
     CheckFailing,
     /// A service does not serve, or a group lacks members.
@@ -85,6 +89,8 @@ pub enum Kind {
     TrialFailed,
     /// Another task of the schedule has failed, such as pruning.
     ScheduleFailed,
+    /// A guest seems to hang, but may be healthy.
+    GuestUnresponsive,
     /// A pool is nearly full.
     PoolFull,
     /// A board is near its limit of temperature.
@@ -138,7 +144,9 @@ impl Kind {
     pub fn grace(self) -> Duration {
         match self {
             Self::NoLeader | Self::BoardLost | Self::Network | Self::GuestDown | Self::Hot => BRIEF,
-            Self::Unreachable | Self::ServiceDown => SHORT,
+            // A watchdog or `panic=10` restarts the guest sooner.
+            Self::GuestDead => BRIEF,
+            Self::Unreachable | Self::ServiceDown | Self::GuestUnresponsive => SHORT,
             Self::Degraded | Self::NotWell => PATIENT,
             Self::BackupOverdue => CATCHING_UP,
             _ => AT_ONCE,
@@ -160,6 +168,7 @@ impl Kind {
     pub fn calm(self) -> Duration {
         match self {
             Self::GuestCrashing => CRASH_CALM,
+            Self::GuestUnresponsive => UNRESPONSIVE_CALM,
             _ => CALM,
         }
     }
@@ -199,6 +208,12 @@ impl Kind {
             }
             Self::GuestFailedOver | Self::GuestDown | Self::CheckFailing => {
                 "`hearth why {guest}` has the details."
+            }
+            Self::GuestDead => {
+                "read the console of {guest} before you restart it, since a restart clears that."
+            }
+            Self::GuestUnresponsive => {
+                "nothing, if {guest} works. Otherwise `hearth why {guest}` says what to try."
             }
             Self::Network => "check the cables and the switch.",
             Self::PoolFull => {

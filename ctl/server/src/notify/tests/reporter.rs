@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use hearth_client::boards::health::Throttle;
 use hearth_client::events::EventRecord;
+use hearth_client::guests::health::SymptomId;
 use hearth_client::ids::{ManagerId, PhaseId, ReasonId, TroubleId};
 use hearth_client::status::{ClusterStatus, LastBackup, TrialId};
 use hearth_client::testing::Scene;
@@ -120,6 +121,40 @@ impl Site {
     fn restart(&mut self) {
         self.reporter = serde_json::from_str(&to_json(&self.reporter)).unwrap();
     }
+}
+
+#[test]
+fn a_dead_guest_is_reported_once_although_it_migrates() {
+    let mut site = Site::new();
+    let dead = [(TroubleId::GuestDead, "guest web: its kernel has panicked")];
+    site.troubles(&dead);
+    let message = site.one(30);
+    assert_eq!(
+        (&*message.title, message.severity),
+        ("web is dead", Severity::Critical)
+    );
+    site.troubles(&[]);
+    site.none(10);
+    site.troubles(&dead);
+    site.none(10 * MINUTE);
+    site.troubles(&[]);
+    assert_eq!(site.one(MINUTE).kind, Kind::Well);
+}
+
+#[test]
+fn a_guest_that_seems_to_hang_is_a_warning() {
+    let mut site = Site::new();
+    site.status.guests[0].symptom = Some("its agent has stopped answering".into());
+    site.status.guests[0].symptom_id = Some(SymptomId::AgentSilent);
+    site.none(MINUTE - 5);
+    let message = site.one(20);
+    assert_eq!(
+        (&*message.title, message.severity),
+        ("web seems to hang", Severity::Warning)
+    );
+    site.status.guests[0].symptom_id = None;
+    site.none(MINUTE);
+    assert_eq!(site.one(2 * MINUTE).kind, Kind::Resolved);
 }
 
 #[test]
