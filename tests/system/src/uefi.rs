@@ -22,6 +22,11 @@ pub fn cloud_image() -> PathBuf {
     set_up("cloud-image", "uefi/debian.qcow2")
 }
 
+/// The EDK2 of Debian unstable, which is fetched on first use.
+pub fn newest_firmware() -> PathBuf {
+    set_up("uefi-sid", "uefi/QEMU_EFI-sid.fd")
+}
+
 fn set_up(part: &str, file: &str) -> PathBuf {
     let output = Command::new(paths::project().join("scripts/setup"))
         .arg(part)

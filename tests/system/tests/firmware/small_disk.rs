@@ -49,11 +49,12 @@ fn stays_off(cluster: &Cluster, boots: usize) {
 }
 
 fn on_small_disk(release: u8) -> Guest {
+    with_small_disk(Guest::uefi(GUEST, release))
+}
+
+fn with_small_disk(guest: Guest) -> Guest {
     let image = format!("image = {:?}", uefi::small_disk());
-    Guest::uefi(GUEST, release)
-        .volume_on_two("data")
-        .key_of_device(&image)
-        .nic()
+    guest.volume_on_two("data").key_of_device(&image).nic()
 }
 
 #[test]
@@ -155,6 +156,31 @@ fn firmware_works_without_acpi_and_without_pci() {
         shell.run(cluster, "test -e /dev/watchdog");
         cluster.good(&["guest", "shutdown", GUEST]);
         stays_off(cluster, 1);
+        assert_eq!(presses(cluster), 1);
+    }
+}
+
+/// The tool picks up the firmware of its host, which may be much newer than Debian stable's.
+#[test]
+fn the_newest_firmware_boots_on_both_buses() {
+    for (gic, acpi, bus) in [(3, true, "pci"), (2, false, "mmio")] {
+        let guest = Guest::with_firmware(GUEST, &uefi::newest_firmware());
+        let guest = with_small_disk(guest).key(&format!("acpi = {acpi}\nvirtio = {bus:?}"));
+        let lab = format!("memory = 512\ngic = {gic}");
+        let cluster = &Cluster::with_empty_disks(
+            &format!("firmware_newest_{bus}"),
+            Package::of([guest]),
+            &lab,
+        );
+        let mut shell = Console::of_shell(cluster, GUEST);
+        assert_eq!(
+            shell.run(cluster, "ls /sys/firmware").contains("acpi"),
+            acpi
+        );
+        shell.run(cluster, READ_UUID);
+        shell.run(cluster, &with_variables(&set_variable("new")));
+        assert_eq!(variable(cluster, &mut shell), "new");
+        cluster.good(&["guest", "shutdown", GUEST]);
         assert_eq!(presses(cluster), 1);
     }
 }
