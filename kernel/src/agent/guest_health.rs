@@ -44,12 +44,15 @@ impl<H: MemberHost> Turn<'_, H> {
             guest.disk_counters(),
         );
         let ports = slot.ports().iter().map(|it| host.net().port_counters(*it));
+        let (frames_sent, bytes_sent) =
+            ports.fold((0, 0), |sum, it| (sum.0 + it.from.0, sum.1 + it.from.1));
         Sample {
             // This is read before `code`, so that code which ran before the last output is in no later sample.
             console_position: host.console_position(guest.id),
             disk_requests: disks.reads + disks.writes + disks.flushes + disks.failed,
             waits_for_disk: guest.in_flight() > 0,
-            frames_sent: ports.map(|it| it.from.0).sum(),
+            frames_sent,
+            bytes_sent,
             runnable_us: cpu.used_us + cpu.waited_us,
             cpu_cap: self.state.copies[guest.id].map_or(0, |it| it.share.cap),
             has_firmware: guest.profile().has_firmware,

@@ -13,7 +13,8 @@ pub enum Crash {
 /// Parts of the last line that Linux and EDK2 print before they spin.
 const MARKERS: [(&[u8], Crash); 4] = [
     (b"Kernel panic - not syncing", Crash::Kernel),
-    (b"] Rebooting in ", Crash::Kernel),
+    // With `panic=N` on its command line, Linux prints no closing line.
+    (b"Memory Limit: ", Crash::Kernel),
     (b" Exception at 0x", Crash::Firmware),
     (b"ASSERT [", Crash::Firmware),
 ];
@@ -25,7 +26,7 @@ pub fn crash_at_end(tail: &[u8]) -> Option<Crash> {
         if let Some((_, crash)) = MARKERS.iter().find(|it| contains(it.0)) {
             return Some(*crash);
         }
-        if !line.is_empty() && !has_timestamp(line) {
+        if !line.is_empty() && !has_timestamp(line) && !line.starts_with(b"Rebooting in ") {
             break;
         }
     }

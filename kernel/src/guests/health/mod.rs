@@ -23,6 +23,10 @@ const CRASH_SAMPLES: u32 = 3;
 const STALL_SAMPLES: u32 = 20;
 /// A guest spins if it wants at least this share of one core, or of its cap if that is lower.
 const SPINNING_PERCENT: u64 = 60;
+/// A hung guest's kernel may still answer ARP, neighbour discovery and the SYNs of health checks. So frames do not
+/// count as I/O while a sample has at most this many, of at most this size on average.
+const REFLEX_FRAMES: u64 = 16;
+const REFLEX_FRAME_BYTES: u64 = 86;
 
 /// What a guest has done. The counters only have to grow.
 #[derive(Clone, Copy)]
@@ -32,6 +36,7 @@ pub struct Sample {
     /// A request is at the board's disk. However long that takes, it is not the guest's fault.
     pub waits_for_disk: bool,
     pub frames_sent: u64,
+    pub bytes_sent: u64,
     /// The time for which its vCPUs have run or waited for a core.
     pub runnable_us: u64,
     /// In percent of one core; zero for none.
@@ -43,6 +48,12 @@ pub struct Sample {
 }
 
 impl Sample {
+    fn has_sent_data_since(&self, last: &Self) -> bool {
+        let frames = self.frames_sent.saturating_sub(last.frames_sent);
+        frames > REFLEX_FRAMES
+            || self.bytes_sent.saturating_sub(last.bytes_sent) > frames * REFLEX_FRAME_BYTES
+    }
+
     fn has_spun_since(&self, last: &Self) -> bool {
         let cap = match self.cpu_cap {
             cap @ 1..100 => u64::from(cap),
@@ -59,7 +70,7 @@ struct QuietPeriod {
     crash: Option<Crash>,
     samples: u32,
     spinning_samples: u32,
-    samples_without_frames: u32,
+    samples_without_traffic: u32,
     was_in_firmware: bool,
     was_in_os: bool,
 }
@@ -103,9 +114,9 @@ impl HealthMonitor {
         });
         quiet.samples += 1;
         quiet.spinning_samples += u32::from(now.has_spun_since(&last));
-        quiet.samples_without_frames = match now.frames_sent == last.frames_sent {
-            true => quiet.samples_without_frames + 1,
-            false => 0,
+        quiet.samples_without_traffic = match now.has_sent_data_since(&last) {
+            true => 0,
+            false => quiet.samples_without_traffic + 1,
         };
         quiet.was_in_firmware |= now.has_firmware && now.code.firmware;
         quiet.was_in_os |= now.code.kernel || now.code.user;
@@ -132,7 +143,7 @@ impl HealthMonitor {
             Some(Crash::Kernel) if spins => Some(Symptom::KernelPanic),
             Some(Crash::Kernel) => Some(Symptom::PanicOutput),
             Some(Crash::Firmware) if spins && is_in_firmware => Some(Symptom::FirmwareCrash),
-            _ if quiet.samples_without_frames < STALL_SAMPLES => None,
+            _ if quiet.samples_without_traffic < STALL_SAMPLES => None,
             _ if is_in_firmware => Some(Symptom::FirmwareStall),
             _ => (self.samples_without_answer >= STALL_SAMPLES).then_some(Symptom::AgentSilent),
         }

@@ -17,6 +17,7 @@ impl Scene {
             disk_requests: 0,
             waits_for_disk: false,
             frames_sent: 0,
+            bytes_sent: 0,
             runnable_us: 0,
             cpu_cap: 0,
             has_firmware: true,
@@ -52,6 +53,12 @@ fn spins(it: &mut Sample) {
 
 fn sends(it: &mut Sample) {
     it.frames_sent += 1;
+    it.bytes_sent += 200;
+}
+
+fn answers_probe(it: &mut Sample) {
+    it.frames_sent += 1;
+    it.bytes_sent += 74;
 }
 
 fn in_firmware(it: &mut Sample) {
@@ -70,8 +77,9 @@ fn answers(it: &mut Sample) {
     it.agent = GuestAgentStatus::Done;
 }
 
-const IO: [fn(&mut Sample); 4] = [
+const IO: [fn(&mut Sample); 5] = [
     sends,
+    |it| it.frames_sent += REFLEX_FRAMES + 1,
     |it| it.console_position += 1,
     |it| it.disk_requests += 1,
     |it| it.waits_for_disk = true,
@@ -142,7 +150,7 @@ fn a_lost_agent_is_reported_only_without_io() {
             let mut scene = Scene::after("login: ");
             assert_eq!(scene.run(100, &[in_kernel, answers]), None);
             scene.sample.agent = lost;
-            assert_eq!(scene.run(STALL_SAMPLES - 1, &[]), None);
+            assert_eq!(scene.run(STALL_SAMPLES - 1, &[answers_probe]), None);
             assert_eq!(scene.run(1, &[]), Some(Symptom::AgentSilent));
             assert_eq!(scene.run(1, &[progress]), None);
         }
@@ -157,7 +165,11 @@ fn only_kernel_messages_may_follow_a_crash() {
             "---[ end Kernel panic - not syncing: No working init found. ]---\n",
             Crash::Kernel,
         ),
-        ("[    3.1] Rebooting in 600 seconds..\r\n", Crash::Kernel),
+        ("[    3.1] Memory Limit: none\r\n", Crash::Kernel),
+        (
+            "Memory Limit: none\r\nRebooting in 600 seconds..\r\n",
+            Crash::Kernel,
+        ),
         (EXCEPTION, Crash::Firmware),
     ] {
         let with = |more: &str| crash_at_end([output, more].concat().as_bytes());
