@@ -58,7 +58,7 @@ export function guestCondition(guest) {
   if (guest.suspended) return { label: "Suspended", tone: "idle" };
   if (guest.phase_id === "starting") return { label: "Starting", tone: "busy" };
   if (guest.phase_id === "leaving") return { label: "Stopping", tone: "busy" };
-  if (guest.trouble_id === "guest_dead") return { label: "Dead", tone: "bad" };
+  if (["kernel_panic", "firmware_crash"].includes(guest.symptom_id ?? "")) return { label: "Dead", tone: "bad" };
   if (guest.symptom) return { label: "Unresponsive", tone: "warn" };
   if (guest.phase_id === "running") return { label: "Running", tone: guest.trouble ? "warn" : "good" };
   return guest.wanted === "stopped" ? { label: "Stopped", tone: "idle" } : { label: "Waiting", tone: "bad" };

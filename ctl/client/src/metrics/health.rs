@@ -119,7 +119,17 @@ fn guests(page: &mut Page, status: &ClusterStatus) {
         "1 while the guest has a trouble of that kind.",
     );
     for guest in &status.guests {
-        if let Some(kind) = guest.trouble_id {
+        // A guest's row has one trouble, and its death must neither hide that nor be hidden by it.
+        let dead = guest
+            .symptom_id
+            .filter(|it| it.is_certain())
+            .map(|_| TroubleId::GuestDead);
+        for kind in guest
+            .trouble_id
+            .filter(|it| Some(*it) != dead)
+            .into_iter()
+            .chain(dead)
+        {
             page.add(&[("guest", &guest.name), ("kind", kind.as_str())], 1.0);
         }
     }

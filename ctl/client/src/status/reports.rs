@@ -54,7 +54,8 @@ impl ClusterStatus {
             (row.symptom_id, row.symptom) = (Some(symptom), Some(symptom.fact().into()));
             let text = format!("guest {}: {}", row.name, symptom.explain(&row.name));
             if symptom.is_certain() {
-                (row.trouble_id, row.trouble) = (Some(TroubleId::GuestDead), row.symptom.clone());
+                row.trouble_id.get_or_insert(TroubleId::GuestDead);
+                row.trouble.get_or_insert_with(|| symptom.fact().into());
                 self.add_trouble(TroubleId::GuestDead, text);
             } else {
                 self.notes.push(text);
