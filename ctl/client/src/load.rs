@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
+use cluster_proto::state::types::GuestPolicy;
 use hearth_common::source::Source;
 use hearth_pack as pack;
 use hearth_pack::{GuestFiles, Lock};
@@ -29,14 +30,18 @@ pub fn check_configuration(client: &Client, source: &Source) -> Result<(pack::Pl
 }
 
 /// Reads a single `[[guest]]` table. Also returns the remarks on its images.
-pub fn load_guest(client: &Client, source: Source) -> Result<(GuestFiles, Vec<String>)> {
+pub fn load_guest(
+    client: &Client,
+    source: Source,
+) -> Result<(GuestFiles, GuestPolicy, Vec<String>)> {
     let collector = Collector::new(client);
     let observer: Arc<dyn pack::Observer> = collector.clone();
     let folder = source.path.parent().unwrap_or(Path::new(""));
-    let files = pack::load_guest(&source, folder, &client.outline, &observer)
+    let (files, policy) = pack::load_guest_with_policy(&source, folder, &client.outline, &observer)
         .map_err(|problems| Error::configuration(source, problems))?;
     Ok((
         files,
+        policy,
         collector
             .notes
             .lock()

@@ -89,9 +89,10 @@ pub fn read_disks(
             .map_or(Some(REPLICAS as u8), PlannedDisk::copies);
         declared.read(&mut keys, copies.unwrap_or(1));
         // A disk with a mistake may not have been read as far as its image's keys.
-        if disk.is_err() {
-            keys.skip("sha256");
-            keys.skip("raw");
+        for key in ["sha256", "raw"] {
+            if disk.is_err() && keys.has(key) {
+                keys.skip(key);
+            }
         }
         keys.finish();
         disks.insert(position, disk);

@@ -153,12 +153,15 @@ pub struct Images {
     notes: Vec<String>,
     /// The images of volumes that are not there. That matters only if the volume does not exist either.
     pub(crate) missing: BTreeSet<String>,
+    /// The package's rejoin grace. It is here because a new field of `Plan` would break that struct's users.
+    pub(crate) rejoin_grace_ms: u32,
     progress: Progress,
 }
 
 impl Images {
     pub(crate) fn new(progress: Progress) -> Self {
         Self {
+            rejoin_grace_ms: cluster_proto::limits::REJOIN_GRACE_MS,
             progress,
             ..Self::default()
         }

@@ -98,7 +98,7 @@ pub use nic_address::{DhcpOptions, address_text, options_text};
 pub use operations::{Arguments, key_path, load, load_source, manifest, pack};
 pub use packed::Packed;
 pub use pins::{FirmwareStore, Pin};
-pub use plan::{Outline, essential_outline, load_guest, outline};
+pub use plan::{Outline, essential_outline, load_guest, load_guest_with_policy, outline};
 pub use planned::{GuestFiles, Plan};
 pub use progress::Observer;
 pub use service::has_port;

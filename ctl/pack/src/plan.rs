@@ -8,6 +8,7 @@ use cluster_proto::ids::BoardId;
 use cluster_proto::limits::{GROUPS, REJOIN_GRACE_MS, SERVICES};
 use cluster_proto::manifest::{Board, MAX_BOARDS, MAX_GUESTS, Name, NicAddress, Summary};
 use cluster_proto::package::Settings;
+use cluster_proto::state::types::GuestPolicy;
 use cluster_proto::timing::Timing;
 use hearth_common::report::Failure;
 use hearth_common::source::{Problem, Source};
@@ -217,6 +218,19 @@ pub fn load_guest(
     outline: &Outline,
     observer: &Arc<dyn Observer>,
 ) -> Result<GuestFiles, Vec<Problem>> {
+    load_guest_with_policy(source, folder, outline, observer).map(|it| it.0)
+}
+
+/// Like [`load_guest`], and also returns the guest's failover delay and check.
+///
+/// # Errors
+/// All mistakes that were found.
+pub fn load_guest_with_policy(
+    source: &Source,
+    folder: &Path,
+    outline: &Outline,
+    observer: &Arc<dyn Observer>,
+) -> Result<(GuestFiles, GuestPolicy), Vec<Problem>> {
     let document = parse(source)?;
     let mut problems = Vec::new();
     let mut keys = Keys::new(&document, 0..0, "the file", &mut problems);
@@ -262,14 +276,14 @@ pub fn load_guest(
         .notes()
         .iter()
         .for_each(|it| observer.note(it));
-    let files = read
-        .and_then(|read| read.planned)
-        .map(|planned| GuestFiles {
+    let files = read.and_then(|read| read.planned).map(|planned| {
+        let files = GuestFiles {
             guest: planned.guest,
-            policy: planned.policy,
             new_volumes: planned.new_volumes,
             images: shared.images.iter().cloned().collect(),
-        });
+        };
+        (files, planned.policy)
+    });
     conclude(files, problems)
 }
 
@@ -422,7 +436,6 @@ fn read(
             links,
             ..Settings::default()
         },
-        rejoin_grace_ms: cluster.rejoin_grace_ms,
         guests,
         groups: groups
             .into_iter()
@@ -431,8 +444,9 @@ fn read(
         services,
         images,
     };
+    plan.images.rejoin_grace_ms = cluster.rejoin_grace_ms;
     let has_delay = plan.machines().any(|it| it.policy.failover_delay_ms != 0);
-    if is_lone && (has_delay || plan.rejoin_grace_ms != REJOIN_GRACE_MS) {
+    if is_lone && (has_delay || cluster.rejoin_grace_ms != REJOIN_GRACE_MS) {
         plan.images
             .note("`failover_delay` and `rejoin_grace` have no effect on a single board");
     }

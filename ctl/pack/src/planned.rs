@@ -5,7 +5,7 @@ use std::path::Path;
 
 use cluster_proto::manifest::{Backing, Board, Guest, Image, ImageNumber, Summary};
 use cluster_proto::package::Settings;
-use cluster_proto::state::types::{GuestPolicy, SEED_SERIAL, ServiceSpec, VolumeOptionList};
+use cluster_proto::state::types::{SEED_SERIAL, ServiceSpec, VolumeOptionList};
 use hearth_common::report::Failure;
 
 use super::group::PlannedGroup;
@@ -23,8 +23,6 @@ pub struct Plan {
     pub boards: Vec<Board>,
     /// What the manifest has no place for.
     pub settings: Settings,
-    /// The rejoin grace, in milliseconds.
-    pub(crate) rejoin_grace_ms: u32,
     /// All guests.
     pub guests: Vec<PlannedGuest>,
     /// All groups.
@@ -48,7 +46,6 @@ impl Plan {
         let planned = self.machines().nth(at)?;
         Some(GuestFiles {
             guest: planned.guest.clone(),
-            policy: planned.policy.clone(),
             images: self.images.iter().cloned().collect(),
             new_volumes: planned.new_volumes.clone(),
         })
@@ -74,8 +71,6 @@ impl Plan {
 pub struct GuestFiles {
     /// The guest.
     pub guest: Guest,
-    /// Its failover delay and check.
-    pub policy: GuestPolicy,
     /// Its images, by number; others may be among them.
     pub images: Vec<FoundImage>,
     /// Its volumes.

@@ -80,8 +80,8 @@ pub(crate) fn read(keys: &mut Keys<'_, '_, '_>, context: &CheckContext) -> Guest
 
 fn read_check(keys: &mut Keys<'_, '_, '_>, context: &CheckContext) -> Option<GuestCheck> {
     let probe = keys.parsed("check", "check = \"tcp:22\"", probe);
-    if !keys.has("check") {
-        for key in ["check_startup", "check_interval", "check_failures"] {
+    for key in ["check_startup", "check_interval", "check_failures"] {
+        if keys.has(key) && !keys.has("check") {
             keys.refuse(key, "add a line like check = \"tcp:22\", or remove it");
         }
     }

@@ -47,7 +47,7 @@ impl Plan {
             services: &self.services,
         };
         let policies = Policies {
-            rejoin_grace_ms: self.rejoin_grace_ms,
+            rejoin_grace_ms: self.images.rejoin_grace_ms,
             guests: &Vec::from_iter(self.machines().map(|it| it.policy.clone())),
         };
         let images: Vec<Image> = self.images.iter().map(|found| found.image).collect();

@@ -6,11 +6,9 @@ use std::path::PathBuf;
 
 use clap::ArgGroup;
 use cluster_proto::manifest::DEFAULT_PRIORITY;
-use cluster_proto::state::types::CheckProbe;
 use hearth_client::create::{
     CreateGuestRequest, ImageGuestRequest, ImageGuestWithPolicy, plan_from_image_with_policy,
 };
-use hearth_client::policy::Policy;
 use hearth_client::{Client, Planned, Result};
 use hearth_common::report::EXIT_CODES;
 use hearth_common::source::Source;
@@ -21,6 +19,7 @@ use super::applied;
 use super::confirm::{Prompt, confirmed, show};
 use super::execute::run_plan;
 use super::output::Output;
+use super::policy::PolicyOptions;
 use super::target::Target;
 use super::waiting::{WaitOptions, cancel_on_interrupt};
 
@@ -44,6 +43,7 @@ no virtio console, and only writable disks.";
 #[derive(clap::Args)]
 #[command(after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
 #[command(group = ArgGroup::new("described").args(["name", "image", "iso"]).multiple(true))]
+#[command(mut_group("PolicyOptions", |it| it.requires("described")))]
 pub struct Arguments {
     /// With --image or --iso, the guest's name; otherwise a file with its table.
     #[arg(value_name = "NAME|FILE", required_unless_present = "name", conflicts_with_all = ["name", "kernel"])]
@@ -93,41 +93,6 @@ pub struct Arguments {
     uefi: ImageOptions,
     #[command(flatten)]
     policy: PolicyOptions,
-}
-
-/// The options that say how the cluster reacts to a guest's trouble.
-#[derive(clap::Args)]
-#[group(requires = "described")]
-#[command(next_help_heading = "Failover and checks")]
-struct PolicyOptions {
-    /// How long it waits for its lost board before it restarts elsewhere; by default 10s with --image or --iso,
-    /// otherwise 0. A bare number is seconds.
-    #[arg(long, value_name = "TIME", value_parser = milliseconds)]
-    failover_delay: Option<u32>,
-    /// Restart it when this keeps failing: tcp:PORT, http:PORT/PATH or agent.
-    #[arg(long, value_name = "PROBE", value_parser = pack::policy::probe)]
-    check: Option<CheckProbe>,
-    /// How long after a boot failures of the check do not count; by default 2m.
-    #[arg(long, value_name = "TIME", value_parser = seconds, requires = "check")]
-    check_startup: Option<u16>,
-    /// The time between two probes; by default 10s.
-    #[arg(long, value_name = "TIME", value_parser = seconds, requires = "check")]
-    check_interval: Option<u16>,
-    /// How many probes in a row must fail; by default 3.
-    #[arg(long, value_name = "N", requires = "check")]
-    check_failures: Option<u8>,
-}
-
-impl PolicyOptions {
-    fn given(&self) -> Policy {
-        let mut policy = Policy::default();
-        policy.failover_delay_ms = self.failover_delay;
-        policy.check = self.check.as_ref().map(pack::policy::probe_text);
-        policy.check_startup_s = self.check_startup;
-        policy.check_interval_s = self.check_interval;
-        policy.check_failures = self.check_failures;
-        policy
-    }
 }
 
 /// The options of a guest that starts by UEFI.
@@ -181,18 +146,6 @@ struct ImageOptions {
 
 fn mib(text: &str) -> Result<u32, String> {
     Unit::MIB.parse_option(text)
-}
-
-fn seconds(text: &str) -> Result<u16, String> {
-    Unit::SECONDS.parse_option(text)
-}
-
-/// Parses a time into milliseconds. A bare number is seconds, as in the other options.
-fn milliseconds(text: &str) -> Result<u32, String> {
-    match text.parse::<u64>() {
-        Ok(_) => Unit::MILLISECONDS.parse_option(&format!("{text}s")),
-        Err(_) => Unit::MILLISECONDS.parse_option(text),
-    }
 }
 
 impl ImageOptions {
@@ -262,7 +215,7 @@ impl Arguments {
         if let Some(kind) = &self.protect {
             line("protect", quoted(kind));
         }
-        if self.policy.check == Some(CheckProbe::Agent {}) {
+        if self.policy.given().check.as_deref() == Some("agent") {
             line("agent", "true".into());
         }
         if let Some(address) = &self.address {

@@ -8,7 +8,7 @@ use hearth_common::report::EXIT_CODES;
 use hearth_common::units::Unit;
 
 use super::{Output, Target, WaitOptions, console, execute};
-use super::{clone, create, restore, save, snapshot, ssh};
+use super::{clone, create, policy, restore, save, snapshot, ssh};
 
 /// The limit of `--wait` without `--timeout`.
 const DEFAULT_TIMEOUT: Wait = Wait::Seconds(60);
@@ -59,6 +59,7 @@ enum Command {
     Console(console::Arguments),
     Ssh(ssh::Arguments),
     Create(Box<create::Arguments>),
+    Set(policy::Arguments),
     Clone(clone::Arguments),
     Snapshot(snapshot::Snapshot),
     Rollback(snapshot::Rollback),
@@ -129,6 +130,7 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
         Command::Ssh(arguments) => ssh::run(arguments),
         Command::Console(arguments) => console::run(arguments, json),
         Command::Create(arguments) => create::run(arguments),
+        Command::Set(arguments) => policy::run(arguments),
         Command::Clone(arguments) => clone::run(arguments),
         Command::Snapshot(arguments) => arguments.run(),
         Command::Rollback(arguments) => arguments.run(),

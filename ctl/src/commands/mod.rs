@@ -27,6 +27,7 @@ pub mod migrate;
 pub mod new;
 pub mod notify;
 pub mod output;
+mod policy;
 pub mod protect;
 mod quick;
 mod restore;

@@ -157,7 +157,15 @@ impl Executor<'_> {
             .ok_or_else(|| Code::InvalidRequest.error(format!("guest {slot} has no files")))?;
         let view = self.client.view()?;
         let boards = self.placements.get(files.guest.name.as_str()).copied();
-        upload_and_create(self.client, &view, &files, (purpose, self.manager), boards)
+        let policy = self.wanted.guest_policy(slot).clone();
+        upload_and_create(
+            self.client,
+            &view,
+            &files,
+            policy,
+            (purpose, self.manager),
+            boards,
+        )
     }
 
     /// Changes the replication rules. Volumes that are in use gain or lose a third copy as with `hearth volume copies`.

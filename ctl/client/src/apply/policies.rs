@@ -3,10 +3,9 @@
 use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::GuestPolicy;
 use hearth_pack::FullClusterState;
-use hearth_pack::policy::probe_text;
 
 use super::step::{Change, ObjectKind, Step, difference};
-use crate::policy::time_text;
+use crate::policy::{differences, time_text};
 
 /// Gives `guest` the `wanted` policy. For a template, `name` is its group's.
 pub fn policy_change(
@@ -42,34 +41,4 @@ pub fn grace_change(now: &FullClusterState, goal: &FullClusterState) -> Option<C
             time_text(grace_ms),
         )?,
     })
-}
-
-fn differences(old: &GuestPolicy, new: &GuestPolicy) -> Vec<String> {
-    let delay = |it: &GuestPolicy| time_text(it.failover_delay_ms);
-    let probe = |it: &GuestPolicy| {
-        it.check
-            .as_ref()
-            .map_or("none".into(), |it| probe_text(&it.probe))
-    };
-    let mut all = vec![
-        difference("failover_delay", delay(old), delay(new)),
-        difference("check", probe(old), probe(new)),
-    ];
-    if let (Some(old), Some(new)) = (&old.check, &new.check) {
-        let seconds = |it| format!("{it}s");
-        all.extend([
-            difference(
-                "check_startup",
-                seconds(old.startup_s),
-                seconds(new.startup_s),
-            ),
-            difference(
-                "check_interval",
-                seconds(old.interval_s),
-                seconds(new.interval_s),
-            ),
-            difference("check_failures", old.failures, new.failures),
-        ]);
-    }
-    all.into_iter().flatten().collect()
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::Backup;
 use super::restic::Restic;
+use crate::policy::Policy;
 use crate::{Code, Result};
 
 /// A volume is kept in files of this size; its last one may be shorter.
@@ -32,6 +33,9 @@ pub struct Contents {
     pub images: BTreeMap<String, u64>,
     /// The [site](super::site) as a boot package's manifest, in hexadecimal.
     pub manifest: String,
+    /// The failover delays and checks, by guest. In the manifest they would make it unreadable for earlier tools.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub policies: BTreeMap<String, Policy>,
 }
 
 /// A volume in a backup.

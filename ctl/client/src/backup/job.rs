@@ -6,7 +6,7 @@ use std::fs;
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::manifest::Image;
 use cluster_proto::service::volume_stream::content_id;
-use cluster_proto::state::types::VolumeKind;
+use cluster_proto::state::types::{GuestPolicy, VolumeKind};
 use el2_hyp::volume::Label;
 
 use super::catalog::Backup;
@@ -17,6 +17,7 @@ use super::site::Site;
 use super::stage::Stage;
 use super::volume_reader::{Pace, VolumeReader};
 use crate::firmware::download::download_to;
+use crate::policy::Policy;
 use crate::snapshots::copies::GuestVolumes;
 use crate::volumes::disks::{disk, disks, no_disk, no_volume};
 use crate::volumes::download::Dataset;
@@ -32,6 +33,7 @@ pub struct Job {
     volumes: Vec<Source>,
     images: BTreeMap<String, Image>,
     manifest: String,
+    policies: BTreeMap<String, Policy>,
     pause_percent: u32,
 }
 
@@ -132,6 +134,7 @@ impl Job {
             volumes,
             images: site.images_by_digest(site.position(name).into_iter()),
             manifest: site.encode(&client.outline.cluster)?,
+            policies: policies(view, &site),
             pause_percent: if is_disk_in_use { PAUSE_PERCENT } else { 0 },
         })
     }
@@ -149,6 +152,10 @@ impl Job {
             templates(client, view, &site)?,
         );
         let mut identity = manifest.clone().into_bytes();
+        let policies = policies(view, &site);
+        for (guest, policy) in &policies {
+            identity.extend(guest.bytes().chain(policy.to_toml().bytes()));
+        }
         identity.extend(configuration_files(client).into_iter().flat_map(|it| it.1));
         identity.extend(
             volumes
@@ -164,6 +171,7 @@ impl Job {
             volumes,
             images: site.images_by_digest(site.groups.iter().map(|it| it.template.at())),
             manifest,
+            policies,
             pause_percent: PAUSE_PERCENT,
         }))
     }
@@ -220,6 +228,7 @@ impl Job {
                 .map(|it| (it.0.clone(), it.1.length.into()))
                 .collect(),
             manifest: self.manifest.clone(),
+            policies: self.policies.clone(),
         };
         let backup = stage.finish(&contents, &configuration_files(client))?;
         Ok(Made {
@@ -282,4 +291,16 @@ fn configuration_files(client: &Client) -> Vec<(&'static str, Vec<u8>)> {
     ];
     let read = |(name, path)| Some((name, fs::read(path).ok()?));
     files.into_iter().filter_map(read).collect()
+}
+
+/// The policies of a site's guests and templates, for those that have one.
+fn policies(view: &ClusterView, site: &Site) -> BTreeMap<String, Policy> {
+    let guests = view
+        .state
+        .guests()
+        .map(|it| (it.2.spec.name.to_string(), view.state.guest_policy(it.0)));
+    guests
+        .filter(|(name, policy)| **policy != GuestPolicy::NONE && site.position(name).is_some())
+        .map(|(name, policy)| (name, policy.into()))
+        .collect()
 }

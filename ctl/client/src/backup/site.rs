@@ -8,10 +8,10 @@ use cluster_proto::guest_from_state::{GuestDefinition, guest_definition};
 use cluster_proto::ids::{GroupId, GuestId, GuestSet};
 use cluster_proto::manifest::{
     self, Backing, Board, BoardNumber, ConsoleMode, Group, Guest, Image, ImageNumber,
-    MAX_MANIFEST_BYTES, ManifestView, Policies, Summary, Workload,
+    MAX_MANIFEST_BYTES, ManifestView, Summary, Workload,
 };
 use cluster_proto::state::types::{
-    Backends, DeviceSpec, Digest, GuestPolicy, Manager, ServiceSpec, VolumeOptionList, Wanted,
+    Backends, DeviceSpec, Digest, Manager, ServiceSpec, VolumeOptionList, Wanted,
 };
 use hearth_pack::FullClusterState;
 
@@ -31,8 +31,6 @@ pub struct Site {
     pub volume_options: Vec<VolumeOptionList>,
     /// For each guest, those that it starts after.
     pub after: Vec<GuestSet>,
-    /// Each guest's failover delay and check.
-    pub policies: Vec<GuestPolicy>,
     pub groups: Vec<Group>,
     pub services: Vec<ServiceSpec>,
 }
@@ -67,7 +65,6 @@ impl Site {
             guests: Vec::new(),
             volume_options: Vec::new(),
             after: Vec::new(),
-            policies: Vec::new(),
             groups: Vec::new(),
             services: Vec::new(),
         };
@@ -140,7 +137,6 @@ impl Site {
         guest.board = home.map(|it| BoardNumber(it.0));
         self.volume_options
             .push(state.options[id.at()].volumes.clone());
-        self.policies.push(state.guest_policy(id).clone());
         self.guests.push(guest);
         Ok(())
     }
@@ -208,21 +204,10 @@ impl Site {
             groups: &self.groups,
             services: &self.services,
         };
-        // The rejoin grace is a setting of the cluster, which a restore leaves alone.
-        let policies = Policies {
-            guests: &self.policies,
-            ..Policies::DEFAULT
-        };
         let mut buffer = vec![0; MAX_MANIFEST_BYTES];
-        let bytes = manifest::encode_with_policies(
-            summary,
-            &self.boards,
-            &self.images,
-            workload,
-            policies,
-            &mut buffer,
-        )
-        .map_err(cannot_describe)?;
+        let bytes =
+            manifest::encode_workload(summary, &self.boards, &self.images, workload, &mut buffer)
+                .map_err(cannot_describe)?;
         // What could not be read on the day of the restore is refused today.
         ManifestView::parse(bytes).map_err(cannot_describe)?;
         Ok(bytes.iter().map(|it| format!("{it:02x}")).collect())
@@ -242,15 +227,12 @@ impl Site {
         volume_options.resize(guests.len(), VolumeOptionList::new());
         let mut after: Vec<_> = view.dependencies().collect();
         after.resize(guests.len(), GuestSet::EMPTY);
-        let mut policies: Vec<_> = view.policies().collect();
-        policies.resize(guests.len(), GuestPolicy::NONE);
         Ok(Self {
             boards: view.boards().collect(),
             images: view.images().collect(),
             guests,
             volume_options,
             after,
-            policies,
             groups: view.groups().collect(),
             services: view.services().collect(),
         })

@@ -334,6 +334,7 @@ mod tests {
                     volumes,
                     images,
                     manifest: String::new(),
+                    policies: Default::default(),
                 },
                 &[],
             )

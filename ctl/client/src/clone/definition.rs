@@ -111,7 +111,7 @@ impl CloneDefinition {
             images: self.images.clone(),
             replica_boards: self.replica_boards,
             manager: Manager::Command,
-            policy: &self.policy,
+            policy: self.policy.clone(),
             volume_options: self.guest.disks.iter().map(options).collect(),
         };
         entry.submit(submit, Purpose::Stopped)

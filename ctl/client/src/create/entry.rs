@@ -118,7 +118,7 @@ pub struct GuestEntry<'a> {
     pub replica_boards: Option<BoardSet>,
     pub manager: Manager,
     pub volume_options: VolumeOptionList,
-    pub policy: &'a GuestPolicy,
+    pub policy: GuestPolicy,
 }
 
 impl<'a> GuestEntry<'a> {
@@ -129,7 +129,7 @@ impl<'a> GuestEntry<'a> {
             replica_boards: None,
             manager: Manager::File,
             volume_options: files.volume_options(),
-            policy: &files.policy,
+            policy: GuestPolicy::NONE,
         }
     }
 
@@ -215,7 +215,7 @@ impl<'a> GuestEntry<'a> {
                 if set != 0 && replaces.is_none() {
                     submit(Operation::PreferApart { guest, set })?;
                 }
-                if *self.policy != GuestPolicy::NONE && replaces.is_none() {
+                if self.policy != GuestPolicy::NONE && replaces.is_none() {
                     let policy = self.policy.clone();
                     submit(Operation::SetPolicy { guest, policy })?;
                 }

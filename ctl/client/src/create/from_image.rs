@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::state::types::{Manager, Operation};
+use cluster_proto::state::types::{GuestPolicy, Manager, Operation};
 use el2_hyp::volume::Label;
 use hearth_common::source::Source;
 use hearth_pack::{GuestFiles, boot};
@@ -160,6 +160,7 @@ impl Plan for Planned<ImageGuestWithPolicy> {
         } = &self.request.guest;
         let mut prepared = Prepared::new(client, &self.request)?;
         authorize(client, &self.destroys, &prepared.volumes.losses)?;
+        DefaultDelay::confirm(&self.steps, prepared.delay_step.as_deref())?;
         client.notes(&prepared.volumes.notes);
         let mut begun = Vec::new();
         let guest = prepared
@@ -192,6 +193,7 @@ struct Prepared {
     /// The table as a file of its own.
     text: String,
     files: GuestFiles,
+    policy: GuestPolicy,
     volumes: Provision,
     /// Says which failover delay was chosen, if the request has none.
     delay_step: Option<String>,
@@ -224,8 +226,8 @@ impl Prepared {
             },
             &table,
         )?;
-        let (files, notes) = load_guest(client, alone.clone())?;
-        check_guest(client, &view, &files)?;
+        let (files, policy, notes) = load_guest(client, alone.clone())?;
+        check_guest(client, &view, &files.guest, &policy)?;
         refuse_existing(&view, &disks, &files)?;
         if request.save {
             check_configuration(client, &extended)?;
@@ -258,6 +260,7 @@ impl Prepared {
             view,
             table,
             text: alone.text,
+            policy,
             files,
             volumes,
             delay_step,
@@ -292,6 +295,7 @@ impl Prepared {
                 .get(files.guest.name.as_str())
                 .copied(),
             manager: Manager::Command,
+            policy: self.policy.clone(),
             ..GuestEntry::of(files)
         };
         client.uncancellable(|client| entry.submit(&mut |it| submit(client, it), Purpose::Stopped))

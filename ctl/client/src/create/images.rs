@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::manifest::Image;
 use cluster_proto::placement::free_mib;
-use cluster_proto::state::types::{self, GuestSpec, Manager};
+use cluster_proto::state::types::{self, GuestPolicy, GuestSpec, Manager};
 use hearth_pack::{FoundImage, GuestFiles};
 
 use super::entry::{GuestEntry, Purpose, spec_of};
@@ -22,6 +22,7 @@ pub fn upload_and_create(
     client: &mut Client,
     view: &ClusterView,
     files: &GuestFiles,
+    policy: GuestPolicy,
     (purpose, manager): (Purpose, Manager),
     replica_boards: Option<BoardSet>,
 ) -> Result<GuestId> {
@@ -29,6 +30,7 @@ pub fn upload_and_create(
     let entry = GuestEntry {
         replica_boards,
         manager,
+        policy,
         ..GuestEntry::of(files)
     };
     entry.submit(&mut |it| submit(client, it), purpose)

@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
+use cluster_proto::manifest::Guest;
 use cluster_proto::state::types::{GuestPolicy, Manager, Phase};
 use hearth_common::source::Source;
 use hearth_pack::{AddressMap, GuestFiles};
@@ -110,9 +111,11 @@ impl Plan for Planned<CreateGuestRequest> {
             files,
             volumes,
             notes,
+            policy,
             delay_step,
         } = prepare(client, &self.request)?;
         authorize(client, &self.destroys, &volumes.losses)?;
+        DefaultDelay::confirm(&self.steps, delay_step.as_deref())?;
         client.notes(notes);
         client.notes(delay_step);
         volumes
@@ -135,6 +138,7 @@ impl Plan for Planned<CreateGuestRequest> {
             client,
             &view,
             &files,
+            policy,
             (purpose, Manager::File),
             volumes.placements.get(name).copied(),
         )?;
@@ -167,6 +171,7 @@ impl Created {
 struct Prepared {
     view: ClusterView,
     files: GuestFiles,
+    policy: GuestPolicy,
     volumes: Provision,
     notes: Vec<String>,
     /// Says which failover delay was chosen for a guest with firmware.
@@ -178,13 +183,13 @@ fn prepare(client: &mut Client, request: &CreateGuestRequest) -> Result<Prepared
         path: request.origin.clone(),
         text: request.table.clone(),
     };
-    let (mut files, notes) = load_guest(client, source)?;
+    let (files, mut policy, notes) = load_guest(client, source)?;
     let view = client.view()?;
-    check_guest(client, &view, &files)?;
+    check_guest(client, &view, &files.guest, &policy)?;
     let mut delay_step = None;
     if files.guest.machine.has_firmware() && !names_delay(&request.table) {
         let default = DefaultDelay::of(&view, files.guest.name.as_str());
-        files.policy.failover_delay_ms = default.delay_ms.unwrap_or(0);
+        policy.failover_delay_ms = default.delay_ms.unwrap_or(0);
         delay_step = Some(default.step);
     }
     let volumes = volumes_for(client, &view, &files)?;
@@ -193,6 +198,7 @@ fn prepare(client: &mut Client, request: &CreateGuestRequest) -> Result<Prepared
         files,
         volumes,
         notes,
+        policy,
         delay_step,
     })
 }
@@ -207,11 +213,15 @@ fn names_delay(table: &str) -> bool {
 }
 
 /// Checks that the boards support a new guest, and that its name, UUID and addresses are free.
-fn check_guest(client: &Client, view: &ClusterView, files: &GuestFiles) -> Result<()> {
-    let guest = &files.guest;
+fn check_guest(
+    client: &Client,
+    view: &ClusterView,
+    guest: &Guest,
+    policy: &GuestPolicy,
+) -> Result<()> {
     check_new_name(&view.state, guest.name.as_str())?;
     newer_keys(guest).map_or(Ok(()), |what| require_services(view, what))?;
-    if files.policy != GuestPolicy::NONE {
+    if *policy != GuestPolicy::NONE {
         policy::require_support(view)?;
     }
     let has_uuid = |id| {

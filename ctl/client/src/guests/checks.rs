@@ -99,8 +99,8 @@ fn outlook(view: &ClusterView, id: GuestId, status: CheckStatus) -> String {
     let name = view.guest_name(id);
     match view.state.restart_obstacle(id) {
         Some(RestartObstacle::NeverPassed) => format!(
-            "The check has never passed, so it restarts nothing. Correct the check, or look at the guest with \
-             `hearth guest console {name}`"
+            "The check has never passed, so it restarts nothing. Correct it with `hearth guest set {name} --check \
+             PROBE`, or look at the guest with `hearth guest console {name}`"
         ),
         Some(RestartObstacle::NoRoute) => "It is not restarted for that. Check the router".into(),
         Some(RestartObstacle::MostMembersFail) => format!(

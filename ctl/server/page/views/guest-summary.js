@@ -4,7 +4,8 @@ import { path } from "../api.js";
 import { addressesOf, percent, size } from "../format.js";
 import { useResource } from "../hooks.js";
 import { html } from "../html.js";
-import { Action, Badge, Card, Copyable, Facts, Problem, Sentence, boardLink, loaded } from "../parts/basics.js";
+import { Action, Badge, Card, Copyable, Facts, Input, Problem, Sentence, boardLink, loaded } from "../parts/basics.js";
+import { Prompt } from "../parts/dialog.js";
 import { RecentEvents } from "../parts/events.js";
 import { LoadCard } from "../parts/load.js";
 import { isOperator, state } from "../store.js";
@@ -52,9 +53,26 @@ export function GuestSummary({ guest }) {
           ["Recent failures", guest.failures],
           ["Managed by", guest.group ? `Group ${guest.group}` : MANAGERS[guest.manager]],
         ]} />
+        ${isOperator() && html`<div class="buttons"><${ChangePolicy} guest=${guest} /></div>`}
       <//>
     </div>
   </div>`;
+}
+
+/** @param {{ guest: Guest }} props */
+function ChangePolicy({ guest }) {
+  const submit = (/** @type {import("../parts/dialog.js").Fields} */ { delay, check }) => {
+    const policy = { failover_delay_ms: Math.round(Number(delay ?? 0) * 1_000), check: check ?? "none" };
+    return perform("POST", path`/guests/${guest.name}/policy`, { policy });
+  };
+  const subject = guest.group ? `group ${guest.group}` : guest.name;
+  return html`<${Prompt} label="Edit delay and check" title="Delay and check of ${subject}" verb="Change"
+    onSubmit=${submit}>
+    <${Input} label="Failover delay in seconds" name="delay" type="number" min="0" max="600" step="any"
+      defaultValue=${(guest.policy.failover_delay_ms ?? 0) / 1_000} />
+    <${Input} label="Health check" name="check" placeholder="None" defaultValue=${guest.policy.check ?? ""}
+      hint="Such as tcp:22, http:8080/health or agent." />
+  <//>`;
 }
 
 /** @param {{ guest: Guest }} props */

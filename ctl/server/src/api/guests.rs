@@ -6,7 +6,7 @@ use hearth_client::migrate::{self, MigrateRequest, MigrationOutcome, MigrationRe
 use hearth_client::restore::{RestoreRequest, Restored, plan_restore};
 use hearth_client::save::{SaveReport, SaveRequest, plan_save};
 use hearth_client::scheduling::scale::{ScaleRequest, Scaled, plan_scale};
-use hearth_client::{Cancellable, Code, Done, protection, snapshots};
+use hearth_client::{Cancellable, Code, Done, policy, protection, snapshots};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -122,6 +122,17 @@ fn placement_routes() -> Vec<Route> {
         )
         .summary("Set the protection of {guest} to {kind}")
         .waiting(LONG_WAIT),
+        // A member's policy is that of its whole group.
+        Route::task(
+            "set_guest_policy",
+            "POST /guests/{guest}/policy",
+            Cluster(Operator),
+            |job, request| {
+                let plan = policy::plan_set_policy(&mut job.client, &request)?;
+                job.run(plan)
+            },
+        )
+        .summary("Change the failover delay or check of {guest}"),
         // A share is taken from the board's other guests.
         Route::task(
             "scale_guest",

@@ -154,6 +154,11 @@ fn services_groups_and_the_configuration_are_operated() {
         json!({ "name": "extra", "kernel": kernel, "memory_mib": 16, "nics": [{}], "policy": { "check": "tcp:22" } }),
     );
     assert_eq!(admin.get("/guests/extra/why")["policy"]["check"], "tcp:22");
+    let removed = admin.does(
+        "POST /guests/extra/policy",
+        json!({ "policy": { "check": "none" } }),
+    );
+    assert_eq!(removed["done"], "guest extra: check tcp:22 -> none");
     assert_eq!(
         admin.does("POST /cluster/apply", json!({}))["unmanaged"][0]["manager"],
         "api"

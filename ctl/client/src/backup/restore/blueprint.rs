@@ -94,7 +94,10 @@ impl Blueprint {
                 });
             }
         }
-        let mut policy = site.policies[position].clone();
+        let mut policy = match stored.contents.policies.get(guest.name.as_str()) {
+            Some(stored) => stored.applied_to(&GuestPolicy::NONE).code(Code::Damaged)?,
+            None => GuestPolicy::NONE,
+        };
         // A guest without these settings is better than no guest.
         if policy != GuestPolicy::NONE
             && let Err(why) = require_support(view)
@@ -265,7 +268,7 @@ impl Blueprint {
                 self.manager
             },
             volume_options,
-            policy: &self.policy,
+            policy: self.policy.clone(),
         };
         entry.submit(submit, purpose)
     }

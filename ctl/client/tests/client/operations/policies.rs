@@ -4,7 +4,7 @@ use std::fs;
 
 use hearth_client::clone::plan_clone;
 use hearth_client::create::plan_create;
-use hearth_client::policy::Policy;
+use hearth_client::policy::{Policy, plan_set_policy};
 use hearth_client::{Client, Code, Plan as _};
 
 use super::rig::*;
@@ -122,4 +122,45 @@ fn a_guest_file_with_firmware_gets_a_delay_unless_it_names_one() {
         );
         assert_eq!(client.view().unwrap().state.is_version_8(), seconds != 0);
     }
+}
+
+#[test]
+fn a_delay_that_the_plan_did_not_announce_is_not_given() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    fs::write(rig.path("efi.fd"), [1; 40_000]).unwrap();
+    let table = "[[guest]]\nname = 'nas'\nmemory = 16\nfirmware = 'efi.fd'";
+    rig.power(BETA, false);
+    let plan = plan_create(
+        client,
+        request!("table": table, "origin": rig.path("new.toml")),
+    )
+    .unwrap();
+    rig.power(BETA, true);
+    assert_fails(plan.execute(&mut rig.connect()), Code::StalePlan);
+}
+
+#[test]
+fn a_request_changes_only_the_values_that_it_names() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    let mut set = |guest: &str, policy: &Policy| {
+        plan_set_policy(client, request!("guest": guest, "policy": policy))?.execute(client)
+    };
+    assert_fails(set("files", request!("check": "tcp:22")), Code::Conflict);
+    assert_fails(
+        set("db", request!("check_failures": 2)),
+        Code::InvalidRequest,
+    );
+    assert_fails(
+        set("db", request!("failover_delay_ms": 600_001)),
+        Code::InvalidRequest,
+    );
+    set(
+        "db",
+        request!("check": "tcp:222", "failover_delay_ms": 5_000),
+    )
+    .unwrap();
+    set("db", request!("check": "tcp:22")).unwrap();
+    assert_eq!(policy(client, "db"), KEYS);
 }

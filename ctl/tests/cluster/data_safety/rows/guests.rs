@@ -187,6 +187,24 @@ pub const ROWS: &[Row] = &[
         changes: &["group shop: 3 members"],
     },
     Row {
+        title: "failover delays and checks change",
+        covers: "guest set, cluster.rejoin_grace, guest.failover_delay, guest.check, guest.check_startup, \
+                 guest.check_interval, guest.check_failures, group.failover_delay, group.check, group.check_startup, \
+                 group.check_interval, group.check_failures",
+        steps: &[
+            GROUP,
+            Edit("name = 'home'", "name = 'home'\nrejoin_grace = '5s'"),
+            Edit("name = 'db'", "name = 'db'\nfailover_delay = '5s'\ncheck = 'tcp:22'\ncheck_failures = 5"),
+            Edit("name = 'app'", "name = 'app'\ncheck = 'http:/'\ncheck_startup = '9m'\ncheck_interval = '1s'"),
+            Asks("apply", 0, "guest db: failover_delay 0s -> 5s; check none -> tcp:22"),
+            SAME,
+            Run("guest set app-1 --check none", "group app: check http:80/ -> none"),
+            Run("guest set db --check-failures 2", "guest db: check_failures 5 -> 2"),
+            Refused("guest set db --check agent", 3, "has no port for a guest agent"),
+        ],
+        changes: &["group app: 2 members"],
+    },
+    Row {
         title: "a group's template changes",
         covers: "group.vcpus, group.memory, group.kernel, group.initrd, group.command_line, group.virtio_console, \
                  group.entropy, group.priority, group.apart, group.prefer_apart, group.allowed, group.stay, \

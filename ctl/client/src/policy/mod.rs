@@ -1,16 +1,27 @@
 //! A guest's failover delay and check, in requests, answers and plans.
 
+mod change;
+
 use cluster_proto::ids::GuestId;
-use cluster_proto::state::types::GuestPolicy;
+use cluster_proto::limits::{
+    CHECK_FAILURES_MAX, CHECK_INTERVAL_MAX_S, CHECK_STARTUP_MAX_S, FAILOVER_DELAY_MAX_MS,
+};
+use cluster_proto::state::types::{GuestCheck, GuestPolicy};
 use cluster_proto::wire::frame::VERSION_8;
-use hearth_pack::policy::probe_text;
+use hearth_pack::policy::{probe, probe_text};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use toml_edit::Table;
 
+use crate::apply::difference;
 use crate::create::image_table::set;
+use crate::planned::stale_plan;
 use crate::{ClusterView, Result};
 
+pub use change::{SetPolicyRequest, plan_set_policy};
+
+/// The `check` of a request that asks for no check.
+pub const NO_CHECK: &str = "none";
 /// The failover delay of a new guest with firmware. Replugging a cable takes less, and booting a distribution more.
 const FIRMWARE_DELAY_MS: u32 = 10_000;
 
@@ -51,6 +62,40 @@ impl Policy {
         self.table().to_string()
     }
 
+    /// `base` with the values that are set here.
+    pub(crate) fn applied_to(&self, base: &GuestPolicy) -> Result<GuestPolicy, String> {
+        let mut check = match (self.check.as_deref(), base.check.clone()) {
+            (None, old) => old,
+            (Some(NO_CHECK), _) => None,
+            (Some(text), None) => Some(GuestCheck::new(probe(text)?)),
+            (Some(text), Some(old)) => Some(GuestCheck {
+                probe: probe(text)?,
+                ..old
+            }),
+        };
+        if let Some(check) = &mut check {
+            check.startup_s = self.check_startup_s.unwrap_or(check.startup_s);
+            check.interval_s = self.check_interval_s.unwrap_or(check.interval_s);
+            check.failures = self.check_failures.unwrap_or(check.failures);
+        } else if (
+            self.check_startup_s,
+            self.check_interval_s,
+            self.check_failures,
+        ) != (None, None, None)
+        {
+            return Err("there is no check for these settings: give one with --check".into());
+        }
+        let failover_delay_ms = self.failover_delay_ms.unwrap_or(base.failover_delay_ms);
+        Some(GuestPolicy { failover_delay_ms, check }).filter(GuestPolicy::is_valid).ok_or_else(|| {
+        format!(
+            "a value is out of range: give a failover delay of up to {}, a start-up allowance of up to \
+                 {CHECK_STARTUP_MAX_S}s, an interval of 1s to {CHECK_INTERVAL_MAX_S}s, and 1 to \
+                 {CHECK_FAILURES_MAX} failures",
+            time_text(FAILOVER_DELAY_MAX_MS)
+        )
+    })
+    }
+
     pub(crate) fn table(&self) -> Table {
         let (mut table, seconds) = (Table::new(), |it| format!("{it}s"));
         set(
@@ -58,7 +103,11 @@ impl Policy {
             "failover_delay",
             self.failover_delay_ms.map(time_text),
         );
-        set(&mut table, "check", self.check.as_ref());
+        set(
+            &mut table,
+            "check",
+            self.check.as_deref().filter(|it| *it != NO_CHECK),
+        );
         set(
             &mut table,
             "check_startup",
@@ -76,6 +125,37 @@ impl Policy {
         );
         table
     }
+}
+
+/// How two policies differ, for a plan.
+pub(crate) fn differences(old: &GuestPolicy, new: &GuestPolicy) -> Vec<String> {
+    let delay = |it: &GuestPolicy| time_text(it.failover_delay_ms);
+    let probe = |it: &GuestPolicy| {
+        it.check
+            .as_ref()
+            .map_or(NO_CHECK.into(), |it| probe_text(&it.probe))
+    };
+    let mut all = vec![
+        difference("failover_delay", delay(old), delay(new)),
+        difference("check", probe(old), probe(new)),
+    ];
+    if let (Some(old), Some(new)) = (&old.check, &new.check) {
+        let seconds = |it| format!("{it}s");
+        all.extend([
+            difference(
+                "check_startup",
+                seconds(old.startup_s),
+                seconds(new.startup_s),
+            ),
+            difference(
+                "check_interval",
+                seconds(old.interval_s),
+                seconds(new.interval_s),
+            ),
+            difference("check_failures", old.failures, new.failures),
+        ]);
+    }
+    all.into_iter().flatten().collect()
 }
 
 /// A time as `cluster.toml` takes it.
@@ -104,13 +184,28 @@ pub(crate) struct DefaultDelay {
 }
 
 impl DefaultDelay {
+    /// Refuses a choice other than the `planned` one. A plan without steps was shown to nobody.
+    pub fn confirm(planned: &[String], step: Option<&str>) -> Result<()> {
+        // The planned sentence also names a cost if the cluster had yet to use these settings.
+        let is_new =
+            |step: &&str| !planned.is_empty() && !planned.iter().any(|it| it.starts_with(*step));
+        step.filter(is_new)
+            .map_or(Ok(()), |step| Err(stale_plan(step)))
+    }
+
     pub fn of(view: &ClusterView, guest: &str) -> Self {
+        let cost = match view.state.is_version_8() {
+            true => "",
+            false => {
+                ". Earlier releases can then no longer join this cluster; a delay of 0 avoids that"
+            }
+        };
         match require_support(view) {
             Ok(()) => Self {
                 delay_ms: Some(FIRMWARE_DELAY_MS),
                 step: format!(
                     "{guest} gets a `failover_delay` of {}: it waits that long for a lost board before it reboots \
-                     on another",
+                     on another{cost}",
                     time_text(FIRMWARE_DELAY_MS)
                 ),
             },

@@ -1,0 +1,90 @@
+//! `hearth guest set`, and the options that it shares with `hearth guest create`.
+
+use hearth_client::policy::{NO_CHECK, Policy, SetPolicyRequest, plan_set_policy};
+use hearth_client::{Plan as _, Result};
+use hearth_common::report::EXIT_CODES;
+use hearth_common::units::Unit;
+
+use super::{Output, Target};
+
+const ABOUT: &str = "\
+What you leave out stays as it is. If the guest is in cluster.toml, change it there too, or the next `hearth apply` \
+undoes this.";
+
+/// Change a guest's failover delay or check, without a restart.
+#[derive(clap::Args)]
+#[command(after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
+pub struct Arguments {
+    /// The guest, or a group. A member stands for its whole group.
+    #[arg(requires = "PolicyOptions")]
+    guest: String,
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    policy: PolicyOptions,
+}
+
+/// The options that say how the cluster reacts to a guest's trouble.
+#[derive(clap::Args)]
+#[command(next_help_heading = "Failover and checks")]
+pub struct PolicyOptions {
+    /// How long it waits for its lost board before it restarts elsewhere; at first 10s with --image or --iso,
+    /// otherwise 0. A bare number is seconds.
+    #[arg(long, value_name = "TIME", value_parser = milliseconds)]
+    failover_delay: Option<u32>,
+    /// Restart it when this keeps failing: tcp:PORT, http:PORT/PATH, agent or none.
+    #[arg(long, value_name = "PROBE", value_parser = check)]
+    check: Option<String>,
+    /// How long after a boot failures of the check do not count; at first 2m.
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    check_startup: Option<u16>,
+    /// The time between two probes; at first 10s.
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    check_interval: Option<u16>,
+    /// How many probes in a row must fail; at first 3.
+    #[arg(long, value_name = "N")]
+    check_failures: Option<u8>,
+}
+
+impl PolicyOptions {
+    pub fn given(&self) -> Policy {
+        let mut policy = Policy::default();
+        policy.failover_delay_ms = self.failover_delay;
+        policy.check = self.check.clone();
+        policy.check_startup_s = self.check_startup;
+        policy.check_interval_s = self.check_interval;
+        policy.check_failures = self.check_failures;
+        policy
+    }
+}
+
+fn check(text: &str) -> Result<String, String> {
+    if text != NO_CHECK {
+        hearth_pack::policy::probe(text)?;
+    }
+    Ok(text.into())
+}
+
+fn seconds(text: &str) -> Result<u16, String> {
+    Unit::SECONDS.parse_option(text)
+}
+
+/// Parses a time into milliseconds. A bare number is seconds, as in the other options.
+fn milliseconds(text: &str) -> Result<u32, String> {
+    match text.parse::<u64>() {
+        Ok(_) => Unit::MILLISECONDS.parse_option(&format!("{text}s")),
+        Err(_) => Unit::MILLISECONDS.parse_option(text),
+    }
+}
+
+pub fn run(arguments: &Arguments) -> Result<Output> {
+    let request = SetPolicyRequest {
+        guest: arguments.guest.clone(),
+        policy: arguments.policy.given(),
+    };
+    arguments.target.change(|client| {
+        Ok(Output::done(
+            &plan_set_policy(client, &request)?.execute(client)?,
+        ))
+    })
+}
