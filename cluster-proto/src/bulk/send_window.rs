@@ -313,7 +313,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
         }
         // A NIC without a link may keep these chunks until the outage ends, so their acks yield no round-trip sample.
         for number in self.first..self.next {
-            self.chunk(number).previously_sent_at = Micros(0);
+            let chunk = self.chunk(number);
+            let just_before = Micros(chunk.sent_at.0.saturating_sub(1));
+            chunk.previously_sent_at = chunk.previously_sent_at.min(just_before);
         }
     }
 

@@ -313,3 +313,21 @@ fn a_credit_matches_its_golden_vector() {
     assert_eq!(Credit::from_bytes(&frame[32..44]), None);
     assert_eq!(Credit::from_bytes(&frame[32..46]), None);
 }
+
+#[test]
+fn a_stream_that_works_during_an_outage_keeps_its_round_trip_estimate() {
+    let (mut now, round_trip) = (Micros(60_000_000), Span::millis(60));
+    let mut window = SendWindow::new([Chunk::EMPTY; 4], now);
+    for next in 1..20 {
+        window.push(now, b"data");
+        now = now.after(round_trip);
+        window.discount_outage(now, round_trip);
+        let ack = Ack {
+            next,
+            beyond: 0,
+            verdict: ReceiverStatus::Going,
+        };
+        window.on_ack(now, &ack);
+    }
+    assert_eq!(window.report().0.0 / 1_000, 60);
+}
