@@ -182,6 +182,10 @@ impl Departure {
     }
 
     fn discount_outage(&mut self, host: &impl MigrationHost) {
+        // A tool that has died must not keep the guest paused while some other board is awaited.
+        if self.target == Target::File {
+            return;
+        }
         let Some(outage) = self.stream.discount_outage(host) else {
             return;
         };
