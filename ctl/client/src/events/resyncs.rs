@@ -26,6 +26,7 @@ pub(super) fn text_at_start(view: &ClusterView, event: &Event) -> Option<String>
     let is_routine = event.reason == Reason::None
         && start.what != EventKind::InStep
         && elapsed_ms <= START_WINDOW_MS
+        && view.state.obstacle(event.guest?, board).is_none()
         && was_in(view, board, event);
     is_routine.then(|| {
         format!(
