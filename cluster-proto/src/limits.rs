@@ -74,7 +74,7 @@ pub const CHECK_FAILURES_MAX: u8 = 100;
 pub const CHECK_BACKOFF_MIN: Span = Span::millis(30_000);
 /// The longest back-off between two restarts by a check.
 pub const CHECK_BACKOFF_MAX: Span = Span::millis(600_000);
-/// How long a guest with firmware may take to shut down when its check restarts it, in seconds.
+/// How long a guest with firmware may take to shut down when its check has had no answer at all, in seconds.
 pub const CHECK_SHUTDOWN_S: u16 = 30;
 /// The longest failover delay of a guest, in milliseconds.
 pub const FAILOVER_DELAY_MAX_MS: u32 = 10 * 60 * 1_000;

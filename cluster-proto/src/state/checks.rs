@@ -7,7 +7,8 @@ use super::ClusterState;
 use super::events::EventKind;
 use super::records::{Phase, Reason, Wanted};
 use crate::ids::{GuestId, GuestSet, Span};
-use crate::limits::{CHECK_BACKOFF_MAX, CHECK_BACKOFF_MIN};
+use crate::limits::{CHECK_BACKOFF_MAX, CHECK_BACKOFF_MIN, CHECK_SHUTDOWN_S, SHUTDOWN_GRACE_S};
+use crate::placement::fits_somewhere;
 use crate::service::balancing::CheckFailure;
 use crate::wire::codec::{record, tagged};
 
@@ -94,7 +95,7 @@ tagged! {
 pub enum RestartObstacle {
     /// The check itself may be wrong.
     NeverPassed,
-    /// The guest waits for its gateway.
+    /// The guest waits for its gateway or its DHCP server.
     NoRoute,
     /// Most members of its group fail, so the cause is probably outside them.
     MostMembersFail,
@@ -144,11 +145,21 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Some(RestartObstacle::NoRoute)
         } else if failing.len() > (members.len() / 2).max(1) {
             Some(RestartObstacle::MostMembersFail)
-        } else if let Some(other) = restarting.iter().find(|it| *it != id) {
+        } else if let Some(other) = restarting
+            .iter()
+            .find(|it| *it != id && self.is_coming_back(*it))
+        {
             Some(RestartObstacle::OtherMember(other))
         } else {
             self.is_in_transition(id).then_some(RestartObstacle::Busy)
         }
+    }
+
+    /// False for a restarted guest that crashes, or that no board can take. Its group must not wait for it.
+    fn is_coming_back(&self, id: GuestId) -> bool {
+        self.guest(id).is_some_and(|it| {
+            it.failures == 0 && (it.phase != Phase::Unowned || fits_somewhere(self, id))
+        })
     }
 
     fn should_run(&self, id: GuestId) -> bool {
@@ -195,7 +206,18 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             CheckReport::Restart {} => {
                 status.verdict = CheckVerdict::Restarting {};
                 status.restarts = status.restarts.saturating_add(1);
-                self.retire_cleanly(id, self.epoch(id), Reason::CheckFailed);
+                // As after an operator's restart. Any failure from now on is one of the new boot.
+                if let Some(guest) = self.guest_mut(id) {
+                    guest.failures = 0;
+                }
+                // A guest that answers at all has a kernel that can shut down, and may be doing so already.
+                let timeout_s = match before.verdict {
+                    CheckVerdict::Failing {
+                        failure: CheckFailure::Timeout {} | CheckFailure::NoAddress {},
+                    } => CHECK_SHUTDOWN_S,
+                    _ => SHUTDOWN_GRACE_S,
+                };
+                self.retire_within(id, self.epoch(id), Reason::CheckFailed, timeout_s);
             }
             CheckReport::Steady {} => status.restarts = 0,
         }

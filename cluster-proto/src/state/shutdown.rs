@@ -9,7 +9,7 @@ use super::events::EventKind;
 use super::machine_options::PowerOffAction;
 use super::records::{Denied, Phase, Reason, Wanted};
 use crate::ids::{Epoch, GuestId, Index};
-use crate::limits::{CHECK_SHUTDOWN_S, SHUTDOWN_GRACE_S, SHUTDOWN_TIMEOUT_MAX_S};
+use crate::limits::{SHUTDOWN_GRACE_S, SHUTDOWN_TIMEOUT_MAX_S};
 use crate::wire::codec::{choice, record};
 
 choice! {
@@ -108,9 +108,20 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(id.0)
     }
 
-    /// Like [`retire`](Self::retire), but a guest with firmware first gets time to shut down.
+    /// Like [`retire`](Self::retire), but a guest with firmware first gets [`SHUTDOWN_GRACE_S`] to shut down.
     #[inline(never)]
     pub(super) fn retire_cleanly(&mut self, id: GuestId, epoch: Epoch, reason: Reason) {
+        self.retire_within(id, epoch, reason, SHUTDOWN_GRACE_S);
+    }
+
+    /// The same with another timeout.
+    pub(super) fn retire_within(
+        &mut self,
+        id: GuestId,
+        epoch: Epoch,
+        reason: Reason,
+        timeout_s: u16,
+    ) {
         if !self.machine_options(id).has_firmware() {
             self.retire(id, epoch, reason);
         } else if self.epoch(id) == epoch
@@ -124,10 +135,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                     .shutdown(id)
                     .map_or(PowerOffAction::Restart, |it| it.then),
                 mode: ShutdownMode::Force,
-                timeout_s: match reason {
-                    Reason::CheckFailed => CHECK_SHUTDOWN_S,
-                    _ => SHUTDOWN_GRACE_S,
-                },
+                timeout_s,
                 reason,
             };
             self.begin_shutdown(id, shutdown);

@@ -1,6 +1,6 @@
 //! When a failing check restarts a guest, alone and in a group.
 
-use cluster_proto::limits::CHECK_SHUTDOWN_S;
+use cluster_proto::limits::{CHECK_SHUTDOWN_S, SHUTDOWN_GRACE_S};
 use cluster_proto::service::balancing::CheckFailure;
 
 use super::snapshots::{pages, read};
@@ -168,4 +168,28 @@ fn a_guest_with_firmware_is_shut_down_first_and_earlier_tools_can_read_that() {
     let copy = |version| read::<16>(&pages(&cluster, version)).unwrap();
     assert_eq!(copy(8).check_status(app), cluster.0.check_status(app));
     assert_eq!(copy(7).shutdown(app).unwrap().reason, Reason::Hung);
+}
+
+#[test]
+fn a_member_that_crashes_after_its_restart_does_not_hold_up_the_others() {
+    let (mut cluster, members) = checked_group(4);
+    assert_eq!(cluster.fail(members[0]), None);
+    cluster.settle();
+    cluster.end(members[0]);
+    assert_eq!(cluster.fail(members[1]), None);
+}
+
+#[test]
+fn a_guest_whose_kernel_answers_gets_the_full_time_to_shut_down() {
+    let (mut cluster, app) = checked_guest();
+    cluster.0.options[app.at()].machine = MachineOptions::uefi([1; 16]);
+    let failure = CheckFailure::Refused {};
+    for report in [
+        PASSED,
+        CheckReport::Failed { failure },
+        CheckReport::Restart {},
+    ] {
+        cluster.check(app, report);
+    }
+    assert_eq!(cluster.0.shutdown(app).unwrap().timeout_s, SHUTDOWN_GRACE_S);
 }

@@ -261,3 +261,34 @@ fn a_local_iso_is_replicated_with_its_guest_unless_another_guest_reads_it() {
     cluster.done(Operation::DeleteGuest { guest: other });
     cluster.done(replicate);
 }
+
+#[test]
+fn a_member_that_reboots_on_a_drained_board_keeps_its_volumes() {
+    let mut cluster = Cluster::with_volumes(VolumeKind::Local);
+    cluster.settle();
+    let (guest, volumes) = (cluster.named("web-1"), cluster.member_volumes());
+    cluster.done(Operation::Drain {
+        board: BOARDS[0],
+        on: true,
+        downtime: None,
+    });
+    cluster.apply(Command::Retire {
+        guest,
+        epoch: cluster.0.epoch(guest),
+        reason: Reason::Placed,
+    });
+    cluster.end(guest);
+    assert_eq!(cluster.0.guest(guest).unwrap().cause(), Reason::Reset);
+    cluster.settle();
+    assert_eq!(cluster.member_volumes(), volumes);
+    assert!(cluster.0.is_live(guest));
+
+    let since = cluster.0.index;
+    cluster.update(group(2, 9), None);
+    cluster.settle();
+    let mut later = cluster.0.events.iter().filter(|it| it.index > since);
+    assert!(
+        later.all(|it| it.cause() != Reason::Reset),
+        "a member that its group stops has not rebooted"
+    );
+}
