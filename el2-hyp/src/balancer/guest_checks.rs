@@ -12,6 +12,9 @@ use crate::frame::Mac;
 use crate::frame::build::{Arp, Built};
 use crate::port_id::PortId;
 
+/// For how long a guest is taken to wait for a DHCP server. Some clients try only every five minutes.
+const DHCP_WAIT_MS: u64 = 400_000;
+
 /// How a guest reaches the address from which it is probed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReturnPath {
@@ -61,7 +64,7 @@ pub enum ProbeOutcome {
     Passed,
     /// It has not.
     Failed(CheckFailure),
-    /// The guest is alive, but sent only ARP requests: its gateway is probably down.
+    /// The guest is alive, but sent only ARP or DHCP requests: its router is probably down.
     NoRoute,
 }
 
@@ -96,6 +99,9 @@ struct CheckedNic {
     /// The guest has broadcast an ARP request since the probe began.
     seeks_gateway: bool,
     has_answered: bool,
+    began_ms: u64,
+    /// The guest has broadcast a DHCP request, and has answered no probe since.
+    seeks_lease_until_ms: u64,
 }
 
 /// The NICs of this board whose guests have a TCP or HTTP check.
@@ -122,9 +128,11 @@ impl GuestChecks {
     ) {
         let mut probe = Probe::default();
         let mut next_scanned = 0;
+        let mut seeks_lease_until_ms = 0;
         if let Some(last) = self.nic(port) {
             last.probe.end(&last.request.target(), send);
             (probe, next_scanned) = (last.probe.clone(), last.next_scanned);
+            seeks_lease_until_ms = last.seeks_lease_until_ms;
         }
         self.remove(port);
         probe.begin(&request.target(), now_ms, send);
@@ -135,6 +143,8 @@ impl GuestChecks {
             next_scanned,
             seeks_gateway: false,
             has_answered: false,
+            began_ms: now_ms,
+            seeks_lease_until_ms,
         });
     }
 
@@ -161,6 +171,11 @@ impl GuestChecks {
             Some(CheckFailure::Timeout) if nic.seeks_gateway && !nic.has_answered => {
                 ProbeOutcome::NoRoute
             }
+            Some(CheckFailure::Timeout | CheckFailure::NoAddress)
+                if now_ms < nic.seeks_lease_until_ms =>
+            {
+                ProbeOutcome::NoRoute
+            }
             Some(failure) => ProbeOutcome::Failed(failure),
         })
     }
@@ -179,7 +194,7 @@ impl GuestChecks {
         let target = nic.request.target();
         match (answer, nic.request.return_path) {
             (Answer::Segment(flow), _) if target.is_answered_by(flow) => {
-                nic.has_answered = true;
+                (nic.has_answered, nic.seeks_lease_until_ms) = (true, 0);
                 if let Some(reply) = nic.probe.hear_tcp(&target, flow, packet) {
                     send(&reply);
                 }
@@ -194,6 +209,12 @@ impl GuestChecks {
                 false
             }
             _ => false,
+        }
+    }
+
+    pub fn hear_dhcp(&mut self, port: PortId) {
+        if let Some(nic) = self.nic(port) {
+            nic.seeks_lease_until_ms = nic.began_ms + DHCP_WAIT_MS;
         }
     }
 

@@ -234,6 +234,11 @@ impl Balancer {
         self.guest_checks.lock().poll(port, now_ms, send)
     }
 
+    /// Notes that a guest looks for a DHCP server outside this board.
+    pub(crate) fn hear_dhcp(&self, port: PortId) {
+        self.guest_checks.lock().hear_dhcp(port);
+    }
+
     /// Shows a guest's frame to its probe. Returns true if that has consumed it.
     #[inline(never)]
     pub(crate) fn answer_probe(

@@ -30,6 +30,9 @@ impl Switch {
         let mac = Mac::from_number(port.mac.load(Ordering::Relaxed));
         let lease = port.lease.lock().as_deref().cloned();
         let Some((lease, request)) = lease.zip(Request::parse(frame, mac)) else {
+            if frame.source() == mac && frame.destination() == Mac::BROADCAST {
+                self.balancer.hear_dhcp(from);
+            }
             return false;
         };
         if let Some(reply) = lease.reply(&request) {

@@ -88,7 +88,7 @@ fn failure_text(probe: &CheckProbe, failure: CheckFailure) -> String {
         (_, CheckFailure::Refused {}) => "the connection was refused".into(),
         (_, CheckFailure::Timeout {}) => "no answer".into(),
         (_, CheckFailure::NoAddress {}) => "its first NIC has no known IPv4 address".into(),
-        (_, CheckFailure::NoRoute {}) => "its gateway does not answer it".into(),
+        (_, CheckFailure::NoRoute {}) => "it is waiting for its gateway or its DHCP server".into(),
         (_, CheckFailure::Status { code }) => format!("HTTP status {code}"),
         (_, CheckFailure::NotHttp {}) => "the answer is not HTTP".into(),
     }

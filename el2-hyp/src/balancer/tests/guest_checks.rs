@@ -1,12 +1,12 @@
 //! Probes of a guest's own check against a real stack.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 
 use super::host::GUEST_PORT;
 use super::lan::{Lan, NETWORKS};
 use crate::balancer::ProbeOutcome::{self, Failed, NoRoute, Passed};
 use crate::balancer::{Check, CheckFailure, POLL_INTERVAL_MS, ProbeRequest, ReturnPath};
-use crate::frame::build::Arp;
+use crate::frame::build::{Arp, Envelope};
 use crate::frame::{Mac, Vlan};
 
 const GUEST: usize = 1;
@@ -92,4 +92,27 @@ fn a_guest_without_a_known_address_is_asked_for_it() {
     assert_eq!(probe(&mut lan, &blind), Failed(CheckFailure::NoAddress));
     let mut answers = lan.wire.iter().filter_map(|it| Arp::parse(it));
     assert!(answers.any(|it| (it.sender, it.target) == (address, blind.source)));
+}
+
+#[test]
+fn a_guest_that_waits_for_its_dhcp_server_is_told_from_a_dead_one() {
+    let mut lan = Lan::new(Vlan::NONE);
+    let answered = request(&lan, Check::Tcp(GUEST_PORT));
+    let lost = ProbeRequest {
+        address: Ipv4Addr::new(10, 0, 0, 77),
+        ..answered.clone()
+    };
+    let discover = Envelope {
+        source_mac: answered.mac,
+        destination_mac: Mac::BROADCAST,
+        source: SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 68),
+        destination: SocketAddrV4::new(Ipv4Addr::BROADCAST, 67),
+    };
+    assert_eq!(probe(&mut lan, &answered), Passed);
+    lan.send(GUEST, discover.udp(300, |_| ()).frame().whole().unwrap());
+    let outcomes = [&lost, &lost, &answered, &lost].map(|it| probe(&mut lan, it));
+    assert_eq!(
+        outcomes,
+        [NoRoute, NoRoute, Passed, Failed(CheckFailure::Timeout)]
+    );
 }
