@@ -28,6 +28,7 @@ pub(super) struct Monitor {
     polled_at: Micros,
     /// The time for which the guest has run. Allowance and back-off go by this clock.
     uptime: Micros,
+    is_paused: bool,
     recovered_at: Micros,
     probed_at: Option<Micros>,
     /// The guest has yet to pass for the first time in this boot.
@@ -51,6 +52,7 @@ impl Monitor {
             uptime: Micros(0),
             // Any other guest has just migrated, or has resumed from its standby.
             recovered_at: if is_booting { now } else { now.after(RECOVERY) },
+            is_paused: false,
             probed_at: None,
             is_booting,
             failures: 0,
@@ -63,7 +65,8 @@ impl Monitor {
     /// Lets time pass. `is_paused` says that Hearth keeps the guest from answering.
     pub fn advance(&mut self, now: Micros, is_paused: bool) {
         let elapsed = now.since(core::mem::replace(&mut self.polled_at, now));
-        if is_paused || elapsed > MAX_POLL_GAP {
+        self.is_paused = is_paused || elapsed > MAX_POLL_GAP;
+        if self.is_paused {
             (self.recovered_at, self.is_restart_due) = (now.after(RECOVERY), false);
         } else {
             self.uptime = self.uptime.after(elapsed);
@@ -92,9 +95,14 @@ impl Monitor {
     /// Takes in a probe's result. Only a probe that has just failed makes a restart due.
     pub fn record(&mut self, result: Result<(), CheckFailure>, context: &Context) {
         let check = context.check;
+        // Catching up closes no port. Otherwise a card that stalls every few seconds would hide a crashed server.
+        let is_excused = match result {
+            Err(CheckFailure::Refused {}) => self.is_paused,
+            _ => self.polled_at < self.recovered_at,
+        };
         if result.is_ok() {
             (self.is_booting, self.failures) = (false, 0);
-        } else if self.is_in_allowance(check) || self.polled_at < self.recovered_at {
+        } else if self.is_in_allowance(check) || is_excused {
             return;
         } else {
             self.failures = self.failures.saturating_add(1);
@@ -149,6 +157,7 @@ mod tests {
     /// A guest's behaviour by the second.
     struct Script {
         answers: fn(u64) -> bool,
+        failure: CheckFailure,
         is_paused: fn(u64) -> bool,
         may_restart: fn(u64) -> bool,
         is_member: bool,
@@ -157,6 +166,7 @@ mod tests {
 
     const DIES_AT_ONCE: Script = Script {
         answers: |it| it == 0,
+        failure: TIMEOUT,
         is_paused: |_| false,
         may_restart: |_| true,
         is_member: false,
@@ -174,7 +184,7 @@ mod tests {
             monitor.advance(Micros(second * 1_000_000), (script.is_paused)(second));
             if monitor.take_probe(&CHECK) {
                 let (is_member, may_restart) = (script.is_member, (script.may_restart)(second));
-                let result = (script.answers)(second).then_some(()).ok_or(TIMEOUT);
+                let result = (script.answers)(second).then_some(()).ok_or(script.failure);
                 monitor.record(
                     result,
                     &Context {
@@ -247,6 +257,17 @@ mod tests {
             ..DIES_AT_ONCE
         };
         assert_eq!(reports(script)[1], (540, FAILED));
+    }
+
+    #[test]
+    fn frequent_stalls_do_not_hide_a_closed_port() {
+        let failure = CheckFailure::Refused {};
+        let script = Script {
+            failure,
+            is_paused: |it| it % 10 == 5,
+            ..DIES_AT_ONCE
+        };
+        assert_eq!(reports(script)[1], (30, CheckReport::Failed { failure }));
     }
 
     #[test]
