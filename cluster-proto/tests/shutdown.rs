@@ -191,7 +191,8 @@ fn a_guest_that_reboots_leaves_a_drained_board_only_if_it_can() {
         (VolumeKind::Local, SOURCE),
         (VolumeKind::Ephemeral, DESTINATION),
     ] {
-        let mut scene = Scene::new();
+        let mut scene: Scene = Scene::without_guests();
+        scene.add("web");
         scene.run_with_volume(kind);
         scene.0.boards[SOURCE.at()].as_mut().unwrap().drained = true;
         scene.apply(Command::Retire {
