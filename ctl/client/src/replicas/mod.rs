@@ -228,7 +228,7 @@ fn unopened(view: &ClusterView, id: GuestId) -> Option<String> {
 }
 
 /// Whether a guest runs, but its owner has yet to establish an in-sync set. A resync of every other copy follows.
-fn awaits_first_resync(view: &ClusterView, id: GuestId) -> bool {
+pub(crate) fn awaits_first_resync(view: &ClusterView, id: GuestId) -> bool {
     view.state.guest(id).is_some_and(|guest| {
         // An earlier release does that only when the guest uses its disk, which may be never.
         guest.phase == Phase::Running

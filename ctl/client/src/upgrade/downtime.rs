@@ -89,16 +89,19 @@ pub(super) fn predict(
     for (id, _, guest) in state.guests() {
         let (runs, guest) = (guest.wanted == Wanted::Running, &guest.spec);
         let is_here = runs && view.owner(id) == Some(board);
-        if is_here && (is_crowded || is_stuck(state, id, board)) {
-            let text = format!(
+        if is_here && (is_crowded || is_stuck(view, state, id, board)) {
+            let mut text = format!(
                 "guest {} loses its memory ({} MiB) and is off {until}: {}",
                 guest.name,
                 guest.memory_mib,
                 why_stuck(view, state, id, board)
             );
+            if matches!(eviction(state, id), Operation::Restart { .. }) {
+                text += ". Its plug is pulled, so run `sync` in it or shut it down first";
+            }
             add(DowntimeKind::GuestRestart, Some(id), text);
         }
-        let copies = state.in_sync(id) | resync_targets(state, id);
+        let copies = state.in_sync(id) | resync_targets(view, id);
         let needed = state.replicas(id).map_or(0, |it| it.rules.min_copies);
         if view.is_owned(id)
             && needed > 1
@@ -124,8 +127,13 @@ pub(super) fn predict(
 }
 
 /// True if no other board can take a guest, not even after the resyncs in flight.
-pub(super) fn is_stuck(state: &FullClusterState, guest: GuestId, board: BoardId) -> bool {
-    !fits_elsewhere(state, guest, board) && resync_targets(state, guest).is_empty()
+pub(super) fn is_stuck(
+    view: &ClusterView,
+    state: &FullClusterState,
+    guest: GuestId,
+    board: BoardId,
+) -> bool {
+    !fits_elsewhere(state, guest, board) && resync_targets(view, guest).is_empty()
 }
 
 fn why_stuck(view: &ClusterView, state: &FullClusterState, id: GuestId, board: BoardId) -> String {
@@ -133,7 +141,7 @@ fn why_stuck(view: &ClusterView, state: &FullClusterState, id: GuestId, board: B
     if pinned_by_volume(state, id).is_some() {
         return format!("it has a local volume on {name}");
     }
-    let why = match is_stuck(state, id, board) {
+    let why = match is_stuck(view, state, id, board) {
         true => format!("no other board can run it (`hearth why {guest}`)"),
         false => "unless it is among those for which the other boards have capacity".into(),
     };

@@ -3,11 +3,12 @@
 use std::fmt;
 
 use cluster_proto::ids::BoardId;
+use hearth_pack::FullClusterState;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::downtime::{self, Downtime};
-use super::readiness::{Blocker, blocker};
+use super::readiness::{Blocker, blocker, reachable_state};
 use crate::planned::{refusal, stale_plan};
 use crate::status::encryption::has_other_setting;
 use crate::{ClusterView, Code, Result};
@@ -172,23 +173,29 @@ pub fn check_restartable(view: &ClusterView, boards: &[OutdatedBoard]) -> Result
     if boards.iter().any(|it| it.holds_up_founding(view)) {
         return Ok(());
     }
+    let state = expected_state(view, boards);
     boards
         .iter()
-        .try_for_each(|it| match blocker(view, it.id()) {
+        .try_for_each(|it| match blocker(view, &state, it.id()) {
             Some(Blocker::Lasting(why)) => Err(refusal(Code::Conflict, why)),
             _ => Ok(()),
         })
 }
 
-/// Fills in the downtime of each board.
-pub fn predict_downtime(view: &ClusterView, boards: &mut [OutdatedBoard]) {
-    // A board that an interrupted upgrade has left drained takes guests again before the next one is drained.
-    let mut state = view.state.clone();
-    for board in &*boards {
+/// A board that an interrupted upgrade has left drained takes guests again before the next one is drained.
+fn expected_state(view: &ClusterView, boards: &[OutdatedBoard]) -> Box<FullClusterState> {
+    let mut state = reachable_state(view);
+    for board in boards {
         if let Some(entry) = &mut state.boards[board.id().at()] {
             entry.drained = false;
         }
     }
+    state
+}
+
+/// Fills in the downtime of each board.
+pub fn predict_downtime(view: &ClusterView, boards: &mut [OutdatedBoard]) {
+    let state = expected_state(view, boards);
     for board in boards {
         board.downtime = downtime::predict(view, &state, board.id(), board.limit_s);
     }

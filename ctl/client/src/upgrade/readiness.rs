@@ -7,6 +7,7 @@ use cluster_proto::ids::{BoardId, BoardSet, GuestId, StorageId};
 use cluster_proto::state::types::{Phase, Wanted};
 use hearth_pack::FullClusterState;
 
+use super::downtime::is_stuck;
 use crate::protection::obstacles;
 use crate::services::{ServiceReports, ServiceStatus, recovering};
 use crate::status::quorum;
@@ -28,8 +29,23 @@ impl Blocker {
     }
 }
 
+/// The cluster state without the boards that nobody hears. A disarmed one is never fenced, but takes no guest or copy.
+pub(super) fn reachable_state(view: &ClusterView) -> Box<FullClusterState> {
+    let mut state = view.state.clone();
+    for (id, _) in view.state.boards().filter(|it| !view.is_heard(it.0)) {
+        if let Some(entry) = &mut state.boards[id.at()] {
+            entry.tenure.0 = 0;
+        }
+    }
+    state
+}
+
 /// Says what keeps `board` from restarting, in a cluster that has been founded.
-pub(super) fn blocker(view: &ClusterView, board: BoardId) -> Option<Blocker> {
+pub(super) fn blocker(
+    view: &ClusterView,
+    state: &FullClusterState,
+    board: BoardId,
+) -> Option<Blocker> {
     if let Some(line) = power::status_line(view) {
         return Some(Blocker::Lasting(line));
     }
@@ -42,12 +58,36 @@ pub(super) fn blocker(view: &ClusterView, board: BoardId) -> Option<Blocker> {
         return Some(Blocker::Lasting(silent_text(view, board)));
     }
     quorum_blocker(view, board).or_else(|| {
-        let state = &view.state;
-        let mut guests = state.guests().map(|it| it.0);
-        let source = guests
-            .find(|it| state.in_sync(*it).has(board) && !resync_targets(state, *it).is_empty())?;
-        degraded_text(view, source).map(Blocker::Passing)
+        state
+            .guests()
+            .find_map(|it| guest_blocker(view, state, it.0, board))
     })
+}
+
+fn guest_blocker(
+    view: &ClusterView,
+    state: &FullClusterState,
+    id: GuestId,
+    board: BoardId,
+) -> Option<Blocker> {
+    let (owner, guest, name) = (view.owner(id)?, view.guest_name(id), view.board_name(board));
+    if !view.is_heard(owner) && state.standbys_on(board).any(|it| it == id) {
+        let owner = view.board_name(owner);
+        return Some(Blocker::Lasting(format!(
+            "{name} may have the last copy of the memory of guest {guest}: bring {owner} back, or let the guest fail \
+             over (`hearth why {guest}`)"
+        )));
+    }
+    if (owner == board || state.in_sync(id).has(board)) && !resync_targets(view, id).is_empty() {
+        return degraded_text(view, id).map(Blocker::Passing);
+    }
+    // A restarted board's copy does not count while another is in sync, so the guest could not come back here.
+    let volume = &state.replicated(id).next()?.name;
+    let other = view.board_name(view.state.in_sync(id).without(board).iter().next()?);
+    (owner == board && is_stuck(view, state, id, board)).then(|| Blocker::Lasting(format!(
+        "after a restart of {name}, guest {guest} could start only on {other}, which cannot run it. Change that \
+         (`hearth why {guest}`), or keep one copy meanwhile (`hearth volume copies {volume} 1`)"
+    )))
 }
 
 pub(super) fn silent_text(view: &ClusterView, board: BoardId) -> String {
@@ -117,9 +157,25 @@ pub(super) fn is_indispensable(view: &ClusterView, board: BoardId) -> bool {
 }
 
 /// The boards to which a guest's volumes are being copied.
-pub(super) fn resync_targets(state: &FullClusterState, guest: GuestId) -> BoardSet {
-    let is_able = |it: &BoardId| state.tenure(*it).0 != 0 && state.obstacle(guest, *it).is_none();
-    state.lagging(guest).iter().filter(is_able).collect()
+pub(super) fn resync_targets(view: &ClusterView, guest: GuestId) -> BoardSet {
+    let state = &view.state;
+    let behind = match (state.replicas(guest), view.owner(guest)) {
+        (Some(set), Some(owner)) if replicas::awaits_first_resync(view, guest) => {
+            set.boards.without(owner)
+        }
+        _ => state.lagging(guest),
+    };
+    let is_able = |it: &BoardId| {
+        state.tenure(*it).0 != 0 && view.is_heard(*it) && state.obstacle(guest, *it).is_none()
+    };
+    behind.iter().filter(is_able).collect()
+}
+
+pub(super) fn has_lease(view: &ClusterView, board: BoardId) -> bool {
+    view.state.tenure(board).0 != 0
+        && view
+            .report(board)
+            .is_some_and(|it| it.status.leaseless_ms == 0)
 }
 
 /// Worded like [`replicas::resyncing`], by which the rollout knows that it may take long.
@@ -139,13 +195,7 @@ pub(super) fn unrecovered(before: &ClusterView, now: &ClusterView, board: BoardI
     {
         pending.push(format!("{name} does not vote yet"));
     }
-    let has_lease = |view: &ClusterView| {
-        view.state.tenure(board).0 != 0
-            && view
-                .report(board)
-                .is_some_and(|it| it.status.leaseless_ms == 0)
-    };
-    if has_lease(before) && !has_lease(now) {
+    if has_lease(before, board) && !has_lease(now, board) {
         pending.push(format!("{name} has no lease yet"));
     }
     pending.extend(

@@ -4,15 +4,19 @@ use std::path::Path;
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, GuestId, Incarnation};
-use cluster_proto::state::types::{Guest, Phase, Wanted};
+use cluster_proto::state::types::{Guest, Operation, Phase, Wanted};
 
 use super::claim::{UpgradeClaim, running_image};
 use super::downtime::{self, Downtime, DowntimeKind, eviction, is_stuck};
 use super::loader::{Loader, UpgradeHost};
 use super::outdated::OutdatedBoard;
-use super::readiness::{Blocker, blocker, unrecovered};
+use super::readiness::{
+    Blocker, blocker, has_lease, is_indispensable, reachable_state, unrecovered,
+};
 use super::sd_card::{BY_HAND, SdCardLoader, check_package};
 use crate::boards::drain::{end_drain, shutdown_blockers, start_drain};
+use crate::boards::failover::{ArmRequest, set_armed};
+use crate::guests::stopping;
 use crate::protection::obstacles;
 use crate::replicas::resyncing;
 use crate::submit::submit;
@@ -172,16 +176,71 @@ impl Rollout<'_> {
         self.client
             .step(format!("{}: its guests leave, if it has any", board.name));
         start_drain(self.client, board.id(), None)?;
-        let end = match self.evacuate(board) {
-            Ok(End::Done) => restart(self),
-            other => other,
+        let mut evicted = Vec::new();
+        let end = match self.evacuate(board, &mut evicted) {
+            Ok(End::Done) => self.without_failover(board, restart),
+            other => self.withdraw(&evicted).and(other),
         };
         let undrained = end_drain(self.client, board.id());
         end.and_then(|end| undrained.map(|_| end))
     }
 
+    /// Turns failover off around the restart of a board without which there is no quorum. A sole voter leads as soon
+    /// as it has booted, and would fence the others while its own link is still coming up.
+    fn without_failover(
+        &mut self,
+        board: &OutdatedBoard,
+        restart: impl FnOnce(&mut Self) -> Result<End>,
+    ) -> Result<End> {
+        let before = self.client.view()?;
+        if before.state.disarmed || !is_indispensable(&before, board.id()) {
+            return restart(self);
+        }
+        let arm =
+            |client: &mut Client, armed| set_armed(client, &ArmRequest { board: None, armed });
+        arm(self.client, false)?;
+        self.client
+            .step(format!("failover is off until {} is back", board.name));
+        let end = restart(self);
+        let waited = self.wait(Some(SETTLE_TIMEOUT), |now| {
+            let late = now
+                .state
+                .boards()
+                .filter(|it| has_lease(&before, it.0) && !has_lease(now, it.0));
+            late.map(|it| format!("{} has no lease yet", it.1.name))
+                .collect()
+        });
+        arm(self.client, true).map_err(|error| {
+            error.map_message(|why| {
+                format!("{why}. Failover is still off: run `hearth arm` when the boards are back")
+            })
+        })?;
+        waited.and(end)
+    }
+
+    /// Keeps the cluster from pulling the plugs of these guests for a restart that does not take place.
+    fn withdraw(&mut self, evicted: &[GuestId]) -> Result<()> {
+        for &guest in evicted {
+            let view = self.client.view()?;
+            self.client.note(format!(
+                "{} was asked to shut down, and may reboot",
+                view.guest_name(guest)
+            ));
+            if view.state.forced_shutdown(guest).is_some() {
+                submit(
+                    self.client,
+                    Operation::Want {
+                        guest,
+                        wanted: Wanted::Running,
+                    },
+                )?;
+            }
+        }
+        Ok(())
+    }
+
     /// Waits until a drained board is empty. Guests that cannot leave are shut down last, to keep their downtime short.
-    fn evacuate(&mut self, board: &OutdatedBoard) -> Result<End> {
+    fn evacuate(&mut self, board: &OutdatedBoard, evicted: &mut Vec<GuestId>) -> Result<End> {
         let (id, accepted) = (board.id(), self.accepted.clone());
         let unaccepted = |view: &ClusterView| {
             let mut names = stranded(view, id).into_iter().map(|it| view.guest_name(it));
@@ -204,7 +263,8 @@ impl Rollout<'_> {
             }
             // A drain can take long, and another voter may have failed meanwhile.
             let obstacle = |view: &ClusterView| {
-                unaccepted(view).or_else(|| blocker(view, id).map(Blocker::into_text))
+                unaccepted(view)
+                    .or_else(|| blocker(view, &reachable_state(view), id).map(Blocker::into_text))
             };
             let failure = format!("{} cannot restart", board.name);
             if let End::Stopped(why) =
@@ -221,6 +281,7 @@ impl Rollout<'_> {
             }
             for guest in stranded(&view, id) {
                 submit(self.client, eviction(&view.state, guest))?;
+                evicted.push(guest);
             }
             // The board that answers may be behind.
             self.client.sleep(POLL_INTERVAL);
@@ -320,14 +381,15 @@ fn next(
     remaining: &[OutdatedBoard],
     accepted: &[Downtime],
 ) -> (usize, Option<String>) {
+    let state = reachable_state(view);
     let obstacle = |board: &OutdatedBoard| {
         if board.holds_up_founding(view) {
             return None;
         }
-        blocker(view, board.id())
+        blocker(view, &state, board.id())
             .map(Blocker::into_text)
             .or_else(|| {
-                let all = downtime::predict(view, &view.state, board.id(), board.limit_s);
+                let all = downtime::predict(view, &state, board.id(), board.limit_s);
                 let unplanned = all.iter().find(|it| !it.is_among(accepted))?;
                 Some(format!(
                     "if {} restarts now, {}. {NEW_PLAN}",
@@ -349,13 +411,13 @@ fn next(
 
 /// The guests of a drained board once none of them can leave it, and until then none.
 fn stranded(view: &ClusterView, board: BoardId) -> Vec<GuestId> {
-    let state = &view.state;
+    let state = &reachable_state(view);
     let stays = |id, guest: &Guest| {
         guest.wanted == Wanted::Running
             && guest.phase != Phase::Leaving
             && guest.moving.is_none()
-            && state.forced_shutdown(id).is_none()
-            && is_stuck(state, id, board)
+            && stopping::progress(view, id).is_none()
+            && is_stuck(view, state, id, board)
     };
     let all = state
         .owned_by(board)

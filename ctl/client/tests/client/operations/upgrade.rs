@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cluster_proto::service::datasets::ConvertObstacle;
 use cluster_proto::state::types::Wanted;
-use hearth_client::boards::drain::plan_drain;
+use hearth_client::boards::drain::{plan_drain, undrain};
 use hearth_client::boards::failover::set_armed;
 use hearth_client::upgrade::{
     DowntimeKind, Loader, OutdatedBoard, UpgradeHost, UpgradePlan, UpgradeReason, plan_convert,
@@ -325,6 +325,16 @@ fn a_guest_that_is_stranded_during_the_drain_stops_the_upgrade_and_keeps_running
         "{report:?}"
     );
     assert!(rig.runs(DB) && host.calls.take().is_empty());
+
+    // No plan offers to shut it down, since it could not start on the restarted board.
+    let request = request!("board": own, "all": true);
+    let error = plan_upgrade(client, request, &host).unwrap_err();
+    assert!(
+        error.message.contains("`hearth volume copies data 1`"),
+        "{error}"
+    );
+    undrain(client, spare).unwrap();
+    assert_eq!(downtime(&stored(plan_upgrade(client, request, &host))), []);
 }
 
 #[test]
