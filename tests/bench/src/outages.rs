@@ -15,8 +15,8 @@ const SHORTEST_S: f64 = 0.2;
 const LONGEST_S: f64 = 40.0;
 /// How far apart ports go, and how far apart they return.
 const SPREAD: Duration = Duration::from_secs(5);
-/// A board that goes first and returns last misses two spreads in which the others have a quorum.
-const FAILOVER_DELAY: &str = "failover_delay = \"15s\"";
+/// What new guests with firmware get by default.
+const FAILOVER_DELAY: &str = "failover_delay = \"10s\"";
 
 pub fn all() -> Measured {
     let seed = system::seed();
