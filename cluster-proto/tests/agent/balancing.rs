@@ -4,7 +4,7 @@ use cluster_proto::ids::{BoardId, BoardSet, GuestId, Span};
 use cluster_proto::service::guest_health::Symptom;
 use cluster_proto::service::load::{GuestTotals, Totals};
 use cluster_proto::state::types::{
-    CapLimits, EventKind, Operation, Outcome, Overload, Phase, Reason,
+    CapLimits, EventKind, Operation, Outcome, Overload, Phase, Reason, Wanted,
 };
 use test_kit::{Cluster, guest_spec};
 
@@ -38,7 +38,11 @@ fn scene_on(is_chosen: impl Fn(&Cluster, usize) -> bool) -> Scene {
         let spec = cluster.state().guest(WEB).expect("there").spec.clone();
         let mut pinned = spec.clone();
         pinned.allowed = BoardSet(1 << board);
-        cluster.submit(Operation::revise(WEB, pinned, true));
+        let want = |wanted| Operation::Want { guest: WEB, wanted };
+        cluster.submit(want(Wanted::Stopped));
+        cluster.run(Span::millis(1_000));
+        cluster.submit(Operation::revise(WEB, pinned, false));
+        cluster.submit(want(Wanted::Running));
         cluster.run_until("a restart", Span::millis(3_000), |it| {
             it.owner(WEB) == Some(board)
         });
