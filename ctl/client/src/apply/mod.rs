@@ -14,7 +14,7 @@ mod executor;
 mod groups;
 mod images;
 mod machine;
-mod managers;
+pub(crate) mod managers;
 mod one_guest;
 mod policies;
 mod prepare;

@@ -9,6 +9,7 @@ use hearth_pack::FullClusterState;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::outdated::OutdatedBoard;
 use super::readiness::{is_indispensable, resync_targets};
 use crate::ids::identifiers;
 use crate::power::preview::is_durable;
@@ -19,7 +20,7 @@ identifiers! {
     DowntimeKind {
         /// All guests pause, since there is no quorum without the board.
         ClusterPause = "cluster_pause",
-        /// The same for a board without a disk, which forgets the cluster state. All guests reboot.
+        /// All guests reboot, since that board also forgets its votes: it has no disk, or gets another configuration.
         ClusterReset = "cluster_reset",
         /// A guest cannot leave the board, so it is shut down and boots again.
         GuestRestart = "guest_restart",
@@ -57,13 +58,13 @@ impl Downtime {
     }
 }
 
-/// Predicts the downtime of restarting `board` in this `state`. `limit_s` is how long the board may take to come back.
+/// Predicts the downtime of restarting `board` in this `state`.
 pub(super) fn predict(
     view: &ClusterView,
     state: &FullClusterState,
-    board: BoardId,
-    limit_s: u64,
+    board: &OutdatedBoard,
 ) -> Vec<Downtime> {
+    let (limit_s, keeps_journal, board) = (board.limit_s, board.keeps_journal, board.id());
     let name = view.board_name(board);
     let until = format!("until {name} is back (one boot, which may take up to {limit_s} s)");
     let mut all = Vec::new();
@@ -72,13 +73,18 @@ pub(super) fn predict(
         all.push(Downtime { kind, guest, text });
     };
     if is_indispensable(view, board) {
-        let pause = format!("all guests pause {until}: there is no quorum without it");
-        if keeps_state(view, board) {
-            add(DowntimeKind::ClusterPause, None, pause);
+        if keeps_journal && has_journal(view, board) {
+            let text = format!("all guests pause {until}: there is no quorum without it");
+            add(DowntimeKind::ClusterPause, None, text);
         } else {
+            let why = if keeps_journal {
+                "it reports no disk for its votes"
+            } else {
+                "a new configuration makes it forget its votes"
+            };
             let text = format!(
-                "{pause}. It reports no disk, and without one all guests reboot, and what is not in its boot package \
-                 may be lost"
+                "all guests pause {until}, and then reboot as after a power cut: there is no quorum without it, and \
+                 {why}. Shut down first those that must end cleanly"
             );
             add(DowntimeKind::ClusterReset, None, text);
         }
@@ -156,7 +162,7 @@ fn why_stuck(view: &ClusterView, state: &FullClusterState, id: GuestId, board: B
     }
 }
 
-fn keeps_state(view: &ClusterView, board: BoardId) -> bool {
+fn has_journal(view: &ClusterView, board: BoardId) -> bool {
     let disk = view.report(board).and_then(|it| it.disk());
     disk.is_some_and(|it| it.has_pool || it.has_extents)
         || view.state.board(board).is_some_and(|it| it.witness)

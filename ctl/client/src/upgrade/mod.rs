@@ -21,6 +21,7 @@ use hearth_pack as pack;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::apply::managers::unmanaged;
 use crate::load::load_configuration;
 use crate::planned::{refusal, stale_plan};
 use crate::volumes::disks::optional_board;
@@ -181,6 +182,34 @@ impl UpgradePlan {
     }
 }
 
+/// A board that its package names as the only voter waits for nobody. If it has forgotten the cluster state, it founds
+/// a new cluster. This says so in the plan, or refuses if that would delete what the configuration does not manage.
+fn check_founding_anew(
+    view: &ClusterView,
+    configuration: &pack::Plan,
+    boards: &mut [OutdatedBoard],
+) -> Result<()> {
+    let mut all = boards.iter_mut().flat_map(|it| &mut it.downtime);
+    let Some(reset) = all.find(|it| it.kind == DowntimeKind::ClusterReset) else {
+        return Ok(());
+    };
+    reset.text += ". The cluster is founded again from its configuration, and forgets what commands have changed";
+    let lost = Vec::from_iter(
+        unmanaged(&view.state, configuration)
+            .iter()
+            .map(ToString::to_string),
+    );
+    if lost.is_empty() {
+        return Ok(());
+    }
+    let why = format!(
+        "the only voter would found the cluster again, without {}. Add that to the configuration, or add a third board, \
+         and run `hearth apply` first",
+        lost.join(", ")
+    );
+    Err(refusal(Code::Conflict, why))
+}
+
 fn preview(boards: &[OutdatedBoard]) -> Preview {
     let mut preview = Preview::default();
     for board in boards {
@@ -260,6 +289,9 @@ impl Outdated {
             }
         }
         predict_downtime(&view, &mut boards);
+        if wanted.boards().filter(|it| it.1.votes).count() == 1 {
+            check_founding_anew(&view, &configuration, &mut boards)?;
+        }
         Ok(Self {
             view,
             configuration,

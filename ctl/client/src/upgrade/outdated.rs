@@ -34,6 +34,9 @@ pub struct OutdatedBoard {
     /// How many seconds it may take to come back.
     #[serde(skip)]
     pub(super) limit_s: u64,
+    /// A board discards its journal when it boots from a package with another digest.
+    #[serde(skip)]
+    pub(super) keeps_journal: bool,
 }
 
 impl OutdatedBoard {
@@ -47,6 +50,7 @@ impl OutdatedBoard {
             why_ids: Vec::new(),
             downtime: Vec::new(),
             limit_s: 0,
+            keeps_journal: true,
         }
     }
 
@@ -164,6 +168,9 @@ impl UpgradeGoal {
             why_ids: why,
             downtime: Vec::new(),
             limit_s: self.limit_s,
+            keeps_journal: view
+                .report(board)
+                .is_some_and(|it| it.status.manifest == self.package),
         })
     }
 }
@@ -197,7 +204,7 @@ fn expected_state(view: &ClusterView, boards: &[OutdatedBoard]) -> Box<FullClust
 pub fn predict_downtime(view: &ClusterView, boards: &mut [OutdatedBoard]) {
     let state = expected_state(view, boards);
     for board in boards {
-        board.downtime = downtime::predict(view, &state, board.id(), board.limit_s);
+        board.downtime = downtime::predict(view, &state, board);
     }
 }
 

@@ -389,7 +389,7 @@ fn next(
         blocker(view, &state, board.id())
             .map(Blocker::into_text)
             .or_else(|| {
-                let all = downtime::predict(view, &state, board.id(), board.limit_s);
+                let all = downtime::predict(view, &state, board);
                 let unplanned = all.iter().find(|it| !it.is_among(accepted))?;
                 Some(format!(
                     "if {} restarts now, {}. {NEW_PLAN}",

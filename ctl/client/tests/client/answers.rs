@@ -40,10 +40,14 @@ pub fn round_trip<T: Serialize + DeserializeOwned + JsonSchema>(value: &T) -> Va
         to_value(from_value::<T>(json.clone()).unwrap()).unwrap(),
         json
     );
-    let schema = schema_for!(T).to_value().to_string();
+    let schema = schema_for!(T).to_value();
+    let (is_map, schema) = (
+        schema["additionalProperties"].is_object(),
+        schema.to_string(),
+    );
     for key in json.as_object().unwrap().keys() {
         assert!(
-            schema.contains(&format!("\"{key}\":{{")),
+            is_map || schema.contains(&format!("\"{key}\":{{")),
             "the schema lacks {key}"
         );
     }

@@ -299,8 +299,9 @@ fn a_missing_voter_blocks_an_upgrade_until_it_is_back_or_removed() {
     let plan = stored(plan_upgrade(&mut rig.client(), request, &host));
     assert_eq!(
         downtime(&plan),
-        ["alpha", "beta"].map(|it| (it, DowntimeKind::ClusterPause, None))
+        ["alpha", "beta"].map(|it| (it, DowntimeKind::ClusterReset, None))
     );
+    assert!(plan.preview().destroys[0].contains("founded again"));
 }
 
 #[test]
