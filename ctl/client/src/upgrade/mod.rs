@@ -8,6 +8,7 @@
 mod claim;
 mod convert;
 mod downtime;
+mod founding;
 mod loader;
 mod outdated;
 mod readiness;
@@ -21,7 +22,6 @@ use hearth_pack as pack;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::apply::managers::unmanaged;
 use crate::load::load_configuration;
 use crate::planned::{refusal, stale_plan};
 use crate::volumes::disks::optional_board;
@@ -182,34 +182,6 @@ impl UpgradePlan {
     }
 }
 
-/// A board that its package names as the only voter waits for nobody. If it has forgotten the cluster state, it founds
-/// a new cluster. This says so in the plan, or refuses if that would delete what the configuration does not manage.
-fn check_founding_anew(
-    view: &ClusterView,
-    configuration: &pack::Plan,
-    boards: &mut [OutdatedBoard],
-) -> Result<()> {
-    let mut all = boards.iter_mut().flat_map(|it| &mut it.downtime);
-    let Some(reset) = all.find(|it| it.kind == DowntimeKind::ClusterReset) else {
-        return Ok(());
-    };
-    reset.text += ". The cluster is founded again from its configuration, and forgets what commands have changed";
-    let lost = Vec::from_iter(
-        unmanaged(&view.state, configuration)
-            .iter()
-            .map(ToString::to_string),
-    );
-    if lost.is_empty() {
-        return Ok(());
-    }
-    let why = format!(
-        "the only voter would found the cluster again, without {}. Add that to the configuration, or add a third board, \
-         and run `hearth apply` first",
-        lost.join(", ")
-    );
-    Err(refusal(Code::Conflict, why))
-}
-
 fn preview(boards: &[OutdatedBoard]) -> Preview {
     let mut preview = Preview::default();
     for board in boards {
@@ -226,7 +198,7 @@ struct Outdated {
     /// The digest that boards report for a package of that configuration.
     package: u64,
     boards: Vec<OutdatedBoard>,
-    /// Instructions for the witnesses that have to be restarted by hand.
+    /// What the operator has to do by hand, such as restarting a witness.
     next: Vec<String>,
     /// What to do about each board that is left out because it does not answer.
     silent: Vec<String>,
@@ -289,8 +261,10 @@ impl Outdated {
             }
         }
         predict_downtime(&view, &mut boards);
-        if wanted.boards().filter(|it| it.1.votes).count() == 1 {
-            check_founding_anew(&view, &configuration, &mut boards)?;
+        founding::check_founding(&view.state, &configuration, &wanted, &mut boards)?;
+        if view.state.disarmed {
+            // An upgrade that was killed may have left it so.
+            next.push("failover is off everywhere: `hearth arm` turns it on".into());
         }
         Ok(Self {
             view,

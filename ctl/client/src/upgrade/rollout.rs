@@ -198,7 +198,11 @@ impl Rollout<'_> {
         }
         let arm =
             |client: &mut Client, armed| set_armed(client, &ArmRequest { board: None, armed });
-        arm(self.client, false)?;
+        arm(self.client, false).map_err(|error| {
+            error.map_message(|why| {
+                format!("{why}. Failover may be off now: `hearth arm` turns it on")
+            })
+        })?;
         self.client
             .step(format!("failover is off until {} is back", board.name));
         let end = restart(self);
@@ -210,11 +214,20 @@ impl Rollout<'_> {
             late.map(|it| format!("{} has no lease yet", it.1.name))
                 .collect()
         });
-        arm(self.client, true).map_err(|error| {
-            error.map_message(|why| {
-                format!("{why}. Failover is still off: run `hearth arm` when the boards are back")
-            })
-        })?;
+        if let Err(error) = arm(self.client, true) {
+            // This fails for lack of a quorum if the board is not back, which is what the operator must learn.
+            let cause = match end {
+                Ok(End::Stopped(why)) => error.map_message(|_| why),
+                Ok(End::Done) => error,
+                Err(cause) => cause,
+            };
+            return Err(cause.map_message(|why| {
+                format!(
+                    "{why}. Failover is still off: run `hearth arm` and `hearth undrain {}` when the boards are back",
+                    board.name
+                )
+            }));
+        }
         waited.and(end)
     }
 

@@ -1,0 +1,76 @@
+//! What an upgrade costs if it makes a sole voter forget the cluster state.
+//!
+//! A board whose package names it as the only voter waits for nobody, so it then founds a new cluster.
+
+use cluster_proto::ids::{BoardSet, GuestId};
+use cluster_proto::placement::pinned_by_volume;
+use hearth_pack::{self as pack, FullClusterState};
+
+use super::downtime::DowntimeKind;
+use super::outdated::OutdatedBoard;
+use crate::apply::managers::unmanaged;
+use crate::planned::refusal;
+use crate::{Code, Result};
+
+/// Says in the plan when the cluster will or may be founded again. `wanted` is the configuration's initial state.
+///
+/// # Errors
+/// It will be, and would lose what the configuration does not describe.
+pub(super) fn check_founding(
+    state: &FullClusterState,
+    configuration: &pack::Plan,
+    wanted: &FullClusterState,
+    boards: &mut [OutdatedBoard],
+) -> Result<()> {
+    let mut all = boards.iter_mut().flat_map(|it| &mut it.downtime);
+    let Some(reset) = all.find(|it| it.kind == DowntimeKind::ClusterReset) else {
+        return Ok(());
+    };
+    let mut lost = Vec::from_iter(
+        unmanaged(state, configuration)
+            .iter()
+            .map(ToString::to_string),
+    );
+    lost.extend(moved_volumes(state, wanted));
+    let lost = lost.join(", ");
+    if has_sole_voter(wanted) {
+        if !lost.is_empty() {
+            let why = format!(
+                "the only voter would found the cluster again, without {lost}. Add that to the configuration, or add a \
+                 third board, and run `hearth apply` first"
+            );
+            return Err(refusal(Code::Conflict, why));
+        }
+        reset.text += ". The cluster is founded again from its configuration, and forgets what commands have changed";
+    } else if has_sole_voter(state) {
+        reset.text +=
+            ". If its trial fails or is interrupted, it founds a new cluster from its old package";
+        if !lost.is_empty() {
+            reset.text += &format!(", without {lost}, so back up first");
+        }
+    }
+    Ok(())
+}
+
+fn has_sole_voter(state: &FullClusterState) -> bool {
+    state.boards().filter(|it| it.1.votes).count() == 1
+}
+
+/// Names the configured guests whose volumes are not on the boards on which a new cluster would expect them.
+fn moved_volumes(state: &FullClusterState, wanted: &FullClusterState) -> Vec<String> {
+    let moved = state.guests().filter_map(|(id, _, guest)| {
+        let name = &guest.spec.name;
+        let (configured, ..) = wanted.guests().find(|it| it.2.spec.name == *name)?;
+        let boards = volume_boards(state, id);
+        let has_moved = !boards.is_empty() && boards != volume_boards(wanted, configured);
+        has_moved.then(|| format!("the present `board` and `copies` of {name}'s volumes"))
+    });
+    moved.collect()
+}
+
+fn volume_boards(state: &FullClusterState, id: GuestId) -> BoardSet {
+    match state.replicas(id) {
+        Some(replicas) => replicas.boards,
+        None => pinned_by_volume(state, id).into_iter().collect(),
+    }
+}
