@@ -157,7 +157,7 @@ pub fn event(what: EventKind) -> &'static str {
     match what {
         EventKind::Founded => "the cluster was founded",
         EventKind::Joined => "has joined",
-        EventKind::Fenced => "was fenced, and its guests are started elsewhere",
+        EventKind::Fenced => "was fenced",
         EventKind::Vacated => "lost its vote",
         EventKind::Seated => "votes",
         EventKind::Owned => "was given to",

@@ -281,9 +281,7 @@ fn what_is_wrong_is_named() {
     );
     let events = boards.says(0, &["events"]);
     assert!(
-        events.contains(&format!(
-            "{lost} was fenced, and its guests are started elsewhere: too few voters heard"
-        )),
+        events.contains(&format!("{lost} was fenced: too few voters heard")),
         "{events}"
     );
 

@@ -1,6 +1,7 @@
 //! What the boards report about absent boards that they wait for, and about boards that keep dropping out.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::placement::fits_elsewhere;
 use cluster_proto::wire::note::Note;
 
 use super::ClusterView;
@@ -64,7 +65,8 @@ impl ClusterView {
             "{paused}, for at most {} s more (`{setting}`)",
             left_ms.div_ceil(1_000)
         );
-        Some(match is_fenced {
+        // A guest that can start nowhere else would lose its memory for nothing.
+        Some(match is_fenced && fits_elsewhere(&self.state, id, owner) {
             true => format!(
                 "{text}. `hearth guest restart {name}` gives up its memory and ends the wait"
             ),
@@ -88,7 +90,7 @@ mod tests {
 
     use super::*;
     use crate::status::ClusterStatus;
-    use crate::testing::{ALPHA, BETA, Scene, WEB};
+    use crate::testing::{ALPHA, BETA, GAMMA, Scene, WEB};
 
     /// The status when alpha is silent, and beta leads and sends this note.
     fn status_with(scene: &mut Scene, note: Note) -> ClusterStatus {
@@ -140,6 +142,12 @@ mod tests {
             let trouble = status.guests[0].trouble.as_ref().unwrap();
             assert!(trouble.contains(expected), "{trouble}");
         }
+        let advises_restart =
+            |scene: &Scene| scene.0.failover_wait(WEB).unwrap().contains("restart");
+        assert!(advises_restart(&scene));
+        scene.fence(BETA);
+        scene.fence(GAMMA);
+        assert!(!advises_restart(&scene));
     }
 
     #[test]

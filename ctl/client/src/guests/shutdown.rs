@@ -71,11 +71,16 @@ pub fn plan_shutdown(client: &mut Client, request: &ShutdownRequest) -> Result<S
             error.map_message(|why| format!("{why}. {}", request.plug_advice()))
         })?;
     }
+    let mut warnings = warnings_for(&view, guest, action);
+    warnings.extend(
+        view.failover_wait(guest)
+            .map(|wait| format!("{name} cannot react to its button yet: it is {wait}")),
+    );
     Ok(ShutdownPlan {
         request: request.clone(),
         guest,
         timeout_s: request.timeout_s()?,
-        warnings: warnings_for(&view, guest, action),
+        warnings,
     })
 }
 

@@ -289,6 +289,11 @@ fn explain_with_spare(
             Verdict::NoReplica(_) if let Some(why) = replicas::unverified(view, id, at) => why,
             _ => words::verdict(verdict, &board, &guest),
         };
+        if fits && view.grace_left_s(at).is_some() {
+            text += ", but has not returned from a network outage yet";
+        } else if fits && view.unsteady_boards().has(at) {
+            text += ", but keeps dropping out, and is chosen last";
+        }
         if let (true, Some((vcpus, cores))) = (fits, placement::shares_cores(&view.state, id, at)) {
             text += &format!(", but slower: {}", words::shared_cores(vcpus, cores));
         }

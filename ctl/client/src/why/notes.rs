@@ -79,7 +79,9 @@ match explanation.failures { 1 => "once".into(), count => format!("{count} times
     notes.extend(blocked_return(view));
     if view.state.is_shutting_down() {
         notes.extend(power::status_line(view).filter(|_| owner.is_some()));
-    } else if let (Some(owner), true) = (owner, explanation.phase_id == PhaseId::Running) {
+    } else if let (Some(owner), true) = (owner, explanation.phase_id == PhaseId::Running)
+        && view.failover_wait(id).is_none()
+    {
         let elsewhere = placement::fits_elsewhere(&view.state, id, owner);
         let name = view.board_name(owner);
         let votes = view.state.seats.storage_id(owner).is_some();

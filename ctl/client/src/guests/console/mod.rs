@@ -54,6 +54,9 @@ pub fn read(client: &mut Client, guest: &str) -> Result<ConsoleOutput> {
             Reply::Output(bytes) => output.extend(bytes),
             Reply::Nothing if console.silence.elapsed() < READ_TIMEOUT => {}
             Reply::Elsewhere | Reply::Nothing => {
+                if let Ok(Some(wait)) = client.view().map(|it| it.failover_wait(console.guest)) {
+                    return Err(Code::Busy.error(format!("{guest} is {wait}")));
+                }
                 return Err(Code::Busy.error(format!(
                     "{board} does not send the console's output: the guest may just be leaving; try again"
                 )));
