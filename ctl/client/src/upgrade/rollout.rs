@@ -16,7 +16,7 @@ use super::readiness::{
 use super::sd_card::{BY_HAND, SdCardLoader, check_package};
 use crate::boards::drain::{end_drain, shutdown_blockers, start_drain};
 use crate::boards::failover::{ArmRequest, set_armed};
-use crate::guests::stopping;
+use crate::guests::{health, stopping};
 use crate::protection::obstacles;
 use crate::replicas::resyncing;
 use crate::submit::submit;
@@ -293,7 +293,13 @@ impl Rollout<'_> {
                 return Ok(End::Done);
             }
             for guest in stranded(&view, id) {
-                submit(self.client, eviction(&view.state, guest))?;
+                // A dead guest would only let its power button's time run out.
+                let symptoms = health::ask(self.client, &view)?;
+                let operation = match symptoms.iter().any(|it| it.0 == guest && it.1.is_certain()) {
+                    true => Operation::Restart { guest },
+                    false => eviction(&view.state, guest),
+                };
+                submit(self.client, operation)?;
                 evicted.push(guest);
             }
             // The board that answers may be behind.
