@@ -64,6 +64,11 @@ pub fn read_cluster(table: &Located<&DeTable<'_>>, problems: &mut Vec<Problem>) 
         0..=REJOIN_GRACE_MAX_MS,
         "rejoin_grace = \"15s\"",
     );
+    // The nearest key, `failover_timeout`, would slow every failover down.
+    keys.refuse(
+        "failover_delay",
+        "move it under the `[[guest]]` or `[[group]]` that should wait for its board",
+    );
     let dhcp = DhcpOptions::read(&mut keys);
     keys.finish();
     ReadCluster {

@@ -25,6 +25,10 @@ pub fn probe(text: &str) -> Result<CheckProbe, String> {
     let number = |it: &str| it.parse().ok().filter(|it| *it != 0).ok_or_else(malformed);
     match text.split_once(':') {
         None if text == "agent" => Ok(CheckProbe::Agent {}),
+        None if text == "http" => probe("http:"),
+        None if text == "none" => {
+            Err("\"none\" is not a check: leave `check` out to have none".into())
+        }
         Some(("tcp", port)) => Ok(CheckProbe::Tcp {
             port: number(port)?,
         }),
