@@ -99,18 +99,21 @@ impl Scope {
         }
     }
 
-    /// The board `fenced` is cut off and has been fenced. Its guest waits for it, and the delay runs out in the second
-    /// step. Meanwhile any board can be cut off, stall or reboot, and the guest can be restarted.
+    /// The board of `guest` is cut off and has been fenced. The guest waits for it, and the delay runs out in the
+    /// second step. Meanwhile any board can be cut off, stall or reboot, and the first guest can be restarted.
     #[must_use]
-    pub fn delayed(witness: bool, fenced: u8, depth: u8) -> Self {
+    pub fn delayed(witness: bool, guest: usize, depth: u8) -> Self {
         let mut scope = Self::whole(witness, depth);
         scope.step_ms = 150;
         scope.before = vec![Fault::Delay(0, 450), Fault::Delay(1, 450)];
+        let fenced = Situation::settled(&scope).started_on[guest] as u8;
         scope.before.extend([Fault::Isolate(fenced); 3]);
         scope
             .faults
             .retain(|it| !matches!(it, Fault::Reform(..) | Fault::Again(_)));
-        scope.faults.push(Fault::Restart(2, fenced));
+        scope
+            .faults
+            .push(Fault::Restart((fenced + 1) % VOTERS as u8, fenced));
         scope
     }
 
