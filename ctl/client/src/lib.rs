@@ -44,10 +44,11 @@
 //! |---|---|
 //! | talking to boards | [`clock`], [`transport`], [`connection`], [`submit`], [`wait`] |
 //! | queries | [`status`], [`why`], [`events`], [`metrics`], [`inventory`] |
-//! | boards and guests | [`boards`], [`guests`], [`migrate`], [`scheduling`], [`protection`], [`policy`], [`replicas`] |
+//! | boards and guests | [`boards`], [`guests`], [`migrate`], [`scheduling`], [`protection`], [`replicas`] |
 //! | guests' files and data | [`create`], [`clone`], [`volumes`], [`snapshots`], [`templates`], [`save`], [`restore`] |
 //! | after a loss | [`backup`], [`kept_config`] |
 //! | inside a guest | [`guest_agent`] |
+//! | failover delays and checks | [`policy`] |
 //! | the whole cluster | [`startup`], [`power`], [`apply`], [`lock`], [`upgrade`] |
 //! | load balancing | [`services`], [`groups`] |
 //! | for a controller of many clusters | [`managed`] |

@@ -126,7 +126,8 @@ function Protection({ guest }) {
 function Why({ guest }) {
   /** @type {import("../hooks.js").Resource<Api<"GuestExplanation">>} */
   const why = useResource(path`/guests/${guest.name}/why`, {
-    revision: [guest.epoch, guest.phase_id, guest.wanted, guest.trouble_id, guest.symptom, guest.protection.ready].join(),
+    revision: [guest.epoch, guest.phase_id, guest.wanted, guest.trouble_id, guest.symptom, guest.protection.ready]
+      .join(),
     everyMs: WHY_REFRESH_MS,
   });
   return html`<${Card} title=${guest.board ? "Why it is here" : "Why it does not run"}>
