@@ -68,7 +68,6 @@ fn mistakes_are_refused_with_their_line() {
         ("failover_delay = '11m'", "out of range"),
         ("check = 'tcp:22'", "needs a NIC"),
         ("check = 'agent'", "needs a port for the guest agent"),
-        ("check = 'none'", "leave `check` out"),
         ("check = 22", "is not a check"),
         ("check = 'tcp:0'", "is not a check"),
         ("check = 'http://web/up'", "not a URL"),
@@ -108,6 +107,7 @@ fn probes_are_printed_as_they_are_parsed() {
     for text in ["tcp:22", "http:8080/a:b?c=/d", "agent"] {
         assert_eq!(probe_text(&probe(text).unwrap()), text);
     }
+    assert!(probe("none").unwrap_err().contains("leave `check` out"));
     assert_eq!(probe("http"), probe("http:80/"));
     assert_eq!(probe("http:8080"), probe("http:8080/"));
 }
