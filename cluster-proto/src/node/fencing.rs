@@ -3,6 +3,7 @@
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, Micros, Span, StorageId};
 use crate::limits::{DETECT_MIN, LEASELESS_TIMEOUT};
+use crate::placement::pinned_by_volume;
 use crate::state::types::{Command, Reason, ShutdownStage};
 use crate::wire::auth::Authenticator;
 
@@ -56,7 +57,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub(super) fn next_delayed_failover(&self) -> Option<Command> {
         let state = &self.cluster_state;
         let (guest, epoch, _) = state.guests().find(|(id, _, guest)| {
-            let is_over = || self.outage.absent_for(guest.owner) >= state.failover_delay(*id);
+            // A guest with a local volume could start nowhere else, and would lose its memory for nothing.
+            let is_over = || {
+                pinned_by_volume(state, *id).is_none()
+                    && (self.outage.absent_for(guest.owner) >= state.failover_delay(*id)
+                        || self.is_given_up(guest.owner))
+            };
             let must_end = || state.is_shutting_down() || state.forced_shutdown(*id).is_some();
             state.awaits_board(*id) && (must_end() || is_over() && !self.keeps_guests(guest.owner))
         })?;

@@ -24,6 +24,8 @@ pub(super) struct Outage<const B: usize> {
     awaited: BoardSet,
     /// The boards that have been heard since `lost_at`.
     heard: BoardSet,
+    /// The boards that have been drained since before they were fenced or awaited.
+    drained_before: BoardSet,
     grace_left: [Span; B],
     /// How long each board has been fenced or awaited since it last had a lease.
     absent_for: [Span; B],
@@ -38,6 +40,7 @@ impl<const B: usize> Outage<B> {
             total: Span(0),
             awaited: BoardSet(0),
             heard: BoardSet(0),
+            drained_before: BoardSet(0),
             grace_left: [Span(0); B],
             absent_for: [Span(0); B],
         }
@@ -100,6 +103,13 @@ impl<const B: usize> Outage<B> {
         }
     }
 
+    /// Lets a lowered setting apply to the graces that are running.
+    fn limit_grace(&mut self, grace: Span) {
+        for left in &mut self.grace_left {
+            *left = grace.min(*left);
+        }
+    }
+
     fn stop_awaiting(&mut self, boards: BoardSet) {
         for board in (self.awaited & boards).iter() {
             self.grace_left[board.at()] = Span(0);
@@ -133,15 +143,19 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let present = self.boards_with_lease();
         let contact_until = self.quorum_contact_until(expected);
         let fenced = self.cluster_state.boards().filter(|it| it.1.tenure.0 == 0);
-        let fenced = fenced.map(|it| it.0).collect();
+        let fenced: BoardSet = fenced.map(|it| it.0).collect();
         self.outage
             .advance(self.now, contact_until, present, fenced);
         let time_for_lease = self.timing.scaled(LEASELESS_TIMEOUT);
+        let grace = self.cluster_state.rejoin_grace().max(time_for_lease);
+        let drained = self.cluster_state.boards().filter(|it| it.1.drained);
+        let drained: BoardSet = drained.map(|it| it.0).collect();
+        let absent = fenced | self.outage.awaited;
+        self.outage.drained_before = drained - (absent - self.outage.drained_before);
         if !self.outage.has_contact(self.now) {
             (self.outage.lost_at, self.outage.heard) = (self.now, BoardSet(0));
             if self.has_had_leader() {
                 // A running grace does not start over, or a poor link could put a failover off for ever.
-                let grace = self.cluster_state.rejoin_grace().max(time_for_lease);
                 self.outage.grant(expected - self.outage.awaited, grace);
             }
             return;
@@ -158,8 +172,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let heard: BoardSet = awaited.iter().filter(is_heard).collect();
         self.outage.grant(heard - self.outage.heard, time_for_lease);
         self.outage.heard = heard;
+        self.outage.limit_grace(grace);
+        let given_up = (awaited - heard).iter().filter(|it| self.is_given_up(*it));
+        let given_up: BoardSet = given_up.collect();
         self.outage
-            .stop_awaiting((heard & present) | (awaited - expected));
+            .stop_awaiting((heard & present) | (awaited - expected) | given_up);
+    }
+
+    /// True if an operator has drained a board while it was absent, and so does not want to wait for it.
+    pub(super) fn is_given_up(&self, board: BoardId) -> bool {
+        self.cluster_state.board(board).is_some_and(|it| it.drained)
+            && !self.outage.drained_before.has(board)
     }
 
     /// False after a boot until the cluster works. That wait is a power cut, and no outage.

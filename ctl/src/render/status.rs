@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use cluster_proto::ids::Epoch;
 use hearth_client::guest_agent::ClaimedAddress;
 use hearth_client::guests::addresses::GuestAddress;
-use hearth_client::ids::{FormatId, ManagerId, TroubleId};
+use hearth_client::ids::{FormatId, ManagerId};
 use hearth_client::status::{ClusterStatus, GuestList, Quorum};
 use hearth_pack::Size;
 
@@ -304,7 +304,7 @@ impl Render for GuestList {
                 guest.wanted,
                 if guest.suspended {
                     "suspended"
-                } else if guest.trouble_id == Some(TroubleId::BoardSilent) {
+                } else if guest.is_paused() {
                     "paused"
                 } else {
                     &guest.phase

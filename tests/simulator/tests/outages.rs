@@ -221,6 +221,55 @@ fn the_delay_counts_only_time_with_quorum() -> Verdict {
     })
 }
 
+fn drain(board: usize) -> Operation {
+    Operation::Drain {
+        board: BoardId(board as u8),
+        on: true,
+        downtime: None,
+    }
+}
+
+#[test]
+fn draining_an_absent_board_ends_its_grace_and_its_guests_delay() -> Verdict {
+    on_three_boards(0, |world| {
+        let board = delay(world)?;
+        pass(world, ALL, 1_000)?;
+        pass(world, &[board], 2_000)?;
+        world.order((board + 1) % 3, drain(board))?;
+        pass(world, &[board], 1_500)?;
+        assert_ne!(home(world), board);
+        Ok(())
+    })
+}
+
+#[test]
+fn a_board_that_was_drained_earlier_has_its_grace_until_that_is_lowered() -> Verdict {
+    on_three_boards(0, |world| {
+        world.order(0, drain(2))?;
+        pass(world, &[], 2_000)?;
+        pass(world, ALL, 1_000)?;
+        pass(world, &[2], 5_000)?;
+        assert!(is_in(world, 2));
+        world.order(0, Operation::SetRejoinGrace { grace_ms: 2_000 })?;
+        pass(world, &[2], 4_000)?;
+        assert!(!is_in(world, 2));
+        Ok(())
+    })
+}
+
+#[test]
+fn a_guest_with_a_local_volume_waits_beyond_its_delay() -> Verdict {
+    const PINNED: GuestId = GuestId(3);
+    let world = &mut cluster(1, 5, false, 0)?;
+    configure(world, set_failover_delay(PINNED, 1_000))?;
+    let epoch = world.started[PINNED.at()].2;
+    pass(world, &[0], 10_000)?;
+    pass(world, &[], 2_000)?;
+    assert!(all_guests_run(world));
+    assert_eq!(world.started[PINNED.at()].2, epoch);
+    Ok(())
+}
+
 #[test]
 fn a_board_that_has_rebooted_ends_the_delay() -> Verdict {
     on_three_boards(0, |world| {

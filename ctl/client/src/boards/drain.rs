@@ -180,6 +180,12 @@ pub(crate) fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<String
         .any(|it| goes(it.2) || view.state.forced_shutdown(it.0).is_some());
     let why = |(id, _, guest): (_, _, &Guest)| {
         let name = &guest.spec.name;
+        if let Some(wait) = view.failover_wait(id) {
+            return match placement::pinned_by_volume(&view.state, id) {
+                Some(_) => format!("{name} is {wait}"),
+                None => format!("{name} is paused on the absent board, and fails over"),
+            };
+        }
         if leaving(guest.phase) {
             return format!("{name} is leaving");
         }

@@ -1,7 +1,7 @@
 //! What the boards report about absent boards that they wait for, and about boards that keep dropping out.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::placement::fits_elsewhere;
+use cluster_proto::placement::{fits_elsewhere, pinned_by_volume};
 use cluster_proto::wire::note::Note;
 
 use super::ClusterView;
@@ -52,6 +52,11 @@ impl ClusterView {
         if is_disarmed || self.leader.is_none() {
             return Some(paused);
         }
+        if self.state.failover_delay(id).0 > 0 && pinned_by_volume(&self.state, id).is_some() {
+            return Some(format!(
+                "{paused}, since its local volume is there. If {board} is lost, `hearth guest stop {name}` ends the wait"
+            ));
+        }
         let absence = self.absence(owner);
         let delay_ms = match self.state.protection_state(id).backup {
             Some(standby) if standby.ready => 0,
@@ -86,7 +91,7 @@ impl ClusterView {
 
 #[cfg(test)]
 mod tests {
-    use cluster_proto::state::types::{GuestPolicy, Operation};
+    use cluster_proto::state::types::{Command, GuestPolicy, Operation, Reason};
 
     use super::*;
     use crate::status::ClusterStatus;
@@ -148,6 +153,41 @@ mod tests {
         scene.fence(BETA);
         scene.fence(GAMMA);
         assert!(!advises_restart(&scene));
+    }
+
+    #[test]
+    fn events_name_a_delay_that_has_ended() {
+        let mut scene = Scene::new();
+        let policy = GuestPolicy {
+            failover_delay_ms: 10_000,
+            ..GuestPolicy::NONE
+        };
+        scene.submit(Operation::SetPolicy { guest: WEB, policy });
+        scene.fence(ALPHA);
+        scene.apply(Command::Retire {
+            guest: WEB,
+            epoch: scene.0.state.epoch(WEB),
+            reason: Reason::Silent,
+        });
+        let last = |scene: &Scene| crate::events::records(&scene.0).pop().unwrap().text;
+        assert!(last(&scene).starts_with("web has stopped waiting for alpha"));
+        let mut without_delay = Scene::new();
+        without_delay.fence(ALPHA);
+        assert!(!last(&without_delay).contains("waiting"));
+    }
+
+    #[test]
+    fn a_guest_is_paused_while_its_board_has_neither_leader_nor_lease() {
+        let mut scene = Scene::new();
+        scene.pack([1; 3]);
+        let is_paused = |scene: &Scene| ClusterStatus::of("home", &scene.0).guests[0].is_paused();
+        assert!(!is_paused(&scene));
+        scene.0.reports[ALPHA.at()]
+            .as_mut()
+            .unwrap()
+            .status
+            .leaseless_ms = 900;
+        assert!(is_paused(&scene));
     }
 
     #[test]

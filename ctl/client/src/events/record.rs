@@ -75,6 +75,7 @@ impl EventRecord {
             (Some(service), _) => service_text(event, service, board.as_deref()),
             (None, Some(size)) => group_text(event, size),
             (None, None) if let Some(text) = super::resyncs::text_at_start(view, event) => text,
+            (None, None) if let Some(text) = ended_delay_text(view, event) => text,
             (None, None) => text(event, board.as_deref(), guest.as_deref()),
         };
         Self {
@@ -99,6 +100,21 @@ impl EventRecord {
             unix_ms: at,
         }
     }
+}
+
+/// The sentence for a guest that leaves its board later than the fence, because it has waited for it.
+fn ended_delay_text(view: &ClusterView, event: &Event) -> Option<String> {
+    if (event.what, event.reason) != (EventKind::Left, Reason::Silent) {
+        return None;
+    }
+    let is_fence = |it: &&Event| {
+        (it.what, it.board) == (EventKind::Fenced, event.board) && it.index <= event.index
+    };
+    let fence = view.state.events.iter().filter(is_fence).last()?;
+    let board = view.board_name(event.board?);
+    (fence.index < event.index).then(|| {
+        format!("{} has stopped waiting for {board} (`failover_delay`), and loses its memory (epoch {})", event.name, event.epoch)
+    })
 }
 
 /// Why it happened.

@@ -47,6 +47,14 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
         {
             TroubleId::BoardSilent.with(format!("nobody hears its board, {}", owner()))
         }
+        (Wanted::Running, Phase::Running)
+            if view.leader.is_none()
+                && view
+                    .report(guest.owner)
+                    .is_some_and(|it| it.status.leaseless_ms > 0) =>
+        {
+            TroubleId::NoLeader.with(format!("paused until {} reaches a quorum", owner()))
+        }
         (Wanted::Running, Phase::Running) if view.state.is_shutting_down() => {
             TroubleId::Stopping.with("shutting down with the cluster")
         }

@@ -75,7 +75,10 @@ pub(super) fn troubles(status: &ClusterStatus, view: &ClusterView) -> Vec<Troubl
     let groups = status.groups.iter().filter_map(GroupStatus::trouble);
     troubles.extend(groups.map(|it| TroubleId::GroupDegraded.with(it)));
     for guest in &status.guests {
-        if let Some((id, trouble)) = guest.trouble_id.zip(guest.trouble.as_ref()) {
+        // The lack of a leader pauses all guests, and is reported once.
+        if let Some((id, trouble)) = guest.trouble_id.zip(guest.trouble.as_ref())
+            && !(id == TroubleId::NoLeader && guest.is_paused())
+        {
             troubles.push(id.with(format!("guest {}: {trouble}", guest.name)));
         }
         // A guest's row has one trouble, which must not hide a failing check.
@@ -190,8 +193,12 @@ fn board_troubles(
     let mut troubles = Vec::new();
     let gone = board.life.is_none() && !board.answers;
     if let Some(seconds) = grace_left_s.filter(|_| gone) {
+        let advice = match board.drained {
+            true => String::new(),
+            false => format!(". If it is dead, `hearth drain {name}` ends the wait"),
+        };
         troubles.push(TroubleId::BoardSilent.with(format!(
-            "{name} is still silent after a network outage, and has {seconds} s left to return (`rejoin_grace`)"
+            "{name} is still silent after a network outage, and has {seconds} s left to return (`rejoin_grace`){advice}"
         )));
     } else if gone {
         let role = if board.witness { "witness" } else { "board" };

@@ -281,6 +281,15 @@ impl GuestStatus {
         }
     }
 
+    /// Whether it is frozen, because its board is absent or reaches no quorum.
+    pub fn is_paused(&self) -> bool {
+        self.phase_id != PhaseId::Unowned
+            && matches!(
+                self.trouble_id,
+                Some(TroubleId::BoardSilent | TroubleId::NoLeader)
+            )
+    }
+
     /// Its phase and desired state in one word.
     pub fn state(&self) -> GuestState {
         match self.phase_id {
