@@ -21,6 +21,9 @@ use crate::always_waits::AlwaysWaits;
 use crate::flash::{self, Firmware};
 use crate::image::BoardImage;
 
+/// Where an image names the newest protocol version that it knows. Those before version 8 do not.
+const PROTOCOL_MARK: usize = 80;
+
 const ABOUT: &str = "\
 Upgrades one board after another, the leader last: its guests are live-migrated, it restarts from this tool's image \
 and a package of the cluster's configuration, and it takes guests again. The new image becomes permanent only once \
@@ -133,6 +136,13 @@ impl BootFiles {
 impl UpgradeHost for BootFiles {
     fn image_id(&self) -> u64 {
         self.image.id
+    }
+
+    fn speaks(&self, version: u8) -> bool {
+        match self.image.bytes.get(PROTOCOL_MARK..) {
+            Some([b'P', b'R', b'O', b'T', newest, ..]) => version <= *newest,
+            _ => version < cluster_proto::wire::frame::VERSION_8,
+        }
     }
 
     fn reads_pools(&self) -> bool {

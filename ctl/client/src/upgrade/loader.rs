@@ -17,6 +17,11 @@ pub trait UpgradeHost {
         true
     }
 
+    /// False if the new image is known to predate that version of the cluster's protocol.
+    fn speaks(&self, _version: u8) -> bool {
+        true
+    }
+
     /// Writes the boot package of `board` to the file `to`.
     fn pack(&self, board: &str, to: &Path) -> Result<()>;
 

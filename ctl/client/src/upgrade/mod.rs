@@ -290,6 +290,11 @@ impl Outdated {
                 error
             }
         })?;
+        if !host.speaks(self.view.state.terms.version) {
+            let why = "this image is too old to join the cluster, which has used features of a later release, such as \
+                       `failover_delay` or `check`; use a later one";
+            return Err(refusal(Code::Unsupported, why));
+        }
         if !host.reads_pools() {
             convert::refuse_downgrade(client, &self.view, &self.boards)?;
         }

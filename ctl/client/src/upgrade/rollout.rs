@@ -292,9 +292,9 @@ impl Rollout<'_> {
             if shutdown_blockers(&view, id).is_empty() {
                 return Ok(End::Done);
             }
+            let symptoms = health::ask(self.client, &view)?;
             for guest in stranded(&view, id) {
                 // A dead guest would only let its power button's time run out.
-                let symptoms = health::ask(self.client, &view)?;
                 let operation = match symptoms.iter().any(|it| it.0 == guest && it.1.is_certain()) {
                     true => Operation::Restart { guest },
                     false => eviction(&view.state, guest),

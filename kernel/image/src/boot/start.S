@@ -21,6 +21,8 @@ _image_id:
     .quad 0                     // scripts/build writes the beginning of the image's SHA-256 here
     .ascii "POOL"               // tells `hearth upgrade` that the image reads storage pools,
     .long 1                     // up to this version of their format
+    .ascii "PROT"               // and that it knows the cluster's protocol,
+    .long {PROTOCOL}            // up to this version
 
 // SCTLR_EL2 with everything off: RES1 bits of Armv8.0.
 .equ SCTLR_OFF, 0x30c50830

@@ -7,9 +7,11 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use cluster_proto::service::datasets::ConvertObstacle;
-use cluster_proto::state::types::Wanted;
+use cluster_proto::service::guest_health::Symptom;
+use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::boards::drain::{plan_drain, undrain};
 use hearth_client::boards::failover::set_armed;
+use hearth_client::create::plan_create;
 use hearth_client::upgrade::{
     DowntimeKind, Loader, OutdatedBoard, UpgradeHost, UpgradePlan, UpgradeReason, plan_convert,
     plan_upgrade,
@@ -48,6 +50,10 @@ impl<'a> Host<'a> {
 impl UpgradeHost for Host<'_> {
     fn image_id(&self) -> u64 {
         self.image
+    }
+
+    fn speaks(&self, version: u8) -> bool {
+        self.image == 0 || version < 8
     }
 
     fn reads_pools(&self) -> bool {
@@ -302,6 +308,54 @@ fn a_missing_voter_blocks_an_upgrade_until_it_is_back_or_removed() {
         ["alpha", "beta"].map(|it| (it, DowntimeKind::ClusterReset, None))
     );
     assert!(plan.preview().destroys[0].contains("founded again"));
+
+    let client = &mut rig.client();
+    let table = "[[guest]]\nname = 'extra'\nmemory = 16\nkernel = 'count.elf'";
+    let extra = plan_create(
+        client,
+        request!("table": table, "origin": rig.path("new.toml")),
+    );
+    extra.unwrap().execute(client).unwrap();
+    let error = plan_upgrade(client, request, &host).unwrap_err();
+    assert!(
+        error
+            .message
+            .contains("found the cluster again, without guest extra"),
+        "{error}"
+    );
+}
+
+#[test]
+fn an_image_that_could_not_join_is_refused() {
+    let rig = Rig::start();
+    let (client, old) = (&mut rig.connect(), Host::new(&rig, 1));
+    stored(plan_upgrade(client, request!(), &old));
+    client
+        .propose(Operation::SetRejoinGrace { grace_ms: 0 })
+        .unwrap();
+    assert_fails(plan_upgrade(client, request!(), &old), Code::Unsupported);
+}
+
+#[test]
+fn an_upgrade_does_not_wait_for_a_panicked_guest_to_shut_down() {
+    let rig = Rig::start();
+    let (client, host) = (&mut rig.connect(), Host::new(&rig, 0));
+    client
+        .propose(Operation::SetRejoinGrace { grace_ms: 0 })
+        .unwrap();
+    rig.fake
+        .cluster
+        .lock()
+        .script
+        .symptoms
+        .insert(FILES, Symptom::KernelPanic);
+    let plan = stored(plan_upgrade(
+        client,
+        request!("board": "gamma", "all": true),
+        &host,
+    ));
+    completes(plan, client, &host);
+    assert_eq!(rig.fake.cluster.lock().script.presses, 0);
 }
 
 #[test]
