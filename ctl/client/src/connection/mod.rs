@@ -374,6 +374,20 @@ impl Client {
         Ok(None)
     }
 
+    /// Like [`query`](Self::query), for a question that the board always answers. A stall of this machine or its Wi-Fi
+    /// can outlast one query, so this gives up only if the board does not send its report either.
+    pub(crate) fn query_reliably<T>(
+        &mut self,
+        board: BoardId,
+        question: &ServiceMessage<'_>,
+        answer: impl Fn(ServiceMessage<'_>) -> Option<T>,
+    ) -> Result<Option<T>> {
+        match self.query(board, question, &answer)? {
+            None if self.peers(board)?.is_some() => self.query(board, question, answer),
+            reply => Ok(reply),
+        }
+    }
+
     /// Proposes an operation to the leader, and returns its outcome, which may be a refusal.
     ///
     /// # Errors

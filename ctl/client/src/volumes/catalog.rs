@@ -22,7 +22,7 @@ pub fn disk_report(
     if !view.supports(board, POOLS_SINCE) {
         return Ok(None);
     }
-    client.query(board, &ServiceMessage::AskDisk {}, |reply| match reply {
+    client.query_reliably(board, &ServiceMessage::AskDisk {}, |reply| match reply {
         ServiceMessage::Disk { report } => whole(report).ok(),
         _ => None,
     })
@@ -86,16 +86,14 @@ fn read_entries(client: &mut Client, board: BoardId) -> Result<Option<Vec<Datase
         let (mut entries, mut from, mut edition) = (Vec::new(), 0, None);
         loop {
             let page =
-                client.query(
-                    board,
-                    &ServiceMessage::AskDatasets { from },
-                    |reply| match reply {
+                client.query_reliably(board, &ServiceMessage::AskDatasets { from }, |reply| {
+                    match reply {
                         ServiceMessage::Datasets { from: of, page } if of == from => {
                             whole::<DatasetPage>(page).ok()
                         }
                         _ => None,
-                    },
-                )?;
+                    }
+                })?;
             let Some(page) = page else { return Ok(None) };
             if *edition.get_or_insert(page.edition) != page.edition {
                 break;

@@ -90,14 +90,12 @@ fn read_extents(client: &mut Client, view: &ClusterView, board: BoardId) -> Resu
         // A disk has at most 63 volumes.
         let from = volumes.len() as u8;
         let reply =
-            client.query(
-                board,
-                &ServiceMessage::AskVolumes { from },
-                |message| match message {
+            client.query_reliably(board, &ServiceMessage::AskVolumes { from }, |message| {
+                match message {
                     ServiceMessage::Volumes { volumes } => Some(whole::<DiskVolumes>(volumes).ok()),
                     _ => None,
-                },
-            )?;
+                }
+            })?;
         let Some(page) = reply.flatten() else {
             return Ok(None);
         };
