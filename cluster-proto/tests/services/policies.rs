@@ -1,6 +1,7 @@
 //! Failover delays, checks and the rejoin grace.
 
 use cluster_proto::limits::{FAILOVER_DELAY_MAX_MS, PAYLOAD, REJOIN_GRACE_MAX_MS};
+use cluster_proto::service::balancing::CheckFailure;
 use cluster_proto::state::page::Cursor;
 use cluster_proto::wire::codec::{Wire as _, Writer};
 
@@ -132,4 +133,46 @@ fn the_operations_keep_their_encoding() {
             51, 2, 0, 16, 39, 0, 0, 1, 1, 22, 0, 120, 0, 10, 0, 3, 52, 9, 0, 0, 0
         ]
     );
+}
+
+#[test]
+fn the_results_of_checks_keep_their_encoding() {
+    let mut buffer = [0; 64];
+    let mut to = Writer::new(&mut buffer);
+    let failure = CheckFailure::NoRoute {};
+    let change = ServiceChange::Check {
+        guest: GuestId(2),
+        epoch: cluster_proto::ids::Epoch(3),
+        revision: 4,
+        report: CheckReport::Failed { failure },
+    };
+    change.put(&mut to).unwrap();
+    for report in [
+        CheckReport::Passed {},
+        CheckReport::Restart {},
+        CheckReport::Steady {},
+    ] {
+        report.put(&mut to).unwrap();
+    }
+    let status = CheckStatus {
+        revision: 4,
+        verdict: CheckVerdict::Failing { failure },
+        has_passed: true,
+        restarts: 9,
+    };
+    status.put(&mut to).unwrap();
+    for verdict in [
+        CheckVerdict::Pending {},
+        CheckVerdict::Restarting {},
+        CheckVerdict::Passing {},
+    ] {
+        verdict.put(&mut to).unwrap();
+    }
+    let expected: [&[u8]; 4] = [
+        &[5, 2, 0, 3, 0, 0, 0, 0, 0, 0, 0, 4, 1, 5],
+        &[0, 2, 3],
+        &[4, 3, 5, 1, 9],
+        &[0, 1, 2],
+    ];
+    assert_eq!(to.bytes(), expected.concat());
 }

@@ -139,7 +139,9 @@ pub(crate) fn differences(old: &GuestPolicy, new: &GuestPolicy) -> Vec<String> {
         difference("failover_delay", delay(old), delay(new)),
         difference("check", probe(old), probe(new)),
     ];
-    if let (Some(old), Some(new)) = (&old.check, &new.check) {
+    if let Some(new) = &new.check {
+        let defaults = GuestCheck::new(new.probe.clone());
+        let old = old.check.as_ref().unwrap_or(&defaults);
         let seconds = |it| format!("{it}s");
         all.extend([
             difference(
