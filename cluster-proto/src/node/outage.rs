@@ -150,7 +150,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let grace = self.cluster_state.rejoin_grace().max(time_for_lease);
         let drained = self.cluster_state.boards().filter(|it| it.1.drained);
         let drained: BoardSet = drained.map(|it| it.0).collect();
-        let absent = fenced | self.outage.awaited;
+        // A node that has just booted cannot know when a board was drained.
+        let absent = match self.has_had_leader() {
+            true => fenced | self.outage.awaited,
+            false => BoardSet(0),
+        };
         self.outage.drained_before = drained - (absent - self.outage.drained_before);
         if !self.outage.has_contact(self.now) {
             (self.outage.lost_at, self.outage.heard) = (self.now, BoardSet(0));
