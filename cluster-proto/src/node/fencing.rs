@@ -3,7 +3,7 @@
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, Micros, Span, StorageId};
 use crate::limits::{DETECT_MIN, LEASELESS_TIMEOUT};
-use crate::placement::pinned_by_volume;
+use crate::placement::{fits_elsewhere, pinned_by_volume};
 use crate::state::types::{Command, Reason, ShutdownStage};
 use crate::wire::auth::Authenticator;
 
@@ -59,9 +59,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let (guest, epoch, _) = state.guests().find(|(id, _, guest)| {
             // A guest with a local volume could start nowhere else, and would lose its memory for nothing.
             let is_over = || {
-                pinned_by_volume(state, *id).is_none()
-                    && (self.outage.absent_for(guest.owner) >= state.failover_delay(*id)
-                        || self.is_given_up(guest.owner))
+                let delay = state.failover_delay(*id);
+                let has_limit = delay.0 == 0 || pinned_by_volume(state, *id).is_none();
+                has_limit && self.outage.absent_for(guest.owner) >= delay
+                    || self.is_given_up(guest.owner) && fits_elsewhere(state, *id, guest.owner)
             };
             let must_end = || state.is_shutting_down() || state.forced_shutdown(*id).is_some();
             state.awaits_board(*id) && (must_end() || is_over() && !self.keeps_guests(guest.owner))

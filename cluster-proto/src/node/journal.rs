@@ -119,7 +119,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             debug_assert!(false, "a record outgrew its buffer");
             return;
         }
-        let sectors = to.used() / SECTOR_BODY + 1;
+        // The disk stores each record behind its length.
+        let sectors = (size_of::<u16>() + to.used()).div_ceil(SECTOR_BODY);
         self.journal_growth = self.journal_growth.saturating_add(sectors as u32);
         self.stable.on_record();
         out.emit(Effect::Persist {

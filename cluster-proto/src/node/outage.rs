@@ -150,8 +150,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let grace = self.cluster_state.rejoin_grace().max(time_for_lease);
         let drained = self.cluster_state.boards().filter(|it| it.1.drained);
         let drained: BoardSet = drained.map(|it| it.0).collect();
-        // A node that has just booted cannot know when a board was drained.
-        let absent = match self.has_had_leader() {
+        // After a boot or an outage a node first catches up, perhaps with a drain that was ordered before.
+        let has_caught_up =
+            self.has_had_leader() && self.now.since(self.outage.lost_at) >= time_for_lease;
+        let absent = match has_caught_up {
             true => fenced | self.outage.awaited,
             false => BoardSet(0),
         };
@@ -177,7 +179,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.outage.grant(heard - self.outage.heard, time_for_lease);
         self.outage.heard = heard;
         self.outage.limit_grace(grace);
-        let given_up = (awaited - heard).iter().filter(|it| self.is_given_up(*it));
+        let given_up = (awaited - self.live_boards())
+            .iter()
+            .filter(|it| self.is_given_up(*it));
         let given_up: BoardSet = given_up.collect();
         self.outage
             .stop_awaiting((heard & present) | (awaited - expected) | given_up);

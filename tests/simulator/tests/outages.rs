@@ -234,7 +234,7 @@ fn draining_an_absent_board_ends_its_grace_and_its_guests_delay() -> Verdict {
     on_three_boards(0, |world| {
         let board = delay(world)?;
         pass(world, ALL, 1_000)?;
-        pass(world, &[board], 2_000)?;
+        pass(world, &[board], 4_000)?;
         world.order((board + 1) % 3, drain(board))?;
         pass(world, &[board], 1_500)?;
         assert_ne!(home(world), board);

@@ -181,9 +181,17 @@ pub(crate) fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<String
     let why = |(id, _, guest): (_, _, &Guest)| {
         let name = &guest.spec.name;
         if let Some(wait) = view.failover_wait(id) {
-            return match placement::pinned_by_volume(&view.state, id) {
-                Some(_) => format!("{name} is {wait}"),
-                None => format!("{name} is paused on the absent board, and fails over"),
+            let keeps_waiting = view.state.disarmed
+                || view
+                    .state
+                    .board(board)
+                    .is_some_and(|it| it.drained || it.disarmed)
+                || !placement::fits_elsewhere(&view.state, id, board);
+            return match keeps_waiting {
+                true => format!("{name} is {wait}"),
+                false => format!(
+                    "{name} stops waiting for its board, and reboots on another unless it has a standby"
+                ),
             };
         }
         if leaving(guest.phase) {

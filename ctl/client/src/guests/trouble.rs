@@ -1,7 +1,7 @@
 //! Finds what is wrong with a single guest.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::placement::{Choice, Verdict, choose, verdict};
+use cluster_proto::placement::{Choice, Verdict, choose, pinned_by_volume, verdict};
 use cluster_proto::state::types::{Guest, Origin, Phase, Wanted};
 
 use super::{checks, lost_images};
@@ -41,7 +41,13 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
         times => format!(" after it failed {times} times"),
     };
     Some(match (guest.wanted, guest.phase) {
-        _ if let Some(wait) = view.failover_wait(id) => TroubleId::BoardSilent.with(wait),
+        _ if let Some(wait) = view.failover_wait(id) => {
+            // This wait has no end, so it must raise the alerts of a guest that is down.
+            match view.state.awaits_board(id) && pinned_by_volume(&view.state, id).is_some() {
+                true => TroubleId::Unplaceable.with(wait),
+                false => TroubleId::BoardSilent.with(wait),
+            }
+        }
         (Wanted::Running, Phase::Running)
             if view.leader.is_some() && !view.is_heard(guest.owner) =>
         {

@@ -109,8 +109,12 @@ impl Change {
             (format!("{subject} has these settings already"), None)
         } else {
             require_support(view)?;
+            let cost = match state.is_version_8() {
+                true => "",
+                false => ". With this, earlier releases can no longer join the cluster",
+            };
             (
-                format!("{subject}: {}", differences(old, &new).join("; ")),
+                format!("{subject}: {}{cost}", differences(old, &new).join("; ")),
                 Some(new),
             )
         };

@@ -195,7 +195,9 @@ fn board_troubles(
     if let Some(seconds) = grace_left_s.filter(|_| gone) {
         let advice = match board.drained {
             true => String::new(),
-            false => format!(". If it is dead, `hearth drain {name}` ends the wait"),
+            false => {
+                format!(". If it is dead, `hearth drain {name}` lets its guests fail over now")
+            }
         };
         troubles.push(TroubleId::BoardSilent.with(format!(
             "{name} is still silent after a network outage, and has {seconds} s left to return (`rejoin_grace`){advice}"

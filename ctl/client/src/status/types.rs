@@ -286,7 +286,7 @@ impl GuestStatus {
         self.phase_id != PhaseId::Unowned
             && matches!(
                 self.trouble_id,
-                Some(TroubleId::BoardSilent | TroubleId::NoLeader)
+                Some(TroubleId::BoardSilent | TroubleId::NoLeader | TroubleId::Unplaceable)
             )
     }
 

@@ -4,13 +4,33 @@
 
 use cluster_proto::ids::{BoardSet, GuestId};
 use cluster_proto::placement::pinned_by_volume;
+use cluster_proto::state::types::Manager;
 use hearth_pack::{self as pack, FullClusterState};
 
 use super::downtime::DowntimeKind;
 use super::outdated::OutdatedBoard;
 use crate::apply::managers::unmanaged;
 use crate::planned::refusal;
+use crate::standalone::is_standalone;
 use crate::{Code, Result};
+
+/// Refuses to pack a sole voter while the cluster has further boards that the configuration lacks. If it did not hear
+/// them after its restart, it would found a second cluster beside them.
+pub(super) fn check_voters(state: &FullClusterState, wanted: &FullClusterState) -> Result<()> {
+    let removed = state
+        .boards()
+        .find(|(id, board)| board.votes && wanted.board(*id).is_none());
+    match removed.filter(|_| has_sole_voter(wanted)) {
+        Some((_, board)) => {
+            let why = format!(
+                "{} still votes, but the configuration lacks it. Run `hearth apply` first",
+                board.name
+            );
+            Err(refusal(Code::Conflict, why))
+        }
+        None => Ok(()),
+    }
+}
 
 /// Says in the plan when the cluster will or may be founded again. `wanted` is the configuration's initial state.
 ///
@@ -31,13 +51,14 @@ pub(super) fn check_founding(
             .iter()
             .map(ToString::to_string),
     );
+    lost.extend(unapplied_removals(state, wanted));
     lost.extend(moved_volumes(state, wanted));
     let lost = lost.join(", ");
     if has_sole_voter(wanted) {
         if !lost.is_empty() {
             let why = format!(
-                "the only voter would found the cluster again, without {lost}. Add that to the configuration, or add a \
-                 third board, and run `hearth apply` first"
+                "the only voter would found the cluster again, without {lost}. Add what you want to keep to the \
+                 configuration, or add a third board, and run `hearth apply` first"
             );
             return Err(refusal(Code::Conflict, why));
         }
@@ -54,6 +75,18 @@ pub(super) fn check_founding(
 
 fn has_sole_voter(state: &FullClusterState) -> bool {
     state.boards().filter(|it| it.1.votes).count() == 1
+}
+
+/// Names the guests that the configuration has removed or renamed since it was last applied.
+fn unapplied_removals(state: &FullClusterState, wanted: &FullClusterState) -> Vec<String> {
+    let removed = state.guests().filter(|(id, _, guest)| {
+        is_standalone(state, *id)
+            && state.manager(*id) == Manager::File
+            && wanted.guests().all(|it| it.2.spec.name != guest.spec.name)
+    });
+    removed
+        .map(|it| format!("guest {}", it.2.spec.name))
+        .collect()
 }
 
 /// Names the configured guests whose volumes are not on the boards on which a new cluster would expect them.

@@ -197,6 +197,8 @@ struct Outdated {
     configuration: pack::Plan,
     /// The digest that boards report for a package of that configuration.
     package: u64,
+    /// The protocol version that the cluster and the configuration need.
+    needed_version: u8,
     boards: Vec<OutdatedBoard>,
     /// What the operator has to do by hand, such as restarting a witness.
     next: Vec<String>,
@@ -261,12 +263,16 @@ impl Outdated {
             }
         }
         predict_downtime(&view, &mut boards);
+        if view.leader.is_some() {
+            founding::check_voters(&view.state, &wanted)?;
+        }
         founding::check_founding(&view.state, &configuration, &wanted, &mut boards)?;
         if view.state.disarmed {
             // An upgrade that was killed may have left it so.
             next.push("failover is off everywhere: `hearth arm` turns it on".into());
         }
         Ok(Self {
+            needed_version: view.state.terms.version.max(wanted.terms.version),
             view,
             configuration,
             package: goal.package,
@@ -290,8 +296,8 @@ impl Outdated {
                 error
             }
         })?;
-        if !host.speaks(self.view.state.terms.version) {
-            let why = "this image is too old to join the cluster, which has used features of a later release, such as \
+        if !host.speaks(self.needed_version) {
+            let why = "this image is too old to join the cluster, which uses features of a later release, such as \
                        `failover_delay` or `check`; use a later one";
             return Err(refusal(Code::Unsupported, why));
         }

@@ -301,6 +301,8 @@ fn a_missing_voter_blocks_an_upgrade_until_it_is_back_or_removed() {
     rig.edit("  { name = 'gamma', address = '10.7.0.3/24' },\n", "");
     let text = fs::read_to_string(rig.path("cluster.toml")).unwrap();
     rig.edit(&text[text.rfind("[[guest]]").unwrap()..], "");
+    let error = plan_upgrade(&mut rig.client(), request, &host).unwrap_err();
+    assert!(error.message.contains("gamma still votes"), "{error}");
     apply(&mut rig.client(), false).unwrap();
     let plan = stored(plan_upgrade(&mut rig.client(), request, &host));
     assert_eq!(
