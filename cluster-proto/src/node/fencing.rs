@@ -1,7 +1,7 @@
 //! The leader decides which boards are lost, and takes their guests away.
 
 use super::{Node, Sink};
-use crate::ids::{BoardId, BoardSet, Micros, Span, StorageId};
+use crate::ids::{BoardId, BoardSet, GuestId, Micros, Span, StorageId};
 use crate::limits::{DETECT_MIN, LEASELESS_TIMEOUT};
 use crate::placement::{fits_elsewhere, pinned_by_volume};
 use crate::state::types::{Command, Reason, ShutdownStage};
@@ -57,21 +57,25 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub(super) fn next_delayed_failover(&self) -> Option<Command> {
         let state = &self.cluster_state;
         let (guest, epoch, _) = state.guests().find(|(id, _, guest)| {
-            // A guest with a local volume could start nowhere else, and would lose its memory for nothing.
-            let is_over = || {
-                let delay = state.failover_delay(*id);
-                let has_limit = delay.0 == 0 || pinned_by_volume(state, *id).is_none();
-                has_limit && self.outage.absent_for(guest.owner) >= delay
-                    || self.is_given_up(guest.owner) && fits_elsewhere(state, *id, guest.owner)
-            };
             let must_end = || state.is_shutting_down() || state.forced_shutdown(*id).is_some();
-            state.awaits_board(*id) && (must_end() || is_over() && !self.keeps_guests(guest.owner))
+            let may_end = || self.has_waited_enough(*id, guest.owner) && !self.keeps_guests(guest.owner);
+            state.awaits_board(*id) && (must_end() || may_end())
         })?;
         Some(Command::Retire {
             guest,
             epoch,
             reason: Reason::Silent,
         })
+    }
+
+    /// True if the delay of a guest that waits for `owner` is over, or an operator has cut it short by a drain.
+    fn has_waited_enough(&self, guest: GuestId, owner: BoardId) -> bool {
+        let state = &self.cluster_state;
+        let delay = state.failover_delay(guest);
+        // A guest with a local volume could start nowhere else, and would lose its memory for nothing.
+        let has_limit = delay.0 == 0 || pinned_by_volume(state, guest).is_none();
+        (has_limit && self.outage.absent_for(owner) >= delay)
+            || (self.outage.given_up().has(owner) && fits_elsewhere(state, guest, owner))
     }
 
     /// True if the guests of `board` must not fail over now, even though it seems lost.

@@ -24,8 +24,10 @@ pub(super) struct Outage<const B: usize> {
     awaited: BoardSet,
     /// The boards that have been heard since `lost_at`.
     heard: BoardSet,
-    /// The boards that have been drained since before they were fenced or awaited.
-    drained_before: BoardSet,
+    /// The boards that were drained at the last update.
+    drained: BoardSet,
+    /// Those of them whose drain was ordered during their present absence, by an operator who does not want to wait.
+    given_up: BoardSet,
     grace_left: [Span; B],
     /// How long each board has been fenced or awaited since it last had a lease.
     absent_for: [Span; B],
@@ -40,7 +42,8 @@ impl<const B: usize> Outage<B> {
             total: Span(0),
             awaited: BoardSet(0),
             heard: BoardSet(0),
-            drained_before: BoardSet(0),
+            drained: BoardSet(0),
+            given_up: BoardSet(0),
             grace_left: [Span(0); B],
             absent_for: [Span(0); B],
         }
@@ -53,6 +56,10 @@ impl<const B: usize> Outage<B> {
 
     pub fn awaited(&self) -> BoardSet {
         self.awaited
+    }
+
+    pub fn given_up(&self) -> BoardSet {
+        self.given_up
     }
 
     pub fn absent_for(&self, board: BoardId) -> Span {
@@ -103,6 +110,12 @@ impl<const B: usize> Outage<B> {
         }
     }
 
+    /// Gives up the `absent` boards that are newly among the `drained`, until they are `present` or undrained.
+    fn observe_drains(&mut self, drained: BoardSet, absent: BoardSet, present: BoardSet) {
+        let given_up = self.given_up | (absent - self.drained);
+        (self.drained, self.given_up) = (drained, (given_up & drained) - present);
+    }
+
     /// Lets a lowered setting apply to the graces that are running.
     fn limit_grace(&mut self, grace: Span) {
         for left in &mut self.grace_left {
@@ -149,7 +162,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let time_for_lease = self.timing.scaled(LEASELESS_TIMEOUT);
         let grace = self.cluster_state.rejoin_grace().max(time_for_lease);
         let drained = self.cluster_state.boards().filter(|it| it.1.drained);
-        let drained: BoardSet = drained.map(|it| it.0).collect();
+        let drained = drained.map(|it| it.0).collect();
         // After a boot or an outage a node first catches up, perhaps with a drain that was ordered before.
         let has_caught_up =
             self.has_had_leader() && self.now.since(self.outage.lost_at) >= time_for_lease;
@@ -157,7 +170,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             true => fenced | self.outage.awaited,
             false => BoardSet(0),
         };
-        self.outage.drained_before = drained - (absent - self.outage.drained_before);
+        self.outage.observe_drains(drained, absent, present);
         if !self.outage.has_contact(self.now) {
             (self.outage.lost_at, self.outage.heard) = (self.now, BoardSet(0));
             if self.has_had_leader() {
@@ -179,18 +192,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.outage.grant(heard - self.outage.heard, time_for_lease);
         self.outage.heard = heard;
         self.outage.limit_grace(grace);
-        let given_up = (awaited - self.live_boards())
-            .iter()
-            .filter(|it| self.is_given_up(*it));
-        let given_up: BoardSet = given_up.collect();
+        let given_up = self.outage.given_up - self.live_boards();
         self.outage
             .stop_awaiting((heard & present) | (awaited - expected) | given_up);
-    }
-
-    /// True if an operator has drained a board while it was absent, and so does not want to wait for it.
-    pub(super) fn is_given_up(&self, board: BoardId) -> bool {
-        self.cluster_state.board(board).is_some_and(|it| it.drained)
-            && !self.outage.drained_before.has(board)
     }
 
     /// False after a boot until the cluster works. That wait is a power cut, and no outage.
