@@ -9,6 +9,7 @@
 
 use crate::ids::{BoardId, Epoch, Micros, Span, StorageId, Tenure};
 use crate::limits::VOTER_SLOTS;
+use crate::state::membership::reached_by_majority;
 use crate::state::types::Membership;
 
 pub use crate::deprecated::in_lease::*;
@@ -144,21 +145,13 @@ impl Stamps {
 
     /// The newest stamp for which a majority has promised; zero if there is none.
     fn majority_stamp(&self, membership: &Membership) -> Micros {
-        let mut stamps = [0; VOTER_SLOTS];
-        let mut members = 0;
-        for (slot, _, storage_id) in membership.members() {
-            let (promised_by, stamp) = self.0[slot];
-            stamps[members] = if promised_by == storage_id {
-                stamp.0
-            } else {
-                0
-            };
-            members += 1;
-        }
-        let stamps = &stamps[..members];
-        let have = |it: u64| stamps.iter().filter(|stamp| **stamp >= it).count();
-        let reached = stamps.iter().copied().filter(|it| have(*it) > members / 2);
-        Micros(reached.max().unwrap_or(0))
+        let stamps = membership
+            .members()
+            .map(|(slot, _, storage_id)| match self.0[slot] {
+                (promised_by, stamp) if promised_by == storage_id => stamp,
+                _ => Micros(0),
+            });
+        reached_by_majority(stamps)
     }
 }
 

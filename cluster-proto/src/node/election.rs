@@ -7,6 +7,7 @@ use super::state::VoteTally;
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, Index, Micros, Span, Term};
 use crate::limits::{ELECTION_ROUND, ELECTION_SPREAD, LEADER_TRANSFER_DELAY};
+use crate::state::membership::reached_by_majority;
 use crate::state::types::Command;
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::{Party, Recipient};
@@ -138,19 +139,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             peer.map_or(Micros(0), |peer| peer.echoed)
         };
         let uncounted = self.uncounted();
-        let members = || {
-            self.config
-                .members()
-                .filter(|slot| Some(slot.1) != uncounted)
-        };
-        let majority = members().count() / 2 + 1;
-        let reached =
-            |least: &Micros| members().filter(|&slot| stamp(slot) >= *least).count() >= majority;
-        members()
-            .map(stamp)
-            .filter(reached)
-            .max()
-            .unwrap_or(Micros(0))
+        let members = self.config.members();
+        reached_by_majority(members.filter(|slot| Some(slot.1) != uncounted).map(stamp))
     }
 
     /// True if the last heartbeat of `board` showed this era and that storage id.

@@ -58,7 +58,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let state = &self.cluster_state;
         let (guest, epoch, _) = state.guests().find(|(id, _, guest)| {
             let must_end = || state.is_shutting_down() || state.forced_shutdown(*id).is_some();
-            let may_end = || self.has_waited_enough(*id, guest.owner) && !self.keeps_guests(guest.owner);
+            let may_end =
+                || self.has_waited_enough(*id, guest.owner) && !self.keeps_guests(guest.owner);
             state.awaits_board(*id) && (must_end() || may_end())
         })?;
         Some(Command::Retire {

@@ -6,7 +6,8 @@
 
 use super::Node;
 use crate::ids::{BoardId, BoardSet, Micros, Span};
-use crate::limits::{LEASELESS_TIMEOUT, VOTER_SLOTS};
+use crate::limits::LEASELESS_TIMEOUT;
+use crate::state::membership::reached_by_majority;
 use crate::wire::auth::Authenticator;
 use crate::wire::note::Note;
 
@@ -252,24 +253,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Until when a majority counts as heard, if each voter that hears this node may be silent for its `timeout`.
     fn majority_heard_until(&self, timeout: &dyn Fn(BoardId) -> Span) -> Micros {
-        let mut deadlines = [Micros(0); VOTER_SLOTS];
-        for (slot, board, storage_id) in self.config.members() {
+        let deadlines = self.config.members().map(|(_, board, storage_id)| {
             let peer = self.peers.get(board.at());
             let heard_at = match peer.filter(|it| it.hears.has(self.board)) {
                 _ if board == self.board => self.may_vote().then_some(self.now),
                 Some(peer) if self.has_storage_id(board, storage_id) => peer.detector.last(),
                 _ => None,
             };
-            deadlines[slot] = heard_at.map_or(Micros(0), |at| at.after(timeout(board)));
-        }
-        let majority = self.config.majority();
-        let has_majority =
-            |until: &Micros| deadlines.iter().filter(|it| *it >= until).count() >= majority;
-        deadlines
-            .into_iter()
-            .filter(has_majority)
-            .max()
-            .unwrap_or(Micros(0))
+            heard_at.map_or(Micros(0), |at| at.after(timeout(board)))
+        });
+        reached_by_majority(deadlines)
     }
 
     /// True if this is a witness, and all boards that it hears have rebooted. Their power has failed, not the network.

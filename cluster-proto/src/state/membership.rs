@@ -1,6 +1,6 @@
 //! Raft's membership: the set of voters.
 
-use crate::ids::{BoardId, BoardSet, StorageId};
+use crate::ids::{BoardId, BoardSet, Micros, StorageId};
 use crate::limits::VOTER_SLOTS;
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
 
@@ -10,6 +10,19 @@ pub struct Membership {
     /// The first `count` are in use. A zero storage id marks a vacant slot.
     slots: [(BoardId, StorageId); VOTER_SLOTS],
     count: u8,
+}
+
+/// The latest time that more than half of the voters have reached, given one time for each; zero if there is no voter.
+pub(crate) fn reached_by_majority(times: impl Iterator<Item = Micros>) -> Micros {
+    let times: heapless::Vec<Micros, VOTER_SLOTS> = times.take(VOTER_SLOTS).collect();
+    let has_majority =
+        |time: &&Micros| times.iter().filter(|it| it >= time).count() > times.len() / 2;
+    times
+        .iter()
+        .filter(has_majority)
+        .max()
+        .copied()
+        .unwrap_or(Micros(0))
 }
 
 impl Membership {

@@ -29,7 +29,7 @@ mod fence;
 mod groups;
 pub(crate) mod images;
 mod machine_options;
-mod membership;
+pub(crate) mod membership;
 mod migration;
 pub(crate) mod nic_rules;
 pub(crate) mod operation;
