@@ -36,7 +36,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let status = self.status();
         let mut scratch = [0; ECHO * BOARDS_MAX];
         let note = self.announce_durable().or_else(|| self.edition_note());
-        let echoes = self.write_echoes([note, None], &mut scratch);
+        let echoes = self.write_echoes(&[note], &mut scratch);
         self.send(
             Recipient::All,
             &Message::Heartbeat(status.clone(), echoes),
@@ -92,7 +92,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Encodes an echo for each peer, followed by this board's notes (optional fields), including `notes`.
     pub(super) fn write_echoes<'a>(
         &self,
-        notes: [Option<Note>; 2],
+        notes: &[Option<Note>],
         scratch: &'a mut [u8; ECHO * BOARDS_MAX],
     ) -> &'a [u8] {
         let mut to = Writer::new(scratch);
@@ -118,7 +118,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 break;
             }
         }
-        for note in self.behind_notes().chain(notes.into_iter().flatten()) {
+        for note in self.behind_notes().chain(notes.iter().flatten().cloned()) {
             note.append(&mut to);
         }
         self.append_disk_notes(&mut to);
@@ -303,7 +303,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 ..
             } => self.on_absence_note(board, absent, grace_ms),
             Note::Unsteady { boards } => self.peers[board.at()].unsteady = boards,
-            Note::ReturnBlocked { .. } | Note::Encryption { .. } => {}
+            Note::ReturnBlocked { .. } | Note::Encryption { .. } | Note::LastOutage { .. } => {}
         }
     }
 

@@ -43,6 +43,7 @@ mod heartbeat;
 mod interface;
 mod journal;
 mod keys;
+mod last_outage;
 mod leader;
 mod log_replication;
 mod membership;

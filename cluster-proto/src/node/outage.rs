@@ -5,6 +5,7 @@
 //! has its lease back or has used up `rejoin_grace`. This only delays fences, so safety does not depend on it.
 
 use super::Node;
+use super::last_outage::LastOutage;
 use crate::ids::{BoardId, BoardSet, Micros, Span};
 use crate::limits::LEASELESS_TIMEOUT;
 use crate::state::membership::reached_by_majority;
@@ -32,6 +33,7 @@ pub(super) struct Outage<const B: usize> {
     grace_left: [Span; B],
     /// How long each board has been fenced or awaited since it last had a lease.
     absent_for: [Span; B],
+    last: LastOutage,
 }
 
 impl<const B: usize> Outage<B> {
@@ -47,6 +49,7 @@ impl<const B: usize> Outage<B> {
             given_up: BoardSet(0),
             grace_left: [Span(0); B],
             absent_for: [Span(0); B],
+            last: LastOutage::NONE,
         }
     }
 
@@ -57,6 +60,10 @@ impl<const B: usize> Outage<B> {
 
     pub fn awaited(&self) -> BoardSet {
         self.awaited
+    }
+
+    pub fn last_outage_note(&self, now: Micros) -> Option<Note> {
+        self.last.note(now)
     }
 
     pub fn given_up(&self) -> BoardSet {
@@ -172,7 +179,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             false => BoardSet(0),
         };
         self.outage.observe_drains(drained, absent, present);
-        if !self.outage.has_contact(self.now) {
+        let has_contact = self.outage.has_contact(self.now);
+        if self.has_had_leader() {
+            self.outage.last.observe(self.now, has_contact);
+        }
+        if !has_contact {
             (self.outage.lost_at, self.outage.heard) = (self.now, BoardSet(0));
             if self.has_had_leader() {
                 // A running grace does not start over, or a poor link could put a failover off for ever.

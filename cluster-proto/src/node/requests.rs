@@ -33,8 +33,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Request::ShowFor { version, from } => self.send_state_page(number, version, from, out),
             Request::ShowPeers {} => {
                 let mut scratch = [0; ECHO * BOARDS_MAX];
-                let notes = [self.return_blocked_note(), self.encryption_note()];
-                let echoes = self.write_echoes(notes, &mut scratch);
+                let notes = [
+                    self.return_blocked_note(),
+                    self.encryption_note(),
+                    self.outage.last_outage_note(self.now),
+                ];
+                let echoes = self.write_echoes(&notes, &mut scratch);
                 let status = self.status();
                 self.send(
                     Recipient::One(Party::Operator(number)),

@@ -77,6 +77,13 @@ tagged! {
             /// Those that have not been steady since.
             boards: BoardSet,
         },
+        /// To operators: the last time since its boot that the sender lost its quorum for a second or more.
+        9 => LastOutage {
+            /// How long that lasted, in seconds.
+            length_s: u32,
+            /// How long ago it ended, in seconds.
+            ago_s: u32,
+        },
     }
 }
 

@@ -13,6 +13,13 @@ struct Absence {
     absent_ms: u32,
 }
 
+/// A time in which a board had no quorum. It ended `ago_s` seconds ago.
+pub(crate) struct PastOutage {
+    pub board: BoardId,
+    pub length_s: u32,
+    pub ago_s: u32,
+}
+
 impl ClusterView {
     fn absence(&self, absent: BoardId) -> Absence {
         let mut notes = self
@@ -76,6 +83,24 @@ impl ClusterView {
                 "{text}. `hearth guest restart {name}` gives up its memory and ends the wait"
             ),
             false => text,
+        })
+    }
+
+    /// Each board's last outage. A witness is left out, since it has no guests to pause.
+    pub(crate) fn last_outages(&self) -> impl Iterator<Item = PastOutage> {
+        let boards = self.state.boards().filter(|it| !it.1.witness);
+        boards.filter_map(|(board, _)| {
+            self.report(board)?
+                .notes
+                .iter()
+                .find_map(|note| match *note {
+                    Note::LastOutage { length_s, ago_s } => Some(PastOutage {
+                        board,
+                        length_s,
+                        ago_s,
+                    }),
+                    _ => None,
+                })
         })
     }
 
@@ -188,6 +213,24 @@ mod tests {
             .status
             .leaseless_ms = 900;
         assert!(is_paused(&scene));
+    }
+
+    #[test]
+    fn status_names_the_last_outage_for_a_day() {
+        let notes = |outages: [(u32, u32); 3]| {
+            let mut scene = Scene::new();
+            scene.pack([1; 3]);
+            for (report, (length_s, ago_s)) in scene.0.reports.iter_mut().flatten().zip(outages) {
+                report.notes.push(Note::LastOutage { length_s, ago_s });
+            }
+            let notes = ClusterStatus::of("home", &scene.0).notes.into_iter();
+            Vec::from_iter(notes.filter(|it| it.contains("quorum")))
+        };
+        assert_eq!(
+            notes([(40, 604), (44, 600), (5, 9_000)]),
+            ["alpha and beta had no quorum for 44 s, 10 min ago. Guests there were paused"]
+        );
+        assert_eq!(notes([(40, 90_000); 3]), [""; 0]);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use cluster_proto::placement::{free_mib, missing_spare};
 use cluster_proto::state::types::{Board, Guest, Phase};
 
 use super::links::Links;
-use super::troubles::{notes, troubles, unsteady_notes};
+use super::troubles::{notes, outage_note, troubles, unsteady_notes};
 use super::types::{BoardStatus, ClusterStatus, GuestStatus, Quorum};
 use crate::groups::{GroupStatus, Sources};
 use crate::guests::addresses::LearnedAddressTable;
@@ -75,6 +75,7 @@ impl ClusterStatus {
         }
         status.notes = notes(&status);
         status.notes.extend(unsteady_notes(view));
+        status.notes.extend(outage_note(view));
         status
     }
 }

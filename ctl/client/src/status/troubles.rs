@@ -16,6 +16,8 @@ use crate::{ClusterView, power, words};
 
 /// A smaller difference between two clocks is not worth a note.
 const MAX_CLOCK_SKEW_MS: u64 = 5_000;
+/// An outage is mentioned for a day, so that one in the night is seen.
+const OUTAGE_NOTE_S: u32 = 24 * 60 * 60;
 
 /// What is wrong with a cluster, the gravest first.
 pub(super) fn troubles(status: &ClusterStatus, view: &ClusterView) -> Vec<Trouble> {
@@ -128,6 +130,21 @@ pub(super) fn unsteady_notes(view: &ClusterView) -> impl Iterator<Item = String>
             rough_duration(STEADY.0 / 1_000)
         )
     })
+}
+
+/// A note on the latest outage, with all the boards that it has affected.
+pub(super) fn outage_note(view: &ClusterView) -> Option<String> {
+    let recent = view.last_outages().filter(|it| it.ago_s < OUTAGE_NOTE_S);
+    let latest = recent.min_by_key(|it| it.ago_s)?;
+    let began_ago_s = latest.ago_s.saturating_add(latest.length_s);
+    let boards = view.last_outages().filter(|it| it.ago_s <= began_ago_s);
+    let boards = Vec::from_iter(boards.map(|it| view.board_name(it.board)));
+    let [length, ago] =
+        [latest.length_s, latest.ago_s].map(|it| rough_duration(u64::from(it) * 1_000));
+    Some(format!(
+        "{} had no quorum for {length}, {ago} ago. Guests there were paused",
+        words::listed(&boards, "and")
+    ))
 }
 
 /// A note if the time with which the cluster dates its events is missing or wrong.

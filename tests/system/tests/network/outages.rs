@@ -36,6 +36,8 @@ fn a_switch_restart_is_a_pause_and_a_guest_with_a_delay_outlasts_a_replugged_cab
         "all guests answered {:.0?} after the switch was back",
         harm.resume
     );
+    let status = site.cluster.good(&["status"]);
+    assert!(status.contains("had no quorum for"), "{status}");
 
     assert_ne!(site.cluster.owner("writes"), "gamma");
     site.set_cut("gamma", true);
@@ -104,4 +106,23 @@ fn a_board_that_stays_silent_keeps_its_guests_for_the_rejoin_grace() {
     waits_until_it_has_left_gamma(&site, "leaves");
     assert!(time.now() - returned >= DEFAULT_GRACE);
     assert_eq!(site.heal().rebooted, ["leaves"]);
+}
+
+#[test]
+fn a_drain_ends_the_wait_for_a_board_that_stays_silent() {
+    let guest = plain("waits").key("failover_delay = \"10m\"");
+    let mut site = Site::start("outage_drain", vec![(guest, Some("gamma"))]);
+    let time = site.cluster.time();
+    site.cluster.good(&["lab", "faults", "--cut"]);
+    time.sleep(Duration::from_secs(2));
+    for link in ["alpha", "beta", "lab"] {
+        site.set_cut(link, false);
+    }
+    let status = || site.cluster.good(&["status"]);
+    let advises_drain = || status().contains("`hearth drain gamma`");
+    assert!(time.until(WITHIN, advises_drain), "{}", status());
+    time.sleep(Duration::from_secs(1));
+    site.cluster.good(&["drain", "gamma"]);
+    waits_until_it_has_left_gamma(&site, "waits");
+    assert_eq!(site.heal().rebooted, ["waits"]);
 }
