@@ -132,7 +132,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let group = self.group_of(id).and_then(|it| self.group(it));
         let members = group
             .map_or(GuestSet::EMPTY, |it| it.active())
-            .filter(|it| self.should_run(it));
+            // The verdict of a member that waits for its fenced board is frozen, perhaps for good.
+            .filter(|it| self.should_run(it) && !self.awaits_board(it));
         let failing =
             members.filter(|it| matches!(verdict(it), Some(CheckVerdict::Failing { .. })));
         let restarting = members.filter(|it| verdict(it) == Some(CheckVerdict::Restarting {}));

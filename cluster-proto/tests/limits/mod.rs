@@ -6,6 +6,7 @@ use cluster_proto::client::gather;
 use cluster_proto::ids::*;
 use cluster_proto::limits::*;
 use cluster_proto::placement::{Choice, choose, free_mib, make_way};
+use cluster_proto::service::balancing::CheckFailure;
 use cluster_proto::state::page::Cursor;
 use cluster_proto::state::size::max_encoded_bytes;
 use cluster_proto::state::types::*;
@@ -313,6 +314,8 @@ fn the_longest_guests_and_volumes_are_within_the_bound_and_are_read_back() {
         state.outfits[at] = longest_extensions();
         let path = "/".repeat(CHECK_PATH_BYTES).as_str().try_into().unwrap();
         state.policies[at].check = Some(GuestCheck::new(CheckProbe::Http { port: 80, path }));
+        let failure = CheckFailure::Status { code: 503 };
+        state.checks[at].verdict = CheckVerdict::Failing { failure };
         state.options[at].addresses = filled(Some(address.clone()));
         state.options[at].volumes = filled(VolumeOptions {
             template: Some(name("template", 0)),

@@ -180,6 +180,30 @@ fn a_member_that_crashes_after_its_restart_does_not_hold_up_the_others() {
 }
 
 #[test]
+fn a_member_that_waits_for_its_fenced_board_does_not_hold_up_the_others() {
+    let (mut cluster, members) = checked_group(4);
+    let guest = cluster.web().template;
+    let policy = GuestPolicy {
+        failover_delay_ms: 10_000,
+        ..cluster.0.guest_policy(guest).clone()
+    };
+    cluster.done(Operation::SetPolicy { guest, policy });
+    assert_eq!(cluster.fail(members[0]), None);
+    cluster.settle();
+    let owner = |id| cluster.0.guest(id).unwrap().owner;
+    let board = owner(members[0]);
+    let other = *members.iter().find(|it| owner(**it) != board).unwrap();
+    let (tenure, reason) = (cluster.0.tenure(board), Reason::Silent);
+    cluster.apply(Command::Fence {
+        board,
+        tenure,
+        reason,
+    });
+    assert!(cluster.0.awaits_board(members[0]));
+    assert_eq!(cluster.fail(other), None);
+}
+
+#[test]
 fn a_guest_whose_kernel_answers_gets_the_full_time_to_shut_down() {
     let (mut cluster, app) = checked_guest();
     cluster.0.options[app.at()].machine = MachineOptions::uefi([1; 16]);
