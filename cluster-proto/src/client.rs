@@ -70,6 +70,13 @@ pub enum Question {
         /// Which.
         board: BoardId,
     },
+    /// Like [`Peers`](Self::Peers), after the board has ended the rejoin grace that it gives to another.
+    EndGrace {
+        /// The board that is asked.
+        board: BoardId,
+        /// The board that it waits for.
+        absent: BoardId,
+    },
 }
 
 /// What came back.
@@ -290,7 +297,9 @@ impl<A: Authenticator> Client<A> {
             request: self.requests,
         };
         match question {
-            Question::Reform { board, .. } | Question::Peers { board } => self.turn = board,
+            Question::Reform { board, .. }
+            | Question::Peers { board }
+            | Question::EndGrace { board, .. } => self.turn = board,
             Question::Order(_)
             | Question::Show { .. }
             | Question::ShowAll { .. }
@@ -358,7 +367,7 @@ impl<A: Authenticator> Client<A> {
         };
         let anybody = !matches!(
             waiting.question,
-            Question::Reform { .. } | Question::Peers { .. }
+            Question::Reform { .. } | Question::Peers { .. } | Question::EndGrace { .. }
         );
         if anybody && now.since(waiting.turn_since) > timeout {
             self.ask_next(now);
@@ -461,11 +470,10 @@ impl<A: Authenticator> Client<A> {
                 | Question::ShowAll { from }
                 | Question::ShowFor { from, .. },
             ) if head.from == *from => Reply::Page(head, page),
-            (Message::Peers(status, echoes), Question::Peers { board: asked })
-                if *asked == board =>
-            {
-                Reply::Peers(status, echoes)
-            }
+            (
+                Message::Peers(status, echoes),
+                Question::Peers { board: asked } | Question::EndGrace { board: asked, .. },
+            ) if *asked == board => Reply::Peers(status, echoes),
             _ => return None,
         };
         self.pending = None;
@@ -521,6 +529,7 @@ impl<A: Authenticator> Client<A> {
             Question::ShowAll { from } => Request::ShowAll { from: *from },
             &Question::ShowFor { version, from } => Request::ShowFor { version, from },
             Question::Peers { .. } => Request::ShowPeers {},
+            Question::EndGrace { absent, .. } => Request::EndGrace { board: *absent },
         };
         self.send(board, &Message::Request(request), send);
     }

@@ -363,6 +363,11 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
                 noise: [0xe1; 48],
             }),
         ),
+        (
+            "end-grace",
+            one,
+            Message::Request(Request::EndGrace { board: BoardId(2) }),
+        ),
     ];
     let auth = ClusterKey::new(&key());
     let incarnation = Incarnation(0xb1);

@@ -3,7 +3,7 @@
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, GuestId, Micros, Span, StorageId};
 use crate::limits::{DETECT_MIN, LEASELESS_TIMEOUT};
-use crate::placement::{fits_elsewhere, pinned_by_volume};
+use crate::placement::pinned_by_volume;
 use crate::state::types::{Command, Reason, ShutdownStage};
 use crate::wire::auth::Authenticator;
 
@@ -69,14 +69,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         })
     }
 
-    /// True if the delay of a guest that waits for `owner` is over, or an operator has cut it short by a drain.
+    /// True if the delay of a guest that waits for `owner` is over.
     fn has_waited_enough(&self, guest: GuestId, owner: BoardId) -> bool {
         let state = &self.cluster_state;
         let delay = state.failover_delay(guest);
         // A guest with a local volume could start nowhere else, and would lose its memory for nothing.
         let has_limit = delay.0 == 0 || pinned_by_volume(state, guest).is_none();
-        (has_limit && self.outage.absent_for(owner) >= delay)
-            || (self.outage.given_up().has(owner) && fits_elsewhere(state, guest, owner))
+        has_limit && self.outage.absent_for(owner) >= delay
     }
 
     /// True if the guests of `board` must not fail over now, even though it seems lost.

@@ -12,6 +12,9 @@ use crate::state::membership::reached_by_majority;
 use crate::wire::auth::Authenticator;
 use crate::wire::note::Note;
 
+/// The longest grace while the cluster shuts down, probably on a battery. It still covers ports that return apart.
+const SHUTDOWN_REJOIN_GRACE: Span = Span::millis(5_000);
+
 /// One node's view of outages. Its timers advance only while it has contact with a quorum.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Outage<const B: usize> {
@@ -26,10 +29,6 @@ pub(super) struct Outage<const B: usize> {
     awaited: BoardSet,
     /// The boards that have been heard since `lost_at`.
     heard: BoardSet,
-    /// The boards that were drained at the last update.
-    drained: BoardSet,
-    /// Those of them whose drain was ordered during their present absence, by an operator who does not want to wait.
-    given_up: BoardSet,
     grace_left: [Span; B],
     /// How long each board has been fenced or awaited since it last had a lease.
     absent_for: [Span; B],
@@ -45,8 +44,6 @@ impl<const B: usize> Outage<B> {
             total: Span(0),
             awaited: BoardSet(0),
             heard: BoardSet(0),
-            drained: BoardSet(0),
-            given_up: BoardSet(0),
             grace_left: [Span(0); B],
             absent_for: [Span(0); B],
             last: LastOutage::NONE,
@@ -64,10 +61,6 @@ impl<const B: usize> Outage<B> {
 
     pub fn last_outage_note(&self, now: Micros) -> Option<Note> {
         self.last.note(now)
-    }
-
-    pub fn given_up(&self) -> BoardSet {
-        self.given_up
     }
 
     pub fn absent_for(&self, board: BoardId) -> Span {
@@ -118,12 +111,6 @@ impl<const B: usize> Outage<B> {
         }
     }
 
-    /// Gives up the `absent` boards that are newly among the `drained`, until they are `present` or undrained.
-    fn observe_drains(&mut self, drained: BoardSet, absent: BoardSet, present: BoardSet) {
-        let given_up = self.given_up | (absent - self.drained);
-        (self.drained, self.given_up) = (drained, (given_up & drained) - present);
-    }
-
     /// Lets a lowered setting apply to the graces that are running.
     fn limit_grace(&mut self, grace: Span) {
         for left in &mut self.grace_left {
@@ -164,21 +151,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let present = self.boards_with_lease();
         let contact_until = self.quorum_contact_until(expected);
         let fenced = self.cluster_state.boards().filter(|it| it.1.tenure.0 == 0);
-        let fenced: BoardSet = fenced.map(|it| it.0).collect();
+        let fenced = fenced.map(|it| it.0).collect();
         self.outage
             .advance(self.now, contact_until, present, fenced);
         let time_for_lease = self.timing.scaled(LEASELESS_TIMEOUT);
-        let grace = self.cluster_state.rejoin_grace().max(time_for_lease);
-        let drained = self.cluster_state.boards().filter(|it| it.1.drained);
-        let drained = drained.map(|it| it.0).collect();
-        // After a boot or an outage a node first catches up, perhaps with a drain that was ordered before.
-        let has_caught_up =
-            self.has_had_leader() && self.now.since(self.outage.lost_at) >= time_for_lease;
-        let absent = match has_caught_up {
-            true => fenced | self.outage.awaited,
-            false => BoardSet(0),
+        let grace = self.cluster_state.rejoin_grace();
+        let grace = match self.cluster_state.is_shutting_down() {
+            true => grace.min(SHUTDOWN_REJOIN_GRACE),
+            false => grace,
         };
-        self.outage.observe_drains(drained, absent, present);
+        let grace = grace.max(time_for_lease);
         let has_contact = self.outage.has_contact(self.now);
         if self.has_had_leader() {
             self.outage.last.observe(self.now, has_contact);
@@ -204,9 +186,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.outage.grant(heard - self.outage.heard, time_for_lease);
         self.outage.heard = heard;
         self.outage.limit_grace(grace);
-        let given_up = self.outage.given_up - self.live_boards();
         self.outage
-            .stop_awaiting((heard & present) | (awaited - expected) | given_up);
+            .stop_awaiting((heard & present) | (awaited - expected));
+    }
+
+    /// Ends the grace of a board for an operator, unless it is heard again.
+    pub(super) fn end_grace(&mut self, board: BoardId) {
+        let silent = self.outage.awaited - self.live_boards();
+        self.outage
+            .stop_awaiting(silent.iter().filter(|it| *it == board).collect());
     }
 
     /// False after a boot until the cluster works. That wait is a power cut, and no outage.

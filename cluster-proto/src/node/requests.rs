@@ -31,22 +31,28 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Request::Show { from } => self.send_state_page(number, VERSION, from, out),
             Request::ShowAll { from } => self.send_state_page(number, VERSION_6, from, out),
             Request::ShowFor { version, from } => self.send_state_page(number, version, from, out),
-            Request::ShowPeers {} => {
-                let mut scratch = [0; ECHO * BOARDS_MAX];
-                let notes = [
-                    self.return_blocked_note(),
-                    self.encryption_note(),
-                    self.outage.last_outage_note(self.now),
-                ];
-                let echoes = self.write_echoes(&notes, &mut scratch);
-                let status = self.status();
-                self.send(
-                    Recipient::One(Party::Operator(number)),
-                    &Message::Peers(status, echoes),
-                    out,
-                );
+            Request::ShowPeers {} => self.send_peers(number, out),
+            Request::EndGrace { board } => {
+                self.end_grace(board);
+                self.send_peers(number, out);
             }
         }
+    }
+
+    fn send_peers(&mut self, number: u8, out: &mut dyn Sink) {
+        let mut scratch = [0; ECHO * BOARDS_MAX];
+        let notes = [
+            self.return_blocked_note(),
+            self.encryption_note(),
+            self.outage.last_outage_note(self.now),
+        ];
+        let echoes = self.write_echoes(&notes, &mut scratch);
+        let status = self.status();
+        self.send(
+            Recipient::One(Party::Operator(number)),
+            &Message::Peers(status, echoes),
+            out,
+        );
     }
 
     fn send_state_page(&mut self, number: u8, version: u8, from: Cursor, out: &mut dyn Sink) {

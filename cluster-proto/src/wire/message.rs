@@ -383,6 +383,12 @@ tagged! {
             /// The first item of the page.
             from: Cursor,
         },
+        /// To stop waiting for a board that is silent after an outage, and then to show its peers. Known to any board
+        /// that sends [`Note::Absent`](super::note::Note::Absent).
+        6 => EndGrace {
+            /// The silent board.
+            board: BoardId,
+        },
     }
 }
 

@@ -54,6 +54,8 @@ const NAME_ORDER = new Intl.Collator("en", { numeric: true });
  */
 export function guestCondition(guest) {
   if (guest.trouble_id === "failing_over") return { label: "Failing over", tone: "bad" };
+  const isCutOff = ["board_silent", "no_leader", "unplaceable"].includes(guest.trouble_id ?? "");
+  if (isCutOff && guest.phase_id !== "unowned") return { label: "Paused", tone: "bad" };
   if (guest.moves_to) return { label: "Migrating", tone: "busy" };
   if (guest.suspended) return { label: "Suspended", tone: "idle" };
   if (guest.phase_id === "starting") return { label: "Starting", tone: "busy" };

@@ -5,13 +5,15 @@ use hearth_client::boards::failover::{self, ArmRequest, ReformRequest};
 use hearth_client::{Plan as _, Result, Wait};
 use hearth_common::report::EXIT_CODES;
 
+use super::execute::{accepts_losses, declined};
 use super::{Output, Target, WaitOptions, execute};
 
 const DRAIN: &str = "\
 Guests leave one at a time: by live migration where both boards support that, and otherwise by a restart on another \
 board. A guest that no other board can run keeps running where it is.
 --wait waits until guests, service addresses and standbys have left, and says what each waits for. After Ctrl-C or a \
-timeout the drain continues, until `hearth undrain` or `hearth drain --cancel`.";
+timeout the drain continues, until `hearth undrain` or `hearth drain --cancel`.
+Draining a board that is still silent after a network outage ends its `rejoin_grace`, so its guests fail over.";
 
 /// Move all guests off a board, one at a time, and keep others away.
 #[derive(clap::Args)]
@@ -28,6 +30,9 @@ pub struct Drain {
     /// --help`).
     #[arg(long, value_name = "MS", value_parser = super::migrate::downtime())]
     downtime: Option<u16>,
+    /// Do not ask before guests lose their memory, which happens only on a board that is silent after an outage.
+    #[arg(long, short)]
+    yes: bool,
     #[command(flatten)]
     target: Target,
 }
@@ -106,6 +111,9 @@ pub fn drain(arguments: &Drain) -> Result<Output> {
     };
     arguments.target.change(|client| {
         let plan = drain::plan_drain(client, &request)?;
+        if !accepts_losses(&plan, "Stop waiting for it?", arguments.yes)? {
+            return Ok(declined());
+        }
         let done = execute(client, plan, request.wait)?;
         Ok(Output::of(&done).failed_if(done.complete == Some(false) && !client.is_cancelled()))
     })

@@ -230,20 +230,7 @@ fn drain(board: usize) -> Operation {
 }
 
 #[test]
-fn draining_an_absent_board_ends_its_grace_and_its_guests_delay() -> Verdict {
-    on_three_boards(0, |world| {
-        let board = delay(world)?;
-        pass(world, ALL, 1_000)?;
-        pass(world, &[board], 4_000)?;
-        world.order((board + 1) % 3, drain(board))?;
-        pass(world, &[board], 1_500)?;
-        assert_ne!(home(world), board);
-        Ok(())
-    })
-}
-
-#[test]
-fn a_board_that_was_drained_earlier_has_its_grace_until_that_is_lowered() -> Verdict {
+fn a_drained_board_has_its_grace_until_that_is_lowered() -> Verdict {
     on_three_boards(0, |world| {
         world.order(0, drain(2))?;
         pass(world, &[], 2_000)?;
@@ -253,6 +240,26 @@ fn a_board_that_was_drained_earlier_has_its_grace_until_that_is_lowered() -> Ver
         world.order(0, Operation::SetRejoinGrace { grace_ms: 2_000 })?;
         pass(world, &[2], 4_000)?;
         assert!(!is_in(world, 2));
+        Ok(())
+    })
+}
+
+#[test]
+fn a_shutdown_of_the_cluster_does_not_wait_out_a_long_grace() -> Verdict {
+    on_three_boards(0, |world| {
+        configure(world, Operation::SetRejoinGrace { grace_ms: 600_000 })?;
+        let silent = home(world);
+        pass(world, ALL, 1_000)?;
+        pass(world, &[silent], 2_000)?;
+        let shutdown = Operation::ShutDownCluster {
+            force_after_s: 60,
+            wake_after_s: None,
+        };
+        world.order((silent + 1) % 3, shutdown)?;
+        pass(world, &[silent], 4_500)?;
+        assert_eq!(count(world, "fenced"), 0);
+        pass(world, &[silent], 1_500)?;
+        assert!(count(world, "fenced") > 0);
         Ok(())
     })
 }

@@ -33,8 +33,9 @@ pub struct DrainRequest {
 pub struct DrainPlan {
     request: DrainRequest,
     board: BoardId,
-    /// What will happen to each guest of the board.
-    guests: Vec<String>,
+    /// Whether the board is silent after an outage, and the cluster is to stop waiting for it.
+    ends_grace: bool,
+    preview: Preview,
 }
 
 /// Plans a drain.
@@ -44,20 +45,53 @@ pub struct DrainPlan {
 pub fn plan_drain(client: &mut Client, request: &DrainRequest) -> Result<DrainPlan> {
     client.check_board_numbers()?;
     let board = client.board(&request.board)?;
+    let view = client.view()?;
+    let ends_grace =
+        view.grace_left_s(board).is_some() && !view.is_heard(board) && !view.is_disarmed(board);
+    let mut preview = Preview::step(format!("drain {}", request.board));
+    match ends_grace {
+        true => add_failovers(&mut preview, &view, board),
+        false => preview.steps.extend(remaining_guests(&view, board)),
+    }
     Ok(DrainPlan {
         request: request.clone(),
         board,
-        guests: remaining_guests(&client.view()?, board),
+        ends_grace,
+        preview,
     })
+}
+
+/// Says what becomes of the guests of a silent board when its rejoin grace is ended.
+fn add_failovers(preview: &mut Preview, view: &ClusterView, board: BoardId) {
+    preview.steps.push(format!(
+        "stop waiting for {} (`rejoin_grace`)",
+        view.board_name(board)
+    ));
+    for (id, _, guest) in view.state.owned_by(board) {
+        let name = &guest.spec.name;
+        if view.has_ready_standby(id) {
+            preview.steps.push(format!("{name} resumes on its standby"));
+        } else if view.state.failover_delay(id).0 > 0 {
+            preview
+                .steps
+                .push(format!("{name} goes on waiting (`failover_delay`)"));
+        } else {
+            let then = match placement::fits_elsewhere(&view.state, id, board) {
+                true => "reboots on another board",
+                false => "no other board can run it",
+            };
+            preview
+                .destroys
+                .push(format!("{name} loses its memory, and {then}"));
+        }
+    }
 }
 
 impl Plan for DrainPlan {
     type Output = Done;
 
     fn preview(&self) -> Preview {
-        let mut preview = Preview::step(format!("drain {}", self.request.board));
-        preview.steps.extend_from_slice(&self.guests);
-        preview
+        self.preview.clone()
     }
 
     fn execute(self, client: &mut Client) -> Result<Done> {
@@ -67,6 +101,9 @@ impl Plan for DrainPlan {
             wait,
         } = self.request;
         start_drain(client, self.board, downtime_ms)?;
+        if self.ends_grace {
+            client.end_grace(self.board)?;
+        }
         if !wait.waits() {
             return Ok(Done::new(format!(
                 "guests leave {name}; `hearth drain {name} --wait` waits for them"
@@ -180,19 +217,11 @@ pub(crate) fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<String
         .any(|it| goes(it.2) || view.state.forced_shutdown(it.0).is_some());
     let why = |(id, _, guest): (_, _, &Guest)| {
         let name = &guest.spec.name;
+        if let Some(advice) = view.arm_advice(board) {
+            return format!("{name} stays. {advice}");
+        }
         if let Some(wait) = view.failover_wait(id) {
-            let keeps_waiting = view.state.disarmed
-                || view
-                    .state
-                    .board(board)
-                    .is_some_and(|it| it.drained || it.disarmed)
-                || !placement::fits_elsewhere(&view.state, id, board);
-            return match keeps_waiting {
-                true => format!("{name} is {wait}"),
-                false => format!(
-                    "{name} stops waiting for its board, and reboots on another unless it has a standby"
-                ),
-            };
+            return format!("{name} is {wait}");
         }
         if leaving(guest.phase) {
             return format!("{name} is leaving");

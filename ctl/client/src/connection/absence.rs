@@ -1,10 +1,12 @@
 //! What the boards report about absent boards that they wait for, and about boards that keep dropping out.
 
+use cluster_proto::client::Question;
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::placement::{fits_elsewhere, pinned_by_volume};
 use cluster_proto::wire::note::Note;
 
 use super::ClusterView;
+use crate::{Client, Code, Result};
 
 /// The timers of an absent board, in milliseconds.
 #[derive(Default)]
@@ -22,10 +24,12 @@ pub(crate) struct PastOutage {
 
 impl ClusterView {
     fn absence(&self, absent: BoardId) -> Absence {
-        let mut notes = self
-            .report(self.source)
-            .into_iter()
-            .flat_map(|it| &it.notes);
+        self.absence_at(self.source, absent)
+    }
+
+    /// The timers that `reporter` keeps for a board.
+    fn absence_at(&self, reporter: BoardId, absent: BoardId) -> Absence {
+        let mut notes = self.report(reporter).into_iter().flat_map(|it| &it.notes);
         let found = notes.find_map(|note| match *note {
             Note::Absent {
                 board,
@@ -46,6 +50,31 @@ impl ClusterView {
         (self.leader.is_some() && left > 0).then_some(left)
     }
 
+    /// True if failover is off for `board`, or for all boards.
+    pub(crate) fn is_disarmed(&self, board: BoardId) -> bool {
+        self.state.disarmed || self.state.board(board).is_some_and(|it| it.disarmed)
+    }
+
+    pub(crate) fn has_ready_standby(&self, id: GuestId) -> bool {
+        self.state
+            .protection_state(id)
+            .backup
+            .is_some_and(|it| it.ready)
+    }
+
+    /// What an operator must do first if `board` is lost while its failover is off, since nothing releases its guests.
+    pub(crate) fn arm_advice(&self, board: BoardId) -> Option<String> {
+        let name = self.board_name(board);
+        let which = if self.state.disarmed {
+            String::new()
+        } else {
+            format!(" {name}")
+        };
+        (self.is_disarmed(board) && !self.is_heard(board)).then(|| {
+            format!("Failover is off: if {name} is lost, `hearth arm{which}` releases its guests")
+        })
+    }
+
     /// Describes a guest that is paused on an absent board, and has not failed over yet because the cluster waits.
     pub(crate) fn failover_wait(&self, id: GuestId) -> Option<String> {
         let owner = self.owner(id)?;
@@ -55,8 +84,7 @@ impl ClusterView {
         }
         let (name, board) = (self.guest_name(id), self.board_name(owner));
         let paused = format!("paused until {board} returns");
-        let is_disarmed = self.state.disarmed || self.state.board(owner)?.disarmed;
-        if is_disarmed || self.leader.is_none() {
+        if self.is_disarmed(owner) || self.leader.is_none() {
             return Some(paused);
         }
         if self.state.failover_delay(id).0 > 0 && pinned_by_volume(&self.state, id).is_some() {
@@ -65,9 +93,9 @@ impl ClusterView {
             ));
         }
         let absence = self.absence(owner);
-        let delay_ms = match self.state.protection_state(id).backup {
-            Some(standby) if standby.ready => 0,
-            _ => self.state.guest_policy(id).failover_delay_ms,
+        let delay_ms = match self.has_ready_standby(id) {
+            true => 0,
+            false => self.state.guest_policy(id).failover_delay_ms,
         };
         let (left_ms, setting) = match delay_ms.saturating_sub(absence.absent_ms) {
             left_ms if left_ms >= absence.grace_ms => (left_ms, "failover_delay"),
@@ -83,6 +111,13 @@ impl ClusterView {
                 "{text}. `hearth guest restart {name}` gives up its memory and ends the wait"
             ),
             false => text,
+        })
+    }
+
+    /// Refuses an operation that the guest's board has to carry out, while the guest waits for that board.
+    pub(crate) fn refuse_if_waiting(&self, id: GuestId) -> Result<()> {
+        self.failover_wait(id).map_or(Ok(()), |wait| {
+            Err(Code::Busy.error(format!("{} is {wait}", self.guest_name(id))))
         })
     }
 
@@ -114,9 +149,32 @@ impl ClusterView {
     }
 }
 
+impl Client {
+    /// Ends the rejoin grace of a silent board. Every node that gives one is asked, since any may become the leader.
+    pub(crate) fn end_grace(&mut self, absent: BoardId) -> Result<()> {
+        let view = self.view()?;
+        let waiting = view
+            .state
+            .board_set()
+            .iter()
+            .filter(|it| view.absence_at(*it, absent).grace_ms > 0);
+        for board in waiting {
+            let answer = self.ask(Question::EndGrace { board, absent }, super::PEERS_TIMEOUT)?;
+            if answer.is_none() && view.leader == Some(board) {
+                return Err(Code::Timeout.error(format!(
+                    "{} did not answer, and may still wait for {}: repeat the command",
+                    view.board_name(board),
+                    view.board_name(absent)
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use cluster_proto::state::types::{Command, GuestPolicy, Operation, Reason};
+    use cluster_proto::state::types::{GuestPolicy, Operation};
 
     use super::*;
     use crate::status::ClusterStatus;
@@ -178,27 +236,11 @@ mod tests {
         scene.fence(BETA);
         scene.fence(GAMMA);
         assert!(!advises_restart(&scene));
-    }
-
-    #[test]
-    fn events_name_a_delay_that_has_ended() {
-        let mut scene = Scene::new();
-        let policy = GuestPolicy {
-            failover_delay_ms: 10_000,
-            ..GuestPolicy::NONE
-        };
-        scene.submit(Operation::SetPolicy { guest: WEB, policy });
-        scene.fence(ALPHA);
-        scene.apply(Command::Retire {
-            guest: WEB,
-            epoch: scene.0.state.epoch(WEB),
-            reason: Reason::Silent,
-        });
-        let last = |scene: &Scene| crate::events::records(&scene.0).pop().unwrap().text;
-        assert!(last(&scene).starts_with("web has stopped waiting for alpha"));
-        let mut without_delay = Scene::new();
-        without_delay.fence(ALPHA);
-        assert!(!last(&without_delay).contains("waiting"));
+        let row = &ClusterStatus::of("home", &scene.0).guests[0];
+        assert_eq!(
+            (row.state().as_str(), row.state_text(), row.settled()),
+            ("waiting", "paused", false)
+        );
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! Which events are returned, and in which words.
 
 use cluster_proto::state::types::{
-    CapLimits, Command, Event, EventKind, Operation, Reason, Wanted,
+    CapLimits, Command, Event, EventKind, GuestPolicy, Operation, Reason, Wanted,
 };
 
 use super::record::text;
 use super::*;
-use crate::testing::{BETA, GAMMA, Scene, WEB};
+use crate::testing::{ALPHA, BETA, GAMMA, Scene, WEB};
 
 fn event(index: u64, text: &str) -> EventRecord {
     EventRecord {
@@ -234,4 +234,25 @@ fn a_lost_standby_has_its_released_reason() {
             .text
             .ends_with("the standby's board is being drained")
     );
+}
+
+#[test]
+fn events_name_a_delay_that_has_ended() {
+    let mut scene = Scene::new();
+    let policy = GuestPolicy {
+        failover_delay_ms: 10_000,
+        ..GuestPolicy::NONE
+    };
+    scene.submit(Operation::SetPolicy { guest: WEB, policy });
+    scene.fence(ALPHA);
+    scene.apply(Command::Retire {
+        guest: WEB,
+        epoch: scene.0.state.epoch(WEB),
+        reason: Reason::Silent,
+    });
+    let last = |scene: &Scene| records(&scene.0).pop().unwrap().text;
+    assert!(last(&scene).starts_with("web has stopped waiting for alpha"));
+    let mut without_delay = Scene::new();
+    without_delay.fence(ALPHA);
+    assert!(!last(&without_delay).contains("waiting"));
 }

@@ -210,14 +210,9 @@ fn board_troubles(
     let mut troubles = Vec::new();
     let gone = board.life.is_none() && !board.answers;
     if let Some(seconds) = grace_left_s.filter(|_| gone) {
-        let advice = match board.drained {
-            true => String::new(),
-            false => {
-                format!(". If it is dead, `hearth drain {name}` lets its guests fail over now")
-            }
-        };
         troubles.push(TroubleId::BoardSilent.with(format!(
-            "{name} is still silent after a network outage, and has {seconds} s left to return (`rejoin_grace`){advice}"
+            "{name} is still silent after a network outage, and has {seconds} s left to return (`rejoin_grace`). \
+             If it is dead, `hearth drain {name}` ends that wait"
         )));
     } else if gone {
         let role = if board.witness { "witness" } else { "board" };

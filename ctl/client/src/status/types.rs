@@ -276,7 +276,7 @@ impl GuestStatus {
     /// Whether it has reached its desired state.
     pub fn settled(&self) -> bool {
         match self.wanted {
-            DesiredState::Running => self.phase_id == PhaseId::Running,
+            DesiredState::Running => self.phase_id == PhaseId::Running && !self.is_paused(),
             _ => self.phase_id == PhaseId::Unowned,
         }
     }
@@ -293,6 +293,7 @@ impl GuestStatus {
     /// Its phase and desired state in one word.
     pub fn state(&self) -> GuestState {
         match self.phase_id {
+            _ if self.is_paused() => GuestState::Waiting,
             _ if self.suspended => GuestState::Suspended,
             PhaseId::Unowned if self.wanted == DesiredState::Stopped => GuestState::Stopped,
             PhaseId::Unowned => GuestState::Waiting,
@@ -306,6 +307,7 @@ impl GuestStatus {
     /// The [state](Self::state) in words.
     pub fn state_text(&self) -> &str {
         match self.state() {
+            _ if self.is_paused() => "paused",
             GuestState::Waiting | GuestState::Unknown => &self.phase,
             other => other.as_str(),
         }

@@ -110,8 +110,7 @@ fn a_board_that_stays_silent_keeps_its_guests_for_the_rejoin_grace() {
 
 #[test]
 fn a_drain_ends_the_wait_for_a_board_that_stays_silent() {
-    let guest = plain("waits").key("failover_delay = \"10m\"");
-    let mut site = Site::start("outage_drain", vec![(guest, Some("gamma"))]);
+    let mut site = Site::start("outage_drain", vec![(plain("leaves"), Some("gamma"))]);
     let time = site.cluster.time();
     site.cluster.good(&["lab", "faults", "--cut"]);
     time.sleep(Duration::from_secs(2));
@@ -121,8 +120,8 @@ fn a_drain_ends_the_wait_for_a_board_that_stays_silent() {
     let status = || site.cluster.good(&["status"]);
     let advises_drain = || status().contains("`hearth drain gamma`");
     assert!(time.until(WITHIN, advises_drain), "{}", status());
-    time.sleep(Duration::from_secs(1));
-    site.cluster.good(&["drain", "gamma"]);
-    waits_until_it_has_left_gamma(&site, "waits");
-    assert_eq!(site.heal().rebooted, ["waits"]);
+    site.cluster.good(&["drain", "gamma", "--yes"]);
+    assert!(!advises_drain(), "{}", status());
+    waits_until_it_has_left_gamma(&site, "leaves");
+    assert_eq!(site.heal().rebooted, ["leaves"]);
 }
