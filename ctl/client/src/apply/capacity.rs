@@ -67,21 +67,23 @@ pub fn check_capacity(
                 new_template: true, ..
             } => {
                 let configured = reconfigure(&mut all, wanted, name, step, restart);
-                starts.extend(configured);
+                starts.extend(configured.map(|it| (it, matches!(step, Step::Replace { .. }))));
             }
             _ => {}
         }
     }
-    for (guest, is_stopped_for_it) in starts {
+    for ((guest, is_stopped_for_it), exists) in starts {
         if is_stopped_for_it {
             place(view, &mut all, guest)?;
         } else {
             let mut alone = all.clone();
             let others = all.guests().map(|it| it.0).filter(|it| *it != guest);
             remove(&mut alone, others.collect());
-            // The guest stays where it is until its next start, and a drain may be over by then.
-            let boards = alone.boards.iter_mut().flatten();
-            boards.for_each(|board| board.drained = false);
+            // The guest stays where it is until its next start. By then a drain may be over, and its board back.
+            for board in alone.boards.iter_mut().flatten() {
+                board.drained = false;
+                board.tenure.0 = board.tenure.0.max(exists.into());
+            }
             place(view, &mut alone, guest)?;
         }
     }

@@ -2,6 +2,7 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::placement::pinned_by_volume;
+use cluster_proto::service::datasets::POOLS_SINCE;
 use cluster_proto::state::types::VolumeKind;
 use hearth_pack::FullClusterState;
 
@@ -11,7 +12,7 @@ use crate::protection::volume_conflict;
 use crate::replicas::{self, board_names, names_of};
 use crate::standalone::find_guest;
 use crate::volumes::provision::Absent;
-use crate::{ClusterView, Code, Result};
+use crate::{ClusterView, Code, Error, Result};
 
 /// The board of a guest's local volumes, if it is not the configured one and that matters: when they get a second copy,
 /// or further volumes beside them.
@@ -116,6 +117,11 @@ pub fn check_volumes(view: &ClusterView, found: &[Change], absent: &[Absent]) ->
     ))
 }
 
+/// Adds the way out to a refusal of keys that not every board is known to support. That board may be the one to remove.
+pub(super) fn advise_two_steps(error: Error) -> Error {
+    error.map_message(|why| format!("{why}. To apply other changes first, such as removing a board, leave these keys out for now"))
+}
+
 /// Checks that the boards to be removed will hold no guest's volume by then. The cluster would refuse that too, but
 /// only after the board has been drained.
 pub fn check_removed_boards(view: &ClusterView, found: &[Change]) -> Result<()> {
@@ -138,8 +144,9 @@ pub fn check_removed_boards(view: &ClusterView, found: &[Change]) -> Result<()> 
         if let Some(volume) = stays {
             let guest = view.guest_name(volume.guest);
             let copies = view.state.boards_of(volume);
-            let has_spare = (view.state.boards())
-                .any(|(id, it)| it.tenure.0 != 0 && !it.witness && !copies.has(id));
+            let has_spare = (view.state.board_set() - copies)
+                .iter()
+                .any(|it| can_take_copy(view, volume.guest, it));
             let advice = match volume.kind {
                 VolumeKind::Replicated if !has_spare && copies.len() > 2 => format!(
                     "`hearth drain {name} --wait` and `hearth volume copies {} 2 --from {name}` give up that copy",
@@ -160,15 +167,27 @@ pub fn check_removed_boards(view: &ClusterView, found: &[Change]) -> Result<()> 
                     "`hearth migrate {guest}` takes it along, and `hearth guest delete {guest}` gives it up"
                 ),
             };
+            let why = format!(
+                "{name} still has the volume {} of guest {guest}. With {name} in the configuration, {advice}",
+                volume.name
+            );
+            let sentences = [Some(why), view.arm_advice(board)];
             return Err(refusal(
                 Code::Conflict,
-                format!(
-                    "{name} still has the volume {} of guest {guest}. With {name} in the \
-                     configuration, {advice}",
-                    volume.name
-                ),
+                Vec::from_iter(sentences.into_iter().flatten()).join(". "),
             ));
         }
     }
     Ok(())
+}
+
+/// True if `hearth volume move` could choose `board` for a copy of the guest's volumes.
+fn can_take_copy(view: &ClusterView, guest: GuestId, board: BoardId) -> bool {
+    let allowed = view.state.guest(guest).map(|it| it.spec.allowed);
+    let disk = view.report(board).and_then(|it| it.disk());
+    view.state.tenure(board).0 != 0
+        && allowed.is_some_and(|it| it.is_empty() || it.has(board))
+        // Earlier releases do not report their disks.
+        && disk.map_or(!view.supports(board, POOLS_SINCE), |it| it.has_pool || it.has_extents)
+        && view.state.board(board).is_some_and(|it| !it.witness)
 }

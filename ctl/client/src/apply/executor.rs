@@ -12,7 +12,7 @@ use hearth_pack::FullClusterState;
 use super::machine::{configured_dependencies, configured_options};
 use super::step::{Change, Step, not_configured};
 use super::{images, starting};
-use crate::boards::drain::remaining_guests;
+use crate::boards::drain::shutdown_blockers;
 use crate::connection::successor_name;
 use crate::create::entry::Purpose;
 use crate::create::images::upload_and_create;
@@ -310,9 +310,31 @@ impl Executor<'_> {
             downtime: None,
         };
         submit(self.client, drain)?;
-        self.wait(|_, view| Ok(remaining_guests(view, board)))?;
+        self.wait(|_, view| Ok(shutdown_blockers(view, board)))?;
+        self.allow_replacement(board, name)?;
         submit(self.client, Operation::Dismiss { board })
             .map_err(|error| error.map_message(|why| format!("{name} is not removed: {why}")))?;
+        Ok(())
+    }
+
+    /// Lets the guests that only `board` may run also run on the board that takes over its name. The cluster would
+    /// otherwise refuse to remove it.
+    fn allow_replacement(&mut self, board: BoardId, name: &str) -> Result<()> {
+        let Some((replacement, _)) = self.wanted.boards().find(|it| it.1.name == name) else {
+            return Ok(());
+        };
+        let state = self.client.view()?.state;
+        for (id, _, guest) in state
+            .guests()
+            .filter(|it| it.2.spec.allowed == BoardSet::of(board))
+        {
+            let mut spec = guest.spec.clone();
+            spec.allowed.set(replacement, true);
+            submit(
+                self.client,
+                Operation::revise(id, spec, state.is_to_stay(id)),
+            )?;
+        }
         Ok(())
     }
 }

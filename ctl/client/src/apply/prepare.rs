@@ -11,7 +11,9 @@ use hearth_pack::{FullClusterState, Lock};
 
 use super::capacity::{check_capacity, check_limits};
 use super::changes::{Goal, changes};
-use super::checks::{check_data, check_protection, check_removed_boards, check_volumes};
+use super::checks::{
+    advise_two_steps, check_data, check_protection, check_removed_boards, check_volumes,
+};
 use super::executor::Executor;
 use super::managers::{may_take, unmanaged};
 use super::rehearsal::rehearsed;
@@ -95,7 +97,7 @@ impl<'a> Prepared<'a> {
         }
         if replaced.is_none() {
             if wanted.is_version_8() {
-                policy::require_support(&view)?;
+                policy::require_support(&view).map_err(advise_two_steps)?;
             }
             let encrypt = plan.settings.encrypt;
             if (view.state.boards()).any(|(board, _)| has_other_setting(&view, board, encrypt)) {

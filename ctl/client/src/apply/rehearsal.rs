@@ -42,7 +42,7 @@ pub fn rehearsed(
                 .find_map(|it| newer_keys(&it.guest))
                 .unwrap_or(GUEST_KEYS),
         };
-        require_services(view, what)?;
+        require_services(view, what).map_err(super::checks::advise_two_steps)?;
     }
     let state = view.state.clone();
     Rehearsal {

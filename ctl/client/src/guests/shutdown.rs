@@ -44,6 +44,8 @@ pub struct ShutdownRequest {
 pub struct ShutdownPlan {
     request: ShutdownRequest,
     guest: GuestId,
+    /// It is paused on a fenced board, so a forced shutdown has nothing to wait for.
+    awaits_board: bool,
     timeout_s: u16,
     warnings: Vec<String>,
 }
@@ -79,6 +81,7 @@ pub fn plan_shutdown(client: &mut Client, request: &ShutdownRequest) -> Result<S
     Ok(ShutdownPlan {
         request: request.clone(),
         guest,
+        awaits_board: view.state.awaits_board(guest),
         timeout_s: request.timeout_s()?,
         warnings,
     })
@@ -120,11 +123,14 @@ impl Plan for ShutdownPlan {
         } else {
             "leave it off"
         };
-        let loss = self.request.force_after_s.map(|_| {
-            format!(
+        let loss = self.request.force_after_s.map(|_| match self.awaits_board {
+            true => {
+                format!("{name} loses its memory at once, since its board is out of the cluster")
+            }
+            false => format!(
                 "{name} loses its memory unless it shuts down within {}",
                 duration_text(self.timeout_s)
-            )
+            ),
         });
         Preview {
             destroys: Vec::from_iter(loss),

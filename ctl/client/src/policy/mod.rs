@@ -207,7 +207,7 @@ impl DefaultDelay {
                 delay_ms: Some(FIRMWARE_DELAY_MS),
                 step: format!(
                     "{guest} gets a `failover_delay` of {}: it waits that long for a lost board before it reboots \
-                     on another{cost}",
+                     on another (with a local volume, until that board returns){cost}",
                     time_text(FIRMWARE_DELAY_MS)
                 ),
             },

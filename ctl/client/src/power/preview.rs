@@ -32,6 +32,17 @@ pub(super) fn of(view: &ClusterView, force_after_s: u16, wake_after_s: Option<u3
         let names = board_names(view, absent);
         steps.push(format!("leave out {names}, which nobody hears"));
     }
+    let waiting: GuestSet = state
+        .guests()
+        .map(|it| it.0)
+        .filter(|it| state.awaits_board(*it))
+        .collect();
+    if !waiting.is_empty() {
+        steps.push(format!(
+            "pull the plug of {} at once: paused on a board that is out of the cluster",
+            order::names(state, waiting)
+        ));
+    }
     Preview {
         steps,
         destroys: losses(view),

@@ -215,6 +215,7 @@ impl GuestVolumes {
 
     /// The board that runs the guest, or `None` if it is stopped. Anything in between is an error.
     pub fn steady_owner(&self) -> Result<Option<BoardId>> {
+        self.view.refuse_if_waiting(self.guest)?;
         let running = self
             .view
             .state

@@ -2,8 +2,10 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::limits::SHUTDOWN_GRACE_S;
-use cluster_proto::placement::{failover_targets, fits_elsewhere, pinned_by_volume};
-use cluster_proto::state::types::{Operation, PowerOffAction, Wanted};
+use cluster_proto::placement::{
+    Verdict, failover_targets, fits_elsewhere, pinned_by_volume, verdict_live,
+};
+use cluster_proto::state::types::{Operation, PowerOffAction, Reason, Wanted};
 use cluster_proto::wire::frame::SERVICES_SINCE;
 use hearth_pack::FullClusterState;
 use schemars::JsonSchema;
@@ -22,7 +24,7 @@ identifiers! {
         ClusterPause = "cluster_pause",
         /// All guests reboot, since that board also forgets its votes: it has no disk, or gets another configuration.
         ClusterReset = "cluster_reset",
-        /// A guest cannot leave the board, so it is shut down and boots again.
+        /// A guest cannot leave the board live, so it is shut down and boots again.
         GuestRestart = "guest_restart",
         /// A guest's disk requests wait, since it needs the board for its `min_copies`.
         DiskPause = "disk_pause",
@@ -106,6 +108,12 @@ pub(super) fn predict(
                 text += ". Its plug is pulled, so run `sync` in it or shut it down first";
             }
             add(DowntimeKind::GuestRestart, Some(id), text);
+        } else if is_here && !can_migrate(state, id, board) && resync_targets(view, id).is_empty() {
+            let text = format!(
+                "guest {} loses its memory ({} MiB) and reboots on another board, since it cannot migrate live",
+                guest.name, guest.memory_mib
+            );
+            add(DowntimeKind::GuestRestart, Some(id), text);
         }
         let copies = state.in_sync(id) | resync_targets(view, id);
         let needed = state.replicas(id).map_or(0, |it| it.rules.min_copies);
@@ -140,6 +148,21 @@ pub(super) fn is_stuck(
     board: BoardId,
 ) -> bool {
     !fits_elsewhere(state, guest, board) && resync_targets(view, guest).is_empty()
+}
+
+/// False if a drain can take a guest to another board only by a restart, as when their processors differ.
+fn can_migrate(state: &FullClusterState, guest: GuestId, from: BoardId) -> bool {
+    // The drain lets a guest share the cores of a board that has too few.
+    let takes_it = |to| {
+        matches!(
+            verdict_live(state, guest, to),
+            Verdict::Fits { .. } | Verdict::Cores { .. }
+        )
+    };
+    state
+        .guest(guest)
+        .is_some_and(|it| it.stay != Reason::CannotMove)
+        && state.board_set().without(from).iter().any(takes_it)
 }
 
 fn why_stuck(view: &ClusterView, state: &FullClusterState, id: GuestId, board: BoardId) -> String {
@@ -187,5 +210,26 @@ pub(super) fn eviction(state: &FullClusterState, guest: GuestId) -> Operation {
             force: true,
         },
         false => Operation::Restart { guest },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{ALPHA, BETA, GAMMA, Scene, WEB};
+
+    #[test]
+    fn a_guest_cannot_migrate_to_other_processors_or_after_that_has_proved_impossible() {
+        let mut scene = Scene::new();
+        assert!(can_migrate(&scene.0.state, WEB, ALPHA));
+        scene.migrate(GAMMA);
+        scene.abort_migration(Reason::CannotMove);
+        assert!(!can_migrate(&scene.0.state, WEB, ALPHA));
+
+        let mut scene = Scene::new();
+        for board in [BETA, GAMMA] {
+            scene.board(board).capacity.class.frequency += 1;
+        }
+        assert!(!can_migrate(&scene.0.state, WEB, ALPHA));
     }
 }

@@ -9,10 +9,11 @@ use hearth_pack::{self as pack, FullClusterState};
 
 use super::downtime::DowntimeKind;
 use super::outdated::OutdatedBoard;
+use super::readiness::silent_text;
 use crate::apply::managers::unmanaged;
 use crate::planned::refusal;
 use crate::standalone::is_standalone;
-use crate::{Code, Result};
+use crate::{ClusterView, Code, Result};
 
 /// Refuses to pack a sole voter while the cluster has further boards that the configuration lacks. If it did not hear
 /// them after its restart, it would found a second cluster beside them.
@@ -35,13 +36,14 @@ pub(super) fn check_voters(state: &FullClusterState, wanted: &FullClusterState) 
 /// Says in the plan when the cluster will or may be founded again. `wanted` is the configuration's initial state.
 ///
 /// # Errors
-/// It will be, and would lose what the configuration does not describe.
+/// It will be, and would lose what the configuration does not describe; or a silent board would cause that.
 pub(super) fn check_founding(
-    state: &FullClusterState,
+    view: &ClusterView,
     configuration: &pack::Plan,
     wanted: &FullClusterState,
     boards: &mut [OutdatedBoard],
 ) -> Result<()> {
+    let state = &*view.state;
     let mut all = boards.iter_mut().flat_map(|it| &mut it.downtime);
     let Some(reset) = all.find(|it| it.kind == DowntimeKind::ClusterReset) else {
         return Ok(());
@@ -64,6 +66,10 @@ pub(super) fn check_founding(
         }
         reset.text += ". The cluster is founded again from its configuration, and forgets what commands have changed";
     } else if has_sole_voter(state) {
+        // The others can hand the cluster state back only if all are there. Otherwise the trial is certain to fail.
+        if let Some((silent, _)) = state.boards().find(|it| !view.is_heard(it.0)) {
+            return Err(refusal(Code::Conflict, silent_text(view, silent)));
+        }
         reset.text +=
             ". If its trial fails or is interrupted, it founds a new cluster from its old package";
         if !lost.is_empty() {

@@ -266,7 +266,7 @@ impl Outdated {
         if view.leader.is_some() {
             founding::check_voters(&view.state, &wanted)?;
         }
-        founding::check_founding(&view.state, &configuration, &wanted, &mut boards)?;
+        founding::check_founding(&view, &configuration, &wanted, &mut boards)?;
         if view.state.disarmed {
             // An upgrade that was killed may have left it so.
             next.push("failover is off everywhere: `hearth arm` turns it on".into());

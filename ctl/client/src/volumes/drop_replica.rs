@@ -149,10 +149,15 @@ fn obstacle(view: &ClusterView, id: GuestId, replicas: &Replicas, from: BoardId)
     let has_data = others.iter().any(|it| has_data(&it));
     (!has_data).then(|| {
         let others: Vec<_> = others.iter().map(|it| view.board_name(*it)).collect();
-        format!(
-            "only {on} has all of the data of {name}: wait until {} has it, too (`hearth status`)",
-            listed(&others, "or")
-        )
+        let others = listed(&others, "or");
+        let advice = if view.state.tenure(from).0 == 0 {
+            format!("bring it back. If it is gone for good, `hearth volume force {name} --board BOARD` continues from the older copy on {others}")
+        } else if view.is_owned(id) {
+            format!("wait until {others} has it, too (`hearth status`)")
+        } else {
+            format!("start it, and wait until {others} has the data, too (`hearth status`)")
+        };
+        format!("only {on} has all of the data of {name}: {advice}")
     })
 }
 
@@ -184,6 +189,7 @@ mod tests {
         assert!(would_accept(&scene.0, &relocate).is_ok());
         scene.fence(ALPHA);
         assert!(why(&scene, ALPHA).starts_with("only alpha has all of the data of web"));
+        assert!(why(&scene, ALPHA).contains("`hearth volume force web --board BOARD`"));
 
         assert!(
             would_accept(&scene.0, &relocate).is_err(),

@@ -161,6 +161,7 @@ fn growable_on(
         if !asked.iter().any(|it| all.has(*it)) {
             continue;
         }
+        view.refuse_if_waiting(volume.guest)?;
         let entry = view
             .state
             .guest(volume.guest)

@@ -1,5 +1,6 @@
 //! Plans, executes and cancels long operations through the library, against fake boards in virtual time.
 
+mod absent_boards;
 mod backups;
 mod clones;
 mod cluster;

@@ -90,7 +90,9 @@ fn the_first_use_needs_every_board() {
         "name = 'db'",
         "name = 'db'\npriority = 7\nfailover_delay = '5s'",
     );
-    assert_fails(apply(client, false), Code::Unreachable);
+    let error = apply(client, false).unwrap_err();
+    assert_eq!(error.code, Code::Unreachable);
+    assert!(error.message.contains("leave these keys out"), "{error}");
     let state = client.view().unwrap().state;
     assert!(!state.is_version_8() && state.guest(DB).unwrap().spec.priority == 100);
 }
