@@ -71,7 +71,7 @@ fn add_failovers(preview: &mut Preview, view: &ClusterView, board: BoardId) {
         let name = &guest.spec.name;
         if view.has_ready_standby(id) {
             preview.steps.push(format!("{name} resumes on its standby"));
-        } else if view.state.failover_delay(id).0 > 0 {
+        } else if view.waits_beyond_grace(id) {
             preview
                 .steps
                 .push(format!("{name} goes on waiting (`failover_delay`)"));

@@ -1,8 +1,12 @@
 //! What the boards report about absent boards that they wait for, and about boards that keep dropping out.
 
+use std::iter::once;
+
 use cluster_proto::client::Question;
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::placement::{fits_elsewhere, pinned_by_volume};
+use cluster_proto::placement::{
+    Choice, PlacementHints, choose_except, fits_elsewhere, pinned_by_volume,
+};
 use cluster_proto::wire::note::Note;
 
 use super::ClusterView;
@@ -60,6 +64,17 @@ impl ClusterView {
             .protection_state(id)
             .backup
             .is_some_and(|it| it.ready)
+    }
+
+    /// True if a guest's `failover_delay` ends later than its board's rejoin grace, which runs at the same time.
+    pub(crate) fn waits_beyond_grace(&self, id: GuestId) -> bool {
+        let delay_ms = self.state.guest_policy(id).failover_delay_ms;
+        let absence = self
+            .owner(id)
+            .map(|it| self.absence(it))
+            .unwrap_or_default();
+        delay_ms > absence.absent_ms.saturating_add(absence.grace_ms)
+            || delay_ms > 0 && pinned_by_volume(&self.state, id).is_some()
     }
 
     /// What an operator must do first if `board` is lost while its failover is off, since nothing releases its guests.
@@ -139,6 +154,25 @@ impl ClusterView {
         })
     }
 
+    /// Corrects the `choice` of a board for a guest without one: the leader avoids boards that keep dropping out.
+    pub(crate) fn prefer_steady(&self, id: GuestId, choice: Choice) -> Choice {
+        let away = self.unsteady_boards();
+        if !matches!(choice, Choice::Board(it) if away.has(it) && !self.is_owned(id)) {
+            return choice;
+        }
+        match choose_except(
+            &self.state,
+            id,
+            PlacementHints {
+                away,
+                ..PlacementHints::NOTHING
+            },
+        ) {
+            steady @ Choice::Board(_) => steady,
+            _ => choice,
+        }
+    }
+
     /// The boards that keep dropping out, according to any board.
     pub(crate) fn unsteady_boards(&self) -> BoardSet {
         let notes = self.reports.iter().flatten().flat_map(|it| &it.notes);
@@ -153,19 +187,22 @@ impl Client {
     /// Ends the rejoin grace of a silent board. Every node that gives one is asked, since any may become the leader.
     pub(crate) fn end_grace(&mut self, absent: BoardId) -> Result<()> {
         let view = self.view()?;
-        let waiting = view
-            .state
-            .board_set()
-            .iter()
-            .filter(|it| view.absence_at(*it, absent).grace_ms > 0);
-        for board in waiting {
+        let unanswered = || {
+            let name = view.board_name(absent);
+            Code::Timeout.error(format!(
+                "the leader did not answer, and may still wait for {name}: repeat the command"
+            ))
+        };
+        // The leader comes first, so that the wait stays visible on all boards if it cannot be reached.
+        let leader = view
+            .leader
+            .filter(|it| view.report(*it).is_some())
+            .ok_or_else(unanswered)?;
+        let boards = once(leader).chain(view.state.board_set().without(leader).iter());
+        for board in boards.filter(|it| view.absence_at(*it, absent).grace_ms > 0) {
             let answer = self.ask(Question::EndGrace { board, absent }, super::PEERS_TIMEOUT)?;
-            if answer.is_none() && view.leader == Some(board) {
-                return Err(Code::Timeout.error(format!(
-                    "{} did not answer, and may still wait for {}: repeat the command",
-                    view.board_name(board),
-                    view.board_name(absent)
-                )));
+            if answer.is_none() && board == leader {
+                return Err(unanswered());
             }
         }
         Ok(())
@@ -258,6 +295,20 @@ mod tests {
     }
 
     #[test]
+    fn a_delay_runs_beside_the_grace_and_not_after_it() {
+        for (failover_delay_ms, outlasts) in [(5_000, false), (15_000, false), (20_000, true)] {
+            let mut scene = Scene::new();
+            let policy = GuestPolicy {
+                failover_delay_ms,
+                ..GuestPolicy::NONE
+            };
+            scene.submit(Operation::SetPolicy { guest: WEB, policy });
+            status_with(&mut scene, absent(9_000, 6_000));
+            assert_eq!(scene.0.waits_beyond_grace(WEB), outlasts);
+        }
+    }
+
+    #[test]
     fn status_names_the_last_outage_for_a_day() {
         let notes = |outages: [(u32, u32); 3]| {
             let mut scene = Scene::new();
@@ -270,9 +321,29 @@ mod tests {
         };
         assert_eq!(
             notes([(40, 604), (44, 600), (5, 9_000)]),
-            ["alpha and beta had no quorum for 44 s, 10 min ago. Guests there were paused"]
+            [
+                "alpha and beta had no quorum for 40 s to 44 s, 10 min ago. No guest can run on a board without one"
+            ]
         );
         assert_eq!(notes([(40, 90_000); 3]), [""; 0]);
+    }
+
+    #[test]
+    fn a_guest_is_not_said_to_go_to_an_unsteady_board() {
+        for (unsteady, steady) in [(BETA, "gamma"), (GAMMA, "beta")] {
+            let mut scene = Scene::new();
+            scene.fence(ALPHA);
+            let boards = BoardSet::of(unsteady);
+            let troubles = status_with(&mut scene, Note::Unsteady { boards })
+                .troubles
+                .concat();
+            assert!(
+                troubles.contains(&format!("about to start on {steady}")),
+                "{troubles}"
+            );
+            let why = crate::why::explain(&scene.0, WEB).unwrap();
+            assert_eq!(why.would_go.as_deref(), Some(steady));
+        }
     }
 
     #[test]

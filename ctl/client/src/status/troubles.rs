@@ -137,13 +137,17 @@ pub(super) fn outage_note(view: &ClusterView) -> Option<String> {
     let recent = view.last_outages().filter(|it| it.ago_s < OUTAGE_NOTE_S);
     let latest = recent.min_by_key(|it| it.ago_s)?;
     let began_ago_s = latest.ago_s.saturating_add(latest.length_s);
-    let boards = view.last_outages().filter(|it| it.ago_s <= began_ago_s);
-    let boards = Vec::from_iter(boards.map(|it| view.board_name(it.board)));
-    let [length, ago] =
-        [latest.length_s, latest.ago_s].map(|it| rough_duration(u64::from(it) * 1_000));
+    let outages = Vec::from_iter(view.last_outages().filter(|it| it.ago_s <= began_ago_s));
+    let boards = Vec::from_iter(outages.iter().map(|it| view.board_name(it.board)));
+    let duration = |seconds: u32| rough_duration(u64::from(seconds) * 1_000);
+    let lengths = outages.iter().map(|it| it.length_s);
+    let mut range = vec![duration(lengths.clone().min()?), duration(lengths.max()?)];
+    range.dedup();
     Some(format!(
-        "{} had no quorum for {length}, {ago} ago. Guests there were paused",
-        words::listed(&boards, "and")
+        "{} had no quorum for {}, {} ago. No guest can run on a board without one",
+        words::listed(&boards, "and"),
+        range.join(" to "),
+        duration(latest.ago_s)
     ))
 }
 

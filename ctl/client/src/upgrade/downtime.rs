@@ -24,8 +24,10 @@ identifiers! {
         ClusterPause = "cluster_pause",
         /// All guests reboot, since that board also forgets its votes: it has no disk, or gets another configuration.
         ClusterReset = "cluster_reset",
-        /// A guest cannot leave the board live, so it is shut down and boots again.
+        /// A guest cannot leave the board, so it is shut down and boots again.
         GuestRestart = "guest_restart",
+        /// A guest cannot migrate live, so it is stopped and boots on another board.
+        ColdMigration = "cold_migration",
         /// A guest's disk requests wait, since it needs the board for its `min_copies`.
         DiskPause = "disk_pause",
         /// A guest's uploaded image is only in the board's memory.
@@ -113,7 +115,7 @@ pub(super) fn predict(
                 "guest {} loses its memory ({} MiB) and reboots on another board, since it cannot migrate live",
                 guest.name, guest.memory_mib
             );
-            add(DowntimeKind::GuestRestart, Some(id), text);
+            add(DowntimeKind::ColdMigration, Some(id), text);
         }
         let copies = state.in_sync(id) | resync_targets(view, id);
         let needed = state.replicas(id).map_or(0, |it| it.rules.min_copies);

@@ -64,11 +64,15 @@ pub(super) fn check_founding(
             );
             return Err(refusal(Code::Conflict, why));
         }
-        reset.text += ". The cluster is founded again from its configuration, and forgets what commands have changed";
+        reset.text += ". The cluster may be founded again from its configuration, and then forgets what commands have changed";
     } else if has_sole_voter(state) {
         // The others can hand the cluster state back only if all are there. Otherwise the trial is certain to fail.
         if let Some((silent, _)) = state.boards().find(|it| !view.is_heard(it.0)) {
-            return Err(refusal(Code::Conflict, silent_text(view, silent)));
+            let why = format!(
+                "{}. If it is gone for good, remove it from the configuration and run `hearth apply`",
+                silent_text(view, silent)
+            );
+            return Err(refusal(Code::Conflict, why));
         }
         reset.text +=
             ". If its trial fails or is interrupted, it founds a new cluster from its old package";
