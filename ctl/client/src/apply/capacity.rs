@@ -2,7 +2,7 @@
 
 use cluster_proto::ids::{BoardSet, GuestId, GuestSet};
 use cluster_proto::limits::{BASE_GUESTS, BASE_REPLICAS, BASE_VOLUMES};
-use cluster_proto::placement::{Choice, choose, verdict};
+use cluster_proto::placement::{Choice, Verdict, choose, verdict};
 use cluster_proto::state::types::{Image, Phase, Wanted};
 use hearth_pack::FullClusterState;
 
@@ -157,9 +157,14 @@ fn place(view: &ClusterView, state: &mut FullClusterState, id: GuestId) -> Resul
                 let verdict = verdict(state, id, board);
                 format!("\n  {}", view.verdict_text(board, &verdict))
             });
+            let is_out = |board| verdict(state, id, board) == Verdict::Out;
+            let first = match state.boards().any(|it| !it.1.witness && is_out(it.0)) {
+                true => "Bring the absent boards back, give",
+                false => "Give",
+            };
             return Err(Code::NoSpace.error(format!(
-                "no board could run guest {name} as it is configured. Nothing was changed. \
-                 Give it less memory or smaller images, stop other guests, or add a board by an earlier `hearth apply`:{}",
+                "no board could run guest {name} as it is configured. Nothing was changed. {first} it less memory or \
+                 smaller images, stop other guests, or add a board by an earlier `hearth apply`:{}",
                 why.collect::<String>()
             )));
         }

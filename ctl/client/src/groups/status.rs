@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::roll;
 use crate::boards::load;
-use crate::guests::lost_images;
 use crate::guests::trouble::{guest_trouble, nearest_fit};
+use crate::guests::{checks, lost_images};
 use crate::ids::ManagerId;
 use crate::services::{BackendState, ServiceReports, ServiceStatus};
 use crate::{Client, ClusterView, Result};
@@ -100,7 +100,7 @@ pub struct MemberStatus {
     pub address: Option<Ipv4Addr>,
     /// Whether it does its work.
     pub state: MemberState,
-    /// Why it is not ready.
+    /// Why it is not ready, or how it fails its own check.
     pub reason: Option<String>,
     /// Whether it was made before the group's configuration last changed.
     pub outdated: bool,
@@ -240,7 +240,9 @@ impl MemberStatus {
         let (state, reason) = match failing {
             _ if group.retiring.has(guest) => (MemberState::Draining, None),
             _ if known.wanted == Wanted::Stopped => (MemberState::Stopped, None),
-            _ if view.state.ready_members(id).has(guest) => (MemberState::Ready, None),
+            _ if view.state.ready_members(id).has(guest) => {
+                (MemberState::Ready, checks::trouble(view, guest))
+            }
             Some(it) if it.state == BackendState::Checking => {
                 (MemberState::Starting, it.reason.clone())
             }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
+use cluster_proto::placement::fits_elsewhere;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::state::types::{Operation, Phase, Wanted};
 use schemars::JsonSchema;
@@ -58,11 +59,13 @@ pub struct PowerPlan {
 pub fn plan_power(client: &mut Client, request: &PowerRequest) -> Result<PowerPlan> {
     let view = client.view()?;
     let guest = find_for(&view, &request.guest, request.action)?;
+    let mut warnings = warnings_for(&view, guest, request.action);
+    warnings.extend(absent_board_warning(&view, guest, request.action));
     Ok(PowerPlan {
         request: request.clone(),
         guest,
         is_running: view.is_owned(guest),
-        warnings: warnings_for(&view, guest, request.action),
+        warnings,
     })
 }
 
@@ -271,6 +274,21 @@ pub(super) fn warnings_for(view: &ClusterView, guest: GuestId, action: PowerActi
         warnings.extend(hint.map(|it| format!("a group does not replace a stopped member; {it}")));
     }
     warnings
+}
+
+/// Says why a stop or restart does not take effect while the guest's board is absent.
+fn absent_board_warning(view: &ClusterView, guest: GuestId, action: PowerAction) -> Option<String> {
+    let owner = view.owner(guest).filter(|_| action != PowerAction::Start)?;
+    let (name, board) = (view.guest_name(guest), view.board_name(owner));
+    if !view.state.awaits_board(guest) {
+        let left_s = view.grace_left_s(owner).filter(|_| !view.is_heard(owner));
+        let grace = left_s.map(|it| {
+            format!("that waits for up to {it} s, the `rejoin_grace` of {board}; `hearth drain {board}` ends the grace")
+        });
+        return view.arm_advice(owner).or(grace);
+    }
+    (action == PowerAction::Restart && !fits_elsewhere(&view.state, guest, owner))
+        .then(|| format!("no other board can run {name}, so it boots only when {board} returns"))
 }
 
 /// Warnings for the services that have no other healthy back end than this guest.

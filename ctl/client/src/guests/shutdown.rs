@@ -46,6 +46,8 @@ pub struct ShutdownPlan {
     guest: GuestId,
     /// It is paused on a fenced board, so a forced shutdown has nothing to wait for.
     awaits_board: bool,
+    /// False if it is paused or dead.
+    can_react: bool,
     timeout_s: u16,
     warnings: Vec<String>,
 }
@@ -70,17 +72,27 @@ pub fn plan_shutdown(client: &mut Client, request: &ShutdownRequest) -> Result<S
     }
     if !is_stopped(&view, guest) {
         require_services(&view, "power buttons").map_err(|error| {
-            error.map_message(|why| format!("{why}. {}", request.plug_advice()))
+            error.map_message(|why| format!("{why}. {}", request.plug_advice(true)))
         })?;
     }
     let mut warnings = warnings_for(&view, guest, action);
-    warnings.extend(
-        view.failover_wait(guest)
-            .map(|wait| format!("{name} cannot react to its button yet: it is {wait}")),
-    );
+    let mut symptoms = super::health::ask(client, &view)?.into_iter();
+    let death = symptoms.find(|it| it.0 == guest && it.1.is_certain());
+    let wait = view
+        .failover_wait(guest)
+        .map(|wait| format!("it is {wait}"));
+    let obstacle = wait.or(death.map(|it| it.1.fact().into()));
+    let can_react = obstacle.is_none();
+    warnings.extend(obstacle.map(|why| {
+        format!(
+            "{name} cannot react to its button: {why}. {}",
+            request.plug_advice(can_react)
+        )
+    }));
     Ok(ShutdownPlan {
         request: request.clone(),
         guest,
+        can_react,
         awaits_board: view.state.awaits_board(guest),
         timeout_s: request.timeout_s()?,
         warnings,
@@ -104,10 +116,15 @@ impl ShutdownRequest {
         })
     }
 
-    fn plug_advice(&self) -> String {
+    fn plug_advice(&self, can_react: bool) -> String {
+        let caution = if can_react {
+            "; run `sync` in it first"
+        } else {
+            ""
+        };
         let command = if self.reboot { "restart" } else { "stop" };
         format!(
-            "`hearth guest {command} {}` pulls its plug; run `sync` in it first",
+            "`hearth guest {command} {}` pulls its plug{caution}",
             self.guest
         )
     }
@@ -241,11 +258,11 @@ impl Watch<'_> {
             Some(Ending::NoButton) if !is_forced => Err(Code::Unsupported.error(format!(
                 "{name} has no power button, because it was started by or beside an earlier release; it gets one when \
                  it next starts. {}",
-                request.plug_advice()
+                request.plug_advice(self.plan.can_react)
             ))),
             Some(Ending::Ignored) if !is_forced => Err(Code::Timeout.error(format!(
                 "{name} did not react to its power button, which is no longer pressed. {}",
-                request.plug_advice()
+                request.plug_advice(self.plan.can_react)
             ))),
             _ if is_overruled => Err(Code::Conflict.error(format!(
                 "another command for {name} came in between: see `hearth events`"
@@ -307,7 +324,7 @@ impl Watch<'_> {
             Some(_) => format!("{name} is off, and the cluster does the rest:"),
             None => format!(
                 "{name} has not shut down yet. `hearth guest start {name}` withdraws the request, and {}:",
-                request.plug_advice()
+                request.plug_advice(self.plan.can_react)
             ),
         }
     }

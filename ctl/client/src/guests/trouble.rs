@@ -94,35 +94,37 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
         (Wanted::Stopped, Phase::Running) => {
             TroubleId::Stopping.with(format!("still running on {}", owner()))
         }
-        (Wanted::Running, Phase::Unowned) => match choose(&view.state, id) {
-            _ if view.state.is_shutting_down() => {
-                TroubleId::AwaitingPlacement.with("off, since the cluster is shutting down")
+        (Wanted::Running, Phase::Unowned) => {
+            match view.prefer_steady(id, choose(&view.state, id)) {
+                _ if view.state.is_shutting_down() => {
+                    TroubleId::AwaitingPlacement.with("off, since the cluster is shutting down")
+                }
+                _ if view.leader.is_none() => {
+                    TroubleId::NoLeader.with("not running, and no leader is there to place it")
+                }
+                _ if let Some(text) = replicas::why_waiting(view, id) => {
+                    TroubleId::AwaitingVolumes.with(text)
+                }
+                Choice::Board(_) | Choice::Displace(..)
+                    if let Some(text) = order::why_held(view, id) =>
+                {
+                    TroubleId::AwaitingPlacement.with(text)
+                }
+                Choice::Board(board) => TroubleId::AwaitingPlacement.with(format!(
+                    "about to start on {}{failed}",
+                    view.board_name(board)
+                )),
+                Choice::Displace(board, other) => TroubleId::AwaitingPlacement.with(format!(
+                    "waits for {} to leave {}",
+                    view.guest_name(other),
+                    view.board_name(board)
+                )),
+                Choice::Nowhere => TroubleId::Unplaceable.with(format!(
+                    "no board can run it: {} (`hearth why` has each board's reason)",
+                    nearest_fit(view, id)
+                )),
             }
-            _ if view.leader.is_none() => {
-                TroubleId::NoLeader.with("not running, and no leader is there to place it")
-            }
-            _ if let Some(text) = replicas::why_waiting(view, id) => {
-                TroubleId::AwaitingVolumes.with(text)
-            }
-            Choice::Board(_) | Choice::Displace(..)
-                if let Some(text) = order::why_held(view, id) =>
-            {
-                TroubleId::AwaitingPlacement.with(text)
-            }
-            Choice::Board(board) => TroubleId::AwaitingPlacement.with(format!(
-                "about to start on {}{failed}",
-                view.board_name(board)
-            )),
-            Choice::Displace(board, other) => TroubleId::AwaitingPlacement.with(format!(
-                "waits for {} to leave {}",
-                view.guest_name(other),
-                view.board_name(board)
-            )),
-            Choice::Nowhere => TroubleId::Unplaceable.with(format!(
-                "no board can run it: {} (`hearth why` has each board's reason)",
-                nearest_fit(view, id)
-            )),
-        },
+        }
     })
 }
 

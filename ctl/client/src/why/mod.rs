@@ -270,11 +270,14 @@ fn explain_with_spare(
                 None if view.has_failed_over(id) => format!(
                     "{name} is {phase} on {on}, from its standby, since its board was lost: {reason}"
                 ),
+                None if why.reason == Reason::Drained && view.state.is_live(id) => {
+                    format!("{name} is {phase} on {on}: its former board was drained")
+                }
                 None => format!("{name} is {phase} on {on}: {reason}"),
             }
         }
     };
-    let (would_go, would_displace) = match why.choice {
+    let (would_go, would_displace) = match view.prefer_steady(id, why.choice) {
         Choice::Board(to) => (Some(board(to)), None),
         Choice::Displace(to, other) => (Some(board(to)), Some(guest(other))),
         Choice::Nowhere => (None, None),

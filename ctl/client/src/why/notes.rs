@@ -45,6 +45,13 @@ pub(super) fn notes(
             "a local volume of {name} is on {}: it runs there or nowhere, and does not fail over",
             view.board_name(holder)
         ));
+        if !view.is_heard(holder) {
+            notes.push(format!(
+                "if {} is gone for good, so is that volume. `hearth backup restore {name}` brings the last backup \
+                 back on another board; `hearth guest stop {name} --wait` and `hearth guest delete {name}` give it up",
+                view.board_name(holder)
+            ));
+        }
     }
     notes.extend(replicas::why_waiting(view, id));
     notes.extend(left_full_pool(view, id));

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, Epoch, GuestId};
 use cluster_proto::service::{CONSOLE_BYTES, ServiceMessage};
-use cluster_proto::state::types::{Origin, Phase, Protection};
+use cluster_proto::state::types::{Origin, Phase, Protection, Wanted};
 use hearth_pack::secret;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::clock::Stopwatch;
-use crate::{Client, Code, Result, WithCode as _};
+use crate::{Client, ClusterView, Code, Result, WithCode as _};
 use input::Input;
 
 /// The longest pause between two polls of an idle console, and the time that each waits for its reply.
@@ -54,8 +54,13 @@ pub fn read(client: &mut Client, guest: &str) -> Result<ConsoleOutput> {
             Reply::Output(bytes) => output.extend(bytes),
             Reply::Nothing if console.silence.elapsed() < READ_TIMEOUT => {}
             Reply::Elsewhere | Reply::Nothing => {
-                if let Ok(Some(wait)) = client.view().map(|it| it.failover_wait(console.guest)) {
-                    return Err(Code::Busy.error(format!("{guest} is {wait}")));
+                let view = client.view()?;
+                view.refuse_if_waiting(console.guest)?;
+                if is_between_starts(&view, console.guest) {
+                    return Err(Code::Conflict.error(format!(
+                        "{guest} does not run, so it has no console. `hearth guest console {guest}` without options \
+                         waits for its next start"
+                    )));
                 }
                 return Err(Code::Busy.error(format!(
                     "{board} does not send the console's output: the guest may just be leaving; try again"
@@ -68,6 +73,14 @@ pub fn read(client: &mut Client, guest: &str) -> Result<ConsoleOutput> {
         board,
         position: console.position,
         said: String::from_utf8_lossy(&output).into_owned(),
+    })
+}
+
+/// True if a guest has failed, and waits for its next start.
+fn is_between_starts(view: &ClusterView, guest: GuestId) -> bool {
+    let guest = view.state.guest(guest);
+    guest.is_some_and(|it| {
+        it.phase == Phase::Unowned && it.wanted == Wanted::Running && it.failures > 0
     })
 }
 
@@ -102,14 +115,19 @@ enum Reply {
 }
 
 impl Console {
-    /// Attaches to a guest, starting at the oldest output that its board has kept.
+    /// Attaches to a guest, starting at the oldest output that its board has kept. If the guest has failed and is to
+    /// start again, the console shows that start.
     ///
     /// # Errors
     /// There is no such guest, it does not run, or no board answers.
     pub fn open(client: &mut Client, name: &str) -> Result<Self> {
         let view = client.view()?;
         let guest = view.guest_named(name)?;
-        let board = view.owner(guest).ok_or_else(|| {
+        // Any board answers that the guest is elsewhere, and the console then looks for it until it runs.
+        let board = view
+            .owner(guest)
+            .or(is_between_starts(&view, guest).then_some(view.source));
+        let board = board.ok_or_else(|| {
             Code::Conflict.error(format!(
                 "{name} does not run, so it has no console: `hearth why {name}`"
             ))

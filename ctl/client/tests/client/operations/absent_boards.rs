@@ -7,7 +7,10 @@ use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::apply::plan_replace_board;
 use hearth_client::boards::drain::plan_drain;
 use hearth_client::boards::failover::set_armed;
-use hearth_client::{Client, Plan as _, status};
+use hearth_client::guests::lifecycle::plan_power;
+use hearth_client::guests::shutdown::plan_shutdown;
+use hearth_client::snapshots::plan_take;
+use hearth_client::{Client, Plan as _, status, why};
 
 use super::rig::*;
 
@@ -152,17 +155,33 @@ fn a_guest_that_waits_for_its_board_blocks_no_apply() {
 fn operations_on_a_waiting_guest_name_the_wait() {
     let (_rig, mut client) = Rig::with_waiting_guest();
     let request = request!("guest": "files", "force_after_s": 60);
-    let plan = hearth_client::guests::shutdown::plan_shutdown(&mut client, request).unwrap();
+    let plan = plan_shutdown(&mut client, request).unwrap();
     assert!(plan.preview().destroys[0].contains("at once"));
-    let error = hearth_client::snapshots::plan_take(
-        &mut client,
-        request!("guest": "files", "snapshot": "now"),
-    )
-    .unwrap_err();
+    let why = why::explain(&client.view().unwrap(), FILES).unwrap();
+    assert!(
+        why.notes.concat().contains("`hearth backup restore files`"),
+        "{why:?}"
+    );
+    let error = plan_take(&mut client, request!("guest": "files", "snapshot": "now")).unwrap_err();
     assert!(
         error.message.contains("paused until gamma returns"),
         "{error}"
     );
+}
+
+#[test]
+fn a_restart_that_needs_an_absent_board_says_so() {
+    let (rig, mut client) = Rig::with_waiting_guest();
+    rig.edit("memory = 48", "memory = 64");
+    let error = apply(&mut client, true).unwrap_err();
+    assert!(
+        error.message.contains("Bring the absent boards back"),
+        "{error}"
+    );
+    rig.cancel_at("boots only when gamma returns");
+    let restart = plan_power(&mut client, request!("guest": "files", "action": "restart")).unwrap();
+    restart.execute(&mut client).unwrap();
+    assert!(client.cancel_token().is_cancelled());
 }
 
 #[test]

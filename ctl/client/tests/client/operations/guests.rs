@@ -1,9 +1,13 @@
 //! Creating, migrating, saving and restoring a guest.
 
 use std::fs;
+use std::time::Duration;
 
-use cluster_proto::state::types::Wanted;
+use cluster_proto::service::guest_health::Symptom;
+use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::create::plan_create;
+use hearth_client::guests::console::{Console, read};
+use hearth_client::guests::shutdown::plan_shutdown;
 use hearth_client::migrate::{MigrationOutcome, plan_migrate};
 use hearth_client::restore::plan_restore;
 use hearth_client::save::plan_save;
@@ -188,4 +192,40 @@ fn a_restore_without_its_guest_says_how_to_get_one() {
         error.code == Code::NotFound && error.message.contains("[[guest]]"),
         "{error}"
     );
+}
+
+#[test]
+fn the_console_of_a_guest_that_keeps_failing_shows_its_next_start() {
+    let rig = Rig::start();
+    let client = &mut rig.connect();
+    rig.fake.cluster.lock().script.start_error = Some("it cannot start");
+    client.propose(Operation::Restart { guest: FILES }).unwrap();
+    rig.fake.cluster.sleep(Duration::from_secs(20));
+    let error = read(client, "files").unwrap_err();
+    assert!(
+        error.message.contains("waits for its next start"),
+        "{error}"
+    );
+    let mut console = Console::open(client, "files").unwrap();
+    rig.fake.cluster.lock().script.start_error = None;
+    let deadline = client.deadline(Duration::from_secs(60));
+    while console.poll(client).unwrap().output.is_empty() {
+        assert!(!deadline.has_passed());
+        client.sleep(console.poll_delay());
+    }
+}
+
+#[test]
+fn a_shutdown_of_a_panicked_guest_says_that_it_cannot_react() {
+    let rig = Rig::start();
+    let client = &mut rig.connect();
+    client
+        .propose(Operation::SetRejoinGrace { grace_ms: 0 })
+        .unwrap();
+    let panic = Symptom::KernelPanic;
+    rig.fake.cluster.lock().script.symptoms.insert(FILES, panic);
+    rig.cancel_at("its kernel has panicked. `hearth guest stop files` pulls its plug");
+    let plan = plan_shutdown(client, request!("guest": "files"));
+    plan.unwrap().execute(client).unwrap();
+    assert!(client.cancel_token().is_cancelled());
 }
