@@ -89,10 +89,13 @@ impl Courier {
         let pause = FIRST_RETRY
             .saturating_mul(2_u32.saturating_pow(count))
             .min(LONGEST_RETRY);
-        Ok(if self.is_heartbeat() {
-            pause.min(pace)
-        } else {
+        Ok(if !self.is_heartbeat() {
             pause
+        } else if failure.is_rate_limited {
+            // Early retries would keep it over the limit.
+            pace
+        } else {
+            pause.min(pace)
         })
     }
 

@@ -11,6 +11,8 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use hearth_pack::notify::{Channel, Endpoint, Mail};
+use serde_json::Value;
+use tempfile::NamedTempFile;
 
 use super::format::{Notification, Request};
 use super::message::one_line;
@@ -20,6 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_SECRET_BYTES: usize = 4_096;
 /// How much of a program's output is kept.
 const MAX_OUTPUT_BYTES: usize = 300;
+/// How much of an answer's body is looked at. The refusals that come with the status of a success are far shorter.
+const MAX_ANSWER_BYTES: u64 = 64 << 10;
 
 /// Why a target has not taken a notification.
 #[derive(Debug)]
@@ -28,6 +32,8 @@ pub struct Undelivered {
     pub trouble: String,
     /// Whether the target objects to this message, and may take others.
     pub is_about_message: bool,
+    /// Whether the target asks for fewer requests.
+    pub is_rate_limited: bool,
 }
 
 impl From<String> for Undelivered {
@@ -35,6 +41,7 @@ impl From<String> for Undelivered {
         Self {
             trouble,
             is_about_message: false,
+            is_rate_limited: false,
         }
     }
 }
@@ -56,6 +63,8 @@ pub fn send(
 
 /// Makes a request. Redirects are not followed, since they would turn it into a GET that seems to succeed.
 pub fn fetch(endpoint: &Endpoint, request: &Request, timeout: Duration) -> Result<(), Undelivered> {
+    let answer =
+        NamedTempFile::new().map_err(|error| format!("cannot create a temporary file: {error}"))?;
     let mut curl = Command::new("curl");
     curl.args([
         "--disable",
@@ -64,14 +73,10 @@ pub fn fetch(endpoint: &Endpoint, request: &Request, timeout: Duration) -> Resul
         "--proto",
         "=http,https",
     ])
-    .args([
-        "--output",
-        "/dev/null",
-        "--write-out",
-        "%{http_code}",
-        "--config",
-        "-",
-    ])
+    .arg("--output")
+    .arg(answer.path())
+    .args(["--max-filesize", &MAX_ANSWER_BYTES.to_string()])
+    .args(["--write-out", "%{http_code}", "--config", "-"])
     // This ends curl even if the server is killed first.
     .args(["--max-time", &(timeout.as_secs() + 1).to_string()]);
     let ended = run(&mut curl, &curl_options(endpoint, request)?, timeout, false)
@@ -83,16 +88,19 @@ pub fn fetch(endpoint: &Endpoint, request: &Request, timeout: Duration) -> Resul
     };
     // The numbers are curl's exit codes.
     let trouble = match (code, status) {
-        (_, 200..300) => return Ok(()),
+        (_, 200..300) => return check_answer(answer.as_file(), &check),
         (_, 300..400) => format!("it redirects (HTTP {status}): {check}"),
         (_, 401 | 403) => format!("it denies access (HTTP {status}): {check}, and the token"),
         (_, 400 | 413 | 415 | 422) => {
             return Err(Undelivered {
-                trouble: format!("it refuses the message (HTTP {status}): check `kind`"),
                 is_about_message: true,
+                ..Undelivered::from(format!(
+                    "it refuses the message (HTTP {status}): check `kind`"
+                ))
             });
         }
-        (_, 429 | 500..) => format!("it is busy or out of order (HTTP {status})"),
+        (_, 429) => return Err(rate_limited("HTTP 429")),
+        (_, 500..) => format!("it is busy or out of order (HTTP {status})"),
         (_, 400..) => format!("it refuses the request (HTTP {status}): {check}"),
         (Some(5 | 6), _) => format!("its host name is not found: {check}, and this machine's DNS"),
         (Some(7), _) => format!("it takes no connection: {check}, and the network"),
@@ -104,6 +112,34 @@ pub fn fetch(endpoint: &Endpoint, request: &Request, timeout: Duration) -> Resul
         (None, _) => "curl was ended by a signal".into(),
     };
     Err(trouble.into())
+}
+
+/// Finds the refusals that services send with the status of a success. No part of the body is repeated in an error,
+/// since it may quote the URL.
+fn check_answer(answer: &File, check: &str) -> Result<(), Undelivered> {
+    let mut body = Vec::new();
+    answer
+        .take(MAX_ANSWER_BYTES)
+        .read_to_end(&mut body)
+        .map_err(|error| format!("cannot read its answer: {error}"))?;
+    let is_not_ok = |json: Value| json.get("ok").and_then(Value::as_bool) == Some(false);
+    match body.trim_ascii() {
+        // These two come from healthchecks.io.
+        b"OK (not found)" => Err(format!("it knows no such check: {check}").into()),
+        b"OK (rate limited)" => Err(rate_limited("it has dropped this one")),
+        // This comes from Slack's Web API, and from older releases of Uptime Kuma.
+        other if serde_json::from_slice(other).is_ok_and(is_not_ok) => {
+            Err(format!("its answer reports a failure: {check}, and the token").into())
+        }
+        _ => Ok(()),
+    }
+}
+
+fn rate_limited(sign: &str) -> Undelivered {
+    Undelivered {
+        is_rate_limited: true,
+        ..Undelivered::from(format!("it gets too many requests ({sign})"))
+    }
 }
 
 /// The request in the syntax of `curl --config`.

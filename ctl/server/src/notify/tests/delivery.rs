@@ -33,11 +33,16 @@ struct Hook {
 
 impl Hook {
     /// Answers with these statuses in turn, and then closes its port.
-    fn answering(statuses: &'static [u16]) -> Self {
+    fn answering(statuses: &[u16]) -> Self {
+        Self::saying(statuses.iter().map(|it| (*it, "SECRET".into())).collect())
+    }
+
+    /// The same, with a body for each status.
+    fn saying(answers: Vec<(u16, String)>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let (hook, sender) = Self::at(&listener);
         std::thread::spawn(move || {
-            for status in statuses {
+            for (status, text) in answers {
                 let mut reader = BufReader::new(listener.accept().unwrap().0);
                 let lines = (&mut reader).lines().map(Result::unwrap);
                 let head: Vec<_> = lines.take_while(|it| !it.is_empty()).collect();
@@ -50,9 +55,11 @@ impl Hook {
                     .send((head.join("\n"), String::from_utf8(body).unwrap()))
                     .unwrap();
                 let answer = format!(
-                    "HTTP/1.1 {status} X\r\nLocation: /SECRET\r\nContent-Length: 6\r\n\r\nSECRET"
+                    "HTTP/1.1 {status} X\r\nLocation: /SECRET\r\nContent-Length: {}\r\n\r\n{text}",
+                    text.len()
                 );
-                reader.get_mut().write_all(answer.as_bytes()).unwrap();
+                // curl hangs up on a long answer.
+                let _ = reader.get_mut().write_all(answer.as_bytes());
             }
         });
         hook
@@ -335,4 +342,49 @@ fn a_heartbeat_is_a_get_at_its_interval() {
     let pauses = [(); 2].map(|()| courier.attempt(&hook.outbox(), |_| ()).unwrap());
     assert_eq!(pauses, [FIRST_RETRY, interval]);
     assert!(hook.requests.recv().unwrap().0.starts_with("GET /SECRET"));
+}
+
+#[test]
+fn a_refusal_with_status_200_is_a_failure() {
+    for (body, expected) in [
+        ("OK (not found)", "knows no such check"),
+        ("OK (rate limited)\n", "too many requests"),
+        (r#"{"ok":false,"msg":"SECRET"}"#, "reports a failure"),
+    ] {
+        let trouble = Hook::saying(vec![(200, body.into())]).trouble(TIMEOUT);
+        assert!(trouble.contains(expected), "{body}: {trouble}");
+    }
+}
+
+#[test]
+fn any_other_answer_with_status_200_is_a_delivery() {
+    let long = "x".repeat(1 << 20);
+    let echo = r#"{"message":"OK (not found)","data":{"ok":false}}"#;
+    for body in [
+        "",
+        "OK",
+        "Created",
+        r#"{"ok":true}"#,
+        "[false]",
+        echo,
+        &long,
+    ] {
+        let hook = Hook::saying(vec![(200, body.into())]);
+        send(&hook.channel(WebhookFormat::Ntfy), &titled("t"), TIMEOUT).unwrap();
+    }
+}
+
+#[test]
+fn a_heartbeat_that_is_rate_limited_waits_for_its_interval() {
+    let hook = Hook::saying(vec![
+        (200, "OK (rate limited)".into()),
+        (429, String::new()),
+    ]);
+    let (outbox, interval) = (hook.outbox(), Duration::from_secs(90));
+    let courier = hook.courier(Channel::Heartbeat(interval, hook.endpoint()));
+    for _ in 0..2 {
+        assert_eq!(courier.attempt(&outbox, |_| ()).unwrap(), interval);
+        let trouble = courier.status(&outbox).unwrap().trouble.unwrap();
+        assert!(trouble.contains("too many requests"), "{trouble}");
+    }
 }
