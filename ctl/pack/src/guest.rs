@@ -28,7 +28,7 @@ use super::machine::{DEFAULT_FIRMWARE_MEMORY_MIB, read_options, read_uuid, start
 use super::network::{Macs, NicContext, Seed, nic_tables, read_nics};
 use super::new_volume::NewVolume;
 use super::nic_address::DhcpOptions;
-use super::pins::{FirmwareStore, Pin};
+use super::pins::{FirmwareStore, Pin, PinnedSeeds};
 use super::policy::{self, CheckContext};
 use super::protect;
 use super::reported::Checked;
@@ -247,6 +247,12 @@ pub fn read_machine(
         former.as_ref(),
     );
     let pin = shared.pin(own_name.as_ref().ok(), former.as_ref());
+    let pinned_seeds = match pin {
+        Some(_) => shared
+            .lock
+            .pinned_seeds(own_name.as_ref().ok(), former.as_ref()),
+        None => PinnedSeeds::Recorded(Vec::new()),
+    };
     let (start, defaults) = if has_firmware {
         let pinned = pin
             .filter(|_| !keys.has("firmware"))
@@ -332,7 +338,7 @@ pub fn read_machine(
             &mut Volumes::new()
         };
         let extras = Extras {
-            seed: cloud.and_then(|it| read_seed(&it, role, shared.folder, problems)),
+            seed: cloud.and_then(|it| read_seed(&it, role, shared.folder, &pinned_seeds, problems)),
             pinned_variables: pin.and_then(|it| it.variables.as_deref()),
             span,
         };

@@ -16,12 +16,16 @@ use cluster_proto::timing::Timing;
 use hearth_common::report::Failure;
 use serde::Deserialize;
 
-use super::pins::Pin;
+use super::pins::{Pin, PinnedSeeds};
 use super::secret;
 
 const ABOUT: &str = "\
 # hearth keeps this file beside the cluster's description. Do not edit it, and put it under version control with that.
 ";
+
+/// The table with the digests of guests' cloud-init seeds. It is kept in [`Lock::later`], where earlier releases
+/// preserve it too, since a new field would break that struct's users.
+const SEEDS: &str = "seeds";
 
 /// What is kept.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
@@ -169,7 +173,7 @@ impl Lock {
         if let Some(ms) = self.patience {
             let _ = writeln!(text, "patience = {ms}");
         }
-        for (key, value) in &self.later {
+        for (key, value) in self.later.iter().filter(|it| it.0 != SEEDS) {
             let _ = writeln!(text, "{key} = {value}");
         }
         if !self.names.is_empty() {
@@ -182,6 +186,12 @@ impl Lock {
             let _ = writeln!(text, "\n[addresses]");
             for (guest, addresses) in &self.addresses {
                 let _ = writeln!(text, "{guest:?} = {addresses:?}");
+            }
+        }
+        if let Some(seeds) = self.cloud_seeds() {
+            let _ = writeln!(text, "\n[{SEEDS}]");
+            for (guest, digests) in seeds {
+                let _ = writeln!(text, "{guest:?} = {digests:?}");
             }
         }
         for (guest, pin) in &self.machines {
@@ -200,6 +210,33 @@ impl Lock {
             let addresses = addresses.iter().map(super::written).collect();
             self.addresses.insert(guest.into(), addresses);
         }
+    }
+
+    /// Records the SHA-256 of these guests' cloud-init seeds. From then on, a guest without an entry has no seed.
+    pub fn pin_cloud_seeds(&mut self, seeds: BTreeMap<String, Vec<String>>) {
+        let mut all = self.cloud_seeds().unwrap_or_default();
+        all.extend(seeds);
+        self.later.insert(SEEDS.into(), all.into());
+    }
+
+    /// Records that no guest has a cloud-init seed.
+    pub fn clear_cloud_seeds(&mut self) {
+        self.later.insert(SEEDS.into(), toml::Table::new().into());
+    }
+
+    fn cloud_seeds(&self) -> Option<BTreeMap<String, Vec<String>>> {
+        self.later.get(SEEDS)?.clone().try_into().ok()
+    }
+
+    /// The seeds of a guest that has a pin, and may have had a `former` name.
+    pub(crate) fn pinned_seeds(&self, name: Option<&Name>, former: Option<&Name>) -> PinnedSeeds {
+        let Some(mut seeds) = self.cloud_seeds() else {
+            return PinnedSeeds::Unrecorded;
+        };
+        let digests = self
+            .pin_names(name, former)
+            .find_map(|it| seeds.remove(it.as_str()));
+        PinnedSeeds::Recorded(digests.unwrap_or_default())
     }
 
     /// The numbers of these boards and witnesses: those that they have, and for a new one the first that nobody had, or
@@ -315,6 +352,7 @@ mod tests {
         assert!(!lock.follow("12ab".into(), lock.boards.clone()));
         lock.names.insert("shop".into(), "web".into());
         lock.pin("db", &[[2, 0, 0, 0, 0, 1], [2, 0, 0, 0, 0, 2]]);
+        lock.pin_cloud_seeds([("db".into(), vec!["12".into(), "34".into()])].into());
         lock.allow(Timing::new(900).unwrap());
         lock.allow(Timing::DEFAULT);
         assert_eq!(lock.pace().milliseconds(), 900);

@@ -1,14 +1,15 @@
 //! What a guest with firmware keeps although its configuration does not spell it out.
 //!
 //! `cluster.lock` has a [`Pin`] for each such guest, and the [`FirmwareStore`] beside it has the firmware itself. So a
-//! package does not depend on the EDK2 that this machine happens to have.
+//! package does not depend on the EDK2 that this machine happens to have. The lock also has the digests of the guests'
+//! seeds, so that it does not depend on the release of this tool either.
 
 use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use cluster_proto::manifest::{Backing, Digest, Guest};
-use cluster_proto::state::types::VARIABLES_SERIAL;
+use cluster_proto::manifest::{Backing, Digest, Guest, ImageNumber};
+use cluster_proto::state::types::{SEED_SERIAL, VARIABLES_SERIAL};
 use hearth_common::report::Failure;
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +45,33 @@ impl Pin {
             }),
         })
     }
+}
+
+/// What the lock knows of a guest's cloud-init seed.
+pub(crate) enum PinnedSeeds {
+    /// The guest was pinned by a release that recorded no seeds, so any seed that it has is that release's.
+    Unrecorded,
+    /// The SHA-256 of its seed, and of the one that waits for its next start. A new guest has none.
+    Recorded(Vec<String>),
+}
+
+impl PinnedSeeds {
+    /// Whether the guest has this seed. Ask only about seeds with the first text, since an unrecorded one has that.
+    pub(crate) fn includes(&self, seed: &[u8]) -> bool {
+        match self {
+            Self::Unrecorded => true,
+            Self::Recorded(digests) => digests.contains(&digest(seed).to_string()),
+        }
+    }
+}
+
+/// The image of a guest's seed, if it has one.
+pub(crate) fn seed_image(guest: &Guest) -> Option<ImageNumber> {
+    let seed = guest.disks.iter().find_map(|disk| match disk.backing {
+        Backing::Ephemeral { image, .. } if disk.serial.as_str() == SEED_SERIAL => Some(image),
+        _ => None,
+    });
+    seed.filter(|_| guest.machine.has_firmware())
 }
 
 /// The folder `cluster.firmware`, with firmware and seeds that are named by their digests. Only their owner can read

@@ -5,14 +5,14 @@ use std::path::Path;
 
 use cluster_proto::manifest::{Backing, Board, Guest, Image, ImageNumber, Summary};
 use cluster_proto::package::Settings;
-use cluster_proto::state::types::{SEED_SERIAL, ServiceSpec, VolumeOptionList};
+use cluster_proto::state::types::{ServiceSpec, VolumeOptionList};
 use hearth_common::report::Failure;
 
 use super::group::PlannedGroup;
 use super::guest::PlannedGuest;
 use super::images::{FoundImage, Images};
 use super::new_volume::{NewVolume, volume_options};
-use super::pins::FirmwareStore;
+use super::pins::{FirmwareStore, seed_image};
 
 /// What a package will hold.
 #[derive(Debug)]
@@ -94,11 +94,7 @@ impl GuestFiles {
     /// # Errors
     /// They cannot be written.
     pub fn keep_boot_images(&self, configuration: &Path) -> Result<(), Failure> {
-        let seed = self.guest.disks.iter().find_map(|disk| match disk.backing {
-            Backing::Ephemeral { image, .. } if disk.serial.as_str() == SEED_SERIAL => Some(image),
-            _ => None,
-        });
-        let numbers = seed
+        let numbers = seed_image(&self.guest)
             .into_iter()
             .chain([self.guest.kernel])
             .filter(|_| self.guest.machine.has_firmware());

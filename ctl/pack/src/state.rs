@@ -1,5 +1,6 @@
 //! Whether the cluster's cluster state can hold what is packed: boards begin with it, and it is their first state.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 
@@ -20,7 +21,7 @@ use super::full_state::FullClusterState;
 use super::images::digest;
 use super::lock::Lock;
 use super::new_volume::volume_options;
-use super::pins::Pin;
+use super::pins::{Pin, seed_image};
 use super::planned::Plan;
 
 impl Plan {
@@ -128,11 +129,7 @@ impl Plan {
                 }
             }
         }
-        for guest in self.machines().map(|it| &it.guest) {
-            let pin = Pin::of(guest, self.images.image(guest.kernel).digest);
-            lock.machines
-                .extend(pin.map(|it| (guest.name.to_string(), it)));
-        }
+        self.pin_machines(lock);
         // Every board's package is of the same edition.
         let mut plan = self.summary.clone();
         plan.board = BoardNumber(0);
@@ -162,6 +159,24 @@ impl Plan {
         self.settings.edition = lock.edition;
         self.settings.former_pace = lock.pace();
         Ok(())
+    }
+
+    /// Records what the guests with firmware keep.
+    fn pin_machines(&self, lock: &mut Lock) {
+        let (pinned_before, mut seeds) = (lock.machines.len(), BTreeMap::new());
+        for guest in self.machines().map(|it| &it.guest) {
+            let pin = Pin::of(guest, self.images.image(guest.kernel).digest);
+            lock.machines
+                .extend(pin.map(|it| (guest.name.to_string(), it)));
+            if let Some(seed) = seed_image(guest) {
+                let sha256 = self.images.image(seed).digest.to_string();
+                seeds.insert(guest.name.to_string(), vec![sha256]);
+            }
+        }
+        // In a lock without the table of seeds, a new pin would pass for an earlier release's.
+        if !seeds.is_empty() || lock.machines.len() > pinned_before {
+            lock.pin_cloud_seeds(seeds);
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! What `hearth upgrade` finds before it changes anything.
 
 pub mod released;
+mod seeds;
 
 use std::fs::{self, File};
 use std::io::Write as _;

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster_proto::ids::GuestId;
 use cluster_proto::manifest::Digest;
-use hearth_pack::{FirmwareStore, FoundImage, FullClusterState, Pin, Uuid};
+use hearth_pack::{FirmwareStore, FoundImage, FullClusterState, Lock, Pin, Uuid};
 
 use super::download::download;
-use super::{FIRMWARE_NAME, digests};
+use super::{FIRMWARE_NAME, digests, seed_of};
 use crate::guests::lost_images::is_held;
 use crate::standalone::{find_guest, is_standalone};
 use crate::{Client, ClusterView, Code, Result, lock};
@@ -25,6 +26,14 @@ pub fn record(client: &mut Client, view: &ClusterView) -> Result<()> {
     }
     let pins = pins_of(&view.state);
     if pins.is_empty() {
+        // The lock may still have the seed of the last such guest.
+        if let Some(before) = lock::read(&path)?.filter(|it| !it.machines.is_empty()) {
+            let mut lock = before.clone();
+            record_seeds(&mut lock, view);
+            if lock != before {
+                lock.write(&path)?;
+            }
+        }
         return Ok(());
     }
     let mut lock = lock::read_or_rebuild(client, view)?;
@@ -45,10 +54,37 @@ pub fn record(client: &mut Client, view: &ClusterView) -> Result<()> {
         lock.pin(&guest.spec.name, &lock::addresses(&view.state, id));
     }
     lock.machines.extend(pins);
+    record_seeds(&mut lock, view);
     if lock != before {
         lock.write(&path)?;
     }
     Ok(())
+}
+
+/// Records each guest's seed, and its successor's: asking for either must not look like a further change.
+fn record_seeds(lock: &mut Lock, view: &ClusterView) {
+    let state = &*view.state;
+    // A guest that is created again needs a new seed. But without a leader, the state may lack guests that exist.
+    if view.leader.is_some() {
+        lock.clear_cloud_seeds();
+    }
+    let mut seeds = BTreeMap::new();
+    for (id, _, guest) in state.guests().filter(|it| is_configurable(state, it.0)) {
+        let versions = [id].into_iter().chain(state.successor(id));
+        let sha256: Vec<_> = versions
+            .filter_map(|it| seed_of(state, it))
+            .map(|it| Digest(it).to_string())
+            .collect();
+        if !sha256.is_empty() {
+            seeds.insert(guest.spec.name.to_string(), sha256);
+        }
+    }
+    lock.pin_cloud_seeds(seeds);
+}
+
+/// Whether a table of a configuration can describe this guest.
+fn is_configurable(state: &FullClusterState, id: GuestId) -> bool {
+    is_standalone(state, id) || state.is_template(id)
 }
 
 /// The stored firmware and seeds that guests need and no board holds.
@@ -79,9 +115,7 @@ fn pins_of(state: &FullClusterState) -> BTreeMap<String, Pin> {
                 .map(|it| it.name.to_string()),
         })
     };
-    let configurable = state
-        .guests()
-        .filter(|it| is_standalone(state, it.0) || state.is_template(it.0));
+    let configurable = state.guests().filter(|it| is_configurable(state, it.0));
     // The present guest counts before its successor, so that taking a key out again cancels the pending change.
     let pinned = |id| pin(id).or_else(|| pin(state.successor(id)?));
     configurable

@@ -105,7 +105,9 @@ fn with_changes(
 ) -> Result<()> {
     let view = view_without_leftover(client, name)?;
     let present = managed_guest(&view, name)?;
-    if present.is_some_and(|it| view.state.machine_options(it).has_firmware()) {
+    let has_firmware = present.is_some_and(|it| view.state.machine_options(it).has_firmware());
+    // A new guest must not get the seed that the lock has for a removed one.
+    if has_firmware || template.cloud.is_some() {
         pins::record(client, &view)?;
     }
     with_plan(client, &view, (name, present), template, |client, plan| {

@@ -1,10 +1,12 @@
 //! `[guest.cloud]`, which becomes the seed from which cloud-init sets a guest up at its first start.
 //!
-//! A seed depends on this table alone. The instance ID and the host name come from SMBIOS, so that renamed guests,
-//! clones and a group's members need no other seed.
+//! A new seed depends on this table alone. The instance ID and the host name come from SMBIOS, so that renamed guests,
+//! clones and a group's members need no other seed. A guest keeps the seed that an earlier release has made from the
+//! same table.
 
 mod seed;
 mod ssh_keys;
+mod user_data;
 
 use std::fs::File;
 use std::io::Read as _;
@@ -14,7 +16,9 @@ use hearth_common::source::{Problem, resolve};
 use toml::de::DeTable;
 
 use super::keys::{Keys, Located};
+use super::pins::PinnedSeeds;
 use super::role::Role;
+use user_data::Settings;
 
 pub(crate) use seed::DISK_BYTES;
 pub use seed::{SEED_NAME, user_of};
@@ -32,6 +36,7 @@ pub(crate) fn read_seed(
     table: &Located<&DeTable<'_>>,
     role: Role,
     folder: &Path,
+    pinned: &PinnedSeeds,
     problems: &mut Vec<Problem>,
 ) -> Option<Vec<u8>> {
     let mut keys = Keys::new(
@@ -55,7 +60,8 @@ pub(crate) fn read_seed(
         }
         None => {
             let user = user.get_or_insert_with(|| DEFAULT_USER.into());
-            Some(cloud_config(&mut keys, user, folder).into_bytes())
+            let settings = read_settings(&mut keys, user, folder);
+            Some(cloud_config(&settings, pinned).into_bytes())
         }
     };
     let seed = user_data.and_then(|data| {
@@ -69,9 +75,18 @@ pub(crate) fn read_seed(
     seed
 }
 
-/// The user data for a table without a file. `user` renames the distribution's default user, who keeps the shell and
-/// the right to `sudo` or `doas` that suit that distribution.
-fn cloud_config(keys: &mut Keys<'_, '_, '_>, user: &str, folder: &Path) -> String {
+/// The user data for a table without a file: the first text if that gives the very seed that the guest has, so that a
+/// newer tool restarts no guest. New guests and edited tables get the present text.
+fn cloud_config(settings: &Settings, pinned: &PinnedSeeds) -> String {
+    let first = settings.first_text();
+    if seed::build(Some(&settings.user), first.as_bytes()).is_ok_and(|it| pinned.includes(&it)) {
+        first
+    } else {
+        settings.text()
+    }
+}
+
+fn read_settings(keys: &mut Keys<'_, '_, '_>, user: &str, folder: &Path) -> Settings {
     let mut ssh_keys = Vec::new();
     for entry in keys
         .texts("ssh_keys", "ssh_keys = [\"~/.ssh/id_ed25519.pub\"]")
@@ -91,28 +106,11 @@ fn cloud_config(keys: &mut Keys<'_, '_, '_>, user: &str, folder: &Path) -> Strin
     let packages = keys
         .texts("packages", "packages = [\"qemu-guest-agent\"]")
         .unwrap_or_default();
-    let packages = packages.iter().map(|it| it.value.to_string()).collect();
-    let mut text = format!("#cloud-config\nuser:\n  name: {}\n", quoted(user));
-    if user == "root" {
-        text += "disable_root: false\n";
+    Settings {
+        user: user.into(),
+        ssh_keys,
+        packages: packages.iter().map(|it| it.value.to_string()).collect(),
     }
-    for (key, items) in [("ssh_authorized_keys", ssh_keys), ("packages", packages)] {
-        if !items.is_empty() {
-            text += &format!("{key}:\n");
-            text.extend(items.iter().map(|it| format!("  - {}\n", quoted(it))));
-        }
-    }
-    text
-}
-
-/// A YAML string in ASCII. Without quotes, `no` would be a truth value and `007` a number.
-fn quoted(text: &str) -> String {
-    let escaped = text.chars().map(|it| match it {
-        '"' | '\\' => format!("\\{it}"),
-        ' '..='~' => it.to_string(),
-        _ => format!("\\U{:08x}", u32::from(it)),
-    });
-    format!("\"{}\"", String::from_iter(escaped))
 }
 
 fn parse_user(text: &str) -> Result<String, String> {

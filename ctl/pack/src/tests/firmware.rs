@@ -97,30 +97,98 @@ fn a_guest_keeps_its_firmware_uuid_seed_and_variables() {
     assert_ne!(packed(&new_cluster(), NAS).guest.machine, first.0);
 }
 
-#[test]
-fn a_seed_has_its_values_as_text_and_never_changes() {
-    let files = packed(&new_cluster(), NAS);
+/// The checksum of the seed that release 9d2b74e makes for `NAS`.
+const FIRST_SEED_CRC32C: u32 = 2_251_457_766;
+
+fn seed_bytes(files: &GuestFiles) -> Vec<u8> {
     let seed = &files.images[1];
     let mut bytes = vec![0; seed.image.length as usize];
     seed.open().unwrap().read_at(&mut bytes, 0).unwrap();
-    assert_eq!(cloud::user_of(bytes.clone()).as_deref(), Some("no"));
-    let system = fatfs::FileSystem::new(Cursor::new(bytes), fatfs::FsOptions::new()).unwrap();
+    bytes
+}
+
+fn user_data(files: &GuestFiles) -> String {
+    let image = Cursor::new(seed_bytes(files));
+    let system = fatfs::FileSystem::new(image, fatfs::FsOptions::new()).unwrap();
     assert_eq!(
         system.read_volume_label_from_root_dir().unwrap().as_deref(),
         Some("CIDATA")
     );
-    let text = std::io::read_to_string(system.root_dir().open_file("user-data").unwrap()).unwrap();
+    let file = system.root_dir().open_file("user-data").unwrap();
+    std::io::read_to_string(file).unwrap()
+}
+
+/// A cluster whose lock is as release 9d2b74e leaves it after packing `NAS`: with a pin, and without seeds.
+fn released_cluster() -> TempDir {
+    let folder = new_cluster();
+    packed(&folder, NAS);
+    let path = folder.path().join("cluster.toml");
+    let mut lock = Lock::read(&path).unwrap().unwrap();
+    lock.later.clear();
+    lock.write(&path).unwrap();
+    folder
+}
+
+#[test]
+fn a_seed_has_its_values_as_text_and_never_changes() {
+    let files = packed(&new_cluster(), NAS);
+    assert_eq!(cloud::user_of(seed_bytes(&files)).as_deref(), Some("no"));
+    // With another text, `hearth apply` would restart the guests that have this one, unless it is kept for them.
     let expected = r#"#cloud-config
 user:
   name: "no"
-ssh_authorized_keys:
-  - "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5 a: \"b\" #\U000000e9"
+users:
+  - name: "no"
+    ssh_authorized_keys:
+      - "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5 a: \"b\" #\U000000e9"
+ssh_pwauth: false
 packages:
   - "007"
+runcmd:
+  - "if [ $(uname) = FreeBSD ]; then pw usermod no -w no; pw groupmod wheel -m no; fi"
 "#;
-    assert_eq!(text, expected);
-    // Other bytes would make `hearth apply` restart every guest that has a seed.
-    assert_eq!(seed.image.crc32c, 2_251_457_766);
+    assert_eq!(user_data(&files), expected);
+}
+
+#[test]
+fn a_guest_keeps_the_seed_of_an_earlier_release_until_its_table_is_edited() {
+    let folder = released_cluster();
+    let is_first = |text: &str| packed(&folder, text).images[1].image.crc32c == FIRST_SEED_CRC32C;
+    assert!(is_first(NAS));
+    assert!(is_first(&NAS.replace("'nas'", "'box'\nwas = 'nas'")));
+    let renamed = NAS.replace("'nas'", "'box'");
+    assert!(is_first(&renamed));
+    let edited = packed(&folder, &renamed.replace("'007'", "'008'"));
+    assert!(user_data(&edited).contains("\nssh_pwauth: false\n"));
+}
+
+#[test]
+fn a_new_guest_gets_the_present_seed_beside_an_older_guest_with_the_same_table() {
+    let folder = released_cluster();
+    let cloud = NAS.lines().find(|it| it.starts_with("cloud")).unwrap();
+    let text = format!("{NAS}[[guest]]\nname = 'new'\nfirmware = 'flat.bin'\n{cloud}\n");
+    let images = packed(&folder, &text).images;
+    let present = packed(&new_cluster(), NAS).images[1].image;
+    assert_eq!(images[1].image.crc32c, FIRST_SEED_CRC32C);
+    assert_eq!(images[2].image, present);
+}
+
+#[test]
+fn a_table_that_is_added_later_gets_the_present_seed() {
+    let folder = new_cluster();
+    packed(&folder, &NAS.replace("cloud =", "# cloud ="));
+    assert!(user_data(&packed(&folder, NAS)).contains("\nssh_pwauth: false\n"));
+}
+
+#[test]
+fn a_file_with_user_data_is_used_as_it_is() {
+    let (folder, own) = (new_cluster(), "#cloud-config\nssh_pwauth: true\n");
+    fs::write(folder.path().join("own.yaml"), own).unwrap();
+    let text = NAS.replace(
+        "ssh_keys = ['id.pub'], packages = ['007']",
+        "user_data = 'own.yaml'",
+    );
+    assert_eq!(user_data(&packed(&folder, &text)), own);
 }
 
 #[test]
