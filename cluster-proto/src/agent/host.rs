@@ -265,6 +265,16 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         Err(ReplicaObstacle::NoDisk)
     }
 
+    /// What this board's copy of a guest's replicated volumes takes of its pool with their snapshots, in MiB. It is
+    /// zero without a copy, or if the volumes' sizes say as much, and `None` while it is being measured.
+    fn replica_footprint(&mut self, _: &ClusterState<B, G, D>, _: GuestId) -> Option<u32> {
+        Some(0)
+    }
+
+    /// Removes this board's former copy of a guest's replicated volumes, unless it has an operator's snapshot. The pair
+    /// is this board and the guest.
+    fn remove_former_replica(&mut self, _: &ClusterState<B, G, D>, _: (BoardId, GuestId)) {}
+
     /// Creates the volumes of [new members](ClusterState::is_new_member) that are to be on this board, and deletes
     /// [discarded](ClusterState::is_discarded) ones. It is called after each log entry and every few seconds.
     fn provide_member_volumes(&mut self, _: &ClusterState<B, G, D>, _: BoardId) {}

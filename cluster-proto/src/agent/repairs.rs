@@ -1,11 +1,13 @@
 //! Lost copies of guests' volumes are made anew by themselves (`docs/concepts/replication.md`).
 //!
 //! Only a board knows what its disk has room for. So each speaks for itself: the one that is to have a copy makes its
-//! volumes or declines, and others volunteer for a copy that is vacant, in the order of their free space.
+//! volumes or declines, and others volunteer for a copy that is vacant, in the order of their free space. Only
+//! the owner knows what such a copy takes with its snapshots, and names that *footprint* in its heartbeats.
 
 use super::readiness::ReadinessCache;
 use super::{Agent, AgentHost};
-use crate::ids::{BoardId, GuestId, Index, Micros, Span};
+use crate::ids::{BoardId, GuestId, Index, Micros, Span, Tenure};
+use crate::node::Footprints;
 use crate::service::datasets::DiskFormat;
 use crate::state::readiness::keeps_volumes;
 use crate::state::types::{DiskSummary, Operation, Phase};
@@ -15,6 +17,10 @@ use crate::wire::auth::Authenticator;
 const POLL_PERIOD: Span = Span::millis(2_000);
 /// How long a board leaves a vacant copy to each board with more free space. That one may notice it a period later.
 const VOLUNTEER_TURN: Span = Span(2 * POLL_PERIOD.0);
+/// How long a board waits for a footprint. After that it volunteers without one, since a copy is better than none.
+const FOOTPRINT_TIMEOUT: Span = Span::millis(120_000);
+/// What a pool must have left beside a footprint, in MiB.
+const SPARE_MIB: u32 = 4;
 
 /// What is asked of a board's disk for a guest's replicated volumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,9 +40,24 @@ pub(super) struct Repairs<const G: usize> {
     filled_at: Micros,
     /// The cluster state for which the host was asked to provide members' volumes since the last look.
     members_provided: Option<Index>,
-    /// Since when a copy of each guest's volumes is vacant, and whose.
-    vacant: [Option<(Micros, BoardId)>; G],
+    vacant: [Option<Vacant>; G],
+    /// For each guest, the tenure in which this board has had a copy with no write that the others lack.
+    subset_in: [Option<Tenure>; G],
+    /// The slot at which the next footprints start, so that each vacancy has its turn.
+    next_footprint: usize,
     readiness: ReadinessCache,
+}
+
+/// A copy of a guest's volumes that another board may take over.
+#[derive(Clone, Copy)]
+struct Vacant {
+    /// Whose copy it is.
+    board: BoardId,
+    /// From when on it may be taken over.
+    due: Micros,
+    since: Micros,
+    /// When its footprint was first heard, and the latest one in MiB.
+    footprint: Option<(Micros, u32)>,
 }
 
 impl<const G: usize> Repairs<G> {
@@ -45,6 +66,8 @@ impl<const G: usize> Repairs<G> {
         filled_at: Micros(0),
         members_provided: None,
         vacant: [None; G],
+        subset_in: [None; G],
+        next_footprint: 0,
         readiness: ReadinessCache::EMPTY,
     };
 
@@ -53,6 +76,8 @@ impl<const G: usize> Repairs<G> {
         (self.polled_at, self.filled_at) = (Micros(0), Micros(0));
         self.members_provided = None;
         self.vacant.fill(None);
+        self.subset_in.fill(None);
+        self.next_footprint = 0;
         self.readiness = ReadinessCache::EMPTY;
     }
 }
@@ -117,26 +142,91 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let mut first = None;
         for at in 0..self.node.copy_slots() {
             // G is a small capacity, far below 65,536.
-            let order = self.repair(GuestId(at as u16), host);
-            first = first.or(order);
+            let guest = GuestId(at as u16);
+            self.watch_vacancy(guest);
+            self.remove_former_copy(guest, host);
+            first = first.or(self.repair(guest, host));
         }
+        self.report_footprints(host);
         if let Some(operation) = first {
             self.submit_operation(operation, host);
+        }
+    }
+
+    /// The time by which vacancies go.
+    fn vacancy_clock(&self) -> Micros {
+        Micros(self.now.0.saturating_sub(self.outages.total().0))
+    }
+
+    fn watch_vacancy(&mut self, guest: GuestId) {
+        let (state, now) = (self.node.cluster_state(), self.vacancy_clock());
+        let (vacancy, vacant) = (state.vacancy(guest), &mut self.repairs.vacant[guest.at()]);
+        if vacant.is_some() && vacancy.is_none() {
+            self.repairs.filled_at = now;
+        }
+        let heard = state
+            .guest(guest)
+            .and_then(|it| self.node.footprint(it.owner, guest));
+        *vacant = vacancy.map(|it| {
+            let known = vacant.filter(|known| known.board == it.board);
+            let since = known.map_or(now, |known| known.since);
+            let earlier = known.and_then(|known| known.footprint);
+            let heard = heard.map(|mib| (earlier.map_or(now, |it| it.0), mib));
+            Vacant {
+                board: it.board,
+                due: since.after(it.after),
+                since,
+                footprint: heard.or(earlier),
+            }
+        });
+    }
+
+    /// As their owner, names the footprints of guests whose copy another board could take over now.
+    fn report_footprints<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
+        let (state, now) = (self.node.cluster_state(), self.vacancy_clock());
+        let (first, mut footprints) = (self.repairs.next_footprint, Footprints::new());
+        for at in (first..G).chain(0..first) {
+            let guest = GuestId(at as u16);
+            let is_wanted = self.repairs.vacant[at].is_some_and(|it| it.due <= now)
+                && (state.guest(guest)).is_some_and(|it| it.owner == self.node.board())
+                && (state.board_set().iter()).any(|it| state.may_volunteer(guest, it));
+            if is_wanted
+                && let Some(mib) = host.replica_footprint(state, guest)
+                && footprints.push((guest, mib)).is_err()
+            {
+                self.repairs.next_footprint = at;
+                break;
+            }
+        }
+        self.node.report_footprints(footprints);
+    }
+
+    /// Removes the copy that this board has had to give up, once the guest has all its copies elsewhere.
+    ///
+    /// That takes having watched it since it was in sync. A board that was away may have missed a forced copy or a
+    /// reform, and so have the only copy of some writes.
+    fn remove_former_copy<H: AgentHost<B, G, D>>(&mut self, guest: GuestId, host: &mut H) {
+        let (state, board) = (self.node.cluster_state(), self.node.board());
+        let (tenure, subset_in) = (state.tenure(board), &mut self.repairs.subset_in[guest.at()]);
+        let set = state.replicas(guest);
+        let Some(set) = set.filter(|it| !it.forced && !it.in_sync.is_empty()) else {
+            *subset_in = None;
+            return;
+        };
+        if state.in_sync(guest).has(board) {
+            *subset_in = Some(tenure);
+        } else if *subset_in == Some(tenure)
+            && set.former.has(board)
+            && state.in_sync(guest) == set.boards
+            && self.node.lease().holds(self.now)
+        {
+            host.remove_former_replica(state, (board, guest));
         }
     }
 
     /// What this board has to say of a guest's copies.
     fn repair<H: AgentHost<B, G, D>>(&mut self, guest: GuestId, host: &mut H) -> Option<Operation> {
         let (state, board) = (self.node.cluster_state(), self.node.board());
-        let now = Micros(self.now.0.saturating_sub(self.outages.total().0));
-        let (vacancy, since) = (state.vacancy(guest), &mut self.repairs.vacant[guest.at()]);
-        if since.is_some() && vacancy.is_none() {
-            self.repairs.filled_at = now;
-        }
-        *since = vacancy.map(|it| {
-            let known = since.filter(|known| known.1 == it.board);
-            known.unwrap_or((now, it.board))
-        });
         let set = state.replicas(guest)?;
         // The cluster state of a board that is out may be old.
         if state.lagging(guest).has(board) && state.tenure(board).0 != 0 {
@@ -146,11 +236,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let is_news = why != state.obstacle(guest, board);
             return is_news.then_some(Operation::Decline { guest, board, why });
         }
-        let due = (*since)?
-            .0
-            .after(vacancy?.after)
-            .max(self.repairs.filled_at);
-        if now < due.after(self.volunteer_delay(guest)) || !state.may_volunteer(guest, board) {
+        let vacant = self.repairs.vacant[guest.at()]?;
+        let (heard_at, footprint_mib) = vacant
+            .footprint
+            .unwrap_or((vacant.due.after(FOOTPRINT_TIMEOUT), 0));
+        let due = vacant.due.max(heard_at).max(self.repairs.filled_at);
+        if self.vacancy_clock() < due.after(self.volunteer_delay(guest))
+            || !state.may_volunteer(guest, board)
+        {
             return None;
         }
         let offer = match set.former.has(board) {
@@ -158,6 +251,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             false => Provision::Offer,
         };
         host.provide_replica(state, (board, guest), offer).ok()?;
+        let pool = self.node.disk_of(board).filter(|it| it.has_pool);
+        if let Some(pool) = pool.filter(|_| footprint_mib > 0) {
+            let space_mib = (pool.free_mib).saturating_add(host.replica_footprint(state, guest)?);
+            (space_mib >= footprint_mib.saturating_add(SPARE_MIB)).then_some(())?;
+        }
+        if offer == Provision::Offer {
+            self.repairs.subset_in[guest.at()] = Some(state.tenure(board));
+        }
         Some(Operation::Volunteer {
             guest,
             generation: set.generation,

@@ -115,6 +115,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             replica_wait_since: [const { Micros(0) }; G],
             volumes: OwnVolumes::NONE,
             disk: None,
+            footprints: heapless::Vec::new(),
             set_requests: heapless::Vec::new(),
             backoff: [const { Backoff::NONE }; G],
             migration_backoff: [const { Backoff::NONE }; G],
@@ -167,6 +168,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.operators = operators::Operators::NONE;
         self.forwards.clear();
         (self.wall_clock, self.disk) = (None, None);
+        self.footprints.clear();
         self.counters = Counters::NEW;
         self.newest_generation = 0;
         self.lacks_entropy = !setup.is_random;

@@ -4,10 +4,16 @@
 //! therefore waits until every board has a pool, or version 7 or the higher limits are needed.
 
 use super::{Node, Sink};
-use crate::ids::BoardId;
+use crate::ids::{BoardId, GuestId};
 use crate::state::types::{BoardDisks, Command, DiskSummary, Operation};
 use crate::wire::auth::Authenticator;
-use crate::wire::frame::SERVICES_SINCE;
+use crate::wire::frame::{SERVICES_SINCE, VERSION_8};
+
+/// The most footprints in one heartbeat.
+const MAX_FOOTPRINTS: usize = 4;
+
+/// Guests with a vacant copy, and what a new copy takes of a pool in MiB.
+pub(crate) type Footprints = heapless::Vec<(GuestId, u32), MAX_FOOTPRINTS>;
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
@@ -24,6 +30,21 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             true => self.disk,
             false => self.peers.get(board.at())?.disk,
         }
+    }
+
+    /// Sets the footprints that this board's heartbeats carry.
+    pub(crate) fn report_footprints(&mut self, footprints: Footprints) {
+        self.footprints = footprints;
+    }
+
+    /// The footprint of a guest if its `owner` names it now. An owner of an earlier release never does, and counts as
+    /// naming zero.
+    pub(crate) fn footprint(&self, owner: BoardId, guest: GuestId) -> Option<u32> {
+        let peer = self.peers.get(owner.at())?;
+        let named = peer.footprints.iter().find(|it| it.0 == guest);
+        named
+            .map(|it| it.1)
+            .or((peer.version() < VERSION_8).then_some(0))
     }
 
     /// As leader, records the disks' formats if they have changed. `next` is an operation that is about to follow.

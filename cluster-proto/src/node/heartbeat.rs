@@ -272,6 +272,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let has_lost_us = (peer.hears - hears).has(self.board);
         peer.hears = hears;
         (peer.volumes, peer.disk, peer.unsteady) = (VolumeReport::READY, None, BoardSet(0));
+        peer.footprints.clear();
         peer.status = Some(status);
         if has_lost_us {
             self.poll_outage();
@@ -297,6 +298,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Note::Edition { edition } => self.peers[board.at()].edition = edition,
             Note::Volumes { part } => self.peers[board.at()].volumes.merge(part),
             Note::Disk { disk } => self.peers[board.at()].disk = Some(disk),
+            // A board sends no more than fit.
+            Note::Footprint { guest, mib } => {
+                _ = self.peers[board.at()].footprints.push((guest, mib));
+            }
             Note::Absent {
                 board: absent,
                 grace_ms,

@@ -71,6 +71,7 @@ mod timing;
 mod unicast;
 
 pub use crate::wire::auth::FrameKey;
+pub(crate) use disks::Footprints;
 pub use guest_copy::CopyState;
 pub use halting::Halt;
 #[cfg(feature = "mutations")]
@@ -235,6 +236,7 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     replica_wait_since: [Micros; G],
     volumes: OwnVolumes,
     disk: Option<DiskSummary>,
+    footprints: Footprints,
     /// The changes of in-sync sets that this board has requested for its guests.
     set_requests: heapless::Vec<replicas::SetRequest, { crate::limits::BOARD_GUESTS }>,
     shutdown_timers: heapless::Vec<power_button::ShutdownTimer, { crate::limits::BOARD_GUESTS }>,

@@ -42,6 +42,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 .parts()
                 .for_each(|part| Note::Volumes { part }.append(to));
         }
+        for &(guest, mib) in &self.footprints {
+            Note::Footprint { guest, mib }.append(to);
+        }
     }
 
     /// The boards on which a guest cannot use its volumes yet.

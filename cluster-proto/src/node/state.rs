@@ -109,6 +109,8 @@ pub(super) struct Peer {
     pub volumes: VolumeReport,
     /// Its disk, by its newest heartbeat.
     pub disk: Option<DiskSummary>,
+    /// What the vacant copies of its guests take, by its newest heartbeat.
+    pub footprints: super::Footprints,
     /// The boards that it has seen to keep dropping out, by its newest heartbeat.
     pub unsteady: BoardSet,
 }
@@ -136,6 +138,7 @@ impl Peer {
         edition: 0,
         volumes: VolumeReport::READY,
         disk: None,
+        footprints: heapless::Vec::new(),
         unsteady: BoardSet(0),
     };
 

@@ -70,6 +70,8 @@ pub(super) struct PoolResync {
     pub surveyed: Filter,
     /// When the pass began, or last recorded a resume point.
     pub recorded_at: Micros,
+    /// For each of the owner's volumes, the last deletion of a snapshot before the resync.
+    pub last_deletions: Option<[u32; MAX_GUEST_VOLUMES]>,
 }
 
 impl PoolResync {
@@ -86,6 +88,7 @@ impl PoolResync {
             reply: None,
             surveyed: Filter::Allocated {},
             recorded_at: Micros(0),
+            last_deletions: None,
         }
     }
 

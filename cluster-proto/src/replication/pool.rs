@@ -18,6 +18,8 @@ pub const MAX_SNAPSHOT_NAME: usize = 63;
 pub const MAX_SNAPSHOTS: usize = 64;
 /// How the name of a snapshot starts that keeps flushed writes from being overwritten by an older copy.
 pub const DIVERGED_PREFIX: &str = "diverged-";
+/// How the name of a backup's snapshot starts. A board deletes such a snapshot by itself when its pool is full.
+pub const BACKUP_PREFIX: &str = "auto-backup";
 /// As a snapshot's size: whatever size the volume has.
 pub const WHOLE_VOLUME: u64 = u64::MAX;
 

@@ -34,6 +34,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if core::mem::take(&mut self.has_guest_request) {
             self.yields_until = now.after(YIELD_FOR);
         }
+        if self.has_lost_snapshot(at, board) {
+            self.poll_again = true;
+            return self.disconnect(at);
+        }
         for _ in 0..STEP_BUDGET {
             if !self.has_space_for_records() {
                 return;
@@ -48,6 +52,21 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             }
         }
         self.poll_again = true;
+    }
+
+    /// Whether this board's pool has deleted a snapshot by itself since the resync began. The resync then has to start
+    /// again: it counts snapshots by index, and would take the failed reads of that one for lost blocks.
+    fn has_lost_snapshot(&mut self, at: usize, board: &mut impl Board) -> bool {
+        let volumes = self.sizes.len() as u8;
+        let (Some(resync), Some(pool)) = (self.pool_resync(at), board.pool()) else {
+            return false;
+        };
+        let mut deletions = [0; _];
+        for (volume, last) in (0..volumes).zip(&mut deletions) {
+            let state = pool.state(Dataset::live(volume));
+            *last = state.map_or(0, |it| it.tombstones.newest());
+        }
+        *resync.last_deletions.get_or_insert(deletions) != deletions
     }
 
     fn pool_resync(&mut self, at: usize) -> Option<&mut PoolResync> {

@@ -43,6 +43,11 @@ impl Tombstones {
         }
     }
 
+    /// The fingerprint of the last deletion, which every further one changes.
+    pub(super) fn newest(&self) -> u32 {
+        self.0[0]
+    }
+
     /// Decodes the tombstones at the start of `bytes`.
     #[must_use]
     pub fn read(bytes: &[u8]) -> Self {

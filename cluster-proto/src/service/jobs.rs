@@ -164,6 +164,44 @@ tagged! {
             /// As for an import.
             cluster: u32,
         },
+        /// Creates a volume from a stream, as a clone in which only the chunks that differ are written. The result has
+        /// the stream's bytes whatever the base holds. This and what follows is known since version 8.
+        11 => ImportOver {
+            /// Its name.
+            name: Name,
+            /// Its size in MiB, which is at least that of the base.
+            mib: u32,
+            /// No space is reserved for it.
+            is_thin: bool,
+            /// What it shares its equal chunks with.
+            base: Origin,
+            /// As for an import.
+            cluster: u32,
+        },
+        /// Repairs one chunk from a stream that has another board's bytes for it, as its chunk 0. Only damaged blocks
+        /// are written, and only with bytes that match their checksums.
+        12 => Repair {
+            /// What is damaged.
+            origin: Origin,
+            /// The [chunk](super::contents::CHUNK).
+            chunk: u32,
+            /// As for an import.
+            cluster: u32,
+        },
+    }
+}
+
+impl JobTask {
+    /// For a task with a stream, the [tag](crate::node::FrameKey::cluster) of the key that the stream uses.
+    #[must_use]
+    pub fn stream_key_tag(&self) -> Option<u32> {
+        match *self {
+            Self::Import { cluster, .. }
+            | Self::Export { cluster, .. }
+            | Self::ImportOver { cluster, .. }
+            | Self::Repair { cluster, .. } => Some(cluster),
+            _ => None,
+        }
     }
 }
 

@@ -42,6 +42,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Operation::RecordPlacement { placement } => self.placements.record(placement),
             Operation::SetPolicy { guest, policy } => self.change_policy(*guest, policy),
             Operation::SetRejoinGrace { grace_ms } => self.set_rejoin_grace(*grace_ms),
+            Operation::RecordBackupDamage { found_at } => Ok(self.record_backup_damage(*found_at)),
+            Operation::DescribeHome { guest, board } => self.describe_home(*guest, *board),
             Operation::Migrate { .. } | Operation::Restore { .. } if self.is_shutting_down() => {
                 Err(Denied::ShuttingDown)
             }

@@ -71,6 +71,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(id.0)
     }
 
+    pub(super) fn record_backup_damage(&mut self, found_at: u32) -> u16 {
+        self.require_version_8();
+        self.backup_damage_at = found_at;
+        NO_NUMBER
+    }
+
     /// The image that holds the text of the configuration that was applied last.
     #[must_use]
     pub fn configuration(&self) -> Option<&Digest> {

@@ -17,6 +17,19 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         moved.unwrap_or(board)
     }
 
+    /// Makes [`Self::current_home`] answer for `board` with the board that has the guest's local volumes now.
+    ///
+    /// # Errors
+    /// `Invalid` for a guest without local volumes, `NoBoard` for an unknown board.
+    pub(super) fn describe_home(&mut self, id: GuestId, board: BoardId) -> Result<u16, Denied> {
+        self.guest(id).ok_or(Denied::Unknown)?;
+        self.board(board).ok_or(Denied::NoBoard)?;
+        let home = pinned_by_volume(self, id).ok_or(Denied::Invalid)?;
+        self.require_version_8();
+        self.outfits[id.at()].described_home = Some(board).filter(|it| *it != home);
+        Ok(id.0)
+    }
+
     /// The boards whose disks have a volume for its guest, or are to.
     #[must_use]
     pub fn boards_of(&self, volume: &Volume) -> BoardSet {

@@ -132,6 +132,8 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     pub checks: [CheckStatus; G],
     /// The [rejoin grace](Self::rejoin_grace), in milliseconds.
     pub rejoin_grace_ms: u32,
+    /// When damage was found in a repository of backups, in seconds since 1970; zero if none is known.
+    pub backup_damage_at: u32,
     /// The services, by slot.
     pub services: [Option<Service>; SERVICES],
     /// Which board has each service address.
@@ -245,6 +247,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 policies: [const { GuestPolicy::NONE }; G],
                 checks: [CheckStatus::NONE; G],
                 rejoin_grace_ms: REJOIN_GRACE_MS,
+                backup_damage_at: 0,
                 services: [const { None }; SERVICES],
                 announcements: Vec::new(),
                 unreachable: BoardSet(0),
@@ -283,6 +286,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.policies.fill(GuestPolicy::NONE);
         self.checks.fill(CheckStatus::NONE);
         self.rejoin_grace_ms = REJOIN_GRACE_MS;
+        self.backup_damage_at = 0;
         self.services.fill(None);
         self.announcements.clear();
         self.unreachable = BoardSet(0);
@@ -405,6 +409,7 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
             policies,
             checks,
             rejoin_grace_ms,
+            backup_damage_at,
             services,
             announcements,
             unreachable,
@@ -430,6 +435,7 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
         self.policies.clone_from_slice(policies);
         self.checks.copy_from_slice(checks);
         self.rejoin_grace_ms = *rejoin_grace_ms;
+        self.backup_damage_at = *backup_damage_at;
         self.services.clone_from_slice(services);
         self.groups.clone_from_slice(groups);
         self.volumes.clone_from_slice(volumes.as_slice());

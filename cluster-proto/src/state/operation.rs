@@ -399,6 +399,18 @@ tagged! {
             /// In milliseconds, up to [`REJOIN_GRACE_MAX_MS`](crate::limits::REJOIN_GRACE_MAX_MS).
             grace_ms: u32,
         },
+        /// Records that a repository of backups is damaged, or that it has been repaired.
+        53 => RecordBackupDamage {
+            /// When the damage was found, in seconds since 1970; zero after a repair.
+            found_at: u32,
+        },
+        /// Records that a guest's local volumes stay where they are while its configuration names this board.
+        55 => DescribeHome {
+            /// The guest.
+            guest: GuestId,
+            /// The board that the configuration names.
+            board: BoardId,
+        },
     }
 }
 
@@ -470,7 +482,10 @@ impl Operation {
             | Self::ShutDownCluster { .. }
             | Self::CancelClusterShutdown {}
             | Self::RecordPlacement { .. } => SERVICES_SINCE,
-            Self::SetPolicy { .. } | Self::SetRejoinGrace { .. } => VERSION_8,
+            Self::SetPolicy { .. }
+            | Self::SetRejoinGrace { .. }
+            | Self::RecordBackupDamage { .. }
+            | Self::DescribeHome { .. } => VERSION_8,
             _ => VERSION,
         }
     }

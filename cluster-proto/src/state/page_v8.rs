@@ -14,7 +14,8 @@ use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
 pub(super) const FIRST_ITEM: u16 = 0x9000;
 
 const REJOIN_GRACE: usize = FIRST_ITEM as usize;
-const FIRST_POLICY: usize = REJOIN_GRACE + 1;
+const BACKUP_DAMAGE: usize = REJOIN_GRACE + 1;
+const FIRST_POLICY: usize = BACKUP_DAMAGE + 1;
 const FIRST_CHECK: usize = FIRST_POLICY + GuestSet::SLOTS;
 /// Behind the last item. A table has a number for every possible guest slot, whatever the capacity for guests.
 pub(super) const END: usize = FIRST_CHECK + GuestSet::SLOTS;
@@ -25,6 +26,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     pub(super) fn put_v8_item(&self, item: usize, to: &mut Writer<'_>) -> Result<(), Full> {
         match item {
             REJOIN_GRACE => put_unless(Some(&self.rejoin_grace_ms), &REJOIN_GRACE_MS, to),
+            BACKUP_DAMAGE => put_unless(Some(&self.backup_damage_at), &0, to),
             FIRST_POLICY..FIRST_CHECK => {
                 let policy = self.policies.get(item - FIRST_POLICY);
                 put_unless(policy, &GuestPolicy::NONE, to)
@@ -45,6 +47,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             REJOIN_GRACE => {
                 self.rejoin_grace_ms = get_valid(from, |ms| *ms <= REJOIN_GRACE_MAX_MS)?;
             }
+            BACKUP_DAMAGE => self.backup_damage_at = Wire::get(from)?,
             FIRST_POLICY..FIRST_CHECK => {
                 let slot = self.policies.get_mut(item - FIRST_POLICY);
                 *slot.ok_or(Malformed::Range)? = get_valid(from, GuestPolicy::is_valid)?;

@@ -84,5 +84,5 @@ pub const fn max_encoded_bytes(guests: usize, volumes: usize) -> usize {
         + GROUPS * item_bytes::<Group>()
         + table_bytes(DISCARDED_VOLUMES, DISCARDED_RUN, size_of::<u64>())
         + table_bytes(SITE_PLACEMENTS, PLACEMENT_RUN, PLACEMENT_BYTES)
-        + 2 * item_bytes::<u32>()
+        + 3 * item_bytes::<u32>()
 }

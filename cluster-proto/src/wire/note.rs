@@ -5,7 +5,7 @@
 
 use super::codec::{Reader, Wire, Writer, tagged};
 use super::message::ECHO;
-use crate::ids::{BoardId, BoardSet, Index, StorageId};
+use crate::ids::{BoardId, BoardSet, GuestId, Index, StorageId};
 use crate::state::disks::DiskSummary;
 use crate::state::readiness::ReportPart;
 
@@ -83,6 +83,13 @@ tagged! {
             length_s: u32,
             /// How long ago it ended, in seconds.
             ago_s: u32,
+        },
+        /// A copy of the volumes of one of the sender's guests is vacant.
+        10 => Footprint {
+            /// The guest.
+            guest: GuestId,
+            /// What a new copy takes of a pool, with its snapshots; zero if the volumes' sizes say so.
+            mib: u32,
         },
     }
 }
