@@ -212,6 +212,25 @@ impl Pool {
         self.change_one(id.slot, Change::Delete, 0)
     }
 
+    /// Deletes up to [`MAX_GROUP`] different datasets at one instant.
+    ///
+    /// # Errors
+    /// As [`Self::delete`], or `Invalid`.
+    pub fn delete_all(&mut self, ids: &[DatasetId]) -> Result<()> {
+        ensure((1..=MAX_GROUP).contains(&ids.len()), Error::Invalid)?;
+        for (at, id) in ids.iter().enumerate() {
+            self.catalog.resolve(*id)?;
+            self.catalog.check(id.slot, &Change::Delete)?;
+            ensure(!ids[..at].contains(id), Error::Invalid)?;
+        }
+        self.admit(Operation::Change, ids.len())?;
+        for id in ids {
+            self.push_change(id.slot, Change::Delete);
+        }
+        self.end_changes();
+        Ok(())
+    }
+
     /// True while deleted datasets are still giving their space back.
     #[must_use]
     pub fn is_reclaiming(&self) -> bool {

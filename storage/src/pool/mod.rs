@@ -81,6 +81,7 @@ pub struct Pool {
     dropped_sync: bool,
     lost_pages: u32,
     lost_log: bool,
+    lost_copies: u64,
     scrubber: Scrubber,
     repair: Repair,
 }
@@ -245,6 +246,13 @@ impl Pool {
             lost_pages: self.lost_pages,
             lost_log: self.lost_log,
         }
+    }
+
+    /// The copies of table pages and journal sectors that opening found damaged although they had been flushed. Unlike
+    /// [`Health::repaired`], it leaves out those that a power cut may have torn.
+    #[must_use]
+    pub fn lost_copies(&self) -> u64 {
+        self.lost_copies
     }
 
     /// The RAM that the pool occupies, which depends on its geometry alone.

@@ -128,6 +128,9 @@ impl Pool {
             &|it| it == expected,
         )?;
 
+        // Only the superblock can have been in flight. Its table pages were flushed before it.
+        let torn_copies = repairs.count();
+
         let mut store = Store::new(layout.clone(), checksum, device.has_write_cache());
         let (mut catalog, mut lost_pages) = (Catalog::new(layout), 0);
         let first_page = if is_salvage {
@@ -162,6 +165,7 @@ impl Pool {
             };
             lost_pages += u32::from(is_lost || loaded.is_err());
         }
+        repairs.lost_copies = repairs.count() - torn_copies;
         if is_salvage {
             catalog.reduce_to_roots(start.lsn);
         } else {
@@ -190,11 +194,13 @@ impl Pool {
             dropped_sync: false,
             lost_pages,
             lost_log: false,
+            lost_copies: 0,
             scrubber: Scrubber::default(),
             repair: Repair::Idle,
         };
         pool.replay(device, id, &mut repairs, is_salvage)?;
         pool.adopt_trees();
+        pool.lost_copies = repairs.lost_copies;
         if mode != OpenMode::ReadWrite {
             (pool.failure, pool.store.may_repair) = (Some(Error::DiskFailed), false);
             return Ok(pool);

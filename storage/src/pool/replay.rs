@@ -24,11 +24,18 @@ pub struct Repairs {
     restores: Vec<(u64, Vec<u8>)>,
     /// Sectors past the journal's end that could be taken for a part of its next sync.
     erasures: Vec<u64>,
+    /// The restores that a power cut does not explain, because both copies had been flushed.
+    pub lost_copies: u64,
 }
 
 impl Repairs {
     pub fn restore(&mut self, offset: u64, good: &[u8]) {
         self.restores.push((offset, good.into()));
+    }
+
+    /// The number of copies that are to be restored.
+    pub fn count(&self) -> u64 {
+        self.restores.len() as u64
     }
 
     /// Returns the number of restored copies.
@@ -38,11 +45,11 @@ impl Repairs {
         for (offset, bytes) in &self.restores {
             device.write(*offset, bytes)?;
         }
-        for offset in self.erasures {
-            device.write(offset, &[0; SECTOR_BYTES])?;
+        for offset in &self.erasures {
+            device.write(*offset, &[0; SECTOR_BYTES])?;
         }
         device.flush()?;
-        Ok(self.restores.len() as u64)
+        Ok(self.count())
     }
 }
 
@@ -148,6 +155,7 @@ impl Pool {
                 // A later sync proves that this one was complete once.
                 self.require(header.sync == current.first, is_salvage)?;
                 if let Some(proven) = unproven.take() {
+                    repairs.lost_copies += proven.repairs.restores.len() as u64;
                     self.restore_sync(proven, repairs, is_salvage)?;
                 }
                 if header.is_receipt() || header.sync != current.first {

@@ -37,11 +37,20 @@ pub use request::{BLOCK_SECTORS, Change, MAX_TRANSFER_BYTES, Sectors};
 use request::{MAX_OUTSTANDING, Request, Slot};
 pub use submit::{Busy, Completion};
 
+use crate::catalog::DatasetId;
+use crate::error::{Error, Result};
 use crate::io::{Checksum, Queue};
 use crate::pool::Pool;
 
 /// Copies its second argument to its first, which is as long, and returns the bytes' [`Checksum`].
 pub type CopyAndSum = fn(&mut [u8], &[u8]) -> u32;
+
+/// Deletes something that its owner can do without, because the pool is full. It gets the dataset whose write does not
+/// fit, if there is one.
+///
+/// # Errors
+/// `Busy` has it called again. Any other error means that nothing can go.
+pub type Evict = fn(&mut Pool, Option<DatasetId>) -> Result<()>;
 
 /// A pool with its clients' requests.
 pub struct Requests {
@@ -49,6 +58,7 @@ pub struct Requests {
     io: Io,
     checksum: Checksum,
     copy_and_sum: Option<CopyAndSum>,
+    evict: Evict,
     clients: Clients,
     pages: Pages,
     requests: Vec<Request>,
@@ -88,6 +98,7 @@ impl Requests {
             io: Io::new(buffers),
             checksum,
             copy_and_sum,
+            evict: |_, _| Err(Error::Full),
             clients: Clients::new(),
             pages: Pages::new(),
             requests: (0..MAX_OUTSTANDING).map(|_| Request::unused()).collect(),
@@ -101,6 +112,21 @@ impl Requests {
             needs_poll: true,
             is_disk_lost: false,
         }
+    }
+
+    /// Has `evict` make space before any request is told that the pool is full.
+    #[must_use]
+    pub fn evicting(self, evict: Evict) -> Self {
+        Self { evict, ..self }
+    }
+
+    /// Evicts something, for a write to that dataset if one is named. Returns false if nothing can go.
+    #[cold]
+    pub fn make_space(&mut self, writer: Option<DatasetId>) -> bool {
+        let result = (self.evict)(&mut self.pool, writer);
+        self.changes += u64::from(result.is_ok());
+        self.needs_poll = true;
+        matches!(result, Ok(()) | Err(Error::Busy))
     }
 
     /// The pool, for questions that need no I/O.

@@ -56,6 +56,7 @@ impl Requests {
             {
                 Ok(()) => {}
                 Err(Error::Busy) => return false,
+                Err(Error::Full) if self.make_space_for(slot) => return false,
                 Err(error) => self.fail(slot, error),
             }
         }
@@ -67,6 +68,14 @@ impl Requests {
         (request.lsn, request.change) = (self.pool.end(), None);
         self.logged.push_back(slot);
         true
+    }
+
+    #[cold]
+    fn make_space_for(&mut self, slot: Slot) -> bool {
+        let request = &self.requests[slot];
+        let writer = (request.action != Action::Change).then_some(request.span.dataset);
+        // A client that has stopped at an earlier failure gets that, whatever space there is.
+        self.clients.states[request.client].failure.is_none() && self.make_space(writer)
     }
 
     #[cold]
