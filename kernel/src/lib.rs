@@ -21,7 +21,7 @@
 //!
 //! Start with [`board`] and [`guests`]. Then [`agent`] explains a failover, [`protection`] a checkpoint, and [`disk`] a
 //! guest's write.
-#![cfg_attr(not(test), no_std)]
+#![cfg_attr(not(any(test, feature = "testing")), no_std)]
 
 extern crate alloc;
 
@@ -54,8 +54,10 @@ pub mod standalone;
 pub mod stream;
 pub mod system;
 pub mod tasks;
-#[cfg(test)]
-mod testing;
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+#[allow(missing_docs, reason = "it is no part of the interface")]
+pub mod testing;
 pub mod time;
 pub mod upgrade;
 pub mod volumes;

@@ -265,6 +265,18 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
             .provide(cluster, board, guest, provision)
     }
 
+    fn replica_footprint(&mut self, cluster: &BoardClusterState, guest: GuestId) -> Option<u32> {
+        self.host.volumes().footprint_mib(cluster, guest)
+    }
+
+    fn remove_former_replica(
+        &mut self,
+        cluster: &BoardClusterState,
+        (board, guest): (BoardId, GuestId),
+    ) {
+        self.host.volumes().remove_former(cluster, board, guest);
+    }
+
     fn provide_member_volumes(&mut self, cluster: &BoardClusterState, board: BoardId) {
         self.host.volumes().provide_for_members(cluster, board);
     }

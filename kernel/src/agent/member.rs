@@ -185,7 +185,7 @@ impl Member {
         }
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(crate) fn inspect<R>(&self, read: impl FnOnce(&BoardAgent) -> R) -> R {
         read(&self.locked.lock().agent)
     }

@@ -18,6 +18,10 @@ mod housekeeping;
 mod operator;
 mod parts;
 mod probe;
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+#[allow(missing_docs, reason = "it is no part of the interface")]
+pub mod rig;
 #[cfg(test)]
 mod tests;
 mod vcpu_host;

@@ -110,6 +110,14 @@ pub(super) fn open(
         damage.metadata_damaged(Subject::Table);
     });
     let pool = pool.ok()?;
+    match (pool.lost_copies(), pool.health().failure) {
+        (0, _) => {}
+        (_, None) => {
+            warn!("disk: one copy of some of the pool's metadata was damaged, and is repaired");
+            damage.metadata_repaired(Subject::TableCopy);
+        }
+        (_, Some(_)) => damage.metadata_damaged(Subject::TableCopy),
+    }
     match label.repair(device, checksum) {
         Ok(false) => {}
         Ok(true) => {

@@ -2,6 +2,7 @@
 
 use core::sync::atomic::Ordering;
 
+use cluster_proto::service::damage::Subject;
 use storage::requests::BLOCK_SECTORS;
 
 use super::local::Finished;
@@ -257,6 +258,7 @@ impl OpenPool {
         }
         if health.repaired > seen.repaired {
             warn!("disk: one copy of some of the pool's metadata was damaged, and is repaired");
+            disk.damage().metadata_repaired(Subject::TableCopy);
         }
     }
 }

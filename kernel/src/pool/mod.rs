@@ -6,6 +6,7 @@
 //! - `commands`: the way to the disk and back.
 //! - `housekeeping`: completions for guests, timers, and the last sync.
 //! - `scrub`: when the pool is verified. `findings`: what becomes of bad blocks.
+//! - `eviction`: what is deleted when the pool is full.
 //! - `memory`: copying and summing.
 //!
 //! **Cores.** Any core submits. The housekeeping core takes the completions and does the background work.
@@ -14,6 +15,7 @@
 
 mod commands;
 mod device;
+mod eviction;
 mod findings;
 mod housekeeping;
 mod local;
@@ -36,6 +38,7 @@ use crate::cores::{self, HOUSEKEEPING_CORE};
 use crate::disk::{DiskContents, DmaBuffer, VolumeError};
 use crate::time::{self, AT_ONCE, AtomicTicks, Ticks};
 pub use device::LocalDevice;
+pub(crate) use eviction::{add_tombstone, backed_up_volume};
 use findings::BadRange;
 pub use findings::{Repair, ScrubHost};
 use local::LocalVolume;
@@ -113,7 +116,7 @@ impl BoardPool {
             seal_due: AT_ONCE,
             seen_end: pool.end(),
             seen_changes: 0,
-            // A power cut alone causes repairs at opening, so those are not worth a warning.
+            // The boot has reported those of the repairs at opening that a power cut does not explain.
             seen_health: Health {
                 repaired: pool.health().repaired,
                 ..Health::default()
@@ -123,7 +126,8 @@ impl BoardPool {
                 checksum,
                 Some(memory::copy_and_sum),
                 Box::new(buffers),
-            ),
+            )
+            .evicting(eviction::evict),
         }));
         self.open.call_once(|| open);
         self.due.store(AT_ONCE, Ordering::SeqCst);

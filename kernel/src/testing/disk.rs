@@ -90,9 +90,14 @@ impl FakeDisk {
 
     /// The smallest disk with a pool, which is empty.
     pub fn with_pool() -> Self {
+        Self::with_pool_of(MIN_DISK_BYTES)
+    }
+
+    /// The same with another size.
+    pub fn with_pool_of(bytes: u64) -> Self {
         let mut disk = Self::default();
-        disk.state().sectors = Some(MIN_DISK_BYTES / SECTOR as u64);
-        let label = PoolLabel::new(MIN_DISK_BYTES, 0, 1).unwrap();
+        disk.state().sectors = Some(bytes / SECTOR as u64);
+        let label = PoolLabel::new(bytes, 0, 1).unwrap();
         label.format(&mut disk, checksum).unwrap();
         disk
     }
@@ -155,11 +160,13 @@ impl FakeDisk {
         }
     }
 
-    /// The sectors that hold these bytes.
-    pub fn find(&self, bytes: &[u8; SECTOR]) -> Vec<u64> {
+    /// The sectors that begin with these bytes.
+    pub fn find(&self, bytes: &[u8]) -> Vec<u64> {
         let state = self.state();
         let written = state.cached.keys().chain(state.durable.keys()).copied();
-        written.filter(|at| state.sector(*at) == *bytes).collect()
+        written
+            .filter(|at| state.sector(*at).starts_with(bytes))
+            .collect()
     }
 
     pub fn has_completions(&self) -> bool {

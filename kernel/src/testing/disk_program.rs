@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use el2_hyp::arch::enter::Frame;
 use el2_hyp::arch::model::Exit;
-use el2_hyp::machine::{RAM_BASE, VIRTIO_BASE};
+use el2_hyp::machine::{RAM_BASE, UART_BASE, VIRTIO_BASE};
 
 use super::cpu::{PAGE, load, read, store, write, yield_core};
 
-/// The kernel. It needs disks, and a NIC, whose address tells it who it is.
+/// The kernel. It needs disks, and a NIC, whose address tells it who it is. It first prints any text that follows.
 pub const DISK_USER: &[u8] = b"disks\0\0\0";
 /// What it needs for two disks. Each further one takes 2 MiB.
 pub const MEMORY_MIB: u32 = 8;
@@ -64,7 +64,12 @@ thread_local! {
 
 impl Drive {
     pub fn of(guest: &cluster_proto::manifest::Guest, disk: u64) -> Self {
-        let mac = u32::from_le_bytes(*guest.nics[0].mac.octets().first_chunk().unwrap());
+        Self::with_mac(guest.nics[0].mac.octets(), disk)
+    }
+
+    /// A disk of the guest whose first NIC has this address.
+    pub fn with_mac(mac: [u8; 6], disk: u64) -> Self {
+        let mac = u32::from_le_bytes(*mac.first_chunk().unwrap());
         Self { mac, disk }
     }
 
@@ -118,6 +123,7 @@ const MAC: usize = 3;
 const DISK: usize = 19;
 const DISKS: usize = 20;
 const HAS_YIELDED: usize = 21;
+const PRINTED: usize = 22;
 
 /// One instruction. After a fault it is executed again. Offsets are those of the current device's registers.
 #[derive(Clone, Copy, PartialEq)]
@@ -163,6 +169,13 @@ const PROGRAM: &[Op] = &[
 pub fn execute(frame: &mut Frame, entry: u64) -> Result<(), Exit> {
     const BLOCK_DEVICE: u64 = 2;
     const QUEUE_NOTIFY: u64 = 0x50;
+    if frame.pc == entry
+        && let [byte @ 1..=u8::MAX] = read(entry + DISK_USER.len() as u64 + frame.x[PRINTED])?
+    {
+        // EL2 steps over the store, and the guest is to come here again.
+        (frame.x[PRINTED], frame.pc) = (frame.x[PRINTED] + 1, frame.pc - 4);
+        return Err(store(frame, UART_BASE, byte.into()));
+    }
     let disk = frame.x[DISK];
     let (device, area) = (VIRTIO_BASE + 0x200 * disk, AREAS + (disk << 21));
     let address_of = |op| entry + 4 * PROGRAM.iter().position(|it| *it == op).unwrap() as u64;

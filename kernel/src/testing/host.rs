@@ -55,6 +55,10 @@ impl TestHost {
     };
 
     /// The hosts of one thread share its machine.
+    #[allow(
+        clippy::new_without_default,
+        reason = "it changes the thread's model core"
+    )]
     pub fn new() -> Self {
         let guests = Box::leak(Box::new(Guests::new()));
         guests.initialise(Self::HARDWARE);

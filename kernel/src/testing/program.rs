@@ -16,7 +16,7 @@ use super::flash_program::{self, FIRMWARE};
 /// A kernel that counts once in each [`PERIOD_US`]. It checks its RAM, sends the number to [`CLIENT_MAC`], prints the
 /// last digit, and obeys a key.
 pub const COUNTER: &[u8] = b"counter\0";
-/// A kernel that does nothing.
+/// A kernel that does nothing, as does any unknown one.
 pub const SILENT: &[u8] = b"silent\0\0";
 
 pub const PERIOD_US: u64 = 5_000;
@@ -111,16 +111,16 @@ pub fn run(frame: &mut Frame) -> Exit {
 fn execute(frame: &mut Frame) -> Result<(), Exit> {
     let entry = frame.pc & !(PAGE - 1);
     let kernel: [u8; 8] = read(entry)?;
-    if kernel == SILENT {
-        return Err(yield_core(frame));
-    }
     if kernel == FIRMWARE {
         return flash_program::execute(frame);
     }
     if kernel == DISK_USER {
         return disk_program::execute(frame, entry);
     }
-    assert_eq!(kernel, COUNTER, "the kernel is in RAM");
+    if kernel != COUNTER {
+        assert_ne!(kernel, [0; 8], "the kernel is in RAM");
+        return Err(yield_core(frame));
+    }
     let now = model::now().wrapping_sub(register("cntvoff_el2"));
     match PROGRAM[(frame.pc - entry) as usize / 4] {
         Op::Store(address, value) => return Err(store(frame, address, value)),

@@ -138,6 +138,21 @@ impl<D: DiskDriver> JobHost for BoardHost<'_, D> {
         }
     }
 
+    #[cold]
+    fn report_repair(&mut self, dataset: DatasetId, first: u32, sound: u32, repaired: u32) {
+        let reports = self.context.disk.block_reports();
+        if let Ok(dataset) = self.queue().pool().get(dataset) {
+            for bit in (0..u32::BITS).filter(|bit| sound >> bit & 1 != 0) {
+                let (name, block) = (&dataset.properties.name, u64::from(first + bit));
+                match repaired >> bit & 1 {
+                    // The repair of another dataset may have healed a block that this one shares.
+                    0 => reports.written(name, block..block + 1),
+                    _ => reports.repaired(name, block),
+                }
+            }
+        }
+    }
+
     fn report(&mut self, volume: &str, effect: &Effect) {
         self.board().report(volume, effect);
     }

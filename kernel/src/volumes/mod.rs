@@ -226,6 +226,35 @@ impl<D: DiskDriver> Volumes<D> {
         Ok(())
     }
 
+    /// See [`AgentHost::replica_footprint`](cluster_proto::agent::AgentHost::replica_footprint).
+    #[cold]
+    pub(crate) fn footprint_mib(&self, cluster: &BoardClusterState, guest: GuestId) -> Option<u32> {
+        let Some(context) = self.context.get().filter(|it| it.pool.is_present()) else {
+            return Some(0);
+        };
+        self.wake();
+        self.with_state(|state| {
+            let (jobs, host) = (&mut state.pool, &mut BoardHost::new(context));
+            provision::footprint_mib(&mut PoolRunner { jobs, host }, cluster, guest)
+        })?
+    }
+
+    /// Starts to remove what is left of a copy that was rebuilt elsewhere. `board` is this board.
+    #[cold]
+    pub(crate) fn remove_former(
+        &self,
+        cluster: &BoardClusterState,
+        board: BoardId,
+        guest: GuestId,
+    ) {
+        let context = self.context.get();
+        if let Some(it) =
+            context.and_then(|it| provision::former_removal(it, cluster, board, guest))
+        {
+            self.start_job(&it);
+        }
+    }
+
     /// Starts to clone the volumes of new members, and to delete those of removed ones. `board` is this board.
     #[cold]
     pub fn provide_for_members(&self, cluster: &BoardClusterState, board: BoardId) {

@@ -6,17 +6,20 @@ use cluster_proto::agent::Provision;
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::service::jobs::{JobTask, Origin};
+use cluster_proto::service::volumes::{VolumeRequest, VolumeTask};
 use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{ReplicaObstacle, Volume, VolumeKind};
 use el2_hyp::volume::table::Table;
 use el2_hyp::volume::{Label, SECTOR_BYTES};
 use storage::dataset_info::{Role, find, snapshots};
-use storage::{CHUNK_BYTES, Kind};
+use storage::{CHUNK_BYTES, Kind, Pool};
 
 use super::context::Context;
-use super::pool::{free_bytes, size};
+use super::pool::{PoolRunner, free_bytes, size};
 use crate::disk::{DiskDriver, Holder};
 use crate::limits::BoardClusterState;
+use crate::pool::backed_up_volume;
+use crate::random;
 
 /// A pool with less free space takes no replica that needs space to be written to.
 const MIN_FREE_BYTES: u64 = 4 << 20;
@@ -152,15 +155,9 @@ pub fn next_task(
     let sizes = state.replicas(guest).map_or(&[][..], |it| &it.sizes);
     for (volume, &mib) in state.replicated(guest).zip(sizes) {
         let name = Label::new(&volume.name).ok_or(ReplicaObstacle::NameTaken)?;
-        let is_anothers = |it: &Volume| {
-            it.name == volume.name
-                && it.guest != guest
-                && !state.is_successor(it.guest)
-                && state.boards_of(it).has(id)
-        };
         let (stored, bytes) = (stored(board, &name), u64::from(mib) << 20);
         let holder = board.disk.holders().of(&name);
-        if state.volumes.all().any(is_anothers)
+        if is_anothers(state, id, volume)
             || stored
                 .as_ref()
                 .is_some_and(|it| !may_overwrite(it, holder, provision))
@@ -169,7 +166,12 @@ pub fn next_task(
         }
         let is_thin = board.pool.is_present() && state.is_thin(volume);
         if !space.take(&name, bytes, stored.as_ref(), is_thin) {
-            return Err(ReplicaObstacle::NoRoom);
+            // A copy is not given up for space that backups hold.
+            let is_own = provision == Provision::Make && stored.is_some();
+            let gains_space = is_own
+                && (board.pool.lock())
+                    .is_some_and(|mut it| it.pool().is_reclaiming() || it.make_space(None));
+            return gains_space.then_some(first).ok_or(ReplicaObstacle::NoRoom);
         }
         let name = volume.name.clone();
         first = first.or_else(|| match stored {
@@ -184,6 +186,90 @@ pub fn next_task(
         });
     }
     Ok(first)
+}
+
+/// Whether another guest has a volume of the same name on the board `id`.
+fn is_anothers(state: &BoardClusterState, id: BoardId, volume: &Volume) -> bool {
+    state.volumes.all().any(|it| {
+        it.name == volume.name
+            && it.guest != volume.guest
+            && !state.is_successor(it.guest)
+            && state.boards_of(it).has(id)
+    })
+}
+
+/// See [`AgentHost::replica_footprint`](cluster_proto::agent::AgentHost::replica_footprint).
+#[cold]
+pub fn footprint_mib(
+    jobs: &mut PoolRunner<'_>,
+    state: &BoardClusterState,
+    guest: GuestId,
+) -> Option<u32> {
+    let (mut reserved, mut others) = (0, 0);
+    for volume in state.replicated(guest) {
+        let pool = jobs.host.queue().pool();
+        let Some(dataset) = pool.find(&volume.name) else {
+            continue;
+        };
+        let template = state
+            .volume_options(volume)
+            .and_then(|it| it.template.as_deref());
+        let template = template.and_then(|it| find(pool, Role::Template(it)));
+        match dataset.properties.kind {
+            // A new copy starts as a clone of the template.
+            Kind::Thin => {
+                let shared = template.map_or(0, |it| it.mapped_bytes);
+                others += dataset.mapped_bytes.saturating_sub(shared);
+            }
+            _ => reserved += size(dataset),
+        }
+        if has_kept_snapshots(pool, &volume.name) {
+            let id = dataset.id;
+            others += jobs.snapshot_bytes(id)?;
+        }
+    }
+    // A pool has at most 4 TiB.
+    Some(match others {
+        0 => 0,
+        _ => (reserved + others).div_ceil(1 << 20) as u32,
+    })
+}
+
+/// Whether a volume has a snapshot that the board must not delete.
+fn has_kept_snapshots(pool: &Pool, volume: &str) -> bool {
+    snapshots(pool, volume).any(|it| backed_up_volume(&it).is_none())
+}
+
+/// The request that removes the next volume of the former copy on the board `id`, unless any of them has to stay.
+#[cold]
+pub fn former_removal(
+    board: &Context<impl DiskDriver>,
+    state: &BoardClusterState,
+    id: BoardId,
+    guest: GuestId,
+) -> Option<VolumeRequest> {
+    let mut next = None;
+    for volume in state.replicated(guest) {
+        let name = Label::new(&volume.name)?;
+        let Some(stored) = stored(board, &name) else {
+            continue;
+        };
+        let holder = board.disk.holders().of(&name);
+        if is_anothers(state, id, volume)
+            || !may_overwrite(&stored, holder, Provision::OfferAgain)
+            || (board.pool.lock()).is_some_and(|it| has_kept_snapshots(it.pool(), &volume.name))
+        {
+            return None;
+        }
+        next = Some(volume.name.clone());
+    }
+    Some(VolumeRequest {
+        name: next?,
+        id: u64::from_le_bytes(random::draw()),
+        task: VolumeTask::Remove,
+        mib: VolumeRequest::WITH_SNAPSHOTS,
+        others: heapless::Vec::new(),
+    })
 }
 
 /// The volume's template, if this pool has it and it fits into `bytes`. A copy that starts from there shares its space.

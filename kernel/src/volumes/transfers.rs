@@ -138,8 +138,7 @@ impl Transfers {
         keys: &[Option<FrameKey>],
     ) -> JobStatus {
         if jobs.status(request.id).is_none() {
-            if let JobTask::Import { cluster, .. } | JobTask::Export { cluster, .. } = request.task
-            {
+            if let Some(cluster) = request.task.stream_key_tag() {
                 if self.0.len() == MAX_TRANSFERS {
                     self.0.retain(|it| is_running(jobs, it.job));
                 }
@@ -175,7 +174,7 @@ impl Transfers {
             allocate(Chunk::EMPTY, MAX_RING)?.into_boxed_slice(),
             allocate(0, CHUNK)?,
         );
-        let end = if let JobTask::Import { .. } = request.task {
+        let end = if !matches!(request.task, JobTask::Export { .. }) {
             End::Import(Inbound {
                 receiver: Receiver::new(ring, now),
                 decoder: Decoder::new(buffer),

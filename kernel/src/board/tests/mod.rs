@@ -1,16 +1,11 @@
-//! Whole boards on the host: the code that ships, from the core loop down to the switch and the cluster agent.
-//!
-//! Only the hardware is fake (`hardware`). `cluster` connects boards and runs them under virtual time. A
-//! failed test prints the logs of all its boards.
+//! Tests of whole boards, on the [rig](super::rig). A failed test prints the logs of all its boards.
 
 mod checks;
-mod cluster;
 mod conversion;
 mod dead_guests;
 mod failover;
 mod flash;
 mod guest_agent;
-mod hardware;
 mod image_archive;
 mod jobs;
 mod local_volumes;
@@ -29,3 +24,5 @@ mod shutdown;
 mod standalone;
 mod streams;
 mod upgrade;
+
+use super::rig::{cluster, hardware};

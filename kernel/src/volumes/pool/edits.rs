@@ -11,6 +11,7 @@ use storage::dataset_info::{MAX_SNAPSHOTS, Metadata, Role, find, find_snapshot, 
 use storage::{DatasetInfo, Error, Kind, Pool, Properties, Result, Rollback, Snapshot, Update};
 
 use super::replica_state;
+use crate::pool::add_tombstone;
 
 pub fn volume<'a>(pool: &'a Pool, name: &str) -> Result<DatasetInfo<'a>> {
     find(pool, Role::Volume(name)).ok_or(Error::NotFound)
@@ -56,27 +57,12 @@ pub struct NewVolume {
 
 impl NewVolume {
     pub fn create(&self, pool: &mut Pool) -> Result<()> {
-        let created = match volume(pool, &self.name) {
-            Ok(_) => Ok(()),
-            Err(_) => self.add_dataset(pool),
-        };
-        if created != Err(Error::Busy) {
-            delete(pool, Role::Temporary(self.job))?;
+        if volume(pool, &self.name).is_ok() {
+            return delete(pool, Role::Temporary(self.job));
         }
-        created
-    }
-
-    fn add_dataset(&self, pool: &mut Pool) -> Result<()> {
         delete(pool, Role::IncompleteVolume(&self.name))?;
-        let (source, metadata) = match &self.origin {
-            None => (None, Metadata::NEW),
-            Some(Origin::Volume { name }) => {
-                let temporary = Role::Temporary(self.job);
-                if find(pool, temporary).is_none() {
-                    pool.snapshot(&[plain_snapshot(pool, name, temporary)?])?;
-                }
-                (find(pool, temporary), Metadata::NEW)
-            }
+        let metadata = match &self.origin {
+            None | Some(Origin::Volume { .. }) => Metadata::NEW,
             Some(origin) => {
                 let source = resolve(pool, origin)?;
                 let mut id = source.metadata().id;
@@ -84,16 +70,41 @@ impl NewVolume {
                 if let Origin::Snapshot { volume, .. } = origin {
                     id = mix(id, volume.as_bytes());
                 }
-                (Some(source), replica_state::seeded(id, source.position))
+                replica_state::seeded(id, source.position)
             }
         };
-        let blocks = source.map_or(0, |it| it.properties.blocks).max(self.blocks);
-        pool.create(
-            Role::Volume(&self.name).properties(self.kind, blocks, &metadata),
-            source.map(|it| it.id),
-        )
-        .map(drop)
+        let properties = Role::Volume(&self.name).properties(self.kind, self.blocks, &metadata);
+        create_clone(pool, self.job, properties, self.origin.as_ref())
     }
+}
+
+/// Creates a dataset, as a clone of `origin` and at least as large if there is one. A volume is cloned through a
+/// temporary snapshot of the job, which the caller deletes if it finds the dataset there after `Busy`.
+pub fn create_clone(
+    pool: &mut Pool,
+    job: u64,
+    mut properties: Properties,
+    origin: Option<&Origin>,
+) -> Result<()> {
+    let temporary = Role::Temporary(job);
+    let source = match origin {
+        None => None,
+        Some(Origin::Volume { name }) => {
+            if find(pool, temporary).is_none() {
+                pool.snapshot(&[plain_snapshot(pool, name, temporary)?])?;
+            }
+            find(pool, temporary)
+        }
+        Some(origin) => Some(resolve(pool, origin)?),
+    };
+    properties.blocks = source
+        .map_or(0, |it| it.properties.blocks)
+        .max(properties.blocks);
+    let created = pool.create(properties, source.map(|it| it.id)).map(drop);
+    if created != Err(Error::Busy) {
+        delete(pool, temporary)?;
+    }
+    created
 }
 
 /// Continues an FNV-1a hash.
@@ -258,9 +269,7 @@ pub fn take_snapshot(
 pub fn delete_snapshot(pool: &mut Pool, volumes: &[Name], id: u64) -> Result<()> {
     for name in volumes {
         if let Ok(volume) = volume(pool, name) {
-            let mut metadata = volume.metadata();
-            replica_state::add_tombstone(&mut metadata, id);
-            pool.set_metadata(volume.id, &metadata.encode())?;
+            add_tombstone(pool, volume.id, id)?;
         }
         if let Some(snapshot) = find_snapshot(pool, name, id) {
             pool.delete(snapshot.id)?;

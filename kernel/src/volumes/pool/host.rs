@@ -44,6 +44,8 @@ pub trait JobHost {
     fn start_scrub(&mut self, volume: Option<&str>);
     /// Reports damaged blocks: bit 0 of `blocks` stands for block `first`.
     fn report_damage(&mut self, dataset: DatasetId, first: u32, blocks: u32);
+    /// Reports the blocks from `first` on that are `sound`, and those among them that have just been `repaired`.
+    fn report_repair(&mut self, _: DatasetId, _first: u32, _sound: u32, _repaired: u32) {}
     /// Reports a change that is durable.
     fn report(&mut self, volume: &str, effect: &Effect);
 }

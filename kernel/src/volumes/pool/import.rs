@@ -1,15 +1,20 @@
 //! Fills an incomplete dataset from a tool's records, and then turns it into a volume or a template.
+//!
+//! With a *base* the dataset starts as a clone. Each chunk of the stream is then compared with what is there, and
+//! written only if it differs. The chunks that the stream leaves out are zeros, and are discarded.
 
 use core::ops::Range;
 use core::task::{Poll, ready};
 
 use cluster_proto::service::contents::CHUNK;
-use cluster_proto::service::jobs::{ImportTarget, JobError, ResumePoint};
+use cluster_proto::service::jobs::{ImportTarget, JobError, Origin, ResumePoint};
 use cluster_proto::service::volume_stream::{Record, content_id};
 use cluster_proto::state::types::Name;
 use storage::dataset_info::{IMPORT_POSITION, ImportProgress, Metadata, Role, find};
 use storage::requests::{Client, Requests, Sectors};
-use storage::{CHUNK_BLOCKS, CHUNK_BYTES, DatasetId, Kind, Pool, Properties, Snapshot};
+use storage::{
+    CHUNK_BLOCKS, CHUNK_BYTES, Changed, DatasetId, Error, Kind, Pool, Properties, Snapshot,
+};
 
 use super::commit::Commit;
 use super::host::{ensure, job_error};
@@ -30,6 +35,8 @@ pub struct Destination {
     pub target: ImportTarget,
     /// The tool sends resume points and a digest.
     pub is_resumable: bool,
+    /// What it shares its equal chunks with.
+    pub base: Option<Origin>,
 }
 
 impl Destination {
@@ -48,10 +55,15 @@ impl Destination {
     }
 
     /// Creates the incomplete dataset, or takes over one that has a resume point.
-    fn open(&self, pool: &mut Pool) -> storage::Result<()> {
+    fn open(&self, pool: &mut Pool, job: u64) -> storage::Result<()> {
         let (kind, blocks) = (self.kind(), self.blocks);
         if let Some(old) = find(pool, self.role()) {
+            // This job has made it, and was interrupted by `Busy`.
+            if old.metadata().id == job && self.base.is_some() {
+                return edits::delete(pool, Role::Temporary(job));
+            }
             if self.is_resumable
+                && self.base.is_none()
                 && old.properties.blocks <= blocks
                 && ImportProgress::from(old.metadata()).offset > 0
             {
@@ -66,8 +78,12 @@ impl Destination {
             }
             pool.delete(old.id)?;
         }
-        pool.create(self.role().properties(kind, blocks, &Metadata::NEW), None)
-            .map(drop)
+        let metadata = Metadata {
+            id: if self.base.is_some() { job } else { 0 },
+            ..Metadata::NEW
+        };
+        let properties = self.role().properties(kind, blocks, &metadata);
+        edits::create_clone(pool, job, properties, self.base.as_ref())
     }
 
     fn publish(&self, pool: &mut Pool, dataset: DatasetId, id: u64) -> storage::Result<()> {
@@ -109,8 +125,12 @@ pub struct Import {
     resume: ResumePoint,
     /// The lowest chunk that may come next; `None` until the tool has said where it starts.
     next_chunk: Option<u32>,
-    /// The blocks in which an earlier import may have left data after that point.
+    /// Blocks that must read as zeros, and may hold data of the base or of an earlier import.
     stale: Range<u32>,
+    /// The read of the chunk that is to be compared has been submitted.
+    is_comparing: bool,
+    /// That chunk differs from the stream's.
+    must_write: bool,
     /// An edit in flight. It starts only when all writes before it have succeeded.
     commit: Option<Commit>,
     /// The ID of the contents, once the last record has come.
@@ -119,14 +139,16 @@ pub struct Import {
 }
 
 impl Import {
-    pub fn new(to: Destination) -> Self {
+    pub fn new(job: u64, to: Destination) -> Self {
         let destination = to.clone();
         Self {
             dataset: None,
             resume: ResumePoint::default(),
             next_chunk: (!to.is_resumable).then_some(0),
             stale: 0..0,
-            commit: Some(Commit::new(move |pool| destination.open(pool)).without_flush()),
+            is_comparing: false,
+            must_write: false,
+            commit: Some(Commit::new(move |pool| destination.open(pool, job)).without_flush()),
             content_id: None,
             is_publishing: false,
             to,
@@ -163,22 +185,13 @@ impl Import {
             (self.dataset, self.resume) = (Some(opened.id), ResumePoint { offset, digest });
             return Poll::Pending;
         };
-        while let Some(completion) = queue.take_completion(client) {
-            completion.result.map_err(job_error)?;
+        while !self.is_comparing
+            && let Some(completion) = queue.take_completion(client)
+        {
+            completion.result.map_err(import_error)?;
         }
         if !self.stale.is_empty() {
-            let end = self.stale.end.min(self.stale.start + DISCARD_BLOCKS);
-            if queue
-                .discard(
-                    client,
-                    0,
-                    Sectors::of_blocks(dataset, self.stale.start..end),
-                    IMPORT_POSITION,
-                )
-                .is_ok()
-            {
-                self.stale.start = end;
-            }
+            self.clear_stale(queue, client, dataset)?;
         } else if let Some(id) = self.content_id.filter(|_| queue.outstanding(client) == 0) {
             let to = self.to.clone();
             self.is_publishing = true;
@@ -188,6 +201,53 @@ impl Import {
                 .poll(queue, client);
         }
         Poll::Pending
+    }
+
+    /// Takes a step towards discarding the stale blocks. Holes are skipped, since the log takes only a few discards.
+    fn clear_stale(
+        &mut self,
+        queue: &mut Requests,
+        client: Client,
+        dataset: DatasetId,
+    ) -> Result<(), JobError> {
+        let Range { start, end } = self.stale;
+        match queue.with_pool(|pool, io| pool.next_data(io, dataset, start)) {
+            Ok(Changed::No(holes) | Changed::ToZeros(holes)) => self.stale.start = holes.end,
+            Ok(Changed::ToData(_)) => {
+                let end = end.min(start + DISCARD_BLOCKS);
+                let sectors = Sectors::of_blocks(dataset, start..end);
+                if queue.discard(client, 0, sectors, IMPORT_POSITION).is_ok() {
+                    self.stale.start = end;
+                }
+            }
+            Err(Error::Busy) => {}
+            Err(error) => return Err(import_error(error)),
+        }
+        Ok(())
+    }
+
+    /// Whether the dataset has other bytes than `data` in these sectors, or cannot read them.
+    fn differs(
+        &mut self,
+        queue: &mut Requests,
+        client: Client,
+        sectors: Sectors,
+        data: &[u8],
+    ) -> Poll<bool> {
+        if !self.must_write && !self.is_comparing {
+            // Its completion must be the only one.
+            self.is_comparing =
+                queue.outstanding(client) == 0 && queue.read(client, 0, sectors).is_ok();
+            return Poll::Pending;
+        }
+        if self.is_comparing {
+            let Some(read) = queue.take_completion(client) else {
+                return Poll::Pending;
+            };
+            (self.is_comparing, self.must_write) =
+                (false, read.result.is_err() || read.data != data);
+        }
+        Poll::Ready(self.must_write)
     }
 
     /// See [`Jobs::accept`](crate::volumes::Jobs::accept).
@@ -204,20 +264,44 @@ impl Import {
         let (chunks, in_flight) = (self.to.blocks / CHUNK_BLOCKS, queue.outstanding(client));
         match (*record, self.next_chunk) {
             (Record::Position { .. }, _) => {}
-            (Record::End { digest }, Some(_)) => self.content_id = Some(content_id(&digest)),
+            (Record::End { digest }, Some(next)) => {
+                self.content_id = Some(content_id(&digest));
+                if self.to.base.is_some() {
+                    self.stale = next * CHUNK_BLOCKS..self.to.blocks;
+                }
+            }
             _ if self.commit.is_some() || !self.stale.is_empty() || in_flight >= WRITE_DEPTH => {
+                return Ok(false);
+            }
+            (Record::Data { chunk }, Some(next))
+                if self.to.base.is_some() && (next + 1..chunks).contains(&chunk) =>
+            {
+                self.stale = next * CHUNK_BLOCKS..chunk * CHUNK_BLOCKS;
+                self.next_chunk = Some(chunk);
                 return Ok(false);
             }
             (Record::Data { chunk }, Some(next)) if (next..chunks).contains(&chunk) => {
                 let sectors =
                     Sectors::of_blocks(dataset, chunk * CHUNK_BLOCKS..(chunk + 1) * CHUNK_BLOCKS);
-                if queue
-                    .write(client, 0, sectors, IMPORT_POSITION, data)
-                    .is_err()
+                let differs = match self.to.base {
+                    Some(_) => self.differs(queue, client, sectors, data),
+                    None => Poll::Ready(true),
+                };
+                let Poll::Ready(differs) = differs else {
+                    return Ok(false);
+                };
+                if differs
+                    && queue
+                        .write(client, 0, sectors, IMPORT_POSITION, data)
+                        .is_err()
                 {
                     return Ok(false);
                 }
-                self.next_chunk = Some(chunk + 1);
+                (self.next_chunk, self.must_write) = (Some(chunk + 1), false);
+            }
+            // An import over a base is not continued, and so starts at the first chunk.
+            (Record::Resume { .. }, next) if self.to.base.is_some() => {
+                self.next_chunk = next.or(Some(0));
             }
             (Record::Resume { .. }, _) if in_flight > 0 => return Ok(false),
             (
@@ -248,5 +332,13 @@ impl Import {
             _ => return Err(JobError::Invalid),
         }
         Ok(true)
+    }
+}
+
+/// Only a full pool takes an import's dataset away, to make space for a guest.
+fn import_error(error: Error) -> JobError {
+    match error {
+        Error::NotFound => JobError::NoSpace,
+        _ => job_error(error),
     }
 }

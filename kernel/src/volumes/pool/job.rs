@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use core::task::{Poll, ready};
 
 use cluster_proto::ids::Micros;
-use cluster_proto::service::jobs::{JobError, JobStatus, JobTask, VolumeNames};
+use cluster_proto::service::jobs::{JobError, JobStatus, JobTask, ResumePoint, VolumeNames};
 use cluster_proto::service::volume_stream::TIMEOUT;
 use storage::dataset_info::Role;
 use storage::requests::Client;
@@ -15,6 +15,7 @@ use super::fragments::Fragments;
 use super::host::JobHost;
 use super::import::Import;
 use super::measure::Measure;
+use super::repair::Repair;
 use crate::volumes::jobs::{Effect, STALL_TIMEOUT};
 
 /// What a job is doing.
@@ -22,6 +23,7 @@ pub enum Work {
     Edit(Commit),
     Import(Box<Import>),
     Export(Export),
+    Repair(Repair),
     Measure(Measure),
     /// Nothing is left to do.
     Nothing,
@@ -67,6 +69,7 @@ impl Job {
     pub fn status(&self) -> JobStatus {
         match &self.work {
             Work::Import(import) if self.failure.is_none() => import.receiving(),
+            Work::Repair(repair) => repair.is_receiving().then(ResumePoint::default),
             _ => None,
         }
         .map_or(JobStatus::Running { done: 0 }, |resume| {
@@ -88,6 +91,7 @@ impl Job {
     fn needs_tool(&self) -> bool {
         match &self.work {
             Work::Import(import) => !import.has_ended(),
+            Work::Repair(repair) => repair.is_receiving(),
             Work::Export(_) | Work::Measure(_) => true,
             _ => self.awaits_save,
         }
@@ -163,6 +167,7 @@ impl Job {
                 export.poll(host.queue(), client)?;
                 Poll::Pending
             }
+            Work::Repair(repair) => repair.poll(host, client),
             Work::Measure(measure) => measure.poll(host.queue()).map(Ok),
             Work::Nothing if self.frees_space && host.queue().pool().is_reclaiming() => {
                 Poll::Pending

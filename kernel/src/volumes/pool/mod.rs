@@ -3,7 +3,7 @@
 //! They reach the board only through [`JobHost`], so the tool's tests run them too. In reading order:
 //! - `plan` turns a request into a `job`.
 //! - Most jobs `commit` one of the `edits` of the catalog. `replica_state` keeps replication's metadata right.
-//! - `import` and `export` move data. `fragments` adapts them to released tools.
+//! - `import`, `export` and `repair` move data. `fragments` adapts the first two to released tools.
 //! - `listing` and `measure` describe the pool.
 
 mod commit;
@@ -16,6 +16,7 @@ mod job;
 mod listing;
 mod measure;
 mod plan;
+mod repair;
 mod replica_state;
 
 use alloc::vec::Vec;
@@ -27,9 +28,9 @@ use cluster_proto::service::datasets::DatasetPage;
 use cluster_proto::service::jobs::{ImportTarget, JobError, JobRequest, JobStatus, JobTask};
 use cluster_proto::service::volume_stream::Record;
 use cluster_proto::service::volumes::{DiskVolumes, VolumeError, VolumeRequest, VolumeState};
-use storage::Error;
 use storage::dataset_info::{ImportProgress, Role, find};
 use storage::requests::OnFailure;
+use storage::{DatasetId, Error};
 
 use super::jobs::{Jobs, Results};
 use commit::Commit;
@@ -50,6 +51,10 @@ const POLL_INTERVAL: Span = Span::millis(1);
 const RESUME_WINDOW: Span = Span::millis(24 * 60 * 60 * 1_000);
 /// The ID of the job that deletes leftovers. Tools never use it.
 const CLEAN_UP: u64 = 0;
+/// The ID of the job that measures snapshots for the board itself. Nobody asks for its result.
+const OWN_MEASURE: u64 = u64::MAX;
+/// A measurement is out of date once the used space has changed by this fraction of the pool.
+const MEASURE_TOLERANCE: u64 = 64;
 
 /// The state of a pool's jobs.
 #[derive(Default)]
@@ -57,6 +62,8 @@ pub struct PoolJobs {
     running: Vec<Job>,
     results: Results,
     measured: Vec<SnapshotUse>,
+    /// The pool's used bytes when that was measured.
+    measured_use: u64,
     /// When interrupted imports are deleted; `None` until the clean-up after the boot.
     expires_at: Option<Micros>,
 }
@@ -104,6 +111,23 @@ pub struct PoolRunner<'a> {
 }
 
 impl PoolRunner<'_> {
+    /// What only the snapshots of a volume hold. If that is not known, it is measured, and the caller asks again.
+    #[cold]
+    pub(super) fn snapshot_bytes(&mut self, volume: DatasetId) -> Option<u64> {
+        let usage = self.host.queue().pool().usage();
+        let is_current =
+            usage.used.abs_diff(self.jobs.measured_use) <= usage.capacity / MEASURE_TOLERANCE;
+        let known = self.jobs.measured.iter().find(|it| it.volume == volume);
+        let known = known.filter(|_| is_current).map(|it| it.bytes);
+        if known.is_none() && self.jobs.get(OWN_MEASURE).is_none() {
+            self.begin(OWN_MEASURE, &mut |planner| {
+                planner.task(&JobTask::Measure {})
+            });
+        }
+        self.touch(OWN_MEASURE);
+        known
+    }
+
     /// Starts a job, or remembers why it was refused: a late duplicate of its request must not start it after all.
     #[cold]
     fn begin(&mut self, id: u64, plan: &mut dyn FnMut(&mut Planner<'_>) -> Result<Work, JobError>) {
@@ -141,7 +165,10 @@ impl PoolRunner<'_> {
                 .for_each(|it| self.host.report(it, effect));
         }
         match (job.work, result) {
-            (Work::Measure(measure), Ok(())) => self.jobs.measured = measure.results,
+            (Work::Measure(measure), Ok(())) => {
+                self.jobs.measured = measure.results;
+                self.jobs.measured_use = self.host.queue().pool().usage().used;
+            }
             (Work::Import(_), Err(_)) => {
                 self.jobs.expires_at = self
                     .jobs
@@ -299,9 +326,9 @@ impl Jobs for PoolRunner<'_> {
                 ..
             }
             | JobTask::DeleteTemplate { name } => self.evict(Role::IncompleteTemplate(name)),
-            JobTask::Import { name, .. } | JobTask::Create { name, .. } => {
-                self.evict(Role::IncompleteVolume(name))
-            }
+            JobTask::Import { name, .. }
+            | JobTask::ImportOver { name, .. }
+            | JobTask::Create { name, .. } => self.evict(Role::IncompleteVolume(name)),
             _ => {}
         }
         self.begin(request.id, &mut |planner| planner.task(&request.task));
@@ -333,10 +360,11 @@ impl Jobs for PoolRunner<'_> {
         let Some(job) = self.jobs.get_mut(id) else {
             return false;
         };
-        let Work::Import(import) = &mut job.work else {
-            return false;
+        let accepted = match &mut job.work {
+            Work::Import(import) => import.accept(self.host.queue(), job.client, record, data),
+            Work::Repair(repair) => repair.accept(record, data).map(|()| true),
+            _ => return false,
         };
-        let accepted = import.accept(self.host.queue(), job.client, record, data);
         self.host.unlock();
         accepted.map_err(|error| job.fail(error)) == Ok(true)
     }

@@ -19,6 +19,7 @@ use super::host::{JobHost, VolumeUser, ensure, job_error};
 use super::import::{Destination, Import};
 use super::job::{Job, Work};
 use super::measure::Measure;
+use super::repair::Repair;
 use crate::volumes::jobs::Effect;
 
 type Result<T = Work> = core::result::Result<T, JobError>;
@@ -70,6 +71,7 @@ impl Planner<'_> {
                 blocks: blocks(mib)?,
                 target: ImportTarget::Volume { is_thin: false },
                 is_resumable: false,
+                base: None,
             }),
             (VolumeTask::Read | VolumeTask::Salvage, _) => {
                 let mode = if task == VolumeTask::Read {
@@ -187,7 +189,29 @@ impl Planner<'_> {
                 blocks: blocks(mib)?,
                 target,
                 is_resumable: true,
+                base: None,
             }),
+            JobTask::ImportOver {
+                name,
+                mib,
+                is_thin,
+                base,
+                ..
+            } => {
+                let blocks = blocks(mib)?;
+                let found = edits::resolve(self.pool(), &base).map_err(job_error)?;
+                ensure(found.properties.blocks <= blocks, JobError::Invalid)?;
+                self.import(Destination {
+                    name,
+                    blocks,
+                    target: ImportTarget::Volume { is_thin },
+                    is_resumable: true,
+                    base: Some(base),
+                })
+            }
+            JobTask::Repair { origin, chunk, .. } => {
+                Repair::new(self.pool(), &origin, chunk).map(Work::Repair)
+            }
             JobTask::Export {
                 origin,
                 base,
@@ -208,7 +232,7 @@ impl Planner<'_> {
                 JobError::Exists,
             )?,
         }
-        Ok(Work::Import(Box::new(Import::new(to))))
+        Ok(Work::Import(Box::new(Import::new(self.job.id, to))))
     }
 
     fn exchange(&mut self, name: Name, other: Name, kept: Name) -> Result {

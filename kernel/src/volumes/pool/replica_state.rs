@@ -52,10 +52,3 @@ pub fn rolled_back(volume: &Metadata, snapshot: &Metadata, rank: ReplicaRank) ->
     metadata.replication[LINEAGE].copy_from_slice(&lineage.to_bytes());
     metadata
 }
-
-/// Records that a snapshot is deleted, so that a resync deletes it on the other copies and does not bring it back.
-pub fn add_tombstone(volume: &mut Metadata, snapshot: u64) {
-    let mut tombstones = Tombstones::read(&volume.replication[TOMBSTONES]);
-    tombstones.add(snapshot);
-    volume.replication[TOMBSTONES].copy_from_slice(&tombstones.to_bytes());
-}

@@ -142,7 +142,7 @@ fn damage_ends_an_export_unless_it_salvages() {
     tool.import("a", VOLUME, &[START, data(3), END], 0x5a)
         .unwrap();
     let disk = tool.lab.boards[0].disk.clone().unwrap();
-    disk.write(disk.find(&[0x5a; _])[8], &[1; 512]);
+    disk.write(disk.find(&[0x5a; 512])[8], &[1; 512]);
     assert_eq!(tool.contents(volume("a")), "Damaged");
     assert_eq!(unrepaired(&tool.lab), ["a 49..50"]);
     assert_eq!(tool.export(volume("a"), None, ExportMode::Salvage), "3=90");

@@ -1,0 +1,79 @@
+//! What a full pool gives up before a guest has to wait: the snapshots of backups, and then unfinished imports.
+//!
+//! Neither holds anything that exists only here. The next backup reads everything again, and an import has its file.
+
+use cluster_proto::manifest::MAX_GUEST_VOLUMES;
+use cluster_proto::replication::pool::BACKUP_PREFIX;
+use cluster_proto::replication::tombstones::Tombstones;
+use storage::dataset_info::{Role, find};
+use storage::{DatasetId, DatasetInfo, Error, Pool, Result};
+
+use crate::info;
+
+/// The volume of which this is a backup's snapshot, if it is one.
+pub fn backed_up_volume<'a>(dataset: &DatasetInfo<'a>) -> Option<&'a str> {
+    match dataset.role()? {
+        Role::Snapshot { volume, name } if name.starts_with(BACKUP_PREFIX) => Some(volume),
+        _ => None,
+    }
+}
+
+/// Records that a snapshot is deleted, so that a resync deletes it on the other copies and does not bring it back.
+///
+/// # Errors
+/// `Busy`, `NotFound`, or the pool's failure.
+pub fn add_tombstone(pool: &mut Pool, volume: DatasetId, snapshot: u64) -> Result<()> {
+    let mut metadata = pool.get(volume)?.metadata();
+    let stored = &mut metadata.replication[Tombstones::OFFSET..][..Tombstones::BYTES];
+    let mut tombstones = Tombstones::read(stored);
+    tombstones.add(snapshot);
+    stored.copy_from_slice(&tombstones.to_bytes());
+    pool.set_metadata(volume, &metadata.encode())
+}
+
+/// See [`Evict`](storage::requests::Evict).
+#[cold]
+pub(super) fn evict(pool: &mut Pool, writer: Option<DatasetId>) -> Result<()> {
+    let writer = match writer.and_then(|it| pool.get(it).ok()?.role()) {
+        Some(Role::Volume(name)) => Some(name),
+        _ => None,
+    };
+    // Without its own snapshot, the writer overwrites its chunks in place.
+    let snapshot = pool
+        .datasets()
+        .filter(|it| backed_up_volume(it).is_some())
+        .min_by_key(|it| (backed_up_volume(it) != writer, it.id.created()));
+    if let Some(id) = snapshot.map(|it| it.metadata().id) {
+        return delete_backup_snapshot(pool, id);
+    }
+    // One import never displaces another.
+    let import = pool.datasets().filter(|_| writer.is_some()).find(|it| {
+        matches!(
+            it.role(),
+            Some(Role::IncompleteVolume(_) | Role::IncompleteTemplate(_))
+        )
+    });
+    pool.delete(import.ok_or(Error::Full)?.id)?;
+    info!("disk: the pool is full, so an unfinished import is deleted");
+    Ok(())
+}
+
+/// Deletes it from all of its guest's volumes at once, or a rollback to it could mix two moments.
+fn delete_backup_snapshot(pool: &mut Pool, id: u64) -> Result<()> {
+    let (mut snapshots, mut volumes) = (
+        heapless::Vec::<_, MAX_GUEST_VOLUMES>::new(),
+        heapless::Vec::<_, MAX_GUEST_VOLUMES>::new(),
+    );
+    let parts = pool.datasets().filter(|it| it.metadata().id == id);
+    let parts = parts.filter_map(|it| Some((it.id, backed_up_volume(&it)?)));
+    for (snapshot, volume) in parts.take(MAX_GUEST_VOLUMES) {
+        snapshots.extend([snapshot]);
+        volumes.extend(find(pool, Role::Volume(volume)).map(|it| it.id));
+    }
+    for volume in volumes {
+        add_tombstone(pool, volume, id)?;
+    }
+    pool.delete_all(&snapshots)?;
+    info!("disk: the pool is full, so a backup's snapshot is deleted");
+    Ok(())
+}

@@ -1,0 +1,161 @@
+//! The boards' power, clock and network.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddrV4;
+use std::time::Duration;
+
+use cluster_proto::agent::peers::{Destination, Endpoint};
+use kernel::board::rig::cluster::{Cluster, TOOL};
+use kernel::limits::BoardClusterState;
+use kernel::net::datagram::{self, BULK_PORT, FrameBuffer};
+use kernel::testing::FakeDisk;
+use kernel::testing::package::board_mac;
+use kernel::time::now_micros;
+
+const FIRST_EPHEMERAL_PORT: u16 = 49_152;
+/// The Ethernet, IPv4 and UDP headers of the boards' datagrams.
+const HEADER_BYTES: usize = 42;
+
+/// Boards on one Ethernet segment. They stay on the thread that has booted them, and share its clock.
+pub struct Boards {
+    pub(crate) cluster: Cluster,
+    /// What has arrived at the tool's sockets, by port.
+    sockets: BTreeMap<u16, VecDeque<(SocketAddrV4, Vec<u8>)>>,
+}
+
+impl Boards {
+    /// Boots a board from each boot package, with these disks.
+    #[must_use]
+    pub fn boot(packages: Vec<Vec<u8>>, disks: Vec<FakeDisk>) -> Self {
+        let disks = std::cell::RefCell::new(disks.into_iter());
+        Self {
+            cluster: Cluster::boot(packages, || disks.borrow_mut().next()),
+            sockets: BTreeMap::new(),
+        }
+    }
+
+    /// The virtual time.
+    #[must_use]
+    pub fn now(&self) -> Duration {
+        Duration::from_micros(now_micros().0)
+    }
+
+    /// Lets virtual time pass.
+    pub fn sleep(&mut self, duration: Duration) {
+        self.wait(duration, |_| false);
+    }
+
+    /// Runs the boards until `is_reached`, and returns false if `timeout` passes first.
+    pub fn wait(&mut self, timeout: Duration, is_reached: impl Fn(&Self) -> bool) -> bool {
+        let end = self.now() + timeout;
+        while !is_reached(self) {
+            if self.now() >= end {
+                return false;
+            }
+            self.step();
+        }
+        true
+    }
+
+    fn step(&mut self) {
+        self.cluster.step();
+        self.cluster.received.clear();
+        while let Some(frame) = self.cluster.to_tool.pop_front() {
+            let socket = datagram::port_of(&frame).and_then(|it| self.sockets.get_mut(&it));
+            if let Some(socket) = socket {
+                let word = |at: usize| u16::from_be_bytes([frame[at], frame[at + 1]]);
+                let address = [frame[26], frame[27], frame[28], frame[29]];
+                let (from, length) = (SocketAddrV4::new(address.into(), word(34)), word(38) - 8);
+                socket.push_back((from, frame[HEADER_BYTES..][..length.into()].to_vec()));
+            }
+        }
+    }
+
+    /// Cuts a board's power. Its disk keeps what was flushed.
+    pub fn turn_off(&mut self, board: usize) {
+        self.cluster.boards[board].kill();
+    }
+
+    /// Boots a board, after cutting its power if it is on.
+    pub fn turn_on(&mut self, board: usize) {
+        self.cluster.reboot(board);
+    }
+
+    /// Whether a board is on.
+    #[must_use]
+    pub fn is_on(&self, board: usize) -> bool {
+        self.cluster.boards[board].is_on()
+    }
+
+    /// A board's disk.
+    #[must_use]
+    pub fn disk(&self, board: usize) -> &FakeDisk {
+        self.cluster.boards[board].disk.as_ref().expect("a disk")
+    }
+
+    /// Cuts a board's power, and gives it another disk.
+    pub fn replace_disk(&mut self, board: usize, disk: FakeDisk) {
+        self.turn_off(board);
+        self.cluster.boards[board].disk = Some(disk);
+    }
+
+    /// How often a board has logged `text` since it booted.
+    #[must_use]
+    pub fn logged(&self, board: usize, text: &str) -> usize {
+        self.cluster.boards[board].logged(text)
+    }
+
+    /// The board that runs a guest.
+    #[must_use]
+    pub fn owner(&self, guest: &str) -> Option<usize> {
+        self.cluster.owner(guest)
+    }
+
+    /// Reads the newest cluster state of any board that is on.
+    pub fn state<T>(&self, read: impl FnOnce(&BoardClusterState) -> T) -> T {
+        let on = (0..self.cluster.boards.len()).filter(|it| self.is_on(*it));
+        let newest = on.max_by_key(|it| self.cluster.state(*it, |state| state.index));
+        self.cluster.state(newest.expect("a board is on"), read)
+    }
+
+    /// Opens a socket of the tool, and returns its port.
+    pub fn open_socket(&mut self) -> u16 {
+        let last = self.sockets.last_key_value();
+        let port = last.map_or(FIRST_EPHEMERAL_PORT, |it| it.0 + 1);
+        self.sockets.insert(port, VecDeque::new());
+        port
+    }
+
+    /// Sends a datagram from that port. One for a multicast or broadcast address reaches all boards.
+    pub fn send(&mut self, port: u16, to: SocketAddrV4, bytes: &[u8]) {
+        let address = to.ip().octets();
+        let destination = match to.ip().is_multicast() || to.ip().is_broadcast() {
+            true => Destination::Everyone,
+            false => Destination::One(Endpoint {
+                address,
+                port: to.port(),
+                station: board_mac(address[3].saturating_sub(1)),
+            }),
+        };
+        let mut buffer = FrameBuffer::EMPTY;
+        // Streams have no UDP checksum, which saves the tests much time.
+        let written_from = if to.port() == BULK_PORT {
+            BULK_PORT
+        } else {
+            port
+        };
+        let frame = datagram::write(destination, written_from, TOOL, &mut buffer, |payload| {
+            payload[..bytes.len()].copy_from_slice(bytes);
+            bytes.len()
+        });
+        let mut frame = frame.to_vec();
+        frame[34..36].copy_from_slice(&port.to_be_bytes());
+        self.cluster.from_tool.push(frame);
+    }
+
+    /// Runs the boards until a datagram arrives at that port, and returns it with its sender; `None` after `timeout`.
+    pub fn receive(&mut self, port: u16, timeout: Duration) -> Option<(SocketAddrV4, Vec<u8>)> {
+        self.wait(timeout, |it| !it.sockets[&port].is_empty());
+        self.sockets.get_mut(&port)?.pop_front()
+    }
+}

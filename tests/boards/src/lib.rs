@@ -1,0 +1,24 @@
+//! Boards that run the code which ships, with its pool, volume jobs and replication, for the tool's host tests.
+//!
+//! Only the hardware is fake: it is the [kernel's own rig](kernel::board::rig). Where a test needs boards that follow a
+//! script instead, it uses the crate `test-kit`.
+//!
+//! - [`Boards`] runs them in virtual time, and gives a tool its sockets.
+//! - `disks` reads and changes their pools, and has guests write.
+//! - [`SharedBoards`] lends them to a blocking client on the same thread.
+//!
+//! Boards are named by their number, and board `n` has the address 10.7.0.(`n` + 1). Functions panic where a test
+//! should fail.
+#![forbid(unsafe_code)]
+
+mod boards;
+mod disks;
+mod shared;
+
+pub use boards::Boards;
+pub use kernel::testing::FakeDisk;
+pub use kernel::testing::disk_program::{Drive, Io};
+pub use shared::{BoardsHandle, SharedBoards};
+
+/// A kernel that prints `login:`, and then does the [`Io`] that the test asks for. It needs a NIC, a disk and 8 MiB.
+pub const DISK_KERNEL: &[u8] = b"disks\0\0\0login:";
