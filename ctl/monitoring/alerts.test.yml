@@ -333,6 +333,14 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'hearth_cluster_troubles{kind="backup_damaged"}', values: 0+0x9 1+0x80 }
+    promql_expr_test:
+      - expr: &firing 'count(ALERTS{alertstate="firing", alertname="HearthBackupDamaged"})'
+        eval_time: 14m
+      - { expr: *firing, eval_time: 15m, exp_samples: [{ value: 1 }] }
+
+  - interval: 1m
+    input_series:
       - { series: 'hearth_guest_backup_failed{guest="web"}', values: 0+0x9 1+0x80 }
     promql_expr_test:
       - expr: &firing 'count(ALERTS{alertstate="firing", alertname="HearthBackupFailed"})'

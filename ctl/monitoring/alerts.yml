@@ -388,6 +388,15 @@ groups:
             Check that `hearth serve` or the cron job runs. `hearth backup run {{ $labels.guest }}` makes a backup, or
             shows why it cannot.
 
+      - alert: HearthBackupDamaged
+        expr: hearth_cluster_troubles{kind="backup_damaged"} > 0
+        for: 5m
+        labels: { severity: critical, trouble: backup_damaged }
+        annotations:
+          summary: A repository of backups is damaged
+          description: >-
+            Earlier backups may not restore. `hearth backup repair` repairs the repository, and backs up again.
+
       - alert: HearthBackupFailed
         expr: hearth_guest_backup_failed == 1
         for: 5m
@@ -400,7 +409,7 @@ groups:
       - alert: HearthTrialFailed
         expr: hearth_guest_backup_trial_failed == 1
         for: 5m
-        labels: { severity: warning }
+        labels: { severity: warning, trouble: trial_failed }
         annotations:
           summary: A backup of {{ $labels.guest }} did not boot when it was tried
           description: >-

@@ -215,6 +215,10 @@ identifiers! {
         Unencrypted = "unencrypted",
         /// A guest fails its `check`, or has yet to pass it after the restart that this caused.
         CheckFailing = "check_failing",
+        /// A repository of backups was found to be damaged, and has not been repaired.
+        BackupDamaged = "backup_damaged",
+        /// A guest's backup has failed its trial restore, and none has passed since.
+        TrialFailed = "trial_failed",
     }
 }
 

@@ -4,7 +4,8 @@ use std::fmt;
 
 use hearth_client::Error;
 use hearth_client::backup::{
-    BackedUp, BackupList, Pruned, Restored, TrialResult, Tried, Verified, WrittenFiles,
+    BackedUp, BackupList, GuestBackup, Pruned, Repaired, Restored, TrialResult, Tried, Verified,
+    WrittenFiles,
 };
 use hearth_client::kept_config::Pulled;
 use hearth_client::words::listed;
@@ -38,21 +39,42 @@ impl Render for Scheduled {
     }
 }
 
+fn write_backups(f: &mut fmt::Formatter<'_>, backups: &[GuestBackup]) -> fmt::Result {
+    for it in backups {
+        let (data, read, added) = (
+            Size(it.data_bytes),
+            Size(it.read_bytes),
+            Size(it.added_bytes),
+        );
+        let freeze = it.freeze.map(|it| format!("; {it}")).unwrap_or_default();
+        writeln!(
+            f,
+            "backup {} of {} holds {data}: read {read} from the boards, stored {added}{freeze}",
+            it.number, it.guest
+        )?;
+    }
+    Ok(())
+}
+
+impl Render for Repaired {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_backups(f, &self.guests)?;
+        for backup in &self.removed {
+            writeln!(f, "{backup} could not be mended, and is removed")?;
+        }
+        self.problems
+            .iter()
+            .try_for_each(|it| writeln!(f, "FAILED: {it}"))?;
+        match self.problems.is_empty() {
+            true => writeln!(f, "the backups are sound"),
+            false => Ok(()),
+        }
+    }
+}
+
 impl Render for BackedUp {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for it in &self.guests {
-            let (data, read, added) = (
-                Size(it.data_bytes),
-                Size(it.read_bytes),
-                Size(it.added_bytes),
-            );
-            let freeze = it.freeze.map(|it| format!("; {it}")).unwrap_or_default();
-            writeln!(
-                f,
-                "backup {} of {} holds {data}: read {read} from the boards, stored {added}{freeze}",
-                it.number, it.guest
-            )?;
-        }
+        write_backups(f, &self.guests)?;
         for (name, error) in &self.failed {
             writeln!(f, "the backup of {name} has FAILED: {error}")?;
         }

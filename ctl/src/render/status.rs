@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use cluster_proto::ids::Epoch;
 use hearth_client::guest_agent::ClaimedAddress;
 use hearth_client::guests::addresses::GuestAddress;
-use hearth_client::ids::{FormatId, ManagerId};
+use hearth_client::ids::{FormatId, ManagerId, TroubleId};
 use hearth_client::status::{ClusterStatus, GuestList, Quorum};
 use hearth_pack::Size;
 
@@ -208,7 +208,10 @@ fn write_backups(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Res
         rows.push(row![
             guest.name,
             table::or_dash(&last.schedule),
-            show(last.time),
+            match last.time.is_none() && status.trouble_ids.contains(&TroubleId::BackupDamaged) {
+                true => "in doubt".into(),
+                false => show(last.time),
+            },
             show(last.trial_time) + &outcome,
             Vec::from_iter(overdue.into_iter().chain(failed)).join("; "),
         ]);

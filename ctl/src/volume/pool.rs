@@ -315,6 +315,10 @@ pub fn check(disk: &Disk, label: &PoolLabel) -> Result<CheckReport> {
             "bad copies of the label",
         ),
         (
+            u32::try_from(open.pool().lost_copies()).unwrap_or(u32::MAX),
+            "bad copies of the pool's tables and journal, which the next boot repairs",
+        ),
+        (
             audit.degraded_nodes,
             "tree nodes with one bad copy, which the next scrub repairs",
         ),

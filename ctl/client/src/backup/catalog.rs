@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::record::record_time;
-use super::restic::Restic;
+use super::restic::{REPAIR_ADVICE, Restic};
 use crate::words::listed;
 use crate::{Code, Environment, Result};
 
@@ -186,12 +186,31 @@ pub struct Catalog {
     pub partial: Vec<Backup>,
     /// The complete backups of the other clusters, once one is chosen.
     foreign: Vec<Backup>,
+    /// restic's warnings about the snapshots that it cannot read. Any of them may be the newest backup.
+    pub unreadable: Vec<String>,
 }
 
 impl Catalog {
     /// Adds the snapshots of a repository.
     pub fn read(&mut self, restic: &Restic) -> Result<()> {
-        let output = restic.run(&["snapshots", "--json", "--no-lock", "--tag", OWN_TAG])?;
+        let list = || {
+            let ended = restic.run_in(
+                None,
+                &["snapshots", "--json", "--no-lock", "--tag", OWN_TAG],
+            );
+            let warnings = ended
+                .errors
+                .lines()
+                .filter(|it| it.contains("load snapshot"));
+            let warnings = Vec::from_iter(warnings.map(|it| it.replace(char::is_control, " ")));
+            ended.output.map(|output| (output, warnings))
+        };
+        // A snapshot that another program removes meanwhile causes a warning too, but only once.
+        let (output, warnings) = match list()? {
+            (_, warnings) if !warnings.is_empty() => list()?,
+            listed => listed,
+        };
+        self.unreadable.extend(warnings);
         let snapshots: Option<Vec<Snapshot>> = serde_json::from_slice(&output)
             .map_err(|why| Code::Failed.error(format!("cannot read restic's list: {why}")))?;
         for snapshot in snapshots.unwrap_or_default() {
@@ -204,6 +223,40 @@ impl Catalog {
         self.complete
             .sort_by_key(|it| (it.guest.clone(), it.number, it.time));
         Ok(())
+    }
+
+    /// Says that some snapshots cannot be read, if that is so.
+    pub fn unreadable_warning(&self) -> Option<String> {
+        let (first, count) = (self.unreadable.first()?, self.unreadable.len());
+        Some(format!(
+            "restic cannot read {count} of its snapshots ({first}), so a newer backup may be missing"
+        ))
+    }
+
+    /// Refuses to call `chosen` the newest backup while a snapshot cannot be read. A choice that the operator has made
+    /// gets a warning instead.
+    pub fn check_is_newest(
+        &self,
+        chosen: &Backup,
+        selection: &Selection,
+        environment: &Environment,
+    ) -> Result<()> {
+        let option = match chosen.guest {
+            Some(_) => format!("--number {}", chosen.number),
+            None => "--before 0s".into(),
+        };
+        match self.unreadable_warning() {
+            Some(warning) if *selection == Selection::default() => {
+                Err(Code::Damaged.error(format!(
+                    "{warning}. `{option}` restores {chosen} ({}) all the same. {REPAIR_ADVICE}",
+                    environment.clock.format(chosen.time * 1000)
+                )))
+            }
+            warning => {
+                environment.notes(warning.filter(|_| selection.number.is_none()));
+                Ok(())
+            }
+        }
     }
 
     /// Leaves only what that cluster has made.
@@ -241,7 +294,14 @@ impl Catalog {
             }
         }
         let found = newest.into_iter().max_by_key(|it| it.time);
-        found.cloned().ok_or_else(|| self.no_backup(guest))
+        found
+            .cloned()
+            .ok_or_else(|| match self.unreadable_warning() {
+                Some(warning) => {
+                    Code::Damaged.error(format!("{}: {warning}", self.no_backup(guest)))
+                }
+                None => self.no_backup(guest),
+            })
     }
 
     /// Like [`Self::select`], but the default is the newest backup of the guest that the cluster has now. That may

@@ -27,7 +27,7 @@ pub const CONTENTS_FILE: &str = "backup.json";
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Contents {
     pub format: u32,
-    /// A guest's volumes, or for a site the templates of its groups.
+    /// A guest's volumes, or for a site its templates.
     pub volumes: Vec<StoredVolume>,
     /// The sizes of the kernels, initrds, firmware and images of disks, by their SHA-256.
     pub images: BTreeMap<String, u64>,

@@ -1,6 +1,6 @@
 //! What goes into one backup, where the boards have it, and how it gets from there to restic.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use cluster_proto::ids::{BoardId, BoardSet};
@@ -112,7 +112,7 @@ impl Job {
                 .and_then(|it| Some((it, it.snapshot(backup.source)?)))
                 .ok_or_else(|| {
                     Code::Unreachable.error(format!(
-                        "no board that answers has the new snapshot of {name}"
+                        "no board that answers has the new snapshot of {name}; a full pool deletes it"
                     ))
                 })?;
             let dataset = Dataset::Snapshot(backup.source);
@@ -257,19 +257,22 @@ impl Source {
     }
 }
 
-/// The templates that the groups' members are cloned from.
+/// All templates. Members are cloned from them, and a restored site shares them again.
 fn templates(client: &mut Client, view: &ClusterView, site: &Site) -> Result<Vec<Source>> {
+    let disks = disks(client, view, &[])?;
     let options = site
         .groups
         .iter()
         .flat_map(|it| &site.volume_options[it.template.at()]);
-    let mut names: Vec<_> = options.filter_map(|it| it.template.as_deref()).collect();
-    names.sort_unstable();
-    names.dedup();
-    if names.is_empty() {
-        return Ok(Vec::new());
-    }
-    let disks = disks(client, view, &[])?;
+    let present = disks
+        .iter()
+        .flat_map(|it| &it.1.templates)
+        .map(|it| it.name.as_str());
+    // One that is incomplete or differs between boards holds up the site's backup only if a group needs it.
+    let is_usable =
+        |name: &&str| volume_name(name).is_ok_and(|it| template_copy::find(&disks, &it).is_ok());
+    let needed = options.filter_map(|it| it.template.as_deref());
+    let names = BTreeSet::from_iter(needed.chain(present.filter(is_usable)));
     let source = |name| {
         let name = volume_name(name)?;
         let template = template_copy::find(&disks, &name)?;

@@ -1,19 +1,23 @@
 //! Backups of guests in a restic repository. `docs/internals/backup.md` has the design.
 //!
 //! In reading order:
-//! - `restic` runs the program, and `catalog` lists the backups that are complete.
+//! - `restic` runs the program, `locks` waits for others that do, and `catalog` lists the backups that are complete.
 //! - `contents` says which files a backup has, and `site` describes guests, groups and services in one of them.
 //! - `run` makes backups. For each, `repository` finds the parent and takes a `snapshot`, and `job` has `volume_reader`
 //!   read what has changed into a `stage` for restic. `record` notes the outcome in the cluster state.
 //! - `stored` reads a backup back and checks it. `restore` and `trial` build on that.
 //! - [`Store`] does what needs no cluster: it creates, lists, verifies and prunes repositories.
+//! - `damage` finds what is wrong with a repository, and `repair` cures it.
 //! - [`schedule`] and `retention` decide what is due and what stays. They are pure.
 
 mod catalog;
 mod contents;
+mod damage;
 mod job;
+mod locks;
 mod prune;
 mod record;
+mod repair;
 mod repository;
 mod restic;
 mod restore;
@@ -33,7 +37,10 @@ mod volume_reader;
 pub use catalog::{Backup, Selection};
 pub use jiff::tz::TimeZone;
 pub use prune::{PruneRequest, Pruned, plan_prune};
+pub use record::{record_damage, record_removal};
+pub use repair::{RepairPlan, Repaired, plan_repair};
 pub use repository::GuestBackup;
+pub(crate) use restic::REPAIR_ADVICE;
 pub(crate) use restore::Arrival;
 pub use restore::{
     FileFormat, RestoreRequest, RestoreSiteRequest, RestoreToFilesRequest, Restored, RestoredGuest,

@@ -10,10 +10,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Backup, Catalog};
+use super::record::record_removal;
+use super::restic::{REPAIR_ADVICE, Restic};
 use super::retention::kept;
 use super::store::Store;
 use crate::planned::{Planned, authorize};
-use crate::{Client, Loss, LossKind, Plan, Preview, Result, SnapshotName};
+use crate::{Client, Code, Loss, LossKind, Plan, Preview, Result, SnapshotName};
 
 /// The passes of a backup are abandoned when it began this many seconds ago.
 const ABANDONED_AFTER_S: u64 = 7 * 86_400;
@@ -54,7 +56,8 @@ impl Plan for Planned<PruneRequest> {
     }
 
     fn execute(self, client: &mut Client) -> Result<Pruned> {
-        Store::of(client).prune(&self)
+        let pruned = Store::of(client).prune(&self)?;
+        record_removal(client, &pruned.removed).map(|()| pruned)
     }
 }
 
@@ -71,7 +74,7 @@ impl Store {
         Ok(Planned::new(
             request,
             step,
-            expired.iter().map(|it| self.loss(it)).collect(),
+            expired.iter().map(|it| self.loss(it, "")).collect(),
         ))
     }
 
@@ -82,7 +85,7 @@ impl Store {
     pub fn prune(&self, plan: &Planned<PruneRequest>) -> Result<Pruned> {
         let catalog = self.catalog()?;
         let removed = self.expired(&catalog, &plan.request)?;
-        let losses: Vec<_> = removed.iter().map(|it| self.loss(it)).collect();
+        let losses: Vec<_> = removed.iter().map(|it| self.loss(it, "")).collect();
         authorize(&self.environment, &plan.destroys, &losses)?;
         let now = self.environment.unix_ms() / 1000;
         let is_abandoned = |pass: &&Backup| {
@@ -103,9 +106,7 @@ impl Store {
             let ids: Vec<_> = here.map(|it| it.id.as_str()).collect();
             self.environment
                 .step(format!("pruning {}", config.location));
-            for batch in ids.chunks(FORGET_BATCH) {
-                restic.run(&[&["forget"], batch].concat())?;
-            }
+            forget(&restic, &ids)?;
             restic.run(&["prune"])?;
         }
         Ok(Pruned {
@@ -116,6 +117,10 @@ impl Store {
 
     /// Each series is thinned out by itself, so a new guest never pushes out an earlier one of its name.
     fn expired(&self, catalog: &Catalog, request: &PruneRequest) -> Result<Vec<Backup>> {
+        // restic cannot tell which data such a snapshot needs.
+        if let Some(warning) = catalog.unreadable_warning() {
+            return Err(Code::Damaged.error(format!("{warning}. {REPAIR_ADVICE}")));
+        }
         for guest in &request.forget {
             catalog.select(Some(guest), &Default::default())?;
         }
@@ -152,9 +157,10 @@ impl Store {
         Ok(expired)
     }
 
-    fn loss(&self, backup: &Backup) -> Loss {
+    /// `condition` completes the sentence.
+    pub(super) fn loss(&self, backup: &Backup, condition: &str) -> Loss {
         let time = self.environment.clock.format(backup.time * 1000);
-        let text = format!("{backup} ({time}) is removed");
+        let text = format!("{backup} ({time}) is removed{condition}");
         Loss {
             snapshots: vec![SnapshotName {
                 name: backup.id.clone(),
@@ -167,4 +173,10 @@ impl Store {
             )
         }
     }
+}
+
+/// Removes snapshots, and leaves their data to the next pruning.
+pub fn forget(restic: &Restic, ids: &[&str]) -> Result<()> {
+    let mut batches = ids.chunks(FORGET_BATCH);
+    batches.try_for_each(|batch| restic.run(&[&["forget"], batch].concat()).map(drop))
 }

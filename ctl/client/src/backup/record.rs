@@ -1,7 +1,9 @@
 //! Notes in the cluster state how a guest's backups went, so that `status` needs neither repository nor server.
 
-use cluster_proto::state::types::{BackupRecord, Operation};
+use cluster_proto::state::types::{BackupRecord, Operation, TrialOutcome};
 
+use super::catalog::Backup;
+use crate::policy::require_support;
 use crate::submit::submit;
 use crate::{Client, ClusterView, Result};
 
@@ -22,6 +24,52 @@ pub fn update(
         }
         Ok(())
     })
+}
+
+/// Tells the cluster that a repository is damaged. Until that is [repaired](super::plan_repair), the cluster is not
+/// well, and no backup from before counts as good. A failure to record it is only noted.
+pub fn record_damage(client: &mut Client) {
+    let now = now(client);
+    damage_before(client, now.saturating_add(1));
+}
+
+/// The same for the backups from before that time.
+pub fn damage_before(client: &mut Client, time: u32) {
+    let recorded = client.uncancellable(|client| {
+        let view = client.view()?;
+        if require_support(&view).is_ok() {
+            let found_at = time.saturating_sub(1).max(1);
+            return submit(client, Operation::RecordBackupDamage { found_at }).map(drop);
+        }
+        // All that boards of an earlier release can remember is a failed restore.
+        let guests = view.state.guests().map(|it| it.0);
+        guests
+            .filter(|it| view.state.backup_record(*it).succeeded_at != 0)
+            .try_for_each(|guest| {
+                update(client, &view.guest_name(guest), |it| {
+                    (it.trial, it.trial_at) = (TrialOutcome::Failed, time);
+                })
+            })
+    });
+    if let Err(why) = recorded {
+        client.note(format!("the damage is not recorded in the cluster: {why}"));
+    }
+}
+
+/// Tells the cluster that these backups are gone, so that it calls none of them a guest's last good one.
+///
+/// # Errors
+/// The cluster does not answer.
+pub fn record_removal(client: &mut Client, removed: &[Backup]) -> Result<()> {
+    let view = client.view()?;
+    for backup in removed {
+        if let Some(guest) = &backup.guest
+            && backup.is_recorded_as(succeeded_at(&view, guest))
+        {
+            update(client, guest, |it| it.succeeded_at = 0)?;
+        }
+    }
+    Ok(())
 }
 
 /// The time of the last good backup of the cluster's guest of that name, or 0.

@@ -39,11 +39,19 @@ pub struct Repository {
 }
 
 impl Repository {
-    pub fn open(client: &Client, config: &RepositoryConfig) -> Result<Self> {
+    pub fn open(client: &mut Client, config: &RepositoryConfig) -> Result<Self> {
         let (restic, mut catalog) = (Restic::open(config, client)?, Catalog::default());
+        if client.view()?.state.backup_damage_at != 0 {
+            restic.doubt();
+        }
         catalog.read(&restic)?;
         catalog.retain_cluster(client.outline.cluster.as_str());
         Ok(Self { restic, catalog })
+    }
+
+    /// True if it is known or has been found to be damaged. Each new backup is then read back before it counts.
+    pub fn is_in_doubt(&self) -> bool {
+        self.restic.is_in_doubt()
     }
 
     pub fn back_up_guest(
@@ -108,8 +116,8 @@ impl Repository {
         })
     }
 
-    /// Backs the site up if it has changed.
-    pub fn back_up_site(&self, client: &mut Client) -> Result<()> {
+    /// Backs the site up if it has changed, or `is_full` says so.
+    pub fn back_up_site(&self, client: &mut Client, is_full: bool) -> Result<()> {
         let (view, last) = (client.view()?, self.catalog.of(None).next_back());
         // A cluster that was founded anew may be half restored, and must not pass for the old one.
         let has_history = view
@@ -119,6 +127,7 @@ impl Repository {
         let previous = last.filter(|it| has_history && it.key_tag == client.key().cluster);
         let backup = self.next(client, None, previous);
         match Job::for_site(client, &view, backup)? {
+            Some(job) if is_full => self.make(client, &job, None).map(drop),
             Some(job) if previous.is_none_or(|it| it.source != job.backup.source) => {
                 self.make(client, &job, last).map(drop)
             }
@@ -159,7 +168,8 @@ impl Repository {
             Some((_, made)) => made,
             None => job.run(client, &self.restic, None),
         };
-        // Reading everything would not get past a board's damaged block, so that has had another code until here.
+        // Reading everything would get past neither a board's damaged block nor a damaged pack that restic reuses,
+        // so those have had another code until here.
         made.map_err(|it| {
             if it.code == Code::DiskFailed {
                 it.with_code(Code::Damaged)

@@ -4,14 +4,18 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _};
-use std::path::{self, Path};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{self, Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use hearth_pack::backup::RepositoryConfig;
 use rustix::process::{Pid, Signal, kill_process};
 
+use super::locks::LockWatch;
 use crate::{Code, Environment, Error, Progress, Result};
 
 /// restic is a process of this machine, so all waits here go by this machine's clock.
@@ -22,19 +26,27 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How much of restic's standard error is read, and how many of its lines an error repeats.
-const MAX_ERROR_BYTES: u64 = 64 << 10;
+const MAX_ERROR_BYTES: u64 = 1 << 20;
 const MAX_ERROR_LINES: usize = 4;
 /// The most that is read of its standard output.
 const MAX_OUTPUT_BYTES: u64 = 256 << 20;
+/// The length of a SHA-256 in hexadecimal.
+const ID_DIGITS: usize = 64;
 /// Shorter values of the environment file, such as a region or a number, are left in errors.
 const MIN_SECRET_BYTES: usize = 6;
-/// What would override the repository or its password, or add progress lines to the output.
-const IGNORED_VARIABLES: [&str; 4] = [
+/// What would override the repository or its password, hide other hosts' snapshots, or add progress lines to the
+/// output. restic gets none of them from this program's environment or from the environment file.
+const IGNORED_VARIABLES: [&str; 7] = [
+    "RESTIC_HOST",
     "RESTIC_PASSWORD",
     "RESTIC_PASSWORD_COMMAND",
-    "RESTIC_REPOSITORY_FILE",
+    "RESTIC_PASSWORD_FILE",
     "RESTIC_PROGRESS_FPS",
+    "RESTIC_REPOSITORY",
+    "RESTIC_REPOSITORY_FILE",
 ];
+/// What follows every error about a damaged repository.
+pub const REPAIR_ADVICE: &str = "`hearth backup repair` repairs the repository, and backs up again";
 
 /// One repository.
 #[derive(Clone)]
@@ -43,6 +55,17 @@ pub struct Restic {
     pub environment: Environment,
     /// The lines of the environment file.
     variables: Vec<(String, String)>,
+    has_cache: bool,
+    /// Set once there is a reason to think that the repository is damaged. All clones share it.
+    is_in_doubt: Arc<AtomicBool>,
+}
+
+/// How a command has ended.
+pub struct Ended {
+    /// Its standard output.
+    pub output: Result<Vec<u8>>,
+    /// Its standard error, in which restic also reports some failures that leave its exit code at 0.
+    pub errors: String,
 }
 
 /// A running restic. Dropping it interrupts it.
@@ -65,50 +88,101 @@ impl Restic {
             )));
         }
         let variables = config.environment_file.as_deref().map(read_variables);
+        let variables = variables.transpose()?.unwrap_or_default();
+        let is_other =
+            |it: &(String, String)| it.0 == "RESTIC_REPOSITORY" && it.1 != config.location;
+        if variables.iter().any(is_other) {
+            environment.note(format!(
+                "`environment_file` sets RESTIC_REPOSITORY, which is ignored: the repository is {}",
+                config.location
+            ));
+        }
         Ok(Self {
             config: config.clone(),
             environment: environment.clone(),
-            variables: variables.transpose()?.unwrap_or_default(),
+            has_cache: has_writable_cache(&variables),
+            variables,
+            is_in_doubt: Arc::default(),
         })
+    }
+
+    /// The same repository as another machine would read it. The cache can have sound copies of damaged files.
+    pub fn without_cache(&self) -> Self {
+        Self {
+            has_cache: false,
+            ..self.clone()
+        }
+    }
+
+    /// Notes that the repository may be damaged.
+    pub fn doubt(&self) {
+        self.is_in_doubt.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_in_doubt(&self) -> bool {
+        self.is_in_doubt.load(Ordering::Relaxed)
     }
 
     /// Runs a command to its end, and returns its standard output. It waits while another program has the
     /// repository's lock.
     pub fn run(&self, arguments: &[&str]) -> Result<Vec<u8>> {
-        self.run_in(None, arguments)
+        self.run_in(None, arguments).output
     }
 
-    /// The same, in a working directory.
-    pub fn run_in(&self, folder: Option<&Path>, arguments: &[&str]) -> Result<Vec<u8>> {
-        let started = Instant::now();
-        for attempt in 0.. {
-            match self.run_once(folder, arguments) {
-                Err(error) if error.code == Code::Busy && started.elapsed() < LOCK_TIMEOUT => {}
-                result => return result,
+    /// The IDs of the repository's files of one kind, such as `packs`.
+    pub fn list(&self, kind: &str) -> Result<Vec<String>> {
+        let output = self.run_once(None, &["list", kind, "--no-lock"]).output?;
+        let ids = String::from_utf8_lossy(&output);
+        Ok(ids
+            .lines()
+            .filter(|it| is_id(it))
+            .map(String::from)
+            .collect())
+    }
+
+    /// Like [`Self::run`], in a working directory.
+    pub fn run_in(&self, folder: Option<&Path>, arguments: &[&str]) -> Ended {
+        let (started, mut watch) = (Instant::now(), None);
+        loop {
+            let ended = self.run_once(folder, arguments);
+            let is_locked = ended.output.as_ref().is_err_and(|it| it.code == Code::Busy);
+            if !is_locked || started.elapsed() >= LOCK_TIMEOUT {
+                return ended;
             }
-            if attempt == 1 {
+            let watch = watch.get_or_insert_with(|| {
                 let text = "another program is using the repository".into();
                 (self.environment.progress)(Progress::Waiting { text });
-            }
+                LockWatch::default()
+            });
             let resume_at = Instant::now() + LOCK_RETRY_INTERVAL;
-            while attempt > 0 && Instant::now() < resume_at && !self.environment.is_cancelled() {
+            while Instant::now() < resume_at && !self.environment.is_cancelled() {
                 thread::sleep(POLL_INTERVAL);
             }
-            // This removes only the locks of programs that are gone.
-            self.run_once(None, &["unlock"])?;
+            if let Err(error) = watch.remove_abandoned(self) {
+                let output = Err(error);
+                return Ended { output, ..ended };
+            }
         }
-        unreachable!("the loop ends by returning")
     }
 
     /// Runs a command once. It fails with [`Code::Busy`] if the repository is locked.
-    pub fn run_once(&self, folder: Option<&Path>, arguments: &[&str]) -> Result<Vec<u8>> {
-        let mut output = tempfile::tempfile().map_err(temporary_file)?;
-        let copy = output.try_clone().map_err(temporary_file)?;
-        self.run_into(folder, arguments, copy)?;
-        let mut bytes = Vec::new();
-        output.rewind().map_err(temporary_file)?;
-        let read = output.take(MAX_OUTPUT_BYTES).read_to_end(&mut bytes);
-        read.map(|_| bytes).map_err(temporary_file)
+    pub fn run_once(&self, folder: Option<&Path>, arguments: &[&str]) -> Ended {
+        let mut errors = String::new();
+        let mut run = || {
+            let mut output = tempfile::tempfile().map_err(temporary_file)?;
+            let copy = output.try_clone().map_err(temporary_file)?;
+            let running = self.spawn(folder, arguments, copy.into())?;
+            let mut log = running.errors.try_clone().map_err(temporary_file)?;
+            let result = self.finish(running);
+            errors = self.read_errors(&mut log);
+            result?;
+            let mut bytes = Vec::new();
+            output.rewind().map_err(temporary_file)?;
+            let read = output.take(MAX_OUTPUT_BYTES).read_to_end(&mut bytes);
+            read.map(|_| bytes).map_err(temporary_file)
+        };
+        let output = run();
+        Ended { output, errors }
     }
 
     /// Runs a command once, with a file as its standard output.
@@ -146,6 +220,7 @@ impl Restic {
         let password = path::absolute(&self.config.password_file).map_err(cannot_run)?;
         let errors = tempfile::tempfile().map_err(temporary_file)?;
         let mut command = Command::new("restic");
+        command.envs(self.variables.iter().map(|it| (&it.0, &it.1)));
         for name in IGNORED_VARIABLES {
             command.env_remove(name);
         }
@@ -154,9 +229,9 @@ impl Restic {
         }
         let child = command
             .args(arguments)
+            .args((!self.has_cache).then_some("--no-cache"))
             .env("RESTIC_REPOSITORY", &self.config.location)
             .env("RESTIC_PASSWORD_FILE", password)
-            .envs(self.variables.iter().map(|it| (&it.0, &it.1)))
             // It takes `--time` as local time.
             .env("TZ", "UTC")
             .stdin(Stdio::null())
@@ -169,7 +244,7 @@ impl Restic {
         })
     }
 
-    fn failure(&self, errors: &mut File, status: ExitStatus) -> Error {
+    fn read_errors(&self, errors: &mut File) -> String {
         let mut bytes = Vec::new();
         // Without its words, the error still has the exit status.
         let _ = errors
@@ -180,7 +255,16 @@ impl Restic {
         for secret in secrets.filter(|it| it.len() >= MIN_SECRET_BYTES) {
             text = text.replace(secret, "***");
         }
+        text
+    }
+
+    fn failure(&self, errors: &mut File, status: ExitStatus) -> Error {
+        let text = self.read_errors(errors);
         let (code, advice) = diagnose(&text);
+        let advice = match code {
+            Code::Damaged => format!("{advice}. {REPAIR_ADVICE}"),
+            _ => advice.into(),
+        };
         let summary = summarize(&text).unwrap_or_else(|| status.to_string());
         let location = &self.config.location;
         code.error(format!("restic failed on {location} ({summary}){advice}"))
@@ -235,11 +319,19 @@ fn diagnose(text: &str) -> (Code, &'static str) {
         "at least one source file could not be read",
         "not found in",
         "repository contains errors",
-    ]) {
-        (
-            Code::Damaged,
-            ": the repository is damaged; see `hearth backup verify`",
-        )
+        "invalid data returned",
+        "LoadIndex returned errors",
+    ]) || has(&["<data/", "u003cdata/"])
+        && has(&[
+            "not found",
+            "no such file",
+            "does not exist",
+            "unexpected EOF",
+            "too short",
+            "input/output error",
+        ])
+    {
+        (Code::Damaged, ": the repository is damaged")
     } else {
         (Code::Failed, "")
     }
@@ -265,6 +357,36 @@ fn summarize(text: &str) -> Option<String> {
         }
     }
     (!lines.is_empty()).then(|| lines.join("; "))
+}
+
+/// Whether a text is the whole ID of one of restic's files.
+pub fn is_id(text: &str) -> bool {
+    text.len() == ID_DIGITS && text.bytes().all(|it| it.is_ascii_hexdigit())
+}
+
+/// Whether restic can write to the folder that it would choose for its cache. From version 0.19 on it fails otherwise.
+fn has_writable_cache(variables: &[(String, String)]) -> bool {
+    let variable = |name: &str| {
+        let own = variables.iter().rfind(|it| it.0 == name);
+        let value = own
+            .map(|it| it.1.clone().into())
+            .or_else(|| std::env::var_os(name));
+        value.filter(|it| !it.is_empty()).map(PathBuf::from)
+    };
+    let in_home = if cfg!(target_os = "macos") {
+        "Library/Caches/restic"
+    } else {
+        ".cache/restic"
+    };
+    let folder = variable("RESTIC_CACHE_DIR")
+        .or_else(|| Some(variable("XDG_CACHE_HOME")?.join("restic")))
+        .or_else(|| Some(variable("HOME")?.join(in_home)));
+    let mut builder = fs::DirBuilder::new();
+    builder.recursive(true).mode(0o700);
+    // A relative one would end up among the files that are backed up.
+    folder.is_some_and(|it| {
+        it.is_absolute() && builder.create(&it).is_ok() && tempfile::tempfile_in(&it).is_ok()
+    })
 }
 
 /// Reads `NAME=value` lines as systemd and shells have them. An error names a line by its number only.

@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::repository::{GuestBackup, Repository};
+use super::restic::REPAIR_ADVICE;
 use super::schedule::is_scheduled;
 use super::scratch::exclude_others;
 use super::site::is_backed_up;
@@ -62,59 +63,73 @@ impl Plan for Planned<BackupRequest> {
         let targets = targets(client, &self.request)?;
         authorize(client, &self.destroys, &[])?;
         let _exclusive = exclude_others(client)?;
-        trial::remove_trials(client);
-        let mut repositories = Repositories::default();
-        // The site comes first, so that a run which is cut short leaves no guest out of it.
-        let first = client
-            .outline
-            .backup
-            .repositories()
-            .first()
-            .copied()
-            .cloned();
-        let site = repositories
-            .open(client, &first.ok_or_else(not_configured)?)
-            .and_then(|it| it.back_up_site(client));
-        let (mut guests, mut failed) = (Vec::new(), BTreeMap::new());
-        for (name, config) in targets {
-            if client.is_cancelled() {
-                break;
-            }
-            client.step(format!("backing up {name}"));
-            let started = record::now(client);
-            let result = record::update(client, &name, |it| {
-                it.since = if it.since == 0 { started } else { it.since };
-            })
-            .and_then(|()| repositories.open(client, &config))
-            .and_then(|repository| repository.back_up_guest(client, &name, self.request.full));
-            match result {
-                Ok(backup) => guests.push(backup),
-                Err(error) => {
-                    let now = record::now(client);
-                    // A cancelled backup counts too, or the schedule would start it again at once.
-                    if let Err(why) = record::update(client, &name, |it| it.failed_at = now) {
-                        client.note(format!("the failure is not recorded in the cluster: {why}"));
-                    }
-                    failed.insert(name, error);
-                }
-            }
-        }
-        if client.is_cancelled() {
-            return Err(Code::Cancelled.error("cancelled: backups that were complete are kept"));
-        }
-        // If nothing has worked, its error would only repeat the guests'.
-        if let Some(error) = site
-            .err()
-            .filter(|_| !guests.is_empty() || failed.is_empty())
-        {
-            failed.insert("the site".into(), error);
-        }
-        Ok(BackedUp { guests, failed })
+        let is_full = |guest: Option<&str>| guest.is_some() && self.request.full;
+        back_up(client, targets, &is_full)
     }
 }
 
+/// Backs the site and these guests up. `is_full` says of each whether all is read again; `None` stands for the site.
+/// The caller has excluded other backups.
+pub(super) fn back_up(
+    client: &mut Client,
+    targets: Vec<(String, RepositoryConfig)>,
+    is_full: &dyn Fn(Option<&str>) -> bool,
+) -> Result<BackedUp> {
+    trial::remove_trials(client);
+    let mut repositories = Repositories::default();
+    // The site comes first, so that a run which is cut short leaves no guest out of it.
+    let first = client
+        .outline
+        .backup
+        .repositories()
+        .first()
+        .copied()
+        .cloned();
+    let site = repositories.with(client, &first.ok_or_else(not_configured)?, |client, it| {
+        it.back_up_site(client, is_full(None))
+    });
+    let (mut guests, mut failed) = (Vec::new(), BTreeMap::new());
+    for (name, config) in targets {
+        if client.is_cancelled() {
+            break;
+        }
+        client.step(format!("backing up {name}"));
+        let started = record::now(client);
+        let result = record::update(client, &name, |it| {
+            it.since = if it.since == 0 { started } else { it.since };
+        })
+        .and_then(|()| {
+            repositories.with(client, &config, |client, it| {
+                it.back_up_guest(client, &name, is_full(Some(&name)))
+            })
+        });
+        match result {
+            Ok(backup) => guests.push(backup),
+            Err(error) => {
+                let now = record::now(client);
+                // A cancelled backup counts too, or the schedule would start it again at once.
+                if let Err(why) = record::update(client, &name, |it| it.failed_at = now) {
+                    client.note(format!("the failure is not recorded in the cluster: {why}"));
+                }
+                failed.insert(name, error);
+            }
+        }
+    }
+    if client.is_cancelled() {
+        return Err(Code::Cancelled.error("cancelled: backups that were complete are kept"));
+    }
+    // If nothing has worked, its error would only repeat the guests'.
+    if let Some(error) = site
+        .err()
+        .filter(|_| !guests.is_empty() || failed.is_empty())
+    {
+        failed.insert("the site".into(), error);
+    }
+    Ok(BackedUp { guests, failed })
+}
+
 /// The guests to back up, with their repositories.
-fn targets(
+pub(super) fn targets(
     client: &mut Client,
     request: &BackupRequest,
 ) -> Result<Vec<(String, RepositoryConfig)>> {
@@ -151,9 +166,23 @@ fn targets(
 struct Repositories(BTreeMap<String, Result<Repository>>);
 
 impl Repositories {
-    fn open(&mut self, client: &Client, config: &RepositoryConfig) -> Result<&Repository> {
+    /// Makes a backup in a repository, and tells the cluster if that has shown it to be damaged.
+    fn with<T>(
+        &mut self,
+        client: &mut Client,
+        config: &RepositoryConfig,
+        back_up: impl FnOnce(&mut Client, &Repository) -> Result<T>,
+    ) -> Result<T> {
         let open = || Repository::open(client, config);
         let opened = self.0.entry(config.location.clone()).or_insert_with(open);
-        opened.as_ref().map_err(Error::clone)
+        let repository = opened.as_ref().map_err(Error::clone)?;
+        let (was_in_doubt, started) = (repository.is_in_doubt(), record::now(client));
+        let result = back_up(client, repository);
+        if repository.is_in_doubt() && !was_in_doubt {
+            client.note(format!("{} is damaged. {REPAIR_ADVICE}", config.location));
+            // If this backup counts, it has been read back.
+            record::damage_before(client, started);
+        }
+        result
     }
 }

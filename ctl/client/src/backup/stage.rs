@@ -16,8 +16,9 @@ use serde::Deserialize;
 
 use super::catalog::{Backup, COMPLETE_TAG, Catalog};
 use super::contents::{CONTENTS_FILE, Contents, SEGMENT_BYTES, SEGMENTS_PER_FOLDER, StoredVolume};
-use super::restic::Restic;
+use super::restic::{REPAIR_ADVICE, Restic};
 use super::scratch::{Scratch, scratch_error};
+use super::stored::Stored;
 use crate::{Code, Error, Result};
 
 /// New data is handed to restic whenever there is this much.
@@ -136,6 +137,7 @@ impl<'a> Stage<'a> {
         }
         self.backup.data_bytes = contents.data_bytes();
         let id = self.pass()?;
+        self.confirm(&id)?;
         self.restic.run(&["tag", "--add", COMPLETE_TAG, &id])?;
         // restic reports success even if it could not write the tagged snapshot, which has another ID.
         let mut catalog = Catalog::default();
@@ -152,6 +154,30 @@ impl<'a> Stage<'a> {
         })?;
         self.passes.pop();
         Ok(tagged)
+    }
+
+    /// Checks that the repository has all that the snapshot `id` refers to. A prune that has ignored the lock may have
+    /// removed some of it. In a repository that may be damaged, only reading the snapshot proves that.
+    fn confirm(&self, id: &str) -> Result<()> {
+        match self.restic.run(&["check", "--with-cache"]) {
+            Err(error) if error.code == Code::Damaged => self.restic.doubt(),
+            checked => drop(checked?),
+        }
+        if !self.restic.is_in_doubt() {
+            return Ok(());
+        }
+        let backup = Backup {
+            id: id.into(),
+            ..self.backup.clone()
+        };
+        let read = Stored::open(self.restic.without_cache(), backup, Vec::new());
+        read.and_then(|it| it.read_whole()).map_err(|error| match error.code {
+            Code::Damaged => Code::DiskFailed.error(format!(
+                "the new backup does not count, since it would share data that {} has lost. {REPAIR_ADVICE}",
+                self.restic.config.location
+            )),
+            _ => error,
+        })
     }
 
     /// Adds a file that restic reads whatever the parent has.
@@ -231,7 +257,10 @@ impl<'a> Stage<'a> {
                 .into_iter()
                 .chain(arguments.iter().map(String::as_str)),
         );
-        let output = self.restic.run_in(Some(self.scratch.path()), &arguments)?;
+        let output = self
+            .restic
+            .run_in(Some(self.scratch.path()), &arguments)
+            .output?;
         let mut lines = output.split(|it| *it == b'\n');
         let summary = lines.find_map(|it| serde_json::from_slice::<Summary>(it).ok());
         let summary = summary.ok_or_else(|| incomplete("restic gave no summary".into()))?;
@@ -349,6 +378,7 @@ mod tests {
                 Some(folder.path()),
                 &["restore", "latest", "--target", "out"],
             )
+            .output
             .unwrap();
         let mut cat = std::process::Command::new("sh");
         let output = cat

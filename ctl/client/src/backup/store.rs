@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Backup, Catalog, Selection};
-use super::restic::Restic;
+use super::restic::{REPAIR_ADVICE, Restic};
 use super::stored::Stored;
 use crate::words::listed;
 use crate::{Client, Code, Done, Environment, Error, Result, WithCode as _};
@@ -98,7 +98,11 @@ impl Store {
     /// # Errors
     /// No repository is configured, or one cannot be read.
     pub fn list(&self, guest: Option<&str>) -> Result<BackupList> {
-        let mut backups = self.catalog()?.complete;
+        let catalog = self.catalog()?;
+        let warning = catalog.unreadable_warning();
+        self.environment
+            .notes(warning.map(|it| format!("{it}. {REPAIR_ADVICE}")));
+        let mut backups = catalog.complete;
         backups.retain(|it| guest.is_none() || it.guest.as_deref() == guest);
         Ok(BackupList { backups })
     }
@@ -176,7 +180,17 @@ impl Store {
         let catalog = own.map_or_else(|| self.catalog(), Ok)?;
         let backup = catalog.select_for(guest, succeeded_at, selection)?;
         catalog.refuse_outdated(&backup, succeeded_at, selection)?;
-        let warning = catalog.earlier_series(&backup, &self.environment);
+        catalog.check_is_newest(&backup, selection, &self.environment)?;
+        let is_missing = u64::from(succeeded_at) > backup.time
+            && !catalog
+                .complete
+                .iter()
+                .any(|it| it.is_recorded_as(succeeded_at));
+        let missing = is_missing.then(|| {
+            let time = self.environment.clock.format(u64::from(succeeded_at) * 1000);
+            format!("the cluster remembers a newer backup of {guest} ({time}), which the repository lacks")
+        });
+        let warning = missing.or_else(|| catalog.earlier_series(&backup, &self.environment));
         Ok((
             self.open(&catalog, backup)?,
             warning.filter(|_| selection.number.is_none()),

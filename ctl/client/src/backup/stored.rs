@@ -14,10 +14,10 @@ use hearth_pack::{DiskImage, FoundImage};
 
 use super::catalog::Backup;
 use super::contents::{Contents, SEGMENT_BYTES, StoredVolume, image_path, segment_digest};
-use super::restic::{Restic, Running};
-use super::scratch::scratch_error;
+use super::restic::{REPAIR_ADVICE, Restic, Running};
+use super::scratch::{Scratch, scratch_error};
 use super::site::Site;
-use crate::{Code, Error, Result};
+use crate::{Code, Environment, Error, Result};
 
 /// The segments that are read ahead of a board.
 const READ_AHEAD_SEGMENTS: usize = 4;
@@ -71,15 +71,33 @@ impl Stored {
         position.ok_or_else(|| damaged(&self.backup, "its manifest lacks the guest"))
     }
 
-    /// Starts to read the segments of a volume that are not all zeros, in order.
-    pub fn segments(&self, volume: &StoredVolume) -> Segments {
-        Segments {
+    /// One of its volumes, to be read later.
+    pub fn source(&self, volume: &StoredVolume) -> VolumeSource {
+        VolumeSource {
             restic: self.restic.clone(),
             backup: self.backup.clone(),
             volume: volume.clone(),
-            stream: None,
-            next: 0,
         }
+    }
+
+    /// Starts to read the segments of a volume that are not all zeros, in order.
+    pub fn segments(&self, volume: &StoredVolume) -> Segments {
+        self.source(volume).segments()
+    }
+
+    /// Reads all of it, and checks every digest.
+    pub fn read_whole(&self) -> Result<()> {
+        let meter = (self.restic.environment).meter(format!("reading {}", self.backup));
+        self.fetch_images(Scratch::new()?.path())?;
+        let mut done = 0;
+        for volume in &self.contents.volumes {
+            let mut segments = self.segments(volume);
+            while let Some((_, bytes)) = segments.next()? {
+                done += bytes.len() as u64;
+                meter.show_part(done, self.backup.data_bytes);
+            }
+        }
+        Ok(())
     }
 
     /// A volume as an image for a board. It has read its first segment, since restic may take longer to start than a
@@ -99,15 +117,17 @@ impl Stored {
             &self.backup.id,
             &format!("/{}", image_path(sha256)),
         ];
-        self.restic.run_into(None, &arguments, file)?;
-        let found = FoundImage::plain(path).map_err(|why| why.into_failure(path))?;
-        match found.image.digest.to_string() == sha256 {
-            true => Ok(found),
-            false => Err(damaged(
-                &self.backup,
-                format!("image {sha256} has other contents"),
-            )),
-        }
+        let found = self.restic.run_into(None, &arguments, file).and_then(|()| {
+            let found = FoundImage::plain(path).map_err(|why| why.into_failure(path))?;
+            match found.image.digest.to_string() == sha256 {
+                true => Ok(found),
+                false => Err(damaged(
+                    &self.backup,
+                    format!("image {sha256} has other contents"),
+                )),
+            }
+        });
+        note_damage(&self.restic, found)
     }
 
     /// Writes all images into a folder, and returns them by their SHA-256.
@@ -118,6 +138,36 @@ impl Stored {
             Ok((sha256.clone(), self.write_image(sha256, file, &path)?))
         };
         self.contents.images.keys().map(fetch).collect()
+    }
+}
+
+/// A volume in a backup, with all that it takes to read it.
+#[derive(Clone)]
+pub struct VolumeSource {
+    restic: Restic,
+    pub backup: Backup,
+    pub volume: StoredVolume,
+}
+
+impl VolumeSource {
+    pub fn environment(&self) -> &Environment {
+        &self.restic.environment
+    }
+
+    /// Starts to read its segments that are not all zeros, in order.
+    pub fn segments(&self) -> Segments {
+        let Self {
+            restic,
+            backup,
+            volume,
+        } = self.clone();
+        Segments {
+            restic,
+            backup,
+            volume,
+            stream: None,
+            next: 0,
+        }
     }
 }
 
@@ -140,6 +190,11 @@ struct Stream {
 impl Segments {
     /// The next segment's number and bytes; `None` after the last one.
     pub fn next(&mut self) -> Result<Option<(u32, Vec<u8>)>> {
+        let next = self.receive();
+        note_damage(&self.restic, next)
+    }
+
+    fn receive(&mut self) -> Result<Option<(u32, Vec<u8>)>> {
         let Some((&number, digest)) = self.volume.segments.range(self.next..).next() else {
             self.stream = None;
             return Ok(None);
@@ -246,8 +301,16 @@ impl ReadAt for SegmentImage {
     }
 }
 
+/// Remembers damage, whose error may reach the operator as that of an import.
+fn note_damage<T>(restic: &Restic, result: Result<T>) -> Result<T> {
+    if result.as_ref().is_err_and(|it| it.code == Code::Damaged) {
+        restic.doubt();
+    }
+    result
+}
+
 fn damaged(backup: &Backup, why: impl std::fmt::Display) -> Error {
     Code::Damaged.error(format!(
-        "{backup} is damaged: {why}. `hearth backup list` shows earlier ones"
+        "{backup} is damaged: {why}. `hearth backup list` shows earlier ones, and {REPAIR_ADVICE}"
     ))
 }

@@ -26,14 +26,16 @@ use crate::guest_agent::is_answering;
 use crate::guests::console::Console;
 use crate::guests::lifecycle::wait_running;
 use crate::planned::Planned;
+use crate::snapshots::copies::BACKUP_PREFIX;
 use crate::submit::submit;
+use crate::volumes::catalog::disk_report;
 use crate::volumes::cleanup::remove_when_released;
 use crate::volumes::disks::hosts;
-use crate::volumes::volume_name;
+use crate::volumes::{Disk, VolumeInfo, volume_name};
 use crate::{Client, ClusterView, Code, Error, Plan, Preview, Result, why};
 
-/// What a pool must have left for a thin trial's writes, and for those of other thin volumes, in bytes.
-const THIN_MARGIN_BYTES: u64 = 1 << 30;
+/// What a pool must have left for a thin trial's writes, and at most for those of other guests, in bytes.
+const MARGIN_BYTES: u64 = 1 << 30;
 /// How often the agent is asked.
 const AGENT_INTERVAL: Duration = Duration::from_secs(2);
 /// How much of the console's end is kept, in bytes. It is longer than any `trial_line`.
@@ -102,7 +104,18 @@ impl Plan for Planned<TrialRequest> {
             )
             .map(|it| it.0);
         let number = stored.as_ref().ok().map(|it| it.backup.number);
-        let outcome = stored.and_then(|stored| attempt(client, &stored, &policy));
+        let mut is_damaged = stored.as_ref().is_err_and(|it| it.code == Code::Damaged);
+        let outcome = stored.and_then(|stored| {
+            // The cache could hide damage that another machine would meet.
+            let restic = stored.restic.without_cache();
+            let stored = Stored { restic, ..stored };
+            let outcome = attempt(client, &stored, &policy);
+            is_damaged = stored.restic.is_in_doubt();
+            outcome
+        });
+        if is_damaged {
+            record::record_damage(client);
+        }
         let is_shutting_down = client.view().is_ok_and(|it| it.state.is_shutting_down());
         let was_cancelled = client.is_cancelled();
         remove_trials(client);
@@ -111,6 +124,8 @@ impl Plan for Planned<TrialRequest> {
             Ok(ended @ (TrialResult::Passed, _)) => ended,
             _ if is_shutting_down => (TrialResult::Skipped, SHUTTING_DOWN.into()),
             Ok(ended) => ended,
+            // Its import has had to make way for a guest.
+            Err(error) if error.code == Code::NoSpace => (TrialResult::Skipped, error.message),
             Err(error) => (TrialResult::Failed, error.message),
         };
         let now = record::now(client);
@@ -240,8 +255,13 @@ fn place_on(
         .volumes
         .iter_mut()
         .for_each(|it| it.is_thin = is_thin);
-    for (_, disk) in capacity.disks.iter_mut().filter(|_| is_thin) {
-        disk.free_bytes = disk.free_bytes.saturating_sub(THIN_MARGIN_BYTES);
+    for (_, disk) in &mut capacity.disks {
+        let margin = if is_thin {
+            MARGIN_BYTES
+        } else {
+            possible_growth(disk)
+        };
+        disk.free_bytes = disk.free_bytes.saturating_sub(margin.min(MARGIN_BYTES));
     }
     let trial = NewGuest::check(client, blueprint, None, &mut capacity)?;
     let view = &capacity.view;
@@ -249,6 +269,26 @@ fn place_on(
         Verdict::Fits { .. } => Ok(trial),
         obstacle => Err(Code::NoSpace.error(view.verdict_text(board, &obstacle))),
     }
+}
+
+/// The unreserved space that the guests' volumes on a disk can come to take.
+fn possible_growth(disk: &Disk) -> u64 {
+    let growth = |volume: &VolumeInfo| {
+        let mut snapshots = volume.snapshots.iter();
+        match snapshots.any(|it| !it.name.starts_with(BACKUP_PREFIX)) {
+            true => volume.bytes,
+            false => volume.bytes.saturating_sub(volume.occupied_bytes()),
+        }
+    };
+    disk.volumes.iter().filter(|it| it.used).map(growth).sum()
+}
+
+/// The free space of the pool that has the trial.
+fn free_bytes(client: &mut Client, view: &ClusterView, guest: GuestId) -> Result<Option<u64>> {
+    let Some(board) = view.owner(guest) else {
+        return Ok(None);
+    };
+    Ok(disk_report(client, view, board)?.map(|it| it.free_bytes))
 }
 
 /// Waits until the guest's agent answers, or its console has the line.
@@ -270,7 +310,8 @@ fn watch(
         "waiting for the agent of {name}, or for {line:?} on its console (`trial_line`)"
     ));
     let (mut console, mut tail) = (Console::open(client, name)?, Vec::new());
-    let mut ask_agent = client.deadline(AGENT_INTERVAL);
+    let (mut ask_agent, view) = (client.deadline(AGENT_INTERVAL), client.view()?);
+    let least_free = free_bytes(client, &view, guest)?.map_or(0, |it| it.min(MARGIN_BYTES) / 2);
     while !deadline.has_passed() && !client.pause(console.poll_delay()) {
         tail.extend(console.poll(client)?.output);
         if tail.windows(line.len()).any(|it| it == line.as_bytes()) {
@@ -282,6 +323,10 @@ fn watch(
             if is_answering(client, &view, guest)? {
                 return Ok((TrialResult::Passed, "its agent answered".into()));
             }
+            if free_bytes(client, &view, guest)?.is_some_and(|it| it < least_free) {
+                let reason = "its pool was running full, and the guests need the space";
+                return Ok((TrialResult::Skipped, reason.into()));
+            }
             ask_agent = client.deadline(AGENT_INTERVAL);
         }
     }
@@ -292,7 +337,7 @@ fn watch(
         .unwrap_or_default();
     let reason = format!(
         "within {} s no agent answered, and its console did not show {line:?}; its last line was {:?}. If it is up by \
-         then, set `trial_line`",
+         then, set `trial_line`; `trial = \"never\"` ends the trials",
         policy.timeout.as_secs(),
         last.trim()
     );

@@ -3,9 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::catalog::{Backup, Catalog};
-use super::scratch::Scratch;
+use super::catalog::Backup;
+use super::record::record_damage;
 use super::store::Store;
+use super::stored::Stored;
 use crate::planned::Planned;
 use crate::{Client, Code, Plan, Preview, Result};
 
@@ -30,7 +31,8 @@ pub struct Verified {
 }
 
 impl Store {
-    /// Has restic check the structure of each repository, and reads backups whole.
+    /// Has restic check the structure of each repository, and reads backups whole. Problems should be
+    /// [recorded in the cluster](record_damage), as executing a plan does.
     ///
     /// # Errors
     /// A repository cannot be reached, or the guest has no backup. Damage is part of the answer.
@@ -41,12 +43,11 @@ impl Store {
         }
         let mut answer = Verified::default();
         let mut is_sound = |what: &str, result: Result<()>| match result {
-            Err(error) if error.code == Code::Cancelled => Err(error),
-            Err(error) => {
+            Err(error) if matches!(error.code, Code::Damaged | Code::Failed) => {
                 answer.problems.push(format!("{what}: {error}"));
                 Ok(false)
             }
-            Ok(()) => Ok(true),
+            result => result.map(|()| true),
         };
         for config in self.repositories()? {
             self.environment
@@ -61,7 +62,7 @@ impl Store {
                 .is_ok_and(|it| it == *backup);
             if (guest.is_none() || own == guest)
                 && (request.all || is_newest)
-                && is_sound(&backup.to_string(), self.read_whole(&catalog, backup))?
+                && is_sound(&backup.to_string(), self.read_whole(backup))?
             {
                 answer.sound.push(backup.clone());
             }
@@ -69,21 +70,9 @@ impl Store {
         Ok(answer)
     }
 
-    fn read_whole(&self, catalog: &Catalog, backup: &Backup) -> Result<()> {
-        let (stored, meter) = (
-            self.open(catalog, backup.clone())?,
-            self.environment.meter(format!("reading {backup}")),
-        );
-        stored.fetch_images(Scratch::new()?.path())?;
-        let mut done = 0;
-        for volume in &stored.contents.volumes {
-            let mut segments = stored.segments(volume);
-            while let Some((_, bytes)) = segments.next()? {
-                done += bytes.len() as u64;
-                meter.show_part(done, backup.data_bytes);
-            }
-        }
-        Ok(())
+    fn read_whole(&self, backup: &Backup) -> Result<()> {
+        let restic = self.restic(&backup.repository)?.without_cache();
+        Stored::open(restic, backup.clone(), Vec::new())?.read_whole()
     }
 }
 
@@ -95,6 +84,10 @@ impl Plan for Planned<VerifyRequest> {
     }
 
     fn execute(self, client: &mut Client) -> Result<Verified> {
-        Store::of(client).verify(&self.request)
+        let verified = Store::of(client).verify(&self.request)?;
+        if !verified.problems.is_empty() {
+            record_damage(client);
+        }
+        Ok(verified)
     }
 }

@@ -9,6 +9,7 @@ use cluster_proto::service::volume_stream::is_zero;
 
 use super::contents::{SEGMENT_BYTES, StoredVolume, segment_digest};
 use super::stage::Stage;
+use crate::volumes::block_repair::repair_from_copies;
 use crate::volumes::disks::VolumeCopy;
 use crate::volumes::download::{Dataset, Download};
 use crate::{Client, Code, Meter, Result};
@@ -77,7 +78,11 @@ impl<'a> VolumeReader<'a> {
             self.pending = self.find(client, None, &mut self.boards.clone())?;
             return Ok(());
         };
-        self.pending = self.find(client, Some(base), &mut boards)?;
+        self.pending = match self.find(client, Some(base), &mut boards) {
+            // A full pool may just have deleted the base.
+            Err(error) if error.code == Code::NoSpace => return self.compare(client, stage, None),
+            changed => changed?,
+        };
         if parent.bytes != self.stored.bytes {
             // Nothing is assumed about the part that only one of the two has.
             let first = parent.segment_count().min(self.stored.segment_count()) - 1;
@@ -117,14 +122,11 @@ impl<'a> VolumeReader<'a> {
             let bytes: u64 = (first..end).map(|it| self.stored.segment_bytes(it)).sum();
             buffer.resize(bytes as usize, 0);
             let (started, mut boards) = (client.stopwatch(), self.boards.clone());
-            self.on_any_copy(
+            self.read_window(
                 client,
                 &mut boards,
-                None,
-                ExportMode::Verified,
-                |client, download| {
-                    download.read_part(client, u64::from(first) * SEGMENT_BYTES, &mut buffer)
-                },
+                u64::from(first) * SEGMENT_BYTES,
+                &mut buffer,
             )?;
             let resume = client.deadline(pace.pause_after(started.elapsed()));
             self.boards = boards;
@@ -138,6 +140,25 @@ impl<'a> VolumeReader<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Fills `buffer` from any copy. If each has a bad block, they are repaired from each other first.
+    fn read_window(
+        &self,
+        client: &mut Client,
+        boards: &mut [BoardId],
+        offset: u64,
+        buffer: &mut [u8],
+    ) -> Result<()> {
+        loop {
+            let read =
+                |client: &mut Client, from: &Download<'_>| from.read_part(client, offset, buffer);
+            let result = self.on_any_copy(client, boards, None, ExportMode::Verified, read);
+            let is_damaged = result.as_ref().is_err_and(|it| it.code == Code::DiskFailed);
+            if !is_damaged || repair_from_copies(client, &self.stored.label(), boards)? == 0 {
+                return result;
+            }
+        }
     }
 
     fn store(&mut self, stage: &mut Stage<'_>, number: u32, segment: &[u8]) -> Result<()> {
@@ -217,7 +238,13 @@ impl<'a> VolumeReader<'a> {
                 }
                 Err(error) if error.code == Code::DiskFailed => {
                     return Err(Code::DiskFailed.error(format!(
-                        "no copy of {name} can be read whole ({error}); see `hearth volume check {name}`"
+                        "no copy of {name} can be read whole ({error}): `hearth status` says what to do"
+                    )));
+                }
+                Err(error) if error.code == Code::NotFound => {
+                    return Err(Code::NoSpace.error(format!(
+                        "the backup's snapshot of {name} is gone ({error}). A full pool deletes it before a guest \
+                         has to wait: `hearth status` says how to free space"
                     )));
                 }
                 result => return result,

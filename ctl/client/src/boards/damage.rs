@@ -8,8 +8,10 @@ use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::damage::{DamagePage, Finding, MAX_FINDINGS, Outcome, Subject};
 use cluster_proto::state::types::VolumeKind;
 use cluster_proto::wire::codec::whole;
+use el2_hyp::volume::Label;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::dataset_info::LABEL_BYTES;
 
 use super::load::reporting_boards;
 use crate::clock::rfc3339;
@@ -87,6 +89,8 @@ pub struct Damage {
     /// Its time by the board's clock, which is the same in every answer.
     #[serde(skip)]
     pub(crate) on_board: Micros,
+    #[serde(skip)]
+    has_backup: bool,
 }
 
 impl Damage {
@@ -100,7 +104,9 @@ impl Damage {
     ) -> Self {
         let state = &view.state;
         let mut volumes = state.volumes.iter().flatten();
-        let known = volumes.find(|it| it.name == finding.volume && state.boards_of(it).has(board));
+        // A snapshot is listed as `VOLUME@NAME`.
+        let name = finding.volume.split('@').next().unwrap_or_default();
+        let known = volumes.find(|it| it.name == name && state.boards_of(it).has(board));
         let is_blocks = finding.subject == Subject::Blocks;
         let bytes = |blocks: u64| is_blocks.then(|| blocks.saturating_mul(BLOCK as u64));
         let at = unix_ms.saturating_sub(now.since(finding.at).0 / 1_000);
@@ -118,6 +124,7 @@ impl Damage {
             count: finding.count,
             number: finding.number.into(),
             on_board: finding.at,
+            has_backup: known.is_some_and(|it| state.backup_record(it.guest).succeeded_at != 0),
         }
     }
 
@@ -135,7 +142,9 @@ impl Damage {
                 self.offset.unwrap_or(0),
                 self.volume.as_deref().unwrap_or_default()
             ),
-            DamageSubject::TableCopy => "one copy of the volume table".into(),
+            DamageSubject::TableCopy => {
+                "one copy of the volume table or of its pool's metadata".into()
+            }
             DamageSubject::Table => "the volume table".into(),
             DamageSubject::Journal => "the journal".into(),
             DamageSubject::Unknown => "its disk".into(),
@@ -144,15 +153,8 @@ impl Damage {
 
     /// What to do about it while it is unrepaired.
     fn advice(&self) -> String {
-        let volume = self.volume.as_deref().unwrap_or_default();
         match self.subject {
-            DamageSubject::Blocks if self.replicated => format!(
-                "`hearth volume check {volume}` repairs it if another copy is good; otherwise restore a backup"
-            ),
-            DamageSubject::Blocks => format!(
-                "there is no other copy: `hearth volume export {volume} FILE --salvage` saves the rest, then remove \
-                 the volume"
-            ),
+            DamageSubject::Blocks => self.advice_for_blocks(),
             DamageSubject::TableCopy => "the other copy serves; replace the disk".into(),
             DamageSubject::Table => {
                 "the board uses none of its volumes; switch it off and see `hearth volume \
@@ -163,6 +165,44 @@ impl Damage {
                 "the board forgets its votes when it reboots; replace the disk".into()
             }
             DamageSubject::Unknown => "replace the disk".into(),
+        }
+    }
+
+    fn advice_for_blocks(&self) -> String {
+        let (listed, board) = (self.volume.as_deref().unwrap_or_default(), &self.board);
+        let (volume, snapshot) = listed
+            .split_once('@')
+            .map_or((listed, None), |it| (it.0, Some(it.1)));
+        let last_resort = match (self.guest.as_deref(), snapshot) {
+            (_, Some(template)) if volume.is_empty() => format!(
+                "the template is damaged: `hearth image delete {template}` removes it, and `hearth image add {template} \
+                 FILE` adds it again"
+            ),
+            _ if Label::new(volume).is_none() => return "replace the disk".into(),
+            // The board has had to cut the name short.
+            (Some(guest), Some(_)) if listed.len() == LABEL_BYTES => {
+                format!("delete that snapshot (`hearth guest snapshot {guest} --list`)")
+            }
+            (Some(guest), Some(snapshot)) => format!(
+                "the damage is in a snapshot, which `hearth guest snapshot {guest} {snapshot} --delete` deletes"
+            ),
+            (Some(guest), None) if self.has_backup => {
+                format!("`hearth backup restore {guest}` returns to the last backup")
+            }
+            (Some(guest), None) => format!(
+                "{guest} gets an error there until it overwrites that. To save the rest, run `hearth guest stop {guest} \
+                 --wait`, and then `hearth volume export {volume} FILE --salvage`"
+            ),
+            (None, _) => format!(
+                "no guest has the volume: `hearth volume export {volume} FILE --salvage --board {board}` saves the \
+                 rest, and `hearth volume remove {volume} --board {board}` removes it"
+            ),
+        };
+        match self.replicated {
+            true => format!(
+                "`hearth volume check {volume}` repairs it if another copy is good; otherwise {last_resort}"
+            ),
+            false => format!("there is no other copy; {last_resort}"),
         }
     }
 }

@@ -13,6 +13,8 @@ use crate::{Client, ClusterView, Result};
 
 /// A pool is reported as nearly full when this share of it is used or reserved.
 const NEARLY_FULL_PERCENT: u8 = 80;
+/// From this share on, it is about to stop its guests.
+const FULL_PERCENT: u8 = 95;
 pub(crate) const FREE_SPACE_ADVICE: &str = "delete snapshots or volumes (`hearth volume list`)";
 
 /// The state of a board's disk.
@@ -75,6 +77,11 @@ impl BoardStorage {
     /// The share of the disk that is used or reserved.
     pub fn full_percent(&self) -> u8 {
         percent(self.bytes.saturating_sub(self.free_bytes), self.bytes)
+    }
+
+    /// True for a pool that has stopped a guest, or is about to.
+    pub(crate) fn is_full(&self) -> bool {
+        self.nearly_full && self.full_percent() >= FULL_PERCENT || !self.waiting.is_empty()
     }
 
     /// What the pool of `board` means for a guest with volumes in it.

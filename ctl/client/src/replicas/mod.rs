@@ -407,6 +407,12 @@ pub(crate) fn why_waiting(view: &ClusterView, id: GuestId) -> Option<String> {
         let kept = volumes.filter(|it| it.guest == id && it.kind != VolumeKind::Ephemeral);
         let names: Vec<_> = kept.map(|it| it.name.to_string()).collect();
         let board = view.board_name(guest.owner);
+        if let Some(advice) = restore_advice(view, id) {
+            let names = listed(&names, "and");
+            return Some(format!(
+                "it waits for its volumes: {board} does not have {names}. {advice}"
+            ));
+        }
         return Some(match &names[..] {
             [name] => format!(
                 "it waits for its volume: {board} has no {name}. `hearth volume create {name} --size 8G`, say, makes \
@@ -469,4 +475,15 @@ pub(crate) fn why_waiting(view: &ClusterView, id: GuestId) -> Option<String> {
 /// Whether a guest has replicated volumes, and `board` is not known to be in sync.
 pub(crate) fn lacks_data(view: &ClusterView, id: GuestId, board: BoardId) -> bool {
     view.state.replicas(id).is_some() && sync_state(view, id, board) != SyncState::Current
+}
+
+/// What to do for a guest whose volumes are missing, if it has a backup.
+pub(crate) fn restore_advice(view: &ClusterView, id: GuestId) -> Option<String> {
+    let has_backup = view.state.backup_record(id).succeeded_at != 0;
+    has_backup.then(|| {
+        format!(
+            "If its disk cannot be put back, `hearth backup restore {}` brings its last backup",
+            view.guest_name(id)
+        )
+    })
 }

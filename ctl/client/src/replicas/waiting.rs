@@ -79,6 +79,12 @@ fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
             )
         );
     }
+    if let Some(advice) = super::restore_advice(view, id) {
+        return format!(
+            "it waits for its volumes, which are missing on {}. {advice}",
+            names(view, lacking)
+        );
+    }
     let volumes = view.state.volumes.iter().flatten();
     let kept = volumes.filter(|it| it.guest == id && it.kind != VolumeKind::Ephemeral);
     if let Some(template) = view

@@ -1,6 +1,7 @@
 //! A guest's volumes on the boards' disks, and which of their copies are current.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+pub use cluster_proto::replication::pool::BACKUP_PREFIX;
 use cluster_proto::replication::pool::DIVERGED_PREFIX;
 use cluster_proto::service::jobs::VolumeNames;
 use cluster_proto::state::types::{Phase, Volume, VolumeKind};
@@ -14,9 +15,6 @@ use crate::volumes::task::wire_name;
 use crate::volumes::{Disk, SnapshotInfo, VolumeInfo, source};
 use crate::words::listed;
 use crate::{Client, ClusterView, Code, Error, Result};
-
-/// How the names of backups' snapshots begin. No other snapshot may have such a name.
-pub const BACKUP_PREFIX: &str = "auto-backup";
 
 /// The volumes that a guest writes to, as the boards list them.
 pub struct GuestVolumes {

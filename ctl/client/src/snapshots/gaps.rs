@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::replication::pool::DIVERGED_PREFIX;
+use cluster_proto::replication::pool::{BACKUP_PREFIX, DIVERGED_PREFIX};
 
 use crate::replicas::names_of;
 use crate::volumes::Disk;
@@ -69,7 +69,9 @@ fn of_guest(
         let missing = boards
             .iter()
             .flat_map(on)
-            .filter(|it| !it.name.starts_with(DIVERGED_PREFIX))
+            .filter(|it| {
+                !it.name.starts_with(DIVERGED_PREFIX) && !it.name.starts_with(BACKUP_PREFIX)
+            })
             .filter(|it| on(board).all(|own| own.id != it.id));
         let mut names: Vec<_> = missing.map(|it| it.name.clone()).collect();
         names.sort();

@@ -1,7 +1,7 @@
 //! Each guest's last backup and last tried restore, from the cluster state and the configuration's schedule.
 //!
-//! They are among the [details](super::StatusDetails), which `up` and `upgrade` do not judge by. So an overdue backup
-//! holds up neither.
+//! They are among the [details](super::StatusDetails), which `up` and `upgrade` do not judge by. So no trouble with
+//! a backup holds up either.
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{BackupRecord, TrialOutcome};
@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::troubles::rough_duration;
 use super::types::ClusterStatus;
 use crate::ClusterView;
+use crate::backup::REPAIR_ADVICE;
 use crate::backup::schedule::{is_overdue, is_scheduled};
 use crate::ids::{TroubleId, identifiers};
 
@@ -30,7 +31,7 @@ identifiers! {
 pub struct LastBackup {
     /// The schedule as the configuration has it; `null` if this configuration does not back the guest up.
     pub schedule: Option<String>,
-    /// The moment that the last good backup holds.
+    /// The moment that the last good backup holds; `null` also while its repository is damaged.
     pub time: Option<u64>,
     /// When the last attempt has failed, if none has succeeded since.
     pub failed: Option<u64>,
@@ -99,9 +100,17 @@ impl LastBackup {
 }
 
 impl ClusterStatus {
-    /// Adds the guests' backups as of `now`, in seconds since 1970. Only an overdue one makes the cluster not well.
+    /// Adds the guests' backups as of `now`, in seconds since 1970. One that has merely failed is a note until it is
+    /// overdue.
     pub(super) fn add_backups(&mut self, view: &ClusterView, config: &BackupConfig, now: u64) {
-        let mut overdue = Vec::new();
+        let damage_at = u64::from(view.state.backup_damage_at);
+        let mut troubles = Vec::new();
+        if damage_at != 0 && !config.repositories().is_empty() {
+            let text = format!(
+                "a repository is damaged, so earlier backups may not restore: {REPAIR_ADVICE}"
+            );
+            troubles.push((TroubleId::BackupDamaged, text));
+        }
         for row in &mut self.guests {
             let (id, name) = (GuestId(row.number), &row.name);
             let policy = config
@@ -112,24 +121,32 @@ impl ClusterStatus {
                 &view.state.backup_record(id),
                 now,
             );
-            let Some(last) = &row.last_backup else {
+            let Some(last) = &mut row.last_backup else {
                 continue;
             };
             if last.overdue {
-                overdue.push(last.overdue_text(name, now));
+                troubles.push((TroubleId::BackupOverdue, last.overdue_text(name, now)));
             } else if last.is_failing() {
                 self.notes.push(format!(
                     "the last backup of {name} has failed: `hearth backup run {name}` shows why"
                 ));
             }
             if last.unpassed_trial() == Some(TrialId::Failed) {
-                self.notes.push(format!(
-                    "the trial restore of {name} has failed: `hearth backup try {name}` shows why"
-                ));
+                let text = format!(
+                    "the trial restore of its backup has failed: `hearth backup try {name}` shows why, and tries again"
+                );
+                // A guest that gives no sign of having booted can never pass, and must not stay a trouble for that.
+                match policy.is_some_and(|it| it.trial.interval.is_some()) {
+                    true => {
+                        troubles.push((TroubleId::TrialFailed, format!("guest {name}: {text}")))
+                    }
+                    false => self.notes.push(format!("guest {name}: {text}")),
+                }
             }
+            last.time = last.time.filter(|it| *it > damage_at);
         }
-        for text in overdue {
-            self.add_trouble(TroubleId::BackupOverdue, text);
+        for (id, text) in troubles {
+            self.add_trouble(id, text);
         }
     }
 }

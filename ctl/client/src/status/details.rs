@@ -26,6 +26,7 @@ use crate::replicas::{self, ResyncStatus};
 use crate::services::ServiceReports;
 use crate::snapshots::gaps;
 use crate::volumes::disks::hosts;
+use crate::volumes::reclaimable;
 use crate::{Client, ClusterView, Result, templates};
 
 /// What only the boards themselves know: load, alerts, temperature, damage, disk space and more.
@@ -109,8 +110,12 @@ impl StatusDetails {
         Ok(())
     }
 
-    /// Adds notes on the snapshots and templates that some pools lack.
+    /// Adds notes on the snapshots and templates that some pools lack, and on what can go from a full one.
     pub(super) fn ask_pools(&mut self, client: &mut Client, view: &ClusterView) -> Result<()> {
+        // Measuring reads the snapshots' trees, which only a pool that is about to stop its guests is worth.
+        for (board, _) in self.storage.iter().filter(|it| it.1.is_full()) {
+            reclaimable::measure(client, *board)?;
+        }
         let pools = self.storage.iter();
         let pools = pools.filter_map(|(id, disk)| (disk.format == FormatId::Pool).then_some(*id));
         let listings = gaps::Listings::ask(client, view, pools.collect())?;
@@ -118,6 +123,16 @@ impl StatusDetails {
         let gaps = guests.flat_map(|it| listings.notes(view, it.0));
         self.notes
             .extend(gaps.chain(templates::notes(&listings.disks)));
+        for (board, disk) in &listings.disks {
+            let is_tight =
+                |it: &(_, BoardStorage)| it.0 == *board && (it.1.nearly_full || it.1.is_full());
+            match self.storage.iter().any(is_tight) {
+                true => self.notes.extend(reclaimable::largest(view, *board, disk)),
+                false => self
+                    .notes
+                    .extend(reclaimable::former_copies(view, *board, disk)),
+            }
+        }
         Ok(())
     }
 

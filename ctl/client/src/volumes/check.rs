@@ -10,6 +10,7 @@ use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::block_repair::repair_from_copies;
 use super::disks::{attachments, disk, disks, expected_boards, name_list, volume_name};
 use super::job::{is_over, new_job_id};
 use super::scrub::{SILENCE_TIMEOUT, ScrubResult, scrub};
@@ -152,6 +153,14 @@ impl Plan for Planned<CheckRequest> {
             return report;
         }
         let scrubs = scrub(client, &view, &name, &pools, wait, &started)?;
+        if scrubs.iter().any(|it| it.bad_blocks > 0 && !it.pending)
+            && let blocks @ 1.. = repair_from_copies(client, &name, &pools)?
+        {
+            client.note(format!(
+                "{} KiB of {name} are repaired from other copies",
+                4 * blocks
+            ));
+        }
         let report =
             report.inspect_err(|_| client.notes(scrubs.iter().map(ToString::to_string)))?;
         Ok(CheckReport {

@@ -69,12 +69,24 @@ pub struct ChangedRange {
 }
 
 /// What the name of a [`Download`] refers to.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 pub enum Dataset {
     Volume,
     /// The volume's snapshot with this ID.
     Snapshot(u64),
     Template,
+}
+
+impl Dataset {
+    /// As a job names it.
+    pub fn origin(self, name: &Label) -> Origin {
+        let name = wire_name(name);
+        match self {
+            Self::Snapshot(id) => Origin::Snapshot { volume: name, id },
+            Self::Volume => Origin::Volume { name },
+            Self::Template => Origin::Template { name },
+        }
+    }
 }
 
 /// Takes each record's offset and length in bytes, and its data, which is a whole chunk or empty.
@@ -151,12 +163,7 @@ impl Download<'_> {
         window: Option<ChunkWindow>,
         sink: &mut Sink<'_>,
     ) -> Result<Result<Vec<ChangedRange>>> {
-        let (board, name) = (self.copy.board, wire_name(self.name));
-        let origin = match self.dataset {
-            Dataset::Snapshot(id) => Origin::Snapshot { volume: name, id },
-            Dataset::Volume => Origin::Volume { name },
-            Dataset::Template => Origin::Template { name },
-        };
+        let (board, origin) = (self.copy.board, self.dataset.origin(self.name));
         let job = BoardJob::new(
             board,
             JobTask::Export {

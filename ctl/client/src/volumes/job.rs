@@ -16,7 +16,7 @@ use hearth_pack::DiskImage;
 
 use super::disks::name_list;
 use super::fill::{abort, fill};
-use super::import::Import;
+use super::import::{Import, ImportMode};
 pub use super::task::new_job_id;
 use super::task::{SILENCE_TIMEOUT, status_interval, wire_name};
 use super::trouble::{job_error, unresponsive};
@@ -226,6 +226,7 @@ impl<'a> Job<'a> {
             mib: self.mib,
             target,
             image,
+            mode: ImportMode::Whole,
         }
         .run(client, view, boards)
     }

@@ -6,9 +6,11 @@
 //! `template_copy` brings a template to the boards that need it.
 //!
 //! `create`, `remove` (with import), `grow`, `snapshot`, `export` and `diff` work on one volume. The last three choose
-//! a copy with `source`, and handle damaged blocks with `repair`. `check` (with `scrub`), `copies`, `relocate`,
-//! `drop_replica` and `force` work on all replicas of a guest. `provision` finds the volumes a configuration needs.
+//! a copy with `source`, and handle damaged blocks with `repair`. `check` (with `scrub` and `block_repair`),
+//! `copies`, `relocate`, `drop_replica` and `force` work on all replicas of a guest. `provision` finds the volumes a
+//! configuration needs, and `reclaimable` what can go from a full pool.
 
+pub(crate) mod block_repair;
 pub(crate) mod catalog;
 mod check;
 pub(crate) mod cleanup;
@@ -29,6 +31,7 @@ pub(crate) mod job;
 mod list;
 pub(crate) mod provision;
 pub(crate) mod read;
+pub(crate) mod reclaimable;
 pub(crate) mod relocate;
 mod remove;
 pub(crate) mod repair;

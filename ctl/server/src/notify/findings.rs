@@ -192,7 +192,16 @@ fn of_trouble(status: &ClusterStatus, id: TroubleId, text: &str) -> Option<Findi
         .strip_prefix("guest ")
         .and_then(|it| it.split_once(':'))
     {
+        let mut backups = status
+            .guests
+            .iter()
+            .filter(|it| it.name == guest)
+            .flat_map(|it| &it.last_backup);
         let (kind, title) = match id {
+            // The guest's row has it.
+            TroubleId::TrialFailed if backups.any(|it| it.unpassed_trial().is_some()) => {
+                return None;
+            }
             TroubleId::Unplaceable
             | TroubleId::AwaitingVolumes
             | TroubleId::ImageLost
@@ -214,6 +223,7 @@ fn of_trouble(status: &ClusterStatus, id: TroubleId, text: &str) -> Option<Findi
         // The board's row has them with their kinds.
         (TroubleId::BoardAlert, _) => return None,
         (TroubleId::ShuttingDown, _) => shutting_down(text),
+        (TroubleId::BackupDamaged, _) => general(Kind::NotWell, "the backups are damaged"),
         (TroubleId::BoardSilent, Some(board)) => {
             let lost = Finding::of_board(Kind::BoardLost, &board.name, "was lost", text);
             // An upgrade drains a board before it restarts it.

@@ -5,13 +5,13 @@ mod restore;
 
 use hearth_client::backup::{
     BackedUp, BackupRequest, PruneRequest, Pruned, Store, TimeZone, TrialRequest, TrialResult,
-    Tried, VerifyRequest, plan_backup, schedule,
+    Tried, VerifyRequest, plan_backup, plan_repair, record_removal, schedule,
 };
-use hearth_client::{Client, Planned, Result};
+use hearth_client::{Client, Plan as _, Planned, Result};
 use hearth_common::report::EXIT_CODES;
 
-use super::confirm::{Prompt, confirmed};
-use super::execute::{declined, run_plan};
+use super::confirm::{Prompt, confirmed, show};
+use super::execute::{confirm_and_run, declined, run_plan};
 use super::{Output, Target, cancel_on_interrupt};
 use crate::render::backups::Scheduled;
 use repository::RepositoryOptions;
@@ -66,6 +66,17 @@ enum Command {
         #[command(flatten)]
         repository: RepositoryOptions,
     },
+    /// Repair a damaged repository, and back up again.
+    ///
+    /// It reads the whole repository, and takes the damaged files out. The new backups bring back what the guests still
+    /// have. Earlier backups that lack data even then are removed; it names them first, and asks.
+    Repair {
+        /// Do not ask. The plan is printed all the same.
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        target: Target,
+    },
     /// Remove the backups that the retention does not keep, and free their space.
     Prune {
         /// Also remove all backups of this guest; may be given several times.
@@ -114,14 +125,31 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
             let (store, guest) = (repository.store()?, guest.clone());
             cancel_on_interrupt()?;
             let answer = store.verify(&VerifyRequest { guest, all: *all })?;
+            if !answer.problems.is_empty() {
+                repository.record_damage();
+            }
             Ok(Output::of(&answer).failed_if(!answer.problems.is_empty()))
         }
+        Command::Repair { yes, target } => target.change(|client| {
+            let plan = plan_repair(client)?;
+            let preview = plan.preview();
+            if preview.destroys.is_empty() {
+                show(&preview.steps);
+            }
+            confirm_and_run(client, plan, "Repair it?", *yes, |it| {
+                Output::of(it).failed_if(!it.problems.is_empty())
+            })
+        }),
         Command::Prune {
             forget,
             yes,
             repository,
         } => {
             let pruned = prune(&repository.store()?, forget.clone(), *yes)?;
+            // Retention alone never removes a guest's newest backup.
+            if let Some(pruned) = pruned.as_ref().filter(|_| !forget.is_empty()) {
+                repository.tell_cluster(|client| record_removal(client, &pruned.removed));
+            }
             Ok(pruned.as_ref().map_or_else(declined, Output::of))
         }
         Command::Restore(restore) => restore.run(),

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use hearth_client::backup::Store;
-use hearth_client::{Code, Environment, Result, WithCode as _};
+use hearth_client::backup::{Store, record_damage};
+use hearth_client::{Client, Code, Environment, Progress, Result, WithCode as _};
 use hearth_pack::backup::{
     BackupConfig, DEFAULT_PASSWORD_FILE, RepositoryConfig, repository_location,
 };
@@ -60,5 +60,26 @@ impl RepositoryOptions {
             environment,
         }
         .made_by(self.from_cluster.as_deref()))
+    }
+
+    /// Keeps the cluster from calling its backups good.
+    pub fn record_damage(&self) {
+        self.tell_cluster(|client| {
+            record_damage(client);
+            Ok(())
+        });
+    }
+
+    /// Tells the cluster what has become of its backups, if the repository is the one in its configuration. The command
+    /// has done its work, so a cluster that does not answer is only worth a note.
+    pub fn tell_cluster(&self, tell: impl FnOnce(&mut Client) -> Result<()>) {
+        if self.repository.is_none()
+            && let Err(why) = self.target.connect().and_then(|mut it| tell(&mut it))
+        {
+            let text = format!(
+                "the cluster has not been told, and `hearth status` may still call the backups good: {why}"
+            );
+            render::progress::to_stderr()(Progress::Note { text });
+        }
     }
 }

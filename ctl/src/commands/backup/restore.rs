@@ -148,6 +148,10 @@ impl Arguments {
         };
         let store = self.repository.store()?;
         cancel_on_interrupt()?;
-        Ok(Output::of(&store.restore_to_files(&request)?))
+        let written = store.restore_to_files(&request);
+        if written.as_ref().is_err_and(|it| it.code == Code::Damaged) {
+            self.repository.record_damage();
+        }
+        Ok(Output::of(&written?))
     }
 }

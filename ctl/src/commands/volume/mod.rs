@@ -306,7 +306,7 @@ impl Snapshot {
 /// Verify a volume against its checksums, and repair bad blocks from other copies. Exit code 1: there was damage.
 ///
 /// Each board with a pool scrubs its copy and its snapshots. While a guest runs, its copies are also compared with
-/// each other; only then can blocks be repaired, and only that works on a disk with extents.
+/// each other; only that works on a disk with extents.
 #[derive(clap::Args)]
 struct Check {
     /// The volume. Its guest's other replicated volumes are compared too. Or a disk whose board is off, which is only

@@ -12,7 +12,7 @@ use hearth_pack::{FullClusterState, Uuid};
 
 use crate::backup::contents::StoredVolume;
 use crate::backup::site::images_of;
-use crate::backup::stored::Stored;
+use crate::backup::stored::{Stored, VolumeSource};
 use crate::clone::addresses::{self, random_mac};
 use crate::clone::definition::{clone_name, manifest_name, name_variables};
 use crate::create::entry::{GuestEntry, Purpose, assume_image};
@@ -32,6 +32,8 @@ pub struct Blueprint {
     pub after: Vec<String>,
     /// Where the configuration has had to be changed, a sentence each.
     pub changes: Vec<String>,
+    /// The board that a configuration is likely to name for its local volumes.
+    pub described_home: Option<BoardId>,
     /// The site's images, by number.
     images: Vec<Image>,
     /// A group's template names the templates of its volumes here.
@@ -46,6 +48,9 @@ pub struct PlannedVolume {
     pub name: Label,
     pub is_thin: bool,
     pub stored: StoredVolume,
+    pub source: VolumeSource,
+    /// The template that its configuration has named.
+    pub template: Option<String>,
 }
 
 impl Blueprint {
@@ -83,6 +88,8 @@ impl Blueprint {
             let lacks =
                 || Code::Damaged.error(format!("{} lacks the volume {name}", stored.backup));
             let volume = volume.ok_or_else(lacks)?;
+            let mut options = guest.disks.iter().zip(&site.volume_options[position]);
+            let options = options.find(|it| volume_of(&it.0.backing) == Some(name));
             if volumes.iter().all(|it| it.stored.name != name) {
                 volumes.push(PlannedVolume {
                     name: volume.label(),
@@ -91,6 +98,10 @@ impl Blueprint {
                         shared: volume.shared || is_shared_now(&guest, name, view),
                         ..volume.clone()
                     },
+                    source: stored.source(volume),
+                    template: options
+                        .and_then(|it| it.1.template.as_deref())
+                        .map(String::from),
                 });
             }
         }
@@ -111,6 +122,7 @@ impl Blueprint {
         let after = site.after[position].iter();
         let after = after.filter_map(|it| Some(site.guests.get(it.at())?.name.to_string()));
         Ok(Self {
+            described_home: guest.board.map(|it| BoardId(it.0)),
             guest,
             volumes,
             manager: Manager::Command,
@@ -181,7 +193,7 @@ impl Blueprint {
     }
 
     fn set_names(&mut self, name: &Label, volumes: Vec<Label>) -> Result<()> {
-        self.guest.name = manifest_name(name)?;
+        (self.guest.name, self.described_home) = (manifest_name(name)?, None);
         for disk in &mut self.guest.disks {
             if let Backing::Local { volume } | Backing::Replicated { volume, .. } =
                 &mut disk.backing
@@ -243,17 +255,22 @@ impl Blueprint {
         submit: &mut dyn FnMut(Operation) -> Result<u16>,
         purpose: Purpose,
     ) -> Result<GuestId> {
-        // A restored volume no longer depends on the template that it was cloned from.
-        let options = |disk: &cluster_proto::manifest::Disk| VolumeOptions {
-            is_thin: self
-                .volumes
-                .iter()
-                .any(|it| it.is_thin && volume_of(&disk.backing) == Some(it.name.as_str())),
-            ..VolumeOptions::default()
+        let options = |disk: &cluster_proto::manifest::Disk| {
+            let mut volumes = self.volumes.iter();
+            let volume = volumes.find(|it| volume_of(&disk.backing) == Some(it.name.as_str()));
+            VolumeOptions {
+                is_thin: volume.is_some_and(|it| it.is_thin),
+                template: volume.and_then(|it| it.template.as_deref()?.try_into().ok()),
+                ..VolumeOptions::default()
+            }
         };
         let volume_options = match purpose {
             Purpose::Template => self.options.clone(),
-            _ if self.volumes.iter().any(|it| it.is_thin) => {
+            _ if self
+                .volumes
+                .iter()
+                .any(|it| it.is_thin || it.template.is_some()) =>
+            {
                 self.guest.disks.iter().map(options).collect()
             }
             _ => VolumeOptionList::new(),

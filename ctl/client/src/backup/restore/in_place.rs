@@ -4,6 +4,7 @@
 //! one that counts, and the others are resynced from it.
 
 use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::service::jobs::Origin;
 use cluster_proto::state::types::{Operation, Wanted};
 use el2_hyp::volume::Label;
 
@@ -25,8 +26,8 @@ pub struct InPlace {
     guest: GuestVolumes,
     /// The board that gets the volumes.
     board: BoardId,
-    /// Each has its present size, since the copies on other boards cannot shrink.
-    volumes: Vec<(PlannedVolume, u64, Displaced)>,
+    /// Each has its present size, since the copies on other boards cannot shrink, and its base.
+    volumes: Vec<(PlannedVolume, u64, Displaced, Option<Origin>)>,
     /// The snapshot that keeps the present state.
     keep_as: Label,
     /// What the plan says of shared volumes.
@@ -92,17 +93,19 @@ impl InPlace {
                 ..volume.clone()
             };
             planned.stored.bytes = present.bytes;
-            let disk = disk_of(&capacity.disks, board).unwrap_or(guest.disk(board)?);
-            disk.check_space(
-                planned.needed_bytes(),
-                "beside the guest's present volumes, which are kept",
-            )?;
-            capacity.reserve(board, &planned);
+            let cost = capacity.fit(|capacity| {
+                let disk = disk_of(&capacity.disks, board).unwrap_or(guest.disk(board)?);
+                let cost = capacity.bases.cost(&planned, board)?;
+                let purpose = "beside the guest's present volumes, which are kept";
+                disk.check_space(cost.bytes, purpose).map(|()| cost)
+            })?;
+            capacity.reserve(board, &planned, cost.bytes);
             planned.stored.bytes = volume.stored.bytes;
             volumes.push((
                 planned,
                 present.bytes,
                 Displaced::new(&volume.name, capacity, &mut taken),
+                cost.base,
             ));
         }
         Ok(Some(Self {
@@ -158,12 +161,12 @@ impl InPlace {
         let prepared = self
             .volumes
             .iter()
-            .try_for_each(|(volume, bytes, displaced)| {
+            .try_for_each(|(volume, bytes, displaced, base)| {
                 imported.import(
                     client,
                     stored,
                     volume,
-                    (&displaced.staged_as, *bytes),
+                    (&displaced.staged_as, *bytes, base.as_ref()),
                     &[self.board],
                 )
             })
@@ -226,7 +229,7 @@ impl InPlace {
 
     fn exchange_all(&self, client: &mut Client) -> Result<()> {
         let (view, name, kept) = (&self.guest.view, self.name(), &self.keep_as);
-        for (volume, _, displaced) in &self.volumes {
+        for (volume, _, displaced, _) in &self.volumes {
             displaced.exchange(client, view, &volume.name, self.board).map_err(|error| {
                 error.map_message(|why| format!(
                     "{why}. Only some volumes of {name} may be restored, so it stays stopped: repeat the restore, or \

@@ -1,8 +1,9 @@
 //! Brings a guest back from a backup.
 //!
 //! `in_place` replaces only the volumes' contents. Where that is not possible, or under another name, `new_guest`
-//! creates the guest from a `blueprint`, on the boards that `placement` chooses. `site` does either for every guest,
-//! and `files` needs no cluster. `leftovers` removes what a restore that was killed has left. `arrival` is for a
+//! creates the guest from a `blueprint`, on the boards that `placement` chooses, and `sharing` finds what its volumes
+//! can be clones of. `site` does either for every guest, and `files` needs no cluster.
+//! `leftovers` removes what a restore that was killed has left. `arrival` is for a
 //! guest that Kubernetes moves between clusters.
 
 mod arrival;
@@ -12,6 +13,7 @@ mod in_place;
 mod leftovers;
 pub(super) mod new_guest;
 pub(super) mod placement;
+mod sharing;
 mod site;
 
 use std::net::Ipv4Addr;
@@ -69,7 +71,7 @@ pub struct RestoreRequest {
 pub struct Restored {
     /// The guests.
     pub guests: Vec<RestoredGuest>,
-    /// The groups and services of a site, as in "service www".
+    /// The templates, groups and services of a site, as in "service www".
     pub others: Vec<String>,
     /// What could not be restored of a site, and why.
     pub failed: Vec<String>,
@@ -246,10 +248,14 @@ impl GuestRestore {
         client.step(format!("restoring {}", self.stored.describe()));
         self.leftovers.remove(client)?;
         let (name, kept, starts) = match &self.how {
-            How::InPlace(it) => (it.name(), it.run(client, &self.stored)?, it.starts()),
-            How::Anew(it) => (it.name(), it.run(client, &self.stored)?, it.starts()),
-            How::Beside(it) => (it.name(), it.run(client, &self.stored)?, true),
+            How::InPlace(it) => (it.name(), it.run(client, &self.stored), it.starts()),
+            How::Anew(it) => (it.name(), it.run(client, &self.stored), it.starts()),
+            How::Beside(it) => (it.name(), it.run(client, &self.stored), true),
         };
+        if self.stored.restic.is_in_doubt() {
+            record::record_damage(client);
+        }
+        let kept = kept?;
         if !matches!(self.how, How::Beside(_)) {
             // From now on it is the guest of this series, also to its next backup.
             record::update(client, name, |record| {

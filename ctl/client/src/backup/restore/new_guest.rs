@@ -1,25 +1,31 @@
 //! Creates a guest from a backup. Its volumes are complete before it exists, and no volume is overwritten.
 
 use cluster_proto::ids::{BoardId, GuestId, GuestSet};
+use cluster_proto::service::jobs::{ImportTarget, Origin};
 use cluster_proto::state::types::{Backends, GuestSpec, Manager, Operation, Phase, Wanted};
 use el2_hyp::volume::Label;
 use hearth_pack::AddressMap;
 
 use super::blueprint::{Blueprint, PlannedVolume};
 use super::placement::Capacity;
+use super::sharing::Base;
 use super::{resume, stop};
 use crate::backup::scratch::Scratch;
 use crate::backup::stored::Stored;
 use crate::create::entry::{Purpose, check_addresses, check_new_name};
 use crate::create::images::upload_images;
 use crate::planned::refusal;
+use crate::policy::require_support;
 use crate::submit::{rehearse, submit};
 use crate::volumes::cleanup::clean_up;
 use crate::volumes::disks::{disk_of, disks, is_to_run, mib, name_list};
+use crate::volumes::import::{Import, ImportMode};
 use crate::volumes::job::{Job, Task, run_when_released};
 use crate::volumes::source::users;
+use crate::volumes::task::wire_name;
 use crate::words::listed;
 use crate::{Client, ClusterView, Code, Loss, LossKind, Result, lock};
+use cluster_proto::placement::pinned_by_volume;
 
 /// A volume is called `NAME-restoring-1` until it takes the place of another.
 pub const STAGING_SUFFIX: &str = "restoring";
@@ -39,6 +45,8 @@ struct Transfer {
     boards: Vec<BoardId>,
     /// Set if these boards have a volume of that name.
     displaces: Option<Displaced>,
+    /// What it shares its equal chunks with.
+    base: Option<Origin>,
 }
 
 /// The names that it takes to put a restored volume in the place of another.
@@ -85,13 +93,13 @@ impl Displaced {
 pub struct Imported(Vec<(Label, BoardId)>);
 
 impl Imported {
-    /// Sends a backup's volume to boards, where it gets that name and size.
+    /// Sends a backup's volume to boards, where it gets that name, size and base.
     pub fn import(
         &mut self,
         client: &mut Client,
         stored: &Stored,
         volume: &PlannedVolume,
-        (name, bytes): (&Label, u64),
+        (name, bytes, base): (&Label, u64, Option<&Origin>),
         boards: &[BoardId],
     ) -> Result<()> {
         // Hours may have passed since the plan, and what somebody has given that name meanwhile is not ours to remove.
@@ -99,8 +107,25 @@ impl Imported {
         for (_, disk) in disks(client, &view, boards)? {
             disk.check_creatable(name, 0)?;
         }
-        let task = Task::from_image(stored.disk_image(&volume.stored)?, volume.is_thin);
-        let result = Job::new(name, mib(bytes)?, task).run(client, &view, boards);
+        let (mut image, mib, is_thin) = (
+            stored.disk_image(&volume.stored)?,
+            mib(bytes)?,
+            volume.is_thin,
+        );
+        let result = match base {
+            None => {
+                Job::new(name, mib, Task::from_image(image, is_thin)).run(client, &view, boards)
+            }
+            Some(base) => Import {
+                name,
+                mib,
+                target: ImportTarget::Volume { is_thin },
+                image: &mut image,
+                mode: ImportMode::Over(base.clone()),
+            }
+            .run(client, &view, boards)
+            .map(drop),
+        };
         if !result
             .as_ref()
             .is_err_and(|it| it.code == Code::AlreadyExists)
@@ -138,6 +163,8 @@ impl NewGuest {
         let view = capacity.view.clone();
         if let Some(guest) = replaces {
             blueprint.manager = view.state.manager(guest);
+            let described = view.state.outfits[guest.at()].described_home;
+            blueprint.described_home = described.or(pinned_by_volume(&view.state, guest));
             let state = &mut capacity.view.state;
             state.guests[guest.at()]
                 .guest
@@ -150,7 +177,7 @@ impl NewGuest {
         let taken = AddressMap::of(&client.outline.boards, state);
         check_addresses(&taken, &blueprint.guest)
             .map_err(|why| refusal(Code::AlreadyExists, why))?;
-        let boards = capacity.choose(&mut blueprint)?;
+        let boards = capacity.fit(|it| it.choose(&mut blueprint))?;
         blueprint.set_boards(&boards);
         let transfers = transfers(&blueprint, &boards, capacity)?;
         let is_sent =
@@ -161,10 +188,30 @@ impl NewGuest {
             .filter(|it| !is_sent(it))
             .map(PlannedVolume::shared_text);
         blueprint.changes.extend(Vec::from_iter(present));
+        for volume in &mut blueprint.volumes {
+            // Boards would wait for a template that they lack.
+            let is_shared = |it: &Transfer| matches!(&it.base, Some(Origin::Template { name }) if Some(name.as_str()) == volume.template.as_deref());
+            let mut its = transfers.iter().filter(|it| it.volume.name == volume.name);
+            if !its.any(is_shared) {
+                volume.template = None;
+            }
+        }
         if let [board] = boards[..] {
             capacity.pin(board, blueprint.guest.memory.get());
         }
+        settle_home(&mut blueprint, &boards, capacity);
         blueprint.rehearse(&mut capacity.view.state, Purpose::Stopped)?;
+        for Transfer { volume, boards, .. } in &transfers {
+            capacity.add_base(Base {
+                origin: Origin::Volume {
+                    name: wire_name(&volume.name),
+                },
+                boards: boards.iter().copied().collect(),
+                bytes: volume.stored.bytes,
+                template: volume.template.clone(),
+                source: Some(volume.source.clone()),
+            });
+        }
         Ok(Self {
             blueprint,
             view,
@@ -193,14 +240,24 @@ impl NewGuest {
             volume,
             boards,
             displaces,
+            base,
         } in &self.transfers
         {
+            let shares = match base {
+                Some(Origin::Template { name }) => {
+                    format!(", and shares what it can with template {name}")
+                }
+                Some(Origin::Volume { name }) => {
+                    format!(", and shares what it can with volume {name}")
+                }
+                _ => String::new(),
+            };
             let boards = listed(&name_list(&self.view, boards), "and");
             let kept = displaces
                 .as_ref()
                 .map(|it| format!("; the volume of that name is kept as {}", it.kept_as));
             steps.push(format!(
-                "volume {} is restored on {boards}{}",
+                "volume {} is restored on {boards}{shares}{}",
                 volume.name,
                 kept.unwrap_or_default()
             ));
@@ -264,9 +321,16 @@ impl NewGuest {
                  volume,
                  boards,
                  displaces,
+                 base,
              }| {
                 let name = displaces.as_ref().map_or(&volume.name, |it| &it.staged_as);
-                imported.import(client, stored, volume, (name, volume.stored.bytes), boards)
+                imported.import(
+                    client,
+                    stored,
+                    volume,
+                    (name, volume.stored.bytes, base.as_ref()),
+                    boards,
+                )
             },
         )
     }
@@ -287,6 +351,7 @@ impl NewGuest {
             volume,
             boards,
             displaces,
+            ..
         } in &self.transfers
         {
             if let Some(displaced) = displaces {
@@ -297,6 +362,9 @@ impl NewGuest {
             }
         }
         let guest = self.create(client)?;
+        if let Some(board) = self.blueprint.described_home {
+            submit(client, Operation::DescribeHome { guest, board })?;
+        }
         self.rejoin_services(client, guest)?;
         if let Err(why) = self.join_start_order(client, guest) {
             client.note(format!(
@@ -378,15 +446,15 @@ impl NewGuest {
     }
 }
 
-/// What has to be sent where. Boards that have a volume's name get it separately from those that do not.
+/// What has to be sent where. Boards get a volume together if they have the same base, and all or none have its name.
 fn transfers(
     blueprint: &Blueprint,
     boards: &[BoardId],
     capacity: &mut Capacity,
 ) -> Result<Vec<Transfer>> {
-    let (mut transfers, mut taken) = (Vec::new(), Vec::new());
+    let (mut transfers, mut taken) = (Vec::<Transfer>::new(), Vec::new());
     for volume in &blueprint.volumes {
-        let (mut free, mut occupied) = (Vec::new(), Vec::new());
+        let first = transfers.len();
         for &board in boards {
             let Some(disk) = disk_of(&capacity.disks, board).filter(|it| volume.is_needed_on(it))
             else {
@@ -399,25 +467,56 @@ fn transfers(
                 );
                 return Err(refusal(Code::Conflict, why));
             }
-            if disk.volume(&volume.name).is_some() {
-                &mut occupied
-            } else {
-                &mut free
-            }
-            .push(board);
-        }
-        for (boards, displaces) in [(free, false), (occupied, true)] {
-            if !boards.is_empty() {
-                let displaces =
-                    displaces.then(|| Displaced::new(&volume.name, capacity, &mut taken));
-                boards.iter().for_each(|it| capacity.reserve(*it, volume));
-                transfers.push(Transfer {
+            let (is_taken, cost) = (
+                disk.volume(&volume.name).is_some(),
+                capacity.bases.cost(volume, board)?,
+            );
+            let is_alike =
+                |it: &&mut Transfer| (it.displaces.is_some(), &it.base) == (is_taken, &cost.base);
+            match transfers[first..].iter_mut().find(is_alike) {
+                Some(transfer) => transfer.boards.push(board),
+                None => transfers.push(Transfer {
                     volume: volume.clone(),
-                    boards,
-                    displaces,
-                });
+                    boards: vec![board],
+                    displaces: is_taken.then(|| Displaced::new(&volume.name, capacity, &mut taken)),
+                    base: cost.base,
+                }),
             }
+            capacity.reserve(board, volume, cost.bytes);
         }
     }
     Ok(transfers)
+}
+
+/// Keeps `hearth apply` from sending a guest back to its configured board, if its local volumes are restored on another.
+/// The configured one may have an old or empty volume of the same name.
+fn settle_home(blueprint: &mut Blueprint, boards: &[BoardId], capacity: &Capacity) {
+    let is_local = boards.len() == 1 && blueprint.manager != Manager::Kubernetes;
+    blueprint
+        .described_home
+        .take_if(|it| !is_local || *it == boards[0]);
+    let Some(home) = blueprint.described_home else {
+        return;
+    };
+    let (view, name) = (&capacity.view, blueprint.name().to_owned());
+    let (there, here) = (view.board_name(home), view.board_name(boards[0]));
+    let disk = disk_of(&capacity.disks, home);
+    let left = blueprint
+        .volumes
+        .iter()
+        .filter(|it| !it.stored.shared && disk.is_some_and(|disk| disk.volume(&it.name).is_some()));
+    let left = Vec::from_iter(left.map(|it| {
+        format!(
+            "{there} keeps its volume {0}, which {name} no longer uses; `hearth volume remove {0} --board {there}` removes it",
+            it.name
+        )
+    }));
+    blueprint.changes.extend(left);
+    if require_support(view).is_err() {
+        blueprint.described_home = None;
+        blueprint.changes.push(format!(
+            "before the next `hearth apply`, give {name} `board = \"{here}\"` in cluster.toml, or it returns to {there} \
+             without these data"
+        ));
+    }
 }

@@ -1,17 +1,19 @@
 //! Brings back all guests, groups and services that a cluster lacks. It can be interrupted and repeated.
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::service::jobs::ImportTarget;
+use cluster_proto::service::jobs::{ImportTarget, Origin};
 use cluster_proto::state::types::{Backends, GroupSpec, Manager, Operation, ServiceSpec, Template};
-use hearth_pack::FullClusterState;
+use hearth_pack::{FullClusterState, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::blueprint::Blueprint;
 use super::new_guest::upload;
 use super::placement::Capacity;
+use super::sharing::Base;
 use super::{GuestRestore, Restored};
 use crate::backup::catalog::{Backup, Catalog, Selection};
+use crate::backup::contents::StoredVolume;
 use crate::backup::record;
 use crate::backup::scratch::exclude_others;
 use crate::backup::site::Site;
@@ -23,8 +25,9 @@ use crate::planned::{Planned, authorize};
 use crate::snapshots::copies::GuestVolumes;
 use crate::standalone::find_guest;
 use crate::submit::submit;
-use crate::volumes::disks::mib;
+use crate::volumes::disks::{Disk, disk_of, mib, name_list};
 use crate::volumes::job::{Job, Task};
+use crate::words::listed;
 use crate::{Client, Code, Plan, Preview, Result};
 
 /// Asks to restore a whole site.
@@ -49,29 +52,20 @@ pub fn plan_restore_site(
     request: &RestoreSiteRequest,
 ) -> Result<Planned<RestoreSiteRequest>> {
     let backups = SiteBackups::open(client, request)?;
-    let capacity = &mut Capacity::query(client)?;
+    let mut capacity = Capacity::query(client)?;
     require_services(&capacity.view, "backups")?;
     let site = &backups.stored.site;
-    let mut plan = Planned::lossless(request.clone());
-    for name in backups.guests() {
-        match backups.check_guest(client, name, capacity) {
-            Ok(None) => plan
-                .steps
-                .push(format!("{name} is here already, and is left alone")),
-            Ok(Some(restore)) => {
-                plan.steps.extend(restore.steps());
-                plan.steps.extend(
-                    backups
-                        .catalog
-                        .earlier_series(&restore.stored.backup, client),
-                );
-                plan.destroys.extend(restore.losses());
-            }
-            Err(error) if error.code == Code::Cancelled => return Err(error),
-            Err(error) => plan
-                .steps
-                .push(format!("{name} cannot be restored: {error}")),
-        }
+    let (mut plan, mut estimated) = (Planned::lossless(request.clone()), capacity.clone());
+    backups.plan_volumes(client, &mut plan, &mut estimated)?;
+    // Something has not fitted, perhaps only because those before it were estimated too high.
+    if estimated.bases.is_exact {
+        (plan, capacity.bases) = (
+            Planned::lossless(request.clone()),
+            estimated.bases.restart(capacity.bases.all),
+        );
+        backups.plan_volumes(client, &mut plan, &mut capacity)?;
+    } else {
+        capacity = estimated;
     }
     for name in backups.outside().filter_map(|it| it.guest.as_deref()) {
         if capacity.view.guest_named(name).is_err() && !backups.guests().contains(&name) {
@@ -123,16 +117,28 @@ impl Plan for Planned<RestoreSiteRequest> {
                 false
             }))
         };
+        for template in &backups.stored.contents.volumes {
+            let what = format!("template {}", template.name);
+            let restored = backups.restore_template(client, template);
+            if attempt(client, &what, restored)? {
+                answer.others.push(what);
+            }
+        }
+        let mut capacity = Capacity::query(client)?;
+        backups.describe_templates(&mut capacity);
+        let mut bases = capacity.bases;
         for name in backups.guests() {
             let restored = Capacity::query(client).and_then(|mut capacity| {
-                let Some(restore) = backups.check_guest(client, name, &mut capacity)? else {
-                    return Ok(false);
-                };
-                authorize(client, &self.destroys, &restore.losses())?;
-                answer
-                    .guests
-                    .push(restore.run(client, !self.request.stopped)?);
-                Ok(true)
+                capacity.bases = bases.clone();
+                let restore = backups.check_guest(client, name, &mut capacity)?;
+                if let Some(restore) = &restore {
+                    authorize(client, &self.destroys, &restore.losses())?;
+                    answer
+                        .guests
+                        .push(restore.run(client, !self.request.stopped)?);
+                }
+                bases.all = capacity.bases.all;
+                Ok(restore.is_some())
             });
             attempt(client, &format!("guest {name}"), restored)?;
         }
@@ -162,12 +168,24 @@ impl Plan for Planned<RestoreSiteRequest> {
     }
 }
 
+/// Where a template goes.
+struct TemplatePlaces {
+    /// The pools that lack it, and have space for it.
+    boards: Vec<BoardId>,
+    /// What it takes of each.
+    bytes: u64,
+    /// Says which pools have no space for it.
+    shortage: Option<String>,
+}
+
 /// The backup of a site, and the catalog in which its guests' are.
 struct SiteBackups {
     store: Store,
     catalog: Catalog,
     selection: Selection,
     stored: Stored,
+    /// The tag of this cluster's key.
+    key_tag: u32,
 }
 
 impl SiteBackups {
@@ -178,13 +196,144 @@ impl SiteBackups {
             number: None,
             before: request.before,
         };
-        let stored = store.open(&catalog, catalog.select(None, &selection)?)?;
+        let backup = catalog.select(None, &selection)?;
+        catalog.check_is_newest(&backup, &selection, client)?;
+        let stored = store.open(&catalog, backup)?;
         Ok(Self {
             store,
             catalog,
             selection,
             stored,
+            key_tag: client.key().cluster,
         })
+    }
+
+    /// Adds the steps for the templates and the guests, and takes their space from `capacity`.
+    fn plan_volumes(
+        &self,
+        client: &mut Client,
+        plan: &mut Planned<RestoreSiteRequest>,
+        capacity: &mut Capacity,
+    ) -> Result<()> {
+        self.describe_templates(capacity);
+        for template in &self.stored.contents.volumes {
+            plan.steps.extend(self.plan_template(template, capacity)?);
+        }
+        for name in self.guests() {
+            match self.check_guest(client, name, capacity) {
+                Ok(None) => plan
+                    .steps
+                    .push(format!("{name} is here already, and is left alone")),
+                Ok(Some(restore)) => {
+                    plan.steps.extend(restore.steps());
+                    plan.steps
+                        .extend(self.catalog.earlier_series(&restore.stored.backup, client));
+                    plan.destroys.extend(restore.losses());
+                }
+                Err(error) if error.code == Code::Cancelled => return Err(error),
+                Err(error) => plan
+                    .steps
+                    .push(format!("{name} cannot be restored: {error}")),
+            }
+        }
+        Ok(())
+    }
+
+    /// Tells `capacity` what is in those of the boards' templates that the backup has.
+    fn describe_templates(&self, capacity: &mut Capacity) {
+        for template in &self.stored.contents.volumes {
+            for (board, disk) in capacity.disks.clone() {
+                if disk.template(&template.label()).map(|it| it.id) == template.template_id {
+                    let source = Some(self.stored.source(template));
+                    capacity.add_template(board, &template.name, template.bytes, source);
+                }
+            }
+        }
+    }
+
+    fn place_template(
+        &self,
+        template: &StoredVolume,
+        capacity: &mut Capacity,
+    ) -> Result<TemplatePlaces> {
+        let (source, name) = (self.stored.source(template), template.label());
+        let lacking = capacity
+            .disks
+            .iter()
+            .filter(|it| it.1.template(&name).is_none());
+        let lacking = Vec::from_iter(lacking.map(|it| (it.0, it.1.free_bytes)));
+        let is_tight = lacking.iter().any(|it| it.1 < template.data_bytes());
+        capacity.bases.is_exact |= is_tight;
+        let bytes = match lacking.is_empty() {
+            true => 0,
+            false => capacity.bases.data_bytes(&source)?,
+        };
+        let boards = |fits| {
+            Vec::from_iter(
+                lacking
+                    .iter()
+                    .filter(|it| (bytes <= it.1) == fits)
+                    .map(|it| it.0),
+            )
+        };
+        let full = name_list(&capacity.view, &boards(false));
+        Ok(TemplatePlaces {
+            boards: boards(true),
+            bytes,
+            shortage: (!full.is_empty())
+                .then(|| format!("its {} do not fit on {}", Size(bytes), listed(&full, "and"))),
+        })
+    }
+
+    fn plan_template(
+        &self,
+        template: &StoredVolume,
+        capacity: &mut Capacity,
+    ) -> Result<Vec<String>> {
+        let (name, places) = (&template.name, self.place_template(template, capacity)?);
+        for (board, disk) in &mut capacity.disks {
+            disk.free_bytes -= if places.boards.contains(board) {
+                places.bytes
+            } else {
+                0
+            };
+        }
+        for board in &places.boards {
+            capacity.add_template(
+                *board,
+                name,
+                template.bytes,
+                Some(self.stored.source(template)),
+            );
+        }
+        let boards = name_list(&capacity.view, &places.boards);
+        let restored = (!boards.is_empty())
+            .then(|| format!("template {name} is restored on {}", listed(&boards, "and")));
+        let shortage = places
+            .shortage
+            .map(|why| format!("template {name} cannot be restored: {why}"));
+        Ok(restored.into_iter().chain(shortage).collect())
+    }
+
+    /// Gives a template to the pools that lack it, and returns whether any did.
+    fn restore_template(&self, client: &mut Client, template: &StoredVolume) -> Result<bool> {
+        let capacity = &mut Capacity::query(client)?;
+        let TemplatePlaces {
+            boards, shortage, ..
+        } = self.place_template(template, capacity)?;
+        if !boards.is_empty() {
+            let (image, time) = (self.stored.disk_image(template)?, self.stored.backup.time);
+            let task = Task::Import {
+                image,
+                target: ImportTarget::Template { time },
+            };
+            Job::new(&template.label(), mib(template.bytes)?, task).run(
+                client,
+                &capacity.view,
+                &boards,
+            )?;
+        }
+        shortage.map_or(Ok(!boards.is_empty()), |why| Err(Code::NoSpace.error(why)))
     }
 
     /// The names of the guests that are to be backed up, or were, in the order in which they start.
@@ -239,12 +388,44 @@ impl SiteBackups {
             backup => backup?,
         };
         if exists && self.is_intact(client, name, &backup)? {
+            self.offer_as_base(backup, name, capacity)?;
             return Ok(None);
         }
         self.catalog
             .refuse_outdated(&backup, succeeded_at, &self.selection)?;
         GuestRestore::in_its_place(client, self.store.open(&self.catalog, backup)?, capacity)
             .map(Some)
+    }
+
+    /// Lets later guests share the volumes of one that an interrupted restore has brought, as they would have.
+    fn offer_as_base(&self, backup: Backup, name: &str, capacity: &mut Capacity) -> Result<()> {
+        let (guest, state) = (capacity.view.guest_named(name)?, &capacity.view.state);
+        // One that this cluster has backed up may have changed in any way since.
+        if backup.key_tag == self.key_tag {
+            return Ok(());
+        }
+        let stored = self.store.open(&self.catalog, backup)?;
+        let bases = Vec::from_iter(state.volumes_of(guest).filter_map(|it| {
+            let volume = stored.contents.volume(&it.name)?;
+            let has_it = |disk: &Disk| {
+                disk.volume(&volume.label())
+                    .is_some_and(|it| it.bytes == volume.bytes)
+            };
+            let boards = state.boards_of(it).iter();
+            Some(Base {
+                origin: Origin::Volume {
+                    name: it.name.clone(),
+                },
+                boards: boards
+                    .filter(|it| disk_of(&capacity.disks, *it).is_some_and(has_it))
+                    .collect(),
+                bytes: volume.bytes,
+                template: None,
+                source: Some(stored.source(volume)),
+            })
+        }));
+        bases.into_iter().for_each(|it| capacity.add_base(it));
+        Ok(())
     }
 
     /// True if the cluster's guest is the one that `backup` was made of, or was restored from it, and has its volumes.
@@ -270,25 +451,6 @@ impl SiteBackups {
     fn restore_group(&self, client: &mut Client, at: usize) -> Result<bool> {
         let (stored, capacity) = (&self.stored, Capacity::query(client)?);
         let group = &stored.site.groups[at];
-        for volume in &stored.contents.volumes {
-            let lacking = capacity
-                .disks
-                .iter()
-                .filter(|it| it.1.template(&volume.label()).is_none());
-            let boards: Vec<BoardId> = lacking.map(|it| it.0).collect();
-            if !boards.is_empty() {
-                let (image, time) = (stored.disk_image(volume)?, stored.backup.time);
-                let task = Task::Import {
-                    image,
-                    target: ImportTarget::Template { time },
-                };
-                Job::new(&volume.label(), mib(volume.bytes)?, task).run(
-                    client,
-                    &capacity.view,
-                    &boards,
-                )?;
-            }
-        }
         if capacity.view.state.group_named(&group.spec.name).is_some() {
             return Ok(false);
         }

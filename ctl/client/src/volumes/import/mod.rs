@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::datasets::POOLS_SINCE;
-use cluster_proto::service::jobs::{ImportTarget, JobError, JobStatus, JobTask, ResumePoint};
+use cluster_proto::service::jobs::{
+    ImportTarget, JobError, JobStatus, JobTask, Origin, ResumePoint,
+};
 use el2_hyp::volume::Label;
 use hearth_pack::{DiskImage, Size};
 
@@ -35,6 +37,17 @@ pub struct Import<'a> {
     pub mib: u32,
     pub target: ImportTarget,
     pub image: &'a mut DiskImage,
+    pub mode: ImportMode,
+}
+
+/// What the boards do with the image. All but the first need version 8 of the protocol.
+pub enum ImportMode {
+    /// They store all of it.
+    Whole,
+    /// They store only what differs from this dataset, and share the rest.
+    Over(Origin),
+    /// It is one chunk, with which they repair that chunk of this dataset.
+    Repair(Origin, u32),
 }
 
 /// How one attempt has ended, short of an error.
@@ -57,7 +70,8 @@ impl Import<'_> {
         view: &ClusterView,
         boards: &[BoardId],
     ) -> Result<Vec<BoardId>> {
-        let (is_plain, mut boards) = (self.target == Self::PLAIN, boards.to_vec());
+        let is_plain = self.target == Self::PLAIN && matches!(self.mode, ImportMode::Whole);
+        let mut boards = boards.to_vec();
         if is_plain && !boards.iter().all(|it| view.supports(*it, POOLS_SINCE)) {
             return Ok(boards);
         }
@@ -103,15 +117,29 @@ impl Import<'_> {
     }
 
     fn job(&self, client: &Client, board: BoardId) -> Result<BoardJob> {
-        BoardJob::new(
-            board,
-            JobTask::Import {
-                name: wire_name(self.name),
-                mib: self.mib,
-                target: self.target,
-                cluster: client.key().cluster,
+        let (name, mib, target) = (wire_name(self.name), self.mib, self.target);
+        let cluster = client.key().cluster;
+        let task = match &self.mode {
+            ImportMode::Whole => JobTask::Import {
+                name,
+                mib,
+                target,
+                cluster,
             },
-        )
+            ImportMode::Over(base) => JobTask::ImportOver {
+                name,
+                mib,
+                is_thin: target != Self::PLAIN,
+                base: base.clone(),
+                cluster,
+            },
+            ImportMode::Repair(origin, chunk) => JobTask::Repair {
+                origin: origin.clone(),
+                chunk: *chunk,
+                cluster,
+            },
+        };
+        BoardJob::new(board, task)
     }
 
     /// Runs the jobs, and removes those that succeed.

@@ -9,7 +9,7 @@ use hearth_pack::{FullClusterState, ImageSource, Size, VolumeOrigin};
 use super::missing::{Growth, Missing, Origin};
 use super::types::{Absent, Configured, Effect, Provision, Scope};
 use crate::planned::{Loss, LossKind, SnapshotName, VolumeSize, refusal};
-use crate::replicas::board_names;
+use crate::replicas::{board_names, restore_advice};
 use crate::volumes::disks::{Disk, disk_of};
 use crate::volumes::grow::can_grow_online;
 use crate::volumes::template_copy;
@@ -324,6 +324,11 @@ impl Survey<'_> {
 
     fn note_absent(&mut self, volume: &Configured, boards: BoardSet, is_lost: bool) {
         let (name, guest) = (&volume.name, &volume.guest);
+        let restore = volume.id.and_then(|it| restore_advice(self.view, it));
+        let restore = match restore {
+            Some(advice) => format!("{advice}. Do that"),
+            None => "Put the disk back".into(),
+        };
         let source = match volume.origin() {
             Some(Origin::Image(ImageSource::Url(it))) => {
                 Some(format!(" --from '{}' --sha256 {}", it.url(), it.sha256()))
@@ -342,7 +347,7 @@ impl Survey<'_> {
         {
             let remedy = match is_lost {
                 true => format!(
-                    "It may have held data. Put the disk back, or start over with `hearth volume create {name} \
+                    "It may have held data. {restore}, or start over with `hearth volume create {name} \
                      --from FILE`"
                 ),
                 false => "Put the file back, and run `hearth apply`".into(),
@@ -367,7 +372,7 @@ impl Survey<'_> {
             }
             self.found.notes.push(format!(
                 "volume {name} of guest {guest} is missing on {}. It may have held data, so \
-                 it is not made {how}again. Put the disk back, or start over with \
+                 it is not made {how}again. {restore}, or start over with \
                  `hearth volume create {name}{options}`",
                 board_names(self.view, boards)
             ));
