@@ -90,6 +90,51 @@ fn a_full_table_forgets_the_oldest_departure_and_still_refuses_its_orders() {
 }
 
 #[test]
+fn a_move_has_these_bytes() {
+    let (placement, moves) = (order(1, 2, Active), 0x0304);
+    let mut buffer = [0; 32];
+    let mut to = Writer::new(&mut buffer);
+    Operation::RecordMove { placement, moves }
+        .put(&mut to)
+        .unwrap();
+    let rest = [2, 0, 0, 0, 7, 0, 0, 0, 0, 4, 3, 0, 0];
+    assert_eq!(
+        to.bytes(),
+        [&[54][..], &1_u64.to_le_bytes(), &rest].concat()
+    );
+}
+
+#[test]
+fn a_move_count_rises_only_with_an_admitted_order_and_outlasts_the_departure() {
+    let mut scene = Scene::new();
+    for (generation, moves, denied) in
+        [(5, 3, None), (4, 9, Some(Denied::Superseded)), (6, 2, None)]
+    {
+        let placement = order(1, generation, Active);
+        assert_eq!(
+            refusal(&mut scene, Operation::RecordMove { placement, moves }),
+            denied
+        );
+    }
+    assert_eq!(record(&mut scene, order(1, 7, Departed)), None);
+    assert_eq!(scene.0.placements.move_count(1), 3);
+    assert_eq!(scene.0.terms.version, 8);
+    assert_eq!(scene.0.clone(), scene.0);
+}
+
+#[test]
+fn a_new_name_does_not_inherit_the_move_count_of_a_forgotten_one() {
+    let mut table = SitePlacements::new();
+    for key in 0..SITE_PLACEMENTS as u64 {
+        table
+            .record_with_moves(&order(key, 1, Departed), 5)
+            .unwrap();
+    }
+    table.record(&order(999, 2, Active)).unwrap();
+    assert_eq!([0, 1, 999].map(|key| table.move_count(key)), [0, 5, 0]);
+}
+
+#[test]
 fn a_held_guest_starts_only_after_a_later_order_or_its_release() {
     let mut scene = Scene::new();
     let spec = GuestSpec {

@@ -40,6 +40,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             } => self.shut_down_cluster(*force_after_s, *wake_after_s),
             Operation::CancelClusterShutdown {} => self.cancel_cluster_shutdown(),
             Operation::RecordPlacement { placement } => self.placements.record(placement),
+            Operation::RecordMove { placement, moves } => {
+                self.placements.record_with_moves(placement, *moves)
+            }
             Operation::SetPolicy { guest, policy } => self.change_policy(*guest, policy),
             Operation::SetRejoinGrace { grace_ms } => self.set_rejoin_grace(*grace_ms),
             Operation::RecordBackupDamage { found_at } => Ok(self.record_backup_damage(*found_at)),

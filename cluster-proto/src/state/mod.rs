@@ -298,6 +298,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.cluster_shutdown = None;
         self.placements.records.clear();
         self.placements.floor = 0;
+        self.placements.moves.fill(0);
     }
 
     /// The board `board`, if there is one.
@@ -449,6 +450,7 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
         self.discarded.clone_from(discarded);
         self.placements.records.clone_from(&placements.records);
         self.placements.floor = placements.floor;
+        self.placements.moves.copy_from_slice(&placements.moves);
     }
 }
 

@@ -404,6 +404,13 @@ tagged! {
             /// When the damage was found, in seconds since 1970; zero after a repair.
             found_at: u32,
         },
+        /// Does what `RecordPlacement` does, and raises the guest's move count in the same step.
+        54 => RecordMove {
+            /// The order.
+            placement: SitePlacement,
+            /// The count. A higher one that is recorded already stays.
+            moves: u32,
+        },
         /// Records that a guest's local volumes stay where they are while its configuration names this board.
         55 => DescribeHome {
             /// The guest.
@@ -485,6 +492,7 @@ impl Operation {
             Self::SetPolicy { .. }
             | Self::SetRejoinGrace { .. }
             | Self::RecordBackupDamage { .. }
+            | Self::RecordMove { .. }
             | Self::DescribeHome { .. } => VERSION_8,
             _ => VERSION,
         }

@@ -7,7 +7,7 @@ use super::checks::CheckStatus;
 use super::page_v7::{self, get_valid, put_unless};
 use super::policy::GuestPolicy;
 use crate::ids::GuestSet;
-use crate::limits::{REJOIN_GRACE_MAX_MS, REJOIN_GRACE_MS};
+use crate::limits::{REJOIN_GRACE_MAX_MS, REJOIN_GRACE_MS, SITE_PLACEMENTS};
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
 
 /// Beyond all items of version 7.
@@ -17,8 +17,12 @@ const REJOIN_GRACE: usize = FIRST_ITEM as usize;
 const BACKUP_DAMAGE: usize = REJOIN_GRACE + 1;
 const FIRST_POLICY: usize = BACKUP_DAMAGE + 1;
 const FIRST_CHECK: usize = FIRST_POLICY + GuestSet::SLOTS;
-/// Behind the last item. A table has a number for every possible guest slot, whatever the capacity for guests.
-pub(super) const END: usize = FIRST_CHECK + GuestSet::SLOTS;
+/// A table of guests has a number for every possible slot, whatever the capacity for guests.
+const FIRST_MOVES: usize = FIRST_CHECK + GuestSet::SLOTS;
+/// Move counts in one item.
+pub(super) const MOVES_RUN: usize = 16;
+/// Behind the last item.
+pub(super) const END: usize = FIRST_MOVES + SITE_PLACEMENTS.div_ceil(MOVES_RUN);
 
 const _: () = assert!(page_v7::FIRST_OPTIONS + GuestSet::SLOTS <= FIRST_ITEM as usize);
 
@@ -31,8 +35,19 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 let policy = self.policies.get(item - FIRST_POLICY);
                 put_unless(policy, &GuestPolicy::NONE, to)
             }
-            FIRST_CHECK..END => {
+            FIRST_CHECK..FIRST_MOVES => {
                 put_unless(self.checks.get(item - FIRST_CHECK), &CheckStatus::NONE, to)
+            }
+            FIRST_MOVES..END => {
+                let run = self
+                    .placements
+                    .moves
+                    .chunks(MOVES_RUN)
+                    .nth(item - FIRST_MOVES);
+                let run = run.filter(|it| it.iter().any(|count| *count > 0));
+                run.into_iter()
+                    .flatten()
+                    .try_for_each(|count| count.put(to))
             }
             _ => Ok(()),
         }
@@ -52,9 +67,19 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 let slot = self.policies.get_mut(item - FIRST_POLICY);
                 *slot.ok_or(Malformed::Range)? = get_valid(from, GuestPolicy::is_valid)?;
             }
-            FIRST_CHECK..END => {
+            FIRST_CHECK..FIRST_MOVES => {
                 let slot = self.checks.get_mut(item - FIRST_CHECK);
                 *slot.ok_or(Malformed::Range)? = Wire::get(from)?;
+            }
+            FIRST_MOVES..END => {
+                let run = self
+                    .placements
+                    .moves
+                    .chunks_mut(MOVES_RUN)
+                    .nth(item - FIRST_MOVES);
+                for count in run.ok_or(Malformed::Range)? {
+                    *count = Wire::get(from)?;
+                }
             }
             _ => return Err(Malformed::Range),
         }

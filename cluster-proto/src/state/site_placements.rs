@@ -70,12 +70,20 @@ impl SitePlacement {
 }
 
 /// The newest orders, by guest or service.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SitePlacements {
     /// The orders, in no particular sequence.
     pub records: Vec<SitePlacement, SITE_PLACEMENTS>,
     /// The highest generation among the departed that a full table has forgotten. It stands in for all of them.
     pub floor: u32,
+    /// The move count of the guest of each record, by the record's position; 0 if it has none.
+    pub moves: [u32; SITE_PLACEMENTS],
+}
+
+impl Default for SitePlacements {
+    fn default() -> Self {
+        Self::new()
+    }
 }
 
 impl SitePlacements {
@@ -85,6 +93,7 @@ impl SitePlacements {
         Self {
             records: Vec::new(),
             floor: 0,
+            moves: [0; SITE_PLACEMENTS],
         }
     }
 
@@ -92,6 +101,20 @@ impl SitePlacements {
     #[must_use]
     pub fn get(&self, key: u64) -> Option<&SitePlacement> {
         self.records.iter().find(|it| it.key == key)
+    }
+
+    /// The keys that have a move count, with their counts.
+    pub fn move_counts(&self) -> impl Iterator<Item = (u64, u32)> {
+        let keys = self.records.iter().map(|it| it.key);
+        keys.zip(self.moves.iter().copied()).filter(|it| it.1 > 0)
+    }
+
+    /// The move count with which the guest with that key was last allowed to run here; 0 if it has none.
+    #[must_use]
+    pub fn move_count(&self, key: u64) -> u32 {
+        self.move_counts()
+            .find(|it| it.0 == key)
+            .map_or(0, |it| it.1)
     }
 
     /// True unless a later order has been recorded, or may have been.
@@ -108,19 +131,29 @@ impl SitePlacements {
     /// # Errors
     /// `Superseded` unless the table [admits](Self::admits) it; `Capacity` if the table is full and none has departed.
     pub fn record(&mut self, order: &SitePlacement) -> Result<u16, Denied> {
+        self.record_with_moves(order, 0)
+    }
+
+    /// Records an order, and raises its guest's move count to `moves`. The count is forgotten only with the record.
+    ///
+    /// # Errors
+    /// Those of [`Self::record`].
+    pub fn record_with_moves(&mut self, order: &SitePlacement, moves: u32) -> Result<u16, Denied> {
         if !self.admits(order) {
             return Err(Denied::Superseded);
         }
-        if let Some(earlier) = self.records.iter_mut().find(|it| it.key == order.key) {
-            *earlier = *order;
-        } else if self.records.push(*order).is_err() {
-            let departed = self.records.iter_mut();
-            let departed = departed.filter(|it| it.stage == PlacementStage::Departed);
-            let oldest = departed
-                .min_by_key(|it| it.generation)
+        if let Some(at) = self.records.iter().position(|it| it.key == order.key) {
+            (self.records[at], self.moves[at]) = (*order, self.moves[at].max(moves));
+        } else if self.records.push(*order).is_ok() {
+            self.moves[self.records.len() - 1] = moves;
+        } else {
+            let departed = self.records.iter_mut().zip(&mut self.moves);
+            let departed = departed.filter(|it| it.0.stage == PlacementStage::Departed);
+            let (oldest, count) = departed
+                .min_by_key(|it| it.0.generation)
                 .ok_or(Denied::Capacity)?;
             self.floor = self.floor.max(oldest.generation);
-            *oldest = *order;
+            (*oldest, *count) = (*order, moves);
         }
         Ok(NO_NUMBER)
     }

@@ -9,6 +9,7 @@ use super::groups::Group;
 use super::machine_options::MachineOptions;
 use super::page::ITEM_HEAD;
 use super::page_v7::{DISCARDED_RUN, PLACEMENT_RUN};
+use super::page_v8::MOVES_RUN;
 use super::records::{Board, CompletedRequest, Digest};
 use super::services::Service;
 use super::shutdown::Shutdown;
@@ -84,5 +85,6 @@ pub const fn max_encoded_bytes(guests: usize, volumes: usize) -> usize {
         + GROUPS * item_bytes::<Group>()
         + table_bytes(DISCARDED_VOLUMES, DISCARDED_RUN, size_of::<u64>())
         + table_bytes(SITE_PLACEMENTS, PLACEMENT_RUN, PLACEMENT_BYTES)
+        + table_bytes(SITE_PLACEMENTS, MOVES_RUN, size_of::<u32>())
         + 3 * item_bytes::<u32>()
 }

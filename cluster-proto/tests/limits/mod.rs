@@ -339,6 +339,7 @@ fn the_longest_guests_and_volumes_are_within_the_bound_and_are_read_back() {
 
     (0..DISCARDED_VOLUMES as u64).for_each(|hash| state.discarded.push(hash));
     state.placements.floor = 1;
+    state.placements.moves.fill(4);
     state.placements.records = filled(SitePlacement {
         key: 1,
         generation: 2,
