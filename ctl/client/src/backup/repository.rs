@@ -10,6 +10,7 @@ use super::job::{Job, Made};
 use super::restic::Restic;
 use super::{record, snapshot};
 use crate::guest_agent::FreezeOutcome;
+use crate::managed::move_count;
 use crate::{Client, Code, Result};
 
 /// A backup that was made.
@@ -82,6 +83,7 @@ impl Repository {
             time: taken.time,
             frozen: taken.freeze == Some(FreezeOutcome::Frozen),
             held: before.view.state.is_held(before.guest),
+            moves: move_count(&before.view, name),
             source: taken.id,
             keep: client
                 .outline

@@ -6,6 +6,7 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{Manager, Operation, PlacementStage, SitePlacement};
 
 use crate::connection::require_services;
+use crate::policy::require_support;
 use crate::submit::submit;
 use crate::{Client, ClusterView, Code, Done, Result};
 
@@ -51,8 +52,34 @@ impl fmt::Display for Subject {
 /// # Errors
 /// [`Code::StalePlan`] if a later one has; a board runs an earlier release, or there is no leader.
 pub fn claim(client: &mut Client, placement: SitePlacement) -> Result<()> {
-    require_services(&client.view()?, "guests that Kubernetes manages")?;
-    submit(client, Operation::RecordPlacement { placement }).map(drop)
+    claim_with_moves(client, placement, 0)
+}
+
+/// Like [`claim`], and raises the guest's move count in the same step. A cluster that may still have a board of
+/// protocol version 7 records only the order.
+///
+/// # Errors
+/// Those of [`claim`].
+pub fn claim_with_moves(client: &mut Client, placement: SitePlacement, moves: u32) -> Result<()> {
+    let view = client.view()?;
+    require_services(&view, "guests that Kubernetes manages")?;
+    let is_higher = moves > view.state.placements.move_count(placement.key);
+    let operation = match is_higher && require_support(&view).is_ok() {
+        true => Operation::RecordMove { placement, moves },
+        false => Operation::RecordPlacement { placement },
+    };
+    submit(client, operation).map(drop)
+}
+
+/// The move count of a guest, or 0. One that Kubernetes does not manage has none: its data may have come from anywhere.
+pub(crate) fn move_count(view: &ClusterView, name: &str) -> u32 {
+    match managed_guest(view, name) {
+        Ok(Some(_)) => view
+            .state
+            .placements
+            .move_count(SitePlacement::guest_key(name)),
+        _ => 0,
+    }
 }
 
 /// Takes a guest from Kubernetes, and leaves it as it is. From then on it counts as made by a command. If the guest

@@ -6,7 +6,7 @@
 //! In reading order:
 //! - `template` defines guests and services without naming a file or a board, and `table` turns that into a
 //!   configuration for this cluster.
-//! - `claim` records an order's generation, which comes before anything else.
+//! - `claim` records an order's generation and its guest's move count, which comes before anything else.
 //! - `guest` and `service` make the cluster match a template, and remove what they have made.
 //! - `transfer` moves a guest between clusters by way of a backup.
 //! - [`Observer`] says how all of this is doing, in the types of `report`.
@@ -20,8 +20,8 @@ mod table;
 mod template;
 mod transfer;
 
-pub(crate) use claim::refuse_departed;
-pub use claim::{Subject, claim, release};
+pub use claim::{Subject, claim, claim_with_moves, release};
+pub(crate) use claim::{move_count, refuse_departed};
 pub use cluster_proto::state::types::{PlacementStage, SitePlacement, SitePlacements};
 pub use guest::{
     adopt, apply_guest, check_guest, check_template, remove_guest, remove_volumes, shut_down, start,

@@ -391,6 +391,10 @@ impl SiteBackups {
             self.offer_as_base(backup, name, capacity)?;
             return Ok(None);
         }
+        // A time for the whole site does not ask for a guest that has moved away.
+        if !exists {
+            self.catalog.refuse_moved_on(&backup, succeeded_at)?;
+        }
         self.catalog
             .refuse_outdated(&backup, succeeded_at, &self.selection)?;
         GuestRestore::in_its_place(client, self.store.open(&self.catalog, backup)?, capacity)
