@@ -23,16 +23,41 @@ pub struct Data {
     pub writes: u64,
 }
 
+/// A backup in the repository that all sites share.
+#[derive(Clone)]
+pub struct Backup {
+    template: GuestTemplate,
+    volumes: Vec<(String, Data)>,
+    pub site: String,
+    /// The guest's move count at that site, or 0.
+    pub moves: u32,
+}
+
+impl Backup {
+    /// True if it has fewer writes than `other` of a volume that both have.
+    pub fn is_older_than(&self, other: &Self) -> bool {
+        let mut pairs = self.volumes.iter().zip(&other.volumes);
+        pairs.any(|((_, own), (_, theirs))| {
+            own.origin == theirs.origin && own.writes < theirs.writes
+        })
+    }
+}
+
 /// What all sites share.
 #[derive(Default)]
 pub struct Outside {
-    backups: Vec<(GuestTemplate, Vec<(String, Data)>)>,
+    pub backups: Vec<Backup>,
     /// For each creation of a volume, how often it has been written anywhere.
     pub newest: Vec<u64>,
 }
 
 #[derive(Default)]
 pub struct Cluster {
+    pub name: String,
+    /// True if its boards know only protocol version 7, which has no move counts.
+    pub is_version_7: bool,
+    /// True if its volumes have snapshots, so that a move leaves them behind.
+    pub has_snapshots: bool,
     pub memory_mib: u32,
     pub volumes: BTreeMap<String, Data>,
     pub templates: BTreeMap<String, GuestTemplate>,
@@ -45,6 +70,12 @@ impl Cluster {
     pub fn runs(&self, name: &str) -> bool {
         let guest = self.state.guests.get(name);
         guest.is_some_and(|it| it.report.state == GuestState::Running)
+    }
+
+    pub fn moves(&self, name: &str) -> u32 {
+        self.state
+            .placements
+            .move_count(SitePlacement::guest_key(name))
     }
 
     fn free_memory_mib(&self) -> u32 {
@@ -138,8 +169,9 @@ impl Cluster {
     }
 
     /// Records an order, which is the first half of a task.
-    pub fn claim(&mut self, order: &SitePlacement) -> Result<()> {
-        let recorded = self.state.placements.record(order);
+    pub fn claim(&mut self, order: &SitePlacement, moves: u32) -> Result<()> {
+        let moves = if self.is_version_7 { 0 } else { moves };
+        let recorded = self.state.placements.record_with_moves(order, moves);
         recorded
             .map(drop)
             .map_err(|_| Code::StalePlan.error("superseded"))
@@ -159,10 +191,13 @@ impl Cluster {
         };
         if task.completes && task.order.stage == PlacementStage::Leaving {
             let stage = PlacementStage::Departed;
-            self.claim(&SitePlacement {
-                stage,
-                ..task.order
-            })?;
+            self.claim(
+                &SitePlacement {
+                    stage,
+                    ..task.order
+                },
+                0,
+            )?;
         }
         Ok(backup)
     }
@@ -199,8 +234,13 @@ impl Cluster {
             }
             (Action::BackUp, Some(guest)) => {
                 let names = guest.volumes.iter().map(|it| &it.name);
-                let data = names.map(|it| (it.clone(), self.volumes[it])).collect();
-                outside.backups.push((self.templates[name].clone(), data));
+                let volumes = names.map(|it| (it.clone(), self.volumes[it])).collect();
+                outside.backups.push(Backup {
+                    template: self.templates[name].clone(),
+                    volumes,
+                    site: self.name.clone(),
+                    moves: self.moves(name),
+                });
                 return Ok(Some(BackupReference {
                     cluster: String::new(),
                     number: outside.backups.len() as u32 - 1,
@@ -208,7 +248,9 @@ impl Cluster {
                 }));
             }
             (Action::Restore(backup), None) => {
-                let (template, volumes) = outside.backups[backup.number as usize].clone();
+                let Backup {
+                    template, volumes, ..
+                } = outside.backups[backup.number as usize].clone();
                 for (volume, data) in volumes {
                     // What has its name is renamed.
                     if let Some(earlier) = self.volumes.insert(volume.clone(), data) {
@@ -218,12 +260,19 @@ impl Cluster {
                 }
                 self.define(name, &template, outside);
             }
-            (Action::Remove { volumes, .. }, _) if !runs => {
+            (
+                Action::Remove {
+                    volumes,
+                    keep_snapshots,
+                },
+                _,
+            ) if !runs => {
                 self.state.guests.remove(name);
                 self.templates.remove(name);
-                volumes.iter().for_each(|it| {
-                    self.volumes.remove(&it.name);
-                });
+                if !(*keep_snapshots && self.has_snapshots) {
+                    self.volumes
+                        .retain(|name, _| volumes.iter().all(|it| it.name != *name));
+                }
             }
             _ => return Err(Code::Conflict.error(format!("{name} is not ready for {action}"))),
         }

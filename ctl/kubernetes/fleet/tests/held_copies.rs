@@ -37,16 +37,24 @@ fn resume_at_source(world: &mut World, store: &Store) {
 }
 
 #[test]
-fn a_person_chooses_between_two_held_copies() {
-    for copy in 0..2 {
+fn the_newer_of_two_held_copies_starts_and_a_person_chooses_if_it_has_no_count() {
+    for (copy, is_counted) in [(0, true), (1, true), (0, false), (1, false)] {
         let (mut world, stores) = moved_unknown_to_its_source();
         world.cluster("b").fails = Some(|it| matches!(it, Action::Remove { .. }));
         world.delete("db");
         world.run_until("the shutdown", |it| it.running("db").is_empty());
         world.stop_operator("b");
         world.cluster("b").fails = None;
+        if !is_counted {
+            world.cluster("b").state.placements.moves.fill(0);
+        }
         resume_at_source(&mut world, &stores[copy]);
-        world.expect("db", "False Ambiguous: a and b each have a copy", &[]);
+        if is_counted {
+            // It starts at b, and moves from there.
+            world.expect("db", "True Running", &["a"]);
+            continue;
+        }
+        world.expect("db", "False Ambiguous: a and b each have", &[]);
         world.apply(
             "db",
             json!({ "site": "b", "adopt": true, "template": with_volume() }),
@@ -208,6 +216,53 @@ fn a_move_from_a_lost_site_does_not_go_on_once_its_guest_has_gone_elsewhere() {
     world.settle();
     world.resume("db");
     world.expect("db", "Unknown DataElsewhere: c has volumes", &[]);
+}
+
+#[test]
+fn a_move_does_not_go_on_once_its_guest_has_run_at_a_site_that_had_no_part_in_it() {
+    let mut world = handed_over();
+    let during = world.store.clone();
+    world.stop_operator("a");
+    for site in ["a", "b"] {
+        world.apply_site(site, "east", json!({ "lost": true }));
+    }
+    world.delete("db");
+    world.settle();
+    // A person restores its backup at c.
+    let data = world.cluster("a").volumes["db-data"];
+    world.cluster("c").volumes.insert("db-data".into(), data);
+    world.apply(
+        "db",
+        json!({ "site": "c", "adopt": true, "template": with_volume() }),
+    );
+    world.expect("db", "True Running", &["c"]);
+    world.delete("db");
+    world.settle();
+
+    world.restore(during);
+    world.settle();
+    world.start_operator("a");
+    world.start_operator("b");
+    world.expect("db", "False Superseded", &[]);
+    world.resume("db");
+    world.expect("db", "False DataElsewhere: c has volumes", &[]);
+}
+
+#[test]
+fn an_old_copy_at_a_lost_site_gets_no_order_to_start() {
+    let (mut world, [before, _]) = moved_unknown_to_its_source();
+    world.delete("db");
+    world.settle();
+    world.cluster("b").volumes.clear();
+    world.restore(before);
+    world.start_operator("a");
+    world.expect("db", "False Superseded", &[]);
+    world.apply_site("a", "east", json!({ "lost": true }));
+    world.expect(
+        "db",
+        "Unknown DataElsewhere: its copy at a is out of date",
+        &[],
+    );
 }
 
 #[test]

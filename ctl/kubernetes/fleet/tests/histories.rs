@@ -8,6 +8,19 @@ use crate::world::{World, with_volume};
 
 const SITES: [&str; 3] = ["a", "b", "c"];
 const STEPS: usize = 6_000;
+/// Enough seconds without a fault for a move or a deletion.
+const QUIET_STEPS: usize = 20;
+
+/// What happens in a history besides edits, kills and lagging watches.
+#[derive(Clone, Copy, Default)]
+struct Faults {
+    deletes: bool,
+    restores: bool,
+    /// Sites keep the volumes that a move has left, and people remove those of a deleted guest.
+    discards: bool,
+    /// Some sites have no move counts until they are upgraded.
+    upgrades: bool,
+}
 
 fn manifest(rng: &mut Rng) -> Value {
     let mut template = with_volume();
@@ -22,7 +35,7 @@ fn manifest(rng: &mut Rng) -> Value {
 
 /// The guest runs at one site at most, and the newest data of each volume is at some site. The model itself fails a
 /// guest that runs on older data.
-fn check(world: &World, deletes: bool) {
+fn check(world: &World, faults: Faults) {
     assert!(world.running("db").len() <= 1, "it runs twice");
     for (origin, newest) in world.outside.newest.iter().enumerate() {
         let mut copies = world
@@ -30,18 +43,61 @@ fn check(world: &World, deletes: bool) {
             .values()
             .flat_map(|it| it.cluster.volumes.values());
         let is_kept = copies.any(|it| (it.origin, it.writes) == (origin, *newest));
-        assert!(is_kept || *newest == 0, "a volume is lost");
+        assert!(
+            is_kept || *newest == 0 || faults.discards,
+            "a volume is lost"
+        );
     }
     let written = world.outside.newest.iter().filter(|it| **it > 0);
     assert!(
-        deletes || written.count() <= 1,
+        faults.deletes || written.count() <= 1,
         "it has begun with an empty volume"
     );
+    let clusters = || world.sites.values().map(|it| &it.cluster);
+    for running in clusters().filter(|it| it.runs("db") && !faults.upgrades) {
+        let mut others = clusters().filter(|it| it.name != running.name);
+        assert!(
+            others.all(|it| it.moves("db") < running.moves("db")),
+            "it runs without the highest move count"
+        );
+    }
 }
 
-fn history(seed: u64, deletes: bool, restores: bool) {
+/// Of two backups with move counts, the one with the higher count never has the older data.
+fn check_backups(world: &World) {
+    let counted = || world.outside.backups.iter().filter(|it| it.moves > 0);
+    for backup in counted() {
+        let mut lower = counted().filter(|it| it.moves < backup.moves);
+        assert!(
+            lower.all(|it| !backup.is_older_than(it)),
+            "an older backup has a higher move count"
+        );
+    }
+}
+
+/// A person removes the volumes of a deleted guest at the site where it ran last.
+fn discard_newest(world: &mut World) {
+    let is_gone = world.store.objects().all(|it| it.kind() == Kind::Site);
+    let clusters = world.sites.values_mut().map(|it| &mut it.cluster);
+    let last = clusters.max_by_key(|it| it.moves("db"));
+    if let Some(cluster) = last.filter(|it| is_gone && it.state.guests.is_empty()) {
+        cluster.volumes.remove("db-data");
+    }
+}
+
+fn history(seed: u64, faults: Faults) {
+    let Faults {
+        deletes,
+        restores,
+        discards,
+        upgrades,
+    } = faults;
     let mut rng = Rng::with_seed(seed);
     let mut world = World::new(&SITES.map(|it| (it, "east")));
+    for site in SITES {
+        world.cluster(site).is_version_7 = upgrades && rng.bool();
+        world.cluster(site).has_snapshots = discards;
+    }
     let mut copies = vec![world.store.clone()];
     world.apply("db", manifest(&mut rng));
     // Its operator falls behind, so that its orders are overtaken by what happens at the other sites.
@@ -67,13 +123,20 @@ fn history(seed: u64, deletes: bool, restores: bool) {
             20..22 => world.resume("db"),
             22..25 => drop(world.cluster(site).start("db")),
             25 => stalled = rng.bool().then_some(site),
+            26 if upgrades => world.cluster(site).is_version_7 &= rng.bool(),
+            27 if discards => {
+                (0..QUIET_STEPS).for_each(|_| world.second());
+                world.delete("db");
+                (0..QUIET_STEPS).for_each(|_| world.second());
+                discard_newest(&mut world);
+            }
             26..60 => world.tick(),
             60..220 => world.watch(Kind::ALL[rng.usize(..Kind::ALL.len())], rng.usize(1..6)),
             220..400 => drop(world.step_placer()),
             _ if stalled == Some(site) => {}
             _ => world.step_operator(site, rng.usize(..4)),
         }
-        check(&world, deletes);
+        check(&world, faults);
     }
 
     for site in SITES {
@@ -86,6 +149,7 @@ fn history(seed: u64, deletes: bool, restores: bool) {
     world.settle();
     world.resume("db");
     world.settle();
+    check_backups(&world);
     // A person would look for the newest data, and move the guest from there.
     let is_unclear = ["False Ambiguous", "False DataElsewhere"]
         .iter()
@@ -94,10 +158,10 @@ fn history(seed: u64, deletes: bool, restores: bool) {
         return;
     }
     world.expect("db", "True Running", &["a"]);
-    check(&world, deletes);
+    check(&world, faults);
 }
 
-fn campaign(deletes: bool, restores: bool) {
+fn campaign(faults: Faults) {
     let number = |name| {
         std::env::var(name)
             .ok()
@@ -111,26 +175,56 @@ fn campaign(deletes: bool, restores: bool) {
     };
     for seed in first..first + count {
         eprintln!("HEARTH_SEED={seed}");
-        history(seed, deletes, restores);
+        history(seed, faults);
     }
 }
 
 #[test]
 fn kills_and_edits_never_double_a_guest_or_lose_its_data() {
-    campaign(false, false);
+    campaign(Faults::default());
 }
 
 #[test]
 fn deletions_never_double_a_guest_or_lose_its_data() {
-    campaign(true, false);
+    campaign(Faults {
+        deletes: true,
+        ..Faults::default()
+    });
 }
 
 #[test]
 fn an_older_store_never_doubles_a_guest_or_loses_its_data() {
-    campaign(false, true);
+    campaign(Faults {
+        restores: true,
+        ..Faults::default()
+    });
 }
 
 #[test]
 fn all_faults_together_never_double_a_guest_or_lose_its_data() {
-    campaign(true, true);
+    campaign(Faults {
+        deletes: true,
+        restores: true,
+        ..Faults::default()
+    });
+}
+
+#[test]
+fn an_old_copy_never_starts_after_the_newest_was_removed() {
+    campaign(Faults {
+        deletes: true,
+        restores: true,
+        discards: true,
+        upgrades: false,
+    });
+}
+
+#[test]
+fn sites_without_move_counts_never_double_a_guest_or_lose_its_data() {
+    campaign(Faults {
+        deletes: true,
+        restores: true,
+        discards: false,
+        upgrades: true,
+    });
 }

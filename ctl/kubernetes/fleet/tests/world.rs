@@ -97,6 +97,7 @@ impl World {
 
     pub fn add_site(&mut self, name: &str, region: &str) {
         let cluster = Cluster {
+            name: name.into(),
             memory_mib: 1_024,
             ..Cluster::default()
         };
@@ -353,7 +354,7 @@ impl World {
             2 => match task.take() {
                 None => *task = core.start_task(now).map(|it| (it, false)),
                 Some((it, true)) => core.finish_task(site.cluster.act(&it, &mut self.outside), now),
-                Some((it, false)) => match site.cluster.claim(&it.order) {
+                Some((it, false)) => match site.cluster.claim(&it.order, it.moves) {
                     Ok(()) => *task = Some((it, true)),
                     Err(error) => core.finish_task(Err(error), now),
                 },

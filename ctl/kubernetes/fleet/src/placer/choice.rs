@@ -9,7 +9,7 @@ use hearth_client::words::listed;
 use super::plan::{Instance, Pass, Verdict};
 use super::room::{Demand, Shortage};
 use super::site_state::SiteState;
-use crate::resources::{Intent, SiteStatus};
+use crate::resources::Intent;
 
 /// The most sites that a message names for one reason.
 const MAX_NAMED_SITES: usize = 3;
@@ -112,20 +112,8 @@ impl<'a> Pass<'a> {
         Ok(state.room.check(&demand)?)
     }
 
-    /// True if the manifest says that what its site has counts, whatever other sites have. A lost one has nothing.
-    pub(super) fn insists_on_site(&self) -> bool {
-        let spec = self.workload.guest().map(|it| &it.spec);
-        let site = spec.filter(|it| it.adopt).and_then(|it| it.site.as_ref());
-        site.is_some_and(|it| !self.fleet.sites.get(it).is_some_and(SiteState::is_lost))
-    }
-
-    /// True for a single guest that belongs wherever its newest data is, and waits while that is in doubt.
-    pub(super) fn follows_its_data(&self) -> bool {
-        self.workload.replicas() == Some(1) && !self.insists_on_site()
-    }
-
     /// True if a site has volumes that the guest would get, or the guest that it would adopt.
-    fn has_its_data(&self, state: &SiteState) -> bool {
+    pub(super) fn has_its_data(&self, state: &SiteState) -> bool {
         let (Some(template), Some(status)) = (self.workload.guest_template(), state.status())
         else {
             return false;
@@ -137,48 +125,13 @@ impl<'a> Pass<'a> {
     }
 
     /// The sites that have no instance of the guest, and of which `has_data` holds.
-    fn homes(&self, has_data: impl Fn(&SiteState) -> bool) -> Vec<&'a str> {
+    pub(super) fn homes(&self, has_data: impl Fn(&SiteState) -> bool) -> Vec<&'a str> {
         let all = self.fleet.sites.iter().map(|it| (it.0.as_str(), it.1));
         let homes = all.filter(|(site, state)| {
             let has_left = |it: Instance<'_>| it.spec().remembered.is_some_and(|it| !it.present);
             !state.is_lost() && self.instance(site).is_none_or(has_left) && has_data(state)
         });
         homes.map(|it| it.0).collect()
-    }
-
-    /// Checks that a single guest which starts at one of `sites` leaves no data unused at one of its `homes`.
-    fn check_data_is_at(&self, sites: &[&str], homes: &[&str]) -> Result<(), Verdict> {
-        if !self.follows_its_data() {
-            return Ok(());
-        }
-        let (reason, what) = match homes {
-            [] => return Ok(()),
-            [home] if sites.contains(home) => return Ok(()),
-            [home] => (
-                "DataElsewhere",
-                format!("{home} has volumes or a guest of its name, which may be the newest"),
-            ),
-            _ => (
-                "Ambiguous",
-                format!(
-                    "{} each have volumes or a guest of its name",
-                    some_of(homes)
-                ),
-            ),
-        };
-        let message = format!(
-            "{what}. Remove those that are out of date, or name the right `site` with `adopt: true`, and move it from there"
-        );
-        Err(Verdict { reason, message })
-    }
-
-    /// Checks that the guest has not run at another site since a copy of it was held, as far as the sites show.
-    pub(super) fn check_has_not_run_elsewhere(&mut self) -> Result<(), Verdict> {
-        self.check_all_have_reported()?;
-        // Where it was released from Kubernetes, its volumes are in use.
-        let lists_it = |it: &SiteStatus| it.guests.contains_key(self.subject.name());
-        let homes = self.homes(|it| self.has_its_data(it) || it.status().is_some_and(lists_it));
-        self.check_data_is_at(&[], &homes)
     }
 
     /// The best site for one more instance, or for one that `moves`.
@@ -189,7 +142,7 @@ impl<'a> Pass<'a> {
         }
         if !moves {
             let homes = self.homes(|it| self.has_its_data(it));
-            self.check_data_is_at(&Vec::from_iter(sites.iter().map(|it| it.0)), &homes)?;
+            let homes = self.choose_copy(homes, &Vec::from_iter(sites.iter().map(|it| it.0)))?;
             // Anywhere else it would start with empty volumes, while its data lay unused.
             if sites.iter().any(|it| homes.contains(&it.0)) {
                 sites.retain(|it| homes.contains(&it.0));

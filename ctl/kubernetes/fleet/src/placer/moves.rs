@@ -6,7 +6,8 @@
 //! | | `Expect`, so that a refusal comes while it still runs |
 //! | `HandOver` | |
 //! | | `Receive`, and then `Run` |
-//! | `Remove`, once it is up at the destination | |
+//! | | `Run` with a backup, once it is up |
+//! | `Remove`, once it has stayed up for a while | |
 //!
 //! Until `Run` is written the destination cannot have started it, so the move can be called off.
 
@@ -16,7 +17,10 @@ use hearth_client::managed::GuestTemplate;
 
 use super::choice::some_of;
 use super::plan::{Instance, Pass, Verdict};
-use crate::resources::{Intent, PlacementSpec, Removal};
+use crate::resources::{Intent, PlacementSpec, RESUME_ANNOTATION, Removal};
+
+const BACKUP_FAILS: &str = "it has started, and the old copy stays until its backup at the new site succeeds, or the \
+                            guest is annotated with `hearth.internal/resume=true`";
 
 impl<'a> Pass<'a> {
     /// Begins to move one of the instances whose sites are no longer selected.
@@ -170,6 +174,7 @@ impl<'a> Pass<'a> {
         let is_source_done = source.placement.is_done();
         let arrival = |intent| PlacementSpec {
             backup: source.placement.status.backup.clone(),
+            moves: source.spec().moves,
             adopt: false,
             ..self.workload.order(to, intent)
         };
@@ -206,7 +211,7 @@ impl<'a> Pass<'a> {
                 match is_source_done && is_done {
                     // It cannot tell whether this move was called off, and the guest has run on.
                     true if source.state.is_lost_unheard() => self.hold(&destination),
-                    true => drop(self.send(to, self.workload.order(to, Intent::Run))),
+                    true => self.start(to, self.workload.order(to, Intent::Run)),
                     false => {}
                 }
                 "it is restored at the new site"
@@ -214,15 +219,21 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Removes the old copy. Its volumes go only if the guest is up with their contents.
+    /// Has the guest backed up at its new site, and then removes the old copy. Its volumes go only if the guest is up
+    /// with their contents, and has that backup.
     fn complete(&mut self, source: &Instance<'_>, destination: &Instance<'_>) -> &'static str {
-        let settle = self.settle_time();
-        let is_up = destination.state.is_reachable()
-            && destination
-                .up_since
-                .is_some_and(|it| self.has_passed(it + settle));
+        let backup = source.placement.status.backup.clone();
+        let is_ordered = destination.spec().backup.is_some();
+        let lacks_backup = backup.is_some() && !(is_ordered && destination.placement.is_done());
+        let has_failed = is_ordered && destination.placement.problem().is_some();
+        let annotations = &self.workload.metadata().annotations;
+        let is_waived = has_failed && annotations.contains_key(RESUME_ANNOTATION);
         let is_unwanted = !self.is_selected(destination) || self.workload.replicas() == Some(0);
-        if is_up {
+        let up_since = destination
+            .up_since
+            .filter(|_| destination.state.is_reachable());
+        let settle = self.settle_time();
+        if !lacks_backup && up_since.is_some_and(|it| self.has_passed(it + settle)) {
             let arrived = destination.placement.status.volumes();
             let mut volumes = source.placement.status.volumes().to_vec();
             volumes.retain(|old| arrived.iter().any(|it| it.name == old.name));
@@ -237,13 +248,37 @@ impl<'a> Pass<'a> {
             }
         } else if is_unwanted {
             self.remove(source, Removal::default());
+        } else if is_waived {
+            self.end_without_backup(source, destination);
+        } else if lacks_backup && up_since.is_some() {
+            let order = destination.order(Intent::Run);
+            self.send(destination.site, PlacementSpec { backup, ..order });
         }
-        "the old copy stays until the new one has been up for a while"
+        match is_ordered && lacks_backup {
+            true if has_failed => BACKUP_FAILS,
+            true => "it has started, and is backed up at the new site",
+            false => "the old copy stays until the new one has been up for a while",
+        }
+    }
+
+    /// Withdraws the order for a backup, and removes the old copy without its volumes.
+    fn end_without_backup(&mut self, source: &Instance<'_>, destination: &Instance<'_>) {
+        if source.state.takes_orders()
+            && self.send(destination.site, destination.order(Intent::Run))
+        {
+            self.remove(source, Removal::default());
+            let (from, to) = (source.site, destination.site);
+            let message = format!(
+                "moved from {from} to {to} without a backup there, so {from} keeps its volumes"
+            );
+            self.announce("Moved", true, message);
+        }
     }
 
     fn order_source(&mut self, source: &Instance<'_>, intent: Intent, destination: &str) {
         let order = PlacementSpec {
             destination: Some(destination.into()),
+            moves: self.present_moves(),
             ..source.order(intent)
         };
         self.send(source.site, order);

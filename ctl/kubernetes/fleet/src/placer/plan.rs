@@ -90,6 +90,7 @@ impl<'a> Instance<'a> {
         PlacementSpec {
             intent,
             revision: self.spec().revision,
+            moves: self.spec().moves,
             guest: self.spec().guest.clone(),
             service: self.spec().service.clone(),
             adopt: self.spec().adopt,
@@ -291,6 +292,10 @@ impl<'a> Pass<'a> {
             return false;
         };
         order.generation = state.generation.saturating_add(1);
+        // The site may not have recorded the count of the order that this one replaces.
+        order.moves = order
+            .moves
+            .max(self.instance(site).and_then(|it| it.spec().moves));
         self.write(site, order);
         true
     }

@@ -195,10 +195,21 @@ impl Placer {
             (&new.spec, &new.metadata.labels, &new.status.remembered)
                 == (&old.spec, &old.metadata.labels, &old.status.remembered)
         });
+        let recounted = object
+            .as_ref()
+            .map(|it| recounted(it, state.object.as_ref()));
         let reported = object.as_ref().map_or(0, |it| it.status.generation);
         (state.generation, state.object) = (state.generation.max(reported), object);
+        let has_changed = state.judge(now.elapsed);
         self.resized.insert(name.into());
-        if state.judge(now.elapsed) || !is_same {
+        // A copy at any other site may have become out of date.
+        if let Some(keys) = recounted.filter(|it| !it.is_empty()) {
+            let placed = self.fleet.placements.keys();
+            for subject in placed.filter(|it| keys.contains(&SiteStatus::moves_key(it.key()))) {
+                self.changed.push(subject.clone());
+            }
+        }
+        if has_changed || !is_same {
             return self.site_changed(name);
         }
         // Only its figures have changed, which removals and guests without a site wait for.
@@ -368,6 +379,12 @@ impl Placer {
         };
         self.timers.insert((now.elapsed + pause, subject));
     }
+}
+
+/// The keys of the move counts that are new in a site's status, and can outdate a copy.
+fn recounted(new: &Site, old: Option<&Site>) -> BTreeSet<String> {
+    let old = old.map(|it| &it.status);
+    new.status.new_moves(old).cloned().collect()
 }
 
 fn put_newer<A, B>(objects: &mut BTreeMap<String, Object<A, B>>, object: Object<A, B>) {

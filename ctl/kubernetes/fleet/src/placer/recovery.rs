@@ -3,11 +3,10 @@
 //! The placer then only observes. It takes the guest over again if the manifest says what the sites have. Otherwise
 //! nobody can tell which of the two is out of date, and a person decides.
 
-use super::choice::some_of;
 use super::plan::{Instance, Pass, Verdict};
 use crate::Write;
 use crate::resources::{
-    Intent, PlacementSpec, RESUME_ANNOTATION, Remembered, Removal, placement_name,
+    Intent, PlacementSpec, RESUME_ANNOTATION, Remembered, Removal, SiteStatus, placement_name,
 };
 
 impl Instance<'_> {
@@ -79,14 +78,21 @@ impl Pass<'_> {
         self.write(instance.site, order);
     }
 
-    /// Observes the source of a move whose destination has had later orders, or cannot tell. The guest may have run
-    /// there and left again, so the move must not be called off or repeated. Returns false if there is no such move.
+    /// True if an instance is observed, and may run again only as the guest's newest copy.
+    fn is_spare(&self, instance: &Instance<'_>) -> bool {
+        instance.is_held() || instance.remembered().present && self.is_outdated(instance.site)
+    }
+
+    /// Observes the source of a move if the guest has run elsewhere since, so that the move is neither called off nor
+    /// repeated. A destination that has had later orders, or cannot tell, may have run it without a known count.
+    /// Returns false if there is no such move.
     fn abandon_overtaken_move(&mut self) -> bool {
+        let may_have_run =
+            |it: Instance<'_>| it.intent() == Intent::Observe || it.state.is_lost_unheard();
         let is_overtaken = |source: &Instance<'_>| {
-            let destination = self.destination_of(source);
-            destination
-                .is_some_and(|it| it.intent() == Intent::Observe || it.state.is_lost_unheard())
-                && !self.has_arrived(source)
+            !self.has_arrived(source)
+                && (self.is_outdated(source.site)
+                    || self.destination_of(source).is_some_and(may_have_run))
         };
         let Some(source) = self
             .with_intent(Intent::HandOver)
@@ -115,8 +121,8 @@ impl Pass<'_> {
             return false;
         }
         self.plan.watches_all_sites = true;
-        // A held copy at a lost site is started only if there is no other.
-        observed.sort_by_key(|it| it.state.is_lost());
+        // The first of the spare copies is the one that starts.
+        observed.sort_by_cached_key(|it| (it.state.is_lost(), self.is_outdated(it.site)));
         let annotations = &self.workload.metadata().annotations;
         let is_asked = annotations.contains_key(RESUME_ANNOTATION);
         match self.disagreement(&observed).filter(|_| !is_asked) {
@@ -154,7 +160,7 @@ impl Pass<'_> {
         let is_active = |it: &&Instance<'_>| match it.intent() {
             Intent::Run => true,
             Intent::BackUp | Intent::HandOver => !self.has_arrived(it),
-            Intent::Observe => it.remembered().is_active(),
+            Intent::Observe => it.remembered().present && !self.is_spare(it),
             Intent::Expect | Intent::Receive | Intent::Remove => false,
         };
         self.instances.iter().filter(is_active).count()
@@ -171,6 +177,7 @@ impl Pass<'_> {
                 false if is_missed => "it has left",
                 false => continue,
                 true if remembered.held => "it was being moved or removed at",
+                true if self.is_outdated(site) => "it has an older copy at",
                 true if !self.is_selected(instance) => "the manifest does not have it at",
                 true if remembered.revision != self.workload.revision(site) => {
                     "it has another template at"
@@ -183,9 +190,9 @@ impl Pass<'_> {
         Some(format!("{active} sites have it, and not {wanted}"))
     }
 
-    /// Checks that a held copy may start. Of two with volumes, nothing says which is the newer.
-    fn check_held_copy_may_start(&mut self) -> Result<(), Verdict> {
-        self.check_has_not_run_elsewhere()?;
+    /// Checks that one of the spare copies is the guest's newest, and that the guest runs nowhere else.
+    fn check_spare_copy_may_start(&mut self) -> Result<(), Verdict> {
+        self.check_all_have_reported()?;
         let others = Vec::from_iter(self.instances.iter().filter(|it| !it.state.is_lost()));
         // The order of a site that has not reported may be an old one, and a held guest may not have stopped yet.
         let awaited = others
@@ -194,7 +201,12 @@ impl Pass<'_> {
         if let Some(Instance { site, .. }) = awaited {
             return Err(Verdict::waits_for(site, "it may still be running at"));
         }
-        let held = Vec::from_iter(others.iter().filter(|it| it.is_held()).map(|it| it.site));
+        let spare = Vec::from_iter(
+            others
+                .iter()
+                .filter(|it| self.is_spare(it))
+                .map(|it| it.site),
+        );
         let has_data = others
             .iter()
             .any(|it| !it.placement.status.volumes().is_empty())
@@ -202,28 +214,31 @@ impl Pass<'_> {
                 .workload
                 .guest_template()
                 .is_some_and(|it| it.volumes().next().is_some());
-        match has_data && self.follows_its_data() && held.len() > 1 {
-            false => Ok(()),
-            true => Err(Verdict {
-                reason: "Ambiguous",
-                message: format!(
-                    "{} each have a copy of it. Name the `site` where it ran last, with `adopt: true`",
-                    some_of(&held)
-                ),
-            }),
-        }
+        // Where it was released from Kubernetes, its volumes are in use.
+        let lists_it = |it: &SiteStatus| it.guests.contains_key(self.subject.name());
+        let mut copies =
+            self.homes(|it| self.has_its_data(it) || it.status().is_some_and(lists_it));
+        copies.extend(spare.iter().copied().filter(|_| has_data));
+        // A lost site would carry the order out if it came back.
+        let lost = self
+            .instances
+            .iter()
+            .filter(|it| it.state.is_lost() && self.is_spare(it));
+        copies.extend(lost.map(|it| it.site).filter(|it| self.is_outdated(it)));
+        copies.sort_unstable();
+        self.choose_copy(copies, &spare).map(drop)
     }
 
     /// Makes observed instances ordinary ones. The later stages then do what the manifest asks, one step at a time.
     fn resume(&mut self, observed: &[Instance<'_>]) {
         let (replicas, active) = (self.workload.replicas(), self.count_active());
         let missing = replicas.map_or(usize::MAX, |it| it.saturating_sub(active));
-        let (held, others): (Vec<&Instance<'_>>, Vec<_>) =
-            observed.iter().partition(|it| it.is_held());
+        let (spare, others): (Vec<&Instance<'_>>, Vec<_>) =
+            observed.iter().partition(|it| self.is_spare(it));
         if replicas.is_some()
             && missing > 0
-            && !held.is_empty()
-            && let Err(Verdict { reason, message }) = self.check_held_copy_may_start()
+            && !spare.is_empty()
+            && let Err(Verdict { reason, message }) = self.check_spare_copy_may_start()
         {
             return self.conclude(reason, message);
         }
@@ -239,7 +254,7 @@ impl Pass<'_> {
                 self.send(site, instance.order(Intent::Run));
             }
         }
-        let (mut needed, mut surplus): (Vec<_>, Vec<_>) = held
+        let (mut needed, mut surplus): (Vec<_>, Vec<_>) = spare
             .into_iter()
             .partition(|it| self.is_selected(it) || !self.insists_on_site());
         surplus.extend(needed.split_off(missing.min(needed.len())));
@@ -254,7 +269,7 @@ impl Pass<'_> {
                     true => instance.order(Intent::Run),
                     false => self.workload.order(instance.site, Intent::Run),
                 };
-                self.send(instance.site, order);
+                self.start(instance.site, order);
             }
         }
         self.conclude("Recovering", "takes over what the sites have".into());

@@ -21,10 +21,13 @@ impl Pass<'_> {
                 self.scale_down(&instance);
             }
         }
-        let mut obstacles = BTreeMap::<_, Vec<_>>::new();
+        let (mut obstacles, moves) = (BTreeMap::<_, Vec<_>>::new(), self.next_moves());
         for (site, state) in self.selected_sites() {
             match self.check_site(site, state, false) {
-                Ok(()) => drop(self.send(site, self.workload.order(site, Intent::Run))),
+                Ok(()) => {
+                    let order = self.workload.order(site, Intent::Run);
+                    self.send(site, PlacementSpec { moves, ..order });
+                }
                 Err(Obstacle::Occupied | Obstacle::Lost | Obstacle::Cordoned) => {}
                 Err(why) => obstacles.entry(why).or_default().push(site),
             }
@@ -52,6 +55,11 @@ impl Pass<'_> {
         });
         for instance in kept.split_off(replicas).iter().chain(&given_up) {
             self.scale_down(instance);
+        }
+        if let [only] = &kept[..]
+            && self.plan.writes.is_empty()
+        {
+            self.catch_up(only);
         }
         kept.retain(|it| !self.is_selected(it));
         if self.plan.writes.is_empty() && !kept.is_empty() {
@@ -103,7 +111,7 @@ impl Pass<'_> {
             Ok(site) => {
                 let annotations = &mut self.edit_metadata().annotations;
                 annotations.insert(RESERVED_ANNOTATION.into(), site.into());
-                self.send(site, self.workload.order(site, Intent::Run));
+                self.start(site, self.workload.order(site, Intent::Run));
                 // The status tells of a guest's first site, and an event would add a fifth to what it costs.
                 if !self.instances.is_empty() {
                     self.announce("Placed", false, format!("placed at {site}"));

@@ -50,6 +50,9 @@ pub struct PlacementSpec {
     pub intent: Intent,
     /// The digest of the template.
     pub revision: u32,
+    /// The move count of the copy at this site. The site records it with Run and BackUp.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub moves: Option<u32>,
     /// The guest's template. Without one, the guest stays as it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub guest: Option<GuestTemplate>,
@@ -62,7 +65,8 @@ pub struct PlacementSpec {
     /// With BackUp and HandOver: the site that the guest moves to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub destination: Option<String>,
-    /// With Expect and Receive: the backup that the guest comes from, if it has volumes.
+    /// With Expect and Receive: the backup that the guest comes from, if it has volumes. With Run: the same, and the
+    /// order is carried out once the site has made a backup of its own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupReference>,
     /// With Remove: what else goes or stays.

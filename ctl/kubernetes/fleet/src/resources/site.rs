@@ -53,6 +53,10 @@ pub struct SiteStatus {
     /// The orders that it has had and that this API server does not know, by the name of their placement.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub remembered: BTreeMap<String, Remembered>,
+    /// The move counts with which guests have last run here, also those that have left. The cluster keeps only a hash
+    /// of each name, so that is the key.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub moves: BTreeMap<String, u32>,
     /// The highest placement generation that it has seen.
     pub generation: u32,
     /// The session of the operator that has written this. Its Lease has the same for as long as this is current.
@@ -60,6 +64,19 @@ pub struct SiteStatus {
 }
 
 impl SiteStatus {
+    /// The key in [`Self::moves`] for that key of the cluster's records.
+    pub(crate) fn moves_key(key: u64) -> String {
+        format!("{key:016x}")
+    }
+
+    /// The keys of the move counts that `earlier` lacks. A count of 1 is left out, since it outdates no copy.
+    pub(crate) fn new_moves(&self, earlier: Option<&Self>) -> impl Iterator<Item = &String> {
+        let raised = self.moves.iter().filter(|it| *it.1 > 1);
+        let new = raised
+            .filter(move |(key, count)| earlier.and_then(|it| it.moves.get(*key)) != Some(*count));
+        new.map(|it| it.0)
+    }
+
     /// True unless it says that the cluster is out of reach, or says nothing.
     pub fn is_known(&self) -> bool {
         condition(&self.conditions, READY).is_some_and(|it| it.status != ConditionStatus::Unknown)

@@ -10,7 +10,7 @@ use super::{Action, Task};
 /// # Errors
 /// The site has had a later order, or the step has failed or was cancelled. It can be repeated in any case.
 pub fn execute(client: &mut Client, task: &Task) -> Result<Option<BackupReference>> {
-    managed::claim(client, task.order)?;
+    managed::claim_with_moves(client, task.order, task.moves)?;
     // The operator may have lost its Lease while the cluster was slow to answer.
     if client.is_cancelled() {
         return Err(Code::Cancelled.error("cancelled"));

@@ -327,13 +327,14 @@ impl SiteOperator {
             pause: repeated.map_or(FIRST_RETRY, |it| (2 * it.pause).min(LONGEST_RETRY)),
             ended_at: now.elapsed,
         });
-        let status = &mut tracked.object.status;
+        let Placement { spec, status, .. } = &mut tracked.object;
         match result {
             Err(error) => tracked.set_problem(error.code, error.message),
             Ok(_) if !task.completes => status.problem = None,
             Ok(backup) => {
                 (status.completed, status.problem) = (task.order.generation, None);
-                status.backup = backup;
+                // A backup in the status marks the source of a move.
+                status.backup = backup.filter(|_| spec.intent != Intent::Run);
             }
         }
     }
@@ -394,8 +395,10 @@ impl SiteOperator {
         let site = self.site.as_ref()?;
         let (stored, status) = (&site.status, self.site_status(&site.status, now)?);
         let departure = self.newest_departure();
-        let is_urgent = (&status.session, status.is_known(), &status.remembered)
-            != (&stored.session, stored.is_known(), &stored.remembered);
+        // A move count cannot wait, since the site may be lost at any moment.
+        let is_urgent = status.new_moves(Some(stored)).next().is_some()
+            || (&status.session, status.is_known(), &status.remembered)
+                != (&stored.session, stored.is_known(), &stored.remembered);
         let interval = match status.conditions == stored.conditions {
             true => FIGURES_INTERVAL,
             false => CONDITION_INTERVAL,

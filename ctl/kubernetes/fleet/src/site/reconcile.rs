@@ -31,6 +31,8 @@ pub struct Task {
     pub subject: Subject,
     /// The order, which is recorded first. The step is refused if the site has had a later one.
     pub order: SitePlacement,
+    /// The guest's move count, which is recorded with the order; 0 leaves it as it is.
+    pub moves: u32,
     /// What is done then.
     pub action: Action,
     /// True if the order is carried out once this step has succeeded.
@@ -153,9 +155,12 @@ struct Context<'a> {
 
 impl Context<'_> {
     fn task(&self, action: Action, completes: bool) -> Decision {
+        // Until the guest may run here, the volumes under its name can still be those of an earlier stay.
+        let may_run = self.order.stage == PlacementStage::Active;
         Decision::Do(Box::new(Task {
             subject: self.placement.subject(),
             order: self.order,
+            moves: self.placement.spec.moves.filter(|_| may_run).unwrap_or(0),
             action,
             completes,
         }))
@@ -200,6 +205,9 @@ impl Context<'_> {
         let is_stopped = |it: &ObservedGuest| it.report.state == GuestState::Stopped;
         let running = guest.filter(|it| !is_stopped(it));
         match (spec.intent, &spec.guest) {
+            (Intent::Run, _) if spec.backup.is_some() && !self.is_completed => {
+                self.export(guest, running)
+            }
             (Intent::Run, template) => self.run(guest, running, template.as_ref()),
             (Intent::BackUp | Intent::HandOver, _) => self.export(guest, running),
             (Intent::Expect, _) if guest.is_some() => {

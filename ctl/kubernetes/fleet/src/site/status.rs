@@ -83,6 +83,7 @@ pub fn site_status(report: &SiteReport, earlier: &SiteStatus, now: Now) -> SiteS
         (name.clone(), SiteGuest { manager, board })
     });
     let generations = report.placements.records.iter().map(|it| it.generation);
+    let moves = report.placements.move_counts();
     let unused_volumes = report.unused_volumes.iter().take(MAX_UNUSED_VOLUMES);
     SiteStatus {
         conditions: vec![ready.following(&earlier.conditions, now)],
@@ -96,6 +97,9 @@ pub fn site_status(report: &SiteReport, earlier: &SiteStatus, now: Now) -> SiteS
         boards: report.boards.clone(),
         guests: guests.collect(),
         unused_volumes: unused_volumes.cloned().collect(),
+        moves: moves
+            .map(|(key, count)| (SiteStatus::moves_key(key), count))
+            .collect(),
         generation: generations.fold(report.placements.floor, u32::max),
         ..SiteStatus::default()
     }
