@@ -115,11 +115,12 @@ impl ApiServer {
                     kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await;
                 config.map_err(|it| Error::broken(&it))?
             }
-            None => kube::Config::infer().await.map_err(|_| {
-                Error::Broken(
-                    "there is no usable kubeconfig: name one with --kubeconfig or KUBECONFIG"
-                        .into(),
-                )
+            None => kube::Config::infer().await.map_err(|why| {
+                // A mistake in `https_proxy` or `no_proxy` ends here too.
+                Error::Broken(format!(
+                    "there is no usable kubeconfig: name one with --kubeconfig or KUBECONFIG ({})",
+                    Error::broken(&why)
+                ))
             })?,
         };
         Ok(Self(config.try_into()?))

@@ -1,5 +1,6 @@
 //! What a site's credentials allow.
 
+use hearth_operator::ApiServer;
 use kubernetes::output;
 use serde_json::{Value, json};
 
@@ -137,4 +138,29 @@ fn what_one_site_writes_cannot_stop_the_placer() {
         !log.contains("cannot be read") && !log.contains("too large"),
         "{log}"
     );
+}
+
+/// `https_proxy` and a kubeconfig's `proxy-url` end in the same setting. Nothing is sent to either address.
+#[test]
+fn a_proxy_does_not_keep_the_operator_from_starting() {
+    let cluster = json!({
+        "server": "https://127.0.0.1:1",
+        "proxy-url": "http://127.0.0.1:2",
+        "insecure-skip-tls-verify": true,
+    });
+    let kubeconfig = json!({
+        "current-context": "fleet",
+        "contexts": [{ "name": "fleet", "context": { "cluster": "fleet", "user": "site" } }],
+        "clusters": [{ "name": "fleet", "cluster": cluster }],
+        "users": [{ "name": "site", "user": {} }],
+    });
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), kubeconfig.to_string()).unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    runtime
+        .block_on(ApiServer::connect(Some(file.path())))
+        .unwrap();
 }
