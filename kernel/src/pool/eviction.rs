@@ -5,7 +5,7 @@
 use cluster_proto::manifest::MAX_GUEST_VOLUMES;
 use cluster_proto::replication::pool::BACKUP_PREFIX;
 use cluster_proto::replication::tombstones::Tombstones;
-use storage::dataset_info::{Role, find};
+use storage::dataset_info::{Metadata, Role, find};
 use storage::{DatasetId, DatasetInfo, Error, Pool, Result};
 
 use crate::info;
@@ -23,12 +23,16 @@ pub fn backed_up_volume<'a>(dataset: &DatasetInfo<'a>) -> Option<&'a str> {
 /// # Errors
 /// `Busy`, `NotFound`, or the pool's failure.
 pub fn add_tombstone(pool: &mut Pool, volume: DatasetId, snapshot: u64) -> Result<()> {
-    let mut metadata = pool.get(volume)?.metadata();
+    let metadata = with_tombstone(pool.get(volume)?.metadata(), snapshot);
+    pool.set_metadata(volume, &metadata.encode())
+}
+
+fn with_tombstone(mut metadata: Metadata, snapshot: u64) -> Metadata {
     let stored = &mut metadata.replication[Tombstones::OFFSET..][..Tombstones::BYTES];
     let mut tombstones = Tombstones::read(stored);
     tombstones.add(snapshot);
     stored.copy_from_slice(&tombstones.to_bytes());
-    pool.set_metadata(volume, &metadata.encode())
+    metadata
 }
 
 /// See [`Evict`](storage::requests::Evict).
@@ -59,6 +63,8 @@ pub(super) fn evict(pool: &mut Pool, writer: Option<DatasetId>) -> Result<()> {
 }
 
 /// Deletes it from all of its guest's volumes at once, or a rollback to it could mix two moments.
+///
+/// The tombstones are part of the same operation, because a running resync learns of the deletion from them.
 fn delete_backup_snapshot(pool: &mut Pool, id: u64) -> Result<()> {
     let (mut snapshots, mut volumes) = (
         heapless::Vec::<_, MAX_GUEST_VOLUMES>::new(),
@@ -68,12 +74,10 @@ fn delete_backup_snapshot(pool: &mut Pool, id: u64) -> Result<()> {
     let parts = parts.filter_map(|it| Some((it.id, backed_up_volume(&it)?)));
     for (snapshot, volume) in parts.take(MAX_GUEST_VOLUMES) {
         snapshots.extend([snapshot]);
-        volumes.extend(find(pool, Role::Volume(volume)).map(|it| it.id));
+        let volume = find(pool, Role::Volume(volume));
+        volumes.extend(volume.map(|it| (it.id, with_tombstone(it.metadata(), id).encode())));
     }
-    for volume in volumes {
-        add_tombstone(pool, volume, id)?;
-    }
-    pool.delete_all(&snapshots)?;
+    pool.delete_all(&snapshots, &volumes)?;
     info!("disk: the pool is full, so a backup's snapshot is deleted");
     Ok(())
 }

@@ -212,18 +212,37 @@ impl Pool {
         self.change_one(id.slot, Change::Delete, 0)
     }
 
-    /// Deletes up to [`MAX_GROUP`] different datasets at one instant.
+    /// Deletes up to [`MAX_GROUP`] different datasets, and replaces the metadata of up to as many others, at one
+    /// instant.
     ///
     /// # Errors
     /// As [`Self::delete`], or `Invalid`.
-    pub fn delete_all(&mut self, ids: &[DatasetId]) -> Result<()> {
-        ensure((1..=MAX_GROUP).contains(&ids.len()), Error::Invalid)?;
+    pub fn delete_all(
+        &mut self,
+        ids: &[DatasetId],
+        others: &[(DatasetId, [u8; METADATA_BYTES])],
+    ) -> Result<()> {
+        ensure(
+            (1..=MAX_GROUP).contains(&ids.len()) && others.len() <= MAX_GROUP,
+            Error::Invalid,
+        )?;
         for (at, id) in ids.iter().enumerate() {
             self.catalog.resolve(*id)?;
             self.catalog.check(id.slot, &Change::Delete)?;
             ensure(!ids[..at].contains(id), Error::Invalid)?;
         }
-        self.admit(Operation::Change, ids.len())?;
+        for (id, _) in others {
+            self.catalog.resolve(*id)?;
+            ensure(!ids.contains(id), Error::Invalid)?;
+        }
+        self.admit(Operation::Change, ids.len() + others.len())?;
+        for (id, metadata) in others {
+            let properties = Properties {
+                metadata: *metadata,
+                ..self.catalog[id.slot].properties.clone()
+            };
+            self.push_change(id.slot, Change::Update(properties));
+        }
         for id in ids {
             self.push_change(id.slot, Change::Delete);
         }

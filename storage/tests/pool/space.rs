@@ -170,3 +170,23 @@ fn overwriting_a_full_pool_waits_for_checkpoints_to_return_space() {
     host.settle();
     assert_eq!((refusal, host.audit()), (Error::Busy, Audit::default()));
 }
+
+#[test]
+fn a_deletion_and_the_metadata_that_records_it_are_one_operation() {
+    let mut host = Host::new(SMALL, 1, true);
+    let [kept, gone] = ["kept", "gone"].map(|it| host.create(it, Kind::Thin, 16).unwrap());
+    host.settle();
+    let (end, records) = (host.pool.end(), [(kept, [7; _])]);
+    for ids in [[gone, gone], [gone, kept]] {
+        assert_eq!(host.pool.delete_all(&ids, &records), Err(Error::Invalid));
+    }
+    assert_eq!(host.pool.end(), end);
+    host.pool.delete_all(&[gone], &records).unwrap();
+    host.seal();
+    host.restart();
+    assert!(host.pool.find("gone").is_none());
+    assert_eq!(
+        host.pool.find("kept").unwrap().properties.metadata,
+        records[0].1
+    );
+}
