@@ -43,6 +43,8 @@ pub(super) struct Repairs<const G: usize> {
     vacant: [Option<Vacant>; G],
     /// For each guest, the tenure in which this board has had a copy with no write that the others lack.
     subset_in: [Option<Tenure>; G],
+    /// The cluster state against which that was last checked.
+    subsets_checked: Option<Index>,
     /// The slot at which the next footprints start, so that each vacancy has its turn.
     next_footprint: usize,
     readiness: ReadinessCache,
@@ -67,6 +69,7 @@ impl<const G: usize> Repairs<G> {
         members_provided: None,
         vacant: [None; G],
         subset_in: [None; G],
+        subsets_checked: None,
         next_footprint: 0,
         readiness: ReadinessCache::EMPTY,
     };
@@ -77,6 +80,7 @@ impl<const G: usize> Repairs<G> {
         self.members_provided = None;
         self.vacant.fill(None);
         self.subset_in.fill(None);
+        self.subsets_checked = None;
         self.next_footprint = 0;
         self.readiness = ReadinessCache::EMPTY;
     }
@@ -134,6 +138,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Looks now and then what this board can do for guests that lack a copy.
     pub(super) fn poll_replicas<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
+        if self.repairs.subsets_checked != Some(self.node.cluster_state().index) {
+            self.check_subsets();
+        }
         if self.now.since(self.repairs.polled_at) < POLL_PERIOD {
             return;
         }
@@ -201,21 +208,32 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.node.report_footprints(footprints);
     }
 
+    /// Notes for which guests this board's copy is in sync, and for which it may have writes that the others lack. A
+    /// forced copy shows only until its guest has started, so this cannot wait for the next period.
+    #[inline(never)]
+    fn check_subsets(&mut self) {
+        let (state, board) = (self.node.cluster_state(), self.node.board());
+        self.repairs.subsets_checked = Some(state.index);
+        let slots = self.repairs.subset_in.iter_mut().enumerate();
+        for (at, subset_in) in slots.take(self.node.copy_slots()) {
+            let guest = GuestId(at as u16);
+            let set = state.replicas(guest);
+            if set.is_none_or(|it| it.forced || it.in_sync.is_empty()) {
+                *subset_in = None;
+            } else if state.in_sync(guest).has(board) {
+                *subset_in = Some(state.tenure(board));
+            }
+        }
+    }
+
     /// Removes the copy that this board has had to give up, once the guest has all its copies elsewhere.
     ///
     /// That takes having watched it since it was in sync. A board that was away may have missed a forced copy or a
     /// reform, and so have the only copy of some writes.
     fn remove_former_copy<H: AgentHost<B, G, D>>(&mut self, guest: GuestId, host: &mut H) {
         let (state, board) = (self.node.cluster_state(), self.node.board());
-        let (tenure, subset_in) = (state.tenure(board), &mut self.repairs.subset_in[guest.at()]);
-        let set = state.replicas(guest);
-        let Some(set) = set.filter(|it| !it.forced && !it.in_sync.is_empty()) else {
-            *subset_in = None;
-            return;
-        };
-        if state.in_sync(guest).has(board) {
-            *subset_in = Some(tenure);
-        } else if *subset_in == Some(tenure)
+        if self.repairs.subset_in[guest.at()] == Some(state.tenure(board))
+            && let Some(set) = state.replicas(guest)
             && set.former.has(board)
             && state.in_sync(guest) == set.boards
             && self.node.lease().holds(self.now)
