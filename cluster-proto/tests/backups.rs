@@ -5,7 +5,7 @@ use cluster_proto::limits::{CONFIGURATION_BYTES, PAYLOAD};
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::page::Cursor;
 use cluster_proto::state::types::*;
-use cluster_proto::wire::codec::Writer;
+use cluster_proto::wire::codec::{Wire, Writer};
 
 use crate::scene::{DESTINATION, GUEST, SOURCE, Scene};
 
@@ -124,4 +124,62 @@ fn a_missing_or_oversized_image_replaces_no_configuration() {
     assert_eq!(keep(&mut scene, [2; 32]), refused(Denied::Invalid));
     assert_eq!(keep(&mut scene, [3; 32]), refused(Denied::Unknown));
     assert_eq!(scene.0.configuration(), Some(&[1; 32]));
+}
+
+#[test]
+fn damage_and_homes_keep_their_encoding_and_need_version_8() {
+    let mut buffer = [0; 16];
+    let mut to = Writer::new(&mut buffer);
+    let (guest, board) = (GuestId(2), BoardId(1));
+    for operation in [
+        Operation::RecordBackupDamage { found_at: 0x0304 },
+        Operation::DescribeHome { guest, board },
+    ] {
+        assert_eq!(operation.version(), 8);
+        operation.put(&mut to).unwrap();
+    }
+    assert_eq!(to.bytes(), [53, 4, 3, 0, 0, 55, 2, 0, 1]);
+}
+
+#[test]
+fn damage_of_the_repository_is_remembered_until_it_is_repaired() {
+    let mut scene = Scene::new();
+    for found_at in [u32::MAX, 0] {
+        scene.order(Operation::RecordBackupDamage { found_at });
+        assert_eq!(
+            (scene.0.backup_damage_at, scene.0.terms.version),
+            (found_at, 8)
+        );
+        assert_eq!(reread(&scene, 8), scene.0);
+        assert_eq!(scene.0.clone(), scene.0);
+        assert_eq!(reread(&scene, 7).backup_damage_at, 0);
+    }
+}
+
+#[test]
+fn a_described_home_stands_for_the_board_that_has_the_local_volume() {
+    let describe = |guest, board| Operation::DescribeHome { guest, board };
+    let mut scene = Scene::new();
+    assert_eq!(
+        scene.order(describe(GUEST, DESTINATION)),
+        refused(Denied::Invalid)
+    );
+    scene.fence(SOURCE);
+    scene.run_with_volume(VolumeKind::Local);
+    assert_eq!(
+        scene.order(describe(GuestId(3), SOURCE)),
+        refused(Denied::Unknown)
+    );
+    assert_eq!(
+        scene.order(describe(GUEST, BoardId(200))),
+        refused(Denied::NoBoard)
+    );
+    for (board, home) in [(DESTINATION, SOURCE), (SOURCE, DESTINATION)] {
+        assert_eq!(
+            scene.order(describe(GUEST, board)),
+            Outcome::Done { number: 0 }
+        );
+        assert_eq!(reread(&scene, 8).current_home(GUEST, DESTINATION), home);
+        assert_eq!(scene.0.current_home(GUEST, BoardId(2)), BoardId(2));
+    }
 }

@@ -145,4 +145,16 @@ mod tests {
         assert!(read_echoes(&room).eq([echo]));
         assert!(read_notes(&room).eq([behind, durable]));
     }
+
+    #[test]
+    fn a_footprint_keeps_its_encoding() {
+        let footprint = Note::Footprint {
+            guest: GuestId(2),
+            mib: 0x0304,
+        };
+        let mut room = [0; ECHO];
+        footprint.append(&mut Writer::new(&mut room));
+        assert_eq!(room[..8], [0xFF, 10, 2, 0, 4, 3, 0, 0]);
+        assert!(read_notes(&room).eq([footprint]));
+    }
 }
