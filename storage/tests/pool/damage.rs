@@ -97,6 +97,16 @@ fn opening_restores_a_lost_copy_so_that_the_other_may_be_lost_next() {
     assert_eq!(survives(disk, model, end), 0);
 }
 
+#[test]
+fn lost_copies_are_counted_once_and_never_for_a_power_cut() {
+    let (mut disk, ..) = used_disk(1);
+    let lost = |disk: &mut Disk| Pool::open(disk, checksum).unwrap().lost_copies();
+    assert_eq!(lost(&mut disk), 0);
+    disk.corrupt(0, &vec![0; ERASE_BYTES as usize]);
+    assert!(lost(&mut disk) > 0);
+    assert_eq!(lost(&mut disk), 0);
+}
+
 /// The offsets of the blocks that contain `bytes`.
 pub fn containing(disk: &Disk, bytes: &[u8]) -> Vec<u64> {
     let blocks = disk.current.0.iter();

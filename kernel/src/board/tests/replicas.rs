@@ -4,6 +4,7 @@ mod divergence;
 mod full_pools;
 mod outages;
 mod power;
+mod reclaiming;
 mod recovery;
 mod slow_disks;
 

@@ -1,12 +1,14 @@
 //! The scrub of a board's pool.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::service::damage::Outcome;
+use cluster_proto::service::damage::{Outcome, Subject};
 use cluster_proto::service::datasets::ScrubReport;
-use storage::{BLOCK_BYTES, Kind, Snapshot};
+use storage::label::PoolLabel;
+use storage::{BLOCK_BYTES, ERASE_BYTES, Kind, Snapshot};
 
 use super::cluster::Cluster;
 use super::local_volumes::{change, start, unrepaired};
+use crate::pool::checksum;
 use crate::testing::disk_program::{Drive, Io, MAX_BYTES};
 use crate::testing::package::{disk_guest, replicated};
 use crate::testing::{FakeDisk, advance_us};
@@ -193,5 +195,27 @@ fn a_check_has_a_run_of_rotten_blocks_repaired_on_either_replica() {
                 findings.iter().all(|it| it.outcome == Outcome::Repaired)
             });
         }
+    }
+}
+
+#[test]
+fn a_lost_mirror_of_the_metadata_is_reported_by_the_boot_that_repairs_it() {
+    let (mut lab, _) = written();
+    let mut disk = lab.boards[0].disk.clone().unwrap();
+    lab.boards[0].kill();
+    // The first mirror follows the two erase blocks of the cluster's journal.
+    let journal = PoolLabel::find(&mut disk, checksum)
+        .unwrap()
+        .journal_offsets()[0];
+    disk.write(
+        (journal + 2 * ERASE_BYTES) / 512,
+        &vec![0; ERASE_BYTES as usize],
+    );
+    for expected in [vec![(Subject::TableCopy, Outcome::Repaired)], vec![]] {
+        lab.reboot(0);
+        lab.run_ms(10);
+        let findings = lab.boards[0].parts.damage.page(0).findings;
+        let found = Vec::from_iter(findings.iter().map(|it| (it.subject, it.outcome)));
+        assert_eq!(found, expected);
     }
 }

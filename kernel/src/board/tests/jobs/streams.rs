@@ -1,5 +1,7 @@
 //! Imports and exports.
 
+use std::collections::BTreeSet;
+
 use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::jobs::{
     ExportMode, ImportTarget, JobError, JobStatus, JobTask, Origin, ReplicaRank, ResumePoint,
@@ -181,4 +183,64 @@ fn a_snapshot_does_not_wait_behind_exports() {
     advance_us(30_000_000);
     tool.lab.run_ms(10);
     assert!(tool.volumes().is_idle(), "their tools are gone");
+}
+
+#[test]
+fn an_import_over_a_base_has_only_the_streams_bytes_and_shares_equal_chunks() {
+    let mut tool = Tool::on_pool();
+    tool.import("a", VOLUME, &[START, data(1), data(3), data(5), END], 90)
+        .unwrap();
+    let over = |to: &'static str, mib| {
+        move |cluster| JobTask::ImportOver {
+            name: name(to),
+            mib,
+            is_thin: true,
+            base: volume("a"),
+            cluster,
+        }
+    };
+    tool.run_with_stream(over("b", 2), &[START, data(1), data(4), END], 90)
+        .unwrap();
+    tool.run_with_stream(over("c", 3), &[START, data(3), data(40), END], 2)
+        .unwrap();
+    assert_eq!(
+        tool.run_with_stream(over("d", 1), &[START, END], 0),
+        Err(JobError::Invalid)
+    );
+    tool.cut_power();
+    assert_eq!(tool.catalog(0), "a b c");
+    assert_eq!(
+        ["a", "b", "c"].map(|it| tool.contents(volume(it))),
+        ["1=90 3=90 5=90", "1=90 4=90", "3=2 40=2"]
+    );
+    let sectors = tool.lab.boards[0].disk.as_ref().unwrap().find(&[90; 512]);
+    assert_eq!(BTreeSet::from_iter(sectors).len() * 512, 4 * CHUNK);
+}
+
+#[test]
+fn a_repair_takes_only_bytes_that_match_the_checksum() {
+    let mut tool = Tool::on_pool();
+    tool.import("a", VOLUME, &[START, data(3), END], 90)
+        .unwrap();
+    let disk = tool.lab.boards[0].disk.clone().unwrap();
+    disk.write(disk.find(&[90; 512])[8], &[1; 512]);
+    let repair = |tool: &mut Tool, chunk, byte| {
+        let task = |cluster| JobTask::Repair {
+            origin: volume("a"),
+            chunk,
+            cluster,
+        };
+        tool.run_with_stream(task, &[START, data(0), END], byte)
+    };
+    assert_eq!(repair(&mut tool, 32, 90), Err(JobError::Invalid));
+    // Chunk 2 is a hole.
+    for chunk in [2, 3] {
+        repair(&mut tool, chunk, 77).unwrap();
+    }
+    assert!(disk.find(&[77; 512]).is_empty());
+    assert_eq!(unrepaired(&tool.lab), ["a 49..50"]);
+    repair(&mut tool, 3, 90).unwrap();
+    assert!(unrepaired(&tool.lab).is_empty());
+    tool.cut_power();
+    assert_eq!(tool.contents(volume("a")), "3=90");
 }

@@ -253,6 +253,20 @@ impl Tool {
         self.finish(&job)
     }
 
+    /// Runs a job that takes a stream. `task` gets the tag of the stream's key.
+    pub fn run_with_stream(
+        &mut self,
+        task: impl FnOnce(u32) -> JobTask,
+        records: &[Record],
+        byte: u8,
+    ) -> Result<(), JobError> {
+        let job = self.begin(task(key().cluster));
+        if let JobStatus::Receiving { .. } = self.settle(&job) {
+            self.send(&job, records, byte);
+        }
+        self.finish(&job)
+    }
+
     pub fn open_export(
         &mut self,
         origin: Origin,

@@ -10,7 +10,7 @@ use crate::board::tests::checks::strict_check;
 
 impl Lab {
     /// Boards 0 and 1 are in sync, and have 4 MiB of ballast. The guest has written only its first block.
-    fn with_ballast(volumes: &[Backing]) -> Self {
+    pub(super) fn with_ballast(volumes: &[Backing]) -> Self {
         let mut lab = Self::boot(volumes, |_| {
             FakeDisk::with_pool()
                 .with_volume("data", Kind::Thin, 16)
@@ -41,7 +41,7 @@ impl Lab {
     }
 
     /// Fills these pools, and starts a write that does not fit. Returns a check that it ends well.
-    fn overfill(&mut self, boards: &[usize]) -> impl FnOnce(&mut Self) + use<> {
+    pub(super) fn overfill(&mut self, boards: &[usize]) -> impl FnOnce(&mut Self) + use<> {
         boards.iter().for_each(|board| self.fill(*board));
         let data = Vec::from_iter((0..MAX_BYTES).map(|at| (at / 512 % 251) as u8));
         // It starts in a chunk that the volume has, so a part of it may fit.
@@ -76,13 +76,13 @@ impl Lab {
     }
 
     /// Writes 1 MiB, starting 8 MiB into the volume.
-    fn write_mib(&mut self) {
+    pub(super) fn write_mib(&mut self) {
         (0..MIB_SECTORS)
             .step_by(128)
             .for_each(|at| self.write(8 * MIB_SECTORS + at, 3));
     }
 
-    fn discard_mib(&mut self) {
+    pub(super) fn discard_mib(&mut self) {
         self.cluster
             .io(self.drive, Io::Discard(8 * MIB_SECTORS, MIB_SECTORS as u32))
             .unwrap();
