@@ -59,7 +59,7 @@ impl Cluster {
     }
 
     #[track_caller]
-    pub fn run_until_logged(&mut self, board: usize, text: &str) {
+    pub(super) fn run_until_logged(&mut self, board: usize, text: &str) {
         let before = self.boards[board].logged(text);
         self.run_until(text, |cluster| cluster.boards[board].logged(text) > before);
     }

@@ -36,6 +36,7 @@ fn each_full_copy_drops_a_backups_snapshot_and_the_guest_does_not_wait() {
     lab.cluster
         .io(lab.drive, Io::Write(64, vec![5; MAX_BYTES]))
         .unwrap();
+    lab.cluster.io(lab.drive, Io::Flush).unwrap();
     for board in 0..2 {
         assert!(!has(&lab.cluster, board, BACKUP));
         assert_eq!(lab.byte_of(board, "data", 40), Some(5));
