@@ -11,6 +11,7 @@ use serde::Deserialize;
 
 use super::catalog::{Backup, Catalog};
 use super::restic::{Restic, is_id};
+use super::salvage::Salvage;
 use super::scratch::Scratch;
 use crate::words::listed;
 use crate::{Code, Error, Result};
@@ -23,8 +24,13 @@ const SHORT_ID_DIGITS: usize = 8;
 const PACK_BATCH: usize = 500;
 /// The first version of restic that saves what is sound in a damaged pack.
 const SALVAGES_SINCE: (u32, u32) = (0, 17);
-/// What `restic check` says of packs that are sound.
-const HINTS: [&str; 3] = ["not referenced", "several indexes", "mix of tree and data"];
+/// What `restic check` says of packs that are sound, or that it may yet read.
+const HINTS: [&str; 4] = [
+    "not referenced",
+    "several indexes",
+    "mix of tree and data",
+    "retrying after",
+];
 
 /// What is wrong with one repository.
 pub struct Damage {
@@ -99,7 +105,7 @@ impl Damage {
         if folder(&self.restic).is_none() && !moved.is_empty() {
             let paths = Vec::from_iter(moved.iter().map(|it| it.display().to_string()));
             return Err(Code::Unsupported.error(format!(
-                "restic cannot remove the damaged files of {location}. Delete {} there, and repeat `hearth backup repair`",
+                "restic cannot remove the damaged files of {location}. Move {} out of it, and repeat `hearth backup repair`",
                 listed(&paths, "and")
             )));
         }
@@ -127,11 +133,19 @@ impl Damage {
     /// Takes the damaged files out of the repository and its index.
     pub fn remove(&self) -> Result<()> {
         if let Some(folder) = folder(&self.restic) {
+            let salvage = match self.packs.is_empty() || can_salvage(&self.restic)? {
+                true => None,
+                false => Some(Salvage::read(&self.restic, &self.packs)?),
+            };
             for file in self.files_to_move()? {
                 let (from, to) = (folder.join(&file), folder.join(QUARANTINE).join(&file));
                 let moved = fs::create_dir_all(to.parent().unwrap_or(folder))
                     .and_then(|()| fs::rename(&from, &to));
                 moved.map_err(|error| Error::file("move", &from, error))?;
+            }
+            if let Some(salvage) = salvage {
+                self.restic.run(&["rebuild-index"])?;
+                return salvage.store(&self.restic);
             }
         }
         if !self.packs.is_empty() && can_salvage(&self.restic)? {

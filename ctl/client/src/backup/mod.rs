@@ -7,7 +7,7 @@
 //!   read what has changed into a `stage` for restic. `record` notes the outcome in the cluster state.
 //! - `stored` reads a backup back and checks it. `restore` and `trial` build on that.
 //! - [`Store`] does what needs no cluster: it creates, lists, verifies and prunes repositories.
-//! - `damage` finds what is wrong with a repository, and `repair` cures it.
+//! - `damage` finds what is wrong with a repository, `salvage` saves what is sound in it, and `repair` cures it.
 //! - [`schedule`] and `retention` decide what is due and what stays. They are pure.
 
 mod catalog;
@@ -23,6 +23,7 @@ mod restic;
 mod restore;
 mod retention;
 mod run;
+mod salvage;
 pub mod schedule;
 mod scratch;
 mod site;

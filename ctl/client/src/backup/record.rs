@@ -38,7 +38,10 @@ pub fn damage_before(client: &mut Client, time: u32) {
     let recorded = client.uncancellable(|client| {
         let view = client.view()?;
         if require_support(&view).is_ok() {
-            let found_at = time.saturating_sub(1).max(1);
+            let found_at = time
+                .saturating_sub(1)
+                .max(view.state.backup_damage_at)
+                .max(1);
             return submit(client, Operation::RecordBackupDamage { found_at }).map(drop);
         }
         // All that boards of an earlier release can remember is a failed restore.
@@ -54,6 +57,30 @@ pub fn damage_before(client: &mut Client, time: u32) {
     if let Err(why) = recorded {
         client.note(format!("the damage is not recorded in the cluster: {why}"));
     }
+}
+
+/// True if the cluster knows of damage, or may do so. Boards of an earlier release have only failed trials.
+pub fn knows_of_damage(view: &ClusterView) -> bool {
+    view.state.backup_damage_at != 0 || !marked_guests(view).is_empty()
+}
+
+/// Tells the cluster that all repositories are sound.
+pub fn clear_damage(client: &mut Client) -> Result<()> {
+    let view = client.view()?;
+    if view.state.backup_damage_at != 0 {
+        submit(client, Operation::RecordBackupDamage { found_at: 0 })?;
+    }
+    let clear = |it: &mut BackupRecord| (it.trial, it.trial_at) = (TrialOutcome::None, 0);
+    let guests = marked_guests(&view);
+    guests.iter().try_for_each(|it| update(client, it, clear))
+}
+
+/// The guests whose failed trial may stand for damage.
+fn marked_guests(view: &ClusterView) -> Vec<String> {
+    let guests = view.state.guests().map(|it| it.0);
+    let failed = guests.filter(|it| view.state.backup_record(*it).trial == TrialOutcome::Failed);
+    let marked = failed.filter(|_| require_support(view).is_err());
+    marked.map(|it| view.guest_name(it)).collect()
 }
 
 /// Tells the cluster that these backups are gone, so that it calls none of them a guest's last good one.

@@ -1,9 +1,10 @@
 //! Repairs damaged repositories, and backs up again.
 //!
 //! The order matters. Once the damaged files are out of the index, a full backup stores again what the guests still
-//! have, which also mends the earlier backups that share it. Only what lacks data even then is removed.
+//! have, which also mends the earlier backups that share it. Only what lacks data even then is removed, and
+//! only if a new backup has taken its place: restic can still restore most of a damaged one.
 
-use cluster_proto::state::types::Operation;
+use hearth_pack::backup::RepositoryConfig;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -12,11 +13,10 @@ use super::damage::{Damage, is_damaged, lacks_data};
 use super::prune::forget;
 use super::record::{self, record_damage, record_removal};
 use super::repository::GuestBackup;
-use super::run::{BackedUp, BackupRequest, back_up, targets};
+use super::run::{BackedUp, BackupRequest, SITE, back_up, targets};
 use super::scratch::exclude_others;
 use super::store::Store;
 use crate::planned::authorize;
-use crate::submit::submit;
 use crate::{Client, Loss, Plan, Preview, Result};
 
 /// What is damaged, and what a repair may cost.
@@ -42,7 +42,7 @@ pub struct Repaired {
 /// # Errors
 /// A repository cannot be reached, or has damaged files that only the operator can delete.
 pub fn plan_repair(client: &mut Client) -> Result<RepairPlan> {
-    targets(client, &BackupRequest::default())?;
+    let renewed = renewed_guests(client)?;
     let store = Store::of(client);
     let mut plan = RepairPlan {
         damage: Vec::new(),
@@ -56,13 +56,19 @@ pub fn plan_repair(client: &mut Client) -> Result<RepairPlan> {
             continue;
         };
         plan.steps.push(damage.describe()?);
-        plan.destroys.extend(damage.backups.iter().map(|it| {
-            let condition = match Some(&it.cluster) == store.cluster.as_ref() {
-                true => ", unless the new backups bring back all that it lacks".into(),
-                false => format!(" from those of cluster {}, since it is damaged", it.cluster),
-            };
-            store.loss(it, &condition)
-        }));
+        for backup in &damage.backups {
+            let is_renewed = |name: &str| renewed.iter().any(|it| it.0 == name);
+            match !renewed.is_empty() && is_among(client, backup, &is_renewed) {
+                true => {
+                    let condition = ", unless the new backups bring back all that it lacks";
+                    plan.destroys.push(store.loss(backup, condition));
+                }
+                false => plan.steps.push(format!(
+                    "{backup} in cluster {} is damaged, and stays, since no new backup takes its place",
+                    backup.cluster
+                )),
+            }
+        }
         plan.damage.push(damage);
     }
     plan.steps
@@ -102,54 +108,83 @@ impl Plan for RepairPlan {
             problems: problems.collect(),
         };
         for damage in &self.damage {
-            // A damaged backup is better than none, since restic can still restore most of it.
-            let has_successor =
-                |it: &Backup| it.guest.as_ref().is_none_or(|it| !failed.contains_key(it));
-            answer
-                .removed
-                .extend(remove_unmended(damage, &has_successor)?);
-            answer.problems.extend(remaining_damage(damage)?);
+            let is_renewed = |name: &str| answer.guests.iter().any(|it| it.guest == name);
+            let has_site = !answer.guests.is_empty() && !failed.contains_key(SITE);
+            let mut unmended = Vec::new();
+            for backup in &damage.backups {
+                if lacks_data(&damage.restic, backup)? {
+                    unmended.push(backup.clone());
+                }
+            }
+            let (removed, kept): (Vec<_>, Vec<_>) = unmended.into_iter().partition(|it| {
+                is_among(client, it, &is_renewed) && (has_site || it.guest.is_some())
+            });
+            let ids = removed
+                .iter()
+                .chain(&damage.passes)
+                .map(|it| it.id.as_str());
+            forget(&damage.restic, &Vec::from_iter(ids))?;
+            answer.removed.extend(removed);
+            match kept.is_empty() {
+                true => answer.problems.extend(remaining_damage(damage)?),
+                false => answer
+                    .problems
+                    .extend(kept.iter().map(|it| kept_text(client, it))),
+            }
         }
         record_removal(client, &answer.removed)?;
-        if answer.problems.is_empty() && client.view()?.state.backup_damage_at != 0 {
-            submit(client, Operation::RecordBackupDamage { found_at: 0 })?;
+        if answer.problems.is_empty() {
+            record::clear_damage(client)?;
         }
         Ok(answer)
     }
 }
 
 impl RepairPlan {
-    /// Backs up the guests that have a backup. The empty guests of a new site must not hide what it is restored from.
     fn back_up_again(&self, client: &mut Client) -> Result<BackedUp> {
-        let (view, mut targets) = (client.view()?, targets(client, &BackupRequest::default())?);
-        targets.retain(|it| record::succeeded_at(&view, &it.0) != 0);
+        let targets = renewed_guests(client)?;
         if targets.is_empty() {
             return Ok(BackedUp {
                 guests: Vec::new(),
                 failed: Default::default(),
             });
         }
+        // What restic does not find is a wrong file in a snapshot, which later ones would inherit.
+        let is_unexplained = self.damage.is_empty() && record::knows_of_damage(&client.view()?);
         let is_full = |guest: Option<&str>| {
             let has_it = |it: &Damage| it.backups.iter().any(|it| it.guest.as_deref() == guest);
-            self.damage.iter().any(|it| it.is_unread || has_it(it))
+            is_unexplained || self.damage.iter().any(|it| it.is_unread || has_it(it))
         };
         back_up(client, targets, &is_full)
     }
 }
 
-/// Removes the damaged snapshots that still lack data, and returns the backups among them.
-fn remove_unmended(damage: &Damage, may_go: &dyn Fn(&Backup) -> bool) -> Result<Vec<Backup>> {
-    let mut removed = Vec::new();
-    for backup in damage.backups.iter().filter(|it| may_go(it)) {
-        if lacks_data(&damage.restic, backup)? {
-            removed.push(backup.clone());
-        }
+/// The guests that have a backup, and their repositories. The empty guests of a new site must not hide what it is
+/// restored from.
+fn renewed_guests(client: &mut Client) -> Result<Vec<(String, RepositoryConfig)>> {
+    let (view, mut targets) = (client.view()?, targets(client, &BackupRequest::default())?);
+    targets.retain(|it| record::succeeded_at(&view, &it.0) != 0);
+    Ok(targets)
+}
+
+/// True for this cluster's backups of the site, and of the guests that `is_chosen` accepts.
+fn is_among(client: &Client, backup: &Backup, is_chosen: &dyn Fn(&str) -> bool) -> bool {
+    backup.cluster == client.outline.cluster.as_str()
+        && backup.guest.as_deref().is_none_or(is_chosen)
+}
+
+fn kept_text(client: &Client, backup: &Backup) -> String {
+    let (cluster, id) = (&backup.cluster, &backup.id);
+    match cluster == client.outline.cluster.as_str() {
+        true => format!(
+            "{backup} is damaged, and has no successor. If you do not need what is left of it, remove it with `restic \
+             forget {id}`, and repeat `hearth backup repair`"
+        ),
+        false => format!(
+            "{backup} in cluster {cluster} is damaged. Run `hearth backup repair` there or remove it with `restic forget \
+             {id}`, and then repeat it here"
+        ),
     }
-    let ids = removed
-        .iter()
-        .chain(&damage.passes)
-        .map(|it| it.id.as_str());
-    forget(&damage.restic, &Vec::from_iter(ids)).map(|()| removed)
 }
 
 fn remaining_damage(damage: &Damage) -> Result<Option<String>> {

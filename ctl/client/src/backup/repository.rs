@@ -42,7 +42,7 @@ pub struct Repository {
 impl Repository {
     pub fn open(client: &mut Client, config: &RepositoryConfig) -> Result<Self> {
         let (restic, mut catalog) = (Restic::open(config, client)?, Catalog::default());
-        if client.view()?.state.backup_damage_at != 0 {
+        if record::knows_of_damage(&client.view()?) {
             restic.doubt();
         }
         catalog.read(&restic)?;
@@ -79,6 +79,10 @@ impl Repository {
         let previous = recorded.or(base.filter(|it| it.guest.as_deref() == Some(name)));
         snapshot::delete_others(client, name, base.map(|it| it.source));
         let taken = snapshot::take(client, name)?;
+        // Damage that a verification has found since the run began would not count against this backup.
+        if record::knows_of_damage(&client.view()?) {
+            self.restic.doubt();
+        }
         let backup = Backup {
             time: taken.time,
             frozen: taken.freeze == Some(FreezeOutcome::Frozen),

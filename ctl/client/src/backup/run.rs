@@ -17,6 +17,9 @@ use crate::connection::require_services;
 use crate::planned::{Planned, authorize};
 use crate::{Client, Code, Error, Plan, Preview, Result};
 
+/// The key of the site's own backup in [`BackedUp::failed`].
+pub(super) const SITE: &str = "the site";
+
 /// Asks for backups.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -123,7 +126,7 @@ pub(super) fn back_up(
         .err()
         .filter(|_| !guests.is_empty() || failed.is_empty())
     {
-        failed.insert("the site".into(), error);
+        failed.insert(SITE.into(), error);
     }
     Ok(BackedUp { guests, failed })
 }

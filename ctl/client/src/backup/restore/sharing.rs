@@ -17,6 +17,10 @@ use crate::Result;
 use crate::backup::contents::StoredVolume;
 use crate::backup::stored::VolumeSource;
 
+/// The share of a base's data that a volume must have too. A clone keeps all of its base's data in the pool, so a
+/// chance resemblance would cost more than it saves.
+const MIN_EQUAL_PERCENT: u64 = 25;
+
 /// A dataset that restored volumes can be clones of.
 #[derive(Clone)]
 pub struct Base {
@@ -100,7 +104,9 @@ impl Bases {
                 .source
                 .as_ref()
                 .map_or(0, |it| equal_bytes(&volume.stored, &it.volume));
-            let is_usable = is_its_template || volume.is_thin && (is_related || equal > 0);
+            let held = base.source.as_ref().map_or(0, |it| it.volume.data_bytes());
+            let is_similar = equal > 0 && equal * 100 >= held * MIN_EQUAL_PERCENT;
+            let is_usable = is_its_template || volume.is_thin && (is_related || is_similar);
             is_usable.then_some((is_its_template, equal))
         };
         let present = self
