@@ -5,6 +5,12 @@ use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use cluster_proto::agent::peers::{Destination, Endpoint};
+use cluster_proto::client::Client;
+use cluster_proto::ids::BoardSet;
+use cluster_proto::node::FrameKey;
+use cluster_proto::package::Package;
+use cluster_proto::state::types::Operation;
+use cluster_proto::wire::auth::ClusterKey;
 use kernel::board::rig::cluster::{Cluster, TOOL};
 use kernel::limits::BoardClusterState;
 use kernel::net::datagram::{self, BULK_PORT, FrameBuffer};
@@ -21,6 +27,10 @@ pub struct Boards {
     pub(crate) cluster: Cluster,
     /// What has arrived at the tool's sockets, by port.
     sockets: BTreeMap<u16, VecDeque<(SocketAddrV4, Vec<u8>)>>,
+    /// The bytes that the tool has received, by the board's address.
+    sent: BTreeMap<u8, usize>,
+    /// While this is set, the data that the tool streams is lost.
+    pub drops_streams: bool,
 }
 
 impl Boards {
@@ -28,9 +38,22 @@ impl Boards {
     #[must_use]
     pub fn boot(packages: Vec<Vec<u8>>, disks: Vec<FakeDisk>) -> Self {
         let disks = std::cell::RefCell::new(disks.into_iter());
+        let package = Package::parse(&packages[0]).expect("a boot package");
+        let key = FrameKey::new(package.key().expect("a key"), package.cluster().as_str());
+        let everyone = BoardSet((1 << packages.len()) - 1);
+        let mut cluster = Cluster::boot(packages, || disks.borrow_mut().next());
+        cluster.tool = Client::new(
+            ClusterKey::new(&key.key),
+            &key.key,
+            key.cluster,
+            everyone,
+            1,
+        );
         Self {
-            cluster: Cluster::boot(packages, || disks.borrow_mut().next()),
+            cluster,
             sockets: BTreeMap::new(),
+            sent: BTreeMap::new(),
+            drops_streams: false,
         }
     }
 
@@ -66,6 +89,7 @@ impl Boards {
                 let word = |at: usize| u16::from_be_bytes([frame[at], frame[at + 1]]);
                 let address = [frame[26], frame[27], frame[28], frame[29]];
                 let (from, length) = (SocketAddrV4::new(address.into(), word(34)), word(38) - 8);
+                *self.sent.entry(address[3]).or_default() += usize::from(length);
                 socket.push_back((from, frame[HEADER_BYTES..][..length.into()].to_vec()));
             }
         }
@@ -118,6 +142,16 @@ impl Boards {
         self.cluster.state(newest.expect("a board is on"), read)
     }
 
+    /// Gives the cluster an order, as another operator would.
+    pub fn submit(&mut self, operation: Operation) {
+        self.cluster.submit(operation);
+    }
+
+    /// The bytes that a board has sent to the tool since this was last asked.
+    pub fn take_sent_bytes(&mut self, board: usize) -> usize {
+        self.sent.remove(&(board as u8 + 1)).unwrap_or(0)
+    }
+
     /// Opens a socket of the tool, and returns its port.
     pub fn open_socket(&mut self) -> u16 {
         let last = self.sockets.last_key_value();
@@ -128,6 +162,9 @@ impl Boards {
 
     /// Sends a datagram from that port. One for a multicast or broadcast address reaches all boards.
     pub fn send(&mut self, port: u16, to: SocketAddrV4, bytes: &[u8]) {
+        if self.drops_streams && to.port() == BULK_PORT {
+            return;
+        }
         let address = to.ip().octets();
         let destination = match to.ip().is_multicast() || to.ip().is_broadcast() {
             true => Destination::Everyone,

@@ -101,6 +101,18 @@ impl Boards {
         self.edit(board, move |pool| {
             pool.create(properties.clone(), None).map(drop)
         });
+        self.overwrite(board, name, bytes);
+    }
+
+    /// The size of a dataset in bytes, if the board has it.
+    #[must_use]
+    pub fn size(&self, board: usize, dataset: &str) -> Option<usize> {
+        let blocks = self.queue(board).pool().find(dataset)?.properties.blocks;
+        Some(blocks as usize * BLOCK_BYTES)
+    }
+
+    /// Replaces the first chunk of a volume on one board, behind the back of its guest and its other copies.
+    pub fn overwrite(&mut self, board: usize, name: &str, bytes: &[u8]) {
         let id = self.queue(board).pool().find(name).expect("it exists").id;
         let mut chunk = bytes.to_vec();
         chunk.resize(CHUNK_BYTES, 0);
@@ -109,6 +121,19 @@ impl Boards {
             queue.write(client, 0, sectors, 1, &chunk)
         });
         written.expect("the volume is written");
+        let flushed = self.request(board, |queue, client| queue.flush(client, 0));
+        flushed.expect("the pool is flushed");
+    }
+
+    /// Gives a board the volume `ballast`, which leaves about so many MiB of its pool free.
+    pub fn fill(&mut self, board: usize, free_mib: u32) {
+        let usage = self.usage(board);
+        let free = usage.capacity.saturating_sub(usage.used + usage.reserved);
+        // The volume's tree takes space too.
+        let mib = ((free - free / 32) >> 20) as u32;
+        if mib > free_mib {
+            self.put(board, "ballast", b"full", mib - free_mib);
+        }
     }
 
     /// Deletes a dataset, and leaves no tombstone.

@@ -6,6 +6,7 @@
 //! - [`Boards`] runs them in virtual time, and gives a tool its sockets.
 //! - `disks` reads and changes their pools, and has guests write.
 //! - [`SharedBoards`] lends them to a blocking client on the same thread.
+//! - [`UdpBoards`] runs them in real time, for the `hearth` program.
 //!
 //! Boards are named by their number, and board `n` has the address 10.7.0.(`n` + 1). Functions panic where a test
 //! should fail.
@@ -14,11 +15,13 @@
 mod boards;
 mod disks;
 mod shared;
+mod udp;
 
 pub use boards::Boards;
 pub use kernel::testing::FakeDisk;
 pub use kernel::testing::disk_program::{Drive, Io};
 pub use shared::{BoardsHandle, SharedBoards};
+pub use udp::UdpBoards;
 
 /// A kernel that prints `login:`, and then does the [`Io`] that the test asks for. It needs a NIC, a disk and 8 MiB.
 pub const DISK_KERNEL: &[u8] = b"disks\0\0\0login:";

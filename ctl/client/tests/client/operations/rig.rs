@@ -30,7 +30,7 @@ pub const BETA: usize = 1;
 pub const GAMMA: usize = 2;
 pub const DB: GuestId = GuestId(0);
 pub const FILES: GuestId = GuestId(1);
-const BOARDS: [&str; 3] = ["alpha", "beta", "gamma"];
+pub const BOARDS: [&str; 3] = ["alpha", "beta", "gamma"];
 /// The volumes at the start, as [`Rig::volumes`] lists them.
 pub const VOLUMES: [&str; 3] = ["alpha/data: rows", "beta/data: rows", "gamma/store: mail"];
 const CLUSTER: &str = "\
@@ -84,8 +84,29 @@ pub fn guest_table(name: &str, disk: &str) -> String {
     )
 }
 
-pub struct Rig {
-    pub fake: Fake,
+/// Boards in virtual time, and the folder with their configuration.
+pub trait World {
+    fn folder(&self) -> &Path;
+    fn environment(&self) -> Environment;
+    fn sleep(&self, duration: Duration);
+}
+
+impl World for Fake {
+    fn folder(&self) -> &Path {
+        self.folder.path()
+    }
+
+    fn environment(&self) -> Environment {
+        self.environment()
+    }
+
+    fn sleep(&self, duration: Duration) {
+        self.cluster.sleep(duration);
+    }
+}
+
+pub struct Rig<W = Fake> {
+    pub fake: W,
     trigger: Arc<Mutex<Option<Trigger>>>,
 }
 
@@ -95,88 +116,10 @@ struct Trigger {
     action: Box<dyn FnOnce(&CancelToken) + Send>,
 }
 
-impl Rig {
-    /// Boots the boards.
-    pub fn start() -> Self {
-        Self::boot("")
-    }
-
-    fn boot(tables: &str) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let class = write_files(folder.path(), tables);
-        let (path, package) = (
-            folder.path().join("cluster.toml"),
-            folder.path().join("boot.cpio"),
-        );
-        let specs = BOARDS.map(|board| {
-            pack_board(&path, board, &package).unwrap();
-            let mut spec = BoardSpec::from_package(&fs::read(&package).unwrap());
-            spec.setup.capacity.class = class;
-            spec
-        });
-        let mut cluster = Cluster::new(specs.into());
-        cluster.script.migrations = Migrations::Done;
-        for board in &mut cluster.boards {
-            board.disk = Some(Disk::default());
-            board.replica_obstacle = Some(ReplicaObstacle::NoDisk);
-        }
-        let rig = Self {
-            fake: Fake {
-                cluster: SharedCluster::new(cluster),
-                folder,
-            },
-            trigger: Arc::default(),
-        };
-        rig.put(ALPHA, "data", "rows", 1);
-        rig.put(BETA, "data", "rows", 1);
-        rig.put(GAMMA, "store", "mail", 1);
-        rig
-    }
-
-    /// Boots boards whose disks have pools.
-    pub fn with_pools() -> Self {
-        Self::founded_with("")
-    }
-
-    /// Like [`Self::with_pools`], with further tables in the boot packages.
-    pub fn founded_with(tables: &str) -> Self {
-        let rig = Self::boot(tables);
-        for board in [ALPHA, BETA, GAMMA] {
-            rig.disk(board, |it| it.pool = Some(Pool::default()));
-        }
-        rig
-    }
-
-    pub fn disk<T>(&self, board: usize, action: impl FnOnce(&mut Disk) -> T) -> T {
-        action(
-            self.fake.cluster.lock().boards[board]
-                .disk
-                .as_mut()
-                .unwrap(),
-        )
-    }
-
-    pub fn pool(&self, board: usize, action: impl FnOnce(&mut Pool)) {
-        self.disk(board, |it| action(it.pool.as_mut().unwrap()));
-    }
-
-    /// Overwrites the start of a volume, as its guest would.
-    pub fn write(&self, boards: &[usize], name: &str, word: &str) {
-        for &board in boards {
-            self.disk(board, |it| {
-                it.volumes.get_mut(name).unwrap().bytes[..word.len()]
-                    .copy_from_slice(word.as_bytes())
-            });
-        }
-    }
-
-    /// Turns a board on or off, and lets the cluster react.
-    pub fn power(&self, board: usize, on: bool) {
-        match on {
-            true => self.fake.cluster.lock().boot(board),
-            false => self.fake.cluster.lock().turn_off(board),
-        }
-        self.fake.cluster.sleep(Duration::from_secs(12));
+impl<W: World> Rig<W> {
+    pub fn of(fake: W) -> Self {
+        let trigger = Arc::default();
+        Self { fake, trigger }
     }
 
     /// Adds a guest with one disk to the configuration.
@@ -237,12 +180,7 @@ impl Rig {
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
-        self.fake.folder.path().join(name)
-    }
-
-    /// The number of files beside the configuration, including hidden ones.
-    pub fn file_count(&self) -> usize {
-        fs::read_dir(&self.fake.folder).unwrap().count()
+        self.fake.folder().join(name)
     }
 
     /// Replaces a text in the configuration.
@@ -250,6 +188,98 @@ impl Rig {
         let text = fs::read_to_string(self.path("cluster.toml")).unwrap();
         assert!(text.contains(old));
         fs::write(self.path("cluster.toml"), text.replace(old, new)).unwrap();
+    }
+
+    /// Lets the boards finish what they have begun.
+    pub fn settle(&self) {
+        self.fake.sleep(Duration::from_secs(3));
+    }
+}
+
+impl Rig {
+    /// Boots the boards.
+    pub fn start() -> Self {
+        Self::boot("")
+    }
+
+    fn boot(tables: &str) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let class = write_files(folder.path(), tables);
+        let (path, package) = (
+            folder.path().join("cluster.toml"),
+            folder.path().join("boot.cpio"),
+        );
+        let specs = BOARDS.map(|board| {
+            pack_board(&path, board, &package).unwrap();
+            let mut spec = BoardSpec::from_package(&fs::read(&package).unwrap());
+            spec.setup.capacity.class = class;
+            spec
+        });
+        let mut cluster = Cluster::new(specs.into());
+        cluster.script.migrations = Migrations::Done;
+        for board in &mut cluster.boards {
+            board.disk = Some(Disk::default());
+            board.replica_obstacle = Some(ReplicaObstacle::NoDisk);
+        }
+        let rig = Self::of(Fake {
+            cluster: SharedCluster::new(cluster),
+            folder,
+        });
+        rig.put(ALPHA, "data", "rows", 1);
+        rig.put(BETA, "data", "rows", 1);
+        rig.put(GAMMA, "store", "mail", 1);
+        rig
+    }
+
+    /// Boots boards whose disks have pools.
+    pub fn with_pools() -> Self {
+        Self::founded_with("")
+    }
+
+    /// Like [`Self::with_pools`], with further tables in the boot packages.
+    pub fn founded_with(tables: &str) -> Self {
+        let rig = Self::boot(tables);
+        for board in [ALPHA, BETA, GAMMA] {
+            rig.disk(board, |it| it.pool = Some(Pool::default()));
+        }
+        rig
+    }
+
+    pub fn disk<T>(&self, board: usize, action: impl FnOnce(&mut Disk) -> T) -> T {
+        action(
+            self.fake.cluster.lock().boards[board]
+                .disk
+                .as_mut()
+                .unwrap(),
+        )
+    }
+
+    pub fn pool(&self, board: usize, action: impl FnOnce(&mut Pool)) {
+        self.disk(board, |it| action(it.pool.as_mut().unwrap()));
+    }
+
+    /// Overwrites the start of a volume, as its guest would.
+    pub fn write(&self, boards: &[usize], name: &str, word: &str) {
+        for &board in boards {
+            self.disk(board, |it| {
+                it.volumes.get_mut(name).unwrap().bytes[..word.len()]
+                    .copy_from_slice(word.as_bytes())
+            });
+        }
+    }
+
+    /// Turns a board on or off, and lets the cluster react.
+    pub fn power(&self, board: usize, on: bool) {
+        match on {
+            true => self.fake.cluster.lock().boot(board),
+            false => self.fake.cluster.lock().turn_off(board),
+        }
+        self.fake.cluster.sleep(Duration::from_secs(12));
+    }
+
+    /// The number of files beside the configuration, including hidden ones.
+    pub fn file_count(&self) -> usize {
+        fs::read_dir(&self.fake.folder).unwrap().count()
     }
 
     /// Gives a board a volume that begins with `word`.
@@ -297,10 +327,6 @@ impl Rig {
             .state()
             .guest(guest)
             .is_some_and(|it| it.phase == Phase::Running)
-    }
-
-    fn settle(&self) {
-        self.fake.cluster.sleep(Duration::from_secs(3));
     }
 }
 

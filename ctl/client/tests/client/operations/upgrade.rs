@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use cluster_proto::service::datasets::ConvertObstacle;
 use cluster_proto::service::guest_health::Symptom;
-use cluster_proto::state::types::{Operation, Wanted};
+use cluster_proto::state::types::{BackupRecord, Operation, TrialOutcome, Wanted};
 use hearth_client::boards::drain::{plan_drain, undrain};
 use hearth_client::boards::failover::set_armed;
 use hearth_client::create::plan_create;
+use hearth_client::ids::TroubleId;
 use hearth_client::upgrade::{
     DowntimeKind, Loader, OutdatedBoard, UpgradeHost, UpgradePlan, UpgradeReason, plan_convert,
     plan_upgrade,
@@ -142,6 +143,37 @@ fn an_upgrade_is_committed_or_rolled_back_and_the_board_undrained() {
             .state()
             .boards()
             .all(|it| !it.1.drained)
+    );
+}
+
+#[test]
+fn damaged_backups_and_failed_trials_hold_up_no_upgrade() {
+    let rig = Rig::start();
+    rig.append("[backup]\nrepository = 'repository'\n");
+    let client = &mut rig.connect();
+    rig.want(FILES, Wanted::Stopped);
+    let record = BackupRecord {
+        trial: TrialOutcome::Failed,
+        ..BackupRecord::NONE
+    };
+    for operation in [
+        Operation::RecordBackup { guest: DB, record },
+        Operation::RecordBackupDamage { found_at: 1 },
+    ] {
+        rig.fake.cluster.lock().submit(operation);
+        rig.settle();
+    }
+    let troubles = status::query(client).unwrap().trouble_ids;
+    let expected = [TroubleId::BackupDamaged, TroubleId::TrialFailed];
+    assert!(
+        expected.iter().all(|it| troubles.contains(it)),
+        "{troubles:?}"
+    );
+    let host = Host::new(&rig, 0);
+    let plan = plan_upgrade(client, request!("board": "gamma", "all": true), &host);
+    assert_eq!(
+        plan.unwrap().execute(client, &host).unwrap().upgraded,
+        ["gamma"]
     );
 }
 

@@ -4,7 +4,6 @@ use std::io;
 use std::net::SocketAddrV4;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use hearth_client::transport::{Transport, Wire};
 use hearth_client::{ClusterConfig, Code, ConfigSource, Environment};
@@ -13,8 +12,8 @@ use super::*;
 
 /// At so many evenly spaced datagrams of the tool a fault is tried.
 const POINTS: usize = 6;
-/// A backup calls restic so often: snapshots, dump, backup, tag and snapshots.
-const CALLS: usize = 5;
+/// A backup calls restic so often: snapshots, dump, backup, check, tag and snapshots.
+const CALLS: usize = 6;
 
 type Action = Box<dyn FnOnce() + Send>;
 
@@ -57,6 +56,8 @@ impl Wire for TrippedWire {
 struct Campaign {
     site: Site,
     expected: Vec<Vec<u8>>,
+    /// What the volume holds now.
+    present: Vec<u8>,
     /// The datagrams of a backup without faults.
     datagrams: usize,
     round: usize,
@@ -66,10 +67,11 @@ impl Campaign {
     fn new() -> Self {
         let mut site = Site::new();
         site.back_up("db");
-        let expected = vec![site.bytes(ALPHA, "data")];
+        let present = site.bytes(ALPHA, "data");
         let mut campaign = Self {
             site,
-            expected,
+            expected: vec![present.clone()],
+            present,
             datagrams: 0,
             round: 0,
         };
@@ -77,12 +79,17 @@ impl Campaign {
         campaign
     }
 
+    fn write(&mut self, offset: usize, bytes: &[u8]) {
+        self.site.write(offset, bytes);
+        self.present[offset..][..bytes.len()].copy_from_slice(bytes);
+    }
+
     /// Changes the volume, and backs it up with a hook for restic and an action at a datagram. Checks what is listed
     /// afterwards, and returns whether the tool has reported success and how many datagrams it has sent.
     fn attempt(&mut self, hook: &str, action: Option<(usize, Action)>) -> (bool, usize) {
         self.round += 1;
+        self.write(SEGMENT, format!("round {}", self.round).as_bytes());
         let site = &mut self.site;
-        site.write(SEGMENT, &format!("round {}", self.round));
         let (home, environment) = (site.home.clone(), site.rig.environment());
         fs::write(home.join("calls"), "").unwrap();
         fs::write(
@@ -111,7 +118,7 @@ impl Campaign {
         }
         let listed = site.backups("db");
         if let Some(new) = listed.get(self.expected.len()) {
-            self.expected.push(site.bytes(ALPHA, "data"));
+            self.expected.push(self.present.clone());
             assert!(
                 site.by_restic(new) == *self.expected.last().unwrap(),
                 "round {}",
@@ -180,7 +187,7 @@ fn the_repository_is_full_or_unreachable() {
         assert_eq!(campaign.site.snapshots(ALPHA).len(), 1, "{hook}");
     }
     // restic exits with 0 if it cannot write a tag.
-    assert!(!campaign.attempt("[ $calls != 4 ] || exit 0", None).0);
+    assert!(!campaign.attempt("[ $calls != 5 ] || exit 0", None).0);
     campaign.finish();
 }
 
@@ -189,54 +196,36 @@ fn a_board_is_lost() {
     let mut campaign = Campaign::new();
     for (at, point) in campaign.points().into_iter().enumerate() {
         let owner = campaign.site.owner("db");
-        let (board, cluster) = (
-            [1 - owner, owner][at % 2],
-            campaign.site.rig.fake.cluster.clone(),
-        );
-        campaign.attempt(
-            "",
-            Some((point, Box::new(move || cluster.lock().turn_off(board)))),
-        );
+        let (board, boards) = ([1 - owner, owner][at % 2], campaign.site.rig.handle());
+        let turn_off = move || boards.with(|it| it.turn_off(board));
+        campaign.attempt("", Some((point, Box::new(turn_off))));
         campaign.site.rig.power(board, true);
-        // A fake board's resync copies nothing.
-        let owner = campaign.site.owner("db");
-        let volume = campaign
-            .site
-            .rig
-            .disk(owner, |it| it.volumes["data"].clone());
-        campaign
-            .site
-            .rig
-            .disk(1 - owner, |it| it.volumes.insert("data".into(), volume));
+        campaign.site.wait_until_well();
     }
     campaign.finish();
 }
 
 #[test]
 fn a_block_is_damaged() {
-    let mut campaign = Campaign::new();
-    let chunk = (SEGMENT / (64 << 10)) as u32;
+    let (mut campaign, block) = (Campaign::new(), SEGMENT + MIB);
     let replica = 1 - campaign.site.owner("db");
-    campaign
-        .site
-        .rig
-        .pool(replica, |it| _ = it.damaged_chunks.insert(chunk));
+    campaign.write(block, b"one copy rots");
+    let rig = &campaign.site.rig;
+    rig.boards(|it| it.rot(replica, b"one copy rots"));
     assert!(campaign.attempt("", None).0);
-    campaign
-        .site
-        .rig
-        .pool(1 - replica, |it| _ = it.damaged_chunks.insert(chunk));
+
+    let block = block + MIB;
+    campaign.write(block, b"both copies rot");
+    for board in [ALPHA, BETA] {
+        let rig = &campaign.site.rig;
+        rig.boards(|it| it.rot(board, b"both copies rot"));
+    }
     assert!(!campaign.attempt("", None).0);
     assert_eq!(
         campaign.site.run(&["db"]).unwrap().failed["db"].code,
         Code::Damaged
     );
-    for board in [ALPHA, BETA] {
-        campaign
-            .site
-            .rig
-            .pool(board, |it| it.damaged_chunks.clear());
-    }
+    campaign.write(block, &[1; 4096]);
     campaign.finish();
 }
 

@@ -1,21 +1,33 @@
-//! Backups of fake boards, with the real restic.
+//! Backups of boards with the real pool and volume jobs, by the real restic.
 
 mod arrivals;
+mod boards;
+mod damage;
 mod faults;
+mod model;
 mod restores;
 mod runs;
+mod space;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
-use hearth_client::backup::{BackedUp, Backup, GuestBackup, Store, list, plan_backup};
-use hearth_client::{Client, Plan as _, Result};
+use hearth_client::backup::{
+    BackedUp, Backup, GuestBackup, RestoreRequest, Restored, Store, list, plan_backup, plan_restore,
+};
+use hearth_client::ids::TroubleId;
+use hearth_client::status::{self, ClusterStatus};
+use hearth_client::{Client, Plan as _, Result, startup};
 
+use self::boards::{GUESTS, RealBoards};
 use super::rig::*;
 
 const SEGMENT: usize = 4 * MIB;
+/// The size of the volume `data`.
+const DATA_BYTES: usize = 13 * MIB;
 /// Stands in for restic. It counts its calls in the file `calls`, and runs the script `hook` before and after each.
 const WRAPPER: &str = r#"#!/bin/sh
 here=$(dirname "$0")
@@ -31,7 +43,7 @@ hook
 
 /// A cluster with a repository. The volume `data` of `db` has 13 MiB, with something in its first and last segment.
 struct Site {
-    rig: Rig,
+    rig: Rig<RealBoards>,
     client: Client,
     /// Where the repository and its files are. It may be another site's.
     home: PathBuf,
@@ -44,7 +56,14 @@ impl Site {
 
     /// `keys` go into `[backup]`, and `tables` into the boot packages.
     fn with(keys: &str, tables: &str) -> Self {
-        let rig = Rig::founded_with(tables);
+        let site = Self::empty(keys, &[GUESTS, tables].concat());
+        site.write(3 * SEGMENT + 70_000, "tail");
+        site
+    }
+
+    /// The same without the usual guests.
+    fn empty(keys: &str, tables: &str) -> Self {
+        let rig = Rig::real(tables);
         let home = rig.path("backups");
         test_kit::create_repository(&home.join("repository"));
         fs::write(home.join("password"), test_kit::REPOSITORY_PASSWORD).unwrap();
@@ -56,40 +75,57 @@ impl Site {
             format!("PATH={folder}:{path}\nRESTIC_CACHE_DIR={folder}/cache\n"),
         )
         .unwrap();
-        for board in [ALPHA, BETA] {
-            rig.put(board, "data", "rows", 13);
-        }
-        let site = Self::attach(rig, home, keys);
-        site.write(3 * SEGMENT + 70_000, "tail");
-        site
+        Self::attach(rig, home, keys)
     }
 
     /// Gives a cluster the repository at `home`.
-    fn attach(rig: Rig, home: PathBuf, keys: &str) -> Self {
+    fn attach(rig: Rig<RealBoards>, home: PathBuf, keys: &str) -> Self {
         let folder = home.display();
         rig.append(&format!(
             "[backup]\nrepository = '{folder}/repository'\npassword_file = '{folder}/password'\n\
              environment_file = '{folder}/env'\n{keys}\n"
         ));
-        Self {
-            client: rig.connect(),
-            rig,
-            home,
-        }
+        // The guests answer no health check, so a site with services is never up.
+        let mut client = rig.client();
+        startup::wait_until_up(&mut client, Some(Duration::from_secs(10))).unwrap();
+        rig.settle();
+        Self { rig, client, home }
     }
 
-    /// Writes to both copies of `data`, as its guest would.
-    fn write(&self, offset: usize, text: &str) {
-        for board in [ALPHA, BETA] {
-            self.rig.disk(board, |it| {
-                it.volumes.get_mut("data").unwrap().bytes[offset..][..text.len()]
-                    .copy_from_slice(text.as_bytes())
-            });
-        }
+    /// Has `db` write to its volume.
+    #[track_caller]
+    fn write(&self, offset: usize, bytes: impl AsRef<[u8]>) {
+        self.rig.boards(|it| it.write("db", offset, bytes.as_ref()));
     }
 
-    fn bytes(&self, board: usize, volume: &str) -> Vec<u8> {
-        self.rig.disk(board, |it| it.volumes[volume].bytes.clone())
+    fn bytes(&self, board: usize, dataset: &str) -> Vec<u8> {
+        let read = self.rig.boards(|it| it.read(board, dataset, usize::MAX));
+        read.unwrap()
+    }
+
+    fn status(&mut self) -> ClusterStatus {
+        status::query(&mut self.client).unwrap()
+    }
+
+    /// Waits until the status names no trouble, except that backups are due.
+    #[track_caller]
+    fn wait_until_well(&mut self) {
+        for _ in 0..40 {
+            if self
+                .status()
+                .trouble_ids
+                .iter()
+                .all(|it| *it == TroubleId::BackupOverdue)
+            {
+                return;
+            }
+            self.rig.settle();
+        }
+        panic!("the cluster is not well: {:?}", self.status().troubles);
+    }
+
+    fn restore(&mut self, request: &RestoreRequest) -> Result<Restored> {
+        stored(Ok(plan_restore(&mut self.client, request)?)).execute(&mut self.client)
     }
 
     /// The board that runs a guest.
@@ -100,14 +136,24 @@ impl Site {
 
     /// The names of the snapshots of `data` on a board, once the boards are idle.
     fn snapshots(&self, board: usize) -> Vec<String> {
-        self.rig.volumes();
-        self.rig.disk(board, |it| {
-            it.volumes["data"]
-                .snapshots
-                .iter()
-                .map(|it| it.name.clone())
-                .collect()
-        })
+        self.rig.settle();
+        let datasets = self.rig.boards(|it| it.datasets(board));
+        let names = datasets.iter().filter_map(|it| it.strip_prefix("data@"));
+        names.map(String::from).collect()
+    }
+
+    fn fill(&self, board: usize, free_mib: u32) {
+        self.rig.boards(|it| it.fill(board, free_mib));
+    }
+
+    /// Deletes the snapshots of a volume behind the board's back.
+    fn lose_snapshots(&self, board: usize, volume: &str) {
+        self.rig.boards(|it| {
+            let (all, prefix) = (it.datasets(board), format!("{volume}@"));
+            for snapshot in all.iter().filter(|it| it.starts_with(&prefix)) {
+                it.delete(board, snapshot);
+            }
+        });
     }
 
     fn run(&mut self, guests: &[&str]) -> Result<BackedUp> {
@@ -148,6 +194,14 @@ impl Site {
         output.stdout
     }
 
+    /// Overwrites a part of the largest pack, which holds a volume's data.
+    fn damage_a_pack(&self) {
+        self.shell(
+            "pack=$(ls -S repository/data/*/* | head -n 1); chmod u+w $pack; \
+             printf rotten | dd of=$pack bs=1 seek=20 conv=notrunc",
+        );
+    }
+
     /// What restic and cat make of the volume `data` in a backup.
     fn by_restic(&self, backup: &Backup) -> Vec<u8> {
         let id = &backup.id;
@@ -162,5 +216,32 @@ impl Site {
         let (made, owner) = (self.back_up("db"), self.owner("db"));
         assert!(self.by_restic(&self.backups("db").pop().unwrap()) == self.bytes(owner, "data"));
         made
+    }
+}
+
+/// Bytes that neither repeat nor compress.
+fn noise(seed: u64, length: usize) -> Vec<u8> {
+    let mut dice = Dice(seed);
+    let mut bytes = Vec::with_capacity(length + 8);
+    while bytes.len() < length {
+        bytes.extend_from_slice(&dice.next().to_le_bytes());
+    }
+    bytes.truncate(length);
+    bytes
+}
+
+/// SplitMix64.
+struct Dice(u64);
+
+impl Dice {
+    fn next(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed ^ (mixed >> 31)
+    }
+
+    fn below(&mut self, end: usize) -> usize {
+        (self.next() % end as u64) as usize
     }
 }

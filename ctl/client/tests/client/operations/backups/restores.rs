@@ -1,21 +1,15 @@
 //! Restores in place, beside, to files and of a whole site, and trials.
 
 use cluster_proto::manifest::NicRules;
-use cluster_proto::service::jobs::JobTask;
 use cluster_proto::state::types::{BackupRecord, Operation, TrialOutcome, Wanted};
-use hearth_client::backup::{
-    RestoreRequest, Restored, TrialRequest, TrialResult, Tried, plan_restore, plan_restore_site,
-};
+use hearth_client::backup::{TrialRequest, TrialResult, Tried, plan_restore_site};
 use hearth_client::{Code, LossKind, Planned};
 
 use super::*;
 use crate::operations::policies::{KEYS, policy};
+use crate::operations::snapshots::take;
 
 impl Site {
-    fn restore(&mut self, request: &RestoreRequest) -> Result<Restored> {
-        stored(Ok(plan_restore(&mut self.client, request)?)).execute(&mut self.client)
-    }
-
     fn try_restore(&mut self, guest: &str) -> Tried {
         let request = TrialRequest {
             guest: guest.into(),
@@ -56,10 +50,10 @@ fn in_its_place_the_present_state_stays_as_a_snapshot() {
     );
     let owner = site.owner("db");
     assert!(site.bytes(owner, "data") == *then);
-    let kept = site.rig.disk(owner, |it| {
-        it.volumes["data"].snapshots.last().unwrap().clone()
-    });
-    assert!(kept.name == "before-restore-1" && kept.bytes.starts_with(b"news"));
+    assert!(
+        site.bytes(owner, "data@before-restore-1")
+            .starts_with(b"news")
+    );
     assert_eq!(site.rig.volumes().len(), VOLUMES.len());
     assert_eq!(site.back_up_and_compare().read_bytes, SEGMENT as u64);
 }
@@ -73,12 +67,12 @@ fn a_restore_that_fails_or_is_cancelled_changes_nothing() {
     site.client.cancel_token().reset();
     assert!(site.rig.volumes() == before && site.rig.runs(DB));
 
-    for board in [ALPHA, BETA] {
-        site.rig.pool(board, |it| {
-            it.fails = Some(|task| matches!(task, JobTask::Snapshot { .. }))
-        });
-    }
-    assert_fails(site.restore(request!("guest": "db")), Code::DiskFailed);
+    // Another operator takes the name of the snapshot that was to keep the present state.
+    let mut other = site.rig.client();
+    site.rig.at("stopping db", move |_| {
+        take(&mut other, "db", "before-restore-1").unwrap();
+    });
+    assert_fails(site.restore(request!("guest": "db")), Code::AlreadyExists);
     fs::write(
         site.home.join("hook"),
         "case \"$4\" in /volumes/*) exit 1; esac",
@@ -124,11 +118,7 @@ fn a_deleted_guest_comes_back_and_the_volumes_that_it_left_are_kept() {
     let (site, _) = &mut changed_since_backup();
     let mac = site.mac("db");
     site.rig.want(DB, Wanted::Stopped);
-    site.rig
-        .fake
-        .cluster
-        .lock()
-        .submit(Operation::DeleteGuest { guest: DB });
+    site.rig.submit(Operation::DeleteGuest { guest: DB });
     let restored = site
         .restore(request!("guest": "db"))
         .unwrap()
@@ -153,10 +143,8 @@ fn a_guest_whose_only_board_is_dead_is_restored_on_another() {
         .edit("board = 'gamma'", "board = 'gamma'\nallowed = ['gamma']");
     site.rig
         .edit("name = 'db'", "name = 'db'\nafter = ['files']");
-    site.rig.edit(
-        "name = 'files'",
-        &format!("name = 'files'\nnic = [{{}}]\n{KEYS}"),
-    );
+    site.rig
+        .edit("name = 'files'", &format!("name = 'files'\n{KEYS}"));
     apply(&mut site.client, true).unwrap();
     site.back_up("files");
     site.rig.power(GAMMA, false);
@@ -217,15 +205,13 @@ to = ['shop']
 fn a_site_comes_back_on_a_cluster_with_another_key() {
     let old = &mut Site::with("", WEB);
     assert!(old.run(&[]).unwrap().failed.is_empty());
+    let (data, macs) = (old.bytes(ALPHA, "data"), [old.mac("db"), old.mac("shop")]);
     // The new boards were packed with two of the guests, which have begun afresh and have been backed up already.
-    let new = &mut Site::attach(Rig::with_pools(), old.home.clone(), "");
+    let new = &mut Site::attach(Rig::real(GUESTS), old.home.clone(), "");
     assert_ne!(new.client.config().key, old.client.config().key);
     let before = old.client.unix_ms() / 1000 + 1;
-    new.rig
-        .fake
-        .cluster
-        .sleep(std::time::Duration::from_secs(60));
-    new.rig.write(&[GAMMA], "store", "anew");
+    new.rig.settle();
+    new.rig.boards(|it| it.write("files", 0, b"anew"));
     new.back_up("files");
     let plan = plan_restore_site(&mut new.client, request!()).unwrap();
     assert!(
@@ -249,13 +235,8 @@ fn a_site_comes_back_on_a_cluster_with_another_key() {
     );
     assert!(restored.guests.len() == 3 && restored.guests.iter().all(|it| it.running));
     let owner = new.owner("db");
-    assert!(
-        new.bytes(owner, "data") == old.bytes(ALPHA, "data") && new.rig.has("gamma/store: mail")
-    );
-    assert_eq!(
-        [new.mac("db"), new.mac("shop")],
-        [old.mac("db"), old.mac("shop")]
-    );
+    assert!(new.bytes(owner, "data") == data && new.rig.has("gamma/store: mail"));
+    assert_eq!([new.mac("db"), new.mac("shop")], macs);
     let view = new.client.view().unwrap();
     let (state, id) = (&view.state, |name| view.guest_named(name).unwrap());
     assert!(state.dependencies(id("shop")).iter().eq([id("db")]));
@@ -289,18 +270,14 @@ fn a_site_that_is_restored_in_place_is_not_rolled_back_a_second_time() {
     site.run(&[]).unwrap();
     // The cluster was founded again from the same files, with new volumes.
     for (board, name) in [(ALPHA, "data"), (BETA, "data"), (GAMMA, "store")] {
-        site.rig.write(&[board], name, "anew");
-        site.rig.disk(board, |it| {
-            it.volumes.get_mut(name).unwrap().snapshots.clear()
-        });
+        site.lose_snapshots(board, name);
+    }
+    for guest in ["db", "files"] {
+        site.rig.boards(|it| it.write(guest, 0, b"anew"));
     }
     for guest in [DB, FILES] {
         let record = BackupRecord::NONE;
-        site.rig
-            .fake
-            .cluster
-            .lock()
-            .submit(Operation::RecordBackup { guest, record });
+        site.rig.submit(Operation::RecordBackup { guest, record });
     }
     for expected in [2, 0] {
         let plan = plan_restore_site(&mut site.client, request!()).unwrap();
@@ -315,11 +292,7 @@ fn a_guest_that_the_site_no_longer_has_is_named() {
     let site = &mut Site::new();
     site.run(&[]).unwrap();
     site.rig.want(FILES, Wanted::Stopped);
-    site.rig
-        .fake
-        .cluster
-        .lock()
-        .submit(Operation::DeleteGuest { guest: FILES });
+    site.rig.submit(Operation::DeleteGuest { guest: FILES });
     site.back_up("db");
     let steps = plan_restore_site(&mut site.client, request!())
         .unwrap()
@@ -331,7 +304,8 @@ fn a_guest_that_the_site_no_longer_has_is_named() {
 fn what_a_killed_restore_has_left_is_named_and_removed() {
     let (site, _) = &mut changed_since_backup();
     let owner = site.owner("db");
-    site.rig.put(owner, "data-restoring-1", "rows", 40);
+    site.rig
+        .boards(|it| it.put(owner, "data-restoring-1", b"rows", 15));
     let plan = plan_restore(&mut site.client, request!("guest": "db")).unwrap();
     assert!(plan.destroys[0].text.contains("an interrupted restore"));
     plan.execute(&mut site.client).unwrap();
@@ -341,14 +315,10 @@ fn what_a_killed_restore_has_left_is_named_and_removed() {
 #[test]
 fn a_volume_that_somebody_creates_meanwhile_is_not_removed() {
     let (site, _) = &mut changed_since_backup();
-    let cluster = site.rig.fake.cluster.clone();
+    let boards = site.rig.handle();
     site.rig.at("restoring backup", move |_| {
-        for board in &mut cluster.lock().boards {
-            board
-                .disk
-                .as_mut()
-                .unwrap()
-                .put("old-data", b"mine".repeat(MIB / 4));
+        for board in [ALPHA, BETA, GAMMA] {
+            boards.with(|it| it.put(board, "old-data", b"mine", 1));
         }
     });
     assert_fails(
@@ -361,27 +331,18 @@ fn a_volume_that_somebody_creates_meanwhile_is_not_removed() {
 #[test]
 fn a_trial_boots_without_a_network_and_leaves_nothing() {
     let (site, then) = &mut changed_since_backup();
-    let (before, cluster, then) = (
-        site.rig.volumes(),
-        site.rig.fake.cluster.clone(),
-        then.clone(),
-    );
+    let (before, boards, then) = (site.rig.volumes(), site.rig.handle(), then.clone());
     let (sender, seen) = std::sync::mpsc::channel();
     site.rig.at("booting trial-db", move |_| {
-        let cluster = cluster.lock();
-        let (state, mut disks) = (
-            cluster.state(),
-            cluster.boards.iter().flat_map(|it| &it.disk),
-        );
-        let vlans = state
-            .guests()
-            .filter_map(|it| state.device_spec(it.0)?.rules.first()?.vlan);
-        let is_whole = disks.any(|it| {
-            it.volumes
-                .get("trial-db-1")
-                .is_some_and(|it| it.bytes == then)
+        let vlans = boards.with(|it| {
+            it.state(|state| {
+                let guests = state.guests();
+                Vec::from_iter(guests.filter_map(|it| state.device_spec(it.0)?.rules.first()?.vlan))
+            })
         });
-        sender.send((Vec::from_iter(vlans), is_whole)).unwrap();
+        let read = |board| boards.with(|it| it.read(board, "trial-db-1", usize::MAX));
+        let is_whole = (ALPHA..=GAMMA).any(|board| read(board).is_ok_and(|it| it == then));
+        sender.send((vlans, is_whole)).unwrap();
     });
     let tried = site.try_restore("db");
     assert_eq!(tried.result, TrialResult::Passed, "{tried:?}");
@@ -401,12 +362,7 @@ fn a_trial_fails_without_its_line_and_is_skipped_without_room() {
         "{tried:?}"
     );
     for board in [ALPHA, BETA, GAMMA] {
-        site.rig.put(
-            board,
-            "ballast",
-            "full",
-            if board == GAMMA { 60 } else { 45 },
-        );
+        site.fill(board, 1);
     }
     let tried = site.try_restore("db");
     assert!(
@@ -423,7 +379,6 @@ fn a_trial_fails_without_its_line_and_is_skipped_without_room() {
 fn a_trial_is_skipped_while_the_cluster_shuts_down() {
     let site = &mut Site::new();
     site.back_up("db");
-    site.rig.fake.cluster.lock().script.power_button = test_kit::PowerButton::Ignored;
     let plan = hearth_client::power::plan_shutdown(&mut site.client, request!("wait": "no"));
     plan.unwrap().execute(&mut site.client).unwrap();
     let tried = site.try_restore("db");

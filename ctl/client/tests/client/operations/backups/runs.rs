@@ -1,7 +1,5 @@
 //! What a backup reads and holds, and what pruning keeps.
 
-use std::time::Duration;
-
 use hearth_client::Code;
 use hearth_client::backup::{TimeZone, plan_prune, schedule};
 use hearth_client::snapshots::plan_rollback;
@@ -13,18 +11,15 @@ use super::*;
 #[test]
 fn only_changed_segments_leave_the_replica_also_after_a_failover() {
     let site = &mut Site::new();
-    let exported = |site: &Site, board| {
-        site.rig.disk(board, |it| {
-            std::mem::take(&mut it.pool.as_mut().unwrap().exported_bytes)
-        })
-    };
+    let exported = |site: &Site, board| site.rig.boards(|it| it.take_sent_bytes(board) / MIB);
+    site.write(MIB, noise(1, 2 * MIB));
     let owner = site.owner("db");
     let first = site.back_up_and_compare();
     assert_eq!((first.number, first.read_bytes), (1, 5 * MIB as u64));
-    assert!(exported(site, owner) == 0 && exported(site, 1 - owner) > 0);
+    assert!(exported(site, owner) == 0 && exported(site, 1 - owner) >= 2);
 
     assert_eq!(site.back_up("db").read_bytes, 0);
-    assert!(exported(site, 1 - owner) < 1_000);
+    assert_eq!(exported(site, 1 - owner), 0);
     site.write(SEGMENT + 5, "more");
     site.rig.power(owner, false);
     assert_eq!(site.back_up_and_compare().read_bytes, SEGMENT as u64);
@@ -51,9 +46,9 @@ fn a_backup_follows_a_discard_a_rollback_and_growth() {
         .unwrap()
         .execute(client)
         .unwrap();
-    site.rig.volumes();
+    site.rig.settle();
     site.write(5 * SEGMENT, "grown");
-    assert_eq!(site.back_up_and_compare().read_bytes, 9 * MIB as u64);
+    assert_eq!(site.back_up_and_compare().read_bytes, 13 * MIB as u64);
     assert_fails(
         take(&mut site.client, "db", "auto-backup-9"),
         Code::InvalidRequest,
@@ -97,7 +92,7 @@ fn pruning_keeps_the_newest_and_what_an_earlier_guest_has_left() {
     site.rig.edit("name = 'gone'", "name = 'db'\nwas = 'gone'");
     apply(&mut site.client, true).unwrap();
     for _ in 0..3 {
-        site.rig.fake.cluster.sleep(Duration::from_secs(2));
+        site.rig.fake.sleep(Duration::from_secs(2));
         site.back_up("db");
     }
     let numbers =

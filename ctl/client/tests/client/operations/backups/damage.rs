@@ -1,0 +1,204 @@
+//! A backup that is called good restores, whatever has been damaged on the boards or in the repository.
+
+use cluster_proto::state::types::Wanted;
+use hearth_client::backup::{Repaired, VerifyRequest, plan_repair};
+use hearth_client::{Code, Planned};
+
+use super::*;
+
+impl Site {
+    /// Verifies all backups, and returns whether they are sound.
+    pub(super) fn verify(&mut self) -> bool {
+        let request: &VerifyRequest = request!("all": true);
+        let verified = Planned::lossless(request.clone()).execute(&mut self.client);
+        verified.unwrap().problems.is_empty()
+    }
+
+    #[track_caller]
+    pub(super) fn repair(&mut self) -> Repaired {
+        let plan = plan_repair(&mut self.client).unwrap();
+        let repaired = stored(plan.execute(&mut self.client));
+        assert_eq!(repaired.problems, [""; 0]);
+        repaired
+    }
+
+    /// The time of the backup of `db` that the status calls good.
+    pub(super) fn last_good(&mut self) -> Option<u64> {
+        let db = self.status().guests.into_iter().find(|it| it.name == "db");
+        db.unwrap().last_backup?.time
+    }
+}
+
+#[test]
+fn a_failed_verify_stays_in_the_status_until_the_repository_is_repaired() {
+    let site = &mut Site::new();
+    site.write(0, noise(1, MIB));
+    site.back_up("db");
+    site.damage_a_pack();
+    assert!(!site.verify());
+    assert!(
+        site.status()
+            .trouble_ids
+            .contains(&TroubleId::BackupDamaged)
+    );
+
+    // restic would reuse the damaged data.
+    let plan = plan_backup(&mut site.client, request!("guests": ["db"], "full": true));
+    let failed = plan.unwrap().execute(&mut site.client).unwrap().failed;
+    assert!(
+        failed["db"].message.contains("`hearth backup repair`"),
+        "{failed:?}"
+    );
+    assert_eq!((site.last_good(), site.backups("db").len()), (None, 1));
+
+    // The guest still has the data, so the first backup is mended too.
+    let repaired = site.repair();
+    assert_eq!((repaired.guests.len(), repaired.removed.len()), (1, 0));
+    assert!(site.verify() && site.last_good().is_some());
+    assert!(
+        !site
+            .status()
+            .trouble_ids
+            .contains(&TroubleId::BackupDamaged)
+    );
+    for backup in site.backups("db") {
+        assert!(site.by_restic(&backup) == site.bytes(ALPHA, "data"));
+    }
+}
+
+#[test]
+fn a_repair_names_and_removes_only_the_backup_that_it_cannot_mend() {
+    let site = &mut Site::new();
+    site.back_up("db");
+    site.write(SEGMENT, noise(1, MIB));
+    site.back_up("db");
+    site.damage_a_pack();
+    site.write(SEGMENT, noise(2, MIB));
+    let destroys = plan_repair(&mut site.client).unwrap().preview().destroys;
+    assert!(
+        destroys.len() == 1 && destroys[0].contains("backup 2 of db"),
+        "{destroys:?}"
+    );
+    assert_eq!(site.repair().removed.len(), 1);
+    let numbers = Vec::from_iter(site.backups("db").iter().map(|it| it.number));
+    assert!(numbers == [1, 3] && site.verify(), "{numbers:?}");
+}
+
+#[test]
+fn a_repair_keeps_the_backups_that_need_only_the_sound_part_of_a_pack() {
+    let site = &mut Site::new();
+    let (first, second) = (noise(1, 100_000), noise(2, 100_000));
+    site.write(0, &first);
+    site.write(SEGMENT, &second);
+    site.back_up("db");
+    let mut expected = Vec::new();
+    // Each of these needs one of the two, and the guest no longer has either.
+    for (kept, lost) in [(&first, SEGMENT), (&second, 0)] {
+        site.write(SEGMENT - lost, kept);
+        site.write(lost, [0; 100_000]);
+        expected.push((site.back_up("db").number, site.bytes(ALPHA, "data")));
+    }
+    site.write(SEGMENT, [0; 100_000]);
+    site.damage_a_pack();
+    site.repair();
+    let left = site.backups("db");
+    let is_left = |(number, bytes): &&(u32, Vec<u8>)| {
+        let found = left.iter().find(|it| it.number == *number);
+        found.is_some_and(|it| site.by_restic(it) == *bytes)
+    };
+    assert!(expected.iter().any(|it| is_left(&it)) && site.verify());
+}
+
+#[test]
+fn a_repair_on_a_new_site_removes_no_backup_of_the_lost_one() {
+    let old = &mut Site::new();
+    old.write(0, noise(1, MIB));
+    old.back_up("db");
+    old.damage_a_pack();
+    let new = &mut Site::attach(Rig::real(GUESTS), old.home.clone(), "");
+    let plan = plan_repair(&mut new.client).unwrap();
+    assert_eq!(plan.preview().destroys, [""; 0]);
+    let repaired = plan.execute(&mut new.client).unwrap();
+    assert!(repaired.removed.is_empty() && new.backups("db").len() == 1);
+
+    let advice = repaired.problems[0].split('`').nth(1).unwrap();
+    new.shell(advice);
+    new.repair();
+    assert!(!new.status().trouble_ids.contains(&TroubleId::BackupDamaged));
+}
+
+/// As a prune does after it has removed the lock of a running backup.
+#[test]
+fn a_backup_whose_packs_are_deleted_before_it_ends_does_not_count() {
+    let site = &mut Site::new();
+    site.back_up("db");
+    site.write(SEGMENT, noise(1, MIB));
+    let hook = r#"[ "$(tail -n 1 "$here/calls")$when" != backupafter ] || {
+        rm "$here/hook" "$(ls -S "$here"/repository/data/*/* | head -n 1)"
+        restic rebuild-index >&2
+    }"#;
+    fs::write(site.home.join("hook"), hook).unwrap();
+    site.run(&["db"]).unwrap();
+    let good = site.backups("db").into_iter().skip(1);
+    let present = site.bytes(ALPHA, "data");
+    assert!(good.into_iter().all(|it| site.by_restic(&it) == present));
+    assert!(!site.home.join("hook").exists());
+    assert!(
+        site.status()
+            .trouble_ids
+            .contains(&TroubleId::BackupDamaged)
+    );
+    site.repair();
+    assert!(site.verify());
+}
+
+#[test]
+fn an_older_backup_is_not_restored_unasked_while_a_snapshot_is_unreadable() {
+    let site = &mut Site::new();
+    site.back_up("db");
+    site.write(0, "news");
+    site.back_up("db");
+    let id = site.backups("db").pop().unwrap().id;
+    site.shell(&format!(
+        "rm -rf cache repository/snapshots/{id}; seq 99 >repository/snapshots/{id}"
+    ));
+    let refusal = plan_restore(&mut site.client, request!("guest": "db")).unwrap_err();
+    assert!(
+        refusal.code == Code::Damaged && refusal.message.contains("`--number 1`"),
+        "{refusal}"
+    );
+    let chosen = request!("guest": "db", "backup": { "number": 1 });
+    plan_restore(&mut site.client, chosen).unwrap();
+    site.repair();
+    plan_restore(&mut site.client, request!("guest": "db")).unwrap();
+}
+
+#[test]
+fn the_environment_file_neither_hides_backups_nor_needs_a_cache() {
+    let site = &mut Site::new();
+    site.back_up("db");
+    let variables = fs::read_to_string(site.home.join("env")).unwrap();
+    let more = "RESTIC_HOST=elsewhere\nRESTIC_CACHE_DIR=/dev/null/cache\n";
+    fs::write(site.home.join("env"), variables + more).unwrap();
+    fs::write(site.home.join("hook"), "[ -z \"$RESTIC_HOST\" ] || exit 1").unwrap();
+    assert_eq!(site.back_up("db").number, 2);
+}
+
+#[test]
+fn two_copies_with_different_bad_blocks_give_a_whole_backup() {
+    for wanted in [Wanted::Running, Wanted::Stopped] {
+        let site = &mut Site::new();
+        site.write(8192, "first marker");
+        site.write(MIB, "second marker");
+        let expected = site.bytes(ALPHA, "data");
+        site.rig.want(DB, wanted);
+        site.rig.boards(|it| it.rot(ALPHA, b"first marker"));
+        site.rig.boards(|it| it.rot(BETA, b"second marker"));
+        site.back_up("db");
+        assert!(site.by_restic(&site.backups("db")[0]) == expected);
+
+        let check = hearth_client::volumes::plan_check(&mut site.client, request!("name": "data"));
+        check.unwrap().execute(&mut site.client).unwrap();
+        assert!(site.bytes(ALPHA, "data") == expected && site.bytes(BETA, "data") == expected);
+    }
+}
