@@ -39,7 +39,7 @@ fn damage_is_reported_and_fails_the_check_until_it_is_repaired() {
         "{text}"
     );
     assert!(
-        text.contains("one copy of the volume table, and repaired it"),
+        text.contains("one copy of the volume table or of its pool's metadata, and repaired it"),
         "{text}"
     );
     let text = boards.says(0, &["metrics"]);

@@ -1,5 +1,6 @@
 //! The commands for a running cluster as an operator uses them, against boards that speak the real protocol over UDP.
 
+mod advice;
 mod apply;
 mod boards;
 mod console;
@@ -13,6 +14,7 @@ mod inventory;
 mod monitoring;
 mod output;
 mod protect;
+mod real_boards;
 mod replicas;
 mod server;
 mod services;

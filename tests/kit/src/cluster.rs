@@ -300,14 +300,9 @@ impl Cluster {
             port: BULK_PORT,
             ..self.network.endpoints()[board]
         };
-        let FakeBoard { export, disk, .. } = &mut self.boards[board];
-        if let Some((export, pool)) = export
-            .as_mut()
-            .zip(disk.as_mut().and_then(|it| it.pool.as_mut()))
-        {
+        if let Some(export) = &mut self.boards[board].export {
             let to = Destination::One(export.tool);
             export.poll(now, &self.specs[board].setup.key, &mut |frame| {
-                pool.exported_bytes += frame.len();
                 self.network.send(now, from, to, frame);
             });
         }

@@ -55,10 +55,6 @@ pub struct Pool {
     pub report: DiskReport,
     /// Selects the jobs that fail.
     pub fails: Option<fn(&JobTask) -> bool>,
-    /// The chunks that fail their checksums when they are exported, in whichever volume.
-    pub damaged_chunks: BTreeSet<u32>,
-    /// The bytes of all frames that its exports have sent.
-    pub exported_bytes: usize,
     /// The volumes that it lists as still being written.
     pub unfinished: BTreeSet<String>,
     /// Changes to running guests' volumes that their other copies have yet to get.
@@ -71,8 +67,6 @@ impl Default for Pool {
             templates: Vec::new(),
             report: DiskReport::new(DiskFormat::Pool),
             fails: None,
-            damaged_chunks: BTreeSet::new(),
-            exported_bytes: 0,
             unfinished: BTreeSet::new(),
             unreplicated: BTreeMap::new(),
         }

@@ -73,12 +73,6 @@ impl Export {
                     },
                     Vec::new(),
                 ),
-                _ if pool.damaged_chunks.contains(&chunk) => (
-                    Record::Failed {
-                        error: JobError::Damaged,
-                    },
-                    Vec::new(),
-                ),
                 _ => (Record::Data { chunk }, data.to_vec()),
             });
         }

@@ -1,9 +1,10 @@
-//! No command costs data or identity unasked: one table of what operators do, run against fake boards with disks.
+//! No command costs data or identity unasked: one table of what operators do, run against boards with real pools.
 //!
 //! Each [row](rows) starts from the same cluster, takes a few steps, and lists everything that may differ afterwards.
 //! The [`rig`] runs a row, and the [`guard`] fails when a command, a key or a file has none.
 //! `HEARTH_ROW=lock` runs only the rows with that word in their title.
 
+mod fleet;
 mod guard;
 pub mod rig;
 mod rows;
@@ -37,8 +38,13 @@ pub enum Step {
     Lose(&'static str),
     /// Gives a board a volume of that name that begins with a word, or overwrites the word.
     Put(&'static str, &'static str, &'static str),
-    /// Gives all disks a pool, with a template `base` that begins with that word.
-    Pools,
+    /// As the first step, has the row run on the kit's boards. They have extents, and their guests can be saved,
+    /// start by firmware, pass health checks and obey the power button.
+    Scripted,
+    /// Adds a template `base` that begins with that word.
+    Template,
+    /// A guest writes a word to the start of its disk.
+    Writes(&'static str, &'static str),
     /// Gives a board a blank disk.
     Wipe(&'static str),
     /// Cuts a board's power, and waits until the cluster has noticed.

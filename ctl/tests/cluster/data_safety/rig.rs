@@ -13,11 +13,11 @@ use el2_hyp::record::header::{Header, VERSIONS};
 use el2_hyp::record::{Decoder, Section};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use test_kit::{Disk, Pool, Snapshot};
 
+use super::fleet::{Fleet, volume_with};
 use super::{Row, Step};
 use crate::NAMES;
-use crate::boards::{Boards, Migrations, TIMEOUT, command};
+use crate::boards::{TIMEOUT, command};
 
 /// The cluster from which every row starts. `db.hearth` is a saved `db` of another cluster.
 pub const CLUSTER: &str = "\
@@ -54,19 +54,9 @@ image = 'seed.img'
 volume = 'store'
 # end
 ";
-/// What the boards' disks hold at first.
-const VOLUMES: [(&str, &str, &str); 3] = [
-    ("alpha", "data", "rows"),
-    ("beta", "data", "rows"),
-    ("gamma", "store", "letters"),
-];
-/// The size of the volumes that a test puts on a disk, and of `seed.img`.
-const VOLUME_BYTES: usize = 4 << 20;
-/// The inventory shows at most so many of a volume's first letters.
-const WORD_BYTES: usize = 16;
 
 pub struct Rig {
-    boards: Boards,
+    fleet: Fleet,
     /// Stands in for boards and witnesses that are configured and never switched on.
     nobody: UdpSocket,
     /// Ethernet addresses are random, so the inventory numbers them in the order in which they appear.
@@ -74,7 +64,7 @@ pub struct Rig {
 }
 
 pub fn run(row: &Row) {
-    let rig = Rig::start();
+    let rig = Rig::start(row);
     let before = rig.inventory();
     row.steps.iter().for_each(|step| rig.take(step));
     let expected: BTreeSet<_> = row.changes.iter().map(ToString::to_string).collect();
@@ -100,21 +90,6 @@ fn eventually(lacks: impl Fn() -> Option<String>) {
         assert!(begun.elapsed() < TIMEOUT, "{complaint}");
         std::thread::sleep(Duration::from_millis(20));
     }
-}
-
-fn summary(bytes: &[u8]) -> String {
-    let word = bytes
-        .iter()
-        .take(WORD_BYTES)
-        .take_while(|it| it.is_ascii_lowercase());
-    let word: String = word.map(|it| char::from(*it)).collect();
-    format!("'{word}', {} MiB", bytes.len() >> 20)
-}
-
-fn volume_with(word: &str) -> Vec<u8> {
-    let mut bytes = word.as_bytes().to_vec();
-    bytes.resize(VOLUME_BYTES, 0);
-    bytes
 }
 
 /// Writes the files that the configuration and the rows name, and returns the class of the board that saved `db`.
@@ -161,24 +136,28 @@ fn check(line: &str, output: &Output, code: i32, says: &str) {
 }
 
 impl Rig {
-    fn start() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let class = write_files(folder.path());
-        let disks = NAMES.map(|board| {
-            let mut disk = Disk::default();
-            for (_, name, word) in VOLUMES.iter().filter(|it| it.0 == board) {
-                disk.put(name, volume_with(word));
-            }
-            disk
-        });
-        let boards = Boards::with_disks(folder, CLUSTER, &NAMES, disks.into(), class);
-        boards.moves(Migrations::Done);
-        boards.well();
-        Self {
-            boards,
+    fn start(row: &Row) -> Self {
+        let rig = Self {
+            fleet: match row.steps[0] {
+                Step::Scripted => Fleet::scripted(),
+                _ => Fleet::real(),
+            },
             nobody: UdpSocket::bind("127.0.0.1:0").unwrap(),
             addresses: RefCell::default(),
-        }
+        };
+        rig.wait_until_well();
+        rig
+    }
+
+    fn path(&self, file: &str) -> PathBuf {
+        self.fleet.folder().join(file)
+    }
+
+    fn wait_until_well(&self) {
+        eventually(|| {
+            let output = self.command("status --check").output().unwrap();
+            (!output.status.success()).then(|| text(&output))
+        });
     }
 
     /// All data and identities: the first word and size of each volume and snapshot, each board's number, and each
@@ -187,18 +166,10 @@ impl Rig {
     pub fn inventory(&self) -> BTreeSet<String> {
         let mut all = BTreeSet::new();
         for board in NAMES {
-            self.boards.disk(board, |disk| {
-                for (name, volume) in &disk.volumes {
-                    all.insert(format!("{board}/{name}: {}", summary(&volume.bytes)));
-                    all.extend(
-                        volume.snapshots.iter().map(|it| {
-                            format!("{board}/{name}@{}: {}", it.name, summary(&it.bytes))
-                        }),
-                    );
-                }
-            });
+            let listing = self.fleet.listing(board).into_iter();
+            all.extend(listing.map(|(name, holds)| format!("{board}/{name}: {holds}")));
         }
-        let state = self.boards.cluster_state();
+        let state = self.fleet.state();
         all.extend(
             state
                 .boards()
@@ -248,12 +219,8 @@ impl Rig {
 
     /// `hearth` with these words. Every configured board and witness is at a socket of this test.
     fn command(&self, line: &str) -> Command {
-        let mut hearth = command(
-            self.boards.folder.path(),
-            &line.split(' ').collect::<Vec<_>>(),
-        );
-        let configuration =
-            fs::read_to_string(self.boards.path("cluster.toml")).unwrap_or_default();
+        let mut hearth = command(self.fleet.folder(), &line.split(' ').collect::<Vec<_>>());
+        let configuration = fs::read_to_string(self.path("cluster.toml")).unwrap_or_default();
         let tables = configuration.split("[[").filter_map(|table| {
             let name = |heading| table.strip_prefix(heading)?.split('\'').nth(1);
             name("board]]").or_else(|| name("witness]]"))
@@ -261,7 +228,7 @@ impl Rig {
         for name in tables {
             let at = NAMES.iter().position(|it| *it == name);
             let nobody = self.nobody.local_addr().unwrap();
-            let at = at.map_or(nobody, |at| self.boards.addresses()[at].into());
+            let at = at.map_or(nobody, |at| self.fleet.address(at));
             hearth.arg(format!("--at={name}={at}"));
         }
         hearth
@@ -275,7 +242,7 @@ impl Rig {
 
     /// Does something that must leave the inventory and the lock as they are.
     fn harmless<T>(&self, line: &str, act: impl FnOnce() -> T) -> T {
-        let lock = || fs::read_to_string(self.boards.path("cluster.lock")).ok();
+        let lock = || fs::read_to_string(self.path("cluster.lock")).ok();
         // A guest may be failing over meanwhile.
         let steady = || -> BTreeSet<_> {
             let entries = self.inventory().into_iter();
@@ -316,9 +283,8 @@ impl Rig {
     }
 
     fn interrupt(&self, line: &str) {
-        let stall = |on| NAMES.map(|board| self.boards.disk(board, |disk| disk.stalls = on));
-        let is_filling = |board: &&str| self.boards.disk(board, |disk| disk.is_filling());
-        stall(true);
+        let is_filling = |board: &&str| self.fleet.is_filling(board);
+        self.fleet.stall(true);
         let mut hearth = self.command(line);
         let child = hearth
             .stdin(Stdio::null())
@@ -328,16 +294,13 @@ impl Rig {
         eventually(|| (!NAMES.iter().any(is_filling)).then(|| format!("{line} fills no volume")));
         kill(Pid::from_raw(child.id() as i32), Signal::SIGINT).unwrap();
         check(line, &child.wait_with_output().unwrap(), 3, "cancelled");
-        stall(false);
+        self.fleet.stall(false);
     }
 
     fn power(&self, board: &str, on: bool) {
-        match on {
-            true => self.boards.on(board),
-            false => self.boards.off(board),
-        }
+        self.fleet.power(board, on);
         eventually(|| {
-            let state = self.boards.cluster_state();
+            let state = self.fleet.state();
             let is_in = state
                 .boards()
                 .any(|it| it.1.name == board && it.1.tenure.0 != 0);
@@ -346,7 +309,7 @@ impl Rig {
     }
 
     fn take(&self, step: &Step) {
-        let (boards, path) = (&self.boards, |file| self.boards.path(file));
+        let (fleet, path) = (&self.fleet, |file| self.path(file));
         match *step {
             Step::Edit(old, new) => {
                 let text = fs::read_to_string(path("cluster.toml")).unwrap();
@@ -356,30 +319,24 @@ impl Rig {
             Step::Write(file, text) => fs::write(path(file), text).unwrap(),
             Step::Copy(from, to) => _ = fs::copy(path(from), path(to)).unwrap(),
             Step::Lose(file) => fs::remove_file(path(file)).unwrap(),
-            Step::Put(board, name, word) => boards.disk(board, |disk| {
-                disk.volumes.entry(name.into()).or_default().bytes = volume_with(word);
-            }),
-            Step::Pools => {
-                for board in NAMES {
-                    let mut pool = Pool::default();
-                    pool.templates.push(Snapshot {
-                        name: "base".into(),
-                        id: 1,
-                        time: 0,
-                        bytes: volume_with("base"),
-                    });
-                    boards.disk(board, |disk| disk.pool = Some(pool));
-                }
+            Step::Put(board, name, word) => fleet.put(board, name, word),
+            Step::Scripted => {}
+            Step::Template => {
+                fs::write(path("base.img"), volume_with("base")).unwrap();
+                self.run("image add base base.img", 0, "");
             }
-            Step::Wipe(board) => boards.disk(board, |disk| *disk = Disk::default()),
+            Step::Writes(guest, word) => fleet.whole().with(move |it| {
+                it.write(guest, 0, format!("{word:\0<512}").as_bytes());
+            }),
+            Step::Wipe(board) => fleet.wipe(board),
             Step::Off(board) => self.power(board, false),
             Step::On(board) => self.power(board, true),
-            Step::Idle => boards.idle(),
+            Step::Idle => fleet.script().idle(),
             Step::Await(entry) => eventually(|| {
                 let all = self.inventory();
                 (!all.contains(entry)).then(|| format!("no {entry:?} in {all:#?}"))
             }),
-            Step::Well => _ = boards.well(),
+            Step::Well => self.wait_until_well(),
             Step::Run(line, says) => _ = self.run(line, 0, says),
             Step::Refused(line, code, says) => {
                 _ = self.harmless(line, || self.run(line, code, says))
@@ -390,7 +347,7 @@ impl Rig {
                 let words: Vec<_> = line.split(' ').collect();
                 check(
                     line,
-                    &command(boards.folder.path(), &words).output().unwrap(),
+                    &command(fleet.folder(), &words).output().unwrap(),
                     code,
                     says,
                 );

@@ -1,15 +1,27 @@
 //! The schedule and the routes of backups, with Debian's `restic`.
 
 use std::fs;
+use std::path::Path;
+use std::process::Command;
 
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use super::rig::{CLUSTER, Fleet, Site, volume_bytes};
-use super::streaming::StreamingBoards;
+use super::rig::{CLUSTER, Fleet, Site, VOLUMES, volume_bytes};
 use crate::named;
+use crate::real_boards::RealBoards;
 
-/// The usual cluster without `web`, since fake boards do not report the devices of a packaged guest without volumes.
+impl Fleet for RealBoards {
+    fn folder(&self) -> &Path {
+        self.folder()
+    }
+
+    fn command(&self, arguments: &[&str]) -> Command {
+        self.command(arguments)
+    }
+}
+
+/// The usual cluster without `web`.
 fn cluster() -> &'static str {
     CLUSTER.split_once("[[guest]]\nname = 'web'").unwrap().0
 }
@@ -20,15 +32,24 @@ pub fn backed_up(keys: &str) -> String {
     cluster().replace("copies = 2 }]\n", &table)
 }
 
+/// Gives `db` a kernel that uses its disk, and shows a prompt in a trial.
+fn with_disk_kernel(configuration: &str) -> String {
+    configuration.replacen("kernel = 'kernel'", "kernel = 'disks'", 1)
+}
+
 /// A cluster that is well, and has an empty repository.
-pub fn site_with_repository(configuration: &str) -> Site<StreamingBoards> {
-    let boards = StreamingBoards::start(configuration);
-    test_kit::create_repository(&boards.folder().join("repository"));
-    fs::write(
-        boards.folder().join("backup.key"),
-        test_kit::REPOSITORY_PASSWORD,
-    )
-    .unwrap();
+pub fn site_with_repository(configuration: &str) -> Site<RealBoards> {
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("kernel"), "a kernel that idles").unwrap();
+    let boards = RealBoards::start(folder, &with_disk_kernel(configuration));
+    boards.add_repository();
+    boards.boards.with(|it| {
+        for (board, names) in VOLUMES.iter().enumerate() {
+            for name in *names {
+                it.put(board, name, name.as_bytes(), 1);
+            }
+        }
+    });
     let site = Site::serving(boards, &[]);
     site.well();
     site
@@ -54,7 +75,7 @@ fn an_overdue_backup_fails_the_check_until_the_server_has_caught_up() {
     // The last guest, `files`, gets one backup more than it keeps.
     let retention = "backup = { repository = 'repository', schedule = 'manual', trial = 'never', keep_last = 1, \
                      keep_daily = 0, keep_weekly = 0, keep_monthly = 0 }";
-    let configuration = backed_up("schedule = 'every 24h'") + retention;
+    let configuration = with_disk_kernel(&backed_up("schedule = 'every 24h'")) + retention;
     fs::write(site.boards.folder().join("cluster.toml"), configuration).unwrap();
     for number in [1, 2] {
         assert_eq!(
@@ -166,11 +187,7 @@ fn a_tenant_returns_its_guest_to_a_backup_and_only_an_admin_creates_one() {
         .expect(404);
     assert_eq!(refusal["trouble"], "there is no backup of files");
 
-    for board in [0, 1] {
-        site.boards.disk(board, |it| {
-            it.volumes.get_mut("data").unwrap().bytes[0] = b'!'
-        });
-    }
+    site.boards.boards.with(|it| it.write("db", 0, b"!"));
     let restored = tenant.confirms(
         "POST /guests/db/backups/restore",
         json!({ "number": 1, "stopped": true }),
@@ -181,8 +198,8 @@ fn a_tenant_returns_its_guest_to_a_backup_and_only_an_admin_creates_one() {
         "{restored:#}"
     );
     let is_restored = |board| {
-        site.boards
-            .disk(board, |it| it.volumes["data"].bytes == volume_bytes("data"))
+        let boards = &site.boards.boards;
+        boards.with(move |it| it.read(board, "data", usize::MAX)) == Ok(volume_bytes("data"))
     };
     assert!([0, 1].into_iter().any(is_restored));
 

@@ -9,6 +9,5 @@ mod operations;
 mod page;
 mod released;
 mod rig;
-mod streaming;
 mod tasks;
 mod watching;

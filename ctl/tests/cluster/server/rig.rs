@@ -42,7 +42,7 @@ agent = true
 nic = [{ address = '10.7.0.11/24' }]
 ";
 /// The volumes on each board at first. No guest has `orphan`.
-const VOLUMES: [&[&str]; 3] = [&["data"], &["data", "orphan"], &["store"]];
+pub const VOLUMES: [&[&str]; 3] = [&["data"], &["data", "orphan"], &["store"]];
 
 /// A volume of 1 MiB that begins with its name.
 pub fn volume_bytes(name: &str) -> Vec<u8> {

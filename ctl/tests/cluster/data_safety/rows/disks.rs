@@ -112,9 +112,10 @@ pub const ROWS: &[Row] = &[
         changes: &["gamma/data: 'seed', 4 MiB", "files: runs, address 2, data"],
     },
     Row {
-        title: "a size is lowered, and raised",
+        title: "on extents, a size is lowered, and raised",
         covers: "guest.disk.size",
         steps: &[
+            Scripted,
             Write("seed.img", "seed"),
             Edit("size = 4", "size = 2"),
             Run("apply --yes --restart", "no volume shrinks"),
@@ -125,6 +126,20 @@ pub const ROWS: &[Row] = &[
             Asks("apply --restart", 0, "grows from 4096.0 KiB to 8192.0 KiB; guest db is stopped meanwhile"),
         ],
         changes: &["alpha/data: 'rows', 8 MiB", "beta/data: 'rows', 8 MiB"],
+    },
+    Row {
+        title: "volumes grow under their guests",
+        covers: "guest.disk.size, volume grow",
+        steps: &[
+            Refused("volume grow store --size 2M", 3, "no volume shrinks"),
+            Run("volume grow store --size 8M", "has 8192.0 KiB"),
+            Edit("size = 4", "size = 900"),
+            Refused("apply --yes --restart", 3, "cannot grow to"),
+            Edit("size = 900", "size = 8"),
+            Run("apply --yes", "grows from 4096.0 KiB to 8192.0 KiB"),
+            SAME,
+        ],
+        changes: &["alpha/data: 'rows', 8 MiB", "beta/data: 'rows', 8 MiB", "gamma/store: 'letters', 8 MiB"],
     },
     Row {
         title: "a second copy lands on an old volume of that name",

@@ -9,6 +9,7 @@ pub const ROWS: &[Row] = &[
         covers: "guest.firmware, guest.acpi, guest.uuid, guest.virtio, guest.on_poweroff, guest.agent, guest.cloud, \
                  guest.cloud.user, guest.cloud.ssh_keys, guest.cloud.packages, guest.cloud.user_data, guest.disk.iso",
         steps: &[
+            Scripted,
             Copy("cluster.toml", "good.toml"),
             Edit("kernel = 'kernel'", "firmware = 'kernel'\ncloud = { user = 'anna', ssh_keys = [], packages = [] }"),
             Edit("# end", "[[guest.disk]]\nname = 'cd'\niso = 'seed.img'"),
@@ -42,6 +43,7 @@ pub const ROWS: &[Row] = &[
         title: "a group starts by firmware",
         covers: "group.firmware, group.acpi, group.virtio, group.on_poweroff, group.agent, group.cloud",
         steps: &[
+            Scripted,
             GROUP,
             Edit("18\nkernel", "18\nacpi = true\nvirtio = 'pci'\non_poweroff = 'restart'\nagent = false\nfirmware"),
             Edit("[[group.nic]]", "[group.cloud]\n[[group.nic]]"),

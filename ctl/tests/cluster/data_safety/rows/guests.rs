@@ -119,6 +119,7 @@ pub const ROWS: &[Row] = &[
         title: "a guest with an IPv4 address is restored in vain",
         covers: "guest restore, guest.nic.address",
         steps: &[
+            Scripted,
             Edit("[[guest.nic]]", "[[guest.nic]]\naddress = '10.7.0.11/24'"),
             Asks("apply --restart", 0, "address none -> 10.7.0.11/24"),
             Asks("guest restore db --from db.hearth --force", 3, "takes the Ethernet address"),
@@ -212,6 +213,7 @@ pub const ROWS: &[Row] = &[
                  group.nic.trunk, group.nic.gateway, group.nic.dns, group.disk, group.disk.name, group.disk.image, \
                  group.disk.read_only, group.disk.size, group.disk.overlay",
         steps: &[
+            Scripted,
             GROUP,
             SERVICE,
             Edit("['db']", "'group:app'"),

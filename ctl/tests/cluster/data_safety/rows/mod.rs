@@ -25,7 +25,7 @@ pub const NO_ROW: [&str; 5] = [
     "guest console, guest ssh, witness",
     // The server runs the same plans as the commands, and has tests of its own.
     "serve, token, web",
-    // Backups need streams, which these boards lack. The client library's tests have them, and `config pull`.
+    // They have tests of their own: `advice`, and the client library's of backups and `config pull`.
     "backup, guest.backup, config",
     // They need QEMU or the real replication engine, so the system tests have them.
     "down, drill, lab, up, volume check",

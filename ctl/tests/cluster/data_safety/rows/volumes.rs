@@ -9,8 +9,11 @@ pub const ROWS: &[Row] = &[
         title: "disks are converted",
         covers: "volume convert",
         steps: &[
+            Scripted,
             Refused("volume convert", 3, "has a local volume on gamma"),
             Refused("volume convert --board alpha", 3, "cannot be undone"),
+            Refused("guest snapshot files monday", 3, "need a pool"),
+            Refused("image add base seed.img", 3, "templates need a pool"),
             SAME,
         ],
         changes: &[],
@@ -59,9 +62,10 @@ pub const ROWS: &[Row] = &[
         changes: &["alpha/store: 'stale', 4 MiB", "files: stopped, address 2, store"],
     },
     Row {
-        title: "a volume grows",
+        title: "on extents, a volume grows",
         covers: "volume grow",
         steps: &[
+            Scripted,
             Refused("volume grow store --size 8M", 3, "runs with it"),
             Run("guest stop files --wait", "stopped"),
             Refused("volume grow store --size 2M", 3, "no volume shrinks"),
@@ -95,20 +99,21 @@ pub const ROWS: &[Row] = &[
         title: "a guest is forced to an older copy",
         covers: "volume force",
         steps: &[
+            Writes("db", "older"),
+            Off("beta"),
+            Writes("db", "newer"),
             Run("guest stop db --wait", "stopped"),
-            Put("beta", "data", "older"),
+            On("beta"),
             Asks("volume force db --board beta", 0, "data (4096.0 KiB)"),
             Run("guest start db --wait", "runs"),
         ],
-        changes: &["alpha/data: 'older', 4 MiB", "beta/data: 'older', 4 MiB"],
+        changes: &["alpha/data: 'older', 4 MiB", "beta/data: 'older', 4 MiB", "alpha/data@diverged: 'newer', 4 MiB"],
     },
     // Pools
     Row {
-        title: "on a pool, a guest is rolled back and its snapshot deleted",
+        title: "a guest is rolled back and its snapshot deleted",
         covers: "guest snapshot, guest rollback, volume diff",
         steps: &[
-            Refused("guest snapshot files monday", 3, "need a pool"),
-            Pools,
             Run("guest snapshot files monday", "took snapshot monday of files (store) on gamma"),
             Put("gamma", "store", "later"),
             Refused("guest snapshot files monday", 3, "has a snapshot monday already"),
@@ -124,10 +129,9 @@ pub const ROWS: &[Row] = &[
         changes: &["gamma/store@before-rollback-1: 'later', 4 MiB"],
     },
     Row {
-        title: "on a pool, a volume is removed with its snapshots",
+        title: "a volume is removed with its snapshots",
         covers: "volume remove",
         steps: &[
-            Pools,
             Run("guest snapshot files monday", "took"),
             Run("guest stop files --wait", "stopped"),
             Run("guest delete files", ""),
@@ -136,10 +140,9 @@ pub const ROWS: &[Row] = &[
         changes: &["files: gone", "gamma/store: gone"],
     },
     Row {
-        title: "on a pool, a guest is cloned twice under one name",
+        title: "a guest is cloned twice under one name",
         covers: "guest clone",
         steps: &[
-            Pools,
             Run("guest clone files test --stopped", "volume test-store"),
             SAME,
             Put("gamma", "test-store", "own"),
@@ -149,11 +152,10 @@ pub const ROWS: &[Row] = &[
         changes: &["gamma/test-store: 'own', 4 MiB"],
     },
     Row {
-        title: "on a pool, a template is replaced",
+        title: "a template is replaced",
         covers: "image add, image delete",
         steps: &[
-            Refused("image add base seed.img", 3, "templates need a pool"),
-            Pools,
+            Template,
             Refused("image add base seed.img", 3, "with other contents"),
             Refused("volume create new --template base --size 1M --board beta", 3, "give a larger size"),
             Run("volume create new --template base --board beta", "made volume"),
@@ -163,10 +165,10 @@ pub const ROWS: &[Row] = &[
         changes: &["beta/new: 'base', 4 MiB"],
     },
     Row {
-        title: "on a pool, a volume that exists gets a template",
+        title: "a volume that exists gets a template",
         covers: "guest.disk.template, guest.disk.thin",
         steps: &[
-            Pools,
+            Template,
             Edit("image = 'seed.img'\nvolume = 'data'", "name = 'seed'\ntemplate = 'base'\nvolume = 'data'"),
             Edit("volume = 'store'", "volume = 'store'\nthin = true"),
             Asks("apply --restart", 0, "for new copies of data, template none -> base"),
@@ -174,10 +176,10 @@ pub const ROWS: &[Row] = &[
         changes: &[],
     },
     Row {
-        title: "on a pool, a group names a template that no board has",
+        title: "a group names a template that no board has",
         covers: "group.disk.template, group.disk.thin",
         steps: &[
-            Pools,
+            Template,
             GROUP,
             Edit("# end", "[[group.disk]]\nvolume = 'root'\ntemplate = 'bsae'\nthin = false"),
             Refused("apply --yes", 3, "no board that answers has a template bsae"),
@@ -185,10 +187,10 @@ pub const ROWS: &[Row] = &[
         changes: &[],
     },
     Row {
-        title: "on a pool, a group with volumes is to shrink by itself",
+        title: "a group with volumes is to shrink by itself",
         covers: "group.disk.disposable",
         steps: &[
-            Pools,
+            Template,
             GROUP,
             Edit("size = 2\naddresses", "size = '1..2'\naddresses"),
             Edit("# end", "[[group.disk]]\nvolume = 'root'\ntemplate = 'base'"),
