@@ -87,6 +87,35 @@ fn a_backup_is_incremental_across_a_failover_and_comes_back() {
 }
 
 #[test]
+fn a_backup_gives_way_to_its_guest_and_a_damaged_one_is_repaired() {
+    const FILL: &str = "dd if=/dev/urandom of=/dev/vdb bs=1M count=16 conv=fsync";
+    let (cluster, mut shell) = start("backup_repair");
+    let cluster = &cluster;
+    cluster.gets_repository("");
+    shell.run(cluster, FILL);
+    cluster.backs_up(GUEST);
+    BOARDS
+        .into_iter()
+        .for_each(|it| cluster.nearly_fills_pool(it));
+    let owner = cluster.owner(GUEST);
+    shell.run(cluster, FILL);
+    let snapshots = cluster.good(&["guest", "snapshot", GUEST, "--list"]);
+    assert!(!snapshots.contains("auto-backup"), "{snapshots}");
+    assert_eq!(cluster.owner(GUEST), owner);
+
+    cluster.with_restic(
+        "for pack in $(find $RESTIC_REPOSITORY/data -type f -size +1M); do chmod u+w $pack; \
+         printf rotten | dd of=$pack bs=1 seek=20 conv=notrunc; done",
+    );
+    assert_eq!(cluster.run(&["backup", "verify"]).status.code(), Some(1));
+    let status = cluster.run(&["status"]).stdout;
+    assert!(String::from_utf8_lossy(&status).contains("`hearth backup repair`"));
+    cluster.good(&["backup", "repair", "--yes"]);
+    cluster.good(&["backup", "verify", "--all"]);
+    backs_up_the_same_bytes(cluster);
+}
+
+#[test]
 fn a_backup_follows_a_discard_a_rollback_a_migration_a_forced_copy_and_a_reform() {
     let (cluster, mut shell) = start("backup_history");
     let cluster = &cluster;

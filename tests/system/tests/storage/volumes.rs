@@ -248,7 +248,11 @@ fn no_backup_copies_a_damaged_block_without_a_word() {
         3,
         "4 KiB at byte 28672 of volume monday",
     );
-    fails("events", 0, "one copy of the volume table, and repaired it");
+    fails(
+        "events",
+        0,
+        "one copy of the volume table or of its pool's metadata, and repaired it",
+    );
     cluster.good(&["volume", "remove", "monday", "--yes"]);
     fails(
         "events",
