@@ -68,11 +68,13 @@ fn a_move_that_is_called_off_changes_no_count() {
 }
 
 #[test]
-fn a_guest_that_is_created_again_gets_the_newest_of_its_copies() {
+fn a_guest_that_is_created_again_waits_until_one_copy_is_left() {
     let mut world = moved_leaving_a_volume();
     delete(&mut world);
     empty_store(&mut world);
     put(&mut world, json!({ "siteSelector": {} }));
+    world.expect("db", "False Ambiguous: a and b each have volumes", &[]);
+    world.cluster("a").volumes.clear();
     world.expect("db", "True Running", &["b"]);
 }
 

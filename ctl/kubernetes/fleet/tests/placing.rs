@@ -224,7 +224,7 @@ fn a_new_guest_never_starts_on_empty_or_older_volumes_unasked() {
     world.expect("db", "True Running", &["b"]);
     put(&mut world, "b", 0, false);
     put(&mut world, "a", 1, false);
-    world.expect("db", "False DataElsewhere: b has volumes", &[]);
+    world.expect("db", "False Ambiguous: a and b each have volumes", &[]);
 }
 
 #[test]

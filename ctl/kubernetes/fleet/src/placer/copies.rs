@@ -97,22 +97,24 @@ impl<'a> Pass<'a> {
         guest.is_some_and(|it| it.manager != ManagerId::Kubernetes)
     }
 
-    /// Narrows the sites that have `copies` down to the one with the newest, which must be among `sites`. Replicas, and
-    /// a guest whose manifest insists on its site, may start from any of them.
+    /// Leaves out the copies that are out of date, if another has the highest count. Beside a copy without a count, one
+    /// that is out of date may still be the better of the two.
+    pub(super) fn disregard_outdated(&self, copies: &mut Vec<&'a str>) {
+        let is_newest = |it: &&str| self.moves_at(it).is_some() && !self.is_outdated(it);
+        if copies.iter().any(is_newest) {
+            copies.retain(|it| !self.is_outdated(it) || self.has_foreign_guest(it));
+        }
+    }
+
+    /// Requires that at most one site has a copy, that it is not out of date, and that it is among `sites`. Replicas,
+    /// and a guest whose manifest insists on its site, may start from any copy.
     pub(super) fn choose_copy(
         &self,
-        mut copies: Vec<&'a str>,
+        copies: Vec<&'a str>,
         sites: &[&str],
     ) -> Result<Vec<&'a str>, Verdict> {
         if self.workload.replicas() != Some(1) || self.insists_on_site() {
             return Ok(copies);
-        }
-        // Beside a copy without a count, one that is out of date may still be the better of the two.
-        if copies
-            .iter()
-            .any(|it| self.moves_at(it).is_some() && !self.is_outdated(it))
-        {
-            copies.retain(|it| !self.is_outdated(it) || self.has_foreign_guest(it));
         }
         let (reason, what) = match copies[..] {
             [] => return Ok(copies),

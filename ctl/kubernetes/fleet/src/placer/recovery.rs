@@ -226,6 +226,7 @@ impl Pass<'_> {
             .filter(|it| it.state.is_lost() && self.is_spare(it));
         copies.extend(lost.map(|it| it.site).filter(|it| self.is_outdated(it)));
         copies.sort_unstable();
+        self.disregard_outdated(&mut copies);
         self.choose_copy(copies, &spare).map(drop)
     }
 

@@ -205,7 +205,10 @@ impl Context<'_> {
         let is_stopped = |it: &ObservedGuest| it.report.state == GuestState::Stopped;
         let running = guest.filter(|it| !is_stopped(it));
         match (spec.intent, &spec.guest) {
-            (Intent::Run, _) if spec.backup.is_some() && !self.is_completed => {
+            // The status decides, since a site that has lost its cluster state must start the guest again.
+            (Intent::Run, _)
+                if spec.backup.is_some() && self.placement.status.completed != spec.generation =>
+            {
                 self.export(guest, running)
             }
             (Intent::Run, template) => self.run(guest, running, template.as_ref()),
