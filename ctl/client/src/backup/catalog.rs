@@ -352,8 +352,13 @@ impl Catalog {
         };
         let (name, site) = (chosen.guest.as_deref().unwrap_or_default(), &newest.cluster);
         let command = format!("hearth backup restore {name} --from-cluster");
+        // A placer that has lost the counts begins them again.
+        let doubt = match newest.time < chosen.time {
+            true => ", if its move counts are right: by the clocks, this backup is the later one",
+            false => ", and may still be running there",
+        };
         Err(Code::Conflict.error(format!(
-            "{name} has run at {site} since {chosen}, and may still be running there. `{command} {site}` restores its \
+            "{name} has run at {site} since {chosen}{doubt}. `{command} {site}` restores its \
              newest backup, and `{command} {} --number {}` this one",
             chosen.cluster, chosen.number
         )))
@@ -374,7 +379,6 @@ impl Catalog {
         let has_left = chosen.held && !chosen.is_recorded_as(succeeded_at);
         let later = self.foreign.iter();
         let later = later.filter(|it| it.guest == chosen.guest && it.time > chosen.time);
-        let later = later.filter(|it| !chosen.has_more_moves_than(it));
         // Some may be of other replicas, so only a person can choose.
         let clusters = Vec::from_iter(BTreeSet::from_iter(later.map(|it| it.cluster.clone())));
         if !has_left || clusters.is_empty() {
@@ -465,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn the_highest_move_count_wins_whatever_the_clocks_say() {
+    fn a_lower_move_count_is_refused_whatever_the_clocks_say() {
         let all = [
             backup("oslo", 1, 30, false),
             backup("bergen", 2, 20, true),
@@ -478,7 +482,8 @@ mod tests {
                 "{message}"
             );
         }
-        assert_eq!(refusal(&all[2], &all, 0), None);
+        // The guest left with this backup, so one that is later by the clocks needs a person.
+        assert!(refusal(&all[2], &all, 0).is_some_and(|it| it.contains("moved away")));
     }
 
     #[test]

@@ -18,6 +18,8 @@ use crate::{Code, Error, Result};
 
 /// The folder of a repository into which its damaged files are moved. restic ignores it.
 const QUARANTINE: &str = "damaged";
+/// The folder in that one where a pack waits until its sound blobs are stored again.
+const UNSALVAGED: &str = "unsalvaged";
 /// restic abbreviates an ID to no fewer digits.
 const SHORT_ID_DIGITS: usize = 8;
 /// The packs that one command line names.
@@ -57,6 +59,7 @@ impl Damage {
     /// Reads the whole repository. Returns `None` if it is sound.
     pub fn find(restic: &Restic) -> Result<Option<Self>> {
         let (restic, mut catalog) = (restic.without_cache(), Catalog::default());
+        undo_interrupted_salvage(&restic)?;
         catalog.read(&restic)?;
         let checked = restic.run_in(None, &["check", "--read-data"]);
         if !is_damaged(checked.output)? && catalog.unreadable.is_empty() {
@@ -105,8 +108,12 @@ impl Damage {
         if folder(&self.restic).is_none() && !moved.is_empty() {
             let paths = Vec::from_iter(moved.iter().map(|it| it.display().to_string()));
             return Err(Code::Unsupported.error(format!(
-                "restic cannot remove the damaged files of {location}. Move {} out of it, and repeat `hearth backup repair`",
-                listed(&paths, "and")
+                "restic cannot remove the damaged files of {location}. Move {} out of it, and repeat `hearth backup repair`{}",
+                listed(&paths, "and"),
+                match moved.len() > self.snapshots.len() {
+                    true => ". Better, repeat it with restic 0.17 or later, which saves the sound part of a pack",
+                    false => "",
+                }
             )));
         }
         let mut text = format!("the index of {location} is rebuilt");
@@ -133,19 +140,22 @@ impl Damage {
     /// Takes the damaged files out of the repository and its index.
     pub fn remove(&self) -> Result<()> {
         if let Some(folder) = folder(&self.restic) {
-            let salvage = match self.packs.is_empty() || can_salvage(&self.restic)? {
-                true => None,
-                false => Some(Salvage::read(&self.restic, &self.packs)?),
-            };
-            for file in self.files_to_move()? {
-                let (from, to) = (folder.join(&file), folder.join(QUARANTINE).join(&file));
-                let moved = fs::create_dir_all(to.parent().unwrap_or(folder))
-                    .and_then(|()| fs::rename(&from, &to));
-                moved.map_err(|error| Error::file("move", &from, error))?;
+            let quarantine = folder.join(QUARANTINE);
+            for file in self.snapshots.iter().map(|it| Kind::Snapshot.path(it)) {
+                move_file(&folder.join(&file), &quarantine.join(&file))?;
             }
-            if let Some(salvage) = salvage {
+            if !self.packs.is_empty() && !can_salvage(&self.restic)? {
+                let salvage = Salvage::read(&self.restic, &self.packs)?;
+                let waiting = |id: &str| quarantine.join(UNSALVAGED).join(id);
+                for id in &self.packs {
+                    move_file(&folder.join(Kind::Pack.path(id)), &waiting(id))?;
+                }
                 self.restic.run(&["rebuild-index"])?;
-                return salvage.store(&self.restic);
+                salvage.store(&self.restic)?;
+                let mut packs = self.packs.iter();
+                return packs.try_for_each(|id| {
+                    move_file(&waiting(id), &quarantine.join(Kind::Pack.path(id)))
+                });
             }
         }
         if !self.packs.is_empty() && can_salvage(&self.restic)? {
@@ -175,6 +185,32 @@ impl Kind {
             Self::Pack => ["data", &id[..2], id].iter().collect(),
             Self::Snapshot => ["snapshots", id].iter().collect(),
         }
+    }
+}
+
+fn move_file(from: &Path, to: &Path) -> Result<()> {
+    let moved = to
+        .parent()
+        .map_or(Ok(()), fs::create_dir_all)
+        .and_then(|()| fs::rename(from, to));
+    moved.map_err(|error| Error::file("move", from, error))
+}
+
+/// Puts back the packs that a repair has taken out without storing their sound blobs.
+fn undo_interrupted_salvage(restic: &Restic) -> Result<()> {
+    let Some(folder) = folder(restic) else {
+        return Ok(());
+    };
+    let waiting = folder.join(QUARANTINE).join(UNSALVAGED);
+    let entries = fs::read_dir(&waiting).into_iter().flatten().flatten();
+    let names = entries.filter_map(|it| it.file_name().into_string().ok());
+    let ids = Vec::from_iter(names.filter(|it| is_id(it)));
+    for id in &ids {
+        move_file(&waiting.join(id), &folder.join(Kind::Pack.path(id)))?;
+    }
+    match ids.is_empty() {
+        true => Ok(()),
+        false => restic.run(&["rebuild-index"]).map(drop),
     }
 }
 

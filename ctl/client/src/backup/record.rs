@@ -59,9 +59,10 @@ pub fn damage_before(client: &mut Client, time: u32) {
     }
 }
 
-/// True if the cluster knows of damage, or may do so. Boards of an earlier release have only failed trials.
+/// True if the cluster knows of damage, or may do so. What boards of an earlier release were told is a failed trial,
+/// also after their upgrade.
 pub fn knows_of_damage(view: &ClusterView) -> bool {
-    view.state.backup_damage_at != 0 || !marked_guests(view).is_empty()
+    view.state.backup_damage_at != 0 || !with_failed_trial(view).is_empty()
 }
 
 /// Tells the cluster that all repositories are sound.
@@ -71,16 +72,15 @@ pub fn clear_damage(client: &mut Client) -> Result<()> {
         submit(client, Operation::RecordBackupDamage { found_at: 0 })?;
     }
     let clear = |it: &mut BackupRecord| (it.trial, it.trial_at) = (TrialOutcome::None, 0);
-    let guests = marked_guests(&view);
+    let mut guests = with_failed_trial(&view);
+    guests.retain(|_| require_support(&view).is_err());
     guests.iter().try_for_each(|it| update(client, it, clear))
 }
 
-/// The guests whose failed trial may stand for damage.
-fn marked_guests(view: &ClusterView) -> Vec<String> {
+fn with_failed_trial(view: &ClusterView) -> Vec<String> {
     let guests = view.state.guests().map(|it| it.0);
     let failed = guests.filter(|it| view.state.backup_record(*it).trial == TrialOutcome::Failed);
-    let marked = failed.filter(|_| require_support(view).is_err());
-    marked.map(|it| view.guest_name(it)).collect()
+    failed.map(|it| view.guest_name(it)).collect()
 }
 
 /// Tells the cluster that these backups are gone, so that it calls none of them a guest's last good one.

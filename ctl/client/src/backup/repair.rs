@@ -22,6 +22,8 @@ use crate::{Client, Loss, Plan, Preview, Result};
 /// What is damaged, and what a repair may cost.
 pub struct RepairPlan {
     damage: Vec<Damage>,
+    /// The IDs of the damaged backups that a new one takes the place of.
+    replaced: Vec<String>,
     steps: Vec<String>,
     destroys: Vec<Loss>,
 }
@@ -44,8 +46,22 @@ pub struct Repaired {
 pub fn plan_repair(client: &mut Client) -> Result<RepairPlan> {
     let renewed = renewed_guests(client)?;
     let store = Store::of(client);
+    let (view, catalog, key_tag) = (client.view()?, store.catalog()?, client.key().cluster);
+    // An earlier guest of the same name, or an earlier site, gets no new backup.
+    let is_continued = |backup: &Backup| {
+        let is_current = |it: &Backup| match it.guest.as_deref() {
+            None => it.key_tag == key_tag && !renewed.is_empty(),
+            Some(name) => {
+                renewed.iter().any(|it| it.0 == name)
+                    && it.is_recorded_as(record::succeeded_at(&view, name))
+            }
+        };
+        let mut all = catalog.of(backup.guest.as_deref());
+        all.any(|it| (&it.cluster, it.series) == (&backup.cluster, backup.series) && is_current(it))
+    };
     let mut plan = RepairPlan {
         damage: Vec::new(),
+        replaced: Vec::new(),
         steps: Vec::new(),
         destroys: Vec::new(),
     };
@@ -57,9 +73,9 @@ pub fn plan_repair(client: &mut Client) -> Result<RepairPlan> {
         };
         plan.steps.push(damage.describe()?);
         for backup in &damage.backups {
-            let is_renewed = |name: &str| renewed.iter().any(|it| it.0 == name);
-            match !renewed.is_empty() && is_among(client, backup, &is_renewed) {
+            match is_continued(backup) {
                 true => {
+                    plan.replaced.push(backup.id.clone());
                     let condition = ", unless the new backups bring back all that it lacks";
                     plan.destroys.push(store.loss(backup, condition));
                 }
@@ -117,7 +133,7 @@ impl Plan for RepairPlan {
                 }
             }
             let (removed, kept): (Vec<_>, Vec<_>) = unmended.into_iter().partition(|it| {
-                is_among(client, it, &is_renewed) && (has_site || it.guest.is_some())
+                self.replaced.contains(&it.id) && it.guest.as_deref().map_or(has_site, is_renewed)
             });
             let ids = removed
                 .iter()
@@ -165,12 +181,6 @@ fn renewed_guests(client: &mut Client) -> Result<Vec<(String, RepositoryConfig)>
     let (view, mut targets) = (client.view()?, targets(client, &BackupRequest::default())?);
     targets.retain(|it| record::succeeded_at(&view, &it.0) != 0);
     Ok(targets)
-}
-
-/// True for this cluster's backups of the site, and of the guests that `is_chosen` accepts.
-fn is_among(client: &Client, backup: &Backup, is_chosen: &dyn Fn(&str) -> bool) -> bool {
-    backup.cluster == client.outline.cluster.as_str()
-        && backup.guest.as_deref().is_none_or(is_chosen)
 }
 
 fn kept_text(client: &Client, backup: &Backup) -> String {

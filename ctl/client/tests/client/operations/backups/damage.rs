@@ -100,6 +100,16 @@ fn a_repair_keeps_the_backups_that_need_only_the_sound_part_of_a_pack() {
     }
     site.write(SEGMENT, [0; 100_000]);
     site.damage_a_pack();
+    // The first attempt fails after it has taken the pack out.
+    let hook = site.home.join("hook");
+    fs::write(
+        &hook,
+        r#"[ "$(tail -n 1 "$here/calls")$when" != rebuild-indexafter ] || exit 1"#,
+    )
+    .unwrap();
+    let plan = plan_repair(&mut site.client).unwrap();
+    assert_fails(plan.execute(&mut site.client), Code::Failed);
+    fs::remove_file(hook).unwrap();
     site.repair();
     let left = site.backups("db");
     let is_left = |(number, bytes): &&(u32, Vec<u8>)| {
