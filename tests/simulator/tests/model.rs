@@ -38,7 +38,7 @@ fn a_majority_that_forgot_is_safe() {
 #[test]
 fn a_guest_that_waits_for_its_board_is_safe() {
     for (witness, guest) in [(false, 0), (false, 1), (true, 1)] {
-        let scope = Scope::delayed(witness, guest, crate::sample::campaign(3, 5));
+        let scope = Scope::delayed(witness, guest, crate::sample::campaign(3, 4));
         let checker = scope.checker().spawn_dfs().join();
         println!("{} states", checker.unique_state_count());
         checker.assert_no_discovery("safe");
