@@ -123,6 +123,9 @@ impl Damage {
         if !moved.is_empty() {
             text += &format!("; they are kept in {location}/{QUARANTINE} until you delete them");
         }
+        if let count @ 1.. = self.snapshots.len() {
+            text += &format!("; the backups in the unreadable snapshot files ({count}) are lost");
+        }
         Ok(text)
     }
 

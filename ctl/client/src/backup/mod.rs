@@ -37,7 +37,7 @@ mod volume_reader;
 
 pub use catalog::{Backup, Selection};
 pub use jiff::tz::TimeZone;
-pub use prune::{PruneRequest, Pruned, plan_prune};
+pub use prune::{PruneRequest, Pruned, check_may_prune, plan_prune};
 pub use record::{record_damage, record_removal};
 pub use repair::{RepairPlan, Repaired, plan_repair};
 pub use repository::GuestBackup;

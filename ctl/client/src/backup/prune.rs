@@ -48,6 +48,21 @@ pub fn plan_prune(client: &Client, request: &PruneRequest) -> Result<Planned<Pru
     Store::of(client).plan_prune(request)
 }
 
+/// Refuses to prune while the cluster knows of damage: the retention would keep the newest backups, and those may be
+/// the damaged ones. Executing a plan checks this, and [`Store::prune`] cannot.
+///
+/// # Errors
+/// [`Code::Damaged`] if so, or the cluster does not answer.
+pub fn check_may_prune(client: &mut Client) -> Result<()> {
+    match client.view()?.state.backup_damage_at {
+        0 => Ok(()),
+        _ => Err(Code::Damaged.error(format!(
+            "nothing is pruned while a repository is damaged, since the older backups may be the only sound ones. \
+             {REPAIR_ADVICE}"
+        ))),
+    }
+}
+
 impl Plan for Planned<PruneRequest> {
     type Output = Pruned;
 
@@ -56,6 +71,7 @@ impl Plan for Planned<PruneRequest> {
     }
 
     fn execute(self, client: &mut Client) -> Result<Pruned> {
+        check_may_prune(client)?;
         let pruned = Store::of(client).prune(&self)?;
         record_removal(client, &pruned.removed).map(|()| pruned)
     }

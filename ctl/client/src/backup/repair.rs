@@ -79,10 +79,19 @@ pub fn plan_repair(client: &mut Client) -> Result<RepairPlan> {
                     let condition = ", unless the new backups bring back all that it lacks";
                     plan.destroys.push(store.loss(backup, condition));
                 }
-                false => plan.steps.push(format!(
-                    "{backup} in cluster {} is damaged, and stays, since no new backup takes its place",
-                    backup.cluster
-                )),
+                false => {
+                    let text = format!(
+                        "{backup} in cluster {} is damaged, and no new backup takes its place. It stays, but restic \
+                         restores what is left of it only before the repair: `{} restore {} --target FOLDER`",
+                        backup.cluster,
+                        damage.restic.command_line(),
+                        backup.id
+                    );
+                    plan.destroys.push(Loss {
+                        text,
+                        ..store.loss(backup, "")
+                    });
+                }
             }
         }
         plan.damage.push(damage);
@@ -145,7 +154,7 @@ impl Plan for RepairPlan {
                 true => answer.problems.extend(remaining_damage(damage)?),
                 false => answer
                     .problems
-                    .extend(kept.iter().map(|it| kept_text(client, it))),
+                    .extend(kept.iter().map(|it| kept_text(client, damage, it))),
             }
         }
         record_removal(client, &answer.removed)?;
@@ -183,16 +192,17 @@ fn renewed_guests(client: &mut Client) -> Result<Vec<(String, RepositoryConfig)>
     Ok(targets)
 }
 
-fn kept_text(client: &Client, backup: &Backup) -> String {
-    let (cluster, id) = (&backup.cluster, &backup.id);
+fn kept_text(client: &Client, damage: &Damage, backup: &Backup) -> String {
+    let cluster = &backup.cluster;
+    let forget = format!("`{} forget {}`", damage.restic.command_line(), backup.id);
     match cluster == client.outline.cluster.as_str() {
         true => format!(
-            "{backup} is damaged, and has no successor. If you do not need what is left of it, remove it with `restic \
-             forget {id}`, and repeat `hearth backup repair`"
+            "{backup} is damaged, and has no successor. If you do not need what is left of it, remove it with \
+             {forget}, and repeat `hearth backup repair`"
         ),
         false => format!(
-            "{backup} in cluster {cluster} is damaged. Run `hearth backup repair` there or remove it with `restic forget \
-             {id}`, and then repeat it here"
+            "{backup} in cluster {cluster} is damaged. Run `hearth backup repair` there or remove it with \
+             {forget}, and then repeat it here"
         ),
     }
 }
@@ -203,10 +213,15 @@ fn remaining_damage(damage: &Damage) -> Result<Option<String>> {
         false => &["check"],
     };
     Ok(is_damaged(damage.restic.run(arguments))?.then(|| {
-        format!(
-            "{} still has errors: repeat `hearth backup repair`. If they stay, `restic check` names the snapshots of \
-             other programs that have them",
-            damage.restic.config.location
-        )
+        let (location, restic) = (&damage.restic.config.location, damage.restic.command_line());
+        match damage.is_unread {
+            true => format!(
+                "{location} has more damage, which its damaged index had hidden: repeat `hearth backup repair`"
+            ),
+            false => format!(
+                "{location} still has errors: repeat `hearth backup repair`. If they stay, `{restic} check` names the \
+                 snapshots of other programs that have them"
+            ),
+        }
     }))
 }

@@ -70,13 +70,19 @@ impl Repository {
             .iter()
             .filter(is_base)
             .max_by_key(|it| it.time);
-        let succeeded_at = before.view.state.backup_record(before.guest).succeeded_at;
+        let record = before.view.state.backup_record(before.guest);
         // A restore sets the record, so that counts before a snapshot of what the guest was until then.
         let recorded = self
             .catalog
             .of(Some(name))
-            .rfind(|it| it.is_recorded_as(succeeded_at));
-        let previous = recorded.or(base.filter(|it| it.guest.as_deref() == Some(name)));
+            .rfind(|it| it.is_recorded_as(record.succeeded_at));
+        // Its last backup may have been lost, and any since its first attempt is its own.
+        let is_own = |it: &&Backup| {
+            (record.since..record.succeeded_at).contains(&record::record_time(it.time))
+        };
+        let previous = recorded
+            .or(base.filter(|it| it.guest.as_deref() == Some(name)))
+            .or_else(|| self.catalog.of(Some(name)).rfind(is_own));
         snapshot::delete_others(client, name, base.map(|it| it.source));
         let taken = snapshot::take(client, name)?;
         // Damage that a verification has found since the run began would not count against this backup.

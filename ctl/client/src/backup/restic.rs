@@ -114,6 +114,17 @@ impl Restic {
         }
     }
 
+    /// The start of a shell command for restic on this repository. It lacks the environment file.
+    pub fn command_line(&self) -> String {
+        let quoted = |text: &str| format!("'{}'", text.replace('\'', "'\\''"));
+        let password = self.config.password_file.to_string_lossy();
+        format!(
+            "restic -r {} -p {}",
+            quoted(&self.config.location),
+            quoted(&password)
+        )
+    }
+
     /// Notes that the repository may be damaged.
     pub fn doubt(&self) {
         self.is_in_doubt.store(true, Ordering::Relaxed);

@@ -5,7 +5,7 @@ mod restore;
 
 use hearth_client::backup::{
     BackedUp, BackupRequest, PruneRequest, Pruned, Store, TimeZone, TrialRequest, TrialResult,
-    Tried, VerifyRequest, plan_backup, plan_repair, record_removal, schedule,
+    Tried, VerifyRequest, check_may_prune, plan_backup, plan_repair, record_removal, schedule,
 };
 use hearth_client::{Client, Plan as _, Planned, Result};
 use hearth_common::report::EXIT_CODES;
@@ -145,7 +145,9 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
             yes,
             repository,
         } => {
-            let pruned = prune(&repository.store()?, forget.clone(), *yes)?;
+            let store = repository.store()?;
+            repository.check_may_prune()?;
+            let pruned = prune(&store, forget.clone(), *yes)?;
             // Retention alone never removes a guest's newest backup.
             if let Some(pruned) = pruned.as_ref().filter(|_| !forget.is_empty()) {
                 repository.tell_cluster(|client| record_removal(client, &pruned.removed));
@@ -204,7 +206,8 @@ fn run_due(client: &mut Client) -> Result<Output> {
     if !guests.is_empty() {
         let backed_up = back_up(client, guests, false)?;
         if !backed_up.guests.is_empty() {
-            match prune(&Store::of(client), Vec::new(), true) {
+            match check_may_prune(client).and_then(|()| prune(&Store::of(client), Vec::new(), true))
+            {
                 Ok(pruned) => answer.pruned = pruned,
                 Err(error) => answer.prune_error = Some(error),
             }

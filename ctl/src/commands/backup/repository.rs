@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use hearth_client::backup::{Store, record_damage};
+use hearth_client::backup::{Store, check_may_prune, record_damage};
 use hearth_client::{Client, Code, Environment, Progress, Result, WithCode as _};
 use hearth_pack::backup::{
     BackupConfig, DEFAULT_PASSWORD_FILE, RepositoryConfig, repository_location,
@@ -60,6 +60,15 @@ impl RepositoryOptions {
             environment,
         }
         .made_by(self.from_cluster.as_deref()))
+    }
+
+    /// Refuses if the cluster knows of damage. Pruning needs no cluster, so one that does not answer allows it.
+    pub fn check_may_prune(&self) -> Result<()> {
+        let connected = self.repository.is_none().then(|| self.target.connect());
+        match connected.map(|it| check_may_prune(&mut it?)) {
+            Some(Err(error)) if error.code == Code::Damaged => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Keeps the cluster from calling its backups good.

@@ -441,7 +441,10 @@ impl SiteBackups {
             .filter(|it| it.series == backup.series)
             .any(|it| it.is_recorded_as(succeeded_at) || !guest.holders(it.source).is_empty());
         // Its record is of its last backup at the site that it has come from, which is newer than any from here.
-        let has_moved_here = guest.view.state.manager(guest.guest) == Manager::Kubernetes
+        // A guest that was restored from another cluster has a record of this one from its next backup on.
+        let is_foreign = backup.cluster != client.outline.cluster.as_str();
+        let has_moved_here = (is_foreign
+            || guest.view.state.manager(guest.guest) == Manager::Kubernetes)
             && succeeded_at != 0
             && !all().any(|it| it.is_recorded_as(succeeded_at));
         let has_volumes = guest

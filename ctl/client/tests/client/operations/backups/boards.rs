@@ -76,9 +76,17 @@ pub fn blank_disk() -> FakeDisk {
 impl Rig<RealBoards> {
     /// Boots boards with empty pools, whose boot packages have these tables.
     pub fn real(tables: &str) -> Self {
+        Self::real_named("home", tables)
+    }
+
+    pub fn real_named(cluster: &str, tables: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let path = |name| folder.path().join(name);
-        fs::write(path("cluster.toml"), [CLUSTER, tables].concat()).unwrap();
+        fs::write(
+            path("cluster.toml"),
+            CLUSTER.replace("home", cluster) + tables,
+        )
+        .unwrap();
         fs::write(path("disks"), DISK_KERNEL).unwrap();
         fs::write(path("count.elf"), "a kernel that idles").unwrap();
         fs::write(path("rows.img"), "rows").unwrap();

@@ -1,7 +1,7 @@
 //! A backup that is called good restores, whatever has been damaged on the boards or in the repository.
 
 use cluster_proto::state::types::Wanted;
-use hearth_client::backup::{Repaired, VerifyRequest, plan_repair};
+use hearth_client::backup::{Repaired, VerifyRequest, plan_prune, plan_repair};
 use hearth_client::{Code, Planned};
 
 use super::*;
@@ -41,6 +41,9 @@ fn a_failed_verify_stays_in_the_status_until_the_repository_is_repaired() {
             .trouble_ids
             .contains(&TroubleId::BackupDamaged)
     );
+
+    let pruning = plan_prune(&site.client, request!()).unwrap();
+    assert_fails(pruning.execute(&mut site.client), Code::Damaged);
 
     // restic would reuse the damaged data.
     let plan = plan_backup(&mut site.client, request!("guests": ["db"], "full": true));
@@ -127,7 +130,12 @@ fn a_repair_on_a_new_site_removes_no_backup_of_the_lost_one() {
     old.damage_a_pack();
     let new = &mut Site::attach(Rig::real(GUESTS), old.home.clone(), "");
     let plan = plan_repair(&mut new.client).unwrap();
-    assert_eq!(plan.preview().destroys, [""; 0]);
+    let warning = plan.preview().destroys.remove(0);
+    assert!(warning.contains("It stays"), "{warning}");
+    new.shell(&format!(
+        "{} || true; test -s FOLDER/backup.json",
+        warning.split('`').nth(1).unwrap()
+    ));
     let repaired = plan.execute(&mut new.client).unwrap();
     assert!(repaired.removed.is_empty() && new.backups("db").len() == 1);
 
@@ -167,6 +175,7 @@ fn an_older_backup_is_not_restored_unasked_while_a_snapshot_is_unreadable() {
     let site = &mut Site::new();
     site.back_up("db");
     site.write(0, "news");
+    site.rig.settle();
     site.back_up("db");
     let id = site.backups("db").pop().unwrap().id;
     site.shell(&format!(
@@ -181,6 +190,7 @@ fn an_older_backup_is_not_restored_unasked_while_a_snapshot_is_unreadable() {
     plan_restore(&mut site.client, chosen).unwrap();
     site.repair();
     plan_restore(&mut site.client, request!("guest": "db")).unwrap();
+    assert!(site.backups("db").iter().all(|it| it.series == 1));
 }
 
 #[test]

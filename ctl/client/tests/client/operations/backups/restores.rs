@@ -288,6 +288,19 @@ fn a_site_that_is_restored_in_place_is_not_rolled_back_a_second_time() {
 }
 
 #[test]
+fn repeating_the_restore_from_another_cluster_rolls_nothing_back() {
+    let old = &mut Site::new();
+    old.run(&[]).unwrap();
+    let new = &mut Site::attach(Rig::real_named("away", ""), old.home.clone(), "");
+    for expected in [2, 0] {
+        let plan = plan_restore_site(&mut new.client, request!("from_cluster": "home"));
+        let restored = plan.unwrap().execute(&mut new.client).unwrap();
+        assert_eq!(restored.guests.len(), expected, "{restored:?}");
+        new.run(&[]).unwrap();
+    }
+}
+
+#[test]
 fn a_guest_that_the_site_no_longer_has_is_named() {
     let site = &mut Site::new();
     site.run(&[]).unwrap();
