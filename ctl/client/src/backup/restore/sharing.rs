@@ -49,6 +49,8 @@ struct Overlap {
 
 /// The ID of a backup, and the name of a volume in it.
 type SourceKey = (String, String);
+/// By volume and base.
+type Overlaps = BTreeMap<(SourceKey, Option<SourceKey>), Overlap>;
 
 /// The bases of all boards.
 #[derive(Clone, Default)]
@@ -56,8 +58,8 @@ pub struct Bases {
     pub all: Vec<Base>,
     /// Count chunk by chunk, which reads the backups. Otherwise a segment counts as a whole if its digest differs.
     pub is_exact: bool,
-    /// What has been counted so, by volume and base.
-    counted: Rc<RefCell<BTreeMap<(SourceKey, Option<SourceKey>), Overlap>>>,
+    /// What has been counted so.
+    counted: Rc<RefCell<Overlaps>>,
 }
 
 impl Bases {

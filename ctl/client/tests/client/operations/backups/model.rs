@@ -1,7 +1,7 @@
 //! Seeded histories of all that can happen to a guest's data and its backups.
 //!
 //! Two things must hold throughout: every backup that is called good restores to the right bytes, and no guest waits
-//! for space that a backup's snapshot holds. `HEARTH_SEED` chooses the history, and `HEARTH_LONG` runs many.
+//! for space that a backup's snapshot holds. A long run has many histories, from `HEARTH_SEED` on.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use hearth_client::backup::plan_prune;
 use hearth_client::clone::plan_clone;
 use hearth_client::guests::lifecycle;
 use hearth_client::{Code, snapshots, volumes};
-use test_boards::{FakeDisk, Io};
+use test_boards::{Boards, FakeDisk, Io};
 
 use super::*;
 use crate::operations::snapshots::take;
@@ -102,21 +102,28 @@ impl Model {
     fn write_at(&mut self, offset: usize) {
         let bytes = noise(self.dice.next(), WRITE_BYTES);
         self.present[offset..][..WRITE_BYTES].copy_from_slice(&bytes);
-        for io in [Io::Write(offset as u64 / 512, bytes), Io::Flush] {
-            let ticket = self.site.rig.boards(|it| it.drive("db")).start(io);
-            let wait = |site: &Site| {
-                site.rig
-                    .boards(|it| it.wait(WRITE_TIMEOUT, |_| ticket.answer().is_some()))
-            };
-            if !wait(&self.site) {
-                let owner = self.site.owner("db");
-                let kept = self.site.snapshots(owner);
-                assert!(!kept.iter().any(|it| it.starts_with("auto-")), "{kept:?}");
-                self.free_space();
-                assert!(wait(&self.site), "{:?}", self.site.status().troubles);
-            }
-            ticket.answer().unwrap().unwrap();
+        let write = Io::Write(offset as u64 / 512, bytes);
+        while !(self.request(write.clone()) && self.request(Io::Flush)) {}
+    }
+
+    /// Has the guest carry out a request. Returns false if it has left a full pool instead, and so has rebooted.
+    fn request(&mut self, io: Io) -> bool {
+        let epoch = |it: &Boards| it.state(|state| state.epoch(DB));
+        let (before, ticket) = self
+            .site
+            .rig
+            .boards(|it| (epoch(it), it.drive("db").start(io)));
+        let has_ended = |it: &Boards| ticket.answer().is_some() || epoch(it) != before;
+        let wait = |site: &Site| site.rig.boards(|it| it.wait(WRITE_TIMEOUT, has_ended));
+        if !wait(&self.site) {
+            let owner = self.site.owner("db");
+            let kept = self.site.snapshots(owner);
+            assert!(!kept.iter().any(|it| it.starts_with("auto-")), "{kept:?}");
+            self.free_space();
+            assert!(wait(&self.site), "{:?}", self.site.status().troubles);
         }
+        ticket.answer().map(|it| it.unwrap()).is_some()
+            && self.site.rig.boards(|it| epoch(it)) == before
     }
 
     /// Removes all that the operator has put into the pools. The boards must not have removed a snapshot of theirs.
@@ -326,6 +333,6 @@ fn good_backups_restore_and_never_hold_up_a_guest() {
     let seed = std::env::var("HEARTH_SEED").map_or(1, |it| it.parse().unwrap());
     match std::env::var_os("HEARTH_LONG") {
         Some(_) => (0..LONG_HISTORIES).for_each(|at| run_history(seed + at, 2)),
-        None => run_history(seed, 1),
+        None => run_history(1, 1),
     }
 }
