@@ -31,7 +31,7 @@ pub struct RepairPlan {
 /// What a repair has done.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Repaired {
-    /// The new backups. Each has been read back.
+    /// The new backups. If there was damage, each has been read back.
     pub guests: Vec<GuestBackup>,
     /// The backups that could not be mended, and are removed.
     pub removed: Vec<Backup>,

@@ -488,8 +488,8 @@ fn transfers(
     Ok(transfers)
 }
 
-/// Keeps `hearth apply` from sending a guest back to its configured board, if its local volumes are restored on another.
-/// The configured one may have an old or empty volume of the same name.
+/// Keeps `hearth apply` from sending a guest back to its configured board, if its local volumes are restored on
+/// another. The configured one may have an old or empty volume of the same name.
 fn settle_home(blueprint: &mut Blueprint, boards: &[BoardId], capacity: &Capacity) {
     let is_local = boards.len() == 1 && blueprint.manager != Manager::Kubernetes;
     blueprint
