@@ -41,6 +41,8 @@ pub struct Damage {
     /// The files that exist and are damaged, by ID.
     packs: Vec<String>,
     snapshots: Vec<String>,
+    /// True if there are damaged packs, and this restic cannot repair them.
+    must_move_packs: bool,
     /// True if restic could not get as far as reading the packs.
     pub is_unread: bool,
     /// The backups of all clusters that need a damaged or missing pack, or lack data already.
@@ -67,8 +69,10 @@ impl Damage {
         }
         let is_hint = |line: &&str| HINTS.iter().any(|it| line.contains(it));
         let complaints = Vec::from_iter(checked.errors.lines().filter(|it| !is_hint(it)));
+        let packs = damaged_files(&restic, Kind::Pack, &complaints.join("\n"))?;
         let mut damage = Self {
-            packs: damaged_files(&restic, Kind::Pack, &complaints.join("\n"))?,
+            must_move_packs: !packs.is_empty() && !can_salvage(&restic)?,
+            packs,
             snapshots: damaged_files(&restic, Kind::Snapshot, &catalog.unreadable.join("\n"))?,
             is_unread: checked.errors.contains("loading index"),
             backups: Vec::new(),
@@ -104,13 +108,13 @@ impl Damage {
     /// The repository is on another machine, and has files that restic cannot remove.
     pub fn describe(&self) -> Result<String> {
         let location = &self.restic.config.location;
-        let moved = self.files_to_move()?;
+        let moved = self.files_to_move();
         if folder(&self.restic).is_none() && !moved.is_empty() {
             let paths = Vec::from_iter(moved.iter().map(|it| it.display().to_string()));
             return Err(Code::Unsupported.error(format!(
                 "restic cannot remove the damaged files of {location}. Move {} out of it, and repeat `hearth backup repair`{}",
                 listed(&paths, "and"),
-                match moved.len() > self.snapshots.len() {
+                match self.must_move_packs {
                     true => ". Better, repeat it with restic 0.17 or later, which saves the sound part of a pack",
                     false => "",
                 }
@@ -130,14 +134,11 @@ impl Damage {
     }
 
     /// The files that restic cannot take out by itself, relative to the repository.
-    fn files_to_move(&self) -> Result<Vec<PathBuf>> {
-        let packs = match self.packs.is_empty() || can_salvage(&self.restic)? {
-            true => &[][..],
-            false => &self.packs,
-        };
-        let packs = packs.iter().map(|it| Kind::Pack.path(it));
+    fn files_to_move(&self) -> Vec<PathBuf> {
+        let packs = self.packs.iter().filter(|_| self.must_move_packs);
+        let packs = packs.map(|it| Kind::Pack.path(it));
         let snapshots = self.snapshots.iter().map(|it| Kind::Snapshot.path(it));
-        Ok(packs.chain(snapshots).collect())
+        packs.chain(snapshots).collect()
     }
 
     /// Takes the damaged files out of the repository and its index.
@@ -147,7 +148,7 @@ impl Damage {
             for file in self.snapshots.iter().map(|it| Kind::Snapshot.path(it)) {
                 move_file(&folder.join(&file), &quarantine.join(&file))?;
             }
-            if !self.packs.is_empty() && !can_salvage(&self.restic)? {
+            if self.must_move_packs {
                 let salvage = Salvage::read(&self.restic, &self.packs)?;
                 let waiting = |id: &str| quarantine.join(UNSALVAGED).join(id);
                 for id in &self.packs {
@@ -161,7 +162,7 @@ impl Damage {
                 });
             }
         }
-        if !self.packs.is_empty() && can_salvage(&self.restic)? {
+        if !self.must_move_packs {
             for batch in self.packs.chunks(PACK_BATCH) {
                 // restic leaves a copy of each pack in its working directory.
                 let scratch = Scratch::new()?;

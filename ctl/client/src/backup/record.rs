@@ -71,9 +71,11 @@ pub fn clear_damage(client: &mut Client) -> Result<()> {
     if view.state.backup_damage_at != 0 {
         submit(client, Operation::RecordBackupDamage { found_at: 0 })?;
     }
+    if require_support(&view).is_ok() {
+        return Ok(());
+    }
     let clear = |it: &mut BackupRecord| (it.trial, it.trial_at) = (TrialOutcome::None, 0);
-    let mut guests = with_failed_trial(&view);
-    guests.retain(|_| require_support(&view).is_err());
+    let guests = with_failed_trial(&view);
     guests.iter().try_for_each(|it| update(client, it, clear))
 }
 

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use super::prune::forget;
 use super::restic::{Restic, is_id};
 use super::scratch::{Scratch, scratch_error};
+use super::stage::Summary;
 use crate::{Code, Result};
 
 /// What `restic cat index` prints.
@@ -29,12 +30,6 @@ struct Blob {
     id: String,
     #[serde(rename = "type")]
     kind: String,
-}
-
-/// The last line of `restic backup --json`.
-#[derive(Deserialize)]
-struct Summary {
-    snapshot_id: String,
 }
 
 /// Sound blobs, a file each.
@@ -77,8 +72,7 @@ impl Salvage {
         let output = restic
             .run_in(Some(self.scratch.path()), &arguments)
             .output?;
-        let mut lines = output.split(|it| *it == b'\n');
-        let summary = lines.find_map(|it| serde_json::from_slice::<Summary>(it).ok());
+        let summary = Summary::find(&output);
         let summary = summary.ok_or_else(|| Code::Failed.error("restic gave no summary"))?;
         forget(restic, &[&summary.snapshot_id])
     }

@@ -50,13 +50,20 @@ pub struct Stage<'a> {
 
 /// The last line of `restic backup --json`.
 #[derive(Deserialize)]
-struct Summary {
+pub struct Summary {
     files_new: u64,
     files_changed: u64,
     files_unmodified: u64,
     total_bytes_processed: u64,
     data_added: u64,
-    snapshot_id: String,
+    pub snapshot_id: String,
+}
+
+impl Summary {
+    pub fn find(output: &[u8]) -> Option<Self> {
+        let mut lines = output.split(|it| *it == b'\n');
+        lines.find_map(|it| serde_json::from_slice(it).ok())
+    }
 }
 
 impl<'a> Stage<'a> {
@@ -261,8 +268,7 @@ impl<'a> Stage<'a> {
             .restic
             .run_in(Some(self.scratch.path()), &arguments)
             .output?;
-        let mut lines = output.split(|it| *it == b'\n');
-        let summary = lines.find_map(|it| serde_json::from_slice::<Summary>(it).ok());
+        let summary = Summary::find(&output);
         let summary = summary.ok_or_else(|| incomplete("restic gave no summary".into()))?;
         self.passes.push(summary.snapshot_id.clone());
         self.added_bytes += summary.data_added;

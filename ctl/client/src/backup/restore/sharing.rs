@@ -49,7 +49,7 @@ struct Overlap {
 
 /// The ID of a backup, and the name of a volume in it.
 type SourceKey = (String, String);
-/// By volume and base.
+/// The overlap of each volume with each base, where `None` stands for having no base.
 type Overlaps = BTreeMap<(SourceKey, Option<SourceKey>), Overlap>;
 
 /// The bases of all boards.

@@ -142,7 +142,7 @@ impl<'a> Pass<'a> {
         }
         if !moves {
             let homes = self.homes(|it| self.has_its_data(it));
-            let homes = self.choose_copy(homes, &Vec::from_iter(sites.iter().map(|it| it.0)))?;
+            self.check_copies(&homes, &Vec::from_iter(sites.iter().map(|it| it.0)))?;
             // Anywhere else it would start with empty volumes, while its data lay unused.
             if sites.iter().any(|it| homes.contains(&it.0)) {
                 sites.retain(|it| homes.contains(&it.0));

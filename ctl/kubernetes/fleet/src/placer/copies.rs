@@ -108,22 +108,18 @@ impl<'a> Pass<'a> {
 
     /// Requires that at most one site has a copy, that it is not out of date, and that it is among `sites`. Replicas,
     /// and a guest whose manifest insists on its site, may start from any copy.
-    pub(super) fn choose_copy(
-        &self,
-        copies: Vec<&'a str>,
-        sites: &[&str],
-    ) -> Result<Vec<&'a str>, Verdict> {
+    pub(super) fn check_copies(&self, copies: &[&str], sites: &[&str]) -> Result<(), Verdict> {
         if self.workload.replicas() != Some(1) || self.insists_on_site() {
-            return Ok(copies);
+            return Ok(());
         }
-        let (reason, what) = match copies[..] {
-            [] => return Ok(copies),
+        let (reason, what) = match *copies {
+            [] => return Ok(()),
             [site] => match self.later_site(site) {
                 Some(later) => (
                     "DataElsewhere",
                     format!("its copy at {site} is out of date, since it has run at {later} later"),
                 ),
-                None if sites.contains(&site) => return Ok(copies),
+                None if sites.contains(&site) => return Ok(()),
                 None => (
                     "DataElsewhere",
                     format!("{site} has volumes or a guest of its name, which may be the newest"),
@@ -133,7 +129,7 @@ impl<'a> Pass<'a> {
                 "Ambiguous",
                 format!(
                     "{} each have volumes or a guest of its name",
-                    some_of(&copies)
+                    some_of(copies)
                 ),
             ),
         };

@@ -227,7 +227,7 @@ impl Pass<'_> {
         copies.extend(lost.map(|it| it.site).filter(|it| self.is_outdated(it)));
         copies.sort_unstable();
         self.disregard_outdated(&mut copies);
-        self.choose_copy(copies, &spare).map(drop)
+        self.check_copies(&copies, &spare)
     }
 
     /// Makes observed instances ordinary ones. The later stages then do what the manifest asks, one step at a time.
