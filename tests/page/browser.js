@@ -112,10 +112,15 @@ export function finders(page) {
     button,
     link: byRole("link"),
     heading: byRole("heading"),
-    field: (label) => page.getByLabel(label, { exact: true }),
+    // Other things have labels too, and the previous view may still be showing.
+    field: (label) => page.getByLabel(label, { exact: true }).and(page.locator("input, select, textarea")),
     sees: (text, within = page) => within.getByText(text).first().waitFor(),
-    section: (name) =>
-      byRole("link")(new RegExp(`^${name}`), page.getByRole("navigation", { name: "Sections" })).click(),
+    /** Goes to a section, and waits until the page has drawn it. */
+    section: async (name) => {
+      const link = byRole("link")(new RegExp(`^${name}`), page.getByRole("navigation", { name: "Sections" }));
+      await link.click();
+      await link.and(page.locator("[aria-current=page]")).waitFor();
+    },
     answer: (verb) => button(verb, page.getByRole("dialog")).click(),
     board: (name) => page.locator(`[data-board=${name}]`),
     /** The name of the board on whose card a guest's chip is. */
