@@ -279,6 +279,7 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
 
     fn provide_member_volumes(&mut self, cluster: &BoardClusterState, board: BoardId) {
         self.host.volumes().provide_for_members(cluster, board);
+        self.host.volumes().mark_trial_volumes(cluster, board);
     }
 
     fn change_volume(&mut self, request: &VolumeRequest) -> VolumeState {

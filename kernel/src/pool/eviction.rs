@@ -1,6 +1,8 @@
-//! What a full pool gives up before a guest has to wait: the snapshots of backups, and then unfinished imports.
+//! What a full pool gives up before a guest has to wait: trial restores, the snapshots of backups, and then unfinished
+//! imports.
 //!
-//! Neither holds anything that exists only here. The next backup reads everything again, and an import has its file.
+//! None holds anything that exists only here. A trial has its backup, the next backup reads everything again, and an
+//! import has its file.
 
 use cluster_proto::manifest::MAX_GUEST_VOLUMES;
 use cluster_proto::replication::pool::BACKUP_PREFIX;
@@ -37,7 +39,16 @@ fn with_tombstone(mut metadata: Metadata, snapshot: u64) -> Metadata {
 
 /// See [`Evict`](storage::requests::Evict).
 #[cold]
-pub(super) fn evict(pool: &mut Pool, writer: Option<DatasetId>) -> Result<()> {
+pub(super) fn evict(
+    pool: &mut Pool,
+    writer: Option<DatasetId>,
+    trial_volumes: &[DatasetId],
+) -> Result<()> {
+    if let Some(&volume) = trial_volumes.iter().find(|it| pool.get(**it).is_ok()) {
+        pool.delete(volume)?;
+        info!("disk: the pool is full, so a volume of a trial restore is deleted");
+        return Ok(());
+    }
     let writer = match writer.and_then(|it| pool.get(it).ok()?.role()) {
         Some(Role::Volume(name)) => Some(name),
         _ => None,

@@ -276,6 +276,14 @@ impl<D: DiskDriver> Volumes<D> {
         }
     }
 
+    /// Tells the pool which of its volumes belong to trial restores, so that it deletes them when it is full.
+    pub fn mark_trial_volumes(&self, cluster: &BoardClusterState, board: BoardId) {
+        if let Some(mut queue) = self.context.get().and_then(|it| it.pool.lock()) {
+            let volumes = provision::trial_volumes(queue.pool(), cluster, board);
+            queue.set_expendable(volumes);
+        }
+    }
+
     /// Starts a job that the board wants by itself. Nobody is told of a refusal, so the caller has to look again later.
     pub fn start_own_job(&self, task: JobTask) {
         let id = u64::from_le_bytes(random::draw());

@@ -1,6 +1,7 @@
 //! What the board's disk can do for a guest: whether it has the guest's volumes, and making a copy that it lacks.
 
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 
 use cluster_proto::agent::Provision;
 use cluster_proto::ids::{BoardId, GuestId};
@@ -8,11 +9,11 @@ use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::service::jobs::{JobTask, Origin};
 use cluster_proto::service::volumes::{VolumeRequest, VolumeTask};
 use cluster_proto::state::readiness::Readiness;
-use cluster_proto::state::types::{ReplicaObstacle, Volume, VolumeKind};
+use cluster_proto::state::types::{Manager, ReplicaObstacle, Volume, VolumeKind};
 use el2_hyp::volume::table::Table;
 use el2_hyp::volume::{Label, SECTOR_BYTES};
 use storage::dataset_info::{Role, find, snapshots};
-use storage::{CHUNK_BYTES, Kind, Pool};
+use storage::{CHUNK_BYTES, DatasetId, Kind, Pool};
 
 use super::context::Context;
 use super::pool::{PoolRunner, free_bytes, size};
@@ -270,6 +271,23 @@ pub fn former_removal(
         mib: VolumeRequest::WITH_SNAPSHOTS,
         others: heapless::Vec::new(),
     })
+}
+
+/// The volumes of trial restores in the pool of the board `id`, complete or not. One that an operator has taken a
+/// snapshot of, or has given to another guest, is left out.
+pub fn trial_volumes(pool: &Pool, state: &BoardClusterState, id: BoardId) -> Vec<DatasetId> {
+    let guests = state.guests().map(|it| it.0);
+    guests
+        .filter(|it| state.manager(*it) == Manager::Trial)
+        .flat_map(|it| state.volumes_of(it))
+        .filter(|it| it.kind == VolumeKind::Local && it.board == id)
+        .filter(|it| !is_anothers(state, id, it) && !has_kept_snapshots(pool, &it.name))
+        .filter_map(|it| {
+            find(pool, Role::Volume(&it.name))
+                .or_else(|| find(pool, Role::IncompleteVolume(&it.name)))
+        })
+        .map(|it| it.id)
+        .collect()
 }
 
 /// The volume's template, if this pool has it and it fits into `bytes`. A copy that starts from there shares its space.

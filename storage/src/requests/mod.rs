@@ -46,11 +46,11 @@ use crate::pool::Pool;
 pub type CopyAndSum = fn(&mut [u8], &[u8]) -> u32;
 
 /// Deletes something that its owner can do without, because the pool is full. It gets the dataset whose write does not
-/// fit, if there is one.
+/// fit, if there is one, and the [expendable](Requests::set_expendable) datasets, which may be gone already.
 ///
 /// # Errors
 /// `Busy` has it called again. Any other error means that nothing can go.
-pub type Evict = fn(&mut Pool, Option<DatasetId>) -> Result<()>;
+pub type Evict = fn(&mut Pool, Option<DatasetId>, &[DatasetId]) -> Result<()>;
 
 /// A pool with its clients' requests.
 pub struct Requests {
@@ -59,6 +59,7 @@ pub struct Requests {
     checksum: Checksum,
     copy_and_sum: Option<CopyAndSum>,
     evict: Evict,
+    expendable: Vec<DatasetId>,
     clients: Clients,
     pages: Pages,
     requests: Vec<Request>,
@@ -98,7 +99,8 @@ impl Requests {
             io: Io::new(buffers),
             checksum,
             copy_and_sum,
-            evict: |_, _| Err(Error::Full),
+            evict: |_, _, _| Err(Error::Full),
+            expendable: Vec::new(),
             clients: Clients::new(),
             pages: Pages::new(),
             requests: (0..MAX_OUTSTANDING).map(|_| Request::unused()).collect(),
@@ -120,10 +122,15 @@ impl Requests {
         Self { evict, ..self }
     }
 
+    /// Replaces the list of datasets that [`Evict`] is told it may delete. The list is not stored on the disk.
+    pub fn set_expendable(&mut self, datasets: Vec<DatasetId>) {
+        self.expendable = datasets;
+    }
+
     /// Evicts something, for a write to that dataset if one is named. Returns false if nothing can go.
     #[cold]
     pub fn make_space(&mut self, writer: Option<DatasetId>) -> bool {
-        let result = (self.evict)(&mut self.pool, writer);
+        let result = (self.evict)(&mut self.pool, writer, &self.expendable);
         self.changes += u64::from(result.is_ok());
         self.needs_poll = true;
         matches!(result, Ok(()) | Err(Error::Busy))

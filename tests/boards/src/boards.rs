@@ -123,12 +123,6 @@ impl Boards {
         self.cluster.boards[board].disk = Some(disk);
     }
 
-    /// How often a board has logged `text` since it booted.
-    #[must_use]
-    pub fn logged(&self, board: usize, text: &str) -> usize {
-        self.cluster.boards[board].logged(text)
-    }
-
     /// The board that runs a guest.
     #[must_use]
     pub fn owner(&self, guest: &str) -> Option<usize> {

@@ -172,6 +172,15 @@ impl Import {
     }
 
     pub fn poll(&mut self, queue: &mut Requests, client: Client) -> Poll<Result<(), JobError>> {
+        let polled = self.advance(queue, client);
+        polled.map_err(|error| match error {
+            // As in `import_error`.
+            JobError::NotFound if self.dataset.is_some() => JobError::NoSpace,
+            _ => error,
+        })
+    }
+
+    fn advance(&mut self, queue: &mut Requests, client: Client) -> Poll<Result<(), JobError>> {
         if let Some(commit) = &mut self.commit {
             ready!(commit.poll(queue, client))?;
             self.commit = None;
