@@ -125,7 +125,16 @@ pub fn misplaced(view: &ClusterView) -> Vec<String> {
     let guests = view.state.guests().map(|it| it.2);
     let line = |guest: &Guest| {
         let (name, board) = (&guest.spec.name, view.board_name(guest.owner));
-        format!("{name} runs on {board}, where it may not run any more: `hearth migrate {name}`")
+        let allowed = guest.spec.allowed;
+        let advice = match allowed.iter().any(|it| view.state.tenure(it).0 != 0) {
+            true => format!("`hearth migrate {name}`"),
+            false => format!(
+                "no board that it may use is in the cluster. Add {board} to its `allowed` in the configuration, or \
+                 bring {} back and run `hearth migrate {name}`",
+                board_names(view, allowed)
+            ),
+        };
+        format!("{name} runs on {board}, where it may not run any more: {advice}")
     };
     guests.filter(|it| is_misplaced(it)).map(line).collect()
 }
@@ -153,5 +162,8 @@ mod tests {
             allow(BoardSet(BETA.bit())),
             ["web runs on alpha, where it may not run any more: `hearth migrate web`"]
         );
+        scene.fence(BETA);
+        let advice = misplaced(&scene.0).remove(0);
+        assert!(advice.contains("Add alpha to its `allowed`"), "{advice}");
     }
 }

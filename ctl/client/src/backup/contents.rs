@@ -93,12 +93,8 @@ impl StoredVolume {
 impl Contents {
     /// Reads and checks the list of a backup's files.
     pub fn read(restic: &Restic, backup: &Backup) -> Result<Self> {
-        let bytes = restic.run(&[
-            "dump",
-            "--no-lock",
-            &backup.id,
-            &format!("/{CONTENTS_FILE}"),
-        ])?;
+        let path = format!("/{CONTENTS_FILE}");
+        let bytes = restic.note_damage(restic.run(&["dump", "--no-lock", &backup.id, &path]))?;
         Self::parse(&bytes).map_err(|error| error.map_message(|why| format!("{backup} {why}")))
     }
 

@@ -1,7 +1,7 @@
 //! Backups of guests in a restic repository. `docs/internals/backup.md` has the design.
 //!
 //! In reading order:
-//! - `restic` runs the program, `locks` waits for others that do, and `catalog` lists the backups that are complete.
+//! - `restic` runs the program and waits for its locks, and `catalog` lists the backups that are complete.
 //! - `contents` says which files a backup has, and `site` describes guests, groups and services in one of them.
 //! - `run` makes backups. For each, `repository` finds the parent and takes a `snapshot`, and `job` has `volume_reader`
 //!   read what has changed into a `stage` for restic. `record` notes the outcome in the cluster state.
@@ -14,7 +14,6 @@ mod catalog;
 mod contents;
 mod damage;
 mod job;
-mod locks;
 mod prune;
 mod record;
 mod repair;

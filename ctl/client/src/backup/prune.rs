@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Backup, Catalog};
-use super::record::record_removal;
+use super::record::{awaits_repair, record_removal};
 use super::restic::{REPAIR_ADVICE, Restic};
 use super::retention::kept;
 use super::store::Store;
@@ -54,11 +54,11 @@ pub fn plan_prune(client: &Client, request: &PruneRequest) -> Result<Planned<Pru
 /// # Errors
 /// [`Code::Damaged`] if so, or the cluster does not answer.
 pub fn check_may_prune(client: &mut Client) -> Result<()> {
-    match client.view()?.state.backup_damage_at {
-        0 => Ok(()),
-        _ => Err(Code::Damaged.error(format!(
+    match awaits_repair(&client.view()?) {
+        false => Ok(()),
+        true => Err(Code::Damaged.error(format!(
             "nothing is pruned while a repository is damaged, since the older backups may be the only sound ones. \
-             {REPAIR_ADVICE}"
+             {REPAIR_ADVICE}. If it has no space for that, `hearth backup prune --force` prunes all the same"
         ))),
     }
 }

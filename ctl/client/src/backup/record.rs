@@ -2,7 +2,7 @@
 
 use cluster_proto::state::types::{BackupRecord, Operation, TrialOutcome};
 
-use super::catalog::Backup;
+use super::catalog::{Backup, record_time};
 use crate::policy::require_support;
 use crate::submit::submit;
 use crate::{Client, ClusterView, Result};
@@ -65,6 +65,14 @@ pub fn knows_of_damage(view: &ClusterView) -> bool {
     view.state.backup_damage_at != 0 || !with_failed_trial(view).is_empty()
 }
 
+/// True if the cluster has a record of damage that a repair would clear.
+pub fn awaits_repair(view: &ClusterView) -> bool {
+    match require_support(view) {
+        Ok(()) => view.state.backup_damage_at != 0,
+        Err(_) => knows_of_damage(view),
+    }
+}
+
 /// Tells the cluster that all repositories are sound.
 pub fn clear_damage(client: &mut Client) -> Result<()> {
     let view = client.view()?;
@@ -105,11 +113,6 @@ pub fn record_removal(client: &mut Client, removed: &[Backup]) -> Result<()> {
 pub fn succeeded_at(view: &ClusterView, guest: &str) -> u32 {
     let guest = view.guest_named(guest);
     guest.map_or(0, |it| view.state.backup_record(it).succeeded_at)
-}
-
-/// A time in seconds since 1970, as a record has it.
-pub fn record_time(seconds: u64) -> u32 {
-    u32::try_from(seconds).unwrap_or(u32::MAX)
 }
 
 /// The present time, as a record has it.

@@ -4,7 +4,7 @@ use hearth_pack::backup::RepositoryConfig;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::catalog::{Backup, Catalog};
+use super::catalog::{Backup, Catalog, record_time};
 use super::contents::Contents;
 use super::job::{Job, Made};
 use super::restic::Restic;
@@ -50,9 +50,9 @@ impl Repository {
         Ok(Self { restic, catalog })
     }
 
-    /// True if it is known or has been found to be damaged. Each new backup is then read back before it counts.
-    pub fn is_in_doubt(&self) -> bool {
-        self.restic.is_in_doubt()
+    /// True once a backup of this run has met damage in it.
+    pub fn has_seen_damage(&self) -> bool {
+        self.restic.has_seen_damage()
     }
 
     pub fn back_up_guest(
@@ -77,9 +77,8 @@ impl Repository {
             .of(Some(name))
             .rfind(|it| it.is_recorded_as(record.succeeded_at));
         // Its last backup may have been lost, and any since its first attempt is its own.
-        let is_own = |it: &&Backup| {
-            (record.since..record.succeeded_at).contains(&record::record_time(it.time))
-        };
+        let is_own =
+            |it: &&Backup| (record.since..record.succeeded_at).contains(&record_time(it.time));
         let previous = recorded
             .or(base.filter(|it| it.guest.as_deref() == Some(name)))
             .or_else(|| self.catalog.of(Some(name)).rfind(is_own));
@@ -115,7 +114,7 @@ impl Repository {
             added_bytes,
         } = made?;
         record::update(client, name, |it| {
-            (it.succeeded_at, it.failed_at) = (record::record_time(backup.time), 0);
+            (it.succeeded_at, it.failed_at) = (record_time(backup.time), 0);
         })?;
         Ok(GuestBackup {
             guest: name.into(),

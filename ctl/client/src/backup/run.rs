@@ -179,9 +179,12 @@ impl Repositories {
         let open = || Repository::open(client, config);
         let opened = self.0.entry(config.location.clone()).or_insert_with(open);
         let repository = opened.as_ref().map_err(Error::clone)?;
-        let (was_in_doubt, started) = (repository.is_in_doubt(), record::now(client));
+        let started = record::now(client);
         let result = back_up(client, repository);
-        if repository.is_in_doubt() && !was_in_doubt {
+        // Recording it again would disqualify the backups that have been read back since.
+        let is_recorded =
+            |client: &mut Client| client.view().is_ok_and(|it| record::awaits_repair(&it));
+        if repository.has_seen_damage() && !client.uncancellable(is_recorded) {
             client.note(format!("{} is damaged. {REPAIR_ADVICE}", config.location));
             // If this backup counts, it has been read back.
             record::damage_before(client, started);

@@ -26,7 +26,7 @@ pub struct Taken {
 
 /// Lists a guest's volumes once it runs or is stopped.
 pub fn wait_until_steady(client: &mut Client, name: &str) -> Result<GuestVolumes> {
-    let deadline = client.deadline(STEADY_TIMEOUT);
+    let (deadline, mut has_explained) = (client.deadline(STEADY_TIMEOUT), false);
     loop {
         let guest = GuestVolumes::query(client, name)?;
         if guest.volumes.is_empty() {
@@ -35,6 +35,12 @@ pub fn wait_until_steady(client: &mut Client, name: &str) -> Result<GuestVolumes
         let steady = guest
             .steady_owner()
             .and_then(|_| check_not_paused(client, &guest.view, guest.guest));
+        if steady.is_err() && !std::mem::replace(&mut has_explained, true) {
+            client.step(format!(
+                "waiting up to {} s for {name} to run or stop (see `hearth why {name}`)",
+                STEADY_TIMEOUT.as_secs()
+            ));
+        }
         match steady {
             Err(error) if deadline.has_passed() => return Err(error),
             Err(_) if client.pause(STEADY_POLL_INTERVAL) => {

@@ -16,6 +16,7 @@ use serde::Deserialize;
 
 use super::catalog::{Backup, COMPLETE_TAG, Catalog};
 use super::contents::{CONTENTS_FILE, Contents, SEGMENT_BYTES, SEGMENTS_PER_FOLDER, StoredVolume};
+use super::damage::is_damaged;
 use super::restic::{REPAIR_ADVICE, Restic};
 use super::scratch::{Scratch, scratch_error};
 use super::stored::Stored;
@@ -166,10 +167,8 @@ impl<'a> Stage<'a> {
     /// Checks that the repository has all that the snapshot `id` refers to. A prune that has ignored the lock may have
     /// removed some of it. In a repository that may be damaged, only reading the snapshot proves that.
     fn confirm(&self, id: &str) -> Result<()> {
-        match self.restic.run(&["check", "--with-cache"]) {
-            Err(error) if error.code == Code::Damaged => self.restic.doubt(),
-            checked => drop(checked?),
-        }
+        let checked = self.restic.run(&["check", "--with-cache"]);
+        is_damaged(self.restic.note_damage(checked))?;
         if !self.restic.is_in_doubt() {
             return Ok(());
         }

@@ -127,7 +127,7 @@ impl Stored {
                 )),
             }
         });
-        note_damage(&self.restic, found)
+        self.restic.note_damage(found)
     }
 
     /// Writes all images into a folder, and returns them by their SHA-256.
@@ -191,7 +191,7 @@ impl Segments {
     /// The next segment's number and bytes; `None` after the last one.
     pub fn next(&mut self) -> Result<Option<(u32, Vec<u8>)>> {
         let next = self.receive();
-        note_damage(&self.restic, next)
+        self.restic.note_damage(next)
     }
 
     fn receive(&mut self) -> Result<Option<(u32, Vec<u8>)>> {
@@ -299,14 +299,6 @@ impl ReadAt for SegmentImage {
         }
         Ok(())
     }
-}
-
-/// Remembers damage, whose error may reach the operator as that of an import.
-fn note_damage<T>(restic: &Restic, result: Result<T>) -> Result<T> {
-    if result.as_ref().is_err_and(|it| it.code == Code::Damaged) {
-        restic.doubt();
-    }
-    result
 }
 
 fn damaged(backup: &Backup, why: impl std::fmt::Display) -> Error {

@@ -15,8 +15,9 @@ use serde::{Deserialize, Serialize};
 use super::catalog::Selection;
 use super::record;
 use super::restore::blueprint::Blueprint;
-use super::restore::new_guest::{Imported, NewGuest, upload};
+use super::restore::new_guest::{NewGuest, upload};
 use super::restore::placement::Capacity;
+use super::restore::transfer::Imported;
 use super::restore::{stop, want};
 use super::scratch::exclude_others;
 use super::store::{Store, policy_of};
@@ -30,7 +31,7 @@ use crate::snapshots::copies::BACKUP_PREFIX;
 use crate::submit::submit;
 use crate::volumes::catalog::disk_report;
 use crate::volumes::cleanup::remove_when_released;
-use crate::volumes::disks::hosts;
+use crate::volumes::disks::{disk, hosts};
 use crate::volumes::{Disk, VolumeInfo, volume_name};
 use crate::{Client, ClusterView, Code, Error, Plan, Preview, Result, why};
 
@@ -44,6 +45,7 @@ const CONSOLE_TAIL_BYTES: usize = 512;
 const NAME_BYTES: usize = 48;
 /// Why a trial is skipped while no guest can start.
 const SHUTTING_DOWN: &str = "the cluster is shutting down";
+const POOL_IS_FULL: &str = "its pool was running full, and the guests need the space";
 
 /// Asks to try the restore of a guest's newest backup.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -110,7 +112,7 @@ impl Plan for Planned<TrialRequest> {
             let restic = stored.restic.without_cache();
             let stored = Stored { restic, ..stored };
             let outcome = attempt(client, &stored, &policy);
-            is_damaged = stored.restic.is_in_doubt();
+            is_damaged = stored.restic.has_seen_damage();
             outcome
         });
         if is_damaged {
@@ -183,7 +185,28 @@ fn attempt(
     }
     want(client, trial.name(), Wanted::Running)?;
     client.step(format!("booting {}", trial.name()));
-    watch(client, guest, trial.name(), policy)
+    let outcome = watch(client, guest, trial.name(), policy);
+    if !matches!(outcome, Ok((TrialResult::Passed, _))) && has_lost_volume(client, guest)? {
+        return Ok((TrialResult::Skipped, POOL_IS_FULL.into()));
+    }
+    outcome
+}
+
+/// True if the trial's board has deleted one of its volumes, as it does when its pool is full.
+fn has_lost_volume(client: &mut Client, guest: GuestId) -> Result<bool> {
+    let view = client.view()?;
+    for (name, board) in local_volumes(&view, guest) {
+        if disk(client, &view, board)?.is_some_and(|it| it.volume(&name).is_none()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn local_volumes(view: &ClusterView, guest: GuestId) -> impl Iterator<Item = (Label, BoardId)> {
+    let volumes = view.state.volumes_of(guest);
+    let local = volumes.filter(|it| it.kind == VolumeKind::Local);
+    local.filter_map(|it| Some((Label::new(&it.name)?, it.board)))
 }
 
 /// Plans the trial on a board that has its memory and space to spare. The inner error says why there is none.
@@ -324,8 +347,7 @@ fn watch(
                 return Ok((TrialResult::Passed, "its agent answered".into()));
             }
             if free_bytes(client, &view, guest)?.is_some_and(|it| it < least_free) {
-                let reason = "its pool was running full, and the guests need the space";
-                return Ok((TrialResult::Skipped, reason.into()));
+                return Ok((TrialResult::Skipped, POOL_IS_FULL.into()));
             }
             ask_agent = client.deadline(AGENT_INTERVAL);
         }
@@ -377,11 +399,7 @@ fn remove_trial(client: &mut Client, view: &ClusterView, guest: GuestId) -> Resu
             replaces: None,
         },
     )?;
-    let volumes = view
-        .state
-        .volumes_of(guest)
-        .filter(|it| it.kind == VolumeKind::Local);
-    for (name, board) in volumes.filter_map(|it| Some((Label::new(&it.name)?, it.board))) {
+    for (name, board) in local_volumes(view, guest) {
         remove_when_released(client, view, &name, board)?;
     }
     submit(client, Operation::DeleteGuest { guest }).map(drop)

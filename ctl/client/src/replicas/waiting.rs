@@ -2,7 +2,7 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::state::readiness::{VolumeWait, keeps_volumes, volume_wait};
-use cluster_proto::state::types::VolumeKind;
+use cluster_proto::state::types::{Manager, VolumeKind};
 
 use super::is_member;
 use crate::ClusterView;
@@ -64,6 +64,9 @@ fn for_board(view: &ClusterView, id: GuestId, away: BoardId, here: BoardId) -> S
 }
 
 fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
+    if view.state.manager(id) == Manager::Trial {
+        return "it is a trial restore whose volumes a full pool has deleted: `hearth backup run` removes it".into();
+    }
     if view.state.is_new_member(id) {
         let templates = view
             .state

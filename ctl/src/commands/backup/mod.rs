@@ -82,6 +82,9 @@ enum Command {
         /// Also remove all backups of this guest; may be given several times.
         #[arg(long, value_name = "GUEST")]
         forget: Vec<String>,
+        /// Prune although a repository is damaged. The backups that go may be the only sound ones.
+        #[arg(long)]
+        force: bool,
         /// Do not ask. The plan is printed all the same.
         #[arg(long)]
         yes: bool,
@@ -142,11 +145,14 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         }),
         Command::Prune {
             forget,
+            force,
             yes,
             repository,
         } => {
             let store = repository.store()?;
-            repository.check_may_prune()?;
+            if !force {
+                repository.check_may_prune()?;
+            }
             let pruned = prune(&store, forget.clone(), *yes)?;
             // Retention alone never removes a guest's newest backup.
             if let Some(pruned) = pruned.as_ref().filter(|_| !forget.is_empty()) {

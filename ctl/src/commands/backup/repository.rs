@@ -67,6 +67,13 @@ impl RepositoryOptions {
         let connected = self.repository.is_none().then(|| self.target.connect());
         match connected.map(|it| check_may_prune(&mut it?)) {
             Some(Err(error)) if error.code == Code::Damaged => Err(error),
+            Some(Err(why)) => {
+                note(format!(
+                    "the cluster cannot be asked whether the repository is damaged ({why}). If in doubt, run \
+                     `hearth backup verify` first"
+                ));
+                Ok(())
+            }
             _ => Ok(()),
         }
     }
@@ -85,10 +92,13 @@ impl RepositoryOptions {
         if self.repository.is_none()
             && let Err(why) = self.target.connect().and_then(|mut it| tell(&mut it))
         {
-            let text = format!(
+            note(format!(
                 "the cluster has not been told, and `hearth status` may still call the backups good: {why}"
-            );
-            render::progress::to_stderr()(Progress::Note { text });
+            ));
         }
     }
+}
+
+fn note(text: String) {
+    render::progress::to_stderr()(Progress::Note { text });
 }

@@ -4,13 +4,12 @@
 //! one that counts, and the others are resynced from it.
 
 use cluster_proto::ids::{BoardId, BoardSet};
-use cluster_proto::service::jobs::Origin;
 use cluster_proto::state::types::{Operation, Wanted};
 use el2_hyp::volume::Label;
 
 use super::blueprint::{Blueprint, PlannedVolume};
-use super::new_guest::{Displaced, Imported};
 use super::placement::Capacity;
+use super::transfer::{Displaced, Imported, Transfer};
 use super::{resume, stop};
 use crate::backup::stored::Stored;
 use crate::planned::{refusal, stale_plan};
@@ -26,8 +25,8 @@ pub struct InPlace {
     guest: GuestVolumes,
     /// The board that gets the volumes.
     board: BoardId,
-    /// Each has its present size, since the copies on other boards cannot shrink, and its base.
-    volumes: Vec<(PlannedVolume, u64, Displaced, Option<Origin>)>,
+    /// Each has its present size, since the copies on other boards cannot shrink.
+    volumes: Vec<Transfer>,
     /// The snapshot that keeps the present state.
     keep_as: Label,
     /// What the plan says of shared volumes.
@@ -101,12 +100,13 @@ impl InPlace {
             })?;
             capacity.reserve(board, &planned, cost.bytes);
             planned.stored.bytes = volume.stored.bytes;
-            volumes.push((
-                planned,
-                present.bytes,
-                Displaced::new(&volume.name, capacity, &mut taken),
-                cost.base,
-            ));
+            volumes.push(Transfer {
+                volume: planned,
+                bytes: present.bytes,
+                boards: vec![board],
+                displaces: Some(Displaced::new(&volume.name, capacity, &mut taken)),
+                base: cost.base,
+            });
         }
         Ok(Some(Self {
             guest,
@@ -139,7 +139,7 @@ impl InPlace {
         let sizes: Vec<_> = self
             .volumes
             .iter()
-            .map(|it| VolumeSize::new(&it.0.name, Some(it.1)))
+            .map(|it| VolumeSize::new(&it.volume.name, Some(it.bytes)))
             .collect();
         let text = format!(
             "what {name} has written to {} since the backup is rolled back, and kept as snapshot {}",
@@ -161,15 +161,7 @@ impl InPlace {
         let prepared = self
             .volumes
             .iter()
-            .try_for_each(|(volume, bytes, displaced, base)| {
-                imported.import(
-                    client,
-                    stored,
-                    volume,
-                    (&displaced.staged_as, *bytes, base.as_ref()),
-                    &[self.board],
-                )
-            })
+            .try_for_each(|it| imported.import(client, stored, it))
             .and_then(|()| {
                 has_stopped = true;
                 client.step(format!("stopping {name}"));
@@ -229,7 +221,9 @@ impl InPlace {
 
     fn exchange_all(&self, client: &mut Client) -> Result<()> {
         let (view, name, kept) = (&self.guest.view, self.name(), &self.keep_as);
-        for (volume, _, displaced, _) in &self.volumes {
+        let exchanges = self.volumes.iter();
+        let exchanges = exchanges.filter_map(|it| Some((&it.volume, it.displaces.as_ref()?)));
+        for (volume, displaced) in exchanges.clone() {
             displaced.exchange(client, view, &volume.name, self.board).map_err(|error| {
                 error.map_message(|why| format!(
                     "{why}. Only some volumes of {name} may be restored, so it stays stopped: repeat the restore, or \
@@ -238,7 +232,7 @@ impl InPlace {
             })?;
         }
         // The snapshot has their contents.
-        let displaced: Vec<_> = self.volumes.iter().map(|it| it.2.kept_as.clone()).collect();
+        let displaced: Vec<_> = exchanges.map(|it| it.1.kept_as.clone()).collect();
         clean_up(client, view, &displaced, self.board);
         Ok(())
     }

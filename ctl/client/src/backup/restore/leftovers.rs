@@ -4,8 +4,8 @@ use cluster_proto::ids::BoardId;
 use el2_hyp::volume::Label;
 
 use super::blueprint::{Blueprint, PlannedVolume};
-use super::new_guest::STAGING_SUFFIX;
 use super::placement::Capacity;
+use super::transfer::STAGING_SUFFIX;
 use crate::backup::stored::Stored;
 use crate::volumes::cleanup::remove_when_released;
 use crate::volumes::disks::{VolumeCopy, expected_boards};

@@ -2,9 +2,9 @@
 //!
 //! `in_place` replaces only the volumes' contents. Where that is not possible, or under another name, `new_guest`
 //! creates the guest from a `blueprint`, on the boards that `placement` chooses, and `sharing` finds what its volumes
-//! can be clones of. `site` does either for every guest, and `files` needs no cluster.
-//! `leftovers` removes what a restore that was killed has left. `arrival` is for a
-//! guest that Kubernetes moves between clusters.
+//! can be clones of. Both send the volumes by a `transfer`. `site` does either for every guest, after its `templates`,
+//! and `files` needs no cluster. `leftovers` removes what a restore that was killed has left. `arrival` is for a guest
+//! that Kubernetes moves between clusters.
 
 mod arrival;
 pub(super) mod blueprint;
@@ -15,6 +15,8 @@ pub(super) mod new_guest;
 pub(super) mod placement;
 mod sharing;
 mod site;
+mod templates;
+pub(super) mod transfer;
 
 use std::net::Ipv4Addr;
 
@@ -22,7 +24,7 @@ use cluster_proto::state::types::{Operation, Wanted};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::catalog::Selection;
+use super::catalog::{Selection, record_time};
 use super::record;
 use super::scratch::exclude_others;
 use super::site::is_backed_up;
@@ -145,7 +147,11 @@ fn prepare(
 ) -> Result<(GuestRestore, Option<String>)> {
     let store = Store::of(client).made_by(request.from_cluster.as_deref());
     let succeeded_at = record::succeeded_at(&client.view()?, &request.guest);
-    let (stored, warning) = store.find(&request.guest, succeeded_at, &request.backup)?;
+    let found = store.find(&request.guest, succeeded_at, &request.backup);
+    if found.as_ref().is_err_and(|it| it.code == Code::Damaged) {
+        record::record_damage(client);
+    }
+    let (stored, warning) = found?;
     let capacity = &mut Capacity::query(client)?;
     require_services(&capacity.view, "backups")?;
     arrival::refuse_earlier_stay(&capacity.view, request, &stored)?;
@@ -252,7 +258,7 @@ impl GuestRestore {
             How::Anew(it) => (it.name(), it.run(client, &self.stored), it.starts()),
             How::Beside(it) => (it.name(), it.run(client, &self.stored), true),
         };
-        if self.stored.restic.is_in_doubt() {
+        if self.stored.restic.has_seen_damage() {
             record::record_damage(client);
         }
         let kept = kept?;
@@ -260,7 +266,7 @@ impl GuestRestore {
             // From now on it is the guest of this series, also to its next backup.
             record::update(client, name, |record| {
                 if !self.stored.is_continued_by(record.succeeded_at) {
-                    record.succeeded_at = record::record_time(backup.time);
+                    record.succeeded_at = record_time(backup.time);
                 }
             })?;
         }

@@ -1,14 +1,14 @@
 //! Creates a guest from a backup. Its volumes are complete before it exists, and no volume is overwritten.
 
 use cluster_proto::ids::{BoardId, GuestId, GuestSet};
-use cluster_proto::service::jobs::{ImportTarget, Origin};
+use cluster_proto::service::jobs::Origin;
 use cluster_proto::state::types::{Backends, GuestSpec, Manager, Operation, Phase, Wanted};
-use el2_hyp::volume::Label;
 use hearth_pack::AddressMap;
 
 use super::blueprint::{Blueprint, PlannedVolume};
 use super::placement::Capacity;
 use super::sharing::Base;
+use super::transfer::{Displaced, Imported, Transfer};
 use super::{resume, stop};
 use crate::backup::scratch::Scratch;
 use crate::backup::stored::Stored;
@@ -17,18 +17,12 @@ use crate::create::images::upload_images;
 use crate::planned::refusal;
 use crate::policy::require_support;
 use crate::submit::{rehearse, submit};
-use crate::volumes::cleanup::clean_up;
-use crate::volumes::disks::{disk_of, disks, is_to_run, mib, name_list};
-use crate::volumes::import::{Import, ImportMode};
-use crate::volumes::job::{Job, Task, run_when_released};
+use crate::volumes::disks::{disk_of, is_to_run, name_list};
 use crate::volumes::source::users;
 use crate::volumes::task::wire_name;
 use crate::words::listed;
 use crate::{Client, ClusterView, Code, Loss, LossKind, Result, lock};
 use cluster_proto::placement::pinned_by_volume;
-
-/// A volume is called `NAME-restoring-1` until it takes the place of another.
-pub const STAGING_SUFFIX: &str = "restoring";
 
 /// A new guest that has passed all checks.
 pub struct NewGuest {
@@ -37,110 +31,6 @@ pub struct NewGuest {
     /// The guest of its name, which is deleted.
     replaces: Option<GuestId>,
     transfers: Vec<Transfer>,
-}
-
-/// A volume on its way to some boards.
-struct Transfer {
-    volume: PlannedVolume,
-    boards: Vec<BoardId>,
-    /// Set if these boards have a volume of that name.
-    displaces: Option<Displaced>,
-    /// What it shares its equal chunks with.
-    base: Option<Origin>,
-}
-
-/// The names that it takes to put a restored volume in the place of another.
-pub struct Displaced {
-    /// That of the restored volume until all have arrived.
-    pub staged_as: Label,
-    /// That of the other volume afterwards.
-    pub kept_as: Label,
-}
-
-impl Displaced {
-    /// Two names that none of the boards has, and that are added to those `taken`.
-    pub fn new(name: &Label, capacity: &Capacity, taken: &mut Vec<Label>) -> Self {
-        let all = capacity.disks.iter().flat_map(|it| &it.1.volumes);
-        taken.extend(all.filter_map(|it| Label::new(&it.name)));
-        let [staged_as, kept_as] = [STAGING_SUFFIX, "before"].map(|suffix| {
-            let unused = crate::volumes::Disk::default().unused_name(name, suffix, taken);
-            taken.push(unused.clone());
-            unused
-        });
-        Self { staged_as, kept_as }
-    }
-
-    /// Gives the staged volume the name `name`. The snapshots stay with that name.
-    pub fn exchange(
-        &self,
-        client: &mut Client,
-        view: &ClusterView,
-        name: &Label,
-        board: BoardId,
-    ) -> Result<()> {
-        let task = || Task::Exchange {
-            replacement: self.staged_as.clone(),
-            keep_as: self.kept_as.clone(),
-        };
-        client.uncancellable(|client| {
-            run_when_released(client, view, board, || Job::new(name, 0, task()))
-        })
-    }
-}
-
-/// The volumes that a restore has created or begun, and removes if it fails.
-#[derive(Default)]
-pub struct Imported(Vec<(Label, BoardId)>);
-
-impl Imported {
-    /// Sends a backup's volume to boards, where it gets that name, size and base.
-    pub fn import(
-        &mut self,
-        client: &mut Client,
-        stored: &Stored,
-        volume: &PlannedVolume,
-        (name, bytes, base): (&Label, u64, Option<&Origin>),
-        boards: &[BoardId],
-    ) -> Result<()> {
-        // Hours may have passed since the plan, and what somebody has given that name meanwhile is not ours to remove.
-        let view = client.view()?;
-        for (_, disk) in disks(client, &view, boards)? {
-            disk.check_creatable(name, 0)?;
-        }
-        let (mut image, mib, is_thin) = (
-            stored.disk_image(&volume.stored)?,
-            mib(bytes)?,
-            volume.is_thin,
-        );
-        let result = match base {
-            None => {
-                Job::new(name, mib, Task::from_image(image, is_thin)).run(client, &view, boards)
-            }
-            Some(base) => Import {
-                name,
-                mib,
-                target: ImportTarget::Volume { is_thin },
-                image: &mut image,
-                mode: ImportMode::Over(base.clone()),
-            }
-            .run(client, &view, boards)
-            .map(drop),
-        };
-        if !result
-            .as_ref()
-            .is_err_and(|it| it.code == Code::AlreadyExists)
-        {
-            self.0.extend(boards.iter().map(|it| (name.clone(), *it)));
-        }
-        result
-    }
-
-    /// Removes them. A cancellation stays in effect.
-    pub fn remove(self, client: &mut Client, view: &ClusterView) {
-        for (name, board) in self.0 {
-            client.uncancellable(|client| clean_up(client, view, &[name], board));
-        }
-    }
 }
 
 /// Gives the cluster the images that a backup has.
@@ -241,6 +131,7 @@ impl NewGuest {
             boards,
             displaces,
             base,
+            ..
         } in &self.transfers
         {
             let shares = match base {
@@ -316,23 +207,8 @@ impl NewGuest {
         stored: &Stored,
         imported: &mut Imported,
     ) -> Result<()> {
-        self.transfers.iter().try_for_each(
-            |Transfer {
-                 volume,
-                 boards,
-                 displaces,
-                 base,
-             }| {
-                let name = displaces.as_ref().map_or(&volume.name, |it| &it.staged_as);
-                imported.import(
-                    client,
-                    stored,
-                    volume,
-                    (name, volume.stored.bytes, base.as_ref()),
-                    boards,
-                )
-            },
-        )
+        let mut transfers = self.transfers.iter();
+        transfers.try_for_each(|it| imported.import(client, stored, it))
     }
 
     /// Adds the guest to the cluster state, where its images must be.
@@ -477,6 +353,7 @@ fn transfers(
                 Some(transfer) => transfer.boards.push(board),
                 None => transfers.push(Transfer {
                     volume: volume.clone(),
+                    bytes: volume.stored.bytes,
                     boards: vec![board],
                     displaces: is_taken.then(|| Displaced::new(&volume.name, capacity, &mut taken)),
                     base: cost.base,

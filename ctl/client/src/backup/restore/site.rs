@@ -1,9 +1,8 @@
 //! Brings back all guests, groups and services that a cluster lacks. It can be interrupted and repeated.
 
-use cluster_proto::ids::BoardId;
-use cluster_proto::service::jobs::{ImportTarget, Origin};
+use cluster_proto::service::jobs::Origin;
 use cluster_proto::state::types::{Backends, GroupSpec, Manager, Operation, ServiceSpec, Template};
-use hearth_pack::{FullClusterState, Size};
+use hearth_pack::FullClusterState;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -11,9 +10,8 @@ use super::blueprint::Blueprint;
 use super::new_guest::upload;
 use super::placement::Capacity;
 use super::sharing::Base;
-use super::{GuestRestore, Restored};
+use super::{GuestRestore, Restored, templates};
 use crate::backup::catalog::{Backup, Catalog, Selection};
-use crate::backup::contents::StoredVolume;
 use crate::backup::record;
 use crate::backup::scratch::exclude_others;
 use crate::backup::site::Site;
@@ -25,9 +23,7 @@ use crate::planned::{Planned, authorize};
 use crate::snapshots::copies::GuestVolumes;
 use crate::standalone::find_guest;
 use crate::submit::submit;
-use crate::volumes::disks::{Disk, disk_of, mib, name_list};
-use crate::volumes::job::{Job, Task};
-use crate::words::listed;
+use crate::volumes::disks::{Disk, disk_of};
 use crate::{Client, Code, Plan, Preview, Result};
 
 /// Asks to restore a whole site.
@@ -119,13 +115,13 @@ impl Plan for Planned<RestoreSiteRequest> {
         };
         for template in &backups.stored.contents.volumes {
             let what = format!("template {}", template.name);
-            let restored = backups.restore_template(client, template);
+            let restored = templates::restore(client, &backups.stored, template);
             if attempt(client, &what, restored)? {
                 answer.others.push(what);
             }
         }
         let mut capacity = Capacity::query(client)?;
-        backups.describe_templates(&mut capacity);
+        templates::describe(&backups.stored, &mut capacity);
         let mut bases = capacity.bases;
         for name in backups.guests() {
             let restored = Capacity::query(client).and_then(|mut capacity| {
@@ -168,16 +164,6 @@ impl Plan for Planned<RestoreSiteRequest> {
     }
 }
 
-/// Where a template goes.
-struct TemplatePlaces {
-    /// The pools that lack it, and have space for it.
-    boards: Vec<BoardId>,
-    /// What it takes of each.
-    bytes: u64,
-    /// Says which pools have no space for it.
-    shortage: Option<String>,
-}
-
 /// The backup of a site, and the catalog in which its guests' are.
 struct SiteBackups {
     store: Store,
@@ -215,9 +201,10 @@ impl SiteBackups {
         plan: &mut Planned<RestoreSiteRequest>,
         capacity: &mut Capacity,
     ) -> Result<()> {
-        self.describe_templates(capacity);
+        templates::describe(&self.stored, capacity);
         for template in &self.stored.contents.volumes {
-            plan.steps.extend(self.plan_template(template, capacity)?);
+            plan.steps
+                .extend(templates::plan(&self.stored, template, capacity)?);
         }
         for name in self.guests() {
             match self.check_guest(client, name, capacity) {
@@ -237,103 +224,6 @@ impl SiteBackups {
             }
         }
         Ok(())
-    }
-
-    /// Tells `capacity` what is in those of the boards' templates that the backup has.
-    fn describe_templates(&self, capacity: &mut Capacity) {
-        for template in &self.stored.contents.volumes {
-            for (board, disk) in capacity.disks.clone() {
-                if disk.template(&template.label()).map(|it| it.id) == template.template_id {
-                    let source = Some(self.stored.source(template));
-                    capacity.add_template(board, &template.name, template.bytes, source);
-                }
-            }
-        }
-    }
-
-    fn place_template(
-        &self,
-        template: &StoredVolume,
-        capacity: &mut Capacity,
-    ) -> Result<TemplatePlaces> {
-        let (source, name) = (self.stored.source(template), template.label());
-        let lacking = capacity
-            .disks
-            .iter()
-            .filter(|it| it.1.template(&name).is_none());
-        let lacking = Vec::from_iter(lacking.map(|it| (it.0, it.1.free_bytes)));
-        let is_tight = lacking.iter().any(|it| it.1 < template.data_bytes());
-        capacity.bases.is_exact |= is_tight;
-        let bytes = match lacking.is_empty() {
-            true => 0,
-            false => capacity.bases.data_bytes(&source)?,
-        };
-        let boards = |fits| {
-            Vec::from_iter(
-                lacking
-                    .iter()
-                    .filter(|it| (bytes <= it.1) == fits)
-                    .map(|it| it.0),
-            )
-        };
-        let full = name_list(&capacity.view, &boards(false));
-        Ok(TemplatePlaces {
-            boards: boards(true),
-            bytes,
-            shortage: (!full.is_empty())
-                .then(|| format!("its {} do not fit on {}", Size(bytes), listed(&full, "and"))),
-        })
-    }
-
-    fn plan_template(
-        &self,
-        template: &StoredVolume,
-        capacity: &mut Capacity,
-    ) -> Result<Vec<String>> {
-        let (name, places) = (&template.name, self.place_template(template, capacity)?);
-        for (board, disk) in &mut capacity.disks {
-            disk.free_bytes -= if places.boards.contains(board) {
-                places.bytes
-            } else {
-                0
-            };
-        }
-        for board in &places.boards {
-            capacity.add_template(
-                *board,
-                name,
-                template.bytes,
-                Some(self.stored.source(template)),
-            );
-        }
-        let boards = name_list(&capacity.view, &places.boards);
-        let restored = (!boards.is_empty())
-            .then(|| format!("template {name} is restored on {}", listed(&boards, "and")));
-        let shortage = places
-            .shortage
-            .map(|why| format!("template {name} cannot be restored: {why}"));
-        Ok(restored.into_iter().chain(shortage).collect())
-    }
-
-    /// Gives a template to the pools that lack it, and returns whether any did.
-    fn restore_template(&self, client: &mut Client, template: &StoredVolume) -> Result<bool> {
-        let capacity = &mut Capacity::query(client)?;
-        let TemplatePlaces {
-            boards, shortage, ..
-        } = self.place_template(template, capacity)?;
-        if !boards.is_empty() {
-            let (image, time) = (self.stored.disk_image(template)?, self.stored.backup.time);
-            let task = Task::Import {
-                image,
-                target: ImportTarget::Template { time },
-            };
-            Job::new(&template.label(), mib(template.bytes)?, task).run(
-                client,
-                &capacity.view,
-                &boards,
-            )?;
-        }
-        shortage.map_or(Ok(!boards.is_empty()), |why| Err(Code::NoSpace.error(why)))
     }
 
     /// The names of the guests that are to be backed up, or were, in the order in which they start.

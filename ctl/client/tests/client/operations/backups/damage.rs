@@ -1,6 +1,6 @@
 //! A backup that is called good restores, whatever has been damaged on the boards or in the repository.
 
-use cluster_proto::state::types::Wanted;
+use cluster_proto::state::types::{Operation, TrialOutcome, Wanted};
 use hearth_client::backup::{Repaired, VerifyRequest, plan_prune, plan_repair};
 use hearth_client::{Code, Planned};
 
@@ -168,6 +168,36 @@ fn a_backup_whose_packs_are_deleted_before_it_ends_does_not_count() {
     );
     site.repair();
     assert!(site.verify());
+}
+
+#[test]
+fn a_backup_that_cannot_read_its_parent_records_the_damage_even_after_a_failed_trial() {
+    for trial in [TrialOutcome::None, TrialOutcome::Failed] {
+        let site = &mut Site::new();
+        site.back_up("db");
+        let mut record = site.client.view().unwrap().state.backup_record(DB);
+        record.trial = trial;
+        site.rig
+            .submit(Operation::RecordBackup { guest: DB, record });
+        // `restic check` does not notice this, since no pack changes its size.
+        let id = &site.backups("db")[0].id;
+        site.shell(&format!(
+            r#"blob=$(restic cat blob $(restic cat snapshot {id} | sed -n 's/.*"tree": "\(.*\)".*/\1/p') |
+                sed 's/.*"name":"backup.json"[^[]*\["\([0-9a-f]*\)".*/\1/')
+            pack=$(restic find --blob $blob --show-pack-id | sed -n 's/.*belongs to pack //p')
+            pack=$(ls repository/data/*/$pack); chmod u+w $pack
+            header=$(tail -c 4 $pack | od -An -tu4)
+            dd if=/dev/zero of=$pack bs=$(($(wc -c <$pack) - header - 4)) count=1 conv=notrunc"#
+        ));
+        site.run(&["db"]).unwrap();
+        let troubles = site.status().trouble_ids;
+        assert!(troubles.contains(&TroubleId::BackupDamaged), "{trial:?}");
+        let present = site.bytes(ALPHA, "data");
+        let new = site.backups("db").into_iter().skip(1);
+        assert!(new.into_iter().all(|it| site.by_restic(&it) == present));
+        site.repair();
+        assert!(site.verify() && site.last_good().is_some());
+    }
 }
 
 #[test]

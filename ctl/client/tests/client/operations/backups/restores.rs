@@ -10,7 +10,7 @@ use crate::operations::policies::{KEYS, policy};
 use crate::operations::snapshots::take;
 
 impl Site {
-    fn try_restore(&mut self, guest: &str) -> Tried {
+    pub(super) fn try_restore(&mut self, guest: &str) -> Tried {
         let request = TrialRequest {
             guest: guest.into(),
         };

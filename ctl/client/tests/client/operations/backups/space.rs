@@ -1,7 +1,7 @@
 //! Backups cost no guest its space, and a restored site needs no more than the lost one.
 
 use cluster_proto::state::types::Wanted;
-use hearth_client::backup::plan_restore_site;
+use hearth_client::backup::{TrialResult, plan_restore_site};
 use hearth_client::templates;
 use test_boards::Io;
 
@@ -43,6 +43,37 @@ fn a_users_snapshot_stays_in_a_full_pool_and_the_status_names_it() {
         "`hearth volume remove ballast --board ",
     ] {
         assert!(notes.contains(command), "{notes}");
+    }
+}
+
+#[test]
+fn a_full_pool_deletes_a_trial_without_the_tool() {
+    for stage in ["booting trial-db", "waiting for the agent"] {
+        let site = &mut Site::with("trial_line = 'ready'\ntrial_timeout = '5s'", "");
+        site.write(0, noise(1, DATA_BYTES));
+        site.back_up("db");
+        site.fill(GAMMA, 2);
+        let (boards, (sender, seen)) = (site.rig.handle(), std::sync::mpsc::channel());
+        // The tool is held up meanwhile, as if it had been killed.
+        site.rig.at(stage, move |_| {
+            let has = |name: &str, board| boards.with(|it| it.size(board, name).is_some());
+            let board = (ALPHA..=BETA).find(|it| has("trial-db-1", *it)).unwrap();
+            boards.with(|it| it.fill(board, 2));
+            boards.with(|it| it.write("db", 0, &noise(2, 6 * MIB)));
+            if boards.with(|it| it.owner("trial-db").is_some()) {
+                let write =
+                    boards.with(|it| it.drive("trial-db").start(Io::Write(0, vec![1; 512])));
+                boards.with(|it| it.sleep(Duration::from_secs(1)));
+                assert!(write.answer().unwrap().is_err());
+            }
+            let kept = ["trial-db-1", "data@auto-backup-1"].map(|it| has(it, board));
+            sender.send(kept).unwrap();
+        });
+        let tried = site.try_restore("db");
+        assert_eq!(seen.try_recv().unwrap(), [false, true], "{stage}");
+        assert_eq!(tried.result, TrialResult::Skipped, "{tried:?}");
+        assert_eq!(site.client.view().unwrap().state.guests().count(), 2);
+        site.wait_until_well();
     }
 }
 

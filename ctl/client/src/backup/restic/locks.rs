@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::restic::Restic;
+use super::Restic;
 use crate::Result;
 use crate::clock::Stopwatch;
 

@@ -2,6 +2,8 @@
 //!
 //! Secrets reach it by its environment and by files, never by its arguments, and are removed from what it reports.
 
+mod locks;
+
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -15,7 +17,7 @@ use std::time::{Duration, Instant};
 use hearth_pack::backup::RepositoryConfig;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::locks::LockWatch;
+use self::locks::LockWatch;
 use crate::{Code, Environment, Error, Progress, Result};
 
 /// restic is a process of this machine, so all waits here go by this machine's clock.
@@ -58,6 +60,8 @@ pub struct Restic {
     has_cache: bool,
     /// Set once there is a reason to think that the repository is damaged. All clones share it.
     is_in_doubt: Arc<AtomicBool>,
+    /// Set once this program has seen damage itself. All clones share it.
+    has_seen_damage: Arc<AtomicBool>,
 }
 
 /// How a command has ended.
@@ -103,6 +107,7 @@ impl Restic {
             has_cache: has_writable_cache(&variables),
             variables,
             is_in_doubt: Arc::default(),
+            has_seen_damage: Arc::default(),
         })
     }
 
@@ -114,12 +119,16 @@ impl Restic {
         }
     }
 
-    /// The start of a shell command for restic on this repository. It lacks the environment file.
+    /// The start of a shell command for restic on this repository.
     pub fn command_line(&self) -> String {
         let quoted = |text: &str| format!("'{}'", text.replace('\'', "'\\''"));
         let password = self.config.password_file.to_string_lossy();
+        let variables = self.config.environment_file.as_ref();
+        let variables =
+            variables.map(|it| format!("set -a; . {}; ", quoted(&it.to_string_lossy())));
         format!(
-            "restic -r {} -p {}",
+            "{}restic -r {} -p {}",
+            variables.unwrap_or_default(),
             quoted(&self.config.location),
             quoted(&password)
         )
@@ -128,6 +137,19 @@ impl Restic {
     /// Notes that the repository may be damaged.
     pub fn doubt(&self) {
         self.is_in_doubt.store(true, Ordering::Relaxed);
+    }
+
+    /// Remembers if `result` shows damage, since its error may be retried or reach the operator as another one.
+    pub fn note_damage<T>(&self, result: Result<T>) -> Result<T> {
+        if result.as_ref().is_err_and(|it| it.code == Code::Damaged) {
+            self.has_seen_damage.store(true, Ordering::Relaxed);
+            self.doubt();
+        }
+        result
+    }
+
+    pub fn has_seen_damage(&self) -> bool {
+        self.has_seen_damage.load(Ordering::Relaxed)
     }
 
     pub fn is_in_doubt(&self) -> bool {
@@ -326,6 +348,10 @@ fn diagnose(text: &str) -> (Code, &'static str) {
         )
     } else if has(&[
         "ciphertext verification failed",
+        // A part of a file reads as zeros.
+        "nonce is invalid",
+        "decrypting blob",
+        "decompressing blob",
         // restic says so too when it lacks a blob of the parent.
         "at least one source file could not be read",
         "not found in",
