@@ -38,89 +38,82 @@
 //! # Ok::<(), hearth_client::Error>(())
 //! ```
 //!
-//! # Modules, in reading order
+//! # Layers
 //!
-//! | subject | modules |
+//! Each is a folder, and uses only those above it in this table. The public modules are all at the crate's root.
+//!
+//! | layer | modules |
 //! |---|---|
-//! | talking to boards | [`clock`], [`transport`], [`connection`], [`submit`], [`wait`] |
-//! | queries | [`status`], [`why`], [`events`], [`metrics`], [`inventory`] |
-//! | boards and guests | [`boards`], [`guests`], [`migrate`], [`scheduling`], [`protection`], [`replicas`] |
-//! | guests' files and data | [`create`], [`clone`], [`volumes`], [`snapshots`], [`templates`], [`save`], [`restore`] |
-//! | after a loss | [`backup`], [`kept_config`] |
-//! | inside a guest | [`guest_agent`] |
-//! | failover delays and checks | [`policy`] |
-//! | the whole cluster | [`startup`], [`power`], [`apply`], [`lock`], [`upgrade`] |
-//! | load balancing | [`services`], [`groups`] |
-//! | for a controller of many clusters | [`managed`] |
-//! | vocabulary | [`ids`], [`words`] |
+//! | `base` | [`clock`], [`transport`], [`ids`], [`Error`], [`Environment`] |
+//! | `cluster`: talking to boards | [`connection`], [`submit`], [`wait`], [`words`] |
+//! | `plan`: how every change is checked and run | [`Plan`], [`Planned`], [`Loss`] |
+//! | `operations` on boards | [`boards`], [`power`], [`events`], [`lock`] |
+//! | … on guests | [`guests`], [`migrate`], [`scheduling`], [`protection`], [`policy`], [`guest_agent`] |
+//! | … on data | [`volumes`], [`replicas`], [`snapshots`], [`templates`] |
+//! | … on load balancing | [`services`], [`groups`] |
+//! | `queries` | [`status`], [`why`], [`metrics`], [`inventory`] |
+//! | `workflows` for a guest | [`create`], [`clone`], [`save`], [`restore`] |
+//! | … for the cluster | [`startup`], [`apply`], [`upgrade`], [`backup`], [`kept_config`], [`managed`] |
 
 // The integration tests share `fake`, so it calls this crate by its name.
 #[cfg(test)]
 extern crate self as hearth_client;
 
-pub mod apply;
-pub mod backup;
-pub mod boards;
-mod bulk;
-pub mod clock;
-pub mod clone;
-mod config;
-pub mod connection;
-pub mod create;
-mod disk_images;
-mod environment;
-mod error;
-pub mod events;
+mod base;
+mod cluster;
 #[cfg(test)]
 #[path = "../tests/client/fake.rs"]
 mod fake;
-mod firmware;
-pub mod groups;
-pub mod guest_agent;
-pub mod guests;
-pub mod ids;
-pub mod inventory;
-pub mod kept_config;
-mod load;
-pub mod lock;
-pub mod managed;
-pub mod metrics;
-pub mod migrate;
-mod partial_file;
+mod operations;
 mod plan;
-mod planned;
-pub mod policy;
-pub mod power;
-mod progress;
-pub mod protection;
-pub mod replicas;
-pub mod restore;
-pub mod save;
-mod saved;
-pub mod scheduling;
-pub mod services;
-pub mod snapshots;
-mod standalone;
-pub mod startup;
-pub mod status;
-pub mod submit;
-pub mod templates;
+mod queries;
 pub mod testing;
-pub mod transport;
-pub mod upgrade;
-mod upload;
-pub mod volumes;
-pub mod wait;
-pub mod why;
-pub mod words;
+mod workflows;
 
-pub use config::{ClusterConfig, ConfigSource, parse_address, parse_board_address};
-pub use connection::{Client, ClusterView};
-pub use environment::{CancelToken, Environment};
-pub use error::{Code, ConfigProblem, Error, Result, WithCode};
-pub use plan::{Done, Plan, Preview};
-pub use planned::{
+pub use base::clock;
+pub use base::config::{ClusterConfig, ConfigSource, parse_address, parse_board_address};
+pub use base::environment::{CancelToken, Environment};
+pub use base::error::{Code, ConfigProblem, Error, Result, WithCode};
+pub use base::ids;
+pub use base::progress::{Meter, Progress, ProgressSink};
+pub use base::transport;
+pub use cluster::connection;
+pub use cluster::connection::{Client, ClusterView};
+pub use cluster::submit;
+pub use cluster::wait;
+pub use cluster::wait::{Wait, Waited};
+pub use cluster::words;
+pub use operations::boards;
+pub use operations::events;
+pub use operations::groups;
+pub use operations::guest_agent;
+pub use operations::guests;
+pub use operations::lock;
+pub use operations::migrate;
+pub use operations::policy;
+pub use operations::power;
+pub use operations::protection;
+pub use operations::replicas;
+pub use operations::scheduling;
+pub use operations::services;
+pub use operations::snapshots;
+pub use operations::templates;
+pub use operations::volumes;
+pub use plan::planned::{
     Cancellable, Loss, LossKind, Planned, SnapshotName, VolumeFingerprint, VolumeSize,
 };
-pub use progress::{Meter, Progress, ProgressSink};
-pub use wait::{Wait, Waited};
+pub use plan::{Done, Plan, Preview};
+pub use queries::inventory;
+pub use queries::metrics;
+pub use queries::status;
+pub use queries::why;
+pub use workflows::apply;
+pub use workflows::backup;
+pub use workflows::clone;
+pub use workflows::create;
+pub use workflows::kept_config;
+pub use workflows::managed;
+pub use workflows::saved_guests::restore;
+pub use workflows::saved_guests::save;
+pub use workflows::startup;
+pub use workflows::upgrade;

@@ -12,7 +12,7 @@ use cluster_proto::wire::message::{Role, Status};
 use hearth_pack::FullClusterState;
 
 use crate::ClusterView;
-use crate::connection::BoardReport;
+use crate::cluster::connection::BoardReport;
 
 /// The guest.
 pub const WEB: GuestId = GuestId(0);

@@ -4,7 +4,7 @@
 //! re-exports, since a type alias cannot stand in for them everywhere; the compiler does not warn about those.
 #![allow(missing_docs, reason = "each item is documented under its new name")]
 
-use crate::content::Unusable;
+use crate::formats::content::Unusable;
 use crate::{FullClusterState, Plan};
 use hearth_common::report::Failure;
 use std::path::Path;
@@ -16,7 +16,7 @@ pub mod in_root {
 }
 
 pub mod in_disk {
-    pub use crate::disk::VolumeRegion as Room;
+    pub use crate::board_disk::disk::VolumeRegion as Room;
 }
 
 impl Plan {

@@ -9,11 +9,11 @@ use hearth_common::progress::Line;
 use hearth_common::report::Failure;
 use hearth_common::source::{Problem, Source};
 
-use crate::lock::Lock;
-use crate::operations::{Arguments, load, pack};
-use crate::packed::Packed;
-use crate::plan::{Outline, load_guest};
-use crate::planned::{GuestFiles, Plan};
+use crate::config::lock::Lock;
+use crate::config::plan::{Outline, load_guest};
+use crate::config::planned::{GuestFiles, Plan};
+use crate::package::operations::{Arguments, load, pack};
+use crate::package::packed::Packed;
 use crate::progress::Observer;
 
 #[derive(Default)]

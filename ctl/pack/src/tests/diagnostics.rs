@@ -30,7 +30,7 @@ fn problems(folder: &TempDir, text: &str) -> Option<Vec<Problem>> {
         path: folder.path().join("cluster.toml"),
         text: text.into(),
     };
-    plan::plan(
+    crate::config::plan::plan(
         &source,
         Some("alpha"),
         &Lock::default(),

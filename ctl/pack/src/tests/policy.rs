@@ -4,7 +4,7 @@ use cluster_proto::ids::Span;
 use cluster_proto::state::types::GuestCheck;
 
 use super::*;
-use crate::policy::{probe, probe_text};
+use crate::config::guest::policy::{probe, probe_text};
 
 /// Two boards and a guest, whose further `lines` begin at line 7.
 fn cluster(settings: &str, lines: &str) -> String {

@@ -1,0 +1,197 @@
+//! Errors: a stable code for programs beside a sentence for people.
+
+use std::fmt;
+use std::path::Path;
+
+use hearth_common::report::Failure;
+use hearth_common::source::{Problem, Source};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::base::ids::identifiers;
+
+/// The result of a call into this library.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+identifiers! {
+    /// The kind of an [`Error`]. Codes keep their meaning from release to release.
+    Code {
+        /// The configuration has mistakes, or lacks something that the request needs.
+        Configuration = "configuration",
+        /// The request is malformed or out of range.
+        InvalidRequest = "invalid_request",
+        /// No guest, board, volume, service, group, disk or lab has that name.
+        NotFound = "not_found",
+        /// The name, address or port is taken.
+        AlreadyExists = "already_exists",
+        /// The subject is in a state that does not allow this.
+        Conflict = "conflict",
+        /// The cluster or a board has refused, for a reason that has no code of its own.
+        Refused = "refused",
+        /// The cluster has no leader, so it cannot decide anything.
+        NoLeader = "no_leader",
+        /// The same request may succeed a moment later.
+        Busy = "busy",
+        /// There is not enough memory, CPU time or disk space, or a table is full.
+        NoSpace = "no_space",
+        /// A board runs a release that lacks the feature, or its disk has no pool.
+        Unsupported = "unsupported",
+        /// The cluster, or a board that is needed, does not answer.
+        Unreachable = "unreachable",
+        /// No result came in time. The change may or may not have taken effect.
+        Timeout = "timeout",
+        /// Datagrams cannot be sent or received.
+        Transport = "transport",
+        /// A local file is missing, cannot be read or written, or has unusable contents.
+        File = "file",
+        /// Data fails its checksum, or is truncated.
+        Damaged = "damaged",
+        /// A board's disk has failed a request.
+        DiskFailed = "disk_failed",
+        /// The cluster has changed since the plan was made.
+        StalePlan = "stale_plan",
+        /// The caller has cancelled the operation.
+        Cancelled = "cancelled",
+        /// The plan needs a confirmation, and nobody can be asked.
+        ConfirmationRequired = "confirmation_required",
+        /// Any other failure.
+        Failed = "failed",
+    }
+}
+
+impl Code {
+    /// Makes an error with this code.
+    pub fn error(self, message: impl Into<String>) -> Error {
+        Error::new(self, message)
+    }
+}
+
+/// Why a call has failed.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Error {
+    /// The kind of failure.
+    #[serde(default)]
+    pub code: Code,
+    /// What went wrong, and usually what to do about it.
+    #[serde(rename = "trouble", default)]
+    pub message: String,
+    /// The mistakes in a configuration file, if they are the cause.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<ConfigProblem>,
+    /// The same mistakes with the file's text, from which a terminal draws annotated excerpts.
+    #[serde(skip)]
+    mistakes: Option<Box<(Source, Vec<Problem>)>>,
+}
+
+/// A mistake in a configuration file. A mistake in an argument has no position.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ConfigProblem {
+    /// The file's path.
+    pub file: Option<String>,
+    /// The line, counted from 1.
+    pub line: Option<usize>,
+    /// The column in characters, counted from 1.
+    pub column: Option<usize>,
+    /// The text of that line.
+    pub quoted: Option<String>,
+    /// What is wrong.
+    pub message: String,
+    /// How to correct it.
+    pub help: String,
+}
+
+impl Error {
+    /// Makes an error.
+    pub fn new(code: Code, message: impl Into<String>) -> Self {
+        Self {
+            code,
+            message: message.into(),
+            problems: Vec::new(),
+            mistakes: None,
+        }
+    }
+
+    /// A failed file operation. `doing` is a verb such as "read".
+    pub fn file(doing: &str, path: &Path, error: impl fmt::Display) -> Self {
+        Failure::file(doing, path, error).into()
+    }
+
+    /// One or more mistakes in a configuration file.
+    pub fn configuration(source: Source, problems: Vec<Problem>) -> Self {
+        let path = source.path.display().to_string();
+        let locate = |problem: &Problem| {
+            let located = source.locate(problem);
+            ConfigProblem {
+                file: located.line().map(|_| path.clone()),
+                line: located.line(),
+                column: located.column(),
+                quoted: located.quoted().map(String::from),
+                message: problem.message.clone(),
+                help: problem.help.clone(),
+            }
+        };
+        let messages: Vec<_> = problems.iter().map(|it| it.message.as_str()).collect();
+        Self {
+            code: Code::Configuration,
+            message: format!("{path}: {}", messages.join("; ")),
+            problems: problems.iter().map(locate).collect(),
+            mistakes: Some(Box::new((source, problems))),
+        }
+    }
+
+    /// Replaces the code, for a caller that knows the cause better.
+    #[must_use]
+    pub fn with_code(self, code: Code) -> Self {
+        Self { code, ..self }
+    }
+
+    /// Rewrites the message, and keeps the code.
+    #[must_use]
+    pub fn map_message(self, rewrite: impl FnOnce(String) -> String) -> Self {
+        Self {
+            message: rewrite(self.message),
+            ..self
+        }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Error {}
+
+/// For the failures of `hearth-pack` and `hearth-common`, which work on local files.
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Mistakes(source, problems) => Self::configuration(source, problems),
+            Failure::Trouble(message) => Self::new(Code::File, message),
+            Failure::Found(answer) => Self::new(Code::Failed, answer.line(false)),
+        }
+    }
+}
+
+/// The code is lost in this direction.
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error.mistakes {
+            Some(mistakes) => Self::Mistakes(mistakes.0, mistakes.1),
+            None => Self::Trouble(error.message),
+        }
+    }
+}
+
+/// Adds a code to a result whose error is only a sentence.
+pub trait WithCode<T> {
+    /// Turns the sentence into an [`Error`] with that code.
+    fn code(self, code: Code) -> Result<T>;
+}
+
+impl<T> WithCode<T> for Result<T, String> {
+    fn code(self, code: Code) -> Result<T> {
+        self.map_err(|message| code.error(message))
+    }
+}

@@ -1,0 +1,9 @@
+//! Talks to the boards: requests and their answers, the cluster's log, bulk streams, and waiting for an effect.
+
+pub(crate) mod bulk;
+pub mod connection;
+pub(crate) mod standalone;
+pub mod submit;
+pub(crate) mod upload;
+pub mod wait;
+pub mod words;

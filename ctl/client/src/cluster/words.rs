@@ -1,0 +1,379 @@
+//! The protocol's states and reasons as sentences. Programs should use [`crate::ids`] instead.
+
+use cluster_proto::limits::BOARD_GUESTS;
+use cluster_proto::placement::Verdict;
+use cluster_proto::state::types::{
+    Denied, EventKind, Guest, Incompatibility, Manager, Origin, Overload, Phase, Reason,
+};
+
+use crate::base::ids::ManagerId;
+use crate::cluster::connection::TimeSource;
+
+/// A guest's lifecycle phase.
+pub fn phase(phase: Phase) -> &'static str {
+    match phase {
+        Phase::Unowned => "without an owner",
+        Phase::Starting => "starting",
+        Phase::Running => "running",
+        Phase::Leaving => "leaving",
+    }
+}
+
+/// What that manager means for `hearth apply`.
+pub fn managed_by(identifier: ManagerId) -> String {
+    match identifier {
+        ManagerId::File => "it is managed by cluster.toml, through `hearth apply`".into(),
+        ManagerId::Kubernetes => {
+            "it is managed by Kubernetes, so `hearth apply` leaves it alone".into()
+        }
+        _ => format!("it is managed by {identifier}, so `hearth apply` does not remove it"),
+    }
+}
+
+/// A line to append when a command has changed something that the file manages; otherwise empty.
+pub fn undone_by_apply(manager: Manager) -> &'static str {
+    match manager {
+        Manager::File => "\nchange cluster.toml, too, or the next `hearth apply` undoes this",
+        Manager::Kubernetes => {
+            "\nKubernetes manages it: change its manifest, too, or that undoes this"
+        }
+        _ => "",
+    }
+}
+
+/// The NIC that a back end needs for a service in that VLAN.
+pub fn nic_in(vlan: Option<u16>) -> String {
+    vlan.map_or_else(
+        || "untagged NIC".into(),
+        |vlan| format!("NIC in VLAN {vlan}"),
+    )
+}
+
+/// Why something happened.
+pub fn reason(reason: Reason) -> &'static str {
+    match reason {
+        Reason::None => "nothing happened yet",
+        Reason::Operator => "an operator ordered it",
+        Reason::Silent => "too few voters heard the board",
+        Reason::Leaseless => "the board said that it had no lease",
+        Reason::Rebooted => "the board rebooted and forgot",
+        Reason::Reformed => "the cluster was reformed without the board",
+        Reason::Placed => "it had no owner, and this was the best board",
+        Reason::Drained => "its board is being drained",
+        Reason::Displaced => "a guest of higher priority needed the room",
+        Reason::StartFailed => "the board could not start it",
+        Reason::Crashed => "it ended by itself",
+        Reason::PoweredOff => "it powered itself off",
+        Reason::ShutDown => "it shut down after its power button was pressed",
+        Reason::Reset => "it rebooted itself",
+        Reason::CheckFailed => "it kept failing its check",
+        Reason::Hung => "it hung, and its watchdog ended it",
+        Reason::NotConverged => "it wrote to its memory faster than that could be copied",
+        Reason::DestinationRefused => "the other board would not take it",
+        Reason::DestinationLost => "the other board left the cluster or no longer answered",
+        Reason::CannotMove => "its board cannot move guests while they run",
+        Reason::Restored => "an operator had it go on from a file",
+        Reason::NoImage => {
+            "an image that it starts from could not be had: no board that answers has it, or there was no room for it"
+        }
+        Reason::Balanced => "its board was short of cores",
+        Reason::Needed => "its need of cores has changed",
+        Reason::OldVolumes => {
+            "the board's copy of its volumes is not known to be the newest, or another disk is in its place"
+        }
+        Reason::NoVolume => "its board's disk does not have its volume",
+        Reason::PoolFull => {
+            "the pool of the board that it left was full; delete snapshots or volumes there (`hearth volume list`)"
+        }
+        Reason::NotRestored => "what was to come from a file did not come whole, or was not taken",
+        Reason::Busy => {
+            "its board could not move it just then: it was frozen or being copied for something else, its volumes \
+             took too long to end what it had asked of them, or memory was short"
+        }
+    }
+}
+
+/// Why a guest migrates.
+pub fn migration_reason(why: Reason) -> &'static str {
+    match why {
+        Reason::Placed => "it shared a board with a guest from which it prefers to be apart",
+        other => reason(other),
+    }
+}
+
+/// Why a guest's placement last changed.
+pub fn guest_reason(guest: &Guest) -> &'static str {
+    match guest.origin {
+        Origin::Arrived { .. } => migration_reason(guest.cause()),
+        _ => reason(guest.cause()),
+    }
+}
+
+/// How busy a board was, and how long a guest with so many vCPUs waited there for a core.
+pub fn strain(strain: &Overload, board: &str, guest: &str, vcpus: u16) -> String {
+    let busy = f64::from(strain.busy) / 10.0;
+    let waited = f64::from(strain.waited) / 10.0 / f64::from(vcpus.max(1));
+    format!("{board} was {busy:.0} % busy, and {guest} waited for a core {waited:.0} % of the time")
+}
+
+/// Why a migration was aborted.
+pub fn abort_reason(why: Reason) -> &'static str {
+    match why {
+        Reason::None => "its board does not say why",
+        Reason::Operator => "an operator called it off",
+        other => reason(other),
+    }
+}
+
+/// Why a standby was dropped.
+pub fn standby_loss(why: Reason) -> &'static str {
+    match why {
+        Reason::DestinationLost => "the standby's board left the cluster or no longer answered",
+        Reason::DestinationRefused => "the standby's board had no memory for the copy",
+        Reason::Busy => "the guest was being saved, or the stream to its standby was renewed",
+        Reason::CannotMove => "the guest's own board had no memory for its checkpoints",
+        Reason::Drained => "the standby's board is being drained",
+        Reason::Displaced => {
+            "another guest needed the room on the standby's board, or is kept apart from it"
+        }
+        Reason::OldVolumes => "the copy of its volumes on the standby's board fell out of sync",
+        Reason::Operator => "the guest is no longer allowed on the standby's board",
+        other => abort_reason(other),
+    }
+}
+
+/// The source of a cluster's time of day.
+pub fn time_source(source: TimeSource) -> &'static str {
+    match source {
+        TimeSource::Ntp => "its time server",
+        TimeSource::Witness => "a witness",
+        TimeSource::Tool => "an operator's tool",
+        TimeSource::Unknown => "an unknown source",
+    }
+}
+
+/// The predicate of an event's sentence.
+pub fn event(what: EventKind) -> &'static str {
+    match what {
+        EventKind::Founded => "the cluster was founded",
+        EventKind::Joined => "has joined",
+        EventKind::Fenced => "was fenced",
+        EventKind::Vacated => "lost its vote",
+        EventKind::Seated => "votes",
+        EventKind::Owned => "was given to",
+        EventKind::Ran => "runs on",
+        EventKind::Leaving => "is to leave",
+        EventKind::Left => "has left",
+        EventKind::Scaled => "was given another share of its board",
+        EventKind::Moving => "begins a live migration to",
+        EventKind::Handed => "was handed over, while it ran, to",
+        EventKind::Stayed => "was not migrated and stays on",
+        EventKind::Created => "was made",
+        EventKind::Deleted => "was deleted",
+        EventKind::Started => "is to run",
+        EventKind::Stopped => "is to stop",
+        EventKind::Restarted => "is to restart",
+        EventKind::Drained => "is being drained",
+        EventKind::Undrained => "is no longer drained",
+        EventKind::Disarmed => "was disarmed",
+        EventKind::Armed => "was armed",
+        EventKind::Admitted => "belongs to the cluster",
+        EventKind::Dismissed => "was removed from the cluster",
+        EventKind::Revised => "was reconfigured",
+        EventKind::Replaced => "starts with its new configuration",
+        EventKind::Described => "follows another edition of its configuration",
+        EventKind::Balancing => "has guests leave busy boards by themselves",
+        EventKind::Unbalancing => "no longer has guests leave busy boards by themselves",
+        EventKind::InStep => "has its volumes in sync on",
+        EventKind::OutOfStep => "continues without the copy of its volumes on",
+        EventKind::Forced => "is to start from the copy of its volumes on",
+        EventKind::Relocated => "is to have a copy of its volumes on",
+        EventKind::Protected => "is to be protected",
+        EventKind::Unprotected => "is no longer protected",
+        EventKind::Backed => "is protected by a standby on",
+        EventKind::Unbacked => "has lost its standby on",
+        EventKind::Continued => "has survived its board, and resumes from its standby on",
+        EventKind::Rebuilding => "has lost a copy of its volumes, and gets a new one on",
+        EventKind::Localized => "has its volumes only on",
+        EventKind::ServiceCreated => "was created",
+        EventKind::ServiceChanged => "was changed",
+        EventKind::ServiceDeleted => "was deleted",
+        EventKind::Announced => "is announced by",
+        EventKind::Healthy => "is healthy",
+        EventKind::Unhealthy => "fails its health check",
+        EventKind::CheckPassed => "passes its check on",
+        EventKind::CheckFailed => "fails its check on",
+        EventKind::GroupCreated => "was created",
+        EventKind::GroupChanged => "was changed",
+        EventKind::GroupDeleted => "was deleted",
+        EventKind::GroupResized => "was resized for its load",
+        EventKind::RollStarted => "begins a rolling restart",
+        EventKind::RollFinished => "has finished its rolling restart",
+        EventKind::MemberAdded => "was added to its group",
+        EventKind::MemberRetiring => "is leaving its group",
+        EventKind::MemberRemoved => "was removed from its group",
+        EventKind::ShuttingDown => "is asked to shut down on",
+        EventKind::Rebooting => "is asked to reboot on",
+        EventKind::ButtonIgnored => "did not power off in time on",
+        EventKind::ButtonMissing => "has no power button on",
+        EventKind::ClusterStopping => "is shutting down",
+        EventKind::ClusterHalting => "has shut its guests down, and halts its boards",
+        EventKind::Resumed => "has waited for its board, and resumes with its memory on",
+        EventKind::ClusterResumed => "is no longer shutting down",
+    }
+}
+
+/// The difference between two boards that prevents a live migration.
+pub fn difference(what: &Incompatibility) -> String {
+    match what {
+        Incompatibility::Format => {
+            "its image is of another version, to which guests cannot go while they run".into()
+        }
+        Incompatibility::Processor => "its processor is another model".into(),
+        Incompatibility::Features => "its processor has other features".into(),
+        Incompatibility::InterruptController => "its interrupt controller is another".into(),
+        Incompatibility::Frequency { need, has } => {
+            format!("its counter runs at {has} Hz, and the guest's at {need} Hz")
+        }
+    }
+}
+
+/// Says that a board `has` fewer cores than the guest's vCPUs `need`.
+pub fn shared_cores(need: u16, has: u16) -> String {
+    format!("has {} for its {need} vCPUs", cores(has))
+}
+
+/// A number of cores, with the noun.
+pub fn cores(count: u16) -> String {
+    match count {
+        1 => "1 core".into(),
+        _ => format!("{count} cores"),
+    }
+}
+
+/// Joins names as in "a, b and c", with `word` as the conjunction.
+pub fn listed(names: &[String], word: &str) -> String {
+    match names {
+        [others @ .., last] if !others.is_empty() => {
+            format!("{} {word} {last}", others.join(", "))
+        }
+        _ => names.concat(),
+    }
+}
+
+/// What keeps a guest from a board, or that nothing does. `board` and `guest` give the names of boards and guests.
+pub fn verdict(
+    verdict: &Verdict,
+    board: &dyn Fn(cluster_proto::ids::BoardId) -> String,
+    guest: &dyn Fn(cluster_proto::ids::GuestId) -> String,
+) -> String {
+    match verdict {
+        Verdict::Absent => "there is no such board".into(),
+        Verdict::Witness => "is a witness, which runs no guests".into(),
+        Verdict::Out => "is out of the cluster: off, cut off, or not joined yet".into(),
+        Verdict::Drained => "is drained (`hearth undrain` takes that back)".into(),
+        Verdict::NotAllowed => "is not among the boards that the guest is allowed on".into(),
+        Verdict::VolumeOn(other) => {
+            format!(
+                "does not have the guest's local volume, which is on {}",
+                board(*other)
+            )
+        }
+        Verdict::NoReplica(boards) if boards.is_empty() => {
+            "is not known to have all of the guest's data".into()
+        }
+        Verdict::NoReplica(boards) => {
+            let boards: Vec<_> = boards.iter().map(board).collect();
+            let have = if boards.len() == 1 { "has" } else { "have" };
+            let boards = listed(&boards, "and");
+            format!("does not have all of the guest's data, which {boards} {have}")
+        }
+        Verdict::Class(other) => format!("is of another class: {}", difference(other)),
+        Verdict::Cores { need, has } => {
+            format!(
+                "{}, and takes it only by a restart",
+                shared_cores(*need, *has)
+            )
+        }
+        Verdict::Apart(other) => {
+            format!("runs {}, from which the guest is kept apart", guest(*other))
+        }
+        Verdict::Full => format!("has {BOARD_GUESTS} guests, as many as a board can run"),
+        Verdict::Memory { need, left } => {
+            format!("has {left} MiB of memory left, and the guest and its images need {need}")
+        }
+        Verdict::Fits { left } => format!("fits, with {left} MiB to spare"),
+    }
+}
+
+/// Why the cluster has refused an operation, and what to do.
+pub fn denied(why: Denied) -> &'static str {
+    match why {
+        Denied::Unknown => {
+            "the cluster knows no such guest, board or volume: `hearth status` shows what there is"
+        }
+        Denied::Taken => "the name is taken: choose another",
+        Denied::Capacity => {
+            "the cluster has no capacity for one more: delete what is not needed. It holds 240 guests, 1,024 disks \
+             and 48 replicas a board, but only 64, 128 and 8 until all boards run this release (`hearth upgrade`) and \
+             no disk has extents (`hearth volume convert`)"
+        }
+        Denied::Running => {
+            "not while it runs: `hearth guest stop` first, or `hearth guest shutdown`"
+        }
+        Denied::Busy => {
+            "the cluster is busy and did not get to it in time: look whether it was done, or try again"
+        }
+        Denied::NoLeader => {
+            "there is no leader, so nothing can be agreed: `hearth status` says who is missing. If a majority of the \
+             voters is gone for good, see `hearth reform --help`"
+        }
+        Denied::Invalid => "a value is out of its range",
+        Denied::NotAlone => {
+            "there is a leader, or enough voters have their state to elect one: no reform is needed. Wait, or see \
+             `hearth status`"
+        }
+        Denied::Behind => {
+            "another board has a newer cluster state than this one: a reform around this one would lose what that \
+             one knows. Run the command for the other"
+        }
+        Denied::NotRunning => {
+            "it does not run, or not yet, and this needs a running guest (`hearth why` says what it waits for)"
+        }
+        Denied::LocalVolume => {
+            "a volume on a board's disk holds it there: `hearth why` names the boards of a guest's volumes"
+        }
+        Denied::NoBoard => {
+            "that board cannot run it, or no other one can: `hearth why` says what is in the way"
+        }
+        Denied::AlreadyThere => "it is on that board",
+        Denied::Moving => {
+            "it is migrating to another board: wait, or cancel that first (`hearth migrate --cancel`)"
+        }
+        Denied::NotMoving => "it is not migrating",
+        Denied::OldRelease => {
+            "a board runs an older release that does not know this command, or is down and its release is unknown: \
+             start all boards from the present image first"
+        }
+        Denied::Outdated => {
+            "a newer edition of the configuration was carried out already: get that, and change it"
+        }
+        Denied::AddressTaken => "a guest, service or group already has that address",
+        Denied::PortTaken => "another service already has that port on that address",
+        Denied::InUse => "a service uses this group: delete or change the service first",
+        Denied::NoMemory => "a board lacks the 8 MiB that services need: stop or migrate a guest",
+        Denied::ShuttingDown => "it is shutting down: `hearth status` says how far it is",
+        Denied::Superseded => "this site has had a later order for it",
+        Denied::Held => {
+            "Kubernetes is moving or removing it, and it may be running at another site. If it is not, `hearth guest \
+             release` takes it from Kubernetes"
+        }
+        Denied::NoData => {
+            "nobody would be left that has all of its data: `hearth why` says who has"
+        }
+        Denied::Unaccounted => {
+            "a voter is neither heard nor given as lost, and it may have a newer cluster state: switch it on, or, if \
+             it is off and stays so until the reform is done, name it with --lost"
+        }
+    }
+}

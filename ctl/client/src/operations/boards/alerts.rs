@@ -1,0 +1,98 @@
+//! Boards' alerts: what only a board itself knows to be wrong with it.
+
+use std::fmt;
+
+use cluster_proto::ids::{BoardId, Micros};
+use cluster_proto::service::ServiceMessage;
+use cluster_proto::service::alerts::{self, AlertPage};
+use cluster_proto::wire::codec::whole;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::base::clock::rfc3339;
+use crate::cluster::connection::REPORTS_SINCE;
+use crate::{Client, ClusterView, Result};
+
+/// An alert of a board.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Alert {
+    /// What it is about, such as `copied_card`.
+    pub kind: String,
+    /// Whether the cluster is not well while it lasts.
+    pub failure: bool,
+    /// What is wrong.
+    pub text: String,
+    /// When it began, in UTC.
+    pub since: String,
+    /// The board's name.
+    pub board: String,
+    /// When it began.
+    #[serde(skip)]
+    pub(crate) raised: BoardTimestamp,
+    /// When it ended, if it has.
+    #[serde(skip)]
+    pub(crate) cleared: Option<BoardTimestamp>,
+}
+
+/// A moment that a board reports.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct BoardTimestamp {
+    /// By the board's clock, which gives the same value whenever it is asked.
+    pub on_board: Micros,
+    /// By this machine's, in milliseconds since 1970.
+    pub unix_ms: u64,
+}
+
+impl Alert {
+    fn new(board: String, unix_ms: u64, alert: &alerts::Alert, now: Micros) -> Self {
+        let timestamp = |on_board| BoardTimestamp {
+            on_board,
+            unix_ms: unix_ms.saturating_sub(now.since(on_board).0 / 1_000),
+        };
+        let raised = timestamp(alert.raised_at);
+        Self {
+            kind: alert.kind.to_string(),
+            failure: alert.is_failure,
+            text: alert.text.to_string(),
+            since: rfc3339(raised.unix_ms),
+            board,
+            raised,
+            cleared: alert.cleared_at.map(timestamp),
+        }
+    }
+}
+
+impl fmt::Display for Alert {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.board, self.text)
+    }
+}
+
+/// The alerts of all boards and witnesses that answer, also those that have ended. Older releases report none.
+pub(crate) fn ask_all(client: &mut Client, view: &ClusterView) -> Result<Vec<Alert>> {
+    let boards = view.state.boards().map(|(board, _)| board);
+    let boards: Vec<BoardId> = boards
+        .filter(|it| view.supports(*it, REPORTS_SINCE))
+        .collect();
+    let mut all = Vec::new();
+    for board in boards {
+        for index in 0..=u8::MAX {
+            let page = client.query(board, &ServiceMessage::AskAlert { index }, |it| match it {
+                ServiceMessage::Alert { index: of, page } if of == index => {
+                    whole::<AlertPage>(page).ok()
+                }
+                _ => None,
+            })?;
+            let Some((alert, now)) = page.and_then(|it| Some((it.alert?, it.now))) else {
+                break;
+            };
+            all.push(Alert::new(
+                view.board_name(board),
+                client.unix_ms(),
+                &alert,
+                now,
+            ));
+        }
+    }
+    Ok(all)
+}

@@ -1,0 +1,341 @@
+//! Drains a board, so that it can be switched off.
+
+use std::net::Ipv4Addr;
+
+use cluster_proto::ids::{BoardId, StorageId};
+use cluster_proto::placement;
+use cluster_proto::state::types::{Guest, Membership, Operation, Phase};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::submit::{share_cores, submit};
+use crate::cluster::wait::wait_until;
+use crate::cluster::words;
+use crate::operations::guests::stopping;
+use crate::operations::migrate::progress::{self, MigrationProgress};
+use crate::operations::protection::obstacles;
+use crate::{Client, ClusterView, Done, Plan, Preview, Result, Wait, Waited};
+
+/// Moves all guests off a board, and keeps others away.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DrainRequest {
+    /// The board's name.
+    pub board: String,
+    /// The longest pause of each guest during its live migration, from 2 to 10,000 milliseconds.
+    pub downtime_ms: Option<u16>,
+    /// Whether to wait until guests, standbys and service addresses have left.
+    #[serde(default)]
+    pub wait: Wait,
+}
+
+/// A checked [`DrainRequest`].
+#[derive(Debug)]
+pub struct DrainPlan {
+    request: DrainRequest,
+    board: BoardId,
+    /// Whether the board is silent after an outage, and the cluster is to stop waiting for it.
+    ends_grace: bool,
+    preview: Preview,
+}
+
+/// Plans a drain.
+///
+/// # Errors
+/// There is no such board, or no board answers.
+pub fn plan_drain(client: &mut Client, request: &DrainRequest) -> Result<DrainPlan> {
+    client.check_board_numbers()?;
+    let board = client.board(&request.board)?;
+    let view = client.view()?;
+    let ends_grace =
+        view.grace_left_s(board).is_some() && !view.is_heard(board) && !view.is_disarmed(board);
+    let mut preview = Preview::step(format!("drain {}", request.board));
+    match ends_grace {
+        true => add_failovers(&mut preview, &view, board),
+        false => preview.steps.extend(remaining_guests(&view, board)),
+    }
+    Ok(DrainPlan {
+        request: request.clone(),
+        board,
+        ends_grace,
+        preview,
+    })
+}
+
+/// Says what becomes of the guests of a silent board when its rejoin grace is ended.
+fn add_failovers(preview: &mut Preview, view: &ClusterView, board: BoardId) {
+    preview.steps.push(format!(
+        "stop waiting for {} (`rejoin_grace`)",
+        view.board_name(board)
+    ));
+    for (id, _, guest) in view.state.owned_by(board) {
+        let name = &guest.spec.name;
+        if view.has_ready_standby(id) {
+            preview.steps.push(format!("{name} resumes on its standby"));
+        } else if view.waits_beyond_grace(id) {
+            preview
+                .steps
+                .push(format!("{name} goes on waiting (`failover_delay`)"));
+        } else {
+            let then = match placement::fits_elsewhere(&view.state, id, board) {
+                true => "reboots on another board",
+                false => "no other board can run it",
+            };
+            preview
+                .destroys
+                .push(format!("{name} loses its memory, and {then}"));
+        }
+    }
+}
+
+impl Plan for DrainPlan {
+    type Output = Done;
+
+    fn preview(&self) -> Preview {
+        self.preview.clone()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Done> {
+        let DrainRequest {
+            board: name,
+            downtime_ms,
+            wait,
+        } = self.request;
+        start_drain(client, self.board, downtime_ms)?;
+        if self.ends_grace {
+            client.end_grace(self.board)?;
+        }
+        if !wait.waits() {
+            return Ok(Done::new(format!(
+                "guests leave {name}; `hearth drain {name} --wait` waits for them"
+            )));
+        }
+        let (mut has_begun, mut is_undrained) = (false, false);
+        let waited = wait_until(client, wait.timeout(), &mut |view| {
+            // The first view may be from before the drain.
+            let is_drained = view.state.board(self.board).is_some_and(|it| it.drained);
+            has_begun |= is_drained;
+            is_undrained = has_begun && !is_drained;
+            if is_undrained {
+                return Vec::new();
+            }
+            let mut pending = shutdown_blockers(view, self.board);
+            if pending.is_empty() {
+                pending.extend(obstacles::after_drain(view, self.board));
+            }
+            pending
+        })?;
+        if is_undrained {
+            let done = format!("{name} was undrained before it was empty: guests may run on it");
+            return Ok(Done {
+                complete: Some(false),
+                ..Done::new(done)
+            });
+        }
+        let incomplete = match waited {
+            Waited::Cancelled(_) => format!(
+                "{name} is still being drained; `hearth undrain {name}` takes it back. Still there:"
+            ),
+            _ => format!("{name} is not empty yet, and is still being drained:"),
+        };
+        Ok(Done::after(
+            waited,
+            format!("{name} is drained: no guest is on it"),
+            incomplete,
+        ))
+    }
+}
+
+/// Lets guests run on a drained board again.
+///
+/// # Errors
+/// There is no such board, or the cluster refuses or does not answer.
+pub fn undrain(client: &mut Client, name: &str) -> Result<Done> {
+    client.check_board_numbers()?;
+    end_drain(client, client.board(name)?)?;
+    Ok(Done::new(format!("guests may run on {name} again")))
+}
+
+/// Marks `board` as drained. `downtime` limits each guest's pause during its migration, in milliseconds.
+pub(crate) fn start_drain(
+    client: &mut Client,
+    board: BoardId,
+    downtime: Option<u16>,
+) -> Result<()> {
+    let_share_cores(client, board)?;
+    let drain = Operation::Drain {
+        board,
+        on: true,
+        downtime,
+    };
+    submit(client, drain).map(drop)
+}
+
+/// Clears the drain mark of `board`.
+pub(crate) fn end_drain(client: &mut Client, board: BoardId) -> Result<()> {
+    let drain = Operation::Drain {
+        board,
+        on: false,
+        downtime: None,
+    };
+    submit(client, drain).map(drop)
+}
+
+/// What keeps `board` from being switched off: guests, service addresses, and voters that are about to return.
+pub(crate) fn shutdown_blockers(view: &ClusterView, board: BoardId) -> Vec<String> {
+    let mut left = remaining_guests(view, board);
+    // The drain itself revokes the board's addresses, unless no other board could take them.
+    let revoked = view
+        .state
+        .announcements
+        .iter()
+        .filter(|it| it.board == board && it.revoked.is_some());
+    left.extend(revoked.map(|it| {
+        format!(
+            "the service address {} is leaving",
+            Ipv4Addr::from(it.address)
+        )
+    }));
+    left.extend(returning_voters(view, board));
+    left
+}
+
+/// Lets the guests of `board` migrate to boards with fewer cores than they have vCPUs. They are slower there, but would
+/// otherwise be stopped and rebooted.
+fn let_share_cores(client: &mut Client, board: BoardId) -> Result<()> {
+    let view = client.view()?;
+    let mut guests = view.state.owned_by(board);
+    guests.try_for_each(|guest| share_cores(client, &view, guest.0, None, None))
+}
+
+/// Which guests are still on `board`, and what each waits for.
+pub(crate) fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<String> {
+    let leaving = |phase: Phase| phase == Phase::Leaving;
+    let goes = |guest: &Guest| leaving(guest.phase) || guest.moving.is_some();
+    let one_leaves = view
+        .state
+        .guests()
+        .any(|it| goes(it.2) || view.state.forced_shutdown(it.0).is_some());
+    let why = |(id, _, guest): (_, _, &Guest)| {
+        let name = &guest.spec.name;
+        if let Some(advice) = view.arm_advice(board) {
+            return format!("{name} stays. {advice}");
+        }
+        if let Some(wait) = view.failover_wait(id) {
+            return format!("{name} is {wait}");
+        }
+        if leaving(guest.phase) {
+            return format!("{name} is leaving");
+        }
+        if let Some(order) = &guest.moving {
+            let to = view.board_name(order.to);
+            let moves = format!("{name} is migrating to {to}");
+            return progress::with_progress(moves, &MigrationProgress::of(view, id));
+        }
+        if let Some(progress) = stopping::progress(view, id) {
+            return progress;
+        }
+        if guest.phase == Phase::Starting {
+            return format!("{name} is starting, and leaves then");
+        }
+        if let Some(holder) = placement::pinned_by_volume(&view.state, id) {
+            let holder = view.board_name(holder);
+            return format!(
+                "{name} stays: its local volume is on {holder} (`hearth migrate {name}` takes it along)"
+            );
+        }
+        if placement::awaits_first_use(&view.state, id) {
+            return format!(
+                "{name} stays: it has not used its volumes yet, so no other board has a copy that is in sync. It \
+                 leaves once it has"
+            );
+        }
+        if !placement::fits_elsewhere(&view.state, id, board) {
+            return format!("{name} stays: no other board can run it (`hearth why {name}`)");
+        }
+        if one_leaves {
+            format!("{name} waits for its turn")
+        } else if guest.stays > 0 {
+            let why = words::abort_reason(guest.stay);
+            format!(
+                "{name} waits for another attempt: the last migration was aborted, because {why}"
+            )
+        } else {
+            format!("{name} is about to leave")
+        }
+    };
+    view.state.owned_by(board).map(why).collect()
+}
+
+/// Lists the voters that have rebooted and are about to regain their vote. Switching off another board before that
+/// could cost the quorum.
+fn returning_voters(view: &ClusterView, board: BoardId) -> Vec<String> {
+    let storage_of = |voter: BoardId| Some(view.report(voter)?.status.memory);
+    let waits = waiting_for_votes(&view.state.seats, board, storage_of);
+    waits
+        .map(|voter| format!("{} gets its vote back first", view.board_name(voter)))
+        .collect()
+}
+
+/// The voters other than `board` that report a different storage ID than the membership has for them. A board without a
+/// source of random numbers reports zero, and never gets a vote.
+fn waiting_for_votes(
+    membership: &Membership,
+    board: BoardId,
+    storage_of: impl Fn(BoardId) -> Option<StorageId>,
+) -> impl Iterator<Item = BoardId> {
+    let others = membership
+        .iter()
+        .filter(move |voter_slot| voter_slot.1 != board);
+    let waits = others.filter(move |(_, voter, memory)| {
+        storage_of(*voter).is_some_and(|it| it != *memory && it != StorageId(0))
+    });
+    waits.map(|voter_slot| voter_slot.1)
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_proto::state::types::Reason;
+
+    use super::*;
+    use crate::testing::{ALPHA, BETA, GAMMA, Scene};
+
+    #[test]
+    fn each_guest_on_a_drained_board_says_what_it_waits_for() {
+        let mut scene = Scene::new();
+        scene.board(ALPHA).drained = true;
+        let db = scene.create("db", 500);
+        scene.place(db, ALPHA);
+        scene.migrate(GAMMA);
+        assert_eq!(
+            remaining_guests(&scene.0, ALPHA),
+            ["web is migrating to gamma", "db waits for its turn"]
+        );
+        scene.abort_migration(Reason::NotConverged);
+        assert_eq!(
+            remaining_guests(&scene.0, ALPHA),
+            [
+                "web waits for another attempt: the last migration was aborted, because it wrote to its memory \
+                 faster than that could be copied",
+                "db is about to leave"
+            ]
+        );
+        scene.migrate(GAMMA);
+        scene.hand_over(true, Reason::None);
+        assert_eq!(remaining_guests(&scene.0, ALPHA), ["db is about to leave"]);
+    }
+
+    #[test]
+    fn a_board_waits_for_others_to_get_their_votes_back() {
+        let mut membership = Membership::NONE;
+        for board in [ALPHA, BETA, GAMMA] {
+            assert!(membership.add(board));
+            membership = membership.with(board, StorageId(1));
+        }
+        // Beta is back with another storage ID, and gamma is off.
+        let storage_of =
+            |board| (board != GAMMA).then_some(StorageId(1 + u64::from(board == BETA)));
+        let waits = |board| waiting_for_votes(&membership, board, storage_of).collect::<Vec<_>>();
+        assert_eq!((waits(ALPHA), waits(BETA)), (vec![BETA], vec![]));
+    }
+}

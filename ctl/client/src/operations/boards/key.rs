@@ -1,0 +1,79 @@
+//! Rotates the cluster's key. Both keys are valid until every board has been repacked with the new one.
+
+use hearth_pack::secret;
+use sha2::{Digest as _, Sha256};
+
+use crate::plan::planned::stale_plan;
+use crate::{Client, ClusterConfig, Code, Done, Plan, Preview, Result};
+
+/// Writes a new key file, and keeps the former key beside it.
+///
+/// # Errors
+/// A rotation is already in progress, or the files cannot be written.
+pub fn renew(config: &ClusterConfig) -> Result<Done> {
+    secret::renew(&config.key_file)?;
+    Ok(Done::new(format!(
+        "{} is new. `hearth upgrade` repacks all boards, one after another; `hearth status` says who is missing",
+        config.key_file.display()
+    )))
+}
+
+/// The removal of the former key, which ends a rotation.
+#[derive(Debug)]
+pub struct FinishRotationPlan {
+    /// The boards that do not answer under the new key; `None` if there is no former key.
+    locked_out: Option<Vec<String>>,
+    /// The SHA-256 of the former key that the plan is about.
+    former_key: Option<[u8; 32]>,
+}
+
+fn digest(key: Option<[u8; 32]>) -> Option<[u8; 32]> {
+    key.map(|it| Sha256::digest(it).into())
+}
+
+/// Plans to remove the former key.
+///
+/// # Errors
+/// A board or witness does not answer under the new key, unless `force` accepts that it is locked out.
+pub fn plan_finish(client: &Client, force: bool) -> Result<FinishRotationPlan> {
+    match client.without_new_key()? {
+        Some(silent) if !silent.is_empty() && !force => Err(Code::Unreachable.error(format!(
+            "{}: no answer under the new key. Repack and restart them first; --force leaves them outside until then",
+            silent.join(", ")
+        ))),
+        locked_out => Ok(FinishRotationPlan { locked_out, former_key: digest(client.config().former_key) }),
+    }
+}
+
+impl Plan for FinishRotationPlan {
+    type Output = Done;
+
+    fn preview(&self) -> Preview {
+        let Some(boards) = &self.locked_out else {
+            return Preview::default();
+        };
+        Preview {
+            steps: boards
+                .iter()
+                .map(|it| format!("lock {it} out until it is repacked"))
+                .collect(),
+            destroys: vec!["the former key is removed".into()],
+        }
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Done> {
+        // After another rotation has begun, the former key is the only one that the boards have.
+        let former_key = digest(secret::read_former(&client.config().key_file)?);
+        if former_key.is_some() && former_key != self.former_key {
+            return Err(stale_plan("the key has been renewed again"));
+        }
+        let is_removed =
+            self.locked_out.is_some() && secret::forget_former(&client.config().key_file)?;
+        Ok(Done::new(match is_removed {
+            true => {
+                "the former key is removed; what is packed from now on does not have it any more"
+            }
+            false => "there is no former key: nothing to do",
+        }))
+    }
+}

@@ -1,0 +1,125 @@
+//! Keeps the pins in `cluster.lock` and the files in `cluster.firmware` equal to what the cluster's guests have.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::manifest::Digest;
+use hearth_pack::{FirmwareStore, FoundImage, FullClusterState, Lock, Pin, Uuid};
+
+use super::download::download;
+use super::{FIRMWARE_NAME, digests, seed_of};
+use crate::cluster::standalone::{find_guest, is_standalone};
+use crate::operations::guests::lost_images::is_held;
+use crate::operations::lock;
+use crate::{Client, ClusterView, Code, Result};
+
+/// Records what the cluster has, so that a configuration which leaves it open asks for no change.
+pub fn record(client: &mut Client, view: &ClusterView) -> Result<()> {
+    let path = client.config().path.clone();
+    let store = FirmwareStore::beside(&path);
+    for digest in all_digests(&view.state).filter(|it| !store.has(&it.to_string())) {
+        match download(client, view, &digest.0) {
+            Ok(bytes) => store.keep(&FoundImage::made(FIRMWARE_NAME, bytes))?,
+            // `apply` has to be able to give such a guest another.
+            Err(error) if error.code == Code::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    let pins = pins_of(&view.state);
+    if pins.is_empty() {
+        // The lock may still have the seed of the last such guest.
+        if let Some(before) = lock::read(&path)?.filter(|it| !it.machines.is_empty()) {
+            let mut lock = before.clone();
+            record_seeds(&mut lock, view);
+            if lock != before {
+                lock.write(&path)?;
+            }
+        }
+        return Ok(());
+    }
+    let mut lock = lock::read_or_rebuild(client, view)?;
+    let before = lock.clone();
+    // A removed guest keeps its pin, since it may come back with its volumes. But under a name that a rename has given,
+    // the pin would pass to the next guest that is renamed to it.
+    for name in before
+        .names
+        .keys()
+        .filter(|it| find_guest(&view.state, it).is_none())
+    {
+        if lock.machines.remove(name).is_some() {
+            lock.addresses.remove(name);
+        }
+    }
+    // cloud-init ties an instance's network configuration to its MAC addresses.
+    for (id, guest) in pins.keys().filter_map(|it| find_guest(&view.state, it)) {
+        lock.pin(&guest.spec.name, &lock::addresses(&view.state, id));
+    }
+    lock.machines.extend(pins);
+    record_seeds(&mut lock, view);
+    if lock != before {
+        lock.write(&path)?;
+    }
+    Ok(())
+}
+
+/// Records each guest's seed, and its successor's: asking for either must not look like a further change.
+fn record_seeds(lock: &mut Lock, view: &ClusterView) {
+    let state = &*view.state;
+    // A guest that is created again needs a new seed. But without a leader, the state may lack guests that exist.
+    if view.leader.is_some() {
+        lock.clear_cloud_seeds();
+    }
+    let mut seeds = BTreeMap::new();
+    for (id, _, guest) in state.guests().filter(|it| is_configurable(state, it.0)) {
+        let versions = [id].into_iter().chain(state.successor(id));
+        let sha256: Vec<_> = versions
+            .filter_map(|it| seed_of(state, it))
+            .map(|it| Digest(it).to_string())
+            .collect();
+        if !sha256.is_empty() {
+            seeds.insert(guest.spec.name.to_string(), sha256);
+        }
+    }
+    lock.pin_cloud_seeds(seeds);
+}
+
+/// Whether a table of a configuration can describe this guest.
+fn is_configurable(state: &FullClusterState, id: GuestId) -> bool {
+    is_standalone(state, id) || state.is_template(id)
+}
+
+/// The stored firmware and seeds that guests need and no board holds.
+pub fn lost_images(client: &Client, state: &FullClusterState) -> Vec<FoundImage> {
+    let store = FirmwareStore::beside(&client.config().path);
+    let lost = all_digests(state)
+        .filter(|it| !is_held(state, &it.0))
+        .map(|it| it.to_string());
+    lost.filter(|it| store.has(it))
+        .filter_map(|it| FoundImage::plain(&store.path(&it)).ok())
+        .collect()
+}
+
+fn all_digests(state: &FullClusterState) -> impl Iterator<Item = Digest> {
+    BTreeSet::from_iter(state.guests().flat_map(|it| digests(state, it.0)))
+        .into_iter()
+        .map(Digest)
+}
+
+fn pins_of(state: &FullClusterState) -> BTreeMap<String, Pin> {
+    let pin = |id| {
+        Some(Pin {
+            firmware: Digest(*digests(state, id).first()?).to_string(),
+            uuid: Uuid(state.machine_options(id).uuid),
+            variables: state
+                .volumes_of(id)
+                .find(|it| state.is_variables_volume(it))
+                .map(|it| it.name.to_string()),
+        })
+    };
+    let configurable = state.guests().filter(|it| is_configurable(state, it.0));
+    // The present guest counts before its successor, so that taking a key out again cancels the pending change.
+    let pinned = |id| pin(id).or_else(|| pin(state.successor(id)?));
+    configurable
+        .filter_map(|it| Some((it.2.spec.name.to_string(), pinned(it.0)?)))
+        .collect()
+}

@@ -1,0 +1,185 @@
+//! Groups: copies of one guest, whose number follows their load.
+//!
+//! `status` and `roll` describe them, `operations` and `losses` check changes, and `follow` waits for those.
+
+mod follow;
+mod losses;
+mod operations;
+mod roll;
+mod status;
+#[cfg(test)]
+mod tests;
+
+use cluster_proto::state::types::Operation;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::submit::Batch;
+use crate::operations::guests::addresses::LearnedAddressTable;
+use crate::plan::planned::{Loss, authorize};
+use crate::{Client, ClusterView, Done, Plan, Preview, Result, Wait, Waited};
+
+pub(crate) use follow::follow_roll;
+pub(crate) use losses::{endangered_by_size, member_losses, scaling_loss};
+pub use operations::{GroupRequest, SizeRange};
+pub(crate) use status::Sources;
+pub use status::{GroupState, GroupStatus, MemberState, MemberStatus};
+
+/// The answer of `hearth group` without a change.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct GroupList {
+    /// The groups.
+    pub groups: Vec<GroupStatus>,
+}
+
+/// Returns all groups, or the one with that name.
+///
+/// # Errors
+/// There is no such group, or no board answers.
+pub fn list(client: &mut Client, name: Option<&str>) -> Result<GroupList> {
+    let view = client.view()?;
+    let mut groups = GroupStatus::ask(client, &view)?;
+    if let Some(name) = name {
+        view.group_named(name)?;
+        groups.retain(|it| it.name == name);
+    }
+    Ok(GroupList { groups })
+}
+
+/// A checked [`GroupRequest`].
+#[derive(Debug)]
+pub struct GroupPlan {
+    request: GroupRequest,
+    learned: LearnedAddressTable,
+    batch: Batch,
+    losses: Vec<Loss>,
+}
+
+/// Plans to create or change a group. The plan is empty if the group is already as requested.
+///
+/// # Errors
+/// The request is malformed, its addresses are taken, the guest cannot be copied, or no board answers.
+pub fn plan_change(client: &mut Client, request: &GroupRequest) -> Result<GroupPlan> {
+    let view = client.view()?;
+    let learned = LearnedAddressTable::ask(client, &view)?;
+    let batch = operations::plan_change(&client.outline, &view, &learned, request)?;
+    Ok(GroupPlan {
+        request: request.clone(),
+        learned,
+        losses: losses_of(client, &view, &batch)?,
+        batch,
+    })
+}
+
+impl Plan for GroupPlan {
+    type Output = Done;
+
+    fn preview(&self) -> Preview {
+        let name = &self.request.name;
+        let step = |operation: &Operation| match operation {
+            Operation::CreateGroup { spec, .. } => {
+                format!("create group {name}: {}", operations::settings(spec))
+            }
+            Operation::UpdateGroup { spec, .. } => {
+                format!("change group {name}: {}", operations::settings(spec))
+            }
+            _ => format!("replace the members of {name}, one at a time"),
+        };
+        Preview {
+            steps: self.batch.operations.iter().map(step).collect(),
+            destroys: self.losses.iter().map(Loss::to_string).collect(),
+        }
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Done> {
+        // Guests and groups may have changed their numbers since the plan was made.
+        let view = client.view()?;
+        let batch = operations::plan_change(&client.outline, &view, &self.learned, &self.request)?;
+        let losses = losses_of(client, &view, &batch)?;
+        authorize(client, &self.losses, &losses)?;
+        execute_and_wait(client, batch, &self.request.name, self.request.wait)
+    }
+}
+
+/// Deletes a group and its members.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DeleteGroupRequest {
+    /// The group's name.
+    pub name: String,
+    /// Whether to wait until the members are gone.
+    #[serde(default)]
+    pub wait: Wait,
+}
+
+/// A checked [`DeleteGroupRequest`].
+#[derive(Debug)]
+pub struct DeleteGroupPlan {
+    request: DeleteGroupRequest,
+    batch: Batch,
+    losses: Vec<Loss>,
+}
+
+/// Plans to delete a group.
+///
+/// # Errors
+/// There is no such group, a service uses it, or no board answers.
+pub fn plan_delete(client: &mut Client, request: &DeleteGroupRequest) -> Result<DeleteGroupPlan> {
+    let view = client.view()?;
+    let batch = operations::plan_delete(&view, &request.name)?;
+    Ok(DeleteGroupPlan {
+        request: request.clone(),
+        losses: losses_of(client, &view, &batch)?,
+        batch,
+    })
+}
+
+impl Plan for DeleteGroupPlan {
+    type Output = Done;
+
+    fn preview(&self) -> Preview {
+        let mut preview = self
+            .batch
+            .preview(format!("delete group {}", self.request.name));
+        preview
+            .destroys
+            .extend(self.losses.iter().map(Loss::to_string));
+        preview
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Done> {
+        // Another group may have taken its slot since the plan was made.
+        let view = client.view()?;
+        let batch = operations::plan_delete(&view, &self.request.name)?;
+        let losses = losses_of(client, &view, &batch)?;
+        authorize(client, &self.losses, &losses)?;
+        execute_and_wait(client, batch, &self.request.name, self.request.wait)
+    }
+}
+
+fn losses_of(client: &mut Client, view: &ClusterView, batch: &Batch) -> Result<Vec<Loss>> {
+    let mut all = member_losses(client, view, losses::endangered_by(view, &batch.operations))?;
+    all.extend(
+        batch
+            .operations
+            .iter()
+            .filter_map(|it| losses::scaling_loss_of(&view.state, it)),
+    );
+    Ok(all)
+}
+
+fn execute_and_wait(client: &mut Client, batch: Batch, name: &str, wait: Wait) -> Result<Done> {
+    let done = batch.execute(client)?;
+    if !wait.waits() {
+        return Ok(Done::new(done));
+    }
+    let waited = match client.view()?.state.group_named(name) {
+        Some(group) => follow_roll(client, group, wait.timeout())?,
+        None => Waited::Complete,
+    };
+    let goal = match client.view()?.state.group_named(name) {
+        Some(_) => format!("all members of {name} are ready"),
+        None => format!("{name} and its members are gone"),
+    };
+    Ok(Done::with_goal(&done, &goal, waited))
+}

@@ -1,0 +1,211 @@
+//! What `status` and `why` say about a guest's check and its reboots.
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::limits::QUICK_REBOOTS;
+use cluster_proto::service::balancing::CheckFailure;
+use cluster_proto::state::types::{
+    CheckProbe, CheckStatus, CheckVerdict, EventKind, Reason, RestartObstacle,
+};
+
+use crate::ClusterView;
+
+/// What is wrong with a guest that fails its check, or has yet to pass it after a restart.
+pub(crate) fn trouble(view: &ClusterView, id: GuestId) -> Option<String> {
+    let (probe, status) = (
+        &view.state.guest_check(id)?.probe,
+        view.state.check_status(id)?,
+    );
+    let target = target(probe);
+    match status.verdict {
+        CheckVerdict::Pending {} | CheckVerdict::Passing {} => None,
+        CheckVerdict::Restarting {} => Some(format!(
+            "it is restarting, because it kept failing its check ({target})"
+        )),
+        CheckVerdict::Failing { failure } => Some(format!(
+            "it fails its check ({target}): {}. {}",
+            failure_text(probe, failure),
+            outlook(view, id, status)
+        )),
+    }
+}
+
+/// The notes of `hearth why`.
+pub(crate) fn notes(view: &ClusterView, id: GuestId) -> Vec<String> {
+    let mut notes = Vec::from_iter(reboot_note(view, id));
+    let Some((check, status)) = view.state.guest_check(id).zip(view.state.check_status(id)) else {
+        return notes;
+    };
+    let target = target(&check.probe);
+    notes.extend(match status.verdict {
+        CheckVerdict::Passing {} => Some(format!("it passes its check ({target})")),
+        CheckVerdict::Pending {} if view.state.is_live(id) => Some(format!(
+            "its check ({target}) has no result yet; its start-up allowance is {} s",
+            check.startup_s
+        )),
+        _ => trouble(view, id),
+    });
+    notes.extend(match status.restarts {
+        0 => None,
+        1 => Some("its check has restarted it once recently".into()),
+        count => Some(format!("its check has restarted it {count} times recently")),
+    });
+    notes
+}
+
+/// A note if the guest's own reboot has caused its last start, or if it is in a reset loop.
+fn reboot_note(view: &ClusterView, id: GuestId) -> Option<String> {
+    let guest = view.state.guest(id)?;
+    let events = view.state.events.iter();
+    let ends = events.filter(|it| {
+        (it.what, it.guest) == (EventKind::Left, Some(id)) && it.name == guest.spec.name
+    });
+    let causes = Vec::from_iter(ends.map(|it| it.cause()));
+    let before_crashes = causes.iter().rev().skip_while(|it| **it == Reason::Crashed);
+    let reboots = before_crashes
+        .take_while(|it| **it == Reason::Reset)
+        .count();
+    match causes.last()? {
+        Reason::Reset => Some("it last started because it rebooted itself".into()),
+        Reason::Crashed if guest.failures > 0 && reboots >= QUICK_REBOOTS.into() => Some(format!(
+            "it seems to be in a reset loop: `hearth guest console {}` shows how far it gets",
+            guest.spec.name
+        )),
+        _ => None,
+    }
+}
+
+fn target(probe: &CheckProbe) -> String {
+    match probe {
+        CheckProbe::Tcp { port } => format!("TCP port {port}"),
+        CheckProbe::Http { port, path } => format!("GET {path} on port {port}"),
+        CheckProbe::Agent {} => "guest agent".into(),
+    }
+}
+
+fn failure_text(probe: &CheckProbe, failure: CheckFailure) -> String {
+    match (probe, failure) {
+        (CheckProbe::Agent {}, CheckFailure::Refused {}) => "no agent is running".into(),
+        (_, CheckFailure::Refused {}) => "the connection was refused".into(),
+        (_, CheckFailure::Timeout {}) => "no answer".into(),
+        (_, CheckFailure::NoAddress {}) => "its first NIC has no known IPv4 address".into(),
+        (_, CheckFailure::NoRoute {}) => "it is waiting for its gateway or its DHCP server".into(),
+        (_, CheckFailure::Status { code }) => format!("HTTP status {code}"),
+        (_, CheckFailure::NotHttp {}) => "the answer is not HTTP".into(),
+    }
+}
+
+/// Whether and when a failing guest is restarted, and what to do if it is not.
+fn outlook(view: &ClusterView, id: GuestId, status: CheckStatus) -> String {
+    let name = view.guest_name(id);
+    match view.state.restart_obstacle(id) {
+        Some(RestartObstacle::NeverPassed) => format!(
+            "The check has never passed, so it restarts nothing. Correct it with `hearth guest set {name} --check \
+             PROBE`, or look at the guest with `hearth guest console {name}`"
+        ),
+        Some(RestartObstacle::NoRoute) => "It is not restarted for that. Check the router".into(),
+        Some(RestartObstacle::MostMembersFail) => format!(
+            "Most members of its group fail, so none is restarted. Look for a common cause, or run \
+             `hearth guest restart {name}`"
+        ),
+        Some(RestartObstacle::OtherMember(other)) => {
+            format!("It will be restarted after {}", view.guest_name(other))
+        }
+        Some(RestartObstacle::Busy) => "It is not restarted while it migrates or shuts down".into(),
+        None if status.restarts == 0 => "It will be restarted".into(),
+        None => format!(
+            "It will be restarted again after a back-off of {} s; `hearth guest restart {name}` does that now",
+            status.backoff().0 / 1_000_000
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_proto::state::types::{
+        CheckReport, Command, GuestCheck, GuestPolicy, Observation, Operation, ServiceChange,
+    };
+
+    use super::*;
+    use crate::base::ids::TroubleId;
+    use crate::queries::status::ClusterStatus;
+    use crate::testing::{ALPHA, Scene, WEB};
+
+    fn why(scene: &Scene) -> String {
+        crate::queries::why::explain(&scene.0, WEB)
+            .unwrap()
+            .notes
+            .join("\n")
+    }
+
+    #[test]
+    fn status_and_why_follow_a_check() {
+        let mut scene = Scene::new();
+        let check = Some(GuestCheck::new(CheckProbe::Tcp { port: 22 }));
+        let policy = GuestPolicy {
+            check,
+            ..GuestPolicy::NONE
+        };
+        scene.submit(Operation::SetPolicy { guest: WEB, policy });
+        let failed = CheckReport::Failed {
+            failure: CheckFailure::Refused {},
+        };
+        for (report, text, trouble) in [
+            (
+                failed,
+                "refused. The check has never passed",
+                Some(TroubleId::CheckFailing),
+            ),
+            (
+                CheckReport::Passed {},
+                "it passes its check (TCP port 22)",
+                None,
+            ),
+            (
+                failed,
+                "It will be restarted",
+                Some(TroubleId::CheckFailing),
+            ),
+            (
+                CheckReport::Restart {},
+                "restarted it once",
+                Some(TroubleId::Stopping),
+            ),
+        ] {
+            let state = &scene.0.state;
+            let (epoch, revision) = (state.epoch(WEB), state.check_status(WEB).unwrap().revision);
+            let change = ServiceChange::Check {
+                guest: WEB,
+                epoch,
+                revision,
+                report,
+            };
+            scene.apply(Command::Service { change });
+            assert!(why(&scene).contains(text), "{}", why(&scene));
+            assert_eq!(
+                ClusterStatus::of("home", &scene.0).guests[0].trouble_id,
+                trouble
+            );
+        }
+    }
+
+    #[test]
+    fn why_tells_a_reboot_from_a_reset_loop() {
+        let mut scene = Scene::new();
+        let gone = Observation::Gone {
+            reason: Reason::Crashed,
+        };
+        for _ in 0..QUICK_REBOOTS {
+            let epoch = scene.0.state.epoch(WEB);
+            scene.apply(Command::Retire {
+                guest: WEB,
+                epoch,
+                reason: Reason::Placed,
+            });
+            scene.observe(WEB, gone.clone());
+            scene.place(WEB, ALPHA);
+            assert!(why(&scene).contains("rebooted itself") && !why(&scene).contains("failed"));
+        }
+        scene.observe(WEB, gone);
+        assert!(why(&scene).contains("reset loop"));
+    }
+}

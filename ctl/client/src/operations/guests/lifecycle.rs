@@ -1,0 +1,349 @@
+//! Starts, stops, restarts, wakes and deletes guests.
+
+use std::time::Duration;
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::placement::fits_elsewhere;
+use cluster_proto::service::ServiceMessage;
+use cluster_proto::state::types::{Operation, Phase, Wanted};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::submit::submit;
+use crate::cluster::wait::wait_until;
+use crate::cluster::words::listed;
+use crate::operations::replicas::{board_names, boards_of, names_of};
+use crate::queries::why;
+use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result, Wait, Waited};
+
+/// How long a guest may take to stop or to start.
+pub(crate) const RUN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What to do with a guest's virtual power switch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum PowerAction {
+    /// Have the guest run.
+    Start,
+    /// Stop it at once, as if its plug were pulled.
+    Stop,
+    /// Stop it at once, and boot it again.
+    Restart,
+}
+
+/// Starts, stops or restarts a guest.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PowerRequest {
+    /// The guest's name.
+    pub guest: String,
+    /// What to do.
+    pub action: PowerAction,
+    /// Whether to wait until the guest runs or has stopped.
+    #[serde(default)]
+    pub wait: Wait,
+}
+
+/// A checked [`PowerRequest`].
+#[derive(Debug)]
+pub struct PowerPlan {
+    request: PowerRequest,
+    guest: GuestId,
+    is_running: bool,
+    warnings: Vec<String>,
+}
+
+/// Plans to start, stop or restart a guest.
+///
+/// # Errors
+/// There is no such guest, its group is deleting it, or no board answers.
+pub fn plan_power(client: &mut Client, request: &PowerRequest) -> Result<PowerPlan> {
+    let view = client.view()?;
+    let guest = find_for(&view, &request.guest, request.action)?;
+    let mut warnings = warnings_for(&view, guest, request.action);
+    warnings.extend(absent_board_warning(&view, guest, request.action));
+    Ok(PowerPlan {
+        request: request.clone(),
+        guest,
+        is_running: view.is_owned(guest),
+        warnings,
+    })
+}
+
+impl Plan for PowerPlan {
+    type Output = Done;
+
+    fn preview(&self) -> Preview {
+        let name = &self.request.guest;
+        let verb = match self.request.action {
+            PowerAction::Start => return Preview::step(format!("start {name}")),
+            PowerAction::Stop => "stop",
+            PowerAction::Restart => "restart",
+        };
+        Preview {
+            destroys: Vec::from_iter(self.is_running.then(|| format!("{name} loses its memory"))),
+            ..Preview::step(format!("{verb} {name}"))
+        }
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Done> {
+        let PowerRequest {
+            guest: name,
+            action,
+            wait,
+        } = self.request;
+        let guest = self.guest;
+        let epoch = client.view_with_guest(guest, &name)?.state.epoch(guest);
+        let want = |wanted| Operation::Want { guest, wanted };
+        let (operation, intent, goal, result) = match action {
+            PowerAction::Start => (want(Wanted::Running), "is to run", Phase::Running, "runs"),
+            PowerAction::Stop => (
+                want(Wanted::Stopped),
+                "is to stop",
+                Phase::Unowned,
+                "is stopped",
+            ),
+            PowerAction::Restart => (
+                Operation::Restart { guest },
+                "is to restart",
+                Phase::Running,
+                "runs",
+            ),
+        };
+        submit(client, operation)?;
+        client.notes(&self.warnings);
+        if !wait.waits() {
+            return Ok(Done::new(format!("{name} {intent}")));
+        }
+        let waited = wait_until(client, wait.timeout(), &mut |view| {
+            let Some(now) = view.state.guest(guest) else {
+                // A group deletes a retiring member as soon as it has stopped.
+                return Vec::from_iter(
+                    (action != PowerAction::Stop).then(|| format!("{name} is gone")),
+                );
+            };
+            let is_old_instance =
+                action == PowerAction::Restart && view.state.epoch(guest) <= epoch;
+            if now.phase == goal && !is_old_instance {
+                return Vec::new();
+            }
+            Vec::from_iter(why::explain(view, guest).map(|it| it.in_short()))
+        })?;
+        Ok(Done::after(
+            waited,
+            format!("{name} {result}"),
+            format!("{name} {intent}; the cluster keeps trying, but it is not so yet:"),
+        ))
+    }
+}
+
+/// The deletion of a stopped guest. Its volumes stay on the boards' disks.
+#[derive(Debug)]
+pub struct DeleteGuestPlan {
+    name: String,
+    guest: GuestId,
+}
+
+/// Plans to delete a guest.
+///
+/// # Errors
+/// There is no such guest, it is a running member of a group, or no board answers.
+pub fn plan_delete(client: &mut Client, name: &str) -> Result<DeleteGuestPlan> {
+    let view = client.view()?;
+    let guest = view.guest_named(name)?;
+    if let Some(hint) = shrink_hint(&view, guest).filter(|_| view.is_owned(guest)) {
+        return Err(Code::Conflict.error(format!(
+            "{name} is a running member of a group: {hint}. `hearth guest restart {name}` restarts it"
+        )));
+    }
+    Ok(DeleteGuestPlan {
+        name: name.into(),
+        guest,
+    })
+}
+
+impl Plan for DeleteGuestPlan {
+    type Output = Done;
+
+    fn preview(&self) -> Preview {
+        Preview {
+            destroys: vec![format!(
+                "the cluster forgets the configuration of {}",
+                self.name
+            )],
+            ..Preview::step(format!("delete guest {}, and keep its volumes", self.name))
+        }
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Done> {
+        let Self { name, guest } = self;
+        let view = client.view_with_guest(guest, &name)?;
+        submit(client, Operation::DeleteGuest { guest })?;
+        Ok(Done::new(format!(
+            "deleted guest {name}{}",
+            consequences(&view, guest)
+        )))
+    }
+}
+
+/// What a guest's deletion means for its group, services and volumes, as clauses to append.
+fn consequences(view: &ClusterView, guest: GuestId) -> String {
+    if let Some(hint) = shrink_hint(view, guest) {
+        return format!("; its group makes a new member ({hint})");
+    }
+    let state = &view.state;
+    let services = state
+        .services()
+        .filter(|it| state.backends(it.0).has(guest));
+    let services: String = services
+        .map(|it| format!("; removed it from service {}", it.1.spec.name))
+        .collect();
+    let volumes: Vec<_> = names_of(state, guest)
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+    let boards = board_names(view, boards_of(state, guest));
+    match &volumes[..] {
+        [] => services,
+        [one] => format!(
+            "{services}; kept its volume {one} on {boards} (`hearth volume remove {one}` removes it)"
+        ),
+        all => format!(
+            "{services}; kept its volumes {} on {boards} (`hearth volume remove` removes them)",
+            listed(all, "and")
+        ),
+    }
+}
+
+/// Wakes a guest that has suspended itself.
+///
+/// # Errors
+/// There is no such guest, it does not run, or its board does not answer.
+pub fn wake(client: &mut Client, name: &str) -> Result<Done> {
+    let view = client.view()?;
+    let guest = view.guest_named(name)?;
+    let home = view.state.guest(guest);
+    let home = home.filter(|it| it.phase == Phase::Running);
+    let Some(board) = home.map(|it| it.owner) else {
+        return Err(Code::Conflict.error(format!(
+            "{name} does not run: `hearth guest start {name}` starts it"
+        )));
+    };
+    if !view.is_asleep(guest) {
+        return Ok(Done::new(format!("{name} does not sleep")));
+    }
+    let awake = client.query(
+        board,
+        &ServiceMessage::Wake { guest },
+        |message| match message {
+            ServiceMessage::Awake { guest: of } if of == guest => Some(true),
+            ServiceMessage::Elsewhere { guest: of } if of == guest => Some(false),
+            _ => None,
+        },
+    )?;
+    let board = view.board_name(board);
+    match awake {
+        Some(true) => Ok(Done::new(format!("{name} wakes, on {board}"))),
+        Some(false) => {
+            Err(Code::Busy.error(format!("{name} has left {board} just now: try again")))
+        }
+        None => {
+            Err(Code::Unreachable.error(format!("{board} does not answer, and {name} sleeps on")))
+        }
+    }
+}
+
+/// The guest called `name`, unless `action` is pointless because its group is about to delete it.
+pub(super) fn find_for(view: &ClusterView, name: &str, action: PowerAction) -> Result<GuestId> {
+    let guest = view.guest_named(name)?;
+    if action != PowerAction::Stop && view.is_retiring(guest) {
+        return Err(Code::Conflict.error(format!(
+            "{name} is being deleted by its group, and only finishes its connections"
+        )));
+    }
+    Ok(guest)
+}
+
+/// What `action` means for a guest's services and its group.
+pub(super) fn warnings_for(view: &ClusterView, guest: GuestId, action: PowerAction) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if action != PowerAction::Start {
+        warnings.extend(outages(view, guest));
+    }
+    if action == PowerAction::Stop {
+        let hint = shrink_hint(view, guest);
+        warnings.extend(hint.map(|it| format!("a group does not replace a stopped member; {it}")));
+    }
+    warnings
+}
+
+/// Says why a stop or restart does not take effect while the guest's board is absent.
+fn absent_board_warning(view: &ClusterView, guest: GuestId, action: PowerAction) -> Option<String> {
+    let owner = view.owner(guest).filter(|_| action != PowerAction::Start)?;
+    let (name, board) = (view.guest_name(guest), view.board_name(owner));
+    if !view.state.awaits_board(guest) {
+        let left_s = view.grace_left_s(owner).filter(|_| !view.is_heard(owner));
+        let grace = left_s.map(|it| {
+            format!("that waits for up to {it} s, the `rejoin_grace` of {board}; `hearth drain {board}` ends the grace")
+        });
+        return view.arm_advice(owner).or(grace);
+    }
+    (action == PowerAction::Restart && !fits_elsewhere(&view.state, guest, owner))
+        .then(|| format!("no other board can run {name}, so it boots only when {board} returns"))
+}
+
+/// Warnings for the services that have no other healthy back end than this guest.
+fn outages(view: &ClusterView, guest: GuestId) -> impl Iterator<Item = String> {
+    let name = view.guest_name(guest);
+    let alone = view
+        .state
+        .services()
+        .filter(move |it| it.1.healthy.iter().eq([guest]));
+    alone.map(move |it| {
+        format!(
+            "{name} was the last healthy back end of service {}, whose clients are now refused",
+            it.1.spec.name
+        )
+    })
+}
+
+/// How to get rid of a guest for good, if it is a member of a group.
+fn shrink_hint(view: &ClusterView, guest: GuestId) -> Option<String> {
+    let group = view.group_name(view.state.group_of(guest)?);
+    Some(format!(
+        "`hearth group {group} --size N` makes the group smaller"
+    ))
+}
+
+pub(crate) fn wait_stopped(client: &mut Client, id: GuestId) -> Result<Waited> {
+    wait_until(client, Some(RUN_TIMEOUT), &mut |view| {
+        let waits = why::explain(view, id).filter(|_| !is_stopped(view, id));
+        waits.map(|why| why.in_short()).into_iter().collect()
+    })
+}
+
+pub(crate) fn is_stopped(view: &ClusterView, id: GuestId) -> bool {
+    let guest = view.state.guest(id);
+    guest.is_some_and(|it| (it.wanted, it.phase) == (Wanted::Stopped, Phase::Unowned))
+}
+
+/// Returns true if the guest comes to run in time.
+pub(crate) fn wait_running(
+    client: &mut Client,
+    guest: GuestId,
+    timeout: Option<Duration>,
+) -> Result<bool> {
+    let waited = wait_until(client, timeout, &mut |view| {
+        let runs = view
+            .state
+            .guest(guest)
+            .is_some_and(|it| it.phase == Phase::Running);
+        let reason = || {
+            why::explain(view, guest).map_or("the guest is not in the cluster state".into(), |it| {
+                it.in_short()
+            })
+        };
+        Vec::from_iter((!runs).then(reason))
+    })?;
+    Ok(waited == Waited::Complete)
+}

@@ -1,0 +1,333 @@
+//! Shuts guests down and reboots them by their power buttons.
+//!
+//! The cluster presses the button, keeps the time and pulls the plug, so the outcome does not depend on the client.
+
+use std::time::Duration;
+
+use cluster_proto::ids::{Epoch, GuestId, Index};
+use cluster_proto::limits::SHUTDOWN_TIMEOUT_MAX_S;
+use cluster_proto::state::types::{EventKind, Operation, Phase, PowerOffAction, Reason, Wanted};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::lifecycle::{PowerAction, find_for, is_stopped, warnings_for};
+use super::stopping::{duration_text, progress};
+use crate::cluster::connection::require_services;
+use crate::cluster::submit::submit;
+use crate::cluster::wait::wait_asking;
+use crate::cluster::words;
+use crate::queries::why;
+use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result, Wait};
+
+/// How long a request without force stays in effect, unless the client waits longer. It covers a slow shutdown, and
+/// ends soon enough that the operator still remembers it.
+const REQUEST_TIMEOUT_S: u64 = 15 * 60;
+/// A guest that still runs after this long has probably not reacted.
+const USUAL_SHUTDOWN: Duration = Duration::from_secs(30);
+
+/// Presses a guest's power button.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ShutdownRequest {
+    /// The guest's name.
+    pub guest: String,
+    /// Start the guest again when it is off. Otherwise it stays off, whatever its `on_poweroff` says.
+    #[serde(default)]
+    pub reboot: bool,
+    /// Pull its plug after this many seconds (up to 6 hours), or at once if it has no power button.
+    pub force_after_s: Option<u64>,
+    /// Whether to wait until the guest is off, or runs again.
+    #[serde(default)]
+    pub wait: Wait,
+}
+
+/// A checked [`ShutdownRequest`].
+#[derive(Debug)]
+pub struct ShutdownPlan {
+    request: ShutdownRequest,
+    guest: GuestId,
+    /// It is paused on a fenced board, so a forced shutdown has nothing to wait for.
+    awaits_board: bool,
+    /// False if it is paused or dead.
+    can_react: bool,
+    timeout_s: u16,
+    warnings: Vec<String>,
+}
+
+/// Plans to shut a guest down, or to reboot it.
+///
+/// # Errors
+/// There is no such guest, one that is to reboot does not run, `force_after_s` is out of range, a board has an earlier
+/// release, or no board answers.
+pub fn plan_shutdown(client: &mut Client, request: &ShutdownRequest) -> Result<ShutdownPlan> {
+    let (view, name) = (client.view()?, &request.guest);
+    let action = if request.reboot {
+        PowerAction::Restart
+    } else {
+        PowerAction::Stop
+    };
+    let guest = find_for(&view, name, action)?;
+    if request.reboot && !view.is_owned(guest) {
+        return Err(Code::Conflict.error(format!(
+            "{name} does not run: `hearth guest start {name}` starts it"
+        )));
+    }
+    if !is_stopped(&view, guest) {
+        require_services(&view, "power buttons").map_err(|error| {
+            error.map_message(|why| format!("{why}. {}", request.plug_advice(true)))
+        })?;
+    }
+    let mut warnings = warnings_for(&view, guest, action);
+    let mut symptoms = super::health::ask(client, &view)?.into_iter();
+    let death = symptoms.find(|it| it.0 == guest && it.1.is_certain());
+    let wait = view
+        .failover_wait(guest)
+        .map(|wait| format!("it is {wait}"));
+    let obstacle = wait.or(death.map(|it| it.1.fact().into()));
+    let can_react = obstacle.is_none();
+    warnings.extend(obstacle.map(|why| {
+        format!(
+            "{name} cannot react to its button: {why}. {}",
+            request.plug_advice(can_react)
+        )
+    }));
+    Ok(ShutdownPlan {
+        request: request.clone(),
+        guest,
+        can_react,
+        awaits_board: view.state.awaits_board(guest),
+        timeout_s: request.timeout_s()?,
+        warnings,
+    })
+}
+
+impl ShutdownRequest {
+    fn timeout_s(&self) -> Result<u16> {
+        let waited_s = self.wait.timeout().map_or(0, |it| it.as_secs());
+        let seconds = self
+            .force_after_s
+            .unwrap_or(waited_s.clamp(REQUEST_TIMEOUT_S, SHUTDOWN_TIMEOUT_MAX_S.into()));
+        let in_range = u16::try_from(seconds)
+            .ok()
+            .filter(|it| *it <= SHUTDOWN_TIMEOUT_MAX_S);
+        in_range.ok_or_else(|| {
+            Code::InvalidRequest.error(format!(
+                "a guest can be given at most {} to shut down",
+                duration_text(SHUTDOWN_TIMEOUT_MAX_S)
+            ))
+        })
+    }
+
+    fn plug_advice(&self, can_react: bool) -> String {
+        let caution = if can_react {
+            "; run `sync` in it first"
+        } else {
+            ""
+        };
+        let command = if self.reboot { "restart" } else { "stop" };
+        format!(
+            "`hearth guest {command} {}` pulls its plug{caution}",
+            self.guest
+        )
+    }
+}
+
+impl Plan for ShutdownPlan {
+    type Output = Done;
+
+    fn preview(&self) -> Preview {
+        let name = &self.request.guest;
+        let then = if self.request.reboot {
+            "start it again"
+        } else {
+            "leave it off"
+        };
+        let loss = self.request.force_after_s.map(|_| match self.awaits_board {
+            true => {
+                format!("{name} loses its memory at once, since its board is out of the cluster")
+            }
+            false => format!(
+                "{name} loses its memory unless it shuts down within {}",
+                duration_text(self.timeout_s)
+            ),
+        });
+        Preview {
+            destroys: Vec::from_iter(loss),
+            ..Preview::step(format!("press the power button of {name}, and {then}"))
+        }
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Done> {
+        let (request, guest) = (&self.request, self.guest);
+        let name = &request.guest;
+        let view = client.view_with_guest(guest, name)?;
+        if request.reboot || !is_stopped(&view, guest) {
+            let operation = Operation::Shutdown {
+                guest,
+                then: if request.reboot {
+                    PowerOffAction::Restart
+                } else {
+                    PowerOffAction::Stop
+                },
+                timeout_s: self.timeout_s,
+                force: request.force_after_s.is_some(),
+            };
+            submit(client, operation)?;
+            client.notes(&self.warnings);
+        }
+        if !request.wait.waits() {
+            let verb = if request.reboot {
+                "reboot"
+            } else {
+                "shut down"
+            };
+            return Ok(Done::new(format!(
+                "{name} is asked to {verb}; `hearth events` shows the outcome"
+            )));
+        }
+        let mut watch = Watch {
+            plan: &self,
+            since: view.state.index,
+            epoch: view.state.epoch(guest),
+            has_begun: false,
+            ending: None,
+        };
+        let started = client.stopwatch();
+        let waited = wait_asking(client, request.wait.timeout(), &mut |_, view| {
+            watch.poll(view, started.elapsed())
+        })?;
+        Ok(Done::after(
+            waited,
+            watch.success_text(),
+            watch.unfinished_text(),
+        ))
+    }
+}
+
+/// How a shutdown has ended, by the cluster's events.
+#[derive(Clone, Copy)]
+enum Ending {
+    Clean,
+    Ignored,
+    NoButton,
+    /// The copy ended for another reason, such as the loss of its board.
+    Interrupted(Reason),
+}
+
+/// Follows one shutdown through the cluster's state.
+struct Watch<'a> {
+    plan: &'a ShutdownPlan,
+    /// The log index and the guest's epoch before the request.
+    since: Index,
+    epoch: Epoch,
+    /// False until a view shows the request: the board that answers may be behind.
+    has_begun: bool,
+    ending: Option<Ending>,
+}
+
+impl Watch<'_> {
+    /// What is still pending, after the client has waited so long.
+    fn poll(&mut self, view: &ClusterView, elapsed: Duration) -> Result<Vec<String>> {
+        let ShutdownPlan {
+            request, guest: id, ..
+        } = self.plan;
+        let name = &request.guest;
+        let Some(guest) = view.state.guest(*id) else {
+            // A group deletes a retiring member as soon as it has stopped.
+            return if request.reboot {
+                Err(view.no_guest(name))
+            } else {
+                Ok(Vec::new())
+            };
+        };
+        self.read_events(view);
+        if let Some(progress) = progress(view, *id) {
+            let hint = (elapsed > USUAL_SHUTDOWN).then(|| {
+                format!(
+                    "{name} has not reacted, or is slow: `hearth guest console {name}` shows which. It needs a program \
+                     that handles the button, such as systemd-logind or acpid"
+                )
+            });
+            return Ok([progress].into_iter().chain(hint).collect());
+        }
+        let explanation = || Vec::from_iter(why::explain(view, *id).map(|it| it.in_short()));
+        let is_forced = request.force_after_s.is_some();
+        let is_overruled = (guest.wanted == Wanted::Running) != request.reboot
+            || view.state.shutdown(*id).is_some();
+        match self.ending {
+            _ if !request.reboot && is_stopped(view, *id) => Ok(Vec::new()),
+            _ if !self.has_begun => Ok(explanation()),
+            Some(Ending::NoButton) if !is_forced => Err(Code::Unsupported.error(format!(
+                "{name} has no power button, because it was started by or beside an earlier release; it gets one when \
+                 it next starts. {}",
+                request.plug_advice(self.plan.can_react)
+            ))),
+            Some(Ending::Ignored) if !is_forced => Err(Code::Timeout.error(format!(
+                "{name} did not react to its power button, which is no longer pressed. {}",
+                request.plug_advice(self.plan.can_react)
+            ))),
+            _ if is_overruled => Err(Code::Conflict.error(format!(
+                "another command for {name} came in between: see `hearth events`"
+            ))),
+            _ if guest.phase == Phase::Running && view.state.epoch(*id) > self.epoch => Ok(Vec::new()),
+            _ => Ok(explanation()),
+        }
+    }
+
+    fn read_events(&mut self, view: &ClusterView) {
+        let events = view.state.events.iter();
+        for event in events.filter(|it| it.index > self.since && it.guest == Some(self.plan.guest))
+        {
+            let ending = match (event.what, event.cause()) {
+                (EventKind::ShuttingDown | EventKind::Rebooting, _) => {
+                    (self.has_begun, self.ending) = (true, None);
+                    continue;
+                }
+                (EventKind::ButtonIgnored, _) => Ending::Ignored,
+                (EventKind::ButtonMissing, _) => Ending::NoButton,
+                (EventKind::Left, Reason::ShutDown) => Ending::Clean,
+                (EventKind::Left, reason) => Ending::Interrupted(reason),
+                _ => continue,
+            };
+            self.ending.get_or_insert(ending);
+        }
+    }
+
+    fn success_text(&self) -> String {
+        let request = &self.plan.request;
+        let (name, state) = (
+            &request.guest,
+            if request.reboot {
+                "runs again"
+            } else {
+                "is stopped"
+            },
+        );
+        match self.ending {
+            None => format!("{name} {state}"),
+            Some(Ending::Clean) => format!("{name} has shut down, and {state}"),
+            Some(Ending::Ignored) => {
+                format!("{name} did not shut down in time, so its plug was pulled; it {state}")
+            }
+            Some(Ending::NoButton) => {
+                format!("{name} has no power button, so its plug was pulled; it {state}")
+            }
+            Some(Ending::Interrupted(why)) => format!(
+                "{name} {state}, but did not finish its shutdown: {}",
+                words::reason(why)
+            ),
+        }
+    }
+
+    fn unfinished_text(&self) -> String {
+        let request = &self.plan.request;
+        let name = &request.guest;
+        match self.ending {
+            Some(_) => format!("{name} is off, and the cluster does the rest:"),
+            None => format!(
+                "{name} has not shut down yet. `hearth guest start {name}` withdraws the request, and {}:",
+                request.plug_advice(self.plan.can_react)
+            ),
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Guests that run, but have not used their console or any device.
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::service::ServiceMessage;
+use cluster_proto::service::silent::SilentGuests;
+use cluster_proto::wire::codec::{Reader, Wire as _};
+
+use crate::cluster::connection::QUERIES_SINCE;
+use crate::{Client, ClusterView, Result};
+
+/// Queries the silent guests of all boards or of `only` one, with the seconds for which each has run.
+pub(crate) fn ask(
+    client: &mut Client,
+    view: &ClusterView,
+    only: Option<BoardId>,
+) -> Result<Vec<(GuestId, u32)>> {
+    ask_owners(
+        client,
+        view,
+        only,
+        &ServiceMessage::AskSilent {},
+        |message| {
+            let ServiceMessage::Silent { guests } = message else {
+                return None;
+            };
+            let guests = SilentGuests::get(&mut Reader::new(guests)).ok()?;
+            Some(guests.iter().map(|it| (it.guest, it.seconds)).collect())
+        },
+    )
+}
+
+/// Sends a query to each board that has guests and supports queries, or to `only` one, and collects the answers by
+/// guest.
+pub(crate) fn ask_owners<T>(
+    client: &mut Client,
+    view: &ClusterView,
+    only: Option<BoardId>,
+    question: &ServiceMessage<'_>,
+    answer: impl Fn(ServiceMessage<'_>) -> Option<Vec<(GuestId, T)>>,
+) -> Result<Vec<(GuestId, T)>> {
+    let mut all = Vec::new();
+    for (board, _) in view.state.boards() {
+        let tells = view.supports(board, QUERIES_SINCE);
+        let is_asked = only.is_none_or(|only| only == board);
+        if !tells || !is_asked || view.state.owned_by(board).next().is_none() {
+            continue;
+        }
+        let reported = client.query(board, question, &answer)?;
+        // A guest that has just migrated may be reported by both boards.
+        let own = reported.into_iter().flatten().filter(|(guest, _)| {
+            let guest = view.state.guest(*guest);
+            guest.is_some_and(|guest| guest.owner == board)
+        });
+        all.extend(own);
+    }
+    Ok(all)
+}
+
+/// Describes the symptom, and what to try.
+pub fn notes(view: &ClusterView, id: GuestId, seconds: u32) -> [String; 2] {
+    let guest = view.guest_name(id);
+    [
+        format!(
+            "it has run for {seconds} s without a sign of life: not a byte on its console, no virtio driver that is \
+             up, no frame"
+        ),
+        if view.state.machine_options(id).has_firmware() {
+            "UEFI firmware normally prints within seconds. It needs at least 128 MiB of `memory`, and a `firmware` \
+             file must be a build for QEMU's arm64 `virt`, such as Debian's QEMU_EFI.fd".into()
+        } else {
+            format!(
+                "`console=ttyAMA0 earlycon=pl011,0x9000000` on its `command_line` makes Linux speak from its first moments, to `hearth guest console {guest}`; \
+             a kernel that stays silent then was not made for this machine (docs/reference/guest-machine.md): it needs the PL011 and virtio over MMIO, as for QEMU's `virt`"
+            )
+        },
+    ]
+}

@@ -1,0 +1,150 @@
+//! Finds what is wrong with a single guest.
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::placement::{Choice, Verdict, choose, pinned_by_volume, verdict};
+use cluster_proto::state::types::{Guest, Origin, Phase, Wanted};
+
+use super::{checks, lost_images};
+use crate::ClusterView;
+use crate::base::ids::TroubleId;
+use crate::cluster::words;
+use crate::operations::power::order;
+use crate::operations::protection::obstacles;
+use crate::operations::replicas;
+
+/// Something that is wrong.
+#[derive(Debug)]
+pub(crate) struct Trouble {
+    pub id: TroubleId,
+    pub text: String,
+}
+
+impl TroubleId {
+    /// A trouble of this kind.
+    pub(crate) fn with(self, text: impl Into<String>) -> Trouble {
+        Trouble {
+            id: self,
+            text: text.into(),
+        }
+    }
+}
+
+/// What is wrong with a guest.
+pub(crate) fn guest_trouble(view: &ClusterView, id: GuestId, guest: &Guest) -> Option<String> {
+    diagnose_guest(view, id, guest).map(|it| it.text)
+}
+
+/// Like [`guest_trouble`], with the kind of trouble.
+pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> Option<Trouble> {
+    let owner = || view.board_name(guest.owner);
+    let failed = match guest.failures {
+        0 => String::new(),
+        1 => " after it failed once".into(),
+        times => format!(" after it failed {times} times"),
+    };
+    Some(match (guest.wanted, guest.phase) {
+        _ if let Some(wait) = view.failover_wait(id) => {
+            // This wait has no end, so it must raise the alerts of a guest that is down.
+            match view.state.awaits_board(id) && pinned_by_volume(&view.state, id).is_some() {
+                true => TroubleId::Unplaceable.with(wait),
+                false => TroubleId::BoardSilent.with(wait),
+            }
+        }
+        (Wanted::Running, Phase::Running)
+            if view.leader.is_some() && !view.is_heard(guest.owner) =>
+        {
+            TroubleId::BoardSilent.with(format!("nobody hears its board, {}", owner()))
+        }
+        (Wanted::Running, Phase::Running)
+            if view.leader.is_none()
+                && view
+                    .report(guest.owner)
+                    .is_some_and(|it| it.status.leaseless_ms > 0) =>
+        {
+            TroubleId::NoLeader.with(format!("paused until {} reaches a quorum", owner()))
+        }
+        (Wanted::Running, Phase::Running) if view.state.is_shutting_down() => {
+            TroubleId::Stopping.with("shutting down with the cluster")
+        }
+        (Wanted::Running, Phase::Running) => match replicas::degraded(view, id) {
+            Some(text) => TroubleId::ReplicasDegraded.with(text),
+            None if let Some(text) = obstacles::trouble(view, id) => {
+                TroubleId::Unprotected.with(text)
+            }
+            None => TroubleId::CheckFailing.with(checks::trouble(view, id)?),
+        },
+        (Wanted::Stopped, Phase::Unowned) => return None,
+        (Wanted::Running, _) if let Some(lost) = lost_images::trouble(&view.state, id) => {
+            TroubleId::ImageLost.with(lost)
+        }
+        (_, Phase::Starting) if matches!(guest.origin, Origin::Restored { .. }) => {
+            TroubleId::Restoring.with(format!("comes from a file to {}", owner()))
+        }
+        (_, Phase::Starting) if view.has_failed_over(id) => {
+            TroubleId::FailingOver.with(format!("resumes from its standby on {}", owner()))
+        }
+        (_, Phase::Starting) => {
+            TroubleId::Starting.with(format!("starting on {}{failed}", owner()))
+        }
+        // Groups stop members in normal operation.
+        (_, Phase::Leaving) if view.is_retiring(id) => return None,
+        (_, Phase::Leaving) => TroubleId::Stopping.with(format!(
+            "leaving {}: {}",
+            owner(),
+            words::reason(guest.cause())
+        )),
+        (Wanted::Stopped, Phase::Running) => {
+            TroubleId::Stopping.with(format!("still running on {}", owner()))
+        }
+        (Wanted::Running, Phase::Unowned) => {
+            match view.prefer_steady(id, choose(&view.state, id)) {
+                _ if view.state.is_shutting_down() => {
+                    TroubleId::AwaitingPlacement.with("off, since the cluster is shutting down")
+                }
+                _ if view.leader.is_none() => {
+                    TroubleId::NoLeader.with("not running, and no leader is there to place it")
+                }
+                _ if let Some(text) = replicas::why_waiting(view, id) => {
+                    TroubleId::AwaitingVolumes.with(text)
+                }
+                Choice::Board(_) | Choice::Displace(..)
+                    if let Some(text) = order::why_held(view, id) =>
+                {
+                    TroubleId::AwaitingPlacement.with(text)
+                }
+                Choice::Board(board) => TroubleId::AwaitingPlacement.with(format!(
+                    "about to start on {}{failed}",
+                    view.board_name(board)
+                )),
+                Choice::Displace(board, other) => TroubleId::AwaitingPlacement.with(format!(
+                    "waits for {} to leave {}",
+                    view.guest_name(other),
+                    view.board_name(board)
+                )),
+                Choice::Nowhere => TroubleId::Unplaceable.with(format!(
+                    "no board can run it: {} (`hearth why` has each board's reason)",
+                    nearest_fit(view, id)
+                )),
+            }
+        }
+    })
+}
+
+/// Describes the verdict of the board that comes closest to being able to run a guest.
+pub(crate) fn nearest_fit(view: &ClusterView, id: GuestId) -> String {
+    let rank = |verdict: &Verdict| match verdict {
+        Verdict::Memory { .. } | Verdict::Full => 0,
+        Verdict::Apart(_) => 1,
+        Verdict::Drained => 2,
+        Verdict::Class(_) => 3,
+        Verdict::Out => 4,
+        _ => 5,
+    };
+    let boards = view.state.boards().filter(|(_, board)| !board.witness);
+    let verdicts = boards.map(|(board, _)| (board, verdict(&view.state, id, board)));
+    let best = verdicts.min_by_key(|(_, verdict)| rank(verdict));
+    best.map_or_else(
+        || "there is no board".into(),
+        |(board, verdict)| replicas::verdict_text(view, id, board, &verdict),
+    )
+}

@@ -1,0 +1,94 @@
+//! Rebuilds a lost `cluster.lock` from the running cluster, so that boards keep their numbers and guests their
+//! Ethernet addresses.
+
+use std::path::Path;
+
+use cluster_proto::ids::GuestId;
+use hearth_pack::{FullClusterState, Lock};
+
+use crate::cluster::standalone::find_guest;
+use crate::{Client, ClusterView, Code, Result};
+
+/// Reads the lock beside `configuration`, unless it is missing or empty.
+///
+/// # Errors
+/// It cannot be read.
+pub fn read(configuration: &Path) -> Result<Option<Lock>> {
+    Ok(Lock::read(configuration)?.filter(|lock| !lock.boards.is_empty()))
+}
+
+/// Rebuilds the lock if it is missing or empty, and reconnects so that the client uses the boards' real numbers.
+///
+/// # Errors
+/// No board answers, or the lock cannot be read or written.
+pub fn rebuild_if_missing(client: &mut Client) -> Result<()> {
+    if read(&client.config().path)?.is_some() {
+        return Ok(());
+    }
+    let view = client.view_without_lock()?;
+    read_or_rebuild(client, &view)?;
+    client.reconnect()
+}
+
+/// Reads the lock. If there is none, rebuilds it from `view` and writes it.
+pub(crate) fn read_or_rebuild(client: &Client, view: &ClusterView) -> Result<Lock> {
+    let configuration = &client.config().path;
+    if let Some(lock) = read(configuration)? {
+        return Ok(lock);
+    }
+    let state = &view.state;
+    let last = state.boards().map(|it| it.0.at()).max();
+    let names = state.boards[..=last.unwrap_or(0)].iter();
+    let names = names.map(|it| it.as_ref().map(|it| it.name.to_string()));
+    let mut lock = Lock {
+        edition: state.terms.edition,
+        boards: names.map(Option::unwrap_or_default).collect(),
+        ..Lock::read(configuration)?.unwrap_or_default()
+    };
+    for (id, _, guest) in state
+        .guests()
+        .filter(|it| !state.is_successor(it.0) && state.group_of(it.0).is_none())
+    {
+        let newest = state.successor(id).unwrap_or(id);
+        lock.pin(&guest.spec.name, &addresses(state, newest));
+    }
+    lock.write(configuration)?;
+    client.note(format!(
+        "{} was missing, and is rebuilt from the running cluster: keep it with the configuration",
+        configuration.with_extension("lock").display()
+    ));
+    Ok(lock)
+}
+
+/// Refuses to pack boards without a lock if that would give a guest of `goal` other addresses than it has.
+pub(crate) fn refuse_if_lost(
+    configuration: &Path,
+    view: &ClusterView,
+    goal: &FullClusterState,
+) -> Result<()> {
+    if read(configuration)?.is_some() {
+        return Ok(());
+    }
+    for (slot, _, guest) in goal.guests() {
+        let present =
+            find_guest(&view.state, &guest.spec.name).map(|it| addresses(&view.state, it.0));
+        if present.is_some_and(|it| it != addresses(goal, slot)) {
+            return Err(Code::Conflict.error(format!(
+                "{} is missing, and without it guest {} would get other Ethernet addresses. \
+                 Put it back, or have `hearth apply --dry-run` rebuild it. Nothing was \
+                 changed",
+                configuration.with_extension("lock").display(),
+                guest.spec.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The Ethernet addresses of a guest's NICs, in their order.
+pub(crate) fn addresses(state: &FullClusterState, id: GuestId) -> Vec<[u8; 6]> {
+    let first = state.guest(id).map(|it| it.spec.mac);
+    let others = state.device_spec(id).into_iter().flat_map(|it| &it.cards);
+    let all = first.into_iter().chain(others.copied());
+    all.filter(|it| *it != [0; 6]).collect()
+}

@@ -1,0 +1,22 @@
+//! What can be read from and done to one kind of thing: a board, a guest, a volume, a service.
+
+pub mod boards;
+pub(crate) mod disk_images;
+pub mod events;
+pub(crate) mod firmware;
+pub mod groups;
+pub mod guest_agent;
+pub mod guests;
+pub(crate) mod load;
+pub mod lock;
+pub mod migrate;
+pub(crate) mod partial_file;
+pub mod policy;
+pub mod power;
+pub mod protection;
+pub mod replicas;
+pub mod scheduling;
+pub mod services;
+pub mod snapshots;
+pub mod templates;
+pub mod volumes;

@@ -1,0 +1,102 @@
+//! What a shutdown of the cluster would do, and what would not come back.
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestSet};
+use cluster_proto::state::types::Digest;
+use hearth_pack::FullClusterState;
+
+use super::{duration_text, order, return_text};
+use crate::cluster::words;
+use crate::operations::guests::lost_images::is_archived;
+use crate::{ClusterView, Preview};
+
+pub(super) fn of(view: &ClusterView, force_after_s: u16, wake_after_s: Option<u32>) -> Preview {
+    let state = &view.state;
+    let mut steps = Vec::from_iter(order::shutdown_waves(state).into_iter().map(|wave| {
+        format!(
+            "shut down {}, and pull the plug of any that still runs after {}",
+            order::names(state, wave),
+            duration_text(force_after_s.into())
+        )
+    }));
+    let (heard, absent) = boards(view);
+    let verb = if wake_after_s.is_some() {
+        "idle"
+    } else {
+        "turn off"
+    };
+    steps.push(format!(
+        "flush and {verb} {}; the cluster {}",
+        board_names(view, heard),
+        return_text(wake_after_s)
+    ));
+    if !absent.is_empty() {
+        let names = board_names(view, absent);
+        steps.push(format!("leave out {names}, which nobody hears"));
+    }
+    let waiting: GuestSet = state
+        .guests()
+        .map(|it| it.0)
+        .filter(|it| state.awaits_board(*it))
+        .collect();
+    if !waiting.is_empty() {
+        steps.push(format!(
+            "pull the plug of {} at once: paused on a board that is out of the cluster",
+            order::names(state, waiting)
+        ));
+    }
+    Preview {
+        steps,
+        destroys: losses(view),
+    }
+}
+
+/// The boards that somebody hears, and the others. Witnesses are in neither set, since they stay on.
+pub(super) fn boards(view: &ClusterView) -> (BoardSet, BoardSet) {
+    let boards = view.state.boards().filter(|it| !it.1.witness);
+    let all: BoardSet = boards.map(|it| it.0).collect();
+    let heard = all.iter().filter(|it| view.is_heard(*it)).collect();
+    (heard, all - heard)
+}
+
+fn board_names(view: &ClusterView, boards: BoardSet) -> String {
+    let names: Vec<_> = boards.iter().map(|it| view.board_name(it)).collect();
+    words::listed(&names, "and")
+}
+
+/// What is only in the boards' memory.
+fn losses(view: &ClusterView) -> Vec<String> {
+    let state = &view.state;
+    let has_disk = |board: BoardId| {
+        let disk = view.report(board).and_then(|it| it.disk());
+        disk.is_some_and(|it| it.has_pool || it.has_extents)
+    };
+    let mut voters = state.boards().filter(|it| it.1.votes);
+    if !voters.any(|(id, it)| it.witness || has_disk(id)) {
+        return vec![
+            "no voter has a disk, and there is no witness: the cluster returns as its boot packages describe it, \
+             without the guests and changes that came later"
+                .into(),
+        ];
+    }
+    let guests = state.guests().map(|it| it.0);
+    let lacking: GuestSet = guests
+        .filter(|id| state.images_of(*id).any(|it| !is_durable(state, it)))
+        .collect();
+    Vec::from_iter((!lacking.is_empty()).then(|| {
+        format!(
+            "uploaded images of {} are only in the boards' memory, and have to be uploaded again before those guests \
+             can start (`hearth apply`)",
+            order::names(state, lacking)
+        )
+    }))
+}
+
+/// True if an image is in a boot package or in a pool.
+pub(crate) fn is_durable(state: &FullClusterState, digest: &Digest) -> bool {
+    let record = state.images.iter().find(|it| it.digest == *digest);
+    let is_packaged = record.is_some_and(|image| {
+        let mut holders = image.holders().iter();
+        holders.any(|board| image.memory_mib(board) == 0)
+    });
+    is_packaged || is_archived(state, digest)
+}

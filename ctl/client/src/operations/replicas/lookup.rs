@@ -1,0 +1,39 @@
+//! Looks a guest's volumes up in the cluster state.
+
+use cluster_proto::ids::{BoardSet, GuestId};
+use cluster_proto::state::types::{Volume, VolumeKind};
+use el2_hyp::volume::Label;
+use hearth_pack::FullClusterState;
+
+use crate::ClusterView;
+use crate::cluster::words::listed;
+
+/// A guest's volumes on boards' disks, in the order of its disks.
+pub(crate) fn names_of(state: &FullClusterState, guest: GuestId) -> Vec<Label> {
+    let volumes = state.volumes.iter().flatten();
+    let its = volumes.filter(|it| it.guest == guest && it.kind != VolumeKind::Ephemeral);
+    its.filter_map(|it| Label::new(&it.name)).collect()
+}
+
+/// The boards that are assigned a guest's volumes.
+pub(crate) fn boards_of(state: &FullClusterState, guest: GuestId) -> BoardSet {
+    let volumes = state.volumes.iter().flatten();
+    let its = volumes.filter(|it| it.guest == guest);
+    its.flat_map(|it| state.boards_of(it).iter()).collect()
+}
+
+/// The names of these boards, as "alpha and beta".
+pub(crate) fn board_names(view: &ClusterView, boards: BoardSet) -> String {
+    let names: Vec<_> = boards.iter().map(|it| view.board_name(it)).collect();
+    listed(&names, "and")
+}
+
+/// Whether a guest only reads a volume. Its disks are in the order of its volumes.
+pub(crate) fn is_read_only(state: &FullClusterState, volume: &Volume) -> bool {
+    let volumes = state.volumes.iter().flatten();
+    let mut matching = volumes.filter(|it| it.guest == volume.guest);
+    let disk = matching.position(|it| it == volume);
+    let device_spec = state.device_spec(volume.guest).zip(disk);
+    device_spec
+        .is_some_and(|(device_spec, at)| device_spec.disks.get(at).is_some_and(|it| it.read_only))
+}

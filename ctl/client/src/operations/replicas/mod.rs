@@ -1,0 +1,489 @@
+//! Guests' replicated volumes: which replicas are in sync, and which board a guest waits for.
+
+mod lookup;
+#[cfg(test)]
+mod tests;
+mod waiting;
+
+use std::fmt;
+use std::time::Duration;
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::placement::Verdict;
+use cluster_proto::service::ServiceMessage;
+use cluster_proto::service::datasets::POOLS_SINCE;
+use cluster_proto::service::volumes::{ResyncProgress, Resyncs};
+use cluster_proto::state::types::{self, Phase, Reason, ReplicaObstacle, VolumeKind, Wanted};
+use cluster_proto::wire::codec::whole;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::wait::POLL_INTERVAL;
+use crate::cluster::words::listed;
+use crate::operations::guests::silent::ask_owners;
+use crate::{Client, ClusterView, Code, Result, Waited};
+
+pub(crate) use lookup::{board_names, boards_of, is_read_only, names_of};
+pub(crate) use waiting::before_placement;
+
+/// The state of the guest's replicated volumes.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ReplicaSetStatus {
+    /// The replicas, including those that are still being built.
+    pub boards: Vec<ReplicaStatus>,
+    /// The generation of the in-sync set, which grows with each change.
+    pub generation: u32,
+    /// The board whose replica an operator has forced, until the guest has started from it.
+    pub forced: Option<String>,
+    /// The number of replicas that there should be.
+    pub copies: u8,
+    /// With fewer replicas in sync, the guest's writes wait.
+    pub min_copies: u8,
+    /// The replica timeout: a replica that is silent for this many seconds leaves the in-sync set.
+    pub patience_s: u16,
+    /// A replica whose board is out for this many seconds is rebuilt elsewhere; 0 means never.
+    pub replace_after_s: u32,
+}
+
+/// A board's copy of a guest's volumes.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ReplicaStatus {
+    /// The board's name.
+    pub board: String,
+    /// Whether the replica is in sync.
+    pub standing: SyncState,
+}
+
+/// Whether the replica is in sync.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum SyncState {
+    /// It has every completed write.
+    Current,
+    /// It was in sync until its board was lost or rebooted.
+    Interrupted,
+    /// It lacks writes, or is new.
+    Behind,
+    /// The cluster state does not say. The metadata on the disks decides when the guest starts.
+    Unknown,
+}
+
+impl ReplicaSetStatus {
+    /// The status of a guest's replicas, if it has any.
+    pub(crate) fn of(view: &ClusterView, id: GuestId) -> Option<Self> {
+        let known = view.state.replicas(id)?;
+        let replica = |board| ReplicaStatus {
+            board: view.board_name(board),
+            standing: sync_state(view, id, board),
+        };
+        Some(Self {
+            boards: known.boards.iter().map(replica).collect(),
+            generation: known.generation,
+            forced: known.forced.then(|| view.board_name(known.first)),
+            copies: known.rules.copies,
+            min_copies: known.rules.min_copies,
+            patience_s: known.rules.patience_s,
+            replace_after_s: known.rules.replace_after_s,
+        })
+    }
+
+    fn with(&self, standing: SyncState) -> Vec<String> {
+        let those = self.boards.iter().filter(|it| it.standing == standing);
+        those.map(|it| it.board.clone()).collect()
+    }
+}
+
+/// Describes a guest whose replica on `board` has been forced.
+pub(crate) fn only_copy_note(guest: &str, board: &str) -> String {
+    format!(
+        "only the copy on {board} counts for {guest} until it has run again: start it before {board} goes away. If \
+         {board} is lost, choose another copy with `hearth volume force`, and then repeat any rollback or restore"
+    )
+}
+
+impl fmt::Display for ReplicaSetStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let current = self.with(SyncState::Current);
+        if let Some(board) = &self.forced {
+            write!(
+                f,
+                "its volumes are those of {board}, as an operator ordered"
+            )
+        } else if current.is_empty() {
+            let all: Vec<_> = self.boards.iter().map(|it| it.board.clone()).collect();
+            write!(f, "its volumes are on {}", listed(&all, "and"))
+        } else {
+            write!(f, "its volumes are in sync on {}", listed(&current, "and"))?;
+            match &self.with(SyncState::Interrupted)[..] {
+                [] => Ok(()),
+                others => write!(
+                    f,
+                    ", and were on {} when they were last used",
+                    listed(others, "and")
+                ),
+            }
+        }
+    }
+}
+
+/// Looks a guest's replica set up in the cluster state.
+///
+/// # Errors
+/// The guest has no replicated volumes.
+pub(crate) fn require(view: &ClusterView, id: GuestId) -> Result<&types::Replicas> {
+    view.state.replicas(id).ok_or_else(|| {
+        Code::Conflict.error(format!(
+            "{} has no volume that is kept in sync on several boards (`copies = 2` in its configuration)",
+            view.guest_name(id)
+        ))
+    })
+}
+
+/// The progress of a resync. With two in flight, it is that of the one further behind.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ResyncStatus {
+    /// How much is done.
+    pub percent: u16,
+    /// The estimated time until it is complete.
+    pub seconds_left: u32,
+}
+
+impl fmt::Display for ResyncStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (percent, left) = (self.percent, self.seconds_left);
+        write!(f, "{percent} % of that are done")?;
+        if left > 0 {
+            write!(f, ", and {left} s are left")?;
+        }
+        Ok(())
+    }
+}
+
+/// Queries the resyncs in flight, for the guests of all boards or of `only` one.
+pub(crate) fn ask_resyncs(
+    client: &mut Client,
+    view: &ClusterView,
+    only: Option<BoardId>,
+) -> Result<Vec<(GuestId, ResyncStatus)>> {
+    if view.state.guests().all(|it| degraded(view, it.0).is_none()) {
+        return Ok(Vec::new());
+    }
+    ask_owners(
+        client,
+        view,
+        only,
+        &ServiceMessage::AskRenewals {},
+        |message| {
+            let ServiceMessage::Renewals { renewals } = message else {
+                return None;
+            };
+            let renewals = whole::<Resyncs>(renewals).ok()?;
+            let shown = |it: &ResyncProgress| ResyncStatus {
+                percent: it.done / 10,
+                seconds_left: it.left_s,
+            };
+            Some(renewals.iter().map(|it| (it.guest, shown(it))).collect())
+        },
+    )
+}
+
+fn sync_state(view: &ClusterView, id: GuestId, board: BoardId) -> SyncState {
+    let known = view.state.replicas(id);
+    let Some(known) = known.filter(|it| !it.in_sync.is_empty()) else {
+        return SyncState::Unknown;
+    };
+    match known.on(board) {
+        Some(replica) if view.state.is_intact(replica) => SyncState::Current,
+        Some(_) => SyncState::Interrupted,
+        None => SyncState::Behind,
+    }
+}
+
+/// The names of the boards in `set` that satisfy the predicate.
+fn names(view: &ClusterView, set: BoardSet, predicate: impl Fn(BoardId) -> bool) -> Vec<String> {
+    let those = set.iter().filter(|board| predicate(*board));
+    those.map(|board| view.board_name(board)).collect()
+}
+
+fn is_member(view: &ClusterView, board: BoardId) -> bool {
+    let entry = view.state.board(board);
+    entry.is_some_and(|it| it.tenure.0 != 0)
+}
+
+/// Explains why a running guest's first disk access blocks: a replica's board is out, so it is unknown which replica is
+/// the newest.
+fn unopened(view: &ClusterView, id: GuestId) -> Option<String> {
+    let (known, guest) = (view.state.replicas(id)?, view.state.guest(id)?);
+    let away = names(view, known.boards, |board| !is_member(view, board));
+    if guest.phase != Phase::Running || !known.in_sync.is_empty() || away.is_empty() {
+        return None;
+    }
+    let (name, here) = (&guest.spec.name, view.board_name(guest.owner));
+    let away = listed(&away, "and");
+    Some(format!(
+        "it waits for its disk: nobody knows whether the volumes of {here} or of {away} count. If {away} is gone for \
+         good: `hearth guest stop {name} --wait`, `hearth volume force {name} --board {here}`, `hearth guest start \
+         {name}`"
+    ))
+}
+
+/// Whether a guest runs, but its owner has yet to establish an in-sync set. A resync of every other copy follows.
+pub(crate) fn awaits_first_resync(view: &ClusterView, id: GuestId) -> bool {
+    view.state.guest(id).is_some_and(|guest| {
+        // An earlier release does that only when the guest uses its disk, which may be never.
+        guest.phase == Phase::Running
+            && view.supports(guest.owner, POOLS_SINCE)
+            && is_member(view, guest.owner)
+            && !view.state.in_sync(id).has(guest.owner)
+    })
+}
+
+/// Why a guest does not start on `board`, if the only flaw of the copy there is that the board has restarted.
+pub(crate) fn unverified(view: &ClusterView, id: GuestId, board: BoardId) -> Option<String> {
+    let intact = view.state.in_sync(id);
+    let has_restarted =
+        is_member(view, board) && sync_state(view, id, board) == SyncState::Interrupted;
+    (has_restarted && !intact.is_empty()).then(|| {
+        format!(
+            "has a copy, but has restarted since it was in sync: the guest starts on {} if that is in the cluster, and \
+             then verifies this copy",
+            listed(&names(view, intact, |_| true), "or")
+        )
+    })
+}
+
+/// Like [`ClusterView::verdict_text`], but it does not call an [`unverified`] copy incomplete.
+pub(crate) fn verdict_text(
+    view: &ClusterView,
+    id: GuestId,
+    board: BoardId,
+    verdict: &Verdict,
+) -> String {
+    match (verdict, unverified(view, id, board)) {
+        (Verdict::NoReplica(_), Some(why)) => format!("{} {why}", view.board_name(board)),
+        _ => view.verdict_text(board, verdict),
+    }
+}
+
+/// Describes the replicas of a running guest that are out of sync, if there are any.
+pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
+    if let Some(why) = unopened(view, id) {
+        return Some(why);
+    }
+    if awaits_first_resync(view, id) {
+        let others = view.state.replicas(id)?.boards.without(view.owner(id)?);
+        return Some(format!(
+            "its volumes are not in sync on {} yet",
+            board_names(view, others)
+        ));
+    }
+    let lagging = Some(view.state.lagging(id)).filter(|it| !it.is_empty())?;
+    let in_sync = names(view, view.state.in_sync(id), |_| true);
+    let describe = |board| {
+        let other = view.board_name(board);
+        match (view.state.obstacle(id, board), is_member(view, board)) {
+            (_, false) => format!("{other}, which is to have it, too, is out of the cluster"),
+            (Some(why), true) => {
+                format!("{other} cannot keep a copy, since {}", obstacle_text(why))
+            }
+            (None, true) => format!("{other} is resyncing"),
+        }
+    };
+    let others = lagging.iter().map(describe).collect::<Vec<_>>().join("; ");
+    let next = view.state.vacancy(id).map(|it| {
+        let mut boards = view.state.boards();
+        match it.after.0 / 1_000_000 {
+            _ if !boards.any(|it| view.state.may_volunteer(id, it.0)) => {
+                "; no other board may have one".into()
+            }
+            0 => "; a board with free space on its disk takes that over (`hearth volume list`)".into(),
+            seconds => format!(
+                "; {seconds} s after that began, a board with free space on its disk takes its copy over"
+            ),
+        }
+    });
+    let least = view.state.replicas(id)?.rules.min_copies;
+    let waits = (in_sync.len() < least.into())
+        .then(|| format!(". Until then it waits for its disks (min_copies = {least})"));
+    let (next, waits) = (next.unwrap_or_default(), waits.unwrap_or_default());
+    let have = if in_sync.len() == 1 { "has" } else { "have" };
+    let in_sync = listed(&in_sync, "and");
+    Some(format!(
+        "only {in_sync} {have} all of its data: {others}{next}{waits}"
+    ))
+}
+
+fn obstacle_text(why: ReplicaObstacle) -> &'static str {
+    match why {
+        ReplicaObstacle::NoDisk => "it has no disk with volumes (`hearth volume init`)",
+        ReplicaObstacle::NoRoom => "its disk has no free space",
+        ReplicaObstacle::DiskFailed => "its disk has failed",
+        ReplicaObstacle::NameTaken => "it has another volume of that name",
+    }
+}
+
+/// Waits until the replica of a running guest on `board` is in sync, and reports the progress.
+///
+/// # Errors
+/// The resync cannot complete: the guest has stopped, or the board is out or cannot keep the replica.
+pub fn wait_in_sync(
+    client: &mut Client,
+    id: GuestId,
+    board: BoardId,
+    timeout: Option<Duration>,
+) -> Result<Waited> {
+    let name = client.board_name(board);
+    let pending = format!("{name} is resyncing");
+    let bar = client.meter(&pending);
+    let deadline = client.deadline(timeout.unwrap_or(Duration::MAX));
+    // The board that answers may not have applied the entry that adds the replica yet.
+    let mut is_known = false;
+    while !client.pause(POLL_INTERVAL) {
+        if deadline.has_passed() {
+            return Ok(Waited::TimedOut(vec![pending]));
+        }
+        let Ok(view) = client.view() else { continue };
+        let known = view.state.replicas(id).filter(|it| it.boards.has(board));
+        let guest = view
+            .state
+            .guest(id)
+            .filter(|it| it.wanted == Wanted::Running);
+        let why = match (known, guest, view.state.obstacle(id, board)) {
+            (Some(_), ..) if view.state.in_sync(id).has(board) => return Ok(Waited::Complete),
+            (_, None, _) => "the guest was stopped",
+            (None, ..) if is_known => "its copy was dropped (`hearth events`)",
+            (_, _, Some(why)) => obstacle_text(why),
+            _ if !is_member(&view, board) => "it is out of the cluster",
+            (_, Some(guest), None) => {
+                is_known |= known.is_some();
+                let sizes = known.into_iter().flat_map(|it| &it.sizes);
+                let bytes: u64 = sizes.map(|mib| u64::from(*mib) << 20).sum();
+                let all = ask_resyncs(client, &view, Some(guest.owner))?;
+                if let Some((_, it)) = all.iter().find(|it| it.0 == id) {
+                    bar.show(it.percent.into(), bytes / 100 * u64::from(it.percent));
+                }
+                continue;
+            }
+        };
+        return Err(Code::Failed.error(format!("{name} does not get the data: {why}")));
+    }
+    Ok(Waited::Cancelled(vec![pending]))
+}
+
+/// Lists the guests that have a resync in flight, worded as in the status.
+pub(crate) fn resyncing(view: &ClusterView) -> Vec<String> {
+    let waits = |id| {
+        let lagging = match awaits_first_resync(view, id) {
+            true => view.state.replicas(id)?.boards.without(view.owner(id)?),
+            false => view.state.lagging(id),
+        };
+        lagging
+            .iter()
+            .find(|board| is_member(view, *board) && view.state.obstacle(id, *board).is_none())?;
+        Some(format!(
+            "guest {}: {}",
+            view.guest_name(id),
+            degraded(view, id)?
+        ))
+    };
+    view.state.guests().filter_map(|it| waits(it.0)).collect()
+}
+
+/// Explains which volume or in-sync board an unplaced guest waits for, and what to do if that is gone for good.
+pub(crate) fn why_waiting(view: &ClusterView, id: GuestId) -> Option<String> {
+    let guest = view.state.guest(id)?;
+    if (guest.wanted, guest.phase) != (Wanted::Running, Phase::Unowned) {
+        return None;
+    }
+    if let Some(waits) = before_placement(view, id) {
+        return Some(waits);
+    }
+    let is_new = view
+        .state
+        .replicas(id)
+        .is_none_or(|it| it.in_sync.is_empty());
+    if guest.reason == Reason::NoVolume && is_new {
+        let volumes = view.state.volumes.iter().flatten();
+        let kept = volumes.filter(|it| it.guest == id && it.kind != VolumeKind::Ephemeral);
+        let names: Vec<_> = kept.map(|it| it.name.to_string()).collect();
+        let board = view.board_name(guest.owner);
+        if let Some(advice) = restore_advice(view, id) {
+            let names = listed(&names, "and");
+            return Some(format!(
+                "it waits for its volumes: {board} does not have {names}. {advice}"
+            ));
+        }
+        return Some(match &names[..] {
+            [name] => format!(
+                "it waits for its volume: {board} has no {name}. `hearth volume create {name} --size 8G`, say, makes \
+                 an empty one where it is to be. If the guest had one before, put its disk back instead"
+            ),
+            _ => format!(
+                "it waits for its volumes: {board} lacks one of {} (`hearth volume list`). `hearth volume create \
+                 NAME --size 8G`, say, makes it where it is to be",
+                listed(&names, "and")
+            ),
+        });
+    }
+    let known = view.state.replicas(id)?;
+    let with_data = view.state.with_data(id);
+    let away = names(view, with_data, |board| !is_member(view, board));
+    let others = names(view, known.boards, |board| board != guest.owner);
+    let refused = view.board_name(guest.owner);
+    let (waits, gone, older) = if away.len() == with_data.len() {
+        let away = listed(&away, "or");
+        let waits = format!("it waits for {away}: no board that is in has all of its data");
+        let older = names(view, known.boards, |board| is_member(view, board));
+        // A board that is heard is about to join, and nobody should give up its data.
+        let is_joining = with_data.iter().any(|board| view.is_heard(board));
+        (
+            waits,
+            away,
+            older.into_iter().next().filter(|_| !is_joining),
+        )
+    } else if !matches!(guest.reason, Reason::OldVolumes | Reason::NoVolume) {
+        return None;
+    } else if known.in_sync.is_empty() && known.boards.iter().all(|it| is_member(view, it)) {
+        // The guest is tried on each board in turn, so the last one that refused may well have the oldest copy.
+        let name = &guest.spec.name;
+        return Some(format!(
+            "no copy of its volumes is known to be the newest. If disks have changed boards, change them back. \
+             Otherwise look at each copy (`hearth volume export VOLUME FILE --board BOARD`), and choose one with \
+             `hearth volume force {name} --board BOARD`"
+        ));
+    } else if known.in_sync.is_empty() {
+        let others = listed(&others, "and");
+        let waits = format!(
+            "it waits for {others}: the copy of its volumes on {refused} is not known to be the newest"
+        );
+        (waits, others, Some(refused))
+    } else {
+        let waits = format!(
+            "{refused} has another disk than the one with all of its data, or an older state of it"
+        );
+        (waits, "that".into(), others.into_iter().next())
+    };
+    let force = older.map(|board| {
+        let name = &guest.spec.name;
+        format!(
+            "; if {gone} is gone for good, `hearth volume force {name} --board {board}` starts it from the copy there"
+        )
+    });
+    Some(waits + &force.unwrap_or_default())
+}
+
+/// Whether a guest has replicated volumes, and `board` is not known to be in sync.
+pub(crate) fn lacks_data(view: &ClusterView, id: GuestId, board: BoardId) -> bool {
+    view.state.replicas(id).is_some() && sync_state(view, id, board) != SyncState::Current
+}
+
+/// What to do for a guest whose volumes are missing, if it has a backup.
+pub(crate) fn restore_advice(view: &ClusterView, id: GuestId) -> Option<String> {
+    let has_backup = view.state.backup_record(id).succeeded_at != 0;
+    has_backup.then(|| {
+        format!(
+            "If its disk cannot be put back, `hearth backup restore {}` brings its last backup",
+            view.guest_name(id)
+        )
+    })
+}

@@ -1,0 +1,195 @@
+//! Explains why a guest is not placed yet although nothing has failed: its volumes or their boards are missing.
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::state::readiness::{VolumeWait, keeps_volumes, volume_wait};
+use cluster_proto::state::types::{Manager, VolumeKind};
+
+use super::is_member;
+use crate::ClusterView;
+use crate::cluster::words::listed;
+
+/// What the leader waits for before it places a guest without an owner, by the rule that it uses itself.
+pub(crate) fn before_placement(view: &ClusterView, id: GuestId) -> Option<String> {
+    let state = &view.state;
+    let boards = state.board_set().iter();
+    let holders = boards.filter(|it| keeps_volumes(state, id, *it) && state.has_data_on(id, *it));
+    let (inside, outside): (Vec<_>, Vec<_>) = holders.partition(|it| is_member(view, *it));
+    if inside.is_empty() {
+        let is_new = |board: &BoardId| !was_member(view, *board);
+        let are_new = !outside.is_empty() && outside.iter().all(is_new);
+        return are_new.then(|| to_join(view, &outside));
+    }
+    let wait = |board: &BoardId| volume_wait(state, id, *board, &|it| view.volume_report(it));
+    let waits: Vec<_> = inside.iter().map(wait).collect::<Option<_>>()?;
+    let mut lacking = Vec::new();
+    for wait in waits {
+        match wait {
+            VolumeWait::Board(board) => return Some(for_board(view, id, board, inside[0])),
+            VolumeWait::Volume(board) if lacking.contains(&board) => {}
+            VolumeWait::Volume(board) => lacking.push(board),
+        }
+    }
+    Some(for_volumes(view, id, &lacking))
+}
+
+fn was_member(view: &ClusterView, board: BoardId) -> bool {
+    let entry = view.state.board(board);
+    entry.is_some_and(|it| it.incarnation.0 != 0)
+}
+
+fn names(view: &ClusterView, boards: &[BoardId]) -> String {
+    let names: Vec<_> = boards.iter().map(|it| view.board_name(*it)).collect();
+    listed(&names, "and")
+}
+
+fn to_join(view: &ClusterView, boards: &[BoardId]) -> String {
+    format!("it waits for {} to join the cluster", names(view, boards))
+}
+
+/// The volumes on `here` are new, and `away` is to have a copy.
+fn for_board(view: &ClusterView, id: GuestId, away: BoardId, here: BoardId) -> String {
+    let waits = format!(
+        "{}: the first use of its volumes needs every copy",
+        to_join(view, &[away])
+    );
+    if view.is_heard(away) || !was_member(view, away) {
+        return waits;
+    }
+    format!(
+        "{waits}; if {} is gone for good, `hearth volume force {} --board {}` starts it from the copy there",
+        view.board_name(away),
+        view.guest_name(id),
+        view.board_name(here)
+    )
+}
+
+fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
+    if view.state.manager(id) == Manager::Trial {
+        return "it is a trial restore whose volumes a full pool has deleted: `hearth backup run` removes it".into();
+    }
+    if view.state.is_new_member(id) {
+        let templates = view
+            .state
+            .volumes_of(id)
+            .filter_map(|it| view.state.volume_template(it));
+        return format!(
+            "it waits for {} to clone {}. That needs a pool with free space and the template (`hearth image list`, \
+             `hearth image add`)",
+            names(view, lacking),
+            listed(
+                &templates.map(ToString::to_string).collect::<Vec<_>>(),
+                "and"
+            )
+        );
+    }
+    if let Some(advice) = super::restore_advice(view, id) {
+        return format!(
+            "it waits for its volumes, which are missing on {}. {advice}",
+            names(view, lacking)
+        );
+    }
+    let volumes = view.state.volumes.iter().flatten();
+    let kept = volumes.filter(|it| it.guest == id && it.kind != VolumeKind::Ephemeral);
+    if let Some(template) = view
+        .state
+        .volumes_of(id)
+        .find_map(|it| view.state.volume_template(it))
+    {
+        let then = if view.state.group_of(id).is_some() {
+            ""
+        } else {
+            ", and then run `hearth apply`"
+        };
+        return format!(
+            "it waits for its volumes on {}: see `hearth image list`, add the template {template} where it is \
+             missing{then}",
+            names(view, lacking)
+        );
+    }
+    let volumes: Vec<_> = kept.map(|it| it.name.to_string()).collect();
+    let (which, name) = match &volumes[..] {
+        [name] => (format!("volume: {name}"), name.as_str()),
+        _ => (
+            format!("volumes: one of {}", listed(&volumes, "and")),
+            "NAME",
+        ),
+    };
+    format!(
+        "it waits for its {which} is not on {} yet. Unless that is being made (`hearth volume list`), `hearth apply` \
+         makes it if its image is there and the guest has not run yet; `hearth volume create {name} --size 8G`, say, \
+         makes an empty one",
+        names(view, lacking)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_proto::ids::{Incarnation, Tenure};
+    use cluster_proto::state::readiness::{Readiness, VolumeReport};
+    use cluster_proto::wire::note::Note;
+
+    use super::*;
+    use crate::queries::status::ClusterStatus;
+    use crate::queries::why;
+    use crate::testing::{ALPHA, BETA, Scene, WEB};
+
+    /// A guest with new replicated volumes and no owner, of which alpha and beta report this.
+    fn scene(readiness: [Readiness; 2]) -> Scene {
+        let mut scene = Scene::new();
+        scene.replicate();
+        let guest = scene.0.state.guests[WEB.at()].guest.as_mut().unwrap();
+        guest.phase = cluster_proto::state::types::Phase::Unowned;
+        scene.pack([1; 3]);
+        scene.0.leader = Some(ALPHA);
+        for (text, readiness) in scene.0.reports.iter_mut().flatten().zip(readiness) {
+            let mut report = VolumeReport::READY;
+            report.add(WEB, readiness);
+            text.notes
+                .extend(report.parts().map(|part| Note::Volumes { part }));
+        }
+        scene
+    }
+
+    /// What `status` says of the guest, which `why` has to say too.
+    fn trouble(scene: &Scene) -> String {
+        let trouble = ClusterStatus::of("home", &scene.0).guests[0]
+            .trouble
+            .clone()
+            .unwrap();
+        let why = why::explain(&scene.0, WEB).unwrap().sentences();
+        assert!(why.contains(&trouble) && !why.contains("about to"), "{why}");
+        trouble
+    }
+
+    #[test]
+    fn the_boards_that_lack_the_volume_are_named() {
+        use Readiness::{Missing, Ready, Unused};
+        for (readiness, boards) in [
+            ([Missing, Missing], "alpha and beta"),
+            ([Unused, Missing], "beta"),
+        ] {
+            let text = trouble(&scene(readiness));
+            let waits = format!("it waits for its volume: data is not on {boards} yet.");
+            assert!(
+                text.starts_with(&waits) && !text.contains("force"),
+                "{text}"
+            );
+        }
+        for readiness in [[Unused, Unused], [Missing, Ready]] {
+            assert_eq!(before_placement(&scene(readiness).0, WEB), None);
+        }
+    }
+
+    #[test]
+    fn force_is_advised_only_for_a_board_that_was_in_and_is_silent() {
+        let mut scene = scene([Readiness::Unused; 2]);
+        scene.board(BETA).tenure = Tenure(0);
+        let joins =
+            "it waits for beta to join the cluster: the first use of its volumes needs every copy";
+        assert_eq!(trouble(&scene), joins);
+        scene.0.reports[BETA.at()] = None;
+        assert!(trouble(&scene).contains("`hearth volume force web --board alpha`"));
+        scene.board(BETA).incarnation = Incarnation(0);
+        assert_eq!(trouble(&scene), joins);
+    }
+}

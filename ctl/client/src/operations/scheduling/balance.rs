@@ -1,0 +1,102 @@
+//! Automatic live migration of guests away from busy boards.
+
+use cluster_proto::state::types::Operation;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::submit::submit;
+use crate::operations::boards::load;
+use crate::operations::guests::health;
+use crate::operations::migrate::{self, Migration, MigrationReport};
+use crate::{Client, Done, Plan, Preview, Result, Wait};
+
+pub use super::advice::{BalanceStatus, HoldReason, SuggestedMigration};
+
+/// Returns whether balancing is on, and which migration would help most now.
+///
+/// # Errors
+/// No board answers.
+pub fn query(client: &mut Client) -> Result<BalanceStatus> {
+    let view = client.view()?;
+    let loads = load::ask_all(client, &view)?;
+    let unresponsive = health::unresponsive(&health::ask(client, &view)?);
+    Ok(BalanceStatus::of(&view, &loads, unresponsive))
+}
+
+/// Turns automatic balancing on or off.
+///
+/// # Errors
+/// The cluster refuses or does not answer.
+pub fn set_enabled(client: &mut Client, on: bool) -> Result<Done> {
+    submit(client, Operation::Balance { on })?;
+    Ok(Done::new(match on {
+        true => "guests leave busy boards by themselves from now on",
+        false => "guests stay where they are from now on",
+    }))
+}
+
+/// The migration that would help most now, if there is one.
+#[derive(Debug)]
+pub struct RebalancePlan {
+    status: BalanceStatus,
+    wait: Wait,
+}
+
+/// The answer of a [`RebalancePlan`].
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub enum Rebalanced {
+    /// A migration was started.
+    Migration(Box<MigrationReport>),
+    /// No migration would have helped.
+    Nothing(Done),
+}
+
+/// Plans to balance at once, without waiting for the overload to last.
+///
+/// # Errors
+/// No board answers.
+pub fn plan_rebalance(client: &mut Client, wait: Wait) -> Result<RebalancePlan> {
+    client.check_board_numbers()?;
+    Ok(RebalancePlan {
+        status: query(client)?,
+        wait,
+    })
+}
+
+impl Plan for RebalancePlan {
+    type Output = Rebalanced;
+
+    fn preview(&self) -> Preview {
+        match &self.status.would_move {
+            Some(SuggestedMigration { guest, to, why, .. }) => {
+                Preview::step(format!("migrate {guest} to {to}: {why}"))
+            }
+            None => Preview::default(),
+        }
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Rebalanced> {
+        let Some(SuggestedMigration { guest, to, .. }) = self.status.would_move else {
+            let why = self
+                .status
+                .held_back
+                .as_deref()
+                .unwrap_or("no migration would help");
+            return Ok(Rebalanced::Nothing(Done::new(format!(
+                "no guest is migrated: {why}"
+            ))));
+        };
+        let view = client.view()?;
+        let migration = Migration {
+            guest: view.guest_named(&guest)?,
+            to: Some(client.board(&to)?),
+            downtime: None,
+        };
+        let report = match self.wait {
+            Wait::No => migrate::start(client, &view, migration)?,
+            wait => migrate::follow(client, &view, migration, wait.timeout())?,
+        };
+        Ok(Rebalanced::Migration(Box::new(report)))
+    }
+}

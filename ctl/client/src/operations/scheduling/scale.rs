@@ -1,0 +1,207 @@
+//! Changes a guest's share of its board's cores, and migrates it if that board has too little left.
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::limits::WEIGHT_MAX;
+use cluster_proto::state::types::{CapLimits, Operation};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::shares::{Placement, check_use, place};
+use crate::cluster::submit::submit;
+use crate::operations::migrate::{self, Migration, MigrationReport};
+use crate::{Client, Code, Done, Plan, Preview, Result, Wait, WithCode as _};
+
+/// Whether a guest's cap follows its demand.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[serde(rename_all = "snake_case")]
+pub enum AutoCap {
+    /// The cap stays where it is.
+    Off,
+    /// The cap follows the demand within these bounds.
+    Between {
+        /// The lower bound, in percent of one core; at least 1.
+        least: u16,
+        /// The upper bound, in percent of one core.
+        most: u16,
+    },
+}
+
+/// Changes a guest's cap or weight. What is left out stays as it is.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ScaleRequest {
+    /// The guest's name.
+    pub guest: String,
+    /// The cap in percent of one core, for all vCPUs together; 0 removes it. It cannot be combined with `auto`.
+    pub cpu_cap: Option<u16>,
+    /// The weight of each vCPU, from 1 to 10,000.
+    pub weight: Option<u16>,
+    /// Whether the cap follows the guest's demand.
+    pub auto: Option<AutoCap>,
+    /// Whether to wait for a migration, if one is needed. With a wait, nothing is changed unless the guest arrives.
+    /// Without, the share is set at once, and the guest may get less until it has arrived.
+    #[serde(default)]
+    pub wait: Wait,
+}
+
+impl ScaleRequest {
+    fn sets_share(&self) -> bool {
+        self.cpu_cap.is_some() || self.weight.is_some()
+    }
+
+    /// Describes the guest after the change.
+    fn summary(&self) -> String {
+        let cap = self.cpu_cap.map(|cap| match cap {
+            0 => "has as much of its board as there is".into(),
+            cap => format!("has at most {cap} % of a core"),
+        });
+        let auto = self.auto.map(|auto| match auto {
+            AutoCap::Off => "keeps the cap that it has".into(),
+            AutoCap::Between { least, most } => {
+                format!("has what it needs of the cores, from {least} to {most} % of one")
+            }
+        });
+        let weight = self
+            .weight
+            .map(|weight| format!("counts {weight} beside others"));
+        let parts: Vec<_> = cap.into_iter().chain(auto).chain(weight).collect();
+        format!("{} {}", self.guest, parts.join(", and "))
+    }
+}
+
+/// A checked [`ScaleRequest`].
+#[derive(Debug)]
+pub struct ScalePlan {
+    request: ScaleRequest,
+    guest: GuestId,
+    placement: Placement,
+    steps: Vec<String>,
+}
+
+/// The answer of a [`ScalePlan`].
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub enum Scaled {
+    /// The migration has failed or timed out, so the share is unchanged.
+    NotMigrated(Box<MigrationReport>),
+    /// The guest has its new share.
+    Done(Done),
+}
+
+/// Plans to change a guest's share.
+///
+/// # Errors
+/// The request is empty or out of range, there is no such guest, no board can give it that much, or none answers.
+pub fn plan_scale(client: &mut Client, request: &ScaleRequest) -> Result<ScalePlan> {
+    let ScaleRequest {
+        cpu_cap,
+        weight,
+        auto,
+        ..
+    } = *request;
+    if matches!(
+        (cpu_cap, auto, weight),
+        (None, None, None) | (Some(_), Some(_), _)
+    ) {
+        return Err(
+            Code::InvalidRequest.error("give a weight, or either a fixed or an automatic cap")
+        );
+    }
+    if weight.is_some_and(|it| !(1..=WEIGHT_MAX).contains(&it)) {
+        return Err(Code::InvalidRequest.error(format!("a weight is from 1 to {WEIGHT_MAX}")));
+    }
+    let view = client.view()?;
+    let guest = view.guest_named(&request.guest)?;
+    let highest = match auto {
+        Some(AutoCap::Between { least, most }) if !(1..=most).contains(&least) => {
+            return Err(
+                Code::InvalidRequest.error("a cap's lower bound is from 1 to its upper bound")
+            );
+        }
+        Some(AutoCap::Between { most, .. }) => Some(most),
+        _ => cpu_cap,
+    };
+    if let Some((state, percent)) = view.state.guest(guest).zip(highest) {
+        check_use(state, percent).code(Code::InvalidRequest)?;
+    }
+    let placement = match request.sets_share() {
+        true => place(&view, guest, cpu_cap, weight).code(Code::NoSpace)?,
+        false => Placement::Here,
+    };
+    let mut steps = Vec::new();
+    if let Placement::Move { to, why } = &placement {
+        steps.push(format!(
+            "migrate {} to {}: {why}",
+            request.guest,
+            view.board_name(*to)
+        ));
+    }
+    steps.push(request.summary());
+    Ok(ScalePlan {
+        request: request.clone(),
+        guest,
+        placement,
+        steps,
+    })
+}
+
+impl Plan for ScalePlan {
+    type Output = Scaled;
+
+    fn preview(&self) -> Preview {
+        Preview {
+            steps: self.steps.clone(),
+            destroys: Vec::new(),
+        }
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Scaled> {
+        let Self { request, guest, .. } = self;
+        let view = client.view_with_guest(guest, &request.guest)?;
+        let mut done = request.summary();
+        if let Placement::Move { to, why } = self.placement {
+            let migration = Migration {
+                guest,
+                to: Some(to),
+                downtime: None,
+            };
+            let report = match request.wait {
+                Wait::No => migrate::start(client, &view, migration)?,
+                wait => migrate::follow(client, &view, migration, wait.timeout())?,
+            };
+            if report.has_failed() {
+                return Ok(Scaled::NotMigrated(Box::new(report)));
+            }
+            let has_arrived = client.view()?.owner(guest) == Some(to);
+            if request.wait.waits() && !has_arrived {
+                return Err(Code::Cancelled
+                    .error("it has not migrated yet, so nothing else is changed: try again"));
+            }
+            let moves = if has_arrived {
+                "has migrated"
+            } else {
+                "is migrating"
+            };
+            done += &format!(", on {}: {why}, so it {moves}", view.board_name(to));
+        }
+        if let Some(auto) = request.auto {
+            let limits = match auto {
+                AutoCap::Off => None,
+                AutoCap::Between { least, most } => Some(CapLimits { least, most }),
+            };
+            submit(client, Operation::Limit { guest, limits })?;
+        }
+        if request.sets_share() {
+            submit(
+                client,
+                Operation::Scale {
+                    guest,
+                    weight: request.weight,
+                    cap: request.cpu_cap,
+                },
+            )?;
+        }
+        Ok(Scaled::Done(Done::new(done)))
+    }
+}

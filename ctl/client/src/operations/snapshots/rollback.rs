@@ -1,0 +1,333 @@
+//! Returns a guest's volumes to a snapshot, and keeps their present state as another.
+//!
+//! The cluster state first declares one copy current, and that board then rolls all volumes back in one atomic step.
+//! So wherever the operation is interrupted, the guest next starts with either all of the old state or all of the new.
+
+use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::placement::{Verdict, verdict};
+use cluster_proto::service::jobs::{JobTask, ReplicaRank};
+use cluster_proto::state::types::{Operation, Wanted};
+use el2_hyp::volume::Label;
+use hearth_pack::Size;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::copies::{CurrentCopies, GuestVolumes};
+use super::list::GuestSnapshot;
+use super::take::{change_catalogs, check_not_started, new_snapshot};
+use crate::cluster::submit::submit;
+use crate::operations::guests::lifecycle::{RUN_TIMEOUT, wait_running, wait_stopped};
+use crate::operations::replicas::only_copy_note;
+use crate::operations::volumes::{SnapshotInfo, VolumeInfo, volume_name};
+use crate::plan::planned::{Planned, authorize, refusal};
+use crate::{Client, Code, Loss, LossKind, Plan, Preview, Result, VolumeSize, Waited};
+
+/// Asks to roll a guest back. One that runs is stopped as if its plug were pulled, and booted again.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RollbackRequest {
+    /// The guest's name.
+    pub guest: String,
+    /// The snapshot to return to.
+    pub snapshot: String,
+    /// The name of the snapshot that keeps the present state. The default is the first free `before-rollback-N`.
+    pub keep_as: Option<String>,
+    /// Leave the guest stopped afterwards.
+    #[serde(default)]
+    pub stopped: bool,
+}
+
+/// A guest that was rolled back.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RolledBack {
+    /// The guest's name.
+    pub guest: String,
+    /// The snapshot that it has returned to.
+    pub snapshot: String,
+    /// The snapshot that has its former state.
+    pub kept: String,
+    /// The boards whose copies are rolled back.
+    pub boards: Vec<String>,
+    /// The boards that follow with their next resync.
+    pub later: Vec<String>,
+    /// True if the guest runs again.
+    pub running: bool,
+    /// True if it should run again, and does not yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pending: bool,
+}
+
+/// Plans a rollback.
+///
+/// # Errors
+/// The current copy is unknown or lacks the snapshot, the present state cannot be kept, or the guest could not boot.
+pub fn plan_rollback(
+    client: &mut Client,
+    request: &RollbackRequest,
+) -> Result<Planned<RollbackRequest>> {
+    let rollback = Rollback::check(client, request)?;
+    let RollbackRequest {
+        guest, snapshot, ..
+    } = request;
+    let mut steps = vec![format!("{guest} returns to snapshot {snapshot}")];
+    let volumes = rollback.guest.on(rollback.current.primary);
+    steps.extend(volumes.filter_map(|it| change_since(it, rollback.snapshot.id)));
+    if rollback.is_wanted_running() && !request.stopped {
+        steps.push(format!("{guest} boots again afterwards"));
+    }
+    Ok(Planned {
+        // This also keeps the plan from being executed twice.
+        request: RollbackRequest {
+            keep_as: Some(rollback.keep_as.to_string()),
+            ..request.clone()
+        },
+        steps,
+        destroys: rollback.losses(client),
+    })
+}
+
+/// Describes what a rollback to the snapshot `id` does not undo.
+fn change_since(volume: &VolumeInfo, id: u64) -> Option<String> {
+    let name = &volume.name;
+    match volume.snapshot(id) {
+        None => Some(format!(
+            "volume {name} is not in that snapshot, and stays as it is"
+        )),
+        Some(then) => (then.bytes < volume.bytes).then(|| {
+            format!(
+                "volume {name} has grown since; it keeps its {}, and the added part is cleared",
+                Size(volume.bytes)
+            )
+        }),
+    }
+}
+
+impl Plan for Planned<RollbackRequest> {
+    type Output = RolledBack;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<RolledBack> {
+        let before = Rollback::authorized(client, &self)?;
+        let (guest, name) = (before.guest.guest, &self.request.guest);
+        // Its copies can fall out of sync until it has stopped, so they are checked again.
+        let result = before
+            .stop(client)
+            .and_then(|()| Rollback::authorized(client, &self)?.run(client));
+        if !before.is_wanted_running() || self.request.stopped && result.is_ok() {
+            if let Ok(view) = client.view()
+                && let Some(set) = view.state.replicas(guest).filter(|it| it.forced)
+            {
+                client.note(only_copy_note(name, &view.board_name(set.first)));
+            }
+            return result;
+        }
+        let started = submit(
+            client,
+            Operation::Want {
+                guest,
+                wanted: Wanted::Running,
+            },
+        );
+        if let Err(why) = &started {
+            client.note(format!(
+                "{why}; `hearth guest start {name}` starts it again"
+            ));
+        }
+        let answer = result?;
+        let running = started.is_ok() && wait_running(client, guest, Some(RUN_TIMEOUT))?;
+        Ok(RolledBack {
+            running,
+            pending: !running,
+            ..answer
+        })
+    }
+}
+
+/// Checks that a running guest can boot on `board`, which is its only choice after a rollback there.
+fn check_can_boot(guest: &GuestVolumes, board: BoardId) -> Result<()> {
+    let GuestVolumes {
+        view, guest, name, ..
+    } = guest;
+    let verdict = verdict(&view.state, *guest, board);
+    if !view.is_owned(*guest) || matches!(verdict, Verdict::Fits { .. }) {
+        return Ok(());
+    }
+    let why = format!(
+        "{name} would have to boot on {}, but {}: change that first, or add --stopped",
+        view.board_name(board),
+        view.verdict_text(board, &verdict)
+    );
+    Err(refusal(Code::Refused, why))
+}
+
+struct Rollback {
+    guest: GuestVolumes,
+    current: CurrentCopies,
+    snapshot: SnapshotInfo,
+    keep_as: Label,
+}
+
+impl Rollback {
+    fn check(client: &mut Client, request: &RollbackRequest) -> Result<Self> {
+        let keep_as = request.keep_as.as_deref().map(volume_name).transpose()?;
+        let guest = GuestVolumes::query(client, &request.guest)?;
+        let state = &guest.view.state;
+        let volumes_of = |id| {
+            state
+                .volumes
+                .iter()
+                .flatten()
+                .filter(move |it| it.guest == id)
+                .map(|it| (&it.name, it.kind))
+        };
+        if state
+            .successor(guest.guest)
+            .is_some_and(|next| !volumes_of(next).eq(volumes_of(guest.guest)))
+        {
+            let why = format!(
+                "{} gets other volumes when it stops: run `hearth apply --restart` first",
+                guest.name
+            );
+            return Err(refusal(Code::Conflict, why));
+        }
+        let current = guest.current(Some(&request.snapshot))?;
+        let snapshot = guest.find(current.primary, &request.snapshot)?;
+        let keep_as = keep_as.unwrap_or_else(|| guest.unused_name("before-rollback"));
+        guest.check_new_snapshot(current.primary, &keep_as)?;
+        guest.check_forceable(current)?;
+        if !request.stopped {
+            check_can_boot(&guest, current.primary)?;
+        }
+        Ok(Self {
+            guest,
+            current,
+            snapshot,
+            keep_as,
+        })
+    }
+
+    fn authorized(client: &mut Client, plan: &Planned<RollbackRequest>) -> Result<Self> {
+        let rollback = Self::check(client, &plan.request)?;
+        authorize(client, &plan.destroys, &rollback.losses(client))?;
+        Ok(rollback)
+    }
+
+    fn is_wanted_running(&self) -> bool {
+        self.guest
+            .view
+            .state
+            .guest(self.guest.guest)
+            .is_some_and(|it| it.wanted == Wanted::Running)
+    }
+
+    fn losses(&self, client: &Client) -> Vec<Loss> {
+        let GuestVolumes {
+            view, guest, name, ..
+        } = &self.guest;
+        let volumes = GuestSnapshot::of(&self.guest, &self.snapshot).volumes;
+        let text = format!(
+            "what {name} has written to {} since {} is rolled back, and kept as snapshot {}",
+            VolumeSize::list(&volumes),
+            client.clock.format(self.snapshot.time.saturating_mul(1000)),
+            self.keep_as
+        );
+        let running = view.state.guest(*guest).filter(|_| view.is_owned(*guest));
+        let mut losses = Vec::from_iter(running.map(|it| Loss::memory(&it.spec)));
+        losses.push(Loss {
+            snapshots: vec![(&self.snapshot).into()],
+            ..Loss::new(LossKind::Rollback, name, text).of(&volumes)
+        });
+        losses
+    }
+
+    fn stop(&self, client: &mut Client) -> Result<()> {
+        let (guest, name) = (self.guest.guest, &self.guest.name);
+        if self.is_wanted_running() {
+            client.step(format!("stopping {name}"));
+            submit(
+                client,
+                Operation::Want {
+                    guest,
+                    wanted: Wanted::Stopped,
+                },
+            )?;
+        }
+        let waited = wait_stopped(client, guest)?;
+        if client.is_cancelled() {
+            return Err(Code::Cancelled.error(format!("cancelled: {name} is not rolled back")));
+        }
+        match waited {
+            Waited::Complete => Ok(()),
+            _ => Err(Code::Timeout.error(format!(
+                "{name} does not stop, and is not rolled back: see `hearth why {name}`"
+            ))),
+        }
+    }
+
+    /// Rolls the stopped guest back.
+    fn run(&self, client: &mut Client) -> Result<RolledBack> {
+        let GuestVolumes {
+            view,
+            guest,
+            name,
+            boards,
+            ..
+        } = &self.guest;
+        let (primary, kept) = (self.current.primary, &self.keep_as);
+        let keep = new_snapshot(client, kept)?;
+        let generation = view.state.replicas(*guest).map_or(0, |it| it.generation);
+        let roll_back = |client: &mut Client, board: BoardId| {
+            let task = JobTask::Rollback {
+                volumes: self.guest.wire_names(),
+                id: self.snapshot.id,
+                keep: keep.clone(),
+                rank: ReplicaRank { board, generation },
+            };
+            check_not_started(client, &self.guest)?;
+            change_catalogs(client, view, BoardSet::of(board), &task)
+        };
+        client.step(format!(
+            "rolling {name} back; its present state becomes snapshot {kept}"
+        ));
+        if view.state.replicas(*guest).is_some() {
+            submit(
+                client,
+                Operation::Force {
+                    guest: *guest,
+                    board: primary,
+                },
+            )?;
+        }
+        roll_back(client, primary).map_err(|error| {
+            error.map_message(|why| {
+                format!(
+                    "{why}. {name} is rolled back only if \
+                     `hearth guest snapshot {name} --list` shows {kept}"
+                )
+            })
+        })?;
+        // The resync would do the same for the other copies, but with more to send.
+        let mut done_on = BoardSet::of(primary);
+        for board in (self.current.targets & self.guest.holders(self.snapshot.id))
+            .without(primary)
+            .iter()
+        {
+            match roll_back(client, board) {
+                Ok(()) => done_on.set(board, true),
+                Err(why) => client.note(why.message),
+            }
+        }
+        Ok(RolledBack {
+            guest: name.clone(),
+            snapshot: self.snapshot.name.clone(),
+            kept: kept.to_string(),
+            boards: self.guest.board_list(done_on),
+            later: self.guest.board_list(*boards - done_on),
+            running: false,
+            pending: false,
+        })
+    }
+}

@@ -1,0 +1,109 @@
+//! Frees the space of half-finished volumes and dropped replicas, but never of a copy that may be the last one.
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::placement::pinned_by_volume;
+use cluster_proto::state::types::Phase;
+use el2_hyp::volume::Label;
+
+use super::disks::{disk, disks, no_disk};
+use super::job::{Job, RELEASE_TIMEOUT, Task};
+use crate::cluster::wait::POLL_INTERVAL;
+use crate::operations::replicas::names_of;
+use crate::{Client, ClusterView, Code, Result};
+
+/// Removes volumes that an operation no longer needs, even if it was cancelled. Failures are reported as notes.
+pub fn clean_up(client: &mut Client, view: &ClusterView, names: &[Label], board: BoardId) {
+    client.cancel_token().reset();
+    for name in names {
+        if let Err(why) = remove_when_released(client, view, name, board) {
+            let board = view.board_name(board);
+            client.note(format!(
+                "{why}; `hearth volume remove {name} --board {board}` frees the space of {name}"
+            ));
+        }
+    }
+}
+
+/// Removes an unused volume if it exists. Its board may first have to learn that it is unused, or finish another job.
+pub fn remove_when_released(
+    client: &mut Client,
+    view: &ClusterView,
+    name: &Label,
+    board: BoardId,
+) -> Result<()> {
+    let deadline = client.deadline(RELEASE_TIMEOUT);
+    loop {
+        let disk = disk(client, view, board)?.ok_or_else(|| no_disk(view, board))?;
+        let removed = match disk.volume_or_remains(name) {
+            None => return Ok(()),
+            Some(it) if it.used => {
+                Err(Code::Busy.error(format!("{} still uses {name}", disk.board)))
+            }
+            Some(_) => Job::new(name, 0, Task::Remove).run(client, view, &[board]),
+        };
+        if removed.is_ok() || deadline.has_passed() {
+            return removed;
+        }
+        client.sleep(POLL_INTERVAL);
+    }
+}
+
+/// Removes a guest's volumes from those of `boards` that no longer hold its replicas.
+///
+/// The cluster state counts a board as alive until it is fenced. So nothing is removed unless a board with all the data
+/// answers now, after the replica was dropped.
+pub fn remove_dropped(client: &mut Client, guest: GuestId, boards: BoardSet) -> Result<()> {
+    // Only a fresh cluster state says whose copies stay: the guest may have changed boards meanwhile.
+    let view = client.view()?;
+    let names = names_of(&view.state, guest);
+    let asked: Vec<_> = with_all_data(&view, guest).iter().collect();
+    let disks = disks(client, &view, &asked)?.into_iter();
+    let whole = disks.filter(|it| names.iter().all(|name| it.1.volume(name).is_some()));
+    let there: BoardSet = whole.map(|it| it.0).collect();
+    let is_safe = !(there & with_all_data(&client.view()?, guest)).is_empty();
+    let volumes = view.state.volumes.iter().flatten();
+    let stay = volumes.filter(|it| it.guest == guest);
+    let dropped = stay.fold(boards, |left, it| left - view.state.boards_of(it));
+    for board in dropped.iter() {
+        match is_safe {
+            true => clean_up(client, &view, &names, board),
+            false => client.note(format!(
+                "no board answers that has all of the data of {}, so the copy on {} is left where it is",
+                view.guest_name(guest),
+                view.board_name(board)
+            )),
+        }
+    }
+    Ok(())
+}
+
+/// The boards that have all of a guest's data according to the cluster state.
+fn with_all_data(view: &ClusterView, id: GuestId) -> BoardSet {
+    match view.state.replicas(id) {
+        Some(known) => known.members() & view.state.with_data(id),
+        None => {
+            let guest = view.state.guest(id);
+            let owner = guest.filter(|it| it.phase == Phase::Running);
+            let holder = pinned_by_volume(&view.state, id).into_iter();
+            (holder.filter(|board| owner.is_some_and(|it| it.owner == *board))).collect()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{ALPHA, BETA, Scene, WEB};
+
+    #[test]
+    fn only_a_copy_that_is_known_to_be_in_step_stands_for_another() {
+        let mut scene = Scene::new();
+        scene.replicate();
+        assert!(with_all_data(&scene.0, WEB).is_empty());
+        scene.in_sync(&[ALPHA]);
+        assert_eq!(with_all_data(&scene.0, WEB), BoardSet::of(ALPHA));
+        scene.in_sync(&[ALPHA, BETA]);
+        scene.fence(ALPHA);
+        assert_eq!(with_all_data(&scene.0, WEB), BoardSet::of(BETA));
+    }
+}

@@ -1,0 +1,396 @@
+//! Changes how many copies a running guest's volumes have, including from local to replicated and back.
+
+use std::time::Duration;
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::placement::{Verdict, verdict_live};
+use cluster_proto::state::types::{Operation, Phase, Protection};
+use el2_hyp::volume::Label;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::cleanup::{clean_up, remove_dropped};
+use super::create::{VolumeSpec, check_copy_count};
+use super::disks::{
+    Disk, VolumeInfo, attachments, disk_of, disks, hosts, no_disk, optional_board, snapshots_on,
+    volume_name,
+};
+use super::drop_replica::{DroppedReplica, replica_loss};
+use super::relocate::NewReplica;
+use crate::cluster::submit::{accepted, submit, would_accept};
+use crate::cluster::wait::wait_asking;
+use crate::operations::replicas::{self, board_names, boards_of, names_of};
+use crate::plan::planned::{Loss, Planned, authorize};
+use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result, Wait, Waited};
+
+/// How long a migrated guest's new board may take to get the last of its snapshots.
+const SNAPSHOTS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Asks for another number of copies of all volumes of a guest.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CopiesRequest {
+    /// The name of any of the guest's volumes.
+    pub name: String,
+    /// The number of copies, from 1 to 3.
+    pub copies: u8,
+    /// The board that gets the next copy. The default is the one with the most free space.
+    pub to: Option<String>,
+    /// Which of three boards loses its copy. The default is the least valuable copy.
+    pub from: Option<String>,
+    /// How long to wait until the last new copy is in sync.
+    #[serde(default = "crate::plan::planned::wait_unlimited")]
+    pub wait: Wait,
+}
+
+/// Plans to change the number of copies.
+///
+/// # Errors
+/// No guest has the volume, no board can take a copy, or a copy cannot be spared.
+pub fn plan_copies(client: &mut Client, request: &CopiesRequest) -> Result<Planned<CopiesRequest>> {
+    let view = client.view()?;
+    let (guest, transition) = prepare(client, &view, request)?;
+    let step = format!(
+        "the volumes of {} get copies = {}",
+        view.guest_name(guest),
+        request.copies
+    );
+    Ok(Planned::new(request, step, transition.losses().to_vec()))
+}
+
+impl Plan for Planned<CopiesRequest> {
+    type Output = Done;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Done> {
+        let CopiesRequest { copies, wait, .. } = self.request;
+        let view = client.view()?;
+        let (guest, transition) = prepare(client, &view, &self.request)?;
+        authorize(client, &self.destroys, transition.losses())?;
+        let complete = match transition {
+            Transition::None => None,
+            Transition::AddSecond(second) if copies == 2 => second.add(client, &view, wait)?,
+            Transition::AddSecond(second) => {
+                second.add(client, &view, Wait::Unlimited)?;
+                let view = client.view()?;
+                NewReplica::third(client, &view, guest, None)?.add(client, &view, wait)?
+            }
+            Transition::AddThird(third) => third.add(client, &view, wait)?,
+            Transition::DropThird(third) => third.remove(client).map(|()| None)?,
+            Transition::KeepOne(_) => localize(client, guest).map(|()| None)?,
+        };
+        let after = client.view()?;
+        let mut done = format!(
+            "the volumes of {} are kept on {}; set copies = {copies} for each in its configuration",
+            view.guest_name(guest),
+            board_names(&after, boards_of(&after.state, guest))
+        );
+        let min_copies = |view: &ClusterView| {
+            view.state
+                .replicas(guest)
+                .map_or(1, |it| it.rules.min_copies)
+        };
+        if min_copies(&after) < min_copies(&view) {
+            done += &format!(". Its min_copies is {} now", min_copies(&after));
+        }
+        if complete == Some(false) {
+            done += ". The new copy is not in sync yet";
+        }
+        Ok(Done {
+            complete,
+            ..Done::new(done)
+        })
+    }
+}
+
+/// The first step from the current number of copies towards the requested one.
+enum Transition {
+    None,
+    AddSecond(SecondCopy),
+    AddThird(NewReplica),
+    DropThird(DroppedReplica),
+    KeepOne(Vec<Loss>),
+}
+
+impl Transition {
+    fn losses(&self) -> &[Loss] {
+        match self {
+            Self::None | Self::AddSecond(_) | Self::AddThird(_) => &[],
+            Self::DropThird(third) => std::slice::from_ref(&third.loss),
+            Self::KeepOne(losses) => losses,
+        }
+    }
+}
+
+fn prepare(
+    client: &mut Client,
+    view: &ClusterView,
+    request: &CopiesRequest,
+) -> Result<(GuestId, Transition)> {
+    let name = volume_name(&request.name)?;
+    let wanted = check_copy_count(request.copies)?;
+    let to = optional_board(client, request.to.as_deref())?;
+    let from = optional_board(client, request.from.as_deref())?;
+    let Some(guest) = attachments(view, &name).next().map(|it| it.guest) else {
+        return Err(Code::NotFound.error(format!(
+            "no guest has a volume {name}: see `hearth volume list`"
+        )));
+    };
+    let current = view
+        .state
+        .replicas(guest)
+        .map_or(1, |it| usize::from(it.rules.copies));
+    if to.is_some() && wanted <= current || from.is_some() && (current, wanted) != (3, 2) {
+        return Err(Code::InvalidRequest.error(format!(
+            "{name} has copies = {current}. --to is for a further one, --from for going \
+             from three to two; `hearth volume move {}` moves a copy to another board",
+            view.guest_name(guest)
+        )));
+    }
+    let transition = match (current, wanted) {
+        (1, 2..) => Transition::AddSecond(SecondCopy::check(client, view, guest, to, |_| None)?),
+        (2.., 1) => Transition::KeepOne(check_keep_one(client, view, guest)?),
+        (2, 3) => Transition::AddThird(NewReplica::third(client, view, guest, to)?),
+        (3, 2) => Transition::DropThird(DroppedReplica::check(client, view, guest, from)?),
+        _ => Transition::None,
+    };
+    Ok((guest, transition))
+}
+
+/// Checks that a guest can do with the copy on its own board, and returns the loss of the others.
+fn check_keep_one(client: &mut Client, view: &ClusterView, guest: GuestId) -> Result<Vec<Loss>> {
+    let (owner, name) = (owner(view, guest)?, view.guest_name(guest));
+    if view.state.protection_state(guest).wanted != Protection::None {
+        return Err(Code::Conflict.error(format!(
+            "{name} is protected, and its standby needs another copy: run `hearth \
+             protect {name} --off` first"
+        )));
+    }
+    would_accept(view, &Operation::Localize { guest })?;
+    let others = replicas::require(view, guest)?.boards.without(owner);
+    others
+        .iter()
+        .map(|board| replica_loss(client, view, guest, board))
+        .collect()
+}
+
+/// The owner of a guest that runs and has no pending change.
+fn owner(view: &ClusterView, id: GuestId) -> Result<BoardId> {
+    let name = view.guest_name(id);
+    if view.state.successor(id).is_some() {
+        return Err(Code::Conflict.error(format!(
+            "a change of {name} waits for its next start, and counts on its volumes as \
+             they are: run `hearth apply --restart` first"
+        )));
+    }
+    let guest = view.state.guest(id).filter(|it| it.phase == Phase::Running);
+    guest.map(|it| it.owner).ok_or_else(|| {
+        Code::Conflict.error(format!(
+            "{name} does not run, and its volumes are copied by the board that runs it: \
+             `hearth guest start {name}`"
+        ))
+    })
+}
+
+/// A second copy that a running guest's local volumes are to get.
+pub struct SecondCopy {
+    guest: GuestId,
+    pub to: BoardId,
+    names: Vec<Label>,
+    /// The owner's volumes, in the order of `names`.
+    originals: Vec<VolumeInfo>,
+    /// The disk of `to`.
+    disk: Disk,
+}
+
+impl SecondCopy {
+    /// A second copy on a board to which the guest can then migrate.
+    pub fn for_migration(
+        client: &mut Client,
+        view: &ClusterView,
+        guest: GuestId,
+        to: Option<BoardId>,
+    ) -> Result<Self> {
+        // Judge the boards as if the guest had no volumes that pin it.
+        let mut unpinned = view.state.clone();
+        for volume in &mut unpinned.volumes {
+            volume.take_if(|it| it.guest == guest);
+        }
+        Self::check(client, view, guest, to, |board| {
+            match verdict_live(&unpinned, guest, board) {
+                Verdict::Fits { .. } => None,
+                verdict => Some(view.verdict_text(board, &verdict)),
+            }
+        })
+    }
+
+    /// Checks `to`, or chooses the board with the most free space. `veto` may give a reason against a board.
+    fn check(
+        client: &mut Client,
+        view: &ClusterView,
+        guest: GuestId,
+        to: Option<BoardId>,
+        veto: impl Fn(BoardId) -> Option<String>,
+    ) -> Result<Self> {
+        let (from, guest_name) = (owner(view, guest)?, view.guest_name(guest));
+        let disks = disks(client, view, &[])?;
+        let names = names_of(&view.state, guest);
+        let originals = originals(
+            disk_of(&disks, from).ok_or_else(|| no_disk(view, from))?,
+            &names,
+        )?;
+        let obstacle = |board: BoardId| {
+            let name = view.board_name(board);
+            let Some(disk) = disk_of(&disks, board) else {
+                return Some(format!(
+                    "{name} does not answer, or has no disk with volumes"
+                ));
+            };
+            let clash = names
+                .iter()
+                .zip(&originals)
+                .find_map(|(name, original)| disk.check_copy(name, original).err())
+                .or_else(|| disk.check_total(originals.iter()).err());
+            veto(board).or(clash.map(|it| it.message)).or_else(|| {
+                let why = would_accept(view, &Operation::Replicate { guest, to: board }).err()?;
+                Some(format!("{name}: {why}"))
+            })
+        };
+        if to == Some(from) {
+            return Err(Code::Conflict.error(format!(
+                "{guest_name} is on {} already",
+                view.board_name(from)
+            )));
+        }
+        let mut candidates = hosts(view);
+        candidates.retain(|it| *it != from && to.is_none_or(|to| to == *it));
+        let suitable = candidates.iter().filter(|it| obstacle(**it).is_none());
+        let suitable = suitable.filter_map(|it| Some((*it, disk_of(&disks, *it)?)));
+        let Some((to, disk)) = suitable.max_by_key(|it| (it.1.has_pool(), it.1.free_bytes)) else {
+            let reasons: String = candidates
+                .into_iter()
+                .filter_map(obstacle)
+                .map(|it| format!("; {it}"))
+                .collect();
+            return Err(Code::Refused.error(format!(
+                "a local volume of {guest_name} is on {}, and no other board \
+                 can have a copy{reasons}",
+                view.board_name(from)
+            )));
+        };
+        Ok(Self {
+            guest,
+            to,
+            names,
+            originals,
+            disk: disk.clone(),
+        })
+    }
+
+    pub fn step(&self, view: &ClusterView) -> String {
+        format!(
+            "{} gets a copy of the volumes of {}",
+            view.board_name(self.to),
+            view.guest_name(self.guest)
+        )
+    }
+
+    /// Creates the copy. Returns whether it got in sync in time, if it was waited for. After a failure or a
+    /// cancellation the copy is removed again.
+    pub fn add(&self, client: &mut Client, view: &ClusterView, wait: Wait) -> Result<Option<bool>> {
+        let Self { guest, to, .. } = *self;
+        let cancelled = Code::Cancelled.error(format!(
+            "cancelled: the volumes of {} have one copy, as before",
+            view.guest_name(guest)
+        ));
+        client.note(self.step(view));
+        for (index, (name, original)) in self.names.iter().zip(&self.originals).enumerate() {
+            let spec = VolumeSpec::replica(name, original, &self.disk);
+            if let Err(error) = spec.start(client, view, &[to], Wait::Unlimited) {
+                // A volume of that name that has appeared since the check is somebody else's.
+                let created = index + usize::from(error.code != Code::AlreadyExists);
+                let error = if client.is_cancelled() {
+                    cancelled
+                } else {
+                    error
+                };
+                clean_up(client, view, &self.names[..created], to);
+                return Err(error);
+            }
+        }
+        // If no answer comes the new volumes may be in use, so only a refusal removes them.
+        let outcome = client.propose(Operation::Replicate { guest, to })?;
+        accepted(outcome).inspect_err(|_| clean_up(client, view, &self.names, to))?;
+        if !wait.waits() {
+            return Ok(None);
+        }
+        let error = match replicas::wait_in_sync(client, guest, to, wait.timeout()) {
+            Ok(Waited::Cancelled(_)) => cancelled,
+            Ok(waited) => return Ok(Some(waited == Waited::Complete)),
+            Err(error) => error,
+        };
+        self.make_local(client, view);
+        Err(error)
+    }
+
+    /// Goes back to one copy, on the board that runs the guest now. A failure is reported as a note.
+    pub fn make_local(&self, client: &mut Client, view: &ClusterView) {
+        let localized =
+            wait_for_snapshots(client, self.guest).and_then(|()| localize(client, self.guest));
+        if let (Err(why), Some(name)) = (localized, self.names.first()) {
+            client.note(format!(
+                "the volumes of {} are still kept on two boards ({why}): `hearth volume \
+                 copies {name} 1` ends that",
+                view.guest_name(self.guest)
+            ));
+        }
+    }
+}
+
+/// Looks these volumes up. Fails if one cannot be replicated.
+fn originals(disk: &Disk, names: &[Label]) -> Result<Vec<VolumeInfo>> {
+    let find = |name| match disk.volume(name) {
+        Some(volume) if !volume.read_only => Ok(volume.clone()),
+        _ => Err(Code::Conflict.error(format!(
+            "{name} is read-only on {}, and such a volume has one copy",
+            disk.board
+        ))),
+    };
+    names.iter().map(find).collect()
+}
+
+/// Makes a running guest's volumes local to its owner, and removes the other copies.
+fn localize(client: &mut Client, guest: GuestId) -> Result<()> {
+    let before = client.view()?;
+    submit(client, Operation::Localize { guest })?;
+    let boards = before.state.replicas(guest).map(|it| it.boards);
+    remove_dropped(client, guest, boards.unwrap_or_default())
+}
+
+/// Waits until the board that runs a guest has the snapshots of all other copies, so that those can go unasked.
+fn wait_for_snapshots(client: &mut Client, guest: GuestId) -> Result<()> {
+    let waited = wait_asking(client, Some(SNAPSHOTS_TIMEOUT), &mut |client, view| {
+        let owner = owner(view, guest)?;
+        let kept = snapshots_on(client, view, guest, owner)?.unwrap_or_default();
+        let mut missing = Vec::new();
+        for board in boards_of(&view.state, guest).without(owner).iter() {
+            let all = snapshots_on(client, view, guest, board)?.unwrap_or_default();
+            let own = all
+                .iter()
+                .filter(|it| kept.iter().all(|other| other.id != it.id));
+            missing.extend(
+                own.map(|it| format!("only {} has snapshot {}", view.board_name(board), it.name)),
+            );
+        }
+        Ok(missing)
+    })?;
+    match waited {
+        Waited::Complete => Ok(()),
+        Waited::Cancelled(missing) | Waited::TimedOut(missing) => {
+            Err(Code::Conflict.error(missing.join("; ")))
+        }
+    }
+}

@@ -1,0 +1,483 @@
+//! Creates a volume, empty or from an image or a template.
+
+use std::cmp::Reverse;
+use std::path::PathBuf;
+
+use cluster_proto::ids::BoardId;
+use cluster_proto::limits::REPLICAS;
+use cluster_proto::service::jobs::{JobTask, Origin};
+use cluster_proto::state::types::{Guest, Operation, Phase, Reason, Volume, VolumeKind, Wanted};
+use el2_hyp::volume::Label;
+use hearth_pack::{DiskImage, ImageSource, Size};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::disks::{
+    Disk, VolumeCopy, attachments, board_ids, disk, disk_of, disks, expected_boards, marked_disks,
+    mib, name_list, no_disk, volume_name,
+};
+use super::import::thin_bytes;
+use super::inventory::VolumeInfo;
+use super::job::{Job, Task};
+use super::read::to_temporary;
+use super::task::{run_task, wire_name};
+use super::template_copy;
+use crate::cluster::submit::submit;
+use crate::cluster::words::listed;
+use crate::operations::guest_agent::FreezeOutcome;
+use crate::plan::planned::{Planned, authorize};
+use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait};
+
+/// Asks for a new volume.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateVolumeRequest {
+    /// The volume's name.
+    pub name: String,
+    /// Its size, rounded up to whole MiB. The default is that of the image or template.
+    pub bytes: Option<u64>,
+    /// A disk image to fill it with.
+    pub image: Option<PathBuf>,
+    /// Take the file byte for byte, whatever its format seems to be.
+    #[serde(default)]
+    pub raw: bool,
+    /// Instead of `image`: the template that it is a thin clone of.
+    pub template: Option<String>,
+    /// Reserve no space for it. That needs a pool.
+    #[serde(default)]
+    pub thin: bool,
+    /// The boards that get it. The default is wherever a guest is missing it.
+    #[serde(default)]
+    pub boards: Vec<String>,
+    /// Instead of `boards`: this many, either its guest's or those with the most free space.
+    pub copies: Option<u8>,
+    /// How long to wait for the boards to clear it. Contents are always sent in full.
+    #[serde(default = "crate::plan::planned::wait_unlimited")]
+    pub wait: Wait,
+}
+
+/// A volume that was created, replaced or removed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct VolumeChanged {
+    /// The volume's name.
+    pub volume: String,
+    /// Its size; absent if it was removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<u64>,
+    /// The boards on which that happened.
+    pub boards: Vec<String>,
+    /// True if the boards are still working on it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pending: bool,
+    /// Whether file systems were frozen; only for a new snapshot of a running guest that has an agent port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub freeze: Option<FreezeOutcome>,
+}
+
+/// Plans a new volume.
+///
+/// # Errors
+/// The image cannot be read or does not fit, the name is taken, or a board has no space or does not answer.
+pub fn plan_create(
+    client: &mut Client,
+    request: &CreateVolumeRequest,
+) -> Result<Planned<CreateVolumeRequest>> {
+    let Creation {
+        view, spec, boards, ..
+    } = prepare(client, request)?;
+    let (name, size) = (spec.name, Size(spec.bytes));
+    let boards = listed(&name_list(&view, &boards), "and");
+    Ok(Planned::new(
+        request,
+        format!("volume {name} ({size}) is created on {boards}"),
+        Vec::new(),
+    ))
+}
+
+impl Plan for Planned<CreateVolumeRequest> {
+    type Output = VolumeChanged;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<VolumeChanged> {
+        let creation = prepare(client, &self.request)?;
+        authorize(client, &self.destroys, &[])?;
+        creation.start(client, self.request.wait)
+    }
+}
+
+fn prepare(client: &mut Client, request: &CreateVolumeRequest) -> Result<Creation> {
+    let name = volume_name(&request.name)?;
+    let image = request
+        .image
+        .as_ref()
+        .map(|it| client.open_image(&ImageSource::file(it, request.raw), request.bytes))
+        .transpose()?;
+    let image_bytes = image.as_ref().map_or(0, DiskImage::length);
+    let bytes = request.bytes.unwrap_or(image_bytes);
+    if bytes < image_bytes {
+        return Err(Code::InvalidRequest.error(format!(
+            "the image has {}, more than the {} of the volume: give a larger --size, or none",
+            Size(image_bytes),
+            Size(bytes)
+        )));
+    }
+    let contents = match (image, &request.template) {
+        (Some(_), Some(_)) => {
+            return Err(Code::InvalidRequest.error("give either an image or a template"));
+        }
+        (None, Some(template)) => Contents::Template(volume_name(template)?),
+        _ if bytes == 0 => {
+            return Err(Code::InvalidRequest.error("a volume needs a size or an image"));
+        }
+        (Some(image), None) => Contents::Image(image),
+        (None, None) => Contents::Zeros,
+    };
+    let spec = VolumeSpec {
+        name,
+        bytes,
+        is_thin: request.thin || request.template.is_some(),
+        contents,
+    };
+    let boards = match request.copies {
+        Some(_) if !request.boards.is_empty() => {
+            return Err(Code::InvalidRequest.error("give either boards or a number of copies"));
+        }
+        Some(copies) => boards_with_space(client, &spec, check_copy_count(copies)?)?,
+        None => board_ids(client, &request.boards)?,
+    };
+    Creation::check(client, spec, &boards)
+}
+
+/// Checks that a volume can have this many copies.
+pub fn check_copy_count(copies: u8) -> Result<usize> {
+    match usize::from(copies) {
+        copies @ 1..=REPLICAS => Ok(copies),
+        _ => Err(Code::InvalidRequest.error(format!("a volume has 1 to {REPLICAS} copies"))),
+    }
+}
+
+/// The boards with the most space for a new volume; empty if a guest determines where it goes.
+fn boards_with_space(
+    client: &mut Client,
+    spec: &VolumeSpec,
+    copies: usize,
+) -> Result<Vec<BoardId>> {
+    let (name, view) = (&spec.name, client.view()?);
+    match expected_boards(&view.state, name.as_str()).len() {
+        0 => {}
+        expected if expected == copies => return Ok(Vec::new()),
+        expected => {
+            return Err(Code::Conflict.error(format!(
+                "the guest of {name} has `copies = {expected}`: leave --copies out, or \
+                 change its configuration"
+            )));
+        }
+    }
+    let mut disks = disks(client, &view, &[])?;
+    let mut obstacles = disks.iter().filter_map(|it| spec.check_on(&it.1).err());
+    let obstacle = obstacles.find(|it| it.code != Code::NoSpace);
+    // A board that already has the name is chosen first, so that the clash is reported.
+    disks.retain(|(_, disk)| disk.volume(name).is_some() || spec.check_on(disk).is_ok());
+    if disks.len() < copies {
+        return Err(obstacle.unwrap_or_else(|| {
+            Code::NoSpace.error(format!(
+                "only {} of the boards have space for it: \
+                 `hearth volume list` shows how much each has",
+                disks.len()
+            ))
+        }));
+    }
+    // With extents a guest's replicas go to consecutive boards, so those keep their order.
+    disks.sort_by_key(|(_, disk)| {
+        (
+            disk.volume(name).is_none(),
+            Reverse(disk.has_pool().then_some(disk.free_bytes >> 20)),
+        )
+    });
+    Ok(disks[..copies].iter().map(|it| it.0).collect())
+}
+
+/// Checks and creates a volume as part of another operation.
+pub fn create_volume(client: &mut Client, spec: VolumeSpec, boards: &[BoardId]) -> Result<()> {
+    Creation::check(client, spec, boards)?
+        .start(client, Wait::Unlimited)
+        .map(drop)
+}
+
+/// A volume that is to be created.
+pub struct VolumeSpec {
+    pub name: Label,
+    /// Its size; with a template, 0 stands for the template's.
+    pub bytes: u64,
+    pub is_thin: bool,
+    pub contents: Contents,
+}
+
+/// What a new volume holds.
+pub enum Contents {
+    Zeros,
+    Image(DiskImage),
+    Template(Label),
+    /// What this volume of the same disk holds now.
+    CopyOf(Label),
+}
+
+impl VolumeSpec {
+    /// An empty volume on `disk` that a resync turns into a copy of `original`.
+    pub fn replica(name: &Label, original: &VolumeInfo, disk: &Disk) -> Self {
+        Self {
+            name: name.clone(),
+            bytes: original.bytes,
+            is_thin: original.thin && disk.has_pool(),
+            contents: Contents::Zeros,
+        }
+    }
+
+    fn check_on(&self, disk: &Disk) -> Result<()> {
+        if let Contents::Template(_) = &self.contents {
+            disk.require_pool("templates")?;
+        }
+        let shares = disk.has_pool() && matches!(self.contents, Contents::CopyOf(_));
+        disk.check_new_volume(&self.name, self.bytes, self.is_thin || shares)
+    }
+
+    /// Creates it without further checks, and returns true if the boards finish within `wait`. They must have its
+    /// template already.
+    pub fn start(
+        self,
+        client: &mut Client,
+        view: &ClusterView,
+        boards: &[BoardId],
+        wait: Wait,
+    ) -> Result<bool> {
+        let (mib, is_thin) = (mib(self.bytes)?, self.is_thin);
+        let mut create = |origin| {
+            run_task(
+                client,
+                view,
+                boards,
+                JobTask::Create {
+                    name: wire_name(&self.name),
+                    mib,
+                    is_thin,
+                    origin,
+                },
+            )
+            .map(|()| true)
+        };
+        let task = match self.contents {
+            Contents::Template(template) => {
+                return create(Some(Origin::Template {
+                    name: wire_name(&template),
+                }));
+            }
+            Contents::Zeros if is_thin => return create(None),
+            Contents::Zeros => Task::Create,
+            Contents::Image(image) => Task::from_image(image, is_thin),
+            Contents::CopyOf(volume) => Task::Snapshot(volume),
+        };
+        Job::new(&self.name, mib, task).start(client, view, boards, wait)
+    }
+}
+
+/// A new volume that has passed all checks.
+pub struct Creation {
+    view: ClusterView,
+    disks: Vec<(BoardId, Disk)>,
+    spec: VolumeSpec,
+    boards: Vec<BoardId>,
+    /// A board whose copy the new ones must start from, instead of being empty.
+    seed: Option<BoardId>,
+}
+
+impl Creation {
+    /// Checks a new volume on the `named` boards or, if there are none, wherever a guest is missing it.
+    pub fn check(client: &mut Client, mut spec: VolumeSpec, named: &[BoardId]) -> Result<Self> {
+        let (name, view) = (&spec.name, client.view()?);
+        // Any board may supply a template.
+        let asked = if let Contents::Template(_) = spec.contents {
+            &[]
+        } else {
+            named
+        };
+        let disks = marked_disks(client, &view, asked)?;
+        let expected = expected_boards(&view.state, name.as_str());
+        let boards = match named {
+            [] => missing_on(&view, name, &disks, &expected)?,
+            _ => named.to_vec(),
+        };
+        let other = expected.iter().copied().find(|it| !boards.contains(it));
+        if let (Contents::Image(_) | Contents::Template(_), Some(other), []) =
+            (&spec.contents, other, named)
+        {
+            return Err(Code::Conflict.error(format!(
+                "{} may have a volume {name} already, and its guest would start with that \
+                 one: remove it first, or leave --from out",
+                view.board_name(other)
+            )));
+        }
+        let has_pools = boards
+            .iter()
+            .all(|it| disk_of(&disks, *it).is_some_and(Disk::has_pool));
+        spec.is_thin |= has_pools && attachments(&view, name).any(|it| view.state.is_thin(it));
+        for &board in &boards {
+            spec.check_on(disk_of(&disks, board).ok_or_else(|| no_disk(&view, board))?)?;
+        }
+        match &mut spec.contents {
+            Contents::Template(template) => {
+                spec.bytes = template_copy::check(
+                    &disks,
+                    &boards,
+                    template,
+                    Some(spec.bytes).filter(|it| *it > 0),
+                )?;
+            }
+            // An upload that fills the pool would pause its guests before it fails.
+            Contents::Image(image) if spec.is_thin => {
+                let chosen = || boards.iter().filter_map(|it| disk_of(&disks, *it));
+                let least_free = chosen().map(|it| it.free_bytes).min().unwrap_or(0);
+                let bytes = thin_bytes(client, image, least_free)?;
+                chosen().try_for_each(|it| it.check_new_volume(name, bytes, false))?;
+            }
+            _ => {}
+        }
+        let mib = mib(spec.bytes)?;
+        spec.bytes = u64::from(mib) << 20;
+        // Until a guest has used its volume, an empty copy could win over one that holds data.
+        let seed = match (&spec.contents, other) {
+            (Contents::Zeros, Some(other)) if !is_settled(&view, name) => {
+                has_copy(client, &view, other, name, mib)?.then_some(other)
+            }
+            _ => None,
+        };
+        Ok(Self {
+            view,
+            disks,
+            spec,
+            boards,
+            seed,
+        })
+    }
+
+    /// Creates the volume, and waits for it as long as `wait` says.
+    pub fn start(mut self, client: &mut Client, wait: Wait) -> Result<VolumeChanged> {
+        let (name, bytes) = (&self.spec.name.clone(), self.spec.bytes);
+        if let Contents::Image(image) = &self.spec.contents {
+            client.notes(image.note());
+        }
+        if let Some(board) = self.seed {
+            self.spec.contents =
+                Contents::Image(to_temporary(client, name, VolumeCopy { board, bytes })?);
+        }
+        if let Contents::Template(template) = &self.spec.contents {
+            template_copy::provide(client, &self.view, &self.disks, template, &self.boards)?;
+        }
+        let is_finished = self.spec.start(client, &self.view, &self.boards, wait)?;
+        if is_finished {
+            retry_waiting_guests(client, |it| it.name == name.as_str())?;
+        }
+        Ok(VolumeChanged {
+            volume: name.to_string(),
+            bytes: Some(bytes),
+            boards: name_list(&self.view, &self.boards),
+            pending: !is_finished,
+            freeze: None,
+        })
+    }
+}
+
+/// The `expected` boards that do not have the volume. It is an error if there are none.
+fn missing_on(
+    view: &ClusterView,
+    name: &Label,
+    disks: &[(BoardId, Disk)],
+    expected: &[BoardId],
+) -> Result<Vec<BoardId>> {
+    let mut missing = expected.to_vec();
+    missing.retain(|it| disk_of(disks, *it).is_none_or(|disk| disk.volume(name).is_none()));
+    if !missing.is_empty() {
+        return Ok(missing);
+    }
+    Err(match &name_list(view, expected)[..] {
+        [] => Code::InvalidRequest.error(format!(
+            "say on which boards: `--board {}`; for a guest with `copies = 2` on two of them",
+            disks.first().map_or("BOARD", |it| &it.1.board)
+        )),
+        [one] => Code::AlreadyExists.error(format!(
+            "{one} has a volume {name} already, and its guest wants no other"
+        )),
+        all => Code::AlreadyExists.error(format!(
+            "{} have a volume {name} already",
+            listed(all, "and")
+        )),
+    })
+}
+
+/// True if `board` has the volume. It is an error if that is unknown, or if the size differs.
+fn has_copy(
+    client: &mut Client,
+    view: &ClusterView,
+    board: BoardId,
+    name: &Label,
+    mib: u32,
+) -> Result<bool> {
+    let holder = view.board_name(board);
+    let Some(disk) = disk(client, view, board)? else {
+        return Err(Code::Unreachable.error(format!(
+            "{holder} does not answer, or has no disk with volumes. It should have the \
+             volume too, so it is unclear which copy would count. Bring it back first"
+        )));
+    };
+    match disk.volume(name) {
+        Some(it) if it.bytes != u64::from(mib) << 20 => Err(Code::Conflict.error(format!(
+            "{holder} has a volume {name} of {}: the other copy has to be as large (`--size {}M`)",
+            Size(it.bytes),
+            it.bytes >> 20
+        ))),
+        found => Ok(found.is_some()),
+    }
+}
+
+/// True if the cluster knows which copy of a volume counts, which it does once a guest has used it.
+fn is_settled(view: &ClusterView, name: &Label) -> bool {
+    let volumes = view.state.volumes.iter().flatten();
+    let mut matching = volumes.filter(|it| it.name == name.as_str());
+    matching.any(|it| match it.kind {
+        VolumeKind::Local => true,
+        VolumeKind::Replicated => {
+            let replicas = view.state.replicas(it.guest);
+            replicas.is_some_and(|it| !it.in_sync.is_empty())
+        }
+        VolumeKind::Ephemeral => false,
+    })
+}
+
+/// True if a guest has failed to start, possibly because a volume is missing. A cluster that may still have boards of
+/// frame version 5 records only that the start failed.
+fn may_lack_volume(guest: &Guest) -> bool {
+    (guest.phase, guest.wanted) == (Phase::Unowned, Wanted::Running)
+        && matches!(
+            guest.reason,
+            Reason::NoVolume | Reason::OldVolumes | Reason::StartFailed
+        )
+}
+
+/// Retries at once the guests that could not start without a volume that `is_provided` now.
+pub fn retry_waiting_guests(
+    client: &mut Client,
+    is_provided: impl Fn(&Volume) -> bool,
+) -> Result<()> {
+    let view = client.view()?;
+    let volumes = view.state.volumes.iter().flatten();
+    for volume in volumes.filter(|it| is_provided(it)) {
+        let (guest, wanted) = (volume.guest, Wanted::Running);
+        let known = view.state.guest(guest);
+        if known.is_some_and(may_lack_volume) {
+            submit(client, Operation::Want { guest, wanted })?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,280 @@
+//! Receives a volume, a snapshot, or the difference of two snapshots as a stream.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+use cluster_proto::bulk::frame::Body;
+use cluster_proto::bulk::{MIN_WINDOW, Receiver};
+use cluster_proto::encryption::Plaintext;
+use cluster_proto::service::contents::CHUNK;
+use cluster_proto::service::jobs::{ChunkWindow, ExportMode, JobError, JobStatus, JobTask, Origin};
+use cluster_proto::service::volume_stream::{Decoder, Record, TIMEOUT, is_zero, stream_of};
+use el2_hyp::volume::Label;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::disks::VolumeCopy;
+use super::task::{BoardJob, CONNECT_TIMEOUT, wire_name};
+use super::trouble::{stream_blocked, task_error};
+use crate::cluster::bulk::{FrameWriter, new_ring};
+use crate::{Client, Code, Error, Result};
+
+/// An ack follows this many frames, so that even the smallest window never runs dry.
+const FRAMES_PER_ACK: u32 = MIN_WINDOW / 2;
+/// How long an ack is delayed for further frames.
+const ACK_DELAY: Duration = Duration::from_millis(1);
+/// The longest wait between two checks for cancellation.
+const MAX_WAIT: Duration = Duration::from_millis(20);
+
+/// Where a volume's contents are written. The file must end at or before `offset`, so that holes read as zeros.
+pub struct Destination<'a> {
+    pub file: &'a File,
+    /// The file's name in error messages.
+    pub path: &'a Path,
+    pub offset: u64,
+}
+
+impl Destination<'_> {
+    /// Appends a hole for a volume of this size.
+    pub fn extend(&self, size: u64) -> Result<()> {
+        self.check(self.file.set_len(self.offset + size))
+    }
+
+    /// Writes the part of `data` that lies within a volume of `size` bytes.
+    pub fn write(&self, at: u64, data: &[u8], size: u64) -> Result<()> {
+        let length = size.saturating_sub(at).min(data.len() as u64) as usize;
+        self.check(self.file.write_all_at(&data[..length], self.offset + at))
+    }
+
+    pub fn sync(&self) -> Result<()> {
+        self.check(self.file.sync_data())
+    }
+
+    fn check(&self, result: std::io::Result<()>) -> Result<()> {
+        result.map_err(|error| Error::file("write", self.path, error))
+    }
+}
+
+/// A part of a volume in which two snapshots may differ. It consists of whole chunks of 64 KiB.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ChangedRange {
+    /// Its first byte.
+    pub offset: u64,
+    /// Its length.
+    pub bytes: u64,
+    /// True if it was discarded, and so reads as zeros.
+    pub zero: bool,
+}
+
+/// What the name of a [`Download`] refers to.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Dataset {
+    Volume,
+    /// The volume's snapshot with this ID.
+    Snapshot(u64),
+    Template,
+}
+
+impl Dataset {
+    /// As a job names it.
+    pub fn origin(self, name: &Label) -> Origin {
+        let name = wire_name(name);
+        match self {
+            Self::Snapshot(id) => Origin::Snapshot { volume: name, id },
+            Self::Volume => Origin::Volume { name },
+            Self::Template => Origin::Template { name },
+        }
+    }
+}
+
+/// Takes each record's offset and length in bytes, and its data, which is a whole chunk or empty.
+type Sink<'a> = dyn FnMut(u64, u64, &[u8]) -> Result<()> + 'a;
+
+/// What to read.
+pub struct Download<'a> {
+    pub name: &'a Label,
+    /// The board, and the size of what is read.
+    pub copy: VolumeCopy,
+    pub dataset: Dataset,
+    /// The ID of the snapshot to compare with.
+    pub base: Option<u64>,
+    pub mode: ExportMode,
+}
+
+impl Download<'_> {
+    /// Writes the data to `to`. It returns the ranges that differ from a base, in order; without one, and in the mode
+    /// `Ranges`, those that hold data.
+    pub fn run(
+        &self,
+        client: &mut Client,
+        to: Option<&Destination<'_>>,
+    ) -> Result<Vec<ChangedRange>> {
+        self.try_run(client, to)?
+    }
+
+    /// The same, but with an inner error if the board cannot send a stream, and nothing has been written.
+    pub fn try_run(
+        &self,
+        client: &mut Client,
+        to: Option<&Destination<'_>>,
+    ) -> Result<Result<Vec<ChangedRange>>> {
+        let size = self.copy.bytes;
+        to.map_or(Ok(()), |to| to.extend(size))?;
+        let meter = client.meter(format!("reading {}", self.name));
+        let ranges = self.stream(client, None, &mut |offset, bytes, data| {
+            meter.show_part(offset + bytes, size);
+            to.filter(|_| !is_zero(data))
+                .map_or(Ok(()), |to| to.write(offset, data, size))
+        })?;
+        if ranges.is_ok() {
+            to.map_or(Ok(()), Destination::sync)?;
+        }
+        Ok(ranges)
+    }
+
+    /// Fills `buffer` with the bytes from `offset` on, which is a multiple of [`CHUNK`].
+    pub fn read_part(&self, client: &mut Client, offset: u64, buffer: &mut [u8]) -> Result<()> {
+        // A volume has fewer than 2^32 chunks.
+        let window = ChunkWindow {
+            first: (offset / CHUNK as u64) as u32,
+            end: (offset + buffer.len() as u64).div_ceil(CHUNK as u64) as u32,
+        };
+        let board = client.board_name(self.copy.board);
+        buffer.fill(0);
+        let mut store = |at: u64, bytes: u64, data: &[u8]| {
+            if data.is_empty() {
+                return Ok(());
+            }
+            let part = at
+                .checked_sub(offset)
+                .and_then(|at| buffer.get_mut(at as usize..)?.get_mut(..bytes as usize));
+            let part = part.ok_or_else(|| malformed(&board))?;
+            part.copy_from_slice(&data[..part.len()]);
+            Ok(())
+        };
+        self.stream(client, Some(window), &mut store)?.map(drop)
+    }
+
+    fn stream(
+        &self,
+        client: &mut Client,
+        window: Option<ChunkWindow>,
+        sink: &mut Sink<'_>,
+    ) -> Result<Result<Vec<ChangedRange>>> {
+        let (board, origin) = (self.copy.board, self.dataset.origin(self.name));
+        let job = BoardJob::new(
+            board,
+            JobTask::Export {
+                origin,
+                base: self.base,
+                mode: self.mode,
+                window,
+                cluster: client.key().cluster,
+            },
+        )?;
+        // The request is not repeated later: a board that has restarted would begin a second stream with the same ID.
+        let received = match job.poll(client)? {
+            JobStatus::Failed {
+                error: error @ (JobError::NoDisk | JobError::NeedsPool),
+            } => return Ok(Err(task_error(client, board, error))),
+            JobStatus::Failed { error } => Err(task_error(client, board, error)),
+            _ => self.receive(client, job.request.id, sink),
+        };
+        job.cancel(client);
+        Ok(received?
+            .map(merged)
+            .ok_or_else(|| stream_blocked(client, board)))
+    }
+
+    /// Returns `None` if the stream does not arrive.
+    fn receive(
+        &self,
+        client: &mut Client,
+        job: u64,
+        sink: &mut Sink<'_>,
+    ) -> Result<Option<Vec<ChangedRange>>> {
+        let VolumeCopy { board, bytes: size } = self.copy;
+        let key = client.stream_key(stream_of(job));
+        let (mut receiver, mut decoder) = (
+            Receiver::new(new_ring(), client.now()),
+            Decoder::new(vec![0; CHUNK]),
+        );
+        let (connected_by, board_name) =
+            (client.deadline(CONNECT_TIMEOUT), client.board_name(board));
+        let malformed = || malformed(&board_name);
+        let (mut ranges, mut records, mut unacked) = (Vec::new(), 0u64, 0);
+        let mut plaintext = Plaintext::new();
+        while !client.is_cancelled() {
+            let frame = client.receive_bulk(if unacked == 0 { MAX_WAIT } else { ACK_DELAY })?;
+            let now = client.now();
+            if let Some(frame) = &frame
+                && let Some(body) = client.read_stream_frame(&key, frame, &mut plaintext)
+            {
+                receiver
+                    .on_frame(now, &body, &mut decoder)
+                    .map_err(|_| malformed())?;
+                unacked += 1;
+            }
+            while let Some((record, data)) = decoder.record() {
+                let (first, count, zero) = match *record {
+                    Record::Data { chunk } => (chunk, 1, false),
+                    Record::Changed {
+                        first,
+                        count,
+                        is_zero,
+                    } => (first, count, is_zero),
+                    Record::Position { chunk } => (chunk, 0, false),
+                    Record::End { .. } => return Ok(Some(ranges)),
+                    Record::Failed { error } => return Err(task_error(client, board, error)),
+                    Record::Resume { .. } => return Err(malformed()),
+                };
+                let offset = size.min(u64::from(first) * CHUNK as u64);
+                let bytes = (size - offset).min(u64::from(count) * CHUNK as u64);
+                if (self.base.is_some() || self.mode == ExportMode::Ranges) && bytes > 0 {
+                    ranges.push(ChangedRange {
+                        offset,
+                        bytes,
+                        zero,
+                    });
+                }
+                sink(offset, bytes, data)?;
+                records += 1;
+                decoder.clear();
+                receiver.deliver(&mut decoder).map_err(|_| malformed())?;
+            }
+            if frame.is_none() || unacked >= FRAMES_PER_ACK {
+                let mut writer = FrameWriter::new(client, board);
+                receiver.poll(now, &mut |body: &Body<'_>| writer.send(&key, body));
+                writer.finish()?;
+                unacked = 0;
+            }
+            // The first record is a position, and comes even if no ack gets through.
+            if records < 2 && connected_by.has_passed() {
+                return Ok(None);
+            }
+            if receiver.is_silent(now, TIMEOUT) {
+                return Err(Code::Unreachable.error(format!("{board_name} no longer answers")));
+            }
+        }
+        Err(Code::Cancelled.error("cancelled: no file was written"))
+    }
+}
+
+fn malformed(board: &str) -> Error {
+    Code::Failed.error(format!("{board} has sent a malformed stream"))
+}
+
+/// Sorts ranges, and joins neighbours of the same kind.
+fn merged(mut ranges: Vec<ChangedRange>) -> Vec<ChangedRange> {
+    ranges.sort_by_key(|it| it.offset);
+    ranges.dedup_by(|next, last| {
+        let continues = last.offset + last.bytes == next.offset && last.zero == next.zero;
+        if continues {
+            last.bytes += next.bytes;
+        }
+        continues
+    });
+    ranges
+}

@@ -1,0 +1,228 @@
+//! Writes a volume's contents to a file.
+
+use std::path::PathBuf;
+
+use cluster_proto::ids::Epoch;
+use cluster_proto::state::types::Wanted;
+use el2_hyp::volume::Label;
+use hearth_pack::Size;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::disks::{VolumeCopy, board_ids, disks, is_to_run, volume_name};
+use super::download::{Dataset, Download};
+use super::job::Task;
+use super::read::{Destination, read_volume};
+use super::repair::{damage_of, first_sound};
+use super::source;
+use crate::operations::boards::damage::Damage;
+use crate::operations::guests::stopping::stop_command;
+use crate::operations::partial_file::{Access, PartialFile, replaced_file};
+use crate::plan::planned::{Loss, Planned, authorize};
+use crate::{Client, ClusterView, Code, Plan, Preview, Result};
+
+/// Asks to export a snapshot, or a volume that no guest is writing to.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ExportRequest {
+    /// The volume's name.
+    pub name: String,
+    /// The snapshot to export instead of the present contents.
+    #[serde(default)]
+    pub snapshot: Option<String>,
+    /// The raw image to write. It appears only once it is complete.
+    pub file: PathBuf,
+    /// Replace the file if it exists.
+    #[serde(default)]
+    pub overwrite: bool,
+    /// Write the file even if every copy is damaged.
+    #[serde(default)]
+    pub salvage: bool,
+    /// The boards to read from. The default is any that has the current data.
+    #[serde(default)]
+    pub boards: Vec<String>,
+}
+
+/// A volume that was written to a file.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Exported {
+    /// The volume's name.
+    pub volume: String,
+    /// Its snapshot, if one was read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<String>,
+    /// Its size.
+    pub bytes: u64,
+    /// The board whose copy was read.
+    pub board: String,
+    /// The file.
+    pub file: PathBuf,
+    /// Present if the volume had to be salvaged: where it is known to be damaged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub damage: Option<Vec<Damage>>,
+}
+
+/// Plans an export.
+///
+/// # Errors
+/// The file exists, a guest writes to the volume, or it is unclear which copy is meant.
+pub fn plan_export(client: &mut Client, request: &ExportRequest) -> Result<Planned<ExportRequest>> {
+    let export = Export::check(client, request)?;
+    let step = format!(
+        "volume {} ({}) is written to {}",
+        request.name,
+        Size(export.copies[0].bytes),
+        request.file.display()
+    );
+    Ok(Planned {
+        steps: [step].into_iter().chain(export.warning).collect(),
+        destroys: export.losses,
+        request: request.clone(),
+    })
+}
+
+impl Plan for Planned<ExportRequest> {
+    type Output = Exported;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Exported> {
+        let (export, request) = (Export::check(client, &self.request)?, &self.request);
+        authorize(client, &self.destroys, &export.losses)?;
+        client.notes(&export.warning);
+        let write = |client: &mut Client, copy| export.write(client, copy, Task::Read, request);
+        match first_sound(client, &export.name, &export.copies, write)? {
+            Ok(exported) => Ok(exported),
+            Err(unreadable) if !self.request.salvage => Err(unreadable.error),
+            Err(_) => {
+                let (copy, names) = (export.copies[0], std::slice::from_ref(&export.name));
+                let mut exported = export.write(client, copy, Task::Salvage, request)?;
+                exported.damage = Some(damage_of(client, &export.view, copy.board, names)?);
+                Ok(exported)
+            }
+        }
+    }
+}
+
+struct Export {
+    view: ClusterView,
+    name: Label,
+    /// The ID of the snapshot that is read instead of the volume.
+    snapshot: Option<u64>,
+    /// The copies that may be read; at least one.
+    copies: Vec<VolumeCopy>,
+    losses: Vec<Loss>,
+    warning: Option<String>,
+}
+
+impl Export {
+    fn check(client: &mut Client, request: &ExportRequest) -> Result<Self> {
+        let name = volume_name(&request.name)?;
+        let losses = replaced_file(&request.file, request.overwrite)?;
+        let view = client.view()?;
+        let named = board_ids(client, &request.boards)?;
+        let disks = disks(client, &view, &[])?;
+        if let Some(snapshot) = &request.snapshot {
+            let found = source::choose_snapshot(&view, &name, snapshot, &disks, &named)?;
+            return Ok(Self {
+                view,
+                name,
+                snapshot: Some(found.id),
+                copies: found.copies,
+                losses,
+                warning: None,
+            });
+        }
+        let mut warning = None;
+        let copies = source::choose(&view, &name, &disks, &named, |it| warning = Some(it))?;
+        let writer = copies
+            .iter()
+            .flat_map(|it| source::users(&view, &name, it.board))
+            .find(|it| is_to_run(&view, *it));
+        let Some(id) = writer else {
+            return Ok(Self {
+                view,
+                name,
+                snapshot: None,
+                copies,
+                losses,
+                warning,
+            });
+        };
+        let guest = view.guest_name(id);
+        let is_stopping = view
+            .state
+            .guest(id)
+            .is_some_and(|it| it.wanted == Wanted::Stopped);
+        Err(Code::Conflict.error(match (is_stopping, request.salvage) {
+            (true, _) => format!(
+                "{guest} has not stopped yet: `hearth guest stop {guest} --wait` waits for that"
+            ),
+            (false, true) => format!(
+                "{guest} runs, and writes to it: run `{}` first",
+                stop_command(&view.state, id)
+            ),
+            (false, false) => format!(
+                "{guest} runs, and writes to it: `hearth volume snapshot {name} {name}-copy` \
+                 takes a snapshot, which can be exported"
+            ),
+        }))
+    }
+
+    /// A value that changes whenever a guest that has the volume is started.
+    fn starts(&self, view: &ClusterView) -> Vec<(Epoch, bool)> {
+        let users = self
+            .copies
+            .iter()
+            .flat_map(|it| source::users(view, &self.name, it.board));
+        users
+            .map(|it| (view.state.epoch(it), is_to_run(view, it)))
+            .collect()
+    }
+
+    fn write(
+        &self,
+        client: &mut Client,
+        copy: VolumeCopy,
+        task: Task,
+        request: &ExportRequest,
+    ) -> Result<Exported> {
+        let mut partial = PartialFile::create(&request.file, Access::Default)?;
+        let (file, temporary) = partial.file()?;
+        let to = Destination {
+            file,
+            path: temporary,
+            offset: 0,
+        };
+        match self.snapshot {
+            None => read_volume(client, &self.name, copy, task, to)?,
+            Some(id) => {
+                let download = Download {
+                    name: &self.name,
+                    copy,
+                    dataset: Dataset::Snapshot(id),
+                    base: None,
+                    mode: task.export_mode(),
+                };
+                download.run(client, Some(&to))?;
+            }
+        }
+        if self.snapshot.is_none() && self.starts(&client.view()?) != self.starts(&self.view) {
+            return Err(Code::Conflict.error(
+                "its guest was started meanwhile, so the data may be inconsistent and no \
+                 file was written: export it again",
+            ));
+        }
+        partial.finish()?;
+        Ok(Exported {
+            volume: self.name.to_string(),
+            bytes: copy.bytes,
+            board: self.view.board_name(copy.board),
+            file: request.file.clone(),
+            snapshot: request.snapshot.clone(),
+            damage: None,
+        })
+    }
+}

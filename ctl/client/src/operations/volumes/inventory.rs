@@ -1,0 +1,353 @@
+//! The contents of one board's disk, and the checks that need nothing else.
+
+use cluster_proto::service::volumes::DiskVolume;
+use el2_hyp::volume::Label;
+use el2_hyp::volume::table::MAX_VOLUMES;
+use hearth_pack::Size;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::base::ids::{FormatId, hex};
+use crate::plan::planned::{Loss, SnapshotName, VolumeFingerprint};
+use crate::{Code, Result};
+
+/// A board's disk and its volumes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Disk {
+    /// The board's name.
+    pub board: String,
+    /// How it keeps its volumes.
+    #[serde(default)]
+    pub format: FormatId,
+    /// The disk's size.
+    pub bytes: u64,
+    /// The size of the largest volume that would fit without being thin.
+    pub free_bytes: u64,
+    /// On a pool, what volumes, snapshots and templates occupy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub used_bytes: Option<u64>,
+    /// Its volumes.
+    pub volumes: Vec<VolumeInfo>,
+    /// What interrupted imports have left. Repeating one continues it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub interrupted: Vec<VolumeInfo>,
+    /// Its templates.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub templates: Vec<TemplateInfo>,
+}
+
+/// A volume on one disk.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct VolumeInfo {
+    /// Its name.
+    pub name: String,
+    /// Its size.
+    pub bytes: u64,
+    /// True if guests may only read it.
+    pub read_only: bool,
+    /// True if it belongs to a guest, or is kept in sync with another board's.
+    pub used: bool,
+    /// False while it is being created.
+    pub ready: bool,
+    /// True if no space is reserved for its unwritten part.
+    #[serde(default)]
+    pub thin: bool,
+    /// On a pool, the size of its written part, including what it shares.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub used_bytes: Option<u64>,
+    /// On a pool, what only its snapshots hold.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshot_bytes: Option<u64>,
+    /// Its snapshots, oldest first.
+    #[serde(default)]
+    pub snapshots: Vec<SnapshotInfo>,
+    /// The name of the replica that it is part of; 0 if it is new or its resync is incomplete.
+    #[serde(skip)]
+    pub(crate) replica: u32,
+    /// Copies with the same version hold the same bytes; 0 if unknown.
+    #[serde(skip)]
+    pub(crate) version: u64,
+}
+
+/// A snapshot of one volume.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct SnapshotInfo {
+    /// Its name.
+    pub name: String,
+    /// Its ID, which all volumes and copies of a guest share.
+    #[serde(with = "hex")]
+    #[schemars(with = "String")]
+    pub id: u64,
+    /// When it was taken, in seconds since 1970.
+    pub time: u64,
+    /// The size that the volume had then.
+    pub bytes: u64,
+}
+
+/// A template on one disk.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct TemplateInfo {
+    /// Its name.
+    pub name: String,
+    /// A digest of its contents.
+    #[serde(with = "hex")]
+    #[schemars(with = "String")]
+    pub id: u64,
+    /// When it was added, in seconds since 1970.
+    pub time: u64,
+    /// Its size.
+    pub bytes: u64,
+    /// The size of its part that is not zeros.
+    pub used_bytes: u64,
+    /// False until its upload is complete.
+    pub ready: bool,
+}
+
+impl Disk {
+    pub(crate) fn volume(&self, name: &Label) -> Option<&VolumeInfo> {
+        self.volumes.iter().find(|it| it.name == name.as_str())
+    }
+
+    /// True if it has a pool, which snapshots, templates and thin volumes need.
+    pub fn has_pool(&self) -> bool {
+        self.format == FormatId::Pool
+    }
+
+    /// Checks that it has a pool. `what` needs one, and is a plural.
+    pub(crate) fn require_pool(&self, what: &str) -> Result<()> {
+        if self.has_pool() {
+            return Ok(());
+        }
+        Err(Code::Unsupported.error(format!(
+            "{what} need a pool, and the disk of {} has extents: see `hearth volume convert`",
+            self.board
+        )))
+    }
+
+    /// The complete template of that name.
+    pub(crate) fn template(&self, name: &Label) -> Option<&TemplateInfo> {
+        self.templates
+            .iter()
+            .find(|it| it.ready && it.name == name.as_str())
+    }
+
+    /// The snapshots of those of these volumes that it has.
+    pub(crate) fn snapshots<'a>(
+        &'a self,
+        volumes: &'a [Label],
+    ) -> impl Iterator<Item = &'a SnapshotInfo> {
+        volumes
+            .iter()
+            .filter_map(|it| self.volume(it))
+            .flat_map(|it| &it.snapshots)
+    }
+
+    /// The volume of that name, or else what its interrupted import has left.
+    pub(crate) fn volume_or_remains(&self, name: &Label) -> Option<&VolumeInfo> {
+        self.volumes
+            .iter()
+            .chain(&self.interrupted)
+            .find(|it| it.name == name.as_str())
+    }
+
+    /// The space that a new volume takes over from its interrupted import.
+    pub(crate) fn reusable_bytes(&self, name: &Label) -> u64 {
+        self.volume_or_remains(name)
+            .map_or(0, VolumeInfo::occupied_bytes)
+    }
+
+    /// Checks that the name is free and that `mib` MiB fit.
+    pub(crate) fn check_creatable(&self, name: &Label, mib: u32) -> Result<()> {
+        let (board, bytes) = (&self.board, u64::from(mib) << 20);
+        let reused = self.reusable_bytes(name);
+        Err(match self.volume(name) {
+            Some(it) if !it.ready => Code::Busy.error(format!(
+                "{board} is creating the volume {name}: wait for that"
+            )),
+            Some(it) if it.used => Code::AlreadyExists.error(format!(
+                "{board} has a volume {name} already, which is a guest's"
+            )),
+            Some(it) => Code::AlreadyExists.error(format!(
+                "{board} has a volume {name} of {} already: choose another name, or remove \
+                 it first (`hearth volume remove {name} --board {board}`)",
+                Size(it.bytes)
+            )),
+            None if !self.has_pool() && self.volumes.len() >= MAX_VOLUMES => Code::NoSpace.error(
+                format!("{board} has {MAX_VOLUMES} volumes, and no more fit; remove one first"),
+            ),
+            None if bytes > self.free_bytes + reused => Code::NoSpace.error(format!(
+                "{board} has no space for {}: the largest volume that fits has {}",
+                Size(bytes),
+                Size(self.free_bytes)
+            )),
+            None => return Ok(()),
+        })
+    }
+
+    /// Checks that its format can hold the snapshots of another board's volume.
+    pub(crate) fn check_keeps_snapshots(&self, original: &VolumeInfo) -> Result<()> {
+        match original.snapshots.is_empty() {
+            true => Ok(()),
+            false => self.require_pool(&format!("the snapshots of {}", original.name)),
+        }
+    }
+
+    /// Checks that it can take a copy of another board's volume, with all its snapshots.
+    pub(crate) fn check_copy(&self, name: &Label, original: &VolumeInfo) -> Result<()> {
+        self.check_keeps_snapshots(original)?;
+        let bytes = match self.has_pool() {
+            true => original.total_bytes(),
+            false => original.bytes,
+        };
+        self.check_new_volume(name, bytes, false)
+    }
+
+    /// Checks that a pool has space for copies of all these volumes together. With extents only the largest gap is
+    /// known, so several volumes may fit where their sum does not.
+    pub(crate) fn check_total<'a>(
+        &self,
+        originals: impl Iterator<Item = &'a VolumeInfo>,
+    ) -> Result<()> {
+        match self.has_pool() {
+            true => self.check_space(
+                originals.map(VolumeInfo::total_bytes).sum(),
+                "for the guest's volumes",
+            ),
+            false => Ok(()),
+        }
+    }
+
+    /// Checks that it can take a new volume. A thin one needs a pool, but no space yet.
+    pub(crate) fn check_new_volume(&self, name: &Label, bytes: u64, is_thin: bool) -> Result<()> {
+        if is_thin {
+            self.require_pool("thin volumes")?;
+        }
+        let mib = u32::try_from(bytes.div_ceil(1 << 20)).unwrap_or(u32::MAX);
+        self.check_creatable(name, if is_thin { 0 } else { mib })
+    }
+
+    /// Checks that `bytes` are free. `purpose` completes the error's sentence.
+    pub(crate) fn check_space(&self, bytes: u64, purpose: &str) -> Result<()> {
+        if bytes <= self.free_bytes {
+            return Ok(());
+        }
+        Err(Code::NoSpace.error(format!(
+            "{} needs {} of free space {purpose}, and has {}: see `hearth volume list`",
+            self.board,
+            Size(bytes),
+            Size(self.free_bytes)
+        )))
+    }
+
+    /// Checks that it has a template, or space for what an interrupted upload has not brought of its `data_bytes`.
+    pub(crate) fn check_template_space(&self, name: &Label, data_bytes: u64) -> Result<()> {
+        let present = self.templates.iter().find(|it| it.name == name.as_str());
+        let present = present.map_or(0, |it| if it.ready { data_bytes } else { it.used_bytes });
+        self.check_space(
+            data_bytes.saturating_sub(present),
+            &format!("for template {name}"),
+        )
+    }
+
+    /// The first of `NAME-SUFFIX-1`, `NAME-SUFFIX-2` and so on that is neither on the disk nor `taken`.
+    pub(crate) fn unused_name(&self, name: &Label, suffix: &str, taken: &[Label]) -> Label {
+        /// Longer names are cut, to leave space for the suffix.
+        const STEM_BYTES: usize = 48;
+        let stem = name.as_str().get(..STEM_BYTES).unwrap_or(name.as_str());
+        let mut names = (1..).filter_map(|number| Label::new(&format!("{stem}-{suffix}-{number}")));
+        names
+            .find(|it| self.volume(it).is_none() && !taken.contains(it))
+            .expect("a disk has few volumes")
+    }
+
+    /// Checks that the volume exists and is unused, and returns it.
+    pub(crate) fn check_removable(&self, name: &Label) -> Result<&VolumeInfo> {
+        let board = &self.board;
+        match self.volume_or_remains(name) {
+            None => Err(Code::NotFound.error(format!("{board} has no volume {name}"))),
+            Some(it) if it.used && !it.ready => Err(Code::Busy.error(format!(
+                "{board} is still creating the volume {name}: if that command has ended, try again in a few seconds"
+            ))),
+            Some(it) if it.used => Err(Code::Conflict.error(format!(
+                "the volume {name} of {board} belongs to a guest: run `hearth apply` without \
+                 that guest or disk first, or `hearth guest delete` for a clone"
+            ))),
+            Some(it) => Ok(it),
+        }
+    }
+}
+
+impl VolumeInfo {
+    pub(crate) fn snapshot(&self, id: u64) -> Option<&SnapshotInfo> {
+        self.snapshots.iter().find(|it| it.id == id)
+    }
+
+    /// The free space that growing it to `bytes` takes.
+    pub(crate) fn growth_bytes(&self, bytes: u64) -> u64 {
+        if self.thin {
+            0
+        } else {
+            bytes.saturating_sub(self.bytes)
+        }
+    }
+
+    /// What it uses and reserves, without its snapshots.
+    pub(crate) fn occupied_bytes(&self) -> u64 {
+        self.used_bytes.filter(|_| self.thin).unwrap_or(self.bytes)
+    }
+
+    /// What it uses and reserves, with its snapshots.
+    pub(crate) fn total_bytes(&self) -> u64 {
+        self.occupied_bytes() + self.snapshot_bytes.unwrap_or(0)
+    }
+
+    /// The loss of this unused volume of `board`, with its snapshots.
+    pub(crate) fn loss(&self, name: &Label, board: &str) -> Loss {
+        let fingerprint = VolumeFingerprint {
+            bytes: self.bytes,
+            read_only: self.read_only,
+            replica: self.replica,
+        };
+        Loss::volume(name, board, fingerprint).with_snapshots(&self.snapshots)
+    }
+}
+
+impl From<&SnapshotInfo> for SnapshotName {
+    fn from(snapshot: &SnapshotInfo) -> Self {
+        Self {
+            name: snapshot.name.clone(),
+            id: snapshot.id,
+        }
+    }
+}
+
+impl From<&DiskVolume> for VolumeInfo {
+    fn from(volume: &DiskVolume) -> Self {
+        Self {
+            name: volume.name.to_string(),
+            bytes: u64::from(volume.mib) << 20,
+            read_only: volume.read_only,
+            used: volume.taken,
+            ready: volume.ready,
+            replica: volume.replica,
+            ..Self::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_names_with_the_same_start_get_different_unused_names() {
+        let stem = "v".repeat(48);
+        let label = |end| Label::new(&format!("{stem}-{end}")).unwrap();
+        let first = Disk::default().unused_name(&label("data"), "before", &[]);
+        assert_eq!(first, label("before-1"));
+        assert_eq!(
+            Disk::default().unused_name(&label("logs"), "before", &[first]),
+            label("before-2")
+        );
+    }
+}

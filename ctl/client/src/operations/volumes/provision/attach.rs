@@ -1,0 +1,231 @@
+//! Checks a volume that a guest is about to get: it must not be another guest's, and it must be clear which copy is
+//! meant, because replication overwrites all others with that one.
+
+use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::state::types::{BootMethod, Volume, VolumeKind};
+use el2_hyp::volume::Label;
+use hearth_pack::digest;
+
+use super::missing::Origin;
+use super::survey::{Survey, real_guest};
+use super::types::{Compared, Configured};
+use crate::operations::replicas::{board_names, is_read_only};
+use crate::operations::volumes::disks::VolumeCopy;
+use crate::operations::volumes::read::to_temporary;
+use crate::plan::planned::refusal;
+use crate::{Code, Result};
+
+/// Two copies are compared by a digest of each segment of so many bytes. Volumes are whole MiB.
+const SEGMENT_BYTES: usize = 1 << 20;
+
+impl<'a> Survey<'a> {
+    /// Checks a volume that its guest does not have yet, and returns the boards where it must be.
+    pub(super) fn attach(&mut self, volume: &Configured) -> Result<BoardSet> {
+        let (name, guest) = (&volume.name, &volume.guest);
+        let boards = self
+            .inherited_boards(volume)
+            .or_else(|| self.place(volume))
+            .unwrap_or(volume.boards);
+        let mut users = self.other_users(volume, boards).into_iter();
+        if let Some(former) = users.find(|it| self.is_released(it)) {
+            return self.hand_over(volume, former, boards);
+        }
+        self.refuse_shared(volume, boards)?;
+        self.refuse_orphans(volume, boards)?;
+        let holders = self.holders(boards, name);
+        if holders.is_empty() {
+            return Ok(boards);
+        }
+        let is_unfinished = |it: &BoardId| {
+            let copy = self.disk(*it).and_then(|it| it.volume(name));
+            copy.is_some_and(|it| !it.ready)
+        };
+        if let Some(board) = holders.iter().find(is_unfinished) {
+            let board = self.view.board_name(board);
+            let why = format!(
+                "the volume {name} of {board} is still being written. If that was interrupted, the board gives it up \
+                 within seconds"
+            );
+            return Err(refusal(Code::Busy, why));
+        }
+        let (existing, silent) = (self.size_and_boards(holders, name), self.silent(boards));
+        if !silent.is_empty() {
+            return Err(refusal(
+                Code::Unreachable,
+                format!(
+                    "guest {guest} would get the volume {name} ({existing}), which would \
+                     overwrite one of that name on {}. That board does not answer, or has no disk \
+                     with volumes: bring it back first",
+                    board_names(self.view, silent)
+                ),
+            ));
+        }
+        if holders.len() > 1 && !self.are_identical(holders, name)? {
+            return Err(refusal(
+                Code::Conflict,
+                format!(
+                    "{} have different volumes called {name}, and guest {guest} would overwrite \
+                     one with another. Remove those that you do not mean (`hearth volume remove \
+                     {name} --board BOARD`); `hearth volume export {name} FILE --board BOARD` \
+                     saves one first",
+                    board_names(self.view, holders)
+                ),
+            ));
+        }
+        let instead = match volume.origin() {
+            Some(Origin::Template(_)) => ", not a new one from its template",
+            Some(Origin::Zeros) => ", not an empty one",
+            Some(_) => ", not a new one from its image",
+            None => "",
+        };
+        let text = format!("guest {guest} gets the existing volume ({existing}){instead}");
+        self.effect(name, volume.id, &text);
+        Ok(boards)
+    }
+
+    /// A further replicated volume goes where the guest's others are, which may have moved since it was created.
+    fn inherited_boards(&self, volume: &Configured) -> Option<BoardSet> {
+        let (state, id) = (&self.view.state, volume.id?);
+        let keeps_one = state.replicated(id).any(|it| !self.is_released(it));
+        let inherits = keeps_one && volume.kind == VolumeKind::Replicated;
+        state.replicas(id).filter(|_| inherits).map(|it| it.boards)
+    }
+
+    /// Checks a volume that passes from one guest to another.
+    fn hand_over(
+        &mut self,
+        volume: &Configured,
+        former: &Volume,
+        boards: BoardSet,
+    ) -> Result<BoardSet> {
+        let (name, guest, state) = (&volume.name, &volume.guest, &self.view.state);
+        let from = self.view.guest_name(real_guest(state, former.guest));
+        let existing = self.size_and_boards(state.boards_of(former), name);
+        if state.boards_of(former) != boards {
+            return Err(refusal(
+                Code::Conflict,
+                format!(
+                    "guest {guest} would have the volume {name} on {}, but guest {from} keeps it \
+                     elsewhere ({existing}). If both are the same guest, write `was = \
+                     \"{from}\"`; otherwise give {guest} the same `board` and `copies`",
+                    board_names(self.view, boards)
+                ),
+            ));
+        }
+        self.refuse_shared(volume, boards)?;
+        let text = format!("passes from guest {from} to guest {guest} ({existing})");
+        self.effect(name, volume.id, &text);
+        Ok(boards)
+    }
+
+    /// The volumes of that name that other guests have on any of `boards`.
+    pub(super) fn other_users(&self, volume: &Configured, boards: BoardSet) -> Vec<&'a Volume> {
+        let state = &self.view.state;
+        let is_others = |it: &&Volume| {
+            it.name == volume.name.as_str()
+                && Some(real_guest(state, it.guest)) != volume.id
+                && !(state.boards_of(it) & boards).is_empty()
+        };
+        state.volumes.iter().flatten().filter(is_others).collect()
+    }
+
+    /// Refuses a volume that another guest keeps on one of `boards`, unless both only read it.
+    pub(super) fn refuse_shared(&self, volume: &Configured, boards: BoardSet) -> Result<()> {
+        let (name, state) = (&volume.name, &self.view.state);
+        // A board lets one guest at a time use a volume. Only what earlier releases accept may still share one.
+        let can_share = |other: &Volume| {
+            volume.read_only
+                && is_read_only(state, other)
+                && other.kind == VolumeKind::Local
+                && volume.boot == BootMethod::Kernel
+                && !state.machine_options(other.guest).has_firmware()
+        };
+        let mut users = self.other_users(volume, boards).into_iter();
+        match users.find(|it| !self.is_released(it) && !can_share(it)) {
+            None => Ok(()),
+            Some(other) => Err(refusal(
+                Code::Conflict,
+                format!(
+                    "the volume {name} ({}) belongs to guest {}: give guest {} a `volume` of another name",
+                    self.size_and_boards(state.boards_of(other), name),
+                    self.view.guest_name(real_guest(state, other.guest)),
+                    volume.guest
+                ),
+            )),
+        }
+    }
+
+    /// Refuses while a board outside `boards` has a volume of that name that no guest will have: it may be the one
+    /// that is meant.
+    pub(super) fn refuse_orphans(&self, volume: &Configured, boards: BoardSet) -> Result<()> {
+        let name = &volume.name;
+        for (board, disk) in self.disks.iter().filter(|it| !boards.has(it.0)) {
+            let Some(found) = disk.volume(name) else {
+                continue;
+            };
+            let users = self.other_users(volume, BoardSet::of(*board));
+            let is_wanted = |it: &Configured| it.name == *name && it.boards.has(*board);
+            let is_orphan = match users.is_empty() {
+                true => !found.used,
+                false => users.iter().all(|it| self.is_released(it)),
+            };
+            if is_orphan && !self.configured.iter().any(is_wanted) {
+                let other = &disk.board;
+                return Err(refusal(
+                    Code::Conflict,
+                    format!(
+                        "{other} has a volume {name}, too, which nobody uses and which may have the \
+                         newest data: give the guest `board = \"{other}\"`, or remove that volume \
+                         (`hearth volume remove {name} --board {other}`)"
+                    ),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the volumes of that name on these boards hold the same bytes.
+    pub(super) fn are_identical(&mut self, boards: BoardSet, name: &Label) -> Result<bool> {
+        let sized = |board| Some((board, self.size_on(board, name)?));
+        let copies: Vec<_> = boards.iter().filter_map(sized).collect();
+        if copies.iter().any(|it| it.1 != copies[0].1) {
+            return Ok(false);
+        }
+        let compared = Compared {
+            name: name.to_string(),
+            boards,
+            bytes: copies[0].1,
+        };
+        if self.found.compared.contains(&compared) {
+            return Ok(true);
+        }
+        let boards = board_names(self.view, boards);
+        self.client
+            .note(format!("comparing the volumes {name} of {boards}"));
+        let mut all = Vec::new();
+        for (board, bytes) in copies {
+            all.push(self.digests(board, name, bytes)?);
+        }
+        let are_identical = all.iter().all(|it| *it == all[0]);
+        self.found
+            .compared
+            .extend(are_identical.then_some(compared));
+        Ok(are_identical)
+    }
+
+    /// Reads a volume, and returns the digests of its segments; none for a segment of zeros.
+    fn digests(
+        &mut self,
+        board: BoardId,
+        name: &Label,
+        bytes: u64,
+    ) -> Result<Vec<Option<[u8; 32]>>> {
+        let mut image = to_temporary(self.client, name, VolumeCopy { board, bytes })?;
+        let (zeros, mut segment) = (vec![0; SEGMENT_BYTES], vec![0; SEGMENT_BYTES]);
+        let next = |index| {
+            image.read_at(&mut segment, index * SEGMENT_BYTES as u64)?;
+            Ok((segment != zeros).then(|| digest(&segment).0))
+        };
+        (0..bytes / SEGMENT_BYTES as u64).map(next).collect()
+    }
+}

@@ -1,0 +1,82 @@
+//! Checks that a guest with firmware can boot from the volumes that it is about to get.
+
+use std::path::Path;
+
+use cluster_proto::state::types::BootMethod;
+use hearth_pack::ImageSource;
+use hearth_pack::boot::{self, Loader};
+
+use super::missing::Origin;
+use super::survey::Survey;
+use super::types::Configured;
+use crate::plan::planned::refusal;
+use crate::{Code, Error, Result};
+
+impl Survey<'_> {
+    /// Refuses a guest if one of its images is truncated, or it is certain that none boots. An image that depends on a
+    /// boot entry gets one in the guest's new variables. `volumes` are those of one guest.
+    pub fn check_boot(&mut self, volumes: &[Configured]) -> Result<()> {
+        let Some(first) = volumes.first().filter(|it| it.boot != BootMethod::Kernel) else {
+            return Ok(());
+        };
+        let (mut may_boot, mut obstacle, mut entry) = (first.has_ephemeral_disk, None, None);
+        for volume in volumes.iter().filter(|it| !it.is_variables) {
+            match self
+                .found
+                .new
+                .iter()
+                .find(|it| it.name == volume.name)
+                .map(|it| &it.origin)
+            {
+                Some(Origin::Zeros) => {}
+                Some(Origin::Image(source)) => {
+                    let inspection = boot::inspect(&mut self.client.open_image(source, None)?);
+                    if let Some(why) = inspection
+                        .truncation()
+                        .filter(|_| !matches!(source, ImageSource::Raw(_)))
+                    {
+                        let why = Error::from(why.into_failure(Path::new(&source.to_string())));
+                        return Err(refusal(Code::InvalidRequest, why));
+                    }
+                    match (inspection.refusal(), inspection.loader) {
+                        (Some(why), loader) => {
+                            // U-Boot, which has no ACPI, also boots from `extlinux.conf` or a script.
+                            may_boot |= loader == Loader::Missing
+                                && first.boot == BootMethod::UefiDeviceTree;
+                            obstacle.get_or_insert(Error::from(
+                                why.into_failure(Path::new(&source.to_string())),
+                            ));
+                        }
+                        (None, Loader::NeedsEntry(path)) if !may_boot => {
+                            (may_boot, entry) = (true, Some(path))
+                        }
+                        (None, _) => may_boot = true,
+                    }
+                }
+                _ => may_boot = true,
+            }
+        }
+        if let Some(obstacle) = obstacle.filter(|_| !may_boot) {
+            return Err(refusal(
+                Code::InvalidRequest,
+                format!("guest {} would not boot: {obstacle}", first.guest),
+            ));
+        }
+        let Some(loader) = entry else { return Ok(()) };
+        let name = volumes.iter().find(|it| it.is_variables).map(|it| &it.name);
+        match self
+            .found
+            .new
+            .iter_mut()
+            .find(|it| Some(&it.name) == name && it.origin == Origin::Zeros)
+        {
+            Some(variables) => variables.origin = Origin::BootEntry(loader),
+            None => self.found.notes.push(format!(
+                "guest {}: {}",
+                first.guest,
+                boot::entry_advice(&loader)
+            )),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,230 @@
+//! Carries out a survey: places and creates the volumes that are missing, and grows those that are too small.
+
+use std::collections::BTreeMap;
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::state::types::Operation;
+use el2_hyp::volume::Label;
+use hearth_pack::{ImageSource, Size, boot};
+
+use crate::cluster::submit::submit;
+use crate::operations::replicas::board_names;
+use crate::operations::volumes::create::{
+    Contents, VolumeSpec, create_volume, retry_waiting_guests,
+};
+use crate::operations::volumes::disks::{VolumeCopy, mib};
+use crate::operations::volumes::grow::grow_online;
+use crate::operations::volumes::job::{Job, Task, run_when_released};
+use crate::operations::volumes::read::{fill_temporary, to_temporary};
+use crate::operations::volumes::template_copy;
+use crate::{Client, ClusterView, Code, Result, Wait};
+
+/// Where a new volume's data come from.
+#[derive(PartialEq)]
+pub(super) enum Origin {
+    /// It is empty.
+    Zeros,
+    /// An image.
+    Image(ImageSource),
+    /// UEFI variables with a boot entry for this loader.
+    BootEntry(String),
+    /// A template that some board has.
+    Template(Label),
+    /// Another board's volume, which no guest has used yet.
+    Other(BoardId),
+    /// The guest's owner resyncs it.
+    Owner,
+}
+
+/// A volume that `boards` should have and do not.
+pub struct Missing {
+    pub(super) name: Label,
+    pub(super) boards: BoardSet,
+    pub(super) bytes: u64,
+    pub(super) is_thin: bool,
+    pub(super) origin: Origin,
+    /// What to tell the operator when it is created.
+    pub(super) note: Option<String>,
+}
+
+impl Missing {
+    pub fn name(&self) -> &str {
+        self.name.as_str()
+    }
+
+    pub fn boards(&self) -> BoardSet {
+        self.boards
+    }
+
+    /// The plan's line for creating it.
+    pub fn describe(&self, view: &ClusterView) -> String {
+        let (name, boards) = (&self.name, board_names(view, self.boards));
+        match &self.origin {
+            Origin::Zeros => format!(
+                "volume {name}: new on {boards}, empty ({})",
+                Size(self.bytes)
+            ),
+            Origin::Image(image) => format!("volume {name}: new on {boards}, made of {image}"),
+            Origin::BootEntry(loader) => {
+                format!("volume {name}: new on {boards}, with a boot entry for {loader}")
+            }
+            Origin::Template(template) => {
+                format!("volume {name}: new on {boards}, a clone of template {template}")
+            }
+            Origin::Other(board) => format!(
+                "volume {name}: new on {boards}, a copy of that on {}",
+                view.board_name(*board)
+            ),
+            Origin::Owner => format!("volume {name}: another copy on {boards}"),
+        }
+    }
+}
+
+/// The boards for replicas that their guest has not used yet.
+pub struct Placement {
+    pub(super) guest: GuestId,
+    /// The guest's name.
+    pub name: String,
+    pub(super) boards: BoardSet,
+}
+
+impl Placement {
+    /// The plan's line for it.
+    pub fn describe(&self, view: &ClusterView) -> String {
+        format!(
+            "guest {} keeps its volumes on {}",
+            self.name,
+            board_names(view, self.boards)
+        )
+    }
+}
+
+/// Records the placements in the cluster state.
+pub fn place_replicas(client: &mut Client, placements: &[Placement]) -> Result<()> {
+    if placements.is_empty() {
+        return Ok(());
+    }
+    for &Placement { guest, boards, .. } in placements {
+        submit(client, Operation::PlaceReplicas { guest, boards })?;
+    }
+    retry_waiting_guests(client, |volume| {
+        placements.iter().any(|it| it.guest == volume.guest)
+    })
+}
+
+/// Creates the volumes of a survey that has just been made, one after another.
+pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> {
+    if volumes.is_empty() {
+        return Ok(());
+    }
+    let (view, mut templates) = (client.view()?, BTreeMap::new());
+    for volume in &volumes {
+        if let Origin::Template(name) = &volume.origin {
+            let boards = templates.entry(name.to_string()).or_insert(BoardSet(0));
+            *boards = *boards | volume.boards;
+        }
+    }
+    template_copy::provide_all(client, &view, &templates)?;
+    let mut created = Vec::new();
+    for Missing {
+        name,
+        boards,
+        bytes,
+        is_thin,
+        origin,
+        note,
+    } in volumes
+    {
+        if client.is_cancelled() {
+            return Err(
+                Code::Cancelled.error(format!("cancelled before volume {name} was created"))
+            );
+        }
+        client.notes(note);
+        // Another check would read the cluster state and the disks, which takes far longer than creating these.
+        let is_checked = matches!(origin, Origin::Zeros | Origin::Template(_));
+        let contents = match origin {
+            Origin::Image(image) => Contents::Image(client.open_image(&image, Some(bytes))?),
+            Origin::BootEntry(loader) => Contents::Image(fill_temporary(bytes, |to| {
+                to.extend(bytes)?;
+                to.write(0, &boot::variable_store(&loader), bytes)
+            })?),
+            Origin::Other(board) => {
+                Contents::Image(to_temporary(client, &name, VolumeCopy { board, bytes })?)
+            }
+            Origin::Template(template) => Contents::Template(template),
+            Origin::Owner | Origin::Zeros => Contents::Zeros,
+        };
+        let (spec, boards) = (
+            VolumeSpec {
+                name,
+                bytes,
+                is_thin,
+                contents,
+            },
+            Vec::from_iter(boards.iter()),
+        );
+        if is_checked {
+            created.push(spec.name.clone());
+            spec.start(client, &view, &boards, Wait::Unlimited)?;
+        } else {
+            create_volume(client, spec, &boards)?;
+        }
+    }
+    retry_waiting_guests(client, |volume| {
+        created.iter().any(|it| volume.name == it.as_str())
+    })
+}
+
+/// A volume that has to grow.
+pub struct Growth {
+    /// The volume.
+    pub name: Label,
+    /// The guest that has it now.
+    pub guest: Option<GuestId>,
+    /// True if that guest keeps running meanwhile.
+    pub is_online: bool,
+    /// The boards that have it.
+    pub boards: BoardSet,
+    /// Its present size in bytes.
+    pub from: u64,
+    /// Its configured size in bytes.
+    pub to: u64,
+}
+
+impl Growth {
+    /// The guest that must be stopped meanwhile.
+    pub fn stops(&self) -> Option<GuestId> {
+        self.guest.filter(|_| !self.is_online)
+    }
+
+    /// What to tell an operator whose command does not grow it.
+    pub fn advice(&self) -> String {
+        let remedy = match self.is_online {
+            true => "`hearth apply` grows it",
+            false => {
+                "`hearth apply --restart` stops its guest, grows it, and starts the guest again"
+            }
+        };
+        format!(
+            "volume {} has {}, less than its `size` of {}: {remedy}",
+            self.name,
+            Size(self.from),
+            Size(self.to)
+        )
+    }
+}
+
+/// Grows a volume to its configured `size`. Unless that is done online, its guest must have been stopped.
+pub fn grow_to_size(client: &mut Client, growth: &Growth) -> Result<()> {
+    let (view, mib) = (client.view()?, mib(growth.to)?);
+    if let Some(guest) = growth.guest.filter(|_| growth.is_online) {
+        return grow_online(client, guest, &growth.name, mib);
+    }
+    for board in growth.boards.iter() {
+        run_when_released(client, &view, board, || {
+            Job::new(&growth.name, mib, Task::Grow)
+        })?;
+    }
+    Ok(())
+}

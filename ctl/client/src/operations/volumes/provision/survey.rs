@@ -1,0 +1,500 @@
+//! Compares configured volumes with the cluster state and the boards' disks.
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::limits::EVENTS;
+use cluster_proto::state::types::{EventKind, Manager, Volume, VolumeKind};
+use el2_hyp::volume::Label;
+use hearth_pack::{FullClusterState, ImageSource, Size, VolumeOrigin};
+
+use super::missing::{Growth, Missing, Origin};
+use super::types::{Absent, Configured, Effect, Provision, Scope};
+use crate::cluster::words::listed;
+use crate::operations::replicas::{board_names, restore_advice};
+use crate::operations::volumes::disks::{Disk, disk_of};
+use crate::operations::volumes::grow::can_grow_online;
+use crate::operations::volumes::template_copy;
+use crate::plan::planned::{Loss, LossKind, SnapshotName, VolumeSize, refusal};
+use crate::{Client, ClusterView, Code, Result};
+
+/// The cluster, its disks and the configuration, while they are compared.
+pub(super) struct Survey<'a> {
+    pub client: &'a mut Client,
+    pub view: &'a ClusterView,
+    pub disks: Vec<(BoardId, Disk)>,
+    pub configured: &'a [Configured],
+    pub scope: Scope,
+    pub found: Provision,
+}
+
+impl Survey<'_> {
+    /// The size in bytes of a board's volume of that name, if the board answers and has one.
+    pub fn size_on(&self, board: BoardId, name: &Label) -> Option<u64> {
+        Some(self.disk(board)?.volume(name)?.bytes)
+    }
+
+    pub fn disk(&self, board: BoardId) -> Option<&Disk> {
+        disk_of(&self.disks, board)
+    }
+
+    /// Those of `boards` that have a volume of that name.
+    pub fn holders(&self, boards: BoardSet, name: &Label) -> BoardSet {
+        let has = |board: &BoardId| self.size_on(*board, name).is_some();
+        boards.iter().filter(has).collect()
+    }
+
+    /// Those of `boards` whose disks are unknown.
+    pub fn silent(&self, boards: BoardSet) -> BoardSet {
+        let is_silent = |board: &BoardId| self.disk(*board).is_none();
+        boards.iter().filter(is_silent).collect()
+    }
+
+    /// For a plan: "8.0 MiB on alpha and beta".
+    pub fn size_and_boards(&self, boards: BoardSet, name: &Label) -> String {
+        let sizes = boards.iter().filter_map(|it| self.size_on(it, name));
+        let size = sizes.max().map(|it| format!("{} ", Size(it)));
+        let boards = board_names(self.view, boards);
+        format!("{}on {boards}", size.unwrap_or_default())
+    }
+
+    /// Adds a line to the plan. `guest` is the one whose next start it waits for.
+    pub fn effect(&mut self, name: &Label, guest: Option<GuestId>, text: &str) {
+        self.found.effects.push(Effect {
+            name: name.to_string(),
+            text: format!("volume {name}: {text}"),
+            at_next_start: guest.is_some_and(|it| self.view.is_owned(it)),
+        });
+    }
+
+    /// The loss of a copy of a volume that `boards` have.
+    fn loss(&self, kind: LossKind, name: &Label, boards: BoardSet, text: &str) -> Loss {
+        let bytes = boards.iter().filter_map(|it| self.size_on(it, name)).max();
+        Loss::new(kind, name.as_str(), format!("volume {name}: {text}"))
+            .of(&[VolumeSize::new(name, bytes)])
+    }
+
+    /// Adds a loss and its line to the plan. `guest` is the one whose next start it waits for.
+    fn destroy(&mut self, loss: Loss, guest: Option<GuestId>) {
+        self.found
+            .add_loss(loss, guest.is_some_and(|it| self.view.is_owned(it)));
+    }
+
+    /// The snapshots that a volume has on any of `boards`.
+    fn snapshots(&self, boards: BoardSet, name: &Label) -> Vec<SnapshotName> {
+        let volumes = boards.iter().filter_map(|it| self.disk(it)?.volume(name));
+        volumes
+            .flat_map(|it| &it.snapshots)
+            .map(Into::into)
+            .collect()
+    }
+
+    /// Whether the configuration takes a volume away from its guest.
+    pub fn is_released(&self, volume: &Volume) -> bool {
+        let guest = real_guest(&self.view.state, volume.guest);
+        let is_its = |it: &Configured| it.id == Some(guest);
+        let is_managed =
+            self.view.state.manager(guest) == Manager::File || self.configured.iter().any(is_its);
+        let keeps = |it: &Configured| is_its(it) && it.name.as_str() == volume.name;
+        self.scope == Scope::Cluster && is_managed && !self.configured.iter().any(keeps)
+    }
+
+    /// Checks a volume that its guest has already, and returns the boards where it must be.
+    pub fn keep(&mut self, volume: &Configured, present: &Volume) -> Result<BoardSet> {
+        let (state, name) = (&self.view.state, &volume.name);
+        let boards = state.boards_of(present);
+        match (present.kind, volume.kind) {
+            (VolumeKind::Local, VolumeKind::Local) => {
+                let home = state.current_home(present.guest, volume.home);
+                if home != present.board {
+                    return self.switch_board(volume, present, home);
+                }
+            }
+            (VolumeKind::Local, _) => {
+                let further = volume.boards - boards;
+                self.refuse_shared(volume, further)?;
+                for board in self.holders(further, name).iter() {
+                    let size = Size(self.size_on(board, name).unwrap_or(0));
+                    let holder = self.view.board_name(board);
+                    let text = format!("what {holder} has under that name is overwritten ({size})");
+                    let loss = self.loss(LossKind::Volume, name, BoardSet::of(board), &text);
+                    self.refuse_foreign_snapshots(name, board, boards)?;
+                    self.destroy(loss.on(&holder), volume.id);
+                }
+            }
+            (_, VolumeKind::Local) => {
+                let others = self.size_and_boards(boards - volume.boards, name);
+                let text = format!("the guest stops updating its other copies ({others})");
+                let loss = self.loss(LossKind::Replica, name, boards, &text);
+                self.destroy(loss, None);
+            }
+            _ if volume.copies < boards.len() => {
+                let copies = self.size_and_boards(boards, name);
+                let text = format!("one of its copies ({copies}) is removed");
+                let loss = self.loss(LossKind::Replica, name, boards, &text);
+                self.destroy(loss.with_snapshots(self.snapshots(boards, name)), None);
+            }
+            _ => {}
+        }
+        Ok(boards)
+    }
+
+    /// A resync from `current` would leave the snapshots of the volume on `board`, and they would pass for the guest's.
+    fn refuse_foreign_snapshots(
+        &self,
+        name: &Label,
+        board: BoardId,
+        current: BoardSet,
+    ) -> Result<()> {
+        let own = self.snapshots(current, name);
+        let foreign = self
+            .snapshots(BoardSet::of(board), name)
+            .into_iter()
+            .filter(|it| !own.contains(it));
+        let foreign: Vec<_> = foreign.map(|it| it.name).collect();
+        if foreign.is_empty() {
+            return Ok(());
+        }
+        let board = self.view.board_name(board);
+        Err(refusal(
+            Code::AlreadyExists,
+            format!(
+                "{board} has another volume {name}, with snapshots ({}): remove it first (`hearth volume remove \
+                 {name} --board {board}`)",
+                listed(&foreign, "and")
+            ),
+        ))
+    }
+
+    /// The `board` of a guest with a local volume has changed. That moves no data: the guest gets what is there.
+    fn switch_board(
+        &mut self,
+        volume: &Configured,
+        present: &Volume,
+        home: BoardId,
+    ) -> Result<BoardSet> {
+        let (name, guest, there) = (&volume.name, &volume.guest, BoardSet::of(home));
+        let from = self.view.board_name(present.board);
+        let to = self.view.board_name(home);
+        self.refuse_shared(volume, there)?;
+        if self.size_on(home, name).is_none() {
+            return Err(refusal(
+                Code::Conflict,
+                format!(
+                    "guest {guest} would go to {to}, and its volume {name} is on {from}. `hearth \
+                     migrate {guest} --to {to}` takes the volume along, while {from} is still in \
+                     the configuration. If {from} is gone for good, create the volume on {to} \
+                     first (`hearth volume create`)"
+                ),
+            ));
+        }
+        let left = self.size_and_boards(BoardSet::of(present.board), name);
+        let taken = self.size_and_boards(there, name);
+        let text = format!(
+            "guest {guest} gets another volume of that name ({taken}); the data that it \
+             has now ({left}) stay there, unused"
+        );
+        self.effect(name, volume.id, &text);
+        Ok(there)
+    }
+
+    /// Plans the copies that are missing on `boards`.
+    pub fn complete(
+        &mut self,
+        volume: &Configured,
+        boards: BoardSet,
+        present: Option<&Volume>,
+    ) -> Result<()> {
+        let (state, name) = (&self.view.state, &volume.name);
+        let (holders, mut silent) = (self.holders(boards, name), self.silent(boards));
+        let missing = boards - holders - silent;
+        let set = present.and_then(|it| state.replicas(it.guest));
+        if holders.is_empty() && set.is_some_and(|it| it.generation == 0) {
+            silent = silent | self.absent_candidates(volume);
+        }
+        let is_in_use = set.is_some_and(|it| !it.in_sync.is_empty());
+        // If the cluster state is older than a move of the volume, it names the board that the volume has left.
+        if present.is_some() && !missing.is_empty() && (holders.is_empty() || !is_in_use) {
+            self.refuse_orphans(volume, boards)?;
+        }
+        let is_lost = present.is_some_and(|it| may_have_run(state, it.guest));
+        let holder = holders.iter().next();
+        let origin = match holder {
+            Some(_) if is_in_use => Some(Origin::Owner),
+            Some(board) => Some(Origin::Other(board)),
+            None => volume.origin().filter(|_| !is_lost),
+        };
+        if holder.is_none() && (origin.is_none() || !silent.is_empty()) {
+            self.note_absent(volume, boards, is_lost && silent.is_empty());
+        }
+        let Some(origin) = origin else { return Ok(()) };
+        if !silent.is_empty() {
+            // That board may have the volume, with all that was ever written to it.
+            self.found.notes.push(format!(
+                "volume {name}: {} does not answer, or has no disk with volumes; `hearth \
+                 apply` looks again",
+                board_names(self.view, silent)
+            ));
+            return Ok(());
+        }
+        // Guests that only read a volume may share it.
+        let is_planned = |it: &Missing| it.name == *name && it.boards == missing;
+        if missing.is_empty() || self.found.new.iter().any(is_planned) {
+            return Ok(());
+        }
+        match self.check_missing(volume, missing, origin, holder) {
+            Ok(new) => self.found.new.push(new),
+            // A template can be added only once the cluster is up, so its first guests have to wait for it.
+            Err(error) if error.code == Code::NotFound && present.is_some() => {
+                self.found.notes.push(format!(
+                    "volume {name}: {error}, and `hearth apply` then creates the volume"
+                ));
+                self.note_absent(volume, boards, false);
+                self.found.awaits_template = true;
+            }
+            Err(error) => return Err(refusal(error.code, error)),
+        }
+        Ok(())
+    }
+
+    /// Checks that `boards` can create a volume. It is like the one on `holder`, if a board has it already.
+    fn check_missing(
+        &self,
+        volume: &Configured,
+        boards: BoardSet,
+        origin: Origin,
+        holder: Option<BoardId>,
+    ) -> Result<Missing> {
+        let name = &volume.name;
+        let existing = holder.and_then(|it| self.disk(it)?.volume(name));
+        let disks = || boards.iter().filter_map(|it| self.disk(it));
+        let bytes = match &origin {
+            Origin::Template(template) => template_copy::check(
+                &self.disks,
+                &Vec::from_iter(boards.iter()),
+                template,
+                volume.source.size,
+            )?,
+            Origin::Image(image) => {
+                let length = self.client.open_image(image, volume.source.size)?.length();
+                let bytes = volume.source.size.unwrap_or(length);
+                if length > bytes {
+                    return Err(Code::NoSpace.error(format!("{image} has {}, more than the {} of volume {name}: give a larger size, or none", Size(length), Size(bytes))));
+                }
+                bytes
+            }
+            _ => existing.map_or(volume.source.bytes, |it| it.bytes),
+        };
+        let is_thin = existing.map_or(volume.source.thin, |it| {
+            it.thin && disks().all(Disk::has_pool)
+        });
+        disks().try_for_each(|disk| disk.check_new_volume(name, bytes, is_thin))?;
+        let fullest = disks()
+            .min_by_key(|it| it.free_bytes)
+            .filter(|it| is_thin && bytes > it.free_bytes);
+        let note = fullest.map(|disk| format!(
+                "volume {name} is thin and may grow to {}, but {} has only {} free: watch `hearth volume list`, \
+                 since a guest cannot write to a full pool",
+            Size(bytes), disk.board, Size(disk.free_bytes)));
+        Ok(Missing {
+            note,
+            name: name.clone(),
+            boards,
+            bytes,
+            is_thin,
+            origin,
+        })
+    }
+
+    /// Checks that each pool has space for all new and growing volumes together. With extents only the largest gap is
+    /// known, so several volumes may fit where their sum does not.
+    pub fn check_total_space(&self) -> Result<()> {
+        for (board, disk) in self.disks.iter().filter(|it| it.1.has_pool()) {
+            let new = self
+                .found
+                .new
+                .iter()
+                .filter(|it| it.boards.has(*board) && !it.is_thin);
+            let new = new.map(|it| it.bytes.saturating_sub(disk.reusable_bytes(&it.name)));
+            let small = self.found.small.iter().filter(|it| it.boards.has(*board));
+            let growth = small.filter_map(|it| Some(disk.volume(&it.name)?.growth_bytes(it.to)));
+            disk.check_space(new.chain(growth).sum(), "for the new and larger volumes")
+                .map_err(|error| refusal(error.code, error))?;
+        }
+        Ok(())
+    }
+
+    fn note_absent(&mut self, volume: &Configured, boards: BoardSet, is_lost: bool) {
+        let (name, guest) = (&volume.name, &volume.guest);
+        let restore = volume.id.and_then(|it| restore_advice(self.view, it));
+        let restore = match restore {
+            Some(advice) => format!("{advice}. Do that"),
+            None => "Put the disk back".into(),
+        };
+        let source = match volume.origin() {
+            Some(Origin::Image(ImageSource::Url(it))) => {
+                Some(format!(" --from '{}' --sha256 {}", it.url(), it.sha256()))
+            }
+            Some(Origin::Image(image @ ImageSource::Raw(_))) => {
+                Some(format!(" --from {image} --raw"))
+            }
+            Some(Origin::Image(image)) => Some(format!(" --from {image}")),
+            Some(Origin::Template(template)) => Some(format!(" --template {template}")),
+            Some(Origin::Zeros) => Some(String::new()),
+            _ => None,
+        };
+        if source.is_none()
+            && volume.source.origin == VolumeOrigin::Image
+            && self.silent(boards).is_empty()
+        {
+            let remedy = match is_lost {
+                true => format!(
+                    "It may have held data. {restore}, or start over with `hearth volume create {name} \
+                     --from FILE`"
+                ),
+                false => "Put the file back, and run `hearth apply`".into(),
+            };
+            self.found.notes.push(format!(
+                "volume {name} of guest {guest} is missing on {}, and its image is not there either. {remedy}",
+                board_names(self.view, boards)
+            ));
+        }
+        let is_lost = is_lost && source.is_some();
+        if let Some(mut options) = source.filter(|_| is_lost) {
+            let how = if options.is_empty() {
+                ""
+            } else {
+                "from its image "
+            };
+            if volume.source.bytes > 0 {
+                options += &format!(" --size {}M", volume.source.bytes.div_ceil(1 << 20));
+            }
+            if volume.source.thin {
+                options += " --thin";
+            }
+            self.found.notes.push(format!(
+                "volume {name} of guest {guest} is missing on {}. It may have held data, so \
+                 it is not made {how}again. {restore}, or start over with \
+                 `hearth volume create {name}{options}`",
+                board_names(self.view, boards)
+            ));
+        }
+        self.found.absent.push(Absent {
+            name: name.clone(),
+            guest: guest.clone(),
+            silent: self.silent(boards),
+            is_lost,
+        });
+    }
+
+    /// Compares an existing volume with its `size`.
+    pub fn check_size(
+        &mut self,
+        volume: &Configured,
+        boards: BoardSet,
+        present: Option<&Volume>,
+    ) -> Result<()> {
+        let name = &volume.name;
+        let sizes = || boards.iter().filter_map(|it| self.size_on(it, name));
+        let (Some(to), Some(least), Some(most)) =
+            (volume.source.size, sizes().min(), sizes().max())
+        else {
+            return Ok(());
+        };
+        if most > to {
+            self.found.notes.push(format!(
+                "volume {name} has {}, more than its `size` of {}: no volume shrinks, so write `size = {}`",
+                Size(most),
+                Size(to),
+                most >> 20
+            ));
+        } else if least < to {
+            let user = present.or_else(|| self.other_users(volume, boards).first().copied());
+            self.found.small.push(Growth {
+                name: name.clone(),
+                guest: user.map(|it| it.guest),
+                is_online: user
+                    .and_then(|it| self.view.owner(it.guest))
+                    .is_some_and(|owner| can_grow_online(&self.disks, owner, boards.iter())),
+                boards: boards - self.silent(boards),
+                from: least,
+                to,
+            });
+            let mut disks = boards.iter().filter_map(|it| self.disk(it));
+            let growth = |disk: &Disk| disk.volume(name).map_or(to, |it| it.growth_bytes(to));
+            if let Some(disk) = disks.find(|it| growth(it) > it.free_bytes) {
+                return Err(refusal(
+                    Code::NoSpace,
+                    format!(
+                        "volume {name} cannot grow to {}: {} has {} free",
+                        Size(to),
+                        disk.board,
+                        Size(disk.free_bytes)
+                    ),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Says what becomes of the volumes that no guest has afterwards.
+    pub fn note_released(&mut self) {
+        let state = &self.view.state;
+        for volume in state.volumes.iter().flatten() {
+            let Some(name) = Label::new(&volume.name) else {
+                continue;
+            };
+            let boards = self.holders(state.boards_of(volume), &name);
+            let takes = |it: &Configured| it.name == name && !(it.boards & boards).is_empty();
+            let is_unused = self.is_released(volume) && !self.configured.iter().any(takes);
+            if is_unused && !boards.is_empty() && !state.is_successor(volume.guest) {
+                let text = format!(
+                    "guest {} gives it up; it is kept ({}) until `hearth volume remove {name}`",
+                    self.view.guest_name(volume.guest),
+                    self.size_and_boards(boards, &name)
+                );
+                self.effect(&name, None, &text);
+            }
+        }
+    }
+}
+
+/// If `id` is the pending successor of a guest, returns that guest; otherwise `id`.
+pub(super) fn real_guest(state: &FullClusterState, id: GuestId) -> GuestId {
+    let mut guests = state.guests().map(|it| it.0);
+    let predecessor = guests.find(|it| state.successor(*it) == Some(id));
+    predecessor.unwrap_or(id)
+}
+
+/// False only if the cluster state proves that a guest has never run, and so has never written to its volumes.
+pub(super) fn may_have_run(state: &FullClusterState, guest: GuestId) -> bool {
+    if state.replicas(guest).is_some_and(|it| it.generation != 0) {
+        return true;
+    }
+    let events = state.events.iter().filter(|it| it.guest == Some(guest));
+    let relevant = events.filter(|it| matches!(it.what, EventKind::Ran | EventKind::Created));
+    match relevant.last() {
+        Some(event) => event.what == EventKind::Ran,
+        // A full event log has dropped its oldest entries.
+        None => state.epoch(guest).0 != 0 && state.events.len() == EVENTS,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_proto::state::types::Operation;
+
+    use super::*;
+    use crate::testing::{Scene, WEB};
+
+    #[test]
+    fn a_guest_counts_as_having_run_when_its_events_are_forgotten() {
+        let mut scene = Scene::new();
+        let new = scene.create("db", 100);
+        assert!(may_have_run(&scene.0.state, WEB));
+        assert!(!may_have_run(&scene.0.state, new));
+        for turn in 0..EVENTS {
+            scene.submit(Operation::DisarmAll { on: turn % 2 == 0 });
+        }
+        assert!(may_have_run(&scene.0.state, WEB));
+        assert!(!may_have_run(&scene.0.state, new), "it never had an owner");
+    }
+}

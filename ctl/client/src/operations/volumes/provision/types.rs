@@ -1,0 +1,184 @@
+//! The input and the result of a survey.
+
+use std::collections::BTreeMap;
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::manifest::{self, Backing};
+use cluster_proto::state::types::{BootMethod, SEED_SERIAL, VARIABLES_SERIAL, Volume, VolumeKind};
+use el2_hyp::volume::Label;
+use hearth_pack::{FullClusterState, NewVolume, VolumeOrigin};
+
+use super::missing::{Growth, Missing, Origin, Placement};
+use crate::plan::planned::Loss;
+
+/// A volume as the configuration has it.
+pub struct Configured {
+    pub(super) name: Label,
+    pub(super) source: NewVolume,
+    /// The guest's name in the configuration.
+    pub(super) guest: String,
+    /// The same guest in the cluster, unless it is new.
+    pub(super) id: Option<GuestId>,
+    pub(super) kind: VolumeKind,
+    /// The guest's `board`.
+    pub(super) home: BoardId,
+    /// Where a new cluster would keep the volume.
+    pub(super) boards: BoardSet,
+    pub(super) copies: usize,
+    /// The boards that may run the guest; empty for all.
+    pub(super) allowed: BoardSet,
+    pub(super) read_only: bool,
+    /// It holds the guest's UEFI variables.
+    pub(super) is_variables: bool,
+    pub(super) boot: BootMethod,
+    /// The guest also has a disk that is neither a volume nor cloud-init's seed.
+    pub(super) has_ephemeral_disk: bool,
+}
+
+impl Configured {
+    /// The volumes of `guest`, which has `slot` in the cluster state `goal` and `id` in the running cluster.
+    pub fn of(
+        goal: &FullClusterState,
+        slot: GuestId,
+        id: Option<GuestId>,
+        guest: &manifest::Guest,
+        sources: &[NewVolume],
+    ) -> Vec<Self> {
+        let configured = |source: &NewVolume| {
+            let name = Label::new(source.name.as_str())?;
+            let volume = volume_of(goal, slot, &name)?;
+            let is_read_only = |disk: &manifest::Disk| {
+                matches!(&disk.backing, Backing::Local { volume } if *volume == source.name)
+                    && disk.read_only
+            };
+            Some(Self {
+                name,
+                source: source.clone(),
+                guest: guest.name.to_string(),
+                id,
+                kind: volume.kind,
+                home: volume.board,
+                allowed: BoardSet(guest.allowed.into()),
+                boards: goal.boards_of(volume),
+                copies: goal.boards_of(volume).len(),
+                read_only: guest.disks.iter().any(is_read_only),
+                is_variables: guest.disks.iter().any(|it| {
+                    volume_name(it) == Some(&source.name) && it.serial.as_str() == VARIABLES_SERIAL
+                }),
+                boot: guest.machine.boot,
+                has_ephemeral_disk: guest
+                    .disks
+                    .iter()
+                    .any(|it| volume_name(it).is_none() && it.serial.as_str() != SEED_SERIAL),
+            })
+        };
+        sources.iter().filter_map(configured).collect()
+    }
+
+    /// What the volume is first made of, if the configuration says so.
+    pub(super) fn origin(&self) -> Option<Origin> {
+        match &self.source.origin {
+            VolumeOrigin::Manual => None,
+            VolumeOrigin::Zeros => Some(Origin::Zeros),
+            VolumeOrigin::Image => self.source.image_source().map(Origin::Image),
+            VolumeOrigin::Template(name) => Label::new(name.as_str()).map(Origin::Template),
+        }
+    }
+}
+
+fn volume_name(disk: &manifest::Disk) -> Option<&manifest::Name> {
+    match &disk.backing {
+        Backing::Local { volume } | Backing::Replicated { volume, .. } => Some(volume),
+        _ => None,
+    }
+}
+
+/// Which guests a list of [`Configured`] volumes covers.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Scope {
+    /// All of them: a volume that is not listed is taken from its guest.
+    Cluster,
+    /// Only those listed. All others keep their volumes.
+    Listed,
+}
+
+/// What it takes to give the guests their volumes.
+#[derive(Default)]
+pub struct Provision {
+    /// Volumes to create.
+    pub new: Vec<Missing>,
+    /// The boards that lack a template which a group needs, by template.
+    pub templates: BTreeMap<String, BoardSet>,
+    /// The boards for the replicas of new guests, by guest.
+    pub placements: BTreeMap<String, BoardSet>,
+    /// The guests from the boot package whose replicas get other boards than the cluster chose.
+    pub founding: Vec<Placement>,
+    /// Volumes that are smaller than their `size`.
+    pub small: Vec<Growth>,
+    /// What the change does to data that exist.
+    pub effects: Vec<Effect>,
+    /// Those of the effects that destroy data.
+    pub losses: Vec<Loss>,
+    /// The copies that have been found identical.
+    pub compared: Vec<Compared>,
+    /// Differences that the tool leaves as they are, and what to do about them.
+    pub notes: Vec<String>,
+    /// True if a guest waits for a template that no board has.
+    pub awaits_template: bool,
+    /// Volumes without which their guests cannot start.
+    pub absent: Vec<Absent>,
+}
+
+impl Provision {
+    /// Adds a loss and its line to the plan.
+    pub fn add_loss(&mut self, loss: Loss, at_next_start: bool) {
+        self.effects.push(Effect {
+            name: loss.subject.clone(),
+            text: loss.text.clone(),
+            at_next_start,
+        });
+        self.losses.push(loss);
+    }
+}
+
+/// Copies of a volume that were read in full and found identical.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Compared {
+    pub name: String,
+    pub boards: BoardSet,
+    pub bytes: u64,
+}
+
+/// A line of the plan about an existing volume.
+pub struct Effect {
+    /// The volume.
+    pub name: String,
+    /// What happens to it, with its size.
+    pub text: String,
+    /// Whether it happens only when its guest next starts.
+    pub at_next_start: bool,
+}
+
+/// A volume that no answering board has, and that is not created now.
+pub struct Absent {
+    /// The volume.
+    pub name: Label,
+    /// The guest that needs it.
+    pub guest: String,
+    /// The boards that should have it and do not answer, or have no disk with volumes.
+    pub silent: BoardSet,
+    /// Whether the guest has run with it, so that data are gone.
+    pub is_lost: bool,
+}
+
+/// A guest's local or replicated volume of this name.
+pub fn volume_of<'a>(
+    state: &'a FullClusterState,
+    guest: GuestId,
+    name: &Label,
+) -> Option<&'a Volume> {
+    let mut volumes = state.volumes.iter().flatten();
+    volumes.find(|it| {
+        it.guest == guest && it.kind != VolumeKind::Ephemeral && it.name == name.as_str()
+    })
+}

@@ -1,0 +1,154 @@
+//! What takes space in a pool and can go, each with the command that removes it.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::service::jobs::{JobStatus, JobTask};
+use cluster_proto::state::types::Manager;
+use hearth_pack::Size;
+
+use super::disks::{Disk, VolumeInfo};
+use super::task::{BoardJob, status_interval};
+use crate::operations::snapshots::copies::BACKUP_PREFIX;
+use crate::{Client, ClusterView, Result};
+
+/// How many things a note names.
+const MAX_LISTED: usize = 3;
+/// How long a status waits for a board to measure its snapshots.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(3);
+
+struct Item {
+    /// What removing it frees at most; `None` if that has not been measured.
+    bytes: Option<u64>,
+    what: String,
+    command: String,
+}
+
+/// Has a board count what its snapshots hold. If it is slow, its listing keeps the earlier figures.
+pub fn measure(client: &mut Client, board: BoardId) -> Result<()> {
+    let (job, started) = (
+        BoardJob::new(board, JobTask::Measure {})?,
+        client.stopwatch(),
+    );
+    while matches!(job.poll(client)?, JobStatus::Running { .. })
+        && started.elapsed() < MEASURE_TIMEOUT
+    {
+        client.sleep(status_interval(&started));
+    }
+    Ok(())
+}
+
+/// Names the largest things that can go from the pool of `board`, if any can.
+pub fn largest(view: &ClusterView, board: BoardId, disk: &Disk) -> Option<String> {
+    let volumes = disk.volumes.iter().chain(&disk.interrupted);
+    let mut items = Vec::from_iter(volumes.filter_map(|it| of_volume(view, board, it)));
+    let is_named = |name: &str| {
+        let mut all = view.state.volumes.iter().flatten();
+        all.any(|it| view.state.volume_template(it).is_some_and(|it| it == name))
+    };
+    let templates = disk.templates.iter().filter(|it| !is_named(&it.name));
+    items.extend(templates.map(|it| Item {
+        bytes: Some(it.used_bytes),
+        what: format!("template {}", it.name),
+        command: format!("hearth image delete {}", it.name),
+    }));
+    items.retain(|it| it.bytes != Some(0));
+    items.sort_by_key(|it| Reverse(it.bytes.unwrap_or(u64::MAX)));
+    let lines = items.iter().take(MAX_LISTED).map(|it| {
+        let size = it.bytes.map(|it| format!(" ({})", Size(it)));
+        format!(
+            "{}{}, by `{}`",
+            it.what,
+            size.unwrap_or_default(),
+            it.command
+        )
+    });
+    let lines = Vec::from_iter(lines);
+    (!lines.is_empty()).then(|| {
+        format!(
+            "the most space on {} can be had from {}",
+            disk.board,
+            lines.join("; ")
+        )
+    })
+}
+
+/// A note for each volume on `board` that is what is left of a copy which was rebuilt elsewhere.
+pub fn former_copies<'a>(
+    view: &'a ClusterView,
+    board: BoardId,
+    disk: &'a Disk,
+) -> impl Iterator<Item = String> {
+    let state = &view.state;
+    let has_moved_on = move |guest| {
+        let set = state.replicas(guest);
+        set.is_some_and(|it| it.former.has(board) && state.in_sync(guest) == it.boards)
+    };
+    let unused = disk
+        .volumes
+        .iter()
+        .filter(move |it| user(view, board, it).is_none());
+    unused.filter_map(move |volume| {
+        let (name, board) = (&volume.name, &disk.board);
+        let mut all = state.volumes.iter().flatten();
+        let guest = all
+            .find(|it| it.name == name.as_str() && has_moved_on(it.guest))?
+            .guest;
+        Some(format!(
+            "{board} still has a former copy of volume {name} ({}), which {} no longer uses: \
+             `hearth volume remove {name} --board {board}`",
+            Size(volume.total_bytes()),
+            view.guest_name(guest)
+        ))
+    })
+}
+
+/// The guest that has this volume of `board`.
+fn user(view: &ClusterView, board: BoardId, volume: &VolumeInfo) -> Option<GuestId> {
+    let mut all = view.state.volumes.iter().flatten();
+    let attached =
+        all.find(|it| it.name == volume.name.as_str() && view.state.boards_of(it).has(board));
+    attached.map(|it| it.guest)
+}
+
+fn of_volume(view: &ClusterView, board: BoardId, volume: &VolumeInfo) -> Option<Item> {
+    let (name, whole) = (&volume.name, Some(volume.total_bytes()));
+    let Some(guest) = user(view, board, volume) else {
+        return (!volume.used).then(|| Item {
+            bytes: whole,
+            what: format!("the unused volume {name}"),
+            command: format!(
+                "hearth volume remove {name} --board {}",
+                view.board_name(board)
+            ),
+        });
+    };
+    if view.state.manager(guest) == Manager::Trial {
+        return Some(Item {
+            bytes: whole,
+            what: format!(
+                "the trial restore {}, if that has been interrupted",
+                view.guest_name(guest)
+            ),
+            command: "hearth backup run".into(),
+        });
+    }
+    // The boards delete those of backups by themselves.
+    let mut kept = volume
+        .snapshots
+        .iter()
+        .filter(|it| !it.name.starts_with(BACKUP_PREFIX));
+    let oldest = &kept.next()?.name;
+    Some(Item {
+        bytes: volume.snapshot_bytes,
+        what: match kept.count() {
+            0 => format!("snapshot {oldest} of {name}"),
+            others => format!("the {} snapshots of {name}, the oldest first", others + 1),
+        },
+        command: format!(
+            "hearth guest snapshot {} {oldest} --delete",
+            view.guest_name(guest)
+        ),
+    })
+}

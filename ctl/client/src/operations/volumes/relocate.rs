@@ -1,0 +1,364 @@
+//! Gives another board a replica of a guest's volumes: in place of an existing one, or as the third.
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::state::types::{Operation, Replicas};
+use el2_hyp::volume::Label;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::create::{VolumeSpec, create_volume};
+use super::disks::{Disk, VolumeInfo, disk_of, disks, no_disk, optional_board};
+use super::drop_replica::choose_from;
+use super::job::{Job, Task};
+use crate::cluster::submit::{submit, would_accept};
+use crate::cluster::words::listed;
+use crate::operations::replicas::{self, board_names};
+use crate::plan::planned::{Loss, Planned, authorize};
+use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result, Wait, Waited};
+
+/// Asks to move one replica of a guest's volumes to another board.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MoveRequest {
+    /// The guest's name.
+    pub guest: String,
+    /// The board that gets a copy. The default is the one with the most free space.
+    pub to: Option<String>,
+    /// The board whose copy is dropped; its volumes stay there, unused. The default is the least valuable copy.
+    pub from: Option<String>,
+    /// How long to wait until the new copy is in sync.
+    #[serde(default)]
+    pub wait: Wait,
+}
+
+/// Plans to move a replica. Unused volumes of the same names on the destination are listed as losses.
+///
+/// # Errors
+/// The old copy is the owner's or the only complete one, or no board can take the new one.
+pub fn plan_move(client: &mut Client, request: &MoveRequest) -> Result<Planned<MoveRequest>> {
+    let view = client.view()?;
+    let (replica, _) = prepare(client, &view, request)?;
+    Ok(Planned::new(
+        request,
+        replica.step(&view),
+        replica.losses(&view),
+    ))
+}
+
+impl Plan for Planned<MoveRequest> {
+    type Output = Done;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Done> {
+        let view = client.view()?;
+        let (replica, from) = prepare(client, &view, &self.request)?;
+        authorize(client, &self.destroys, &replica.losses(&view))?;
+        let complete = replica.create(client, self.request.wait)?;
+        let (new, old) = (view.board_name(replica.to), view.board_name(from));
+        let names: Vec<_> = replica
+            .volumes
+            .iter()
+            .map(|it| it.name.to_string())
+            .collect();
+        let commands: Vec<_> = names
+            .iter()
+            .map(|it| format!("`hearth volume remove {it} --board {old}`"))
+            .collect();
+        let is = if complete == Some(true) {
+            "is"
+        } else {
+            "will be"
+        };
+        let done = format!(
+            "the copy of {} that was on {old} {is} on {new}. What is on {old} is unused \
+             now: {} frees its space",
+            listed(&names, "and"),
+            listed(&commands, "and")
+        );
+        Ok(Done {
+            complete,
+            ..Done::new(done)
+        })
+    }
+}
+
+/// Returns the new replica, and the board whose replica it replaces.
+fn prepare(
+    client: &mut Client,
+    view: &ClusterView,
+    request: &MoveRequest,
+) -> Result<(NewReplica, BoardId)> {
+    let guest = view.guest_named(&request.guest)?;
+    let to = optional_board(client, request.to.as_deref())?;
+    let from = choose_from(
+        view,
+        guest,
+        optional_board(client, request.from.as_deref())?,
+    )?;
+    let replica = NewReplica::check(client, view, guest, Some(from), to)?;
+    if request.wait.waits() && !view.is_owned(guest) {
+        return Err(Code::Conflict.error(format!(
+            "{} does not run, and the new copy gets its data when it does: leave --wait out",
+            view.guest_name(guest)
+        )));
+    }
+    Ok((replica, from))
+}
+
+/// A replica that a further board is to get.
+pub struct NewReplica {
+    guest: GuestId,
+    /// The board whose replica it replaces, if any.
+    from: Option<BoardId>,
+    to: BoardId,
+    /// All boards that have a replica afterwards.
+    boards: BoardSet,
+    volumes: Vec<ReplicaVolume>,
+    /// The disk of `to`.
+    disk: Disk,
+}
+
+struct ReplicaVolume {
+    name: Label,
+    original: VolumeInfo,
+    /// The unused volume of that name on the new board, which is overwritten. Only its own snapshots are listed.
+    existing: Option<VolumeInfo>,
+}
+
+impl NewReplica {
+    fn check(
+        client: &mut Client,
+        view: &ClusterView,
+        guest: GuestId,
+        from: Option<BoardId>,
+        to: Option<BoardId>,
+    ) -> Result<Self> {
+        let guest_name = view.guest_name(guest);
+        let replicas = replicas::require(view, guest)?;
+        let disks = disks(client, view, &[])?;
+        let Some(to) = to.or_else(|| most_free_space(view, guest, replicas, &disks)) else {
+            return Err(Code::NoSpace.error(format!(
+                "no other board may run {guest_name}, answers and has a disk with volumes: \
+                 see `hearth volume list`"
+            )));
+        };
+        let new = view.board_name(to);
+        if replicas.boards.has(to) {
+            return Err(Code::AlreadyExists.error(format!("{new} has a copy already")));
+        }
+        let boards =
+            from.map_or(replicas.boards, |it| replicas.boards.without(it)) | BoardSet::of(to);
+        would_accept(view, &Operation::Relocate { guest, boards })?;
+        let Some(originals) = replica_volumes(view, guest, replicas, from, &disks) else {
+            return Err(Code::Unreachable.error(format!(
+                "no board that has the volumes of {guest_name} answers, so their sizes are unknown"
+            )));
+        };
+        let disk = disk_of(&disks, to).ok_or_else(|| no_disk(view, to))?;
+        let mut volumes = Vec::new();
+        for (name, original) in originals {
+            let mut existing = disk.volume(&name).cloned();
+            if existing
+                .as_ref()
+                .is_some_and(|it| it.used || !it.ready || it.bytes != original.bytes)
+            {
+                return Err(Code::AlreadyExists.error(format!(
+                    "{new} has another volume {name}: `hearth volume list` shows it, and `hearth \
+                     volume remove {name} --board {new}` removes it if it is unused"
+                )));
+            }
+            match &mut existing {
+                Some(existing) => {
+                    disk.check_keeps_snapshots(&original)?;
+                    existing
+                        .snapshots
+                        .retain(|it| original.snapshot(it.id).is_none());
+                }
+                None => disk.check_copy(&name, &original)?,
+            }
+            volumes.push(ReplicaVolume {
+                name,
+                original,
+                existing,
+            });
+        }
+        disk.check_total(
+            volumes
+                .iter()
+                .filter(|it| it.existing.is_none())
+                .map(|it| &it.original),
+        )?;
+        Ok(Self {
+            guest,
+            from,
+            to,
+            boards,
+            volumes,
+            disk: disk.clone(),
+        })
+    }
+
+    /// The replica that a running guest needs before it can migrate to `to`, if it needs one.
+    pub fn for_migration(
+        client: &mut Client,
+        view: &ClusterView,
+        guest: GuestId,
+        to: BoardId,
+    ) -> Result<Option<Self>> {
+        if view
+            .state
+            .replicas(guest)
+            .is_none_or(|it| it.boards.has(to))
+            || !view.is_owned(guest)
+        {
+            return Ok(None);
+        }
+        let replica = choose_from(view, guest, None)
+            .and_then(|from| Self::check(client, view, guest, Some(from), Some(to)));
+        let holders = view.state.with_data(guest);
+        let have = if holders.len() == 1 { "has" } else { "have" };
+        let context = format!(
+            "{} does not have all of the guest's data, which {} {have}, and cannot get a copy",
+            view.board_name(to),
+            board_names(view, holders)
+        );
+        replica
+            .map(Some)
+            .map_err(|error| error.map_message(|why| format!("{context}: {why}")))
+    }
+
+    /// A third replica, on `to` or on the board with the most free space. It never overwrites a volume.
+    pub fn third(
+        client: &mut Client,
+        view: &ClusterView,
+        guest: GuestId,
+        to: Option<BoardId>,
+    ) -> Result<Self> {
+        let replica = Self::check(client, view, guest, None, to)?;
+        if let Some(ReplicaVolume { name, .. }) =
+            replica.volumes.iter().find(|it| it.existing.is_some())
+        {
+            let board = view.board_name(replica.to);
+            return Err(Code::AlreadyExists.error(format!(
+                "{board} has an unused volume {name}: run `hearth volume remove {name} \
+                 --board {board}` first"
+            )));
+        }
+        Ok(replica)
+    }
+
+    /// The plan's line for it.
+    pub fn step(&self, view: &ClusterView) -> String {
+        let instead = self
+            .from
+            .map(|it| format!(", instead of {}", view.board_name(it)));
+        format!(
+            "{} gets a copy of the volumes of {}{}",
+            view.board_name(self.to),
+            view.guest_name(self.guest),
+            instead.unwrap_or_default()
+        )
+    }
+
+    /// The unused volumes on the new board that it overwrites.
+    pub fn losses(&self, view: &ClusterView) -> Vec<Loss> {
+        let board = view.board_name(self.to);
+        self.volumes
+            .iter()
+            .filter_map(|it| Some(it.existing.as_ref()?.loss(&it.name, &board)))
+            .collect()
+    }
+
+    /// Announces and [creates](Self::create) the replica. A stopped guest's is not waited for, since only a running
+    /// guest's board can resync it.
+    pub fn add(&self, client: &mut Client, view: &ClusterView, wait: Wait) -> Result<Option<bool>> {
+        client.note(self.step(view));
+        self.create(
+            client,
+            if view.is_owned(self.guest) {
+                wait
+            } else {
+                Wait::No
+            },
+        )
+    }
+
+    /// Creates the volumes and makes them a replica. Returns whether that got in sync in time, if it was waited for.
+    fn create(&self, client: &mut Client, wait: Wait) -> Result<Option<bool>> {
+        let Self {
+            guest, boards, to, ..
+        } = *self;
+        let advice = "The copies are where they were: repeat this command";
+        for volume in &self.volumes {
+            match &volume.existing {
+                Some(existing) if existing.snapshots.is_empty() => continue,
+                // A resync would leave its snapshots, which would then pass for the guest's.
+                Some(_) => {
+                    let view = client.view()?;
+                    Job::new(&volume.name, 0, Task::Remove).run(client, &view, &[to])?;
+                }
+                None => {}
+            }
+            create_volume(
+                client,
+                VolumeSpec::replica(&volume.name, &volume.original, &self.disk),
+                &[to],
+            )
+            .map_err(|error| error.map_message(|why| format!("{why}. {advice}")))?;
+        }
+        submit(client, Operation::Relocate { guest, boards })?;
+        if !wait.waits() {
+            return Ok(None);
+        }
+        match replicas::wait_in_sync(client, guest, to, wait.timeout())? {
+            Waited::Cancelled(_) => Err(Code::Cancelled.error(format!(
+                "stopped waiting: {} continues to resync, and `hearth status` shows its progress",
+                client.board_name(to)
+            ))),
+            waited => Ok(Some(waited == Waited::Complete)),
+        }
+    }
+}
+
+/// A guest's replicated volumes, preferably according to a board other than `from`.
+fn replica_volumes(
+    view: &ClusterView,
+    id: GuestId,
+    replicas: &Replicas,
+    from: Option<BoardId>,
+    disks: &[(BoardId, Disk)],
+) -> Option<Vec<(Label, VolumeInfo)>> {
+    let mut holders: Vec<_> = disks
+        .iter()
+        .filter(|it| replicas.boards.has(it.0))
+        .collect();
+    holders.sort_by_key(|it| Some(it.0) == from);
+    let mut all = holders.into_iter().map(|(_, disk)| {
+        let volumes = view.state.replicated(id).map(|volume| {
+            let mut matching = disk.volumes.iter();
+            let found = matching.find(|it| it.name == volume.name.as_str())?;
+            Some((Label::new(&volume.name)?, found.clone()))
+        });
+        volumes.collect::<Option<Vec<_>>>()
+    });
+    all.find_map(|it| it)
+}
+
+/// The board with the most free disk space, among those that may run the guest and have no replica. Pools come first.
+fn most_free_space(
+    view: &ClusterView,
+    id: GuestId,
+    replicas: &Replicas,
+    disks: &[(BoardId, Disk)],
+) -> Option<BoardId> {
+    let allowed = view.state.guest(id)?.spec.allowed;
+    let may =
+        |board: BoardId| !replicas.boards.has(board) && (allowed.is_empty() || allowed.has(board));
+    let others = disks.iter().filter(|it| may(it.0));
+    others
+        .max_by_key(|it| (it.1.has_pool(), it.1.free_bytes))
+        .map(|it| it.0)
+}

@@ -1,0 +1,162 @@
+//! Copies a volume as it is at one instant to a new volume on the same disk, while its guest keeps writing.
+
+use cluster_proto::ids::GuestId;
+use el2_hyp::volume::Label;
+use hearth_pack::Size;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::create::{Contents, Creation, VolumeChanged, VolumeSpec};
+use super::disks::{Disk, VolumeCopy, board_ids, disk_of, disks, volume_name};
+use super::repair::{first_sound, with_repair};
+use super::source;
+use crate::operations::guest_agent::while_frozen;
+use crate::plan::planned::{Planned, authorize};
+use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait};
+
+/// Asks for a snapshot of a volume.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SnapshotRequest {
+    /// The volume's name.
+    pub name: String,
+    /// The name of the new volume.
+    pub snapshot: String,
+    /// The boards that take a snapshot. The default is one that has the current data.
+    #[serde(default)]
+    pub boards: Vec<String>,
+    /// How long to wait for the copy. Damaged blocks are reported and repaired only while waiting.
+    #[serde(default = "crate::plan::planned::wait_unlimited")]
+    pub wait: Wait,
+    /// Do not have the guest's agent freeze its file systems.
+    #[serde(default)]
+    pub no_freeze: bool,
+}
+
+/// Plans a snapshot.
+///
+/// # Errors
+/// No board has the volume's current data, the new name is taken, or there is no space.
+pub fn plan_snapshot(
+    client: &mut Client,
+    request: &SnapshotRequest,
+) -> Result<Planned<SnapshotRequest>> {
+    let snapshot = Snapshot::check(client, request)?;
+    let first = snapshot.copies[0];
+    snapshot.creation(client, first)?;
+    let step = format!(
+        "volume {} ({}) is copied to {}",
+        request.name,
+        Size(first.bytes),
+        request.snapshot
+    );
+    Ok(Planned::new(request, step, Vec::new()))
+}
+
+impl Plan for Planned<SnapshotRequest> {
+    type Output = VolumeChanged;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<VolumeChanged> {
+        with_repair(client, |client| {
+            let snapshot = Snapshot::check(client, &self.request)?;
+            authorize(client, &self.destroys, &[])?;
+            first_sound(
+                client,
+                &snapshot.source,
+                &snapshot.copies,
+                |client, copy| snapshot.take(client, copy, &self.request),
+            )
+        })
+    }
+}
+
+struct Snapshot {
+    source: Label,
+    name: Label,
+    /// The copies that may be read; at least one.
+    copies: Vec<VolumeCopy>,
+    /// Several boards get a snapshot only when they are named. Their copies are in sync, so it is the same one.
+    on_all: bool,
+    view: ClusterView,
+    /// The running guest that has the volume.
+    writer: Option<GuestId>,
+    /// Whether that guest's copy is in a pool, where a snapshot takes only a moment.
+    is_in_pool: bool,
+}
+
+impl Snapshot {
+    fn check(client: &mut Client, request: &SnapshotRequest) -> Result<Self> {
+        let (source, name) = (volume_name(&request.name)?, volume_name(&request.snapshot)?);
+        let view = client.view()?;
+        let named = board_ids(client, &request.boards)?;
+        let disks = disks(client, &view, &[])?;
+        let mut copies = source::choose(&view, &source, &disks, &named, |it| client.note(it))?;
+        // A configuration refers to a snapshot by its name alone, so no other board may have that name.
+        if let Some((_, Disk { board, .. })) = disks.iter().find(|it| it.1.volume(&name).is_some())
+        {
+            return Err(Code::AlreadyExists.error(format!(
+                "{board} has a volume {name} already: choose another name, or remove it \
+                 first (`hearth volume remove {name} --board {board}`)"
+            )));
+        }
+        let writer = copies
+            .iter()
+            .find_map(|it| source::writer(&view, &source, it.board));
+        if let Some((guest, owner)) = writer {
+            // Only the owner's copy is consistent at every instant: replicas apply writes in any order.
+            copies.retain(|it| it.board == owner);
+            if copies.is_empty() {
+                let (guest, owner) = (view.guest_name(guest), view.board_name(owner));
+                return Err(Code::Conflict.error(format!(
+                    "{guest} runs on {owner}, so the snapshot must be taken there: \
+                     leave --board out"
+                )));
+            }
+        }
+        Ok(Self {
+            source,
+            name,
+            copies,
+            on_all: !named.is_empty(),
+            view,
+            writer: writer.map(|(guest, _)| guest),
+            is_in_pool: writer
+                .and_then(|(_, owner)| disk_of(&disks, owner))
+                .is_some_and(Disk::has_pool),
+        })
+    }
+
+    fn take(
+        &self,
+        client: &mut Client,
+        copy: VolumeCopy,
+        request: &SnapshotRequest,
+    ) -> Result<VolumeChanged> {
+        let creation = self.creation(client, copy)?;
+        let start = |client: &mut Client| creation.start(client, request.wait);
+        let Some(guest) = self.writer else {
+            return start(client);
+        };
+        let skip = request.no_freeze || !self.is_in_pool;
+        let (created, freeze) = while_frozen(client, &self.view, guest, skip, start)?;
+        Ok(VolumeChanged { freeze, ..created? })
+    }
+
+    fn creation(&self, client: &mut Client, copy: VolumeCopy) -> Result<Creation> {
+        let boards = self.copies.iter().map(|it| it.board);
+        let boards: Vec<_> = boards
+            .filter(|it| self.on_all || *it == copy.board)
+            .collect();
+        let spec = VolumeSpec {
+            name: self.name.clone(),
+            bytes: copy.bytes,
+            is_thin: false,
+            contents: Contents::CopyOf(self.source.clone()),
+        };
+        Creation::check(client, spec, &boards)
+    }
+}

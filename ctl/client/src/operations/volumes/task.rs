@@ -1,0 +1,172 @@
+//! Runs the jobs that boards know since they have pools. Repeating a request is harmless, and polls for its status.
+
+use std::time::Duration;
+
+use cluster_proto::ids::{BoardId, Incarnation};
+use cluster_proto::service::ServiceMessage;
+use cluster_proto::service::datasets::{MAX_BYTES, POOLS_SINCE};
+use cluster_proto::service::jobs::{JobRequest, JobStatus, JobTask};
+use cluster_proto::state::types::Name;
+use cluster_proto::wire::codec::{Wire as _, Writer};
+use el2_hyp::volume::Label;
+use hearth_pack::secret;
+
+use super::trouble::{task_error, unresponsive};
+use crate::base::clock::Stopwatch;
+use crate::{Client, ClusterView, Code, Result, WithCode as _};
+
+/// How long a board may be silent while it works on a job.
+pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a change of snapshots may take. Its callers cannot be cancelled meanwhile.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
+/// A stream of which nothing arrives for this long is taken to be blocked.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How often a job is polled at first. Most take one flush of the disk.
+const STATUS_INTERVAL: Duration = Duration::from_millis(3);
+/// How often a long job is polled.
+const MAX_STATUS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long to wait before polling a job again. Some take minutes, so this grows with the time since it `started`.
+pub fn status_interval(started: &Stopwatch) -> Duration {
+    (started.elapsed() / 4).clamp(STATUS_INTERVAL, MAX_STATUS_INTERVAL)
+}
+
+/// A random ID that is never zero.
+pub fn new_job_id() -> Result<u64> {
+    Ok(secret::random_number().code(Code::Failed)? | 1)
+}
+
+/// A label as the protocol carries it. Both have the same maximum length.
+pub fn wire_name(name: &Label) -> Name {
+    name.as_str().try_into().unwrap_or_default()
+}
+
+/// Checks that a board answers, and that its release knows pools.
+pub fn require_release(client: &Client, view: &ClusterView, board: BoardId) -> Result<()> {
+    match view.report(board) {
+        None => Err(unresponsive(client, board)),
+        Some(_) if view.supports(board, POOLS_SINCE) => Ok(()),
+        Some(_) => Err(Code::Unsupported.error(format!(
+            "{} runs an earlier release, which has no pools: run `hearth upgrade` first",
+            view.board_name(board)
+        ))),
+    }
+}
+
+/// A job on one board.
+pub struct BoardJob {
+    pub board: BoardId,
+    pub request: JobRequest,
+    /// The only boot of the board that may run it.
+    incarnation: Option<Incarnation>,
+}
+
+impl BoardJob {
+    pub fn new(board: BoardId, task: JobTask) -> Result<Self> {
+        Ok(Self {
+            board,
+            incarnation: None,
+            request: JobRequest {
+                id: new_job_id()?,
+                task,
+            },
+        })
+    }
+
+    /// Starts the job unless the board knows it, and returns its status.
+    pub fn poll(&self, client: &mut Client) -> Result<JobStatus> {
+        let mut buffer = [0; MAX_BYTES];
+        let mut to = Writer::new(&mut buffer);
+        self.request.put(&mut to).expect("every request fits");
+        let deadline = client.deadline(SILENCE_TIMEOUT);
+        while !deadline.has_passed() {
+            if let Some(status) = self.ask(
+                client,
+                &ServiceMessage::Job {
+                    incarnation: self.incarnation,
+                    request: to.bytes(),
+                },
+            )? {
+                return Ok(status);
+            }
+            if client.is_cancelled() {
+                return Err(stopped_waiting());
+            }
+            // This renews the session with a board that has restarted.
+            client.peers(self.board)?;
+        }
+        Err(unresponsive(client, self.board))
+    }
+
+    /// Ends an import or export. A board that misses this times the job out.
+    pub fn cancel(&self, client: &mut Client) {
+        let message = ServiceMessage::CancelJob {
+            id: self.request.id,
+        };
+        let deadline = client.deadline(CONNECT_TIMEOUT);
+        while let Ok(Some(JobStatus::Running { .. } | JobStatus::Receiving { .. })) =
+            self.ask(client, &message)
+            && !deadline.has_passed()
+        {
+            client.sleep(STATUS_INTERVAL);
+        }
+    }
+
+    fn ask(&self, client: &mut Client, message: &ServiceMessage<'_>) -> Result<Option<JobStatus>> {
+        client.query(self.board, message, |reply| match reply {
+            ServiceMessage::JobIs { id, status } if id == self.request.id => Some(status),
+            _ => None,
+        })
+    }
+}
+
+fn stopped_waiting() -> crate::Error {
+    Code::Cancelled.error("stopped waiting: `hearth volume list` shows the result")
+}
+
+/// Runs a task that has no stream on all `boards` at once. If it fails on one, the others still finish.
+pub fn run_task(
+    client: &mut Client,
+    view: &ClusterView,
+    boards: &[BoardId],
+    task: JobTask,
+) -> Result<()> {
+    let mut jobs = Vec::new();
+    for &board in boards {
+        require_release(client, view, board)?;
+        let mut job = BoardJob::new(board, task.clone())?;
+        // A restart can lose writes. Taken again afterwards, a snapshot would differ from the other copies of its ID.
+        if let JobTask::Snapshot { .. } | JobTask::Rollback { .. } = task {
+            job.incarnation = view.state.board(board).map(|it| it.incarnation);
+        }
+        jobs.push(job);
+    }
+    let is_limited = matches!(
+        task,
+        JobTask::Snapshot { .. } | JobTask::DeleteSnapshot { .. }
+    );
+    let (started, mut first_error) = (client.stopwatch(), None);
+    loop {
+        jobs.retain(|job| {
+            let error = match job.poll(client) {
+                Ok(JobStatus::Failed { error }) => task_error(client, job.board, error),
+                Ok(status) => return status != JobStatus::Done {},
+                Err(error) => error,
+            };
+            first_error.get_or_insert(error);
+            false
+        });
+        if jobs.is_empty() {
+            return first_error.map_or(Ok(()), Err);
+        }
+        if is_limited && started.elapsed() > SNAPSHOT_TIMEOUT {
+            return Err(Code::Timeout.error(format!(
+                "{} has not finished, and may do so later: `hearth status` shows whether the guest's writes wait",
+                view.board_name(jobs[0].board)
+            )));
+        }
+        if client.pause(status_interval(&started)) {
+            return Err(stopped_waiting());
+        }
+    }
+}

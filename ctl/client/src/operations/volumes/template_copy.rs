@@ -1,0 +1,146 @@
+//! Finds a template on the boards, and copies it to those that lack it by way of this machine.
+
+use std::collections::BTreeMap;
+
+use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::service::jobs::{ExportMode, ImportTarget};
+use el2_hyp::volume::Label;
+use hearth_pack::{DiskImage, Size};
+
+use super::disks::{Disk, VolumeCopy, disk_of, disks, mib, name_list, no_disk, volume_name};
+use super::download::{Dataset, Download};
+use super::import::summarize;
+use super::inventory::TemplateInfo;
+use super::job::{Job, Task};
+use super::read::fill_temporary;
+use crate::cluster::words::listed;
+use crate::{Client, ClusterView, Code, Result};
+
+/// The template of that name. All `disks` that have one must have the same.
+pub fn find<'a>(disks: &'a [(BoardId, Disk)], name: &Label) -> Result<&'a TemplateInfo> {
+    let mut all = disks.iter().filter_map(|it| it.1.template(name));
+    let first = all.next().ok_or_else(|| {
+        Code::NotFound.error(format!(
+            "no board that answers has a template {name}: `hearth image add {name} FILE` adds it"
+        ))
+    })?;
+    match all.all(|it| it.id == first.id) {
+        true => Ok(first),
+        false => Err(Code::Conflict.error(format!(
+            "boards have different templates called {name} (`hearth image list`): delete it and add it again"
+        ))),
+    }
+}
+
+/// Checks that `boards` have a template or can get it, and returns the size of a volume made from it: `wanted`, or else
+/// the template's.
+pub fn check(
+    disks: &[(BoardId, Disk)],
+    boards: &[BoardId],
+    name: &Label,
+    wanted: Option<u64>,
+) -> Result<u64> {
+    let chosen = || boards.iter().filter_map(|it| disk_of(disks, *it));
+    chosen().try_for_each(|it| it.require_pool("templates"))?;
+    let template = find(disks, name)?;
+    chosen().try_for_each(|it| it.check_template_space(name, template.used_bytes))?;
+    match wanted {
+        Some(bytes) if bytes < template.bytes => Err(Code::InvalidRequest.error(format!(
+            "template {name} has {}, more than the {} of the volume: give a larger size, or none",
+            Size(template.bytes),
+            Size(bytes)
+        ))),
+        _ => Ok(wanted.unwrap_or(template.bytes)),
+    }
+}
+
+/// Copies each of these templates to those of its boards that lack it.
+pub fn provide_all(
+    client: &mut Client,
+    view: &ClusterView,
+    templates: &BTreeMap<String, BoardSet>,
+) -> Result<()> {
+    if templates.is_empty() {
+        return Ok(());
+    }
+    let disks = disks(client, view, &[])?;
+    templates.iter().try_for_each(|(name, boards)| {
+        provide(
+            client,
+            view,
+            &disks,
+            &volume_name(name)?,
+            &Vec::from_iter(boards.iter()),
+        )
+    })
+}
+
+/// Copies a template from one of `disks` to those of `boards` that lack it.
+pub fn provide(
+    client: &mut Client,
+    view: &ClusterView,
+    disks: &[(BoardId, Disk)],
+    name: &Label,
+    boards: &[BoardId],
+) -> Result<()> {
+    let mut lacking = Vec::new();
+    for &board in boards {
+        let disk = disk_of(disks, board).ok_or_else(|| no_disk(view, board))?;
+        lacking.extend(disk.template(name).is_none().then_some(board));
+    }
+    if lacking.is_empty() {
+        return Ok(());
+    }
+    let template = find(disks, name)?;
+    client.note(format!(
+        "copying template {name} to {}",
+        listed(&name_list(view, &lacking), "and")
+    ));
+    for (board, disk) in disks.iter().filter(|it| it.1.template(name).is_some()) {
+        match fetch(client, *board, name, template) {
+            Err(error) if error.code == Code::DiskFailed => {
+                client.note(format!("template {name} is damaged on {}", disk.board));
+            }
+            image => {
+                let (image, target) = (
+                    image?,
+                    ImportTarget::Template {
+                        time: template.time,
+                    },
+                );
+                return Job::new(name, mib(template.bytes)?, Task::Import { image, target })
+                    .run(client, view, &lacking);
+            }
+        }
+    }
+    Err(Code::Damaged.error(format!(
+        "no board that answers has a good copy of template {name}: run `hearth image add {name} FILE`"
+    )))
+}
+
+fn fetch(
+    client: &mut Client,
+    board: BoardId,
+    name: &Label,
+    template: &TemplateInfo,
+) -> Result<DiskImage> {
+    let download = Download {
+        name,
+        copy: VolumeCopy {
+            board,
+            bytes: template.bytes,
+        },
+        dataset: Dataset::Template,
+        base: None,
+        mode: ExportMode::Verified,
+    };
+    let mut image = fill_temporary(template.bytes, |to| {
+        download.run(client, Some(&to)).map(drop)
+    })?;
+    match summarize(client, &mut image)?.id == template.id {
+        true => Ok(image),
+        false => {
+            Err(Code::StalePlan.error(format!("template {name} has changed meanwhile: try again")))
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Explains why a cluster has no leader, and what an operator can do about it.
+
+use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::limits::RECOVERY_TIMEOUT;
+use cluster_proto::wire::note::Note;
+
+use super::types::Quorum;
+use crate::ClusterView;
+use crate::cluster::words::listed;
+
+/// Explains why there is no leader, and which voters must return.
+pub(crate) fn no_leader(view: &ClusterView, quorum: &Quorum) -> String {
+    if let Some(blocked) = blocked_return(view) {
+        return format!("there is no leader: {blocked}");
+    }
+    let Quorum {
+        voters,
+        present,
+        needed,
+        ..
+    } = quorum;
+    let membership = &view.state.seats;
+    let missing = membership
+        .iter()
+        .filter(|voter_slot| view.report(voter_slot.1).is_none())
+        .map(|voter_slot| view.board_name(voter_slot.1));
+    let missing = missing.collect::<Vec<_>>().join(", ");
+    if missing.is_empty() {
+        return format!(
+            "there is no leader: all {voters} voters are there, and recover by themselves in a moment"
+        );
+    }
+    if present < needed {
+        return format!(
+            "there is no leader: {present} of {voters} voters answer, and {needed} are needed; nothing is agreed and \
+             nothing fails over until enough are back of {missing}"
+        );
+    }
+    let remember = membership.members().filter(|&(_, board, memory)| {
+        view.report(board)
+            .is_some_and(|it| (it.status.era, it.status.memory) == (view.era, memory))
+    });
+    if remember.count() < *needed {
+        return format!(
+            "there is no leader: too few of the voters that answer still have the cluster state; they recover by \
+             themselves when {missing} is there, too (gone for good? `hearth reform --help`)"
+        );
+    }
+    format!(
+        "there is no leader: {present} of {voters} voters answer, which is enough if they hear each other; after a \
+         restart they wait {} s for {missing}, which may have a newer cluster state, and for longer if they know that \
+         it has (gone for good? `hearth reform --help`)",
+        RECOVERY_TIMEOUT.0 / 1_000_000
+    )
+}
+
+/// Explains why the board with the newest cluster state does not re-form the cluster by itself, if it reports a reason.
+pub(crate) fn blocked_return(view: &ClusterView) -> Option<String> {
+    let (newest, unheard, newer) = view.state.board_set().iter().find_map(|board| {
+        view.report(board)?
+            .notes
+            .iter()
+            .find_map(|note| match *note {
+                Note::ReturnBlocked { unheard, newer } => Some((board, unheard, newer)),
+                _ => None,
+            })
+    })?;
+    let name = |board: BoardId| view.board_name(board);
+    let names = |boards: BoardSet| listed(&boards.iter().map(name).collect::<Vec<_>>(), "and");
+    let newest = name(newest);
+    let reform = format!("`hearth reform {newest}` continues from the state on {newest}");
+    Some(match newer.is_empty() {
+        true => format!(
+            "too few voters still have the cluster state, and {newest} waits to hear {0}, where a newer one may be. \
+             Switch on or reconnect {0}; if no other part of the cluster runs, {reform}",
+            names(unheard)
+        ),
+        false => format!(
+            "the cluster state on {newest} is older than the package of {}, so the cluster may have continued \
+             without {newest}. Reconnect any boards that are cut off; if no other part of the cluster runs, {reform}, \
+             and `hearth apply` brings that up to date",
+            names(newer)
+        ),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::queries::status::types::ClusterStatus;
+    use crate::queries::why;
+    use crate::testing::{BETA, GAMMA, Scene, WEB};
+
+    /// What `status` says first when alpha has this note. `why` has to say the same.
+    fn reported(unheard: &[BoardId], newer: &[BoardId]) -> String {
+        let mut scene = Scene::new();
+        scene.pack([1; 3]);
+        scene.0.leader = None;
+        let [unheard, newer] = [unheard, newer].map(|it| it.iter().copied().collect());
+        let alpha = scene.0.reports[0].as_mut().unwrap();
+        alpha.notes.push(Note::ReturnBlocked { unheard, newer });
+        let trouble = ClusterStatus::of("home", &scene.0).troubles.remove(0);
+        let why = why::explain(&scene.0, WEB).unwrap().sentences();
+        assert!(why.contains(&blocked_return(&scene.0).unwrap()), "{why}");
+        trouble
+    }
+
+    #[test]
+    fn a_blocked_return_names_the_boards_and_the_command() {
+        let waits = reported(&[GAMMA], &[]);
+        assert!(waits.contains("alpha waits to hear gamma"), "{waits}");
+        let refused = reported(&[], &[BETA, GAMMA]);
+        let older = "on alpha is older than the package of beta and gamma";
+        assert!(refused.contains(older), "{refused}");
+        assert!(
+            [waits, refused]
+                .iter()
+                .all(|it| it.contains("`hearth reform alpha`"))
+        );
+    }
+
+    #[test]
+    fn a_majority_says_for_whom_it_waits() {
+        let mut scene = Scene::new();
+        scene.pack([1; 3]);
+        let membership = &mut scene.0.state.seats;
+        for board in (0..3).map(BoardId) {
+            assert!(membership.add(board));
+            *membership = membership.with(board, cluster_proto::ids::StorageId(1));
+        }
+        (scene.0.leader, scene.0.reports[GAMMA.at()]) = (None, None);
+        let trouble = ClusterStatus::of("home", &scene.0).troubles.remove(0);
+        assert!(trouble.contains("they wait 5 s for gamma"), "{trouble}");
+    }
+}

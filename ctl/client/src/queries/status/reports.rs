@@ -1,0 +1,159 @@
+//! Adds to the status what only each board knows about itself: load, alerts, temperature, damage and disk space.
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::service::health::BoardHealth;
+use cluster_proto::service::load::BoardLoad;
+
+use super::types::ClusterStatus;
+use crate::ClusterView;
+use crate::base::ids::{FormatId, PhaseId, TroubleId};
+use crate::cluster::words::listed;
+use crate::operations::boards::alerts::Alert;
+use crate::operations::boards::damage::BoardDamage;
+use crate::operations::boards::health::Throttle;
+use crate::operations::boards::load::percent;
+use crate::operations::boards::storage::{self, BoardStorage};
+use crate::operations::guests::health::SymptomId;
+
+impl ClusterStatus {
+    /// Adds a board's load, ignoring guests that have since moved to another board.
+    pub fn add_load(&mut self, name: &str, load: &BoardLoad) {
+        if let Some(board) = self.boards.iter_mut().find(|it| it.name == name) {
+            board.busy_percent = Some(percent(load.busy()));
+        }
+        let guests = self.guests.iter_mut();
+        for guest in guests.filter(|it| it.board.as_deref() == Some(name)) {
+            let reported = load.guest(GuestId(guest.number));
+            guest.cpu_used_percent = reported.map(|it| percent(it.used));
+            guest.cpu_waited_percent = reported.map(|it| percent(it.waited));
+        }
+    }
+
+    /// Adds the alerts that last: failures as troubles, the others as notes.
+    pub(super) fn add_alerts(&mut self, alerts: &[Alert]) {
+        for alert in alerts.iter().filter(|it| it.cleared.is_none()) {
+            match alert.failure {
+                true => self.add_trouble(TroubleId::BoardAlert, alert.to_string()),
+                false => self.notes.push(alert.to_string()),
+            }
+            if let Some(row) = self.boards.iter_mut().find(|it| it.name == alert.board) {
+                row.alerts.push(alert.clone());
+            }
+        }
+    }
+
+    /// Adds dead guests as troubles, and those that only seem dead as notes.
+    pub(super) fn add_symptoms(&mut self, symptoms: &[(GuestId, SymptomId)]) {
+        for &(guest, symptom) in symptoms {
+            let Some(row) = self
+                .guest_mut(guest)
+                .filter(|it| it.phase_id == PhaseId::Running)
+            else {
+                continue;
+            };
+            (row.symptom_id, row.symptom) = (Some(symptom), Some(symptom.fact().into()));
+            let text = format!("guest {}: {}", row.name, symptom.explain(&row.name));
+            if symptom.is_certain() {
+                row.trouble_id.get_or_insert(TroubleId::GuestDead);
+                row.trouble.get_or_insert_with(|| symptom.fact().into());
+                self.add_trouble(TroubleId::GuestDead, text);
+            } else {
+                self.notes.push(text);
+            }
+        }
+    }
+
+    /// Adds a board's temperature and throttling.
+    pub(super) fn add_health(&mut self, name: &str, health: &BoardHealth) {
+        if let Some(board) = self.boards.iter_mut().find(|it| it.name == name) {
+            board.temperature_c = Some(f64::from(health.temperature / 100) / 10.0);
+            board.slowed_by = health.slowed_by().map(String::from).collect();
+            board.slowed_by_ids = Throttle::from_bits(health.slowed);
+            board.slowed_earlier_by = health.slowed_earlier_by().map(String::from).collect();
+            board.slowed_earlier_by_ids =
+                Throttle::from_bits(health.slowed_earlier & !health.slowed);
+        }
+        self.notes.push(format!("{name}: {health}"));
+    }
+
+    /// Adds the state of the boards' disks. Only a guest that waits for space makes the cluster not well.
+    pub(super) fn add_storage(&mut self, view: &ClusterView, disks: &[(BoardId, BoardStorage)]) {
+        let mut convertible = Vec::new();
+        for (board, storage) in disks {
+            let name = view.board_name(*board);
+            self.notes.extend(storage.pool_notes(&name));
+            match (storage.format, &storage.not_convertible) {
+                (FormatId::Extents, Some(why)) => self.notes.push(format!(
+                    "the disk of {name} has extents, and cannot be converted to a pool: {why}"
+                )),
+                (FormatId::Extents, None) => convertible.push(name.clone()),
+                _ => {}
+            }
+            for guest in &storage.waiting {
+                let text = storage::waiting_text(&name);
+                self.add_trouble(TroubleId::WaitsForSpace, format!("guest {guest}: {text}"));
+                if let Some(row) = self.guests.iter_mut().find(|it| it.name == *guest) {
+                    (row.trouble_id, row.trouble) = (Some(TroubleId::WaitsForSpace), Some(text));
+                }
+            }
+            if let Some(row) = self.boards.iter_mut().find(|it| it.name == name) {
+                row.storage = Some(storage.clone());
+            }
+        }
+        if !convertible.is_empty() {
+            self.notes.push(format!(
+                "the volumes on {} are extents: `hearth volume convert` makes a pool, \
+                 for snapshots and clones",
+                listed(&convertible, "and")
+            ));
+        }
+    }
+
+    /// Adds the boards' damage. Unrepaired damage makes the cluster not well.
+    ///
+    /// `up` and `upgrade` judge by [`ClusterStatus::of`] alone, so damage holds up neither.
+    pub(super) fn add_damage(&mut self, view: &ClusterView, boards: &[(BoardId, BoardDamage)]) {
+        for (board, damage) in boards {
+            let name = view.board_name(*board);
+            for text in damage.troubles(&name) {
+                self.add_trouble(TroubleId::DiskDamage, text);
+            }
+            if damage.repaired > 0 {
+                self.notes.push(format!(
+                    "{name} has repaired damage on its disk since it booted ({} in all; `hearth events` lists it): \
+                     replace the disk if that goes on",
+                    damage.repaired
+                ));
+            }
+            if let Some(row) = self.boards.iter_mut().find(|it| it.name == name) {
+                row.damage = Some(damage.clone());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Scene;
+
+    #[test]
+    fn a_hot_board_is_told() {
+        let mut status = ClusterStatus::of("home", &Scene::new().0);
+        let name = status.boards[0].name.clone();
+        let health = BoardHealth {
+            temperature: 82_150,
+            slowed: 0b1000,
+            slowed_earlier: 0b1001,
+        };
+        status.add_health(&name, &health);
+        let board = &status.boards[0];
+        assert_eq!(board.temperature_c, Some(82.1));
+        assert_eq!(board.slowed_by, ["it is near its limit of temperature"]);
+        assert_eq!(board.slowed_earlier_by, ["its supply's voltage is low"]);
+        assert_eq!(board.slowed_by_ids, [Throttle::TemperatureLimit]);
+        assert_eq!(board.slowed_earlier_by_ids, [Throttle::UnderVoltage]);
+        let line = format!("{name}: 82.1 degrees Celsius; it is near its limit");
+        assert!(status.notes.iter().any(|it| it.starts_with(&line)));
+    }
+}

@@ -1,0 +1,318 @@
+//! Finds what is wrong with a cluster, its boards and its guests, and says what to do about it.
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::limits::STEADY;
+
+use super::leaderless::no_leader;
+use super::types::{BoardStatus, ClusterStatus, Quorum};
+use crate::ClusterView;
+use crate::base::ids::{BoardState, TroubleId};
+use crate::cluster::connection::{ClusterTime, QUERIES_SINCE};
+use crate::cluster::words;
+use crate::operations::groups::GroupStatus;
+use crate::operations::guests::checks;
+use crate::operations::guests::trouble::Trouble;
+use crate::operations::power;
+use crate::operations::replicas::only_copy_note;
+use crate::operations::services::ServiceStatus;
+
+/// A smaller difference between two clocks is not worth a note.
+const MAX_CLOCK_SKEW_MS: u64 = 5_000;
+/// An outage is mentioned for a day, so that one in the night is seen.
+const OUTAGE_NOTE_S: u32 = 24 * 60 * 60;
+
+/// What is wrong with a cluster, the gravest first.
+pub(super) fn troubles(status: &ClusterStatus, view: &ClusterView) -> Vec<Trouble> {
+    let shutdown = power::status_line(view).map(|it| TroubleId::ShuttingDown.with(it));
+    let mut troubles = Vec::from_iter(shutdown);
+    let Quorum {
+        voters,
+        present,
+        survives_one_more_loss,
+        ..
+    } = status.quorum;
+    if !status.founded {
+        let missing = voters.saturating_sub(present);
+        troubles.push(TroubleId::NotFounded.with(match missing {
+            0 => "the cluster is not founded yet: all voters are there, it takes a moment".to_string(),
+            missing => format!(
+                "the cluster is not founded yet: that takes all {voters} voters, and {missing} of them are missing"
+            ),
+        }));
+    } else if status.leader.is_none() {
+        troubles.push(TroubleId::NoLeader.with(no_leader(view, &status.quorum)));
+    } else if voters == 1 && status.boards.len() > 1 {
+        let voter_slot = view.state.seats.iter().next();
+        let voter = voter_slot
+            .map(|voter_slot| view.board_name(voter_slot.1))
+            .unwrap_or_default();
+        troubles.push(TroubleId::QuorumAtRisk.with(format!(
+            "only {voter} votes: when it is lost, all guests are paused; a witness or a third board changes that \
+             (`hearth witness --help`)"
+        )));
+    } else if !survives_one_more_loss && voters > 1 {
+        troubles.push(TroubleId::QuorumAtRisk.with(format!(
+            "{present} of {voters} voters are there: the loss of one more stops the cluster from deciding"
+        )));
+    }
+    for ((id, _), board) in view.state.boards().zip(&status.boards) {
+        troubles.extend(board_troubles(board, status, view.grace_left_s(id)));
+    }
+    troubles.extend(
+        status
+            .links
+            .faults
+            .iter()
+            .map(|it| TroubleId::LinkFault.with(it)),
+    );
+    troubles.extend(
+        package_mismatches(view)
+            .iter()
+            .map(|it| TroubleId::PackageMismatch.with(it)),
+    );
+    if status.disarmed {
+        troubles
+            .push(TroubleId::Disarmed.with("failover is off everywhere: `hearth arm` turns it on"));
+    }
+    let services = status.services.iter().filter_map(ServiceStatus::trouble);
+    troubles.extend(services.map(|it| TroubleId::ServiceDown.with(it)));
+    let groups = status.groups.iter().filter_map(GroupStatus::trouble);
+    troubles.extend(groups.map(|it| TroubleId::GroupDegraded.with(it)));
+    for guest in &status.guests {
+        // The lack of a leader pauses all guests, and is reported once.
+        if let Some((id, trouble)) = guest.trouble_id.zip(guest.trouble.as_ref())
+            && !(id == TroubleId::NoLeader && guest.is_paused())
+        {
+            troubles.push(id.with(format!("guest {}: {trouble}", guest.name)));
+        }
+        // A guest's row has one trouble, which must not hide a failing check.
+        if guest.trouble_id != Some(TroubleId::CheckFailing)
+            && let Some(trouble) = checks::trouble(view, GuestId(guest.number))
+        {
+            troubles.push(TroubleId::CheckFailing.with(format!("guest {}: {trouble}", guest.name)));
+        }
+    }
+    troubles
+}
+
+/// Lists what is worth knowing, but not wrong. A lack of spare capacity is among it, since a guest may be pinned to its
+/// board on purpose.
+pub fn notes(status: &ClusterStatus) -> Vec<String> {
+    let drained = status.boards.iter().filter(|board| board.drained);
+    let drained = drained.map(|board| {
+        let name = &board.name;
+        format!("{name} is drained: no guest goes there (`hearth undrain {name}`)")
+    });
+    let spare = status.no_spare_for.iter();
+    let spare =
+        spare.map(|board| format!("if {board} is lost, no other board can run all of its guests"));
+    let services = status.services.iter().filter_map(|it| it.note());
+    let groups = status.groups.iter().filter_map(|it| it.note());
+    let forced = status.guests.iter().filter_map(|guest| {
+        Some(only_copy_note(
+            &guest.name,
+            guest.replicas.as_ref()?.forced.as_ref()?,
+        ))
+    });
+    drained
+        .chain(spare)
+        .chain(forced)
+        .chain(services)
+        .chain(groups)
+        .collect()
+}
+
+/// A note for each board that keeps dropping out.
+pub(super) fn unsteady_notes(view: &ClusterView) -> impl Iterator<Item = String> {
+    view.unsteady_boards().iter().map(|board| {
+        format!(
+            "{} keeps dropping out, so it gets no guests or copies until it has been steady for {}, unless nothing \
+             else fits. Check its cable and its power supply",
+            view.board_name(board),
+            rough_duration(STEADY.0 / 1_000)
+        )
+    })
+}
+
+/// A note on the latest outage, with all the boards that it has affected.
+pub(super) fn outage_note(view: &ClusterView) -> Option<String> {
+    let recent = view.last_outages().filter(|it| it.ago_s < OUTAGE_NOTE_S);
+    let latest = recent.min_by_key(|it| it.ago_s)?;
+    let began_ago_s = latest.ago_s.saturating_add(latest.length_s);
+    let outages = Vec::from_iter(view.last_outages().filter(|it| it.ago_s <= began_ago_s));
+    let boards = Vec::from_iter(outages.iter().map(|it| view.board_name(it.board)));
+    let duration = |seconds: u32| rough_duration(u64::from(seconds) * 1_000);
+    let lengths = outages.iter().map(|it| it.length_s);
+    let mut range = vec![duration(lengths.clone().min()?), duration(lengths.max()?)];
+    range.dedup();
+    Some(format!(
+        "{} had no quorum for {}, {} ago. No guest can run on a board without one",
+        words::listed(&boards, "and"),
+        range.join(" to "),
+        duration(latest.ago_s)
+    ))
+}
+
+/// A note if the time with which the cluster dates its events is missing or wrong.
+pub(crate) fn clock_note(status: &ClusterStatus, view: &ClusterView) -> Option<String> {
+    let older = view.reports.iter().position(|report| {
+        let status = report.as_ref().map(|report| &report.status);
+        status.is_some_and(|status| status.speaks < QUERIES_SINCE)
+    });
+    if let Some(older) = older {
+        // A cluster has at most 16 boards, so the index fits.
+        let name = view.board_name(BoardId(older as u8));
+        return Some(format!(
+            "{name} has an older release: until it is upgraded, what happens gets no time of day"
+        ));
+    }
+    let ClusterTime { source, ahead_ms } = status.clock?;
+    let Some(source) = source else {
+        return Some("the boards know no time of day: `ntp` in cluster.toml, a witness, or a tool on a machine whose \
+         clock is set tells them".into());
+    };
+    if ahead_ms.unsigned_abs() > MAX_CLOCK_SKEW_MS {
+        let (by, way) = (
+            rough_duration(ahead_ms.unsigned_abs()),
+            direction(ahead_ms > 0),
+        );
+        return Some(format!(
+            "the cluster's clock is {by} {way} this machine's; it has its time from {}",
+            words::time_source(source)
+        ));
+    }
+    let newest = view.state.marks.iter().last().map_or(0, |mark| mark.at);
+    let ahead = newest.saturating_sub(view.unix_ms);
+    (ahead > MAX_CLOCK_SKEW_MS).then(|| {
+        format!(
+            "a clock that was {} ahead has dated events: time never goes back there, so new ones have that date \
+             until it has come",
+            rough_duration(ahead)
+        )
+    })
+}
+
+fn direction(is_ahead: bool) -> &'static str {
+    if is_ahead { "ahead of" } else { "behind" }
+}
+
+/// Formats milliseconds in the largest unit that suits them.
+pub(super) fn rough_duration(ms: u64) -> String {
+    let seconds = ms / 1_000;
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", seconds / 60),
+        7_200..172_800 => format!("{} h", seconds / 3_600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}
+
+fn board_troubles(
+    board: &BoardStatus,
+    status: &ClusterStatus,
+    grace_left_s: Option<u32>,
+) -> Vec<Trouble> {
+    let name = &board.name;
+    let mut troubles = Vec::new();
+    let gone = board.life.is_none() && !board.answers;
+    if let Some(seconds) = grace_left_s.filter(|_| gone) {
+        troubles.push(TroubleId::BoardSilent.with(format!(
+            "{name} is still silent after a network outage, and has {seconds} s left to return (`rejoin_grace`). \
+             If it is dead, `hearth drain {name}` ends that wait"
+        )));
+    } else if gone {
+        let role = if board.witness { "witness" } else { "board" };
+        troubles.push(TroubleId::BoardSilent.with(format!(
+            "nobody hears {role} {name}: it is off or cut off, or was packed with another key"
+        )));
+    } else if board.rebooted {
+        troubles.push(
+            TroubleId::BoardJoining.with(format!("{name} has rebooted and has not rejoined yet")),
+        );
+    } else if status.founded && board.state == BoardState::Out && status.leader.is_some() {
+        troubles
+            .push(TroubleId::BoardJoining.with(format!("{name} is there and has not joined yet")));
+    }
+    if board.leaseless_ms > 0 && !board.witness && status.founded {
+        let effect = match board.guests.is_empty() {
+            true => "it can run no guest",
+            false => "its guests are paused",
+        };
+        troubles.push(TroubleId::NoLease.with(format!(
+            "{name} has had no lease for {} ms: {effect}",
+            board.leaseless_ms
+        )));
+    }
+    if board.disarmed {
+        troubles.push(TroubleId::Disarmed.with(format!(
+            "{name} is disarmed: nobody takes its guests over if it is lost (`hearth arm {name}`)"
+        )));
+    }
+    troubles
+}
+
+/// Names the boards that were packed from a different configuration than others. A common but outdated one is fine,
+/// since many changes need no repacking.
+pub(crate) fn package_mismatches(view: &ClusterView) -> Vec<String> {
+    let Some(reference) = view.report(view.source) else {
+        return Vec::new();
+    };
+    let others = view.reports.iter().enumerate();
+    // A cluster has at most 16 boards, so the index fits.
+    let others = others.filter_map(|(at, it)| Some((BoardId(at as u8), it.as_ref()?)));
+    let others: Vec<_> = others.map(|it| (it.0, it.1.status.manifest)).collect();
+    let newest = view
+        .package
+        .filter(|it| others.iter().any(|other| other.1 == *it));
+    let expected = newest.unwrap_or(reference.status.manifest);
+    let differ = others.iter().filter(|it| it.1 != expected);
+    let differ: Vec<_> = differ.map(|it| view.board_name(it.0)).collect();
+    if differ.is_empty() {
+        return Vec::new();
+    }
+    if newest.is_some() {
+        return vec![format!(
+            "{}: still packed from an older configuration than others. `hearth upgrade` repacks them, one after \
+             another: who votes, and `failover_timeout`, follow when all have the same",
+            differ.join(", ")
+        )];
+    }
+    let source = view.board_name(view.source);
+    let describe = |name| {
+        format!(
+            "{name} was packed from another configuration than {source}: pack and start both from the same"
+        )
+    };
+    differ.into_iter().map(describe).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{ALPHA, Scene};
+
+    /// The troubles of boards with these manifest hashes, of which `package` is the newest.
+    fn mismatches(packed: [u64; 3], package: Option<u64>) -> String {
+        let mut scene = Scene::new();
+        scene.pack(packed);
+        scene.0.package = package;
+        assert_eq!(scene.0.source, ALPHA);
+        package_mismatches(&scene.0).join("\n")
+    }
+
+    #[test]
+    fn boards_with_an_older_description_are_named() {
+        assert!(
+            mismatches([1, 2, 1], Some(2)).starts_with("alpha, gamma: still packed from an older")
+        );
+        assert!(mismatches([2, 2, 1], Some(2)).starts_with("gamma: still packed from an older"));
+        assert_eq!(mismatches([2, 2, 2], Some(2)), "");
+        // Only guests were reconfigured since, which needs no repacking.
+        assert_eq!(mismatches([1, 1, 1], Some(2)), "");
+        // The packages come from a configuration that this client does not have.
+        for unknown in [None, Some(3)] {
+            let text = mismatches([1, 2, 1], unknown);
+            assert!(text.starts_with("beta was packed from another configuration than alpha"));
+        }
+    }
+}

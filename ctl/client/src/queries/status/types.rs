@@ -1,0 +1,366 @@
+//! The types of the cluster's status.
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::state::types::Share;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::backups::LastBackup;
+use super::links::Links;
+use crate::base::ids::{
+    BoardState, DesiredState, EncryptionId, GuestState, ManagerId, PhaseId, ReasonId, TroubleId,
+};
+use crate::cluster::connection::ClusterTime;
+use crate::operations::boards::alerts::Alert;
+use crate::operations::boards::damage::BoardDamage;
+use crate::operations::boards::health::Throttle;
+use crate::operations::boards::storage::BoardStorage;
+use crate::operations::groups::{GroupStatus, MemberState};
+use crate::operations::guest_agent::ClaimedAddress;
+use crate::operations::guests::addresses::GuestAddress;
+use crate::operations::guests::health::SymptomId;
+use crate::operations::guests::overlays::OverlayUsage;
+use crate::operations::migrate::progress::{self, MigrationProgress};
+use crate::operations::policy::Policy;
+use crate::operations::protection::ProtectionStatus;
+use crate::operations::replicas::{ReplicaSetStatus, ResyncStatus};
+use crate::operations::services::ServiceStatus;
+
+/// The status of a cluster.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ClusterStatus {
+    /// The cluster's name.
+    pub cluster: String,
+    /// The name of its emulated network. Absent for real boards.
+    pub lab: Option<String>,
+    /// Whether nothing is wrong.
+    pub well: bool,
+    /// What is wrong, the gravest first.
+    pub troubles: Vec<String>,
+    /// The kind of each of the `troubles`, in the same order.
+    #[serde(default)]
+    pub trouble_ids: Vec<TroubleId>,
+    /// What is worth knowing, but not wrong.
+    pub notes: Vec<String>,
+    /// What crosses the network unencrypted, and because of which boards. With `encrypt = true` these are troubles.
+    #[serde(default)]
+    pub in_the_clear: Vec<String>,
+    /// Whether the cluster has formed, which at first takes all voters.
+    pub founded: bool,
+    /// The leader, if there is one.
+    pub leader: Option<String>,
+    /// The newest election term.
+    pub term: u64,
+    /// The board that the cluster state was read from.
+    pub told_by: String,
+    /// The cluster's time of day, if it was reported.
+    pub clock: Option<ClusterTime>,
+    /// The number of voters, and how many are present.
+    pub quorum: Quorum,
+    /// Whether failover is off everywhere.
+    pub disarmed: bool,
+    /// The first board whose guests would not all fit elsewhere if it were lost.
+    pub no_spare_for: Option<String>,
+    /// Boards and witnesses.
+    pub boards: Vec<BoardStatus>,
+    /// The connectivity between boards.
+    pub links: Links,
+    /// Guests.
+    pub guests: Vec<GuestStatus>,
+    /// Services.
+    #[serde(default)]
+    pub services: Vec<ServiceStatus>,
+    /// Groups.
+    #[serde(default)]
+    pub groups: Vec<GroupStatus>,
+}
+
+impl ClusterStatus {
+    /// Records a trouble, which makes the cluster not well.
+    pub(super) fn add_trouble(&mut self, id: TroubleId, text: String) {
+        self.well = false;
+        self.trouble_ids.push(id);
+        self.troubles.push(text);
+    }
+
+    /// The troubles of services and groups.
+    pub fn service_troubles(&self) -> Vec<String> {
+        let services = self.services.iter().filter_map(ServiceStatus::trouble);
+        services
+            .chain(self.groups.iter().filter_map(GroupStatus::trouble))
+            .collect()
+    }
+
+    /// Those of them that are worth waiting for, because they do not come from guests that are stopped on purpose.
+    pub fn unready_services(&self) -> Vec<String> {
+        let services = self
+            .services
+            .iter()
+            .filter(|it| it.backends.iter().any(|it| it.expected));
+        let groups = self
+            .groups
+            .iter()
+            .filter(|it| it.members.iter().all(|it| it.state != MemberState::Stopped));
+        services
+            .filter_map(ServiceStatus::trouble)
+            .chain(groups.filter_map(GroupStatus::trouble))
+            .collect()
+    }
+
+    /// The guest's row, if the cluster has it.
+    pub(super) fn guest_mut(&mut self, guest: GuestId) -> Option<&mut GuestStatus> {
+        self.guests.iter_mut().find(|row| row.number == guest.0)
+    }
+}
+
+/// The number of voters, and how many are present.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Quorum {
+    /// The number of voter slots.
+    pub voters: usize,
+    /// Voters that the leader hears, itself among them; without a leader, those that answer this tool.
+    pub present: usize,
+    /// The size of a majority.
+    pub needed: usize,
+    /// Whether a majority would be left after the loss of one more voter.
+    pub survives_one_more_loss: bool,
+}
+
+/// A board or witness.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct BoardStatus {
+    /// Its name.
+    pub name: String,
+    /// Whether it only votes.
+    pub witness: bool,
+    /// Whether it answers this client.
+    pub answers: bool,
+    /// `in`, `out`, or for a witness `votes` or `out`.
+    pub state: BoardState,
+    /// Whether it is being drained, or has been.
+    pub drained: bool,
+    /// Whether failover from it is off.
+    pub disarmed: bool,
+    /// Whether it has a vote now.
+    pub votes: bool,
+    /// Whether it leads.
+    pub leads: bool,
+    /// The incarnation (a random number per boot) that its peers hear, in hexadecimal.
+    pub life: Option<String>,
+    /// Whether that differs from the incarnation that has joined the cluster.
+    pub rebooted: bool,
+    /// For how long it has had no lease, in milliseconds.
+    pub leaseless_ms: u16,
+    /// What it encrypts; `unknown` if nobody hears it.
+    #[serde(default)]
+    pub encryption: EncryptionId,
+    /// The memory that it has for guests.
+    pub memory_mib: u32,
+    /// The part of that memory which is free.
+    pub memory_free_mib: u32,
+    /// The number of its cores.
+    pub cores: u16,
+    /// Its load in percent of all cores, if it reports one.
+    pub busy_percent: Option<f64>,
+    /// Its chip's temperature, if its firmware reports it.
+    pub temperature_c: Option<f64>,
+    /// What throttles its cores now.
+    pub slowed_by: Vec<String>,
+    /// The identifiers of `slowed_by`.
+    #[serde(default)]
+    pub slowed_by_ids: Vec<Throttle>,
+    /// What has throttled them since it booted, and no longer does.
+    pub slowed_earlier_by: Vec<String>,
+    /// The identifiers of `slowed_earlier_by`.
+    #[serde(default)]
+    pub slowed_earlier_by_ids: Vec<Throttle>,
+    /// The damage that it has found on its disk; nothing if it does not report any.
+    pub damage: Option<BoardDamage>,
+    /// The space and health of its disk, if it has one and reports them.
+    pub storage: Option<BoardStorage>,
+    /// What it reports to be wrong with it.
+    #[serde(default)]
+    pub alerts: Vec<Alert>,
+    /// Its guests.
+    pub guests: Vec<String>,
+}
+
+/// A guest.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct GuestStatus {
+    /// Its name.
+    pub name: String,
+    /// Its slot in the cluster state.
+    pub number: u16,
+    /// Who manages it.
+    #[serde(default)]
+    pub manager: ManagerId,
+    /// The group of which it is a member.
+    pub group: Option<String>,
+    /// Its configured and learned IP addresses.
+    #[serde(default)]
+    pub addresses: Vec<GuestAddress>,
+    /// The addresses that its agent claims, which nothing has verified.
+    #[serde(default)]
+    pub agent_addresses: Vec<ClaimedAddress>,
+    /// Its desired state.
+    pub wanted: DesiredState,
+    /// Its lifecycle phase in words.
+    pub phase: String,
+    /// The identifier of `phase`.
+    #[serde(default)]
+    pub phase_id: PhaseId,
+    /// Whether the guest has suspended itself.
+    pub suspended: bool,
+    /// Its board, if it has one.
+    pub board: Option<String>,
+    /// Its ownership epoch.
+    pub epoch: u64,
+    /// The number of its vCPUs.
+    pub vcpus: u16,
+    /// The size of its memory.
+    pub memory_mib: u32,
+    /// Its placement priority; a higher one wins.
+    pub priority: u8,
+    /// The number of its recent failures.
+    pub failures: u8,
+    /// Why its placement last changed.
+    pub reason: String,
+    /// The identifier of `reason`.
+    #[serde(default)]
+    pub reason_id: ReasonId,
+    /// The destination of its live migration, if one is in flight.
+    pub moves_to: Option<String>,
+    /// That migration's progress, if its board reports it.
+    pub move_progress: Option<MigrationProgress>,
+    /// Whether a new configuration takes effect at its next start.
+    pub changes_at_next_start: bool,
+    /// Why its last migration was aborted, unless another is in flight.
+    pub stays_because: Option<String>,
+    /// The identifier of `stays_because`.
+    pub stays_because_id: Option<ReasonId>,
+    /// Its CPU cap in percent of one core; zero for no cap.
+    pub cpu_cap: u16,
+    /// The scheduling weight of each of its vCPUs.
+    pub weight: u16,
+    /// Its CPU usage in percent of one core, if its board reports it.
+    pub cpu_used_percent: Option<f64>,
+    /// The time that its vCPUs wait for a core, summed up, in percent.
+    pub cpu_waited_percent: Option<f64>,
+    /// What is wrong with it.
+    pub trouble: Option<String>,
+    /// The identifier of `trouble`.
+    pub trouble_id: Option<TroubleId>,
+    /// For how many seconds it has run without a sign of life, if that is too long.
+    pub silent_s: Option<u32>,
+    /// Why it is dead or seems so, although it runs.
+    pub symptom: Option<String>,
+    /// The identifier of `symptom`.
+    pub symptom_id: Option<SymptomId>,
+    /// The state of the guest's replicated volumes.
+    pub replicas: Option<ReplicaSetStatus>,
+    /// The progress of a resync of its volumes.
+    pub volumes_renewing: Option<ResyncStatus>,
+    /// Its protection against the loss of its board.
+    pub protection: ProtectionStatus,
+    /// Its failover delay and check.
+    #[serde(default)]
+    pub policy: Policy,
+    /// Its last backup and last tried restore; `null` if it neither has backups nor is meant to.
+    pub last_backup: Option<LastBackup>,
+    /// Disks that are full or nearly so.
+    pub full_disks: Vec<OverlayUsage>,
+}
+
+impl GuestStatus {
+    /// Whether it has reached its desired state.
+    pub fn settled(&self) -> bool {
+        match self.wanted {
+            DesiredState::Running => self.phase_id == PhaseId::Running && !self.is_paused(),
+            _ => self.phase_id == PhaseId::Unowned,
+        }
+    }
+
+    /// Whether it is frozen, because its board is absent or reaches no quorum.
+    pub fn is_paused(&self) -> bool {
+        self.phase_id != PhaseId::Unowned
+            && matches!(
+                self.trouble_id,
+                Some(TroubleId::BoardSilent | TroubleId::NoLeader | TroubleId::Unplaceable)
+            )
+    }
+
+    /// Its phase and desired state in one word.
+    pub fn state(&self) -> GuestState {
+        match self.phase_id {
+            _ if self.is_paused() => GuestState::Waiting,
+            _ if self.suspended => GuestState::Suspended,
+            PhaseId::Unowned if self.wanted == DesiredState::Stopped => GuestState::Stopped,
+            PhaseId::Unowned => GuestState::Waiting,
+            PhaseId::Starting => GuestState::Starting,
+            PhaseId::Running => GuestState::Running,
+            PhaseId::Leaving => GuestState::Leaving,
+            PhaseId::Unknown => GuestState::Unknown,
+        }
+    }
+
+    /// The [state](Self::state) in words.
+    pub fn state_text(&self) -> &str {
+        match self.state() {
+            _ if self.is_paused() => "paused",
+            GuestState::Waiting | GuestState::Unknown => &self.phase,
+            other => other.as_str(),
+        }
+    }
+
+    /// Summarises its troubles, migrations and special settings in one line.
+    pub fn note(&self) -> String {
+        let moves = self.moves_to.iter();
+        let moves = moves
+            .map(|to| progress::with_progress(format!("migrating to {to}"), &self.move_progress));
+        let stays = self.stays_because.iter();
+        let stays = stays.map(|why| format!("its last migration was aborted: {why}"));
+        let silent = self.silent_s.iter();
+        let silent = silent.map(|seconds| {
+            let why = format!("`hearth why {}`", self.name);
+            format!("has run for {seconds} s without a sign of life: {why}")
+        });
+        let full = self.full_disks.iter();
+        let full = full.map(|disk| format!("{}: `hearth why {}`", disk.trouble(), self.name));
+        let next = self.changes_at_next_start;
+        let next = next.then(|| "was reconfigured, for when it starts next".to_string());
+        let all: Vec<_> = self
+            .trouble
+            .iter()
+            .cloned()
+            .chain(self.volumes_renewing.iter().map(ResyncStatus::to_string))
+            .chain(
+                self.symptom
+                    .clone()
+                    .filter(|_| self.symptom != self.trouble),
+            )
+            .chain(silent)
+            .chain(full)
+            .chain(moves)
+            .chain(stays)
+            .chain(next)
+            .chain(self.share())
+            .collect();
+        all.join("; ")
+    }
+
+    /// Describes its cap and weight, unless they are the defaults.
+    fn share(&self) -> impl Iterator<Item = String> {
+        let cap = (self.cpu_cap > 0).then(|| format!("at most {} % of a core", self.cpu_cap));
+        let weight = self.weight;
+        let weight = (weight != Share::DEFAULT.weight).then(|| format!("weight {weight}"));
+        cap.into_iter().chain(weight)
+    }
+}
+
+/// All guests.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct GuestList {
+    /// The guests, by number.
+    pub guests: Vec<GuestStatus>,
+}

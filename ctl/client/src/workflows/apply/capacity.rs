@@ -1,0 +1,252 @@
+//! Checks that new and restarted guests will find a board, so that none is stopped only to start nowhere.
+
+use cluster_proto::ids::{BoardSet, GuestId, GuestSet};
+use cluster_proto::limits::{BASE_GUESTS, BASE_REPLICAS, BASE_VOLUMES};
+use cluster_proto::placement::{Choice, Verdict, choose, verdict};
+use cluster_proto::state::types::{Image, Phase, Wanted};
+use hearth_pack::FullClusterState;
+
+use super::groups;
+use super::step::{Change, Step};
+use crate::cluster::standalone::find_guest;
+use crate::{ClusterView, Code, Result};
+
+/// Refuses a configuration that exceeds the base limits while they apply, and names the boards that are the reason.
+pub fn check_limits(view: &ClusterView, wanted: &FullClusterState) -> Result<()> {
+    if view.state.disks.has_raised_limits || !wanted.disks.has_raised_limits {
+        return Ok(());
+    }
+    let obstacles = view.state.boards().filter_map(|(id, board)| {
+        let why = match view.report(id).map(|it| it.disk()) {
+            None => "does not answer",
+            Some(None) => "runs an earlier release (`hearth upgrade`)",
+            Some(Some(disk)) if disk.has_extents => {
+                "has a disk with extents (`hearth volume convert`)"
+            }
+            Some(Some(_)) => return None,
+        };
+        Some(format!("\n  {} {why}", board.name))
+    });
+    Err(Code::NoSpace.error(format!(
+        "this cluster still holds at most {BASE_GUESTS} guests, {BASE_VOLUMES} disks and {BASE_REPLICAS} replicas a \
+         board, and the configuration has more. Nothing was changed. The limits stay while:{}",
+        obstacles.collect::<String>()
+    )))
+}
+
+/// Refuses changes that would leave a guest without a board. One that is restarted now must fit beside the others; for
+/// any other it is enough that it would fit an empty board.
+pub fn check_capacity(
+    view: &ClusterView,
+    wanted: &FullClusterState,
+    found: &[Change],
+    restart: bool,
+) -> Result<()> {
+    let mut all = view.state.clone();
+    for image in wanted.images.iter() {
+        if !all.images.iter().any(|known| known.digest == image.digest) {
+            // No board has this image yet. If the table is full, it is left out of the estimate.
+            let held = BoardSet(0);
+            let _ = all.images.push(Image {
+                held,
+                ..image.clone()
+            });
+        }
+    }
+    let mut starts = Vec::new();
+    for Change { step, name, .. } in found {
+        match *step {
+            Step::Delete { guest } => remove(&mut all, GuestSet::of(guest)),
+            Step::DeleteGroup { group } => {
+                let members = all.group(group).map(|it| it.members);
+                remove(&mut all, members.unwrap_or_default());
+            }
+            Step::Create
+            | Step::Replace { .. }
+            | Step::SetGroup {
+                new_template: true, ..
+            } => {
+                let configured = reconfigure(&mut all, wanted, name, step, restart);
+                starts.extend(configured.map(|it| (it, matches!(step, Step::Replace { .. }))));
+            }
+            _ => {}
+        }
+    }
+    for ((guest, is_stopped_for_it), exists) in starts {
+        if is_stopped_for_it {
+            place(view, &mut all, guest)?;
+        } else {
+            let mut alone = all.clone();
+            let others = all.guests().map(|it| it.0).filter(|it| *it != guest);
+            remove(&mut alone, others.collect());
+            // The guest stays where it is until its next start. By then a drain may be over, and its board back.
+            for board in alone.boards.iter_mut().flatten() {
+                board.drained = false;
+                board.tenure.0 = board.tenure.0.max(exists.into());
+            }
+            place(view, &mut alone, guest)?;
+        }
+    }
+    Ok(())
+}
+
+fn remove(state: &mut FullClusterState, guests: GuestSet) {
+    guests
+        .iter()
+        .for_each(|it| state.guests[it.at()].guest = None);
+    for volume in &mut state.volumes {
+        volume.take_if(|it| guests.has(it.guest));
+    }
+}
+
+/// Puts a guest into `all` as configured, without an owner. Returns its slot, and whether it is restarted now.
+fn reconfigure(
+    all: &mut FullClusterState,
+    wanted: &FullClusterState,
+    name: &str,
+    step: &Step,
+    restart: bool,
+) -> Option<(GuestId, bool)> {
+    let slot = match step {
+        Step::SetGroup { .. } => groups::named(wanted, name)?.template,
+        _ => find_guest(wanted, name)?.0,
+    };
+    let configured = wanted.guest(slot)?;
+    let (guest, runs) = match *step {
+        Step::Replace { guest, .. } => {
+            // A guest that has no board now loses nothing if it still finds none.
+            let now = all.guest(guest)?;
+            let runs = now.wanted == Wanted::Running && now.phase != Phase::Unowned;
+            remove(all, GuestSet::of(guest));
+            (guest, runs)
+        }
+        _ => {
+            let free = all.guests.iter().position(|it| it.guest.is_none())?;
+            (GuestId(u16::try_from(free).ok()?), false)
+        }
+    };
+    let mut configured = configured.clone();
+    configured.phase = Phase::Unowned;
+    // The operator knows a template by its group's name.
+    configured.spec.name = name.try_into().ok()?;
+    all.guests[guest.at()].guest = Some(configured);
+    all.use_guest_slot(guest);
+    let volumes = wanted.volumes.iter().flatten();
+    for volume in volumes.filter(|it| it.guest == slot) {
+        let free = all.volumes.iter_mut().find(|it| it.is_none())?;
+        *free = Some(volume.clone());
+        free.as_mut()?.guest = guest;
+    }
+    Some((guest, runs && restart))
+}
+
+/// Assigns a guest to a board in `state`, or says what keeps it from each.
+fn place(view: &ClusterView, state: &mut FullClusterState, id: GuestId) -> Result<()> {
+    let choice = choose(state, id);
+    let Some(guest) = &mut state.guests[id.at()].guest else {
+        return Ok(());
+    };
+    match choice {
+        Choice::Board(board) => (guest.phase, guest.owner) = (Phase::Starting, board),
+        // A guest of lower priority makes way for it.
+        Choice::Displace(..) => {}
+        Choice::Nowhere => {
+            let name = guest.spec.name.clone();
+            let boards = state.boards().filter(|it| !it.1.witness);
+            let why = boards.map(|(board, _)| {
+                let verdict = verdict(state, id, board);
+                format!("\n  {}", view.verdict_text(board, &verdict))
+            });
+            let is_out = |board| verdict(state, id, board) == Verdict::Out;
+            let first = match state.boards().any(|it| !it.1.witness && is_out(it.0)) {
+                true => "Bring the absent boards back, give",
+                false => "Give",
+            };
+            return Err(Code::NoSpace.error(format!(
+                "no board could run guest {name} as it is configured. Nothing was changed. {first} it less memory or \
+                 smaller images, stop other guests, or add a board by an earlier `hearth apply`:{}",
+                why.collect::<String>()
+            )));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_proto::state::types::DiskSummary;
+    use cluster_proto::wire::note::Note;
+
+    use super::*;
+    use crate::testing::{ALPHA, BETA, GAMMA, Scene, WEB};
+
+    /// The refusal, if any, to give `web` a new kernel of `mib` MiB.
+    fn refusal(now: &mut Scene, mib: u64, restart: bool) -> Option<String> {
+        let mut goal = Scene::new();
+        let held = BoardSet(0b111);
+        let (digest, size) = ([7; 32], mib << 20);
+        let image = Image { digest, size, held };
+        goal.0.state.images.push(image).expect("room");
+        let web = goal.0.state.guests[WEB.at()].guest.as_mut();
+        web.expect("it is there").spec.kernel = digest;
+        let change = Change {
+            step: Step::Replace {
+                guest: WEB,
+                by: None,
+            },
+            name: "web".into(),
+            text: String::new(),
+        };
+        let fits = check_capacity(&now.0, &goal.0.state, &[change], restart);
+        fits.err().map(|error| error.message)
+    }
+
+    #[test]
+    fn a_guest_is_not_stopped_for_images_that_fit_nowhere() {
+        let mut scene = Scene::new();
+        assert_eq!(refusal(&mut scene, 1_600, true), None);
+        let refused = refusal(&mut scene, 1_700, true).expect("too large");
+        let gamma = "gamma has 2000 MiB of memory left, and the guest and its images need 2100";
+        assert!(refused.contains("Nothing was changed"), "{refused}");
+        assert!(refused.contains(gamma), "{refused}");
+    }
+
+    #[test]
+    fn a_configuration_beyond_the_base_limits_names_what_keeps_them() {
+        let (mut now, mut goal) = (Scene::new(), Scene::new());
+        goal.0.state.disks.has_raised_limits = true;
+        now.pack([1; 3]);
+        for (board, has_extents) in [(ALPHA, false), (BETA, true)] {
+            let disk = DiskSummary {
+                has_extents,
+                ..DiskSummary::default()
+            };
+            now.0.reports[board.at()]
+                .as_mut()
+                .unwrap()
+                .notes
+                .push(Note::Disk { disk });
+        }
+        let text = check_limits(&now.0, &goal.0.state).unwrap_err().message;
+        assert!(
+            text.contains(":\n  beta has a disk with extents")
+                && text.contains("gamma runs an earlier"),
+            "{text}"
+        );
+        now.0.state.disks.has_raised_limits = true;
+        assert!(check_limits(&now.0, &goal.0.state).is_ok());
+    }
+
+    #[test]
+    fn what_waits_for_a_start_may_need_the_room_of_others() {
+        let mut scene = Scene::new();
+        for (name, board) in [("a", ALPHA), ("b", BETA), ("c", GAMMA)] {
+            let other = scene.create(name, 500);
+            scene.place(other, board);
+        }
+        assert_eq!(refusal(&mut scene, 1_500, false), None);
+        assert!(refusal(&mut scene, 1_500, true).is_some());
+        // The guest's own memory is free by then.
+        assert_eq!(refusal(&mut scene, 1_100, true), None);
+    }
+}

@@ -1,0 +1,362 @@
+//! Lists the differences between two cluster states: the running one, and the one with which a cluster of the new
+//! configuration would begin.
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::state::types::{DeviceSpec, Manager, Protection, ReplicaRules, Wanted};
+use hearth_pack::{FullClusterState, protect};
+
+use super::groups::GroupChanges;
+use super::machine::{Machine, rule_differences};
+use super::managers::{adoption, may_take};
+use super::policies::{grace_change, policy_change};
+use super::services::{self, KeptGuests};
+use super::step::{Change, Step, difference};
+use crate::cluster::connection::SUCCESSOR_SUFFIX;
+use crate::cluster::standalone::{find_guest, is_standalone};
+use crate::operations::power::order::start_order;
+use crate::operations::protection::volume_conflict;
+
+/// What the configuration asks for.
+pub struct Goal<'a> {
+    /// The state with which its cluster would begin.
+    pub state: &'a FullClusterState,
+    /// The former name (`was`) and the device spec of each guest, in the order of that state.
+    pub guests: Vec<(Option<String>, DeviceSpec)>,
+    /// Whose definitions these are.
+    pub manager: Manager,
+}
+
+/// All changes, in the order in which they are made. `device_specs` supplies those that `now` does not record.
+pub fn changes(
+    now: &FullClusterState,
+    goal: &Goal<'_>,
+    device_specs: &dyn Fn(GuestId) -> Option<DeviceSpec>,
+) -> Vec<Change> {
+    let left = now.boards().filter(|it| goal.state.board(it.0).is_none());
+    let left = left.map(|(board, it)| Change {
+        step: Step::Dismiss { board },
+        name: it.name.to_string(),
+        text: match it.witness {
+            true => format!("witness {} is removed", it.name),
+            false => format!("board {} is removed, once its guests have left it", it.name),
+        },
+    });
+    // A board whose name passes to another is removed first, to free the name.
+    let is_replaced = |gone: &Change| {
+        goal.state
+            .boards()
+            .any(|it| it.1.name == gone.name.as_str())
+    };
+    let (mut all, left): (Vec<_>, Vec<_>) = left.partition(is_replaced);
+    all.extend(new_boards(now, goal.state));
+    let mut kept = KeptGuests::new();
+    // In this order a guest's dependencies exist by their new names, and no step closes a cycle with an old `after`.
+    let order = start_order(goal.state);
+    let mut guests: Vec<_> = goal.state.guests().zip(&goal.guests).collect();
+    guests.sort_by_cached_key(|((id, ..), _)| order.iter().position(|it| it == id));
+    for ((id, _, wanted), (former, device_spec)) in guests {
+        let names = [Some(wanted.spec.name.as_str()), former.as_deref()];
+        let known = names
+            .into_iter()
+            .flatten()
+            .find_map(|name| find_guest(now, name));
+        let Some((guest, has)) = known else {
+            all.push(Change {
+                step: Step::Create,
+                name: wanted.spec.name.to_string(),
+                text: format!("guest {} is new", wanted.spec.name),
+            });
+            continue;
+        };
+        kept.insert(guest, wanted.spec.name.to_string());
+        if !may_take(goal.manager, now.manager(guest)) {
+            continue;
+        }
+        let device_spec_now = now
+            .device_spec(guest)
+            .cloned()
+            .or_else(|| device_specs(guest));
+        let device_spec_now = device_spec_now.unwrap_or_else(|| device_spec.clone());
+        let present = Machine {
+            state: now,
+            id: guest,
+            spec: &has.spec,
+            device_spec: &device_spec_now,
+        };
+        let configured = Machine {
+            state: goal.state,
+            id,
+            spec: &wanted.spec,
+            device_spec,
+        };
+        all.extend(live_change(&present, &configured, goal.manager));
+        all.extend(policy_change(
+            now,
+            guest,
+            &wanted.spec.name,
+            goal.state.guest_policy(id),
+        ));
+        let kind = goal.state.protection_state(id).wanted;
+        let mut protection = protection_change(now, guest, &wanted.spec.name, kind);
+        // If the guest's current volumes rule the protection out, it is set after they have changed.
+        let allows = |id| volume_conflict(now, id, kind).is_none();
+        all.extend(
+            protection.take_if(|_| allows(guest) && now.successor(guest).is_none_or(allows)),
+        );
+        let rules = goal.state.replicas(id).map(|it| it.rules);
+        all.extend(rules.and_then(|rules| rules_change(now, guest, &wanted.spec.name, rules)));
+        all.extend(restart_change(&present, &configured));
+        all.extend(protection);
+    }
+    let groups = GroupChanges::between(now, goal.state);
+    let new = all.iter().find(|it| it.step == Step::Create);
+    let gone = removed_guests(now, &kept, new.map(|it| it.name.as_str()));
+    // Successors left by an interrupted run are removed first, since this run may need their names.
+    let (leftovers, gone): (Vec<_>, Vec<_>) = gone
+        .into_iter()
+        .partition(|it| it.name.ends_with(SUCCESSOR_SUFFIX));
+    all.splice(..0, leftovers);
+    all.extend(groups.set);
+    all.extend(services::removed(now, goal.state));
+    // New members are judged by the new health checks, and back ends leave their services before they are removed.
+    all.extend(services::changed(now, goal.state, &kept));
+    all.extend(groups.rolls);
+    all.extend(groups.removed);
+    all.extend(gone);
+    all.extend(left);
+    all.extend(grace_change(now, goal.state));
+    let timeout = difference(
+        "failover_timeout",
+        now.terms.lease_ms,
+        goal.state.terms.lease_ms,
+    );
+    all.extend(timeout.map(|timeout| Change {
+        step: Step::Pack,
+        name: "cluster".into(),
+        text: format!("{timeout} ms, once all boards are repacked"),
+    }));
+    all
+}
+
+/// Removes the guests that the file manages and no longer lists. `new` is the name of one that it adds.
+fn removed_guests(now: &FullClusterState, kept: &KeptGuests, new: Option<&str>) -> Vec<Change> {
+    let is_gone =
+        |id| is_standalone(now, id) && now.manager(id) == Manager::File && !kept.contains_key(&id);
+    let change = |guest, name: &str| {
+        let mut text = format!("guest {name} is stopped and removed");
+        // Renaming a guest without `was` would delete it, so the plan points that out.
+        text.extend(
+            new.map(|new| format!(" (if it is called {new} now, write `was = \"{name}\"` there)")),
+        );
+        let others = now
+            .services()
+            .filter(|it| it.1.spec.manager != Manager::File);
+        let served = others.filter(|it| now.backends(it.0).has(guest));
+        text.extend(served.map(|it| format!("; service {} loses this back end", it.1.spec.name)));
+        Change {
+            step: Step::Delete { guest },
+            name: name.into(),
+            text,
+        }
+    };
+    let gone = now.guests().filter(|it| is_gone(it.0));
+    gone.map(|it| change(it.0, &it.2.spec.name)).collect()
+}
+
+fn new_boards(now: &FullClusterState, goal: &FullClusterState) -> Vec<Change> {
+    let mut all = Vec::new();
+    for (board, wanted) in goal.boards() {
+        let name = &wanted.name;
+        let role = if wanted.witness { "witness" } else { "board" };
+        let text = match now.board(board) {
+            None => format!("{role} {name} is new"),
+            Some(known) if known.name != *name => format!("{role} {} is called {name}", known.name),
+            Some(_) => continue,
+        };
+        all.push(Change {
+            step: Step::Admit {
+                board,
+                witness: wanted.witness,
+            },
+            name: name.to_string(),
+            text,
+        });
+    }
+    all
+}
+
+fn protection_change(
+    now: &FullClusterState,
+    guest: GuestId,
+    name: &str,
+    wanted: Protection,
+) -> Option<Change> {
+    let has = now.protection_state(guest).wanted;
+    let differences = difference("protect", protect::name(has), protect::name(wanted))?;
+    Some(Change {
+        step: Step::Protect { guest, wanted },
+        name: name.into(),
+        text: format!("guest {name}: {differences}"),
+    })
+}
+
+fn rules_change(
+    now: &FullClusterState,
+    guest: GuestId,
+    name: &str,
+    rules: ReplicaRules,
+) -> Option<Change> {
+    let differences = rule_differences(now.replicas(guest)?.rules, rules);
+    (!differences.is_empty()).then(|| Change {
+        step: Step::SetRules { guest, rules },
+        name: name.into(),
+        text: format!("guest {name}: its volumes' {}", differences.join("; ")),
+    })
+}
+
+fn live_change(
+    present: &Machine<'_>,
+    configured: &Machine<'_>,
+    manager: Manager,
+) -> Option<Change> {
+    let (old, new, guest) = (present.spec, configured.spec, present.id);
+    let state = |wanted: Wanted| match wanted {
+        Wanted::Running => "running",
+        Wanted::Stopped => "stopped",
+    };
+    let name = (old.name != new.name).then(|| format!("is called {}", new.name));
+    let mut differences = Vec::from_iter(adoption(manager, present.state.manager(guest)));
+    differences.extend(name);
+    differences.extend(present.placement_differences(configured));
+    differences.extend(present.volume_option_differences(configured));
+    // A manual start or stop stands until `wanted` changes in the configuration.
+    if new.wanted != old.wanted && new.wanted != present.state.guest(guest)?.wanted {
+        differences.push(format!("is to be {}", state(new.wanted)));
+    }
+    (!differences.is_empty()).then(|| Change {
+        step: Step::Revise { guest },
+        name: new.name.to_string(),
+        text: format!("guest {}: {}", old.name, differences.join("; ")),
+    })
+}
+
+fn restart_change(present: &Machine<'_>, wanted: &Machine<'_>) -> Option<Change> {
+    let (now, guest) = (present.state, present.id);
+    let home = |board| now.current_home(guest, board);
+    let differences = present.device_differences(wanted, &home);
+    let name = wanted.spec.name.to_string();
+    let pending = now.successor(guest);
+    if differences.is_empty() {
+        return pending.map(|by| Change {
+            step: Step::DropPending { guest, by },
+            text: format!("guest {name}: stays as it is, also when it starts next"),
+            name,
+        });
+    }
+    let same = |by: &GuestId| {
+        let successor = now
+            .device_spec(*by)
+            .and_then(|device_spec| Machine::of(now, *by, device_spec));
+        successor.is_some_and(|successor| successor.device_differences(wanted, &home).is_empty())
+    };
+    Some(Change {
+        step: Step::Replace {
+            guest,
+            by: pending.filter(same),
+        },
+        text: format!("guest {name}: {}", differences.join("; ")),
+        name,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_proto::ids::BoardSet;
+    use cluster_proto::state::types::{Board, GuestSpec};
+
+    use super::*;
+    use crate::testing::{ALPHA, BETA, GAMMA, Scene, WEB};
+
+    /// The changes that turn `now` into `goal`, as sentences.
+    fn planned(now: &Scene, goal: &Scene, former: Option<&str>) -> Vec<String> {
+        let guests = goal.0.state.guests();
+        let guests = guests
+            .map(|_| (former.map(String::from), DeviceSpec::PLAIN))
+            .collect();
+        let state = &goal.0.state;
+        let manager = Manager::File;
+        let all = changes(
+            &now.0.state,
+            &Goal {
+                state,
+                guests,
+                manager,
+            },
+            &|_| Some(DeviceSpec::PLAIN),
+        );
+        all.into_iter().map(|change| change.text).collect()
+    }
+
+    fn spec(scene: &mut Scene) -> &mut GuestSpec {
+        let guest = scene.0.state.guests[WEB.at()].guest.as_mut();
+        &mut guest.expect("it is there").spec
+    }
+
+    #[test]
+    fn a_cluster_that_is_as_described_needs_nothing() {
+        assert_eq!(planned(&Scene::new(), &Scene::new(), None), [""; 0]);
+    }
+
+    #[test]
+    fn boards_and_guests_come_and_go() {
+        let (mut now, mut goal) = (Scene::new(), Scene::new());
+        now.create("old", 100);
+        goal.0.state.boards[GAMMA.at()] = None;
+        goal.0.state.boards[5] = Some(Board {
+            name: "delta".try_into().unwrap(),
+            ..goal.board(ALPHA).clone()
+        });
+        goal.board(BETA).name = "bert".try_into().unwrap();
+        goal.create("db", 100);
+        assert_eq!(
+            planned(&now, &goal, None),
+            [
+                "board beta is called bert",
+                "board delta is new",
+                "guest db is new",
+                "guest old is stopped and removed (if it is called db now, write `was = \"old\"` there)",
+                "board gamma is removed, once its guests have left it"
+            ]
+        );
+    }
+
+    #[test]
+    fn what_waits_for_a_start_is_told_from_what_does_not() {
+        let (now, mut goal) = (Scene::new(), Scene::new());
+        let wanted = spec(&mut goal);
+        (wanted.priority, wanted.allowed) = (9, BoardSet(0b11));
+        (wanted.memory_mib, wanted.vcpus) = (500, 2);
+        wanted.command_line = "quiet".try_into().unwrap();
+        goal.0.state.outfits[WEB.at()].stay = true;
+        assert_eq!(
+            planned(&now, &goal, None),
+            [
+                "guest web: priority 1 -> 9; may run on: everywhere -> alpha, beta; stay false -> true",
+                "guest web: memory 400 MiB -> 500 MiB; vCPUs 1 -> 2; another command line"
+            ]
+        );
+    }
+
+    #[test]
+    fn a_guest_that_says_what_it_was_is_the_same() {
+        let (now, mut goal) = (Scene::new(), Scene::new());
+        spec(&mut goal).name = "shop".try_into().unwrap();
+        assert_eq!(
+            planned(&now, &goal, Some("web")),
+            ["guest web: is called shop"]
+        );
+        let apart = planned(&now, &goal, None);
+        let removed = "guest web is stopped and removed (if it is called shop now, write `was = \"web\"` there)";
+        assert_eq!(apart, ["guest shop is new", removed]);
+    }
+}

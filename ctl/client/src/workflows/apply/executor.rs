@@ -1,0 +1,355 @@
+//! Runs the steps one by one. Each is safe to repeat, so an interrupted `apply` can simply be run again.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::state::types::{Manager, Operation, ReplicaRules, Wanted};
+use hearth_pack as pack;
+use hearth_pack::FullClusterState;
+
+use super::machine::{configured_dependencies, configured_options};
+use super::step::{Change, Step, not_configured};
+use super::{images, starting};
+use crate::cluster::connection::successor_name;
+use crate::cluster::standalone::find_guest;
+use crate::cluster::submit::submit;
+use crate::cluster::wait::wait_for;
+use crate::operations::boards::drain::shutdown_blockers;
+use crate::operations::guests::stopping;
+use crate::operations::volumes::drop_replica::DroppedReplica;
+use crate::operations::volumes::provision::{Growth, grow_to_size};
+use crate::operations::volumes::relocate::NewReplica;
+use crate::workflows::create::entry::Purpose;
+use crate::workflows::create::images::upload_and_create;
+use crate::{Client, ClusterView, Code, Error, Result, Wait, Waited};
+
+const RESUMABLE: &str = "what was changed stays so, and `hearth apply` does the rest";
+
+/// The state of an `apply` in flight.
+pub struct Executor<'a> {
+    pub client: &'a mut Client,
+    pub plan: &'a pack::Plan,
+    /// The state with which a cluster of that plan would begin.
+    pub wanted: &'a FullClusterState,
+    /// Whose definitions these are.
+    pub manager: Manager,
+    pub edition: u32,
+    pub restart: bool,
+    pub changes: &'a [Change],
+    /// The boards for the replicas of new guests.
+    pub placements: &'a BTreeMap<String, BoardSet>,
+    /// A wait fails when nothing has changed for this long.
+    pub timeout: Duration,
+}
+
+impl Executor<'_> {
+    /// Grows the `small` volumes, and then makes all changes.
+    pub fn run(&mut self, small: &[Growth]) -> Result<()> {
+        small.iter().try_for_each(|growth| self.grow(growth))?;
+        for change in self.changes {
+            self.check_cancelled()?;
+            self.client.step(&change.text);
+            self.run_step(change)?;
+        }
+        Ok(())
+    }
+
+    fn check_cancelled(&self) -> Result<()> {
+        match self.client.is_cancelled() {
+            true => Err(Code::Cancelled.error(format!("interrupted; {RESUMABLE}"))),
+            false => Ok(()),
+        }
+    }
+
+    fn run_step(&mut self, Change { step, name, .. }: &Change) -> Result<()> {
+        match *step {
+            Step::Admit { board, witness } => {
+                let admit = Operation::Admit {
+                    board,
+                    name: name.as_str().try_into().unwrap_or_default(),
+                    witness,
+                    edition: self.edition,
+                };
+                submit(self.client, admit).map(|_| ())
+            }
+            Step::Dismiss { board } => self.dismiss(board, name),
+            Step::Upload { digest } => images::upload(self.client, self.plan, &digest),
+            Step::Create => {
+                let guest = self.create(self.configured_slot(name)?, Purpose::Stopped)?;
+                // This records the configured desired state, which starts the guest.
+                self.revise_spec(guest, name)
+            }
+            Step::Revise { guest } => self.revise(guest, name),
+            Step::Protect { guest, wanted } => {
+                submit(self.client, Operation::Protect { guest, wanted }).map(|_| ())
+            }
+            Step::SetRules { guest, rules } => self.set_rules(guest, rules),
+            Step::SetPolicy {
+                guest, ref policy, ..
+            } => {
+                let policy = policy.clone();
+                submit(self.client, Operation::SetPolicy { guest, policy }).map(drop)
+            }
+            Step::SetRejoinGrace { grace_ms } => {
+                submit(self.client, Operation::SetRejoinGrace { grace_ms }).map(drop)
+            }
+            Step::Replace { guest, by } => self.replace(guest, by, name),
+            Step::DropPending { by, .. } => {
+                submit(self.client, Operation::DeleteGuest { guest: by }).map(|_| ())
+            }
+            Step::Delete { guest } => self.delete(guest, name),
+            Step::SetGroup {
+                group,
+                new_template,
+            } => self.set_group(name, group, new_template),
+            Step::Roll { group } => self.roll(name, group),
+            Step::DeleteGroup { group } => self.delete_group(name, group),
+            Step::SetService => self.set_service(name),
+            Step::DeleteService { service } => {
+                if self.client.view()?.state.service_named(name) != Some(service) {
+                    return Err(slot_changed("service", name));
+                }
+                submit(self.client, Operation::DeleteService { service }).map(drop)
+            }
+            Step::Pack => Ok(()),
+        }
+    }
+
+    /// Waits until nothing is `pending`. The timeout restarts whenever that list changes.
+    pub(super) fn wait<F>(&mut self, mut pending: F) -> Result<()>
+    where
+        F: FnMut(&mut Client, &ClusterView) -> Result<Vec<String>>,
+    {
+        let (mut before, mut since) = (Vec::new(), self.client.stopwatch());
+        let waited = wait_for(self.client, None, &mut |client: &mut Client| {
+            let (now, grace) = match client.view() {
+                Ok(view) => (pending(client, &view)?, stopping::longest_grace(&view)),
+                Err(error) => (vec![error.message], Duration::ZERO),
+            };
+            if now != before {
+                (before, since) = (now.clone(), client.stopwatch());
+            } else if !now.is_empty() && since.elapsed() > self.timeout.saturating_add(grace) {
+                return Err(unfinished(Code::Timeout, "nothing changes any more", &now));
+            }
+            Ok(now)
+        });
+        match waited? {
+            Waited::Complete => Ok(()),
+            Waited::Cancelled(left) | Waited::TimedOut(left) => {
+                Err(unfinished(Code::Cancelled, "interrupted", &left))
+            }
+        }
+    }
+
+    /// The position of a guest in the configuration.
+    fn configured_slot(&self, name: &str) -> Result<GuestId> {
+        Ok(find_guest(self.wanted, name)
+            .ok_or_else(|| not_configured(name))?
+            .0)
+    }
+
+    /// Creates the guest or template at that position of the configuration.
+    pub(super) fn create(&mut self, slot: GuestId, purpose: Purpose) -> Result<GuestId> {
+        let files = self.plan.files(slot.at());
+        let files = files
+            .ok_or_else(|| Code::InvalidRequest.error(format!("guest {slot} has no files")))?;
+        let view = self.client.view()?;
+        let boards = self.placements.get(files.guest.name.as_str()).copied();
+        let policy = self.wanted.guest_policy(slot).clone();
+        upload_and_create(
+            self.client,
+            &view,
+            &files,
+            policy,
+            (purpose, self.manager),
+            boards,
+        )
+    }
+
+    /// Changes the replication rules. Volumes that are in use gain or lose a third copy as with `hearth volume copies`.
+    fn set_rules(&mut self, guest: GuestId, rules: ReplicaRules) -> Result<()> {
+        let view = self.client.view()?;
+        let used = view.state.replicas(guest).filter(|it| it.generation != 0);
+        match used.map(|it| it.rules.copies.cmp(&rules.copies)) {
+            Some(Ordering::Less) => {
+                NewReplica::third(self.client, &view, guest, None)?.add(
+                    self.client,
+                    &view,
+                    Wait::Unlimited,
+                )?;
+            }
+            Some(Ordering::Greater) => {
+                let dropped = DroppedReplica::check(self.client, &view, guest, None)?;
+                self.client.step(format!("  {}", dropped.loss));
+                dropped.remove(self.client)?;
+            }
+            _ => {}
+        }
+        submit(self.client, Operation::SetRules { guest, rules }).map(|_| ())
+    }
+
+    fn revise(&mut self, guest: GuestId, name: &str) -> Result<()> {
+        let slot = self.configured_slot(name)?;
+        // These operations shut out boards of earlier releases, so they are sent only when needed.
+        let now = self.client.view()?.state;
+        let (set, manager) = (self.wanted.prefer_apart(slot), self.manager);
+        if now.prefer_apart(guest) != set {
+            submit(self.client, Operation::PreferApart { guest, set })?;
+        }
+        if now.manager(guest) != manager {
+            submit(self.client, Operation::SetManager { guest, manager })?;
+        }
+        let action = self.wanted.machine_options(slot).on_poweroff;
+        // A pending successor would bring the old action back.
+        for guest in [guest].into_iter().chain(now.successor(guest)) {
+            if now.machine_options(guest).on_poweroff != action {
+                submit(self.client, Operation::SetPowerOffAction { guest, action })?;
+            }
+        }
+        if let Some(options) = configured_options(&now, guest, self.wanted, slot) {
+            submit(self.client, Operation::SetVolumeOptions { guest, options })?;
+        }
+        // Recording the new desired state would pull the plug.
+        let wants = |state: &FullClusterState, id| state.guest(id).map(|it| it.spec.wanted);
+        let stops = (wants(&now, guest), wants(self.wanted, slot))
+            == (Some(Wanted::Running), Some(Wanted::Stopped));
+        if stops && now.machine_options(guest).has_firmware() {
+            self.stop(guest, name)?;
+        }
+        self.revise_spec(guest, name)
+    }
+
+    /// Sets a guest's dependencies, name, placement rules and desired state as configured.
+    fn revise_spec(&mut self, guest: GuestId, name: &str) -> Result<()> {
+        let now = self.client.view()?.state;
+        let after = configured_dependencies(&now, self.wanted, name)?;
+        if now.dependencies(guest) != after {
+            submit(self.client, Operation::StartAfter { guest, after })?;
+        }
+        let (slot, configured) =
+            find_guest(self.wanted, name).ok_or_else(|| not_configured(name))?;
+        let stay = self.wanted.is_to_stay(slot);
+        let revise = Operation::revise(guest, configured.spec.clone(), stay);
+        submit(self.client, revise).map(|_| ())
+    }
+
+    fn replace(&mut self, guest: GuestId, by: Option<GuestId>, name: &str) -> Result<()> {
+        let now = self.restart;
+        let by = match by {
+            Some(_) if !now => return Ok(()),
+            Some(by) => by,
+            None => self.successor(guest, name)?,
+        };
+        let served = self.served_by(guest)?;
+        self.check_cancelled()?;
+        submit(self.client, Operation::Replace { guest, by, now })?;
+        if !now {
+            return Ok(());
+        }
+        // Restarts are sequential, so that guests that serve the same clients are not all down at once.
+        self.wait(starting::watch(guest, name))?;
+        self.wait_healthy(guest, &served)
+    }
+
+    /// Creates a guest's successor from the configuration, after removing any that an interrupted run has left.
+    fn successor(&mut self, of: GuestId, name: &str) -> Result<GuestId> {
+        let next = successor_name(name);
+        let view = self.client.view()?;
+        let left = view
+            .state
+            .guests()
+            .find(|it| it.2.spec.name == next.as_str());
+        if let Some((guest, _, _)) = left {
+            submit(self.client, Operation::DeleteGuest { guest })?;
+        }
+        self.create(self.configured_slot(name)?, Purpose::Successor(of))
+    }
+
+    /// Grows a volume. A guest that is stopped for that is started again even if growing fails or is interrupted.
+    fn grow(&mut self, growth: &Growth) -> Result<()> {
+        self.check_cancelled()?;
+        let view = self.client.view()?;
+        let Some(guest) = growth.stops() else {
+            return grow_to_size(self.client, growth);
+        };
+        let name = view.guest_name(guest);
+        let wanted = view.state.guest(guest).map(|it| it.wanted);
+        let stopped = self.stop(guest, &name);
+        let grown = stopped.and_then(|()| grow_to_size(self.client, growth));
+        if let Some(wanted @ Wanted::Running) = wanted {
+            submit(self.client, Operation::Want { guest, wanted })?;
+        }
+        grown.and_then(|()| self.wait(starting::watch(guest, &name)))
+    }
+
+    fn stop(&mut self, guest: GuestId, name: &str) -> Result<()> {
+        let stop = stopping::stop_operation(&self.client.view()?, guest);
+        submit(self.client, stop)?;
+        self.wait(|_, view| {
+            let wait = view.is_owned(guest).then(|| format!("{name} is stopping"));
+            Ok(Vec::from_iter(stopping::progress(view, guest).or(wait)))
+        })
+    }
+
+    fn delete(&mut self, guest: GuestId, name: &str) -> Result<()> {
+        self.wait_drained(guest)?;
+        if self.client.view()?.guest_name(guest) != name {
+            return Err(slot_changed("guest", name));
+        }
+        self.check_cancelled()?;
+        self.stop(guest, name)?;
+        submit(self.client, Operation::DeleteGuest { guest }).map(|_| ())
+    }
+
+    fn dismiss(&mut self, board: BoardId, name: &str) -> Result<()> {
+        let drain = Operation::Drain {
+            board,
+            on: true,
+            downtime: None,
+        };
+        submit(self.client, drain)?;
+        self.wait(|_, view| Ok(shutdown_blockers(view, board)))?;
+        self.allow_replacement(board, name)?;
+        submit(self.client, Operation::Dismiss { board })
+            .map_err(|error| error.map_message(|why| format!("{name} is not removed: {why}")))?;
+        Ok(())
+    }
+
+    /// Lets the guests that only `board` may run also run on the board that takes over its name. The cluster would
+    /// otherwise refuse to remove it.
+    fn allow_replacement(&mut self, board: BoardId, name: &str) -> Result<()> {
+        let Some((replacement, _)) = self.wanted.boards().find(|it| it.1.name == name) else {
+            return Ok(());
+        };
+        let state = self.client.view()?.state;
+        for (id, _, guest) in state
+            .guests()
+            .filter(|it| it.2.spec.allowed == BoardSet::of(board))
+        {
+            let mut spec = guest.spec.clone();
+            spec.allowed.set(replacement, true);
+            submit(
+                self.client,
+                Operation::revise(id, spec, state.is_to_stay(id)),
+            )?;
+        }
+        Ok(())
+    }
+}
+
+/// Steps refer to slots. While earlier steps ran, somebody may have freed one and put another object there.
+fn slot_changed(kind: &str, name: &str) -> Error {
+    Code::StalePlan.error(format!(
+        "{kind} {name} was removed or renamed meanwhile; {RESUMABLE}"
+    ))
+}
+
+/// The error for a wait that has ended while these things were `left`.
+pub fn unfinished(code: Code, why: &str, left: &[String]) -> Error {
+    code.error(format!(
+        "{why}; {RESUMABLE}. It waited for: {}",
+        left.join("; ")
+    ))
+}

@@ -1,0 +1,285 @@
+//! How two versions of a guest, or of a group's template, differ.
+
+use cluster_proto::ids::{BoardId, GuestId, GuestSet};
+use cluster_proto::manifest::MAX_NICS;
+use cluster_proto::state::types::{
+    DeviceSpec, GuestSpec, NO_IMAGE, ReplicaRules, SEED_SERIAL, VARIABLES_SERIAL, Volume,
+    VolumeKind, VolumeOptionList, VolumeOptions,
+};
+use hearth_pack::{FullClusterState, MachineKeys, address_text, written};
+
+use super::step::difference;
+use crate::cluster::standalone::find_guest;
+use crate::operations::firmware::{is_seed, seed_of};
+use crate::operations::power::order;
+use crate::{Code, Result};
+
+/// A guest in the cluster's state, or in the one that the configuration would begin with.
+pub struct Machine<'a> {
+    pub state: &'a FullClusterState,
+    pub id: GuestId,
+    pub spec: &'a GuestSpec,
+    pub device_spec: &'a DeviceSpec,
+}
+
+impl<'a> Machine<'a> {
+    pub fn of(
+        state: &'a FullClusterState,
+        id: GuestId,
+        device_spec: &'a DeviceSpec,
+    ) -> Option<Self> {
+        let spec = &state.guest(id)?.spec;
+        Some(Self {
+            state,
+            id,
+            spec,
+            device_spec,
+        })
+    }
+
+    fn keys(&self) -> MachineKeys {
+        self.state.machine_options(self.id).into()
+    }
+
+    /// The differences in placement, `after` and `on_poweroff`, which can change while the guest runs.
+    pub fn placement_differences(&self, wanted: &Self) -> Vec<String> {
+        let (old, new) = (self.spec, wanted.spec);
+        let boards = |spec: &GuestSpec| {
+            if spec.allowed.is_empty() {
+                return "everywhere".to_string();
+            }
+            let names = self.state.boards().filter(|it| spec.allowed.has(it.0));
+            let names: Vec<_> = names.map(|it| it.1.name.to_string()).collect();
+            let has_new = spec.allowed.len() > names.len();
+            names.join(", ") + if has_new { " and new ones" } else { "" }
+        };
+        let prefer_apart = |it: &Self| it.state.prefer_apart(it.id);
+        let stay = |it: &Self| it.state.is_to_stay(it.id);
+        let after = |it: &Self| match it.state.dependencies(it.id) {
+            GuestSet::EMPTY => "none".into(),
+            after => order::names(it.state, after),
+        };
+        let differences = [
+            difference("priority", old.priority, new.priority),
+            difference("apart", old.apart, new.apart),
+            difference("prefer_apart", prefer_apart(self), prefer_apart(wanted)),
+            (old.allowed != new.allowed)
+                .then(|| format!("may run on: {} -> {}", boards(old), boards(new))),
+            difference("after", after(self), after(wanted)),
+            difference("stay", stay(self), stay(wanted)),
+            difference(
+                "on_poweroff",
+                self.keys().on_poweroff,
+                wanted.keys().on_poweroff,
+            ),
+        ];
+        differences.into_iter().flatten().collect()
+    }
+
+    /// The differences in how boards create its volumes, which leave existing copies as they are.
+    pub fn volume_option_differences(&self, wanted: &Self) -> Vec<String> {
+        let options =
+            configured_options(self.state, self.id, wanted.state, wanted.id).unwrap_or_default();
+        let template = |it: &VolumeOptions| it.template.as_deref().unwrap_or("none").to_string();
+        let mut all = Vec::new();
+        for (volume, new) in self.state.volumes_of(self.id).zip(options) {
+            let old = self
+                .state
+                .volume_options(volume)
+                .cloned()
+                .unwrap_or_default();
+            let differences = [
+                difference("template", template(&old), template(&new)),
+                difference("thin", old.is_thin, new.is_thin),
+                difference("size in MiB", old.size_mib, new.size_mib),
+            ];
+            all.extend(
+                differences
+                    .into_iter()
+                    .flatten()
+                    .map(|it| format!("for new copies of {}, {it}", volume.name)),
+            );
+        }
+        all
+    }
+
+    /// The differences that need a restart. `home` maps a local volume's configured board to the one that has it now.
+    pub fn device_differences(
+        &self,
+        wanted: &Self,
+        home: &dyn Fn(BoardId) -> BoardId,
+    ) -> Vec<String> {
+        let (old, new) = (self.spec, wanted.spec);
+        let (old_device_spec, device_spec) = (self.device_spec, wanted.device_spec);
+        let mib = |it: &Self| {
+            format!(
+                "{} MiB",
+                it.spec
+                    .memory_mib
+                    .saturating_sub(it.state.machine_options(it.id).flash_mib())
+            )
+        };
+        let (old_keys, keys) = (self.keys(), wanted.keys());
+        let seed = |it: &Self| seed_of(it.state, it.id);
+        let another = |differs: bool, what: &str| differs.then(|| what.to_string());
+        let nics = self.macs() != wanted.macs();
+        let rules = old_device_spec.rules != device_spec.rules;
+        let disks = self.volumes(home) != wanted.volumes(home)
+            || old_device_spec.disks != device_spec.disks;
+        // A guest's network and its mounts may depend on these, so the plan names them.
+        let serials = |device_spec: &DeviceSpec| {
+            device_spec
+                .disks
+                .iter()
+                .map(|it| it.serial.to_string())
+                .filter(|it| ![SEED_SERIAL, VARIABLES_SERIAL].contains(&it.as_str()))
+                .collect()
+        };
+        let macs = replaced("address", self.macs(), wanted.macs());
+        let serials = replaced("serial", serials(old_device_spec), serials(device_spec));
+        let differences = [
+            difference("memory", mib(self), mib(wanted)),
+            difference("vCPUs", old.vcpus, new.vcpus),
+            difference("starts from", old_keys.boot, keys.boot).or(another(
+                old.kernel != new.kernel,
+                &format!("another {}", keys.boot),
+            )),
+            difference("acpi", old_keys.acpi, keys.acpi),
+            difference("virtio", old_keys.virtio, keys.virtio),
+            difference("agent", old_keys.agent, keys.agent),
+            old_keys
+                .uuid
+                .zip(keys.uuid)
+                .and_then(|(old, new)| difference("uuid", old, new))
+                .map(|it| it + " (to cloud-init a new instance, with new ssh host keys)"),
+            another(
+                seed(self) != seed(wanted),
+                "other `cloud` settings (cloud-init applies most only once for each `uuid`)",
+            ),
+            another(old.initrd != new.initrd, "another initrd"),
+            another(old.command_line != new.command_line, "another command line"),
+            another(nics, &format!("other NICs{macs}")),
+            another(rules && !nics, "other rules for its NICs"),
+            another(disks, &format!("other disks{serials}")),
+            difference(
+                "virtio console",
+                old_device_spec.virtio_console,
+                device_spec.virtio_console,
+            ),
+            difference("entropy", old_device_spec.entropy, device_spec.entropy),
+        ];
+        let addresses =
+            (0..MAX_NICS).map(|nic| difference("address", self.address(nic), wanted.address(nic)));
+        differences.into_iter().chain(addresses).flatten().collect()
+    }
+
+    /// Its NICs' MAC addresses. A template's are blank: members get their own, so only their number matters.
+    fn macs(&self) -> Vec<String> {
+        let all = [&self.spec.mac].into_iter().chain(&self.device_spec.cards);
+        let text = |mac| match self.state.is_template(self.id) {
+            true => String::new(),
+            false => written(mac),
+        };
+        all.filter(|it| **it != [0; 6]).map(text).collect()
+    }
+
+    fn address(&self, nic: usize) -> String {
+        self.state
+            .nic_address(self.id, nic)
+            .map_or("none".into(), address_text)
+    }
+
+    /// Its volumes, normalised for comparison.
+    fn volumes(&self, home: &dyn Fn(BoardId) -> BoardId) -> Vec<Volume> {
+        let all = self.state.volumes.iter().flatten();
+        let comparable = |it: &Volume| Volume {
+            guest: GuestId(0),
+            // A local volume stays where it has moved to. The boards of a replicated one were settled when it was
+            // created.
+            board: match it.kind {
+                VolumeKind::Local => home(it.board),
+                VolumeKind::Ephemeral | VolumeKind::Replicated => BoardId(0),
+            },
+            // The plan names a seed separately.
+            image: if is_seed(self.state, it) {
+                NO_IMAGE
+            } else {
+                it.image
+            },
+            ..it.clone()
+        };
+        all.filter(|it| it.guest == self.id)
+            .map(comparable)
+            .collect()
+    }
+}
+
+/// The options that the guest at `slot` of `goal` has for the present volumes of `guest`, if any of them differ.
+pub fn configured_options(
+    now: &FullClusterState,
+    guest: GuestId,
+    goal: &FullClusterState,
+    slot: GuestId,
+) -> Option<VolumeOptionList> {
+    let present = |volume| now.volume_options(volume).cloned().unwrap_or_default();
+    let configured = |volume: &Volume| {
+        let same = goal.volumes_of(slot).find(|it| it.name == volume.name)?;
+        Some(goal.volume_options(same).cloned().unwrap_or_default())
+    };
+    let options = || {
+        now.volumes_of(guest)
+            .map(|it| configured(it).unwrap_or_else(|| present(it)))
+    };
+    options()
+        .ne(now.volumes_of(guest).map(present))
+        .then(|| options().collect())
+}
+
+/// The guests of `now` that the guest called `name` in `goal` starts after.
+///
+/// # Errors
+/// One of them is not in `now`.
+pub fn configured_dependencies(
+    now: &FullClusterState,
+    goal: &FullClusterState,
+    name: &str,
+) -> Result<GuestSet> {
+    let after = find_guest(goal, name).map_or(GuestSet::EMPTY, |it| goal.dependencies(it.0));
+    let others = after.iter().filter_map(|it| goal.guest(it));
+    let find = |other: &str| {
+        let found = find_guest(now, other).map(|it| it.0);
+        found.ok_or_else(|| {
+            Code::NotFound.error(format!(
+                "it starts after {other}, which the cluster does not have"
+            ))
+        })
+    };
+    others.map(|it| find(&it.spec.name)).collect()
+}
+
+/// How two replication policies differ.
+pub fn rule_differences(old: ReplicaRules, new: ReplicaRules) -> Vec<String> {
+    let seconds = |value: u32| format!("{value}s");
+    let differences = [
+        difference("copies", old.copies, new.copies),
+        difference("min_copies", old.min_copies, new.min_copies),
+        difference(
+            "replica_timeout",
+            seconds(old.patience_s.into()),
+            seconds(new.patience_s.into()),
+        ),
+        difference(
+            "replace_after",
+            seconds(old.replace_after_s),
+            seconds(new.replace_after_s),
+        ),
+    ];
+    differences.into_iter().flatten().collect()
+}
+
+/// Returns " (what a -> b)" for each position at which the two lists differ.
+fn replaced(what: &str, now: Vec<String>, wanted: Vec<String>) -> String {
+    let pairs = now.into_iter().zip(wanted);
+    let differences = pairs.filter_map(|(now, wanted)| difference(what, now, wanted));
+    differences.map(|it| format!(" ({it})")).collect()
+}

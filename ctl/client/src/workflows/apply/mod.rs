@@ -1,0 +1,136 @@
+//! Makes a running cluster match its configuration.
+//!
+//! `types` has the request and the answer. `prepare` drives the planning: `changes` lists the differences, each as a
+//! `step`, with `machine`, `groups`, `services` and `images` comparing one kind of object and `managers` deciding which
+//! objects belong to the file. `rehearsal` orders the steps, and `checks` and `capacity` refuse what would fail
+//! halfway. `executor` runs the steps, with `rollout` for groups and services and `starting` for restarts, and `report`
+//! describes the result. `replace_board` applies only what follows from new hardware, and `one_guest` only what
+//! Kubernetes asks of a guest. `policies` compares failover delays, checks and the rejoin grace.
+
+mod capacity;
+mod changes;
+mod checks;
+mod executor;
+mod groups;
+mod images;
+mod machine;
+pub(crate) mod managers;
+mod one_guest;
+mod policies;
+mod prepare;
+mod rehearsal;
+mod replace_board;
+mod report;
+mod rollout;
+mod services;
+mod starting;
+mod step;
+mod types;
+
+use hearth_common::source::Source;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::operations::load::check_configuration;
+use crate::operations::lock;
+use crate::operations::volumes::provision::Compared;
+use crate::plan::planned::{Loss, authorize, stale_plan};
+use crate::workflows::kept_config;
+use crate::{Client, Code, Plan, Preview, Result, WithCode as _};
+use prepare::Prepared;
+
+pub(crate) use images::upload_lost;
+pub use managers::Unmanaged;
+pub(crate) use one_guest::GuestChanges;
+pub use replace_board::{ReplaceBoardRequest, plan_replace_board};
+pub use step::ObjectKind;
+pub(crate) use step::difference;
+pub use types::{Applied, ApplyRequest, PlannedChange};
+
+/// Comparing two copies of a volume reads both in full, so an execution that follows its planning within this time
+/// reuses the result.
+const COMPARISON_LIFETIME_MS: u64 = 10_000;
+
+/// What applying the configuration would do.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ApplyPlan {
+    /// What was asked for.
+    pub request: ApplyRequest,
+    /// A digest of the configuration that was compared.
+    pub configuration: String,
+    /// The answer of a dry run. The execution makes no changes but those listed here.
+    pub report: Applied,
+    /// Those of the changes that destroy something.
+    pub destroys: Vec<Loss>,
+    #[serde(skip)]
+    compared: Vec<Compared>,
+    #[serde(skip)]
+    planned_unix_ms: u64,
+}
+
+/// Compares the client's configuration file with the cluster. This changes nothing, except that a lost `cluster.lock`
+/// is rebuilt.
+///
+/// # Errors
+/// The configuration has mistakes or is older than the cluster's, or applying it would fail halfway or risk data.
+pub fn plan_apply(client: &mut Client, request: &ApplyRequest) -> Result<ApplyPlan> {
+    lock::rebuild_if_missing(client)?;
+    let prepared = Prepared::new(client, request, None, &[])?;
+    client.notes(prepared.plan.images.notes());
+    Ok(ApplyPlan {
+        request: request.clone(),
+        configuration: prepared.digest(),
+        destroys: prepared.losses(),
+        report: prepared.report,
+        compared: prepared.volumes.compared,
+        planned_unix_ms: client.unix_ms(),
+    })
+}
+
+/// The digest of the client's configuration file, as in [`ApplyPlan::configuration`].
+///
+/// # Errors
+/// The configuration has mistakes.
+pub fn configuration_digest(client: &Client) -> Result<String> {
+    let (plan, _) = check_configuration(client, &Source::read(&client.config().path)?)?;
+    let initial = plan.first_cluster_state().code(Code::InvalidRequest)?;
+    Ok(hearth_pack::configuration_digest(&initial))
+}
+
+impl Plan for ApplyPlan {
+    type Output = Applied;
+
+    fn preview(&self) -> Preview {
+        Preview {
+            steps: self
+                .report
+                .changes
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
+            destroys: self.destroys.iter().map(Loss::to_string).collect(),
+        }
+    }
+
+    fn execute(mut self, client: &mut Client) -> Result<Applied> {
+        if client.unix_ms().abs_diff(self.planned_unix_ms) > COMPARISON_LIFETIME_MS {
+            self.compared.clear();
+        }
+        lock::rebuild_if_missing(client)?;
+        let prepared = Prepared::new(client, &self.request, None, &self.compared)?;
+        if prepared.digest() != self.configuration {
+            return Err(stale_plan("the configuration has changed"));
+        }
+        let is_planned = |change: &PlannedChange| {
+            self.report
+                .changes
+                .iter()
+                .any(|it| it.change == change.change)
+        };
+        if let Some(change) = prepared.report.changes.iter().find(|it| !is_planned(it)) {
+            return Err(stale_plan(change));
+        }
+        authorize(client, &self.destroys, &prepared.losses())?;
+        prepared.run(client).inspect(|_| kept_config::keep(client))
+    }
+}

@@ -1,0 +1,44 @@
+//! Changes of `failover_delay`, `check` and `rejoin_grace`. None of them restarts a guest or outdates a group's member.
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::state::types::GuestPolicy;
+use hearth_pack::FullClusterState;
+
+use super::step::{Change, ObjectKind, Step, difference};
+use crate::operations::policy::{differences, time_text};
+
+/// Gives `guest` the `wanted` policy. For a template, `name` is its group's.
+pub fn policy_change(
+    now: &FullClusterState,
+    guest: GuestId,
+    name: &str,
+    wanted: &GuestPolicy,
+) -> Option<Change> {
+    let differences = differences(now.guest_policy(guest), wanted);
+    let kind = match now.is_template(guest) {
+        true => ObjectKind::Group,
+        false => ObjectKind::Guest,
+    };
+    (!differences.is_empty()).then(|| Change {
+        step: Step::SetPolicy {
+            kind,
+            guest,
+            policy: wanted.clone(),
+        },
+        name: name.into(),
+        text: format!("{kind} {name}: {}", differences.join("; ")),
+    })
+}
+
+pub fn grace_change(now: &FullClusterState, goal: &FullClusterState) -> Option<Change> {
+    let grace_ms = goal.rejoin_grace_ms;
+    Some(Change {
+        step: Step::SetRejoinGrace { grace_ms },
+        name: "cluster".into(),
+        text: difference(
+            "rejoin_grace",
+            time_text(now.rejoin_grace_ms),
+            time_text(grace_ms),
+        )?,
+    })
+}

@@ -1,0 +1,413 @@
+//! Compares a configuration with the cluster and checks the result, so that it is ready to run.
+
+use std::time::Duration;
+
+use cluster_proto::guest_from_manifest::device_spec_of;
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::state::types::{Manager, Operation, Wanted};
+use cluster_proto::wire::frame::VERSION_6;
+use hearth_pack as pack;
+use hearth_pack::{FullClusterState, Lock};
+
+use super::capacity::{check_capacity, check_limits};
+use super::changes::{Goal, changes};
+use super::checks::{
+    advise_two_steps, check_data, check_protection, check_removed_boards, check_volumes,
+};
+use super::executor::Executor;
+use super::managers::{may_take, unmanaged};
+use super::rehearsal::rehearsed;
+use super::report::{self, boards_where, manual_steps, misplaced, outdated_packages};
+use super::step::{Change, Step};
+use super::types::{Applied, ApplyRequest};
+use super::{groups, images};
+use crate::cluster::standalone::find_guest;
+use crate::cluster::submit::submit;
+use crate::operations::groups::{member_losses, scaling_loss};
+use crate::operations::load::load_configuration;
+use crate::operations::policy;
+use crate::operations::templates;
+use crate::operations::volumes::disks::is_to_run;
+use crate::operations::volumes::provision::{
+    Compared, Configured, Provision, Scope, create_missing, place_replicas, survey,
+};
+use crate::operations::volumes::template_copy;
+use crate::plan::planned::{Loss, LossKind};
+use crate::queries::status::encryption::has_other_setting;
+use crate::workflows::managed;
+use crate::{Client, ClusterView, Code, Result, WithCode as _};
+
+/// Changes that have passed all checks against `view`.
+pub struct Prepared<'a> {
+    request: &'a ApplyRequest,
+    /// If set, only the changes that follow from giving this board's name to new hardware are made.
+    replaced: Option<BoardId>,
+    view: ClusterView,
+    pub plan: pack::Plan,
+    /// The state with which a cluster of this configuration would begin.
+    wanted: Box<FullClusterState>,
+    /// The new contents of `cluster.lock`, if they differ. A refused plan must not reach the file: a board that was
+    /// left out by mistake would lose its number.
+    new_lock: Option<Lock>,
+    changes: Vec<Change>,
+    pub volumes: Provision,
+    /// The answer as long as nothing has run.
+    pub report: Applied,
+}
+
+impl<'a> Prepared<'a> {
+    /// Reads the configuration and the cluster. The copies in `compared` are taken to be identical.
+    pub fn new(
+        client: &mut Client,
+        request: &'a ApplyRequest,
+        replaced: Option<BoardId>,
+        compared: &[Compared],
+    ) -> Result<Self> {
+        let (mut plan, old_lock) = load_configuration(client)?;
+        let view = client.view()?;
+        let wanted = plan.first_cluster_state().code(Code::InvalidRequest)?;
+        check_limits(&view, &wanted)?;
+        let mut changes = compare(client, &view, &plan, &wanted, Manager::File)?;
+        let new = changes.iter().filter(|it| it.step == Step::Create);
+        for guest in new.filter(|_| replaced.is_none()) {
+            managed::refuse_departed(&view, &guest.name)?;
+        }
+        // No board holds a longer lease than the cluster state promises.
+        let mut lock = Lock {
+            patience: Some(view.state.terms.promise_ms),
+            ..old_lock.clone()
+        };
+        plan.count(&mut lock)?;
+        let (edition, applied) = (lock.edition, view.state.terms.edition);
+        if edition < applied {
+            return Err(Code::Conflict.error(format!(
+                "this configuration is number {edition}, and number {applied} was applied \
+                 already: get that one, with its cluster.lock, and change it"
+            )));
+        }
+        let mut volumes = match replaced {
+            Some(board) => only_replacement(&view, board, &mut changes),
+            None => survey(
+                client,
+                &view,
+                &configured(&view, &plan, &wanted, Manager::File),
+                Scope::Cluster,
+                compared,
+            )?,
+        };
+        if !request.restart {
+            postpone_restarts(&view, &mut volumes, &mut changes);
+        }
+        if replaced.is_none() {
+            if wanted.is_version_8() {
+                policy::require_support(&view).map_err(advise_two_steps)?;
+            }
+            let encrypt = plan.settings.encrypt;
+            if (view.state.boards()).any(|(board, _)| has_other_setting(&view, board, encrypt)) {
+                volumes.notes.push(format!(
+                    "`encrypt = {encrypt}` takes effect when the boards are repacked: `hearth upgrade`"
+                ));
+            }
+            changes = rehearsed(&view, &plan, &wanted, changes, request.restart)?;
+            changes.splice(..0, images::lost(client, &view.state, &plan));
+            volumes.templates = templates::lacking_for_groups(client, &wanted)?;
+            for (_, group) in wanted.groups() {
+                if let Some(loss) = scaling_loss(
+                    &view.state,
+                    &group.spec,
+                    wanted.member_rules(group.template).is_some(),
+                ) {
+                    volumes.add_loss(loss, false);
+                }
+            }
+        }
+        let endangered = groups::endangered(&view.state, &wanted, &changes);
+        for loss in member_losses(client, &view, endangered)? {
+            volumes.add_loss(loss, false);
+        }
+        let lost = volumes.absent.iter().filter(|it| it.is_lost);
+        let report = Applied {
+            done: "nothing was changed".into(),
+            changes: report::lines(&view, &volumes, &changes, request.restart),
+            applied: false,
+            edition,
+            next: volumes.notes.clone(),
+            unmanaged: unmanaged(&view.state, &plan),
+            lost_volumes: lost.map(|it| it.name.to_string()).collect(),
+        };
+        let new_lock = (lock != old_lock).then_some(lock);
+        let mut prepared = Self {
+            request,
+            replaced,
+            view,
+            plan,
+            wanted,
+            new_lock,
+            changes,
+            volumes,
+            report,
+        };
+        match prepared.report.changes.is_empty() {
+            true => prepared.report.done = prepared.summary(),
+            false => prepared.check(client)?,
+        }
+        Ok(prepared)
+    }
+
+    fn check(&self, client: &mut Client) -> Result<()> {
+        let Self {
+            view,
+            wanted,
+            changes,
+            ..
+        } = self;
+        check_releases(client, view)?;
+        check_capacity(view, wanted, changes, self.request.restart)?;
+        check_data(view, wanted, changes)?;
+        check_removed_boards(view, changes)?;
+        for group in &self.plan.groups {
+            let is_new = |it: &Change| {
+                *it.name == *group.spec.name
+                    && matches!(
+                        it.step,
+                        Step::SetGroup {
+                            new_template: true,
+                            ..
+                        }
+                    )
+            };
+            if changes.iter().any(is_new) {
+                templates::check_for_group(client, &group.spec.name, &group.template.new_volumes)?;
+            }
+        }
+        match self.request.restart {
+            true => check_volumes(view, changes, &self.volumes.absent),
+            false => check_protection(view, changes),
+        }
+    }
+
+    /// Identifies the configuration.
+    pub fn digest(&self) -> String {
+        pack::configuration_digest(&self.wanted)
+    }
+
+    /// What running the changes destroys.
+    pub fn losses(&self) -> Vec<Loss> {
+        let mut losses = self.volumes.losses.clone();
+        let mut stopped: Vec<_> = self
+            .volumes
+            .small
+            .iter()
+            .filter_map(|it| it.stops())
+            .collect();
+        for Change { step, name, text } in &self.changes {
+            let mut remove = |kind| losses.push(Loss::new(kind, name, text.clone()));
+            match *step {
+                Step::Delete { guest } => {
+                    remove(LossKind::Guest);
+                    stopped.push(guest);
+                }
+                Step::DeleteGroup { .. } | Step::Roll { .. } => remove(LossKind::Group),
+                Step::DeleteService { .. } => remove(LossKind::Service),
+                Step::Replace { guest, .. } if self.request.restart => stopped.push(guest),
+                Step::Revise { guest } if self.stops(guest, name) => stopped.push(guest),
+                _ => {}
+            }
+        }
+        let running = self
+            .view
+            .state
+            .guests()
+            .filter(|it| stopped.contains(&it.0) && is_to_run(&self.view, it.0));
+        losses.extend(running.map(|it| Loss::memory(&it.2.spec)));
+        losses
+    }
+
+    /// True if the configuration, which calls the guest `name`, newly wants it stopped.
+    fn stops(&self, guest: GuestId, name: &str) -> bool {
+        self.view
+            .state
+            .guest(guest)
+            .is_some_and(|it| it.spec.wanted == Wanted::Running)
+            && find_guest(&self.wanted, name).is_some_and(|it| it.1.spec.wanted == Wanted::Stopped)
+    }
+
+    /// Writes the lock, and makes the changes.
+    pub fn run(mut self, client: &mut Client) -> Result<Applied> {
+        let path = client.config().path.clone();
+        self.plan.keep_boot_images(&path)?;
+        if let Some(lock) = &self.new_lock {
+            lock.write(&path)?;
+        }
+        if self.report.changes.is_empty() {
+            return Ok(self.report);
+        }
+        template_copy::provide_all(client, &self.view, &self.volumes.templates)?;
+        place_replicas(client, &self.volumes.founding)?;
+        // Volumes come first, because the steps start the guests that need them.
+        create_missing(client, std::mem::take(&mut self.volumes.new))?;
+        let ApplyRequest {
+            restart,
+            timeout_s,
+            wait,
+        } = *self.request;
+        let edition = self.report.edition;
+        submit(client, Operation::Follow { edition })?;
+        let mut executor = Executor {
+            client,
+            plan: &self.plan,
+            wanted: &self.wanted,
+            manager: Manager::File,
+            edition,
+            restart,
+            changes: &self.changes,
+            placements: &self.volumes.placements,
+            timeout: Duration::from_secs(timeout_s),
+        };
+        executor.run(&self.volumes.small)?;
+        let healthy = if wait {
+            executor.confirm_checks(&self.view.state)
+        } else {
+            Ok(())
+        };
+        (self.report.applied, self.report.done) = (true, self.summary());
+        let (next, after) = (&mut self.report.next, client.view()?);
+        next.extend(manual_steps(&self.changes, &path, restart));
+        next.extend(misplaced(&after));
+        next.extend(images::unpackaged(&self.view.state, &after.state));
+        if self.changes.iter().any(|it| it.step.concerns_packages()) {
+            next.extend(outdated_packages(client, &self.view, &self.wanted));
+        }
+        healthy.inspect_err(|_| client.notes(&self.report.next))?;
+        Ok(self.report)
+    }
+
+    /// Describes the cluster once all changes are made.
+    fn summary(&self) -> String {
+        let Applied {
+            changes,
+            edition,
+            next,
+            ..
+        } = &self.report;
+        let except = if next.is_empty() { "" } else { ", except:" };
+        if changes.is_empty() {
+            format!("the cluster matches its configuration{except}")
+        } else if let Some(board) = self.replaced {
+            format!("{} is replaced:", self.view.board_name(board))
+        } else if changes.iter().any(|it| it.at_next_start) {
+            format!("configuration {edition} is applied, except for what waits for a start:")
+        } else if self.changes.iter().any(|it| it.step == Step::Pack) {
+            format!(
+                "configuration {edition} is applied, except for what waits for the boards' packages:"
+            )
+        } else {
+            format!("the cluster matches its configuration (number {edition}){except}")
+        }
+    }
+}
+
+/// Turns the changes that would stop a guest into notes.
+fn postpone_restarts(view: &ClusterView, volumes: &mut Provision, changes: &mut Vec<Change>) {
+    let growing = volumes.small.extract_if(.., |it| {
+        it.stops().is_some_and(|guest| is_to_run(view, guest))
+    });
+    volumes.notes.extend(growing.map(|it| it.advice()));
+    for Change { name, .. } in changes.extract_if(.., |it| matches!(it.step, Step::Roll { .. })) {
+        let has_volumes = view
+            .group_named(&name)
+            .is_ok_and(|it| view.state.member_rules(it.1.template).is_some());
+        let cost = if has_volumes {
+            ", and deletes their volumes"
+        } else {
+            ""
+        };
+        volumes.notes.push(format!(
+            "group {name} has outdated members: `hearth apply --restart` \
+             replaces them, one at a time{cost}"
+        ));
+    }
+}
+
+/// The volumes of all guests of the configuration that `manager` may change.
+pub(super) fn configured(
+    view: &ClusterView,
+    plan: &pack::Plan,
+    wanted: &FullClusterState,
+    manager: Manager,
+) -> Vec<Configured> {
+    let mut all = Vec::new();
+    for ((slot, ..), planned) in wanted.guests().zip(&plan.guests) {
+        let names = [Some(&planned.guest.name), planned.former.as_ref()];
+        let mut names = names.into_iter().flatten();
+        let id = names.find_map(|name| Some(find_guest(&view.state, name.as_str())?.0));
+        if id.is_some_and(|it| !may_take(manager, view.state.manager(it))) {
+            continue;
+        }
+        let (guest, sources) = (&planned.guest, &planned.new_volumes);
+        all.extend(Configured::of(wanted, slot, id, guest, sources));
+    }
+    all
+}
+
+/// Drops the changes that do not follow from replacing `board`, and notes that they are left.
+fn only_replacement(view: &ClusterView, board: BoardId, found: &mut Vec<Change>) -> Provision {
+    let name = view.board_name(board);
+    let names_it = |id: GuestId| {
+        view.state
+            .guest(id)
+            .is_some_and(|it| it.spec.allowed.has(board))
+    };
+    let unrelated = found.extract_if(.., |change| match change.step {
+        Step::Admit { .. } | Step::Dismiss { .. } => change.name != name,
+        Step::Revise { guest } => !names_it(guest),
+        _ => true,
+    });
+    let notes = unrelated.map(|it| format!("left to `hearth apply`: {}", it.text));
+    Provision {
+        notes: notes.collect(),
+        ..Provision::default()
+    }
+}
+
+/// Lists the differences between the cluster and `plan`, whose initial state is `wanted`.
+pub(super) fn compare(
+    client: &mut Client,
+    view: &ClusterView,
+    plan: &pack::Plan,
+    wanted: &FullClusterState,
+    manager: Manager,
+) -> Result<Vec<Change>> {
+    let guests = plan.guests.iter().map(|planned| {
+        let former = planned.former.as_ref().map(ToString::to_string);
+        (former, device_spec_of(&planned.guest))
+    });
+    let goal = Goal {
+        state: wanted,
+        guests: guests.collect(),
+        manager,
+    };
+    let mut device_specs = std::collections::HashMap::new();
+    let names = plan.guests.iter();
+    let names = names.flat_map(|it| it.former.iter().chain([&it.guest.name]));
+    let named = names.filter_map(|name| find_guest(&view.state, name.as_str()));
+    for (guest, _) in named.filter(|it| view.state.device_spec(it.0).is_none()) {
+        if let Some(device_spec) = client.device_spec(view.source, guest)? {
+            device_specs.insert(guest, device_spec);
+        }
+    }
+    Ok(changes(&view.state, &goal, &|guest| {
+        device_specs.get(&guest).cloned()
+    }))
+}
+
+/// Checks that all boards know the log commands that `apply` uses.
+fn check_releases(client: &Client, view: &ClusterView) -> Result<()> {
+    match boards_where(client, view, |status| status.speaks < VERSION_6) {
+        None => Ok(()),
+        Some(old) => Err(Code::Unsupported.error(format!(
+            "{old}: of an older release, which cannot be changed while it runs. Start \
+             all boards from the present image first"
+        ))),
+    }
+}

@@ -1,0 +1,293 @@
+//! Tries a plan on a copy of the cluster state, so that a clash of names, addresses or ports is refused before anything
+//! changes. That also orders the plan: a step that needs what a later one frees moves behind it.
+
+use cluster_proto::ids::{GroupId, GuestId};
+use cluster_proto::limits::{GROUPS, SERVICE_MEMORY_MIB, SERVICES};
+use cluster_proto::placement::lacks_service_memory;
+use cluster_proto::state::types::{Backends, Operation, Phase, Protection, Wanted};
+use cluster_proto::wire::frame::SERVICES_SINCE;
+use hearth_pack as pack;
+use hearth_pack::{AddressMap, Claim, FullClusterState, GuestFiles, has_port};
+
+use super::machine::configured_dependencies;
+use super::step::{Change, Step, not_configured};
+use super::{groups, services};
+use crate::cluster::connection::require_services;
+use crate::cluster::standalone::find_guest;
+use crate::cluster::submit::rehearse;
+use crate::plan::planned::refusal;
+use crate::workflows::create::entry::{
+    GUEST_KEYS, Purpose, check_addresses, check_name, newer_keys, rehearse_guest,
+};
+use crate::{ClusterView, Code, Error, Result, WithCode as _};
+
+/// The changes in an order that works. A cluster without addresses, groups or services has nothing that could clash.
+pub fn rehearsed(
+    view: &ClusterView,
+    plan: &pack::Plan,
+    wanted: &FullClusterState,
+    found: Vec<Change>,
+    restart: bool,
+) -> Result<Vec<Change>> {
+    if view.state.terms.version < SERVICES_SINCE {
+        if wanted.terms.version < SERVICES_SINCE {
+            return Ok(found);
+        }
+        let what = match (&plan.services[..], &plan.groups[..]) {
+            ([_, ..], _) => "services",
+            (_, [_, ..]) => "groups",
+            _ if plan.guests.iter().any(|it| !it.after.is_empty()) => "guests with `after`",
+            _ => plan
+                .machines()
+                .find_map(|it| newer_keys(&it.guest))
+                .unwrap_or(GUEST_KEYS),
+        };
+        require_services(view, what).map_err(super::checks::advise_two_steps)?;
+    }
+    let state = view.state.clone();
+    Rehearsal {
+        state,
+        plan,
+        wanted,
+        restart,
+    }
+    .schedule(found)
+}
+
+/// The cluster as it would be after some steps.
+#[derive(Clone)]
+struct Rehearsal<'a> {
+    state: Box<FullClusterState>,
+    plan: &'a pack::Plan,
+    /// The state with which a cluster of that plan begins.
+    wanted: &'a FullClusterState,
+    restart: bool,
+}
+
+impl Rehearsal<'_> {
+    /// Returns the changes in an order that works, as close to the given one as can be.
+    fn schedule(mut self, mut pending: Vec<Change>) -> Result<Vec<Change>> {
+        let mut scheduled = Vec::new();
+        while let Some(first) = pending.first() {
+            let at = match self.attempt(first) {
+                Ok(()) => 0,
+                Err(error) => (1..pending.len())
+                    .filter(|at| may_overtake(&pending[*at], &pending[..*at]))
+                    .find(|at| self.attempt(&pending[*at]).is_ok())
+                    .ok_or_else(|| refused(first, error))?,
+            };
+            scheduled.push(pending.remove(at));
+        }
+        // The cluster state does not know the boards' addresses.
+        let taken = AddressMap::of(&[], &self.state);
+        let mut boards = self.plan.boards.iter().filter_map(Claim::board);
+        boards
+            .try_for_each(|it| taken.check(&it))
+            .map_err(|why| refusal(Code::AlreadyExists, why))?;
+        Ok(scheduled)
+    }
+
+    /// Makes the whole change or nothing of it.
+    fn attempt(&mut self, change: &Change) -> Result<()> {
+        let mut copy = self.clone();
+        copy.make(change)?;
+        *self = copy;
+        Ok(())
+    }
+
+    fn make(&mut self, Change { step, name, .. }: &Change) -> Result<()> {
+        match *step {
+            Step::Create => {
+                configured_dependencies(&self.state, self.wanted, name)?;
+                check_name(&self.state, name).code(Code::AlreadyExists)?;
+                self.create(name, Purpose::Stopped).map(drop)
+            }
+            Step::Revise { guest } => {
+                let after = configured_dependencies(&self.state, self.wanted, name)?;
+                if self.state.dependencies(guest) != after {
+                    self.submit(Operation::StartAfter { guest, after })?;
+                }
+                if find_guest(&self.state, name).is_none() {
+                    check_name(&self.state, name).code(Code::AlreadyExists)?;
+                }
+                if let Some(guest) = &mut self.state.guests[guest.at()].guest {
+                    guest.spec.name = name.as_str().try_into().unwrap_or_default();
+                }
+                Ok(())
+            }
+            Step::Replace { guest, .. } => self.replace(guest, name),
+            Step::DropPending { by: guest, .. } | Step::Delete { guest } => {
+                self.stop(guest);
+                self.submit(Operation::DeleteGuest { guest })
+            }
+            Step::SetGroup {
+                group,
+                new_template,
+            } => self.set_group(name, group, new_template),
+            Step::Roll { group } => {
+                let outdated = self.state.group(group).map(|it| it.outdated);
+                for guest in outdated.into_iter().flat_map(|it| it.iter()) {
+                    self.stop(guest);
+                    self.submit(Operation::DeleteGuest { guest })?;
+                }
+                Ok(())
+            }
+            Step::DeleteGroup { group } => self.delete_group(group),
+            Step::SetService => self.set_service(name),
+            Step::DeleteService { service } => self.submit(Operation::DeleteService { service }),
+            Step::Admit { .. }
+            | Step::Dismiss { .. }
+            | Step::Protect { .. }
+            | Step::SetRules { .. }
+            | Step::SetPolicy { .. }
+            | Step::SetRejoinGrace { .. }
+            | Step::Upload { .. }
+            | Step::Pack => Ok(()),
+        }
+    }
+
+    fn submit(&mut self, operation: Operation) -> Result<()> {
+        rehearse(&mut self.state, operation).map(drop)
+    }
+
+    /// Stands in for the board that would stop a guest.
+    fn stop(&mut self, id: GuestId) {
+        if let Some(guest) = &mut self.state.guests[id.at()].guest {
+            (guest.phase, guest.wanted, guest.moving) = (Phase::Unowned, Wanted::Stopped, None);
+        }
+    }
+
+    /// A guest or template of the configuration, allowed everywhere: boards that are new are not in this state.
+    fn files(&self, slot: Option<GuestId>, name: &str) -> Result<GuestFiles> {
+        let mut files = slot
+            .and_then(|it| self.plan.files(it.at()))
+            .ok_or_else(|| not_configured(name))?;
+        files.guest.allowed = 0;
+        Ok(files)
+    }
+
+    fn create(&mut self, name: &str, purpose: Purpose) -> Result<GuestId> {
+        let mut files = self.files(find_guest(self.wanted, name).map(|it| it.0), name)?;
+        // Disks and protection depend on the boards' disks, which other checks cover.
+        files.guest.disks.clear();
+        files.guest.protect = Protection::None;
+        check_addresses(&AddressMap::of(&[], &self.state), &files.guest).map_err(address_taken)?;
+        rehearse_guest(&mut self.state, &files, purpose)
+    }
+
+    fn replace(&mut self, guest: GuestId, name: &str) -> Result<()> {
+        if let Some(guest) = self.state.successor(guest) {
+            self.submit(Operation::DeleteGuest { guest })?;
+        }
+        let by = self.create(name, Purpose::Successor(guest))?;
+        if self.restart {
+            self.stop(guest);
+        }
+        let now = false;
+        self.submit(Operation::Replace { guest, by, now })
+    }
+
+    fn check_address(&self, claim: &Claim) -> Result<()> {
+        AddressMap::of(&[], &self.state)
+            .check(claim)
+            .map_err(address_taken)
+    }
+
+    fn set_group(&mut self, name: &str, group: Option<GroupId>, new_template: bool) -> Result<()> {
+        let wanted = groups::named(self.wanted, name).ok_or_else(|| not_configured(name))?;
+        let files = self.files(Some(wanted.template), name)?;
+        if let Some((range, nic)) = wanted.spec.addresses.as_ref().zip(files.guest.nics.first()) {
+            self.check_address(&Claim::members(name, range, nic.rules.vlan))?;
+        }
+        if group.is_none() && self.state.groups().count() == GROUPS {
+            return Err(Code::NoSpace.error(format!(
+                "a cluster has at most {GROUPS} groups, and `hearth group` lists them"
+            )));
+        }
+        let template =
+            new_template.then(|| rehearse_guest(&mut self.state, &files, Purpose::Template));
+        self.submit(groups::operation(
+            &wanted.spec,
+            group,
+            template.transpose()?,
+        )?)
+    }
+
+    fn delete_group(&mut self, group: GroupId) -> Result<()> {
+        let user = self
+            .state
+            .services()
+            .find(|it| it.1.spec.backends == Backends::Group { group });
+        if let Some(name) = user.map(|it| &it.1.spec.name) {
+            return Err(Code::Conflict.error(format!(
+                "service {name} uses it. Keep the group in the file, or run `hearth service \
+                 delete {name}` first"
+            )));
+        }
+        let members = self.state.group(group).map(|it| it.members);
+        members
+            .into_iter()
+            .flat_map(|it| it.iter())
+            .for_each(|it| self.stop(it));
+        self.submit(Operation::DeleteGroup { group })
+    }
+
+    fn set_service(&mut self, name: &str) -> Result<()> {
+        let spec = services::named(self.wanted, name).ok_or_else(|| not_configured(name))?;
+        self.check_address(&Claim::service(name, spec.address.into(), spec.vlan))?;
+        let others = || {
+            self.state
+                .services()
+                .map(|it| &it.1.spec)
+                .filter(|it| it.name != name)
+        };
+        for other in others().filter(|it| it.is_at(spec.address, spec.vlan)) {
+            if let Some(port) = spec.ports.iter().find(|it| has_port(&other.ports, it)) {
+                let (other, port) = (&other.name, port.port);
+                return Err(Code::AlreadyExists.error(format!(
+                    "service {other} has port {port} of that address. Use another, or run \
+                     `hearth service delete {other}` first"
+                )));
+            }
+        }
+        if others().count() == SERVICES {
+            return Err(Code::NoSpace.error(format!(
+                "a cluster has at most {SERVICES} services, and `hearth service list` lists them"
+            )));
+        }
+        if let Some(board) = lacks_service_memory(&self.state).and_then(|it| self.state.board(it)) {
+            return Err(Code::NoSpace.error(format!(
+                "services take {SERVICE_MEMORY_MIB} MiB on each board, and {} has less left. \
+                 Migrate or stop one of its guests",
+                board.name
+            )));
+        }
+        let operation = services::operation(&self.state, self.wanted, name);
+        self.submit(operation.ok_or_else(|| Code::NotFound.error("a back end is missing"))?)
+    }
+}
+
+/// Whether a change may come before those that are planned `earlier`.
+fn may_overtake(change: &Change, earlier: &[Change]) -> bool {
+    let is_same = |it: &Change| (it.step.kind(), &it.name) == (change.step.kind(), &change.name);
+    match change.step {
+        // Its guests and volumes have to leave first.
+        Step::Dismiss { .. } => false,
+        Step::Delete { .. } | Step::DeleteGroup { .. } => true,
+        _ => !earlier.iter().any(is_same),
+    }
+}
+
+fn address_taken(clash: String) -> Error {
+    Code::AlreadyExists.error(format!(
+        "{clash}. A running guest gives up its address only with --restart, and \
+         swapping two takes two steps"
+    ))
+}
+
+fn refused(change: &Change, error: Error) -> Error {
+    refusal(
+        error.code,
+        format!("{} {}: {error}", change.step.kind(), change.name),
+    )
+}

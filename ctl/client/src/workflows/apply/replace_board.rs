@@ -1,0 +1,90 @@
+//! Gives the name of a board that is gone to new hardware.
+
+use cluster_proto::ids::BoardId;
+use hearth_pack::Lock;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::checks::check_removed_boards;
+use super::prepare::Prepared;
+use super::step::{Change, Step};
+use super::types::{Applied, ApplyRequest};
+use crate::operations::lock;
+use crate::plan::planned::{Planned, authorize};
+use crate::{Client, Code, Plan, Preview, Result, WithCode as _};
+
+/// Asks to replace a board. Other differences between the configuration and the cluster are left alone.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReplaceBoardRequest {
+    /// The board's name. The old hardware must be off.
+    pub board: String,
+}
+
+/// Plans to replace a board.
+///
+/// # Errors
+/// The board is unknown, still answers, or holds a guest's volume.
+pub fn plan_replace_board(
+    client: &mut Client,
+    request: &ReplaceBoardRequest,
+) -> Result<Planned<ReplaceBoardRequest>> {
+    let board = check_off(client, &request.board)?;
+    let step = format!(
+        "{} gets a new number, and its old hardware is removed from the cluster",
+        request.board
+    );
+    let removal = Change {
+        step: Step::Dismiss { board },
+        name: request.board.clone(),
+        text: step.clone(),
+    };
+    check_removed_boards(&client.view()?, &[removal])?;
+    Ok(Planned::new(request, step, Vec::new()))
+}
+
+impl Plan for Planned<ReplaceBoardRequest> {
+    type Output = Applied;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Applied> {
+        let (name, path) = (&self.request.board, client.config().path.clone());
+        let board = check_off(client, name)?;
+        let view = client.view()?;
+        let before = lock::read_or_rebuild(client, &view)?;
+        let mut lock = before.clone();
+        lock.renumber(name).code(Code::Conflict)?;
+        lock.write(&path)?;
+        let applied = client.reconnect().and_then(|()| {
+            let request = ApplyRequest::default();
+            let prepared = Prepared::new(client, &request, Some(board), &[])?;
+            authorize(client, &self.destroys, &prepared.losses())?;
+            prepared
+                .report
+                .changes
+                .iter()
+                .for_each(|it| client.step(format!("  {it}")));
+            prepared.run(client)
+        });
+        // The lock is written again before the first change, so an untouched lock means that nothing has changed.
+        if applied.is_err() && Lock::read(&path)? == Some(lock) {
+            before.write(&path)?;
+            client.reconnect()?;
+        }
+        applied
+    }
+}
+
+fn check_off(client: &mut Client, name: &str) -> Result<BoardId> {
+    let board = client.board(name)?;
+    match client.peers(board)? {
+        None => Ok(board),
+        Some(_) => Err(Code::Conflict.error(format!(
+            "{name} answers: switch it off first. Its guests then fail over; `hearth \
+             drain {name} --wait` migrates them without a restart"
+        ))),
+    }
+}

@@ -1,0 +1,169 @@
+//! Describes the planned changes, and what is left for the operator afterwards.
+
+use std::path::Path;
+
+use cluster_proto::ids::BoardId;
+use cluster_proto::state::types::{Guest, Phase};
+use cluster_proto::wire::message::Status;
+use hearth_pack::{FullClusterState, Size};
+
+use super::step::{Change, ObjectKind, Step};
+use super::types::PlannedChange;
+use crate::operations::replicas::board_names;
+use crate::operations::volumes::disks::is_to_run;
+use crate::operations::volumes::provision::Provision;
+use crate::{Client, ClusterView};
+
+/// The plan: first what happens to volumes, then to boards and guests.
+pub fn lines(
+    view: &ClusterView,
+    volumes: &Provision,
+    found: &[Change],
+    restart: bool,
+) -> Vec<PlannedChange> {
+    let line = |name: &str, change, waits: bool| PlannedChange {
+        kind: ObjectKind::Volume,
+        name: name.into(),
+        change,
+        at_next_start: waits && !restart,
+    };
+    let templates = volumes.templates.iter().map(|(name, boards)| {
+        line(
+            name,
+            format!("template {name}: copied to {}", board_names(view, *boards)),
+            false,
+        )
+    });
+    let placed = volumes.founding.iter().map(|it| PlannedChange {
+        kind: ObjectKind::Guest,
+        ..line(&it.name, it.describe(view), false)
+    });
+    let new = templates.chain(placed).chain(
+        volumes
+            .new
+            .iter()
+            .map(|it| line(it.name(), it.describe(view), false)),
+    );
+    let grown = volumes.small.iter().map(|it| {
+        let (name, from, to) = (it.name.as_str(), Size(it.from), Size(it.to));
+        let stopped = it.stops().filter(|guest| is_to_run(view, *guest));
+        let stopped =
+            stopped.map(|it| format!("; guest {} is stopped meanwhile", view.guest_name(it)));
+        let stopped = stopped.unwrap_or_default();
+        line(
+            name,
+            format!("volume {name}: grows from {from} to {to}{stopped}"),
+            false,
+        )
+    });
+    let effects = volumes.effects.iter();
+    let effects = effects.map(|it| line(&it.name, it.text.clone(), it.at_next_start));
+    let changes = found.iter().map(|it| {
+        let waits = matches!(it.step, Step::Replace { .. });
+        PlannedChange {
+            kind: it.step.kind(),
+            ..line(&it.name, it.text.clone(), waits)
+        }
+    });
+    new.chain(grown).chain(effects).chain(changes).collect()
+}
+
+/// The names of the boards whose status satisfies `predicate`, if there are any.
+pub fn boards_where(
+    client: &Client,
+    view: &ClusterView,
+    predicate: impl Fn(&Status) -> bool,
+) -> Option<String> {
+    let reports = (0..).zip(&view.reports);
+    let found = reports.filter(|it| it.1.as_ref().is_some_and(|it| predicate(&it.status)));
+    let names: Vec<_> = found.map(|it| client.board_name(BoardId(it.0))).collect();
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+/// Warns of boards that would start from another configuration if the cluster lost all persistent state.
+pub fn outdated_packages(
+    client: &Client,
+    view: &ClusterView,
+    wanted: &FullClusterState,
+) -> Option<String> {
+    let manifest = wanted.package_digest();
+    let older = boards_where(client, view, |status| status.manifest != manifest)?;
+    Some(format!(
+        "{older}: `hearth upgrade` repacks them, one after another. The voters \
+         change once all have the same configuration; and a cluster that loses all \
+         persistent state starts from its packages"
+    ))
+}
+
+/// What the operator has to do by hand for these changes.
+pub fn manual_steps(found: &[Change], configuration: &Path, restart: bool) -> Vec<String> {
+    let configuration = configuration.display();
+    let mut next = Vec::new();
+    for Change { step, name, .. } in found {
+        match step {
+            Step::Admit { .. } => next.push(format!(
+                "{name}: `hearth pack {configuration} --board {name} -o {name}.cpio`, and \
+                 start it with that"
+            )),
+            Step::Dismiss { .. } => next.push(format!("{name}: switch it off")),
+            Step::Replace { .. } if !restart => next.push(format!(
+                "{name} changes when it starts next: `hearth guest reboot {name}`, or `hearth guest restart {name}` \
+                 to pull its plug"
+            )),
+            _ => {}
+        }
+    }
+    next
+}
+
+/// The guests that run on a board that is no longer allowed. They stay there until they are migrated or fail over.
+pub fn misplaced(view: &ClusterView) -> Vec<String> {
+    let is_misplaced = |guest: &Guest| {
+        let allowed = guest.spec.allowed;
+        guest.phase == Phase::Running && !allowed.is_empty() && !allowed.has(guest.owner)
+    };
+    let guests = view.state.guests().map(|it| it.2);
+    let line = |guest: &Guest| {
+        let (name, board) = (&guest.spec.name, view.board_name(guest.owner));
+        let allowed = guest.spec.allowed;
+        let advice = match allowed.iter().any(|it| view.state.tenure(it).0 != 0) {
+            true => format!("`hearth migrate {name}`"),
+            false => format!(
+                "no board that it may use is in the cluster. Add {board} to its `allowed` in the configuration, or \
+                 bring {} back and run `hearth migrate {name}`",
+                board_names(view, allowed)
+            ),
+        };
+        format!("{name} runs on {board}, where it may not run any more: {advice}")
+    };
+    guests.filter(|it| is_misplaced(it)).map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_proto::ids::BoardSet;
+
+    use super::*;
+    use crate::testing::{ALPHA, BETA, Scene, WEB};
+
+    #[test]
+    fn a_guest_that_runs_where_it_may_not_is_named() {
+        let mut scene = Scene::new();
+        let mut allow = |boards| {
+            let guest = scene.0.state.guests[WEB.at()].guest.as_mut();
+            let guest = guest.expect("it is there");
+            (guest.phase, guest.owner) = (Phase::Running, ALPHA);
+            guest.spec.allowed = boards;
+            misplaced(&scene.0)
+        };
+        assert!(allow(BoardSet(0)).is_empty());
+        assert!(allow(BoardSet(ALPHA.bit())).is_empty());
+        assert_eq!(
+            allow(BoardSet(BETA.bit())),
+            ["web runs on alpha, where it may not run any more: `hearth migrate web`"]
+        );
+        scene.fence(BETA);
+        let advice = misplaced(&scene.0).remove(0);
+        assert!(advice.contains("Add alpha to its `allowed`"), "{advice}");
+    }
+}

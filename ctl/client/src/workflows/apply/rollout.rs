@@ -1,0 +1,179 @@
+//! The steps for groups and services, and the waits that keep services up while their back ends change.
+
+use cluster_proto::ids::{GroupId, GuestId, ServiceId};
+use cluster_proto::state::types::{Group, Operation};
+use hearth_pack::FullClusterState;
+
+use super::executor::{Executor, unfinished};
+use super::step::{Step, not_configured};
+use super::{groups, services};
+use crate::cluster::submit::submit;
+use crate::operations::groups::follow_roll;
+use crate::operations::services::Recheck;
+use crate::workflows::create::entry::Purpose;
+use crate::{Code, Result, Waited};
+
+impl Executor<'_> {
+    pub(super) fn set_group(
+        &mut self,
+        name: &str,
+        group: Option<GroupId>,
+        new_template: bool,
+    ) -> Result<()> {
+        let wanted = groups::named(self.wanted, name).ok_or_else(|| not_configured(name))?;
+        let template = new_template.then(|| self.create(wanted.template, Purpose::Template));
+        let template = template.transpose()?;
+        let done = submit(
+            self.client,
+            groups::operation(&wanted.spec, group, template)?,
+        );
+        if let (Err(_), Some(guest)) = (&done, template) {
+            // If this fails, too, the next `apply` removes it.
+            let _ = submit(self.client, Operation::DeleteGuest { guest });
+        }
+        done.map(drop)
+    }
+
+    pub(super) fn roll(&mut self, name: &str, group: GroupId) -> Result<()> {
+        submit(self.client, Operation::RollGroup { group, all: false })?;
+        match self.follow(group)? {
+            Waited::Complete => Ok(()),
+            Waited::Cancelled(left) => Err(unfinished(
+                Code::Cancelled,
+                "interrupted, and the cluster keeps replacing members",
+                &left,
+            )),
+            Waited::TimedOut(left) => Err(Code::Timeout.error(format!(
+                "group {name} gets no healthy new member: {}. The old members that are left \
+                 keep serving, and the cluster keeps trying (`hearth why {name}`). Correct \
+                 the configuration, and apply it again with --restart",
+                left.join("; ")
+            ))),
+        }
+    }
+
+    /// Follows a rolling replacement for as long as it makes progress within each timeout.
+    fn follow(&mut self, group: GroupId) -> Result<Waited> {
+        let mut before = self
+            .client
+            .view()?
+            .state
+            .group(group)
+            .map(|it| it.replacing);
+        loop {
+            let waited = follow_roll(self.client, group, Some(self.timeout))?;
+            let Waited::TimedOut(_) = waited else {
+                return Ok(waited);
+            };
+            let view = self.client.view()?;
+            let now = view.state.group(group);
+            // The cluster ends draining by itself, but that may take longer than the timeout.
+            let drains = |it: &Group| {
+                view.state
+                    .services()
+                    .any(|(_, service)| !(service.draining & it.retiring).is_empty())
+            };
+            if now.map(|it| it.replacing) == before
+                && !(view.leader.is_some() && now.is_some_and(drains))
+            {
+                return Ok(waited);
+            }
+            before = now.map(|it| it.replacing);
+        }
+    }
+
+    pub(super) fn delete_group(&mut self, name: &str, group: GroupId) -> Result<()> {
+        // A group that was already being deleted may be gone by now, and its slot reused.
+        if self.client.view()?.state.group_named(name) == Some(group) {
+            submit(self.client, Operation::DeleteGroup { group })?;
+        }
+        self.wait(|_, view| {
+            let left = groups::named(&view.state, name).map(|it| it.members.len());
+            Ok(Vec::from_iter(
+                left.map(|it| format!("members left in group {name}: {it}")),
+            ))
+        })
+    }
+
+    pub(super) fn set_service(&mut self, name: &str) -> Result<()> {
+        let wanted = self.wanted;
+        // The board that answers may not know yet of back ends that were just created.
+        self.wait(
+            |client, view| match services::operation(&view.state, wanted, name) {
+                Some(operation) => submit(client, operation).map(|_| Vec::new()),
+                None => Ok(vec![format!("service {name} waits for its back ends")]),
+            },
+        )
+    }
+
+    /// Waits until each service whose health check has changed since `before` has a back end that passes it. This comes
+    /// after all steps, since only restarted guests or new members may be able to.
+    pub(super) fn confirm_checks(&mut self, before: &FullClusterState) -> Result<()> {
+        let changed = self.changes.iter().filter(|it| it.step == Step::SetService);
+        let specs = changed.filter_map(|it| services::named(self.wanted, &it.name));
+        let mut failures = Vec::new();
+        for mut recheck in specs.filter_map(|it| Recheck::of(before, &it.name, &it.check)) {
+            match recheck.wait(self.client, Some(self.timeout))? {
+                Waited::Complete => {}
+                Waited::TimedOut(why) => failures.extend(why),
+                Waited::Cancelled(_) => {
+                    failures.push(
+                        "the wait for health checks was interrupted: see `hearth service list`"
+                            .into(),
+                    );
+                    break;
+                }
+            }
+        }
+        if failures.is_empty() {
+            return Ok(());
+        }
+        let code = if self.client.is_cancelled() {
+            Code::Cancelled
+        } else {
+            Code::Timeout
+        };
+        Err(code.error(format!(
+            "the configuration is applied, but {}",
+            failures.join("\n")
+        )))
+    }
+
+    /// The services in which a guest is healthy, and should be again after a restart because they do not change.
+    pub(super) fn served_by(&mut self, guest: GuestId) -> Result<Vec<ServiceId>> {
+        let view = self.client.view()?;
+        let changes = |name: &str| {
+            self.changes
+                .iter()
+                .any(|it| it.step == Step::SetService && it.name == name)
+        };
+        let services = view.state.services();
+        let served = services.filter(|(_, it)| it.healthy.has(guest) && !changes(&it.spec.name));
+        Ok(served.map(|it| it.0).collect())
+    }
+
+    /// Waits until a restarted guest is healthy in those of `services` that still check it.
+    pub(super) fn wait_healthy(&mut self, guest: GuestId, services: &[ServiceId]) -> Result<()> {
+        self.wait(|_, view| {
+            let (state, name) = (&view.state, view.guest_name(guest));
+            let waiting = state.services().filter(|(id, it)| {
+                services.contains(id)
+                    && state.backend_nic(*id, guest).is_some()
+                    && !it.healthy.has(guest)
+            });
+            Ok(waiting
+                .map(|it| format!("{name} is not healthy in service {} yet", it.1.spec.name))
+                .collect())
+        })
+    }
+
+    /// Waits until a guest that was taken out of services has finished its connections. The cluster limits that.
+    pub(super) fn wait_drained(&mut self, guest: GuestId) -> Result<()> {
+        self.wait(|_, view| {
+            let drains = view.state.services().any(|it| it.1.draining.has(guest));
+            Ok(Vec::from_iter(drains.then(|| {
+                format!("{} finishes its connections", view.guest_name(guest))
+            })))
+        })
+    }
+}

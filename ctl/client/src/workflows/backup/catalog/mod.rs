@@ -1,0 +1,390 @@
+//! The backups in a repository, as restic's snapshots and their tags describe them.
+
+mod moved;
+
+use std::fmt;
+
+use hearth_pack::backup::Retention;
+use jiff::Timestamp;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::restic::{REPAIR_ADVICE, Restic};
+use crate::cluster::words::listed;
+use crate::{Code, Environment, Result};
+
+/// The tag of all snapshots that Hearth makes. It leaves others alone.
+const OWN_TAG: &str = "hearth";
+/// The tag that a snapshot gets last, once every file is accounted for.
+pub const COMPLETE_TAG: &str = "complete";
+
+/// A complete backup of a guest, or of the site's configuration.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Backup {
+    /// The guest's name; absent for the site's groups, services and configuration.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub guest: Option<String>,
+    /// Counts the backups under that name from 1. It gives their order, whatever the clock has done.
+    pub number: u32,
+    /// The number of the first backup of the same guest. An earlier guest of that name has another.
+    pub series: u32,
+    /// The moment that it holds, in seconds since 1970.
+    pub time: u64,
+    /// The size of its volumes' and images' segments that are not all zeros.
+    pub data_bytes: u64,
+    /// True if the guest's file systems were frozen for it.
+    pub frozen: bool,
+    /// The name of the cluster that made it.
+    pub cluster: String,
+    /// Where it is.
+    pub repository: String,
+    /// The ID of restic's snapshot.
+    pub id: String,
+    /// True if Kubernetes had stopped the guest, to move it to another cluster.
+    #[serde(skip)]
+    pub(super) held: bool,
+    /// The guest's move count, which orders its backups across clusters; 0 if it had none.
+    #[serde(skip)]
+    pub(super) moves: u32,
+    /// The ID of the volumes' snapshot that was read; for a site, a digest of what it holds.
+    #[serde(skip)]
+    pub(super) source: u64,
+    /// The public tag of the cluster's key.
+    #[serde(skip)]
+    pub(super) key_tag: u32,
+    /// The guest's retention, if it had settings of its own. It still counts when its table is gone.
+    #[serde(skip)]
+    pub(super) keep: Option<Retention>,
+}
+
+impl Backup {
+    /// True if it is the last backup of a guest whose record at the cluster says `succeeded_at`.
+    pub(super) fn is_recorded_as(&self, succeeded_at: u32) -> bool {
+        record_time(self.time) == succeeded_at
+    }
+
+    /// The arguments that give restic's snapshot these properties.
+    pub(super) fn arguments(&self) -> Vec<String> {
+        let subject = self.guest.as_ref().map(|it| format!("guest={it}"));
+        let mut tags = format!(
+            "{OWN_TAG},{},number={},series={},source={:016x},bytes={}",
+            subject.as_deref().unwrap_or("site"),
+            self.number,
+            self.series,
+            self.source,
+            self.data_bytes
+        );
+        tags += &format!(",key={:08x}", self.key_tag);
+        if let Some(it) = self.keep {
+            tags += &format!(
+                ",keep={}-{}-{}-{}",
+                it.last, it.daily, it.weekly, it.monthly
+            );
+        }
+        if self.frozen {
+            tags += ",frozen";
+        }
+        if self.held {
+            tags += ",held";
+        }
+        if self.moves > 0 {
+            tags += &format!(",moves={}", self.moves);
+        }
+        let time = Timestamp::from_second(self.time.cast_signed()).unwrap_or_default();
+        vec![
+            format!("--host={}", self.cluster),
+            format!("--tag={tags}"),
+            format!("--time={}", time.strftime("%F %T")),
+        ]
+    }
+}
+
+/// A time in seconds since 1970, as a guest's record in the cluster state has it.
+pub fn record_time(seconds: u64) -> u32 {
+    u32::try_from(seconds).unwrap_or(u32::MAX)
+}
+
+impl fmt::Display for Backup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let subject = self.guest.as_deref().unwrap_or("the site");
+        write!(f, "backup {} of {subject}", self.number)
+    }
+}
+
+/// Which of a guest's backups is meant. The default is the newest.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Selection {
+    /// The backup with this number.
+    pub number: Option<u32>,
+    /// The newest one from before this time, in seconds since 1970.
+    pub before: Option<u64>,
+}
+
+/// A line of `restic snapshots --json`.
+#[derive(Deserialize)]
+struct Snapshot {
+    id: String,
+    time: String,
+    #[serde(default)]
+    hostname: String,
+    #[serde(default)]
+    tags: Vec<String>,
+}
+
+impl Snapshot {
+    fn has(&self, tag: &str) -> bool {
+        self.tags.iter().any(|it| it == tag)
+    }
+
+    fn value(&self, key: &str) -> Option<&str> {
+        let mut tags = self.tags.iter();
+        tags.find_map(|it| it.strip_prefix(key)?.strip_prefix('='))
+    }
+
+    fn to_backup(&self, repository: &str) -> Option<Backup> {
+        let is_name = |it: &&str| el2_hyp::volume::Label::new(it).is_some();
+        let guest = self.value("guest").filter(is_name);
+        let is_id = !self.id.is_empty() && self.id.bytes().all(|it| it.is_ascii_hexdigit());
+        let is_own = self.has(OWN_TAG) && is_name(&self.hostname.as_str());
+        if !is_own || !is_id || guest.is_some() == self.has("site") {
+            return None;
+        }
+        Some(Backup {
+            guest: guest.map(String::from),
+            number: self.value("number")?.parse().ok()?,
+            series: self.value("series")?.parse().ok()?,
+            time: self
+                .time
+                .parse::<Timestamp>()
+                .ok()?
+                .as_second()
+                .try_into()
+                .ok()?,
+            data_bytes: self.value("bytes")?.parse().ok()?,
+            frozen: self.has("frozen"),
+            held: self.has("held"),
+            moves: self.value("moves").map_or(Ok(0), str::parse).ok()?,
+            cluster: self.hostname.clone(),
+            repository: repository.into(),
+            id: self.id.clone(),
+            key_tag: u32::from_str_radix(self.value("key")?, 16).ok()?,
+            keep: self.value("keep").and_then(parse_retention),
+            source: u64::from_str_radix(self.value("source")?, 16).ok()?,
+        })
+    }
+}
+
+fn parse_retention(text: &str) -> Option<Retention> {
+    let numbers: Vec<u32> = text
+        .split('-')
+        .map(|it| it.parse().ok())
+        .collect::<Option<_>>()?;
+    let [last, daily, weekly, monthly] = numbers.try_into().ok()?;
+    Some(Retention {
+        last: last.max(1),
+        daily,
+        weekly,
+        monthly,
+    })
+}
+
+/// What one or more repositories hold.
+#[derive(Clone, Default)]
+pub struct Catalog {
+    /// By guest, and then oldest first.
+    pub complete: Vec<Backup>,
+    /// The passes of backups that are in flight, or have failed.
+    pub partial: Vec<Backup>,
+    /// The complete backups of the other clusters, once one is chosen.
+    foreign: Vec<Backup>,
+    /// restic's warnings about the snapshots that it cannot read. Any of them may be the newest backup.
+    pub unreadable: Vec<String>,
+}
+
+impl Catalog {
+    /// Adds the snapshots of a repository.
+    pub fn read(&mut self, restic: &Restic) -> Result<()> {
+        let list = || {
+            let ended = restic.run_in(
+                None,
+                &["snapshots", "--json", "--no-lock", "--tag", OWN_TAG],
+            );
+            let warnings = ended
+                .errors
+                .lines()
+                .filter(|it| it.contains("load snapshot"));
+            let warnings = Vec::from_iter(warnings.map(|it| it.replace(char::is_control, " ")));
+            ended.output.map(|output| (output, warnings))
+        };
+        // A snapshot that another program removes meanwhile causes a warning too, but only once.
+        let (output, warnings) = match list()? {
+            (_, warnings) if !warnings.is_empty() => list()?,
+            listed => listed,
+        };
+        self.unreadable.extend(warnings);
+        let snapshots: Option<Vec<Snapshot>> = serde_json::from_slice(&output)
+            .map_err(|why| Code::Failed.error(format!("cannot read restic's list: {why}")))?;
+        for snapshot in snapshots.unwrap_or_default() {
+            let list = match snapshot.has(COMPLETE_TAG) {
+                true => &mut self.complete,
+                false => &mut self.partial,
+            };
+            list.extend(snapshot.to_backup(&restic.config.location));
+        }
+        self.complete
+            .sort_by_key(|it| (it.guest.clone(), it.number, it.time));
+        Ok(())
+    }
+
+    /// Says that some snapshots cannot be read, if that is so.
+    pub fn unreadable_warning(&self) -> Option<String> {
+        let (first, count) = (self.unreadable.first()?, self.unreadable.len());
+        Some(format!(
+            "restic cannot read {count} of its snapshots ({first}), so a newer backup may be missing"
+        ))
+    }
+
+    /// Refuses to call `chosen` the newest backup while a snapshot cannot be read. A choice that the operator has made
+    /// gets a warning instead.
+    pub fn check_is_newest(
+        &self,
+        chosen: &Backup,
+        selection: &Selection,
+        environment: &Environment,
+    ) -> Result<()> {
+        let option = match chosen.guest {
+            Some(_) => format!("--number {}", chosen.number),
+            None => "--before 0s".into(),
+        };
+        match self.unreadable_warning() {
+            Some(warning) if *selection == Selection::default() => {
+                Err(Code::Damaged.error(format!(
+                    "{warning}. `{option}` restores {chosen} ({}) all the same. {REPAIR_ADVICE}",
+                    environment.clock.format(chosen.time * 1000)
+                )))
+            }
+            warning => {
+                environment.notes(warning.filter(|_| selection.number.is_none()));
+                Ok(())
+            }
+        }
+    }
+
+    /// Leaves only what that cluster has made.
+    pub fn retain_cluster(&mut self, cluster: &str) {
+        let foreign = self.complete.extract_if(.., |it| it.cluster != cluster);
+        self.foreign.extend(foreign);
+        self.partial.retain(|it| it.cluster == cluster);
+    }
+
+    /// The names of the clusters that have backups here.
+    pub fn clusters(&self) -> Vec<String> {
+        let mut names: Vec<_> = self.complete.iter().map(|it| it.cluster.clone()).collect();
+        names.sort();
+        names.dedup();
+        names
+    }
+
+    /// The backups of a guest, or with `None` those of the site, oldest first.
+    pub fn of<'a>(&'a self, guest: Option<&'a str>) -> impl DoubleEndedIterator<Item = &'a Backup> {
+        let all = self.complete.iter();
+        all.filter(move |it| it.guest.as_deref() == guest)
+    }
+
+    /// The backup that `selection` means.
+    pub fn select(&self, guest: Option<&str>, selection: &Selection) -> Result<Backup> {
+        let matches = |it: &&Backup| {
+            selection.number.is_none_or(|number| it.number == number)
+                && selection.before.is_none_or(|time| it.time < time)
+        };
+        // Numbers count within one repository, and a guest may have been given another.
+        let mut newest: Vec<&Backup> = Vec::new();
+        for backup in self.of(guest).filter(matches).rev() {
+            if newest.iter().all(|it| it.repository != backup.repository) {
+                newest.push(backup);
+            }
+        }
+        let found = newest.into_iter().max_by_key(|it| it.time);
+        found
+            .cloned()
+            .ok_or_else(|| match self.unreadable_warning() {
+                Some(warning) => {
+                    Code::Damaged.error(format!("{}: {warning}", self.no_backup(guest)))
+                }
+                None => self.no_backup(guest),
+            })
+    }
+
+    /// Like [`Self::select`], but the default is the newest backup of the guest that the cluster has now. That may
+    /// have been restored from an older series than the last. `succeeded_at` is from its record.
+    pub fn select_for(
+        &self,
+        guest: &str,
+        succeeded_at: u32,
+        selection: &Selection,
+    ) -> Result<Backup> {
+        let chosen = self.select(Some(guest), selection)?;
+        let mut all = self
+            .of(Some(guest))
+            .filter(|it| it.repository == chosen.repository);
+        let recorded = all.rfind(|it| it.is_recorded_as(succeeded_at));
+        let Some(recorded) = recorded.filter(|_| *selection == Selection::default()) else {
+            return Ok(chosen);
+        };
+        let is_its_own =
+            |it: &&Backup| (it.series, &it.repository) == (recorded.series, &recorded.repository);
+        Ok(self
+            .of(Some(guest))
+            .rfind(is_its_own)
+            .unwrap_or(recorded)
+            .clone())
+    }
+
+    fn no_backup(&self, guest: Option<&str>) -> crate::Error {
+        let subject = guest.unwrap_or("the site");
+        if self.of(guest).next().is_some() {
+            return Code::NotFound.error(format!(
+                "{subject} has no such backup: `hearth backup list` shows those that it has"
+            ));
+        }
+        let mut guests: Vec<_> = self
+            .complete
+            .iter()
+            .flat_map(|it| it.guest.clone())
+            .collect();
+        guests.dedup();
+        Code::NotFound.error(match guests.is_empty() {
+            true => format!("there is no backup of {subject}, nor of any guest"),
+            false => format!(
+                "there is no backup of {subject}; there are backups of {}",
+                listed(&guests, "and")
+            ),
+        })
+    }
+
+    /// A warning if `chosen` hides the backups of an earlier guest or site of the same name.
+    pub fn earlier_series(&self, chosen: &Backup, environment: &Environment) -> Option<String> {
+        let same = |it: &&Backup| it.repository == chosen.repository;
+        let mut all = self.of(chosen.guest.as_deref()).filter(same);
+        let earlier = all.rfind(|it| it.series < chosen.series)?;
+        let moment = |time: u64| Timestamp::from_second(time.cast_signed()).unwrap_or_default();
+        Some(match &chosen.guest {
+            Some(name) => format!(
+                "an earlier guest {name} has backups until {}; --number {} chooses those",
+                environment.clock.format(earlier.time * 1000),
+                earlier.number
+            ),
+            // A site's backup comes first in a run, and is made only after a change.
+            None => format!(
+                "an earlier site has backups; unless it was restored here already, --before {} chooses them",
+                moment(
+                    self.of(None)
+                        .filter(same)
+                        .find(|it| it.number > earlier.number)?
+                        .time
+                )
+            ),
+        })
+    }
+}

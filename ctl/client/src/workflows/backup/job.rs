@@ -1,0 +1,309 @@
+//! What goes into one backup, where the boards have it, and how it gets from there to restic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+
+use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::manifest::Image;
+use cluster_proto::service::volume_stream::content_id;
+use cluster_proto::state::types::{GuestPolicy, VolumeKind};
+use el2_hyp::volume::Label;
+
+use super::catalog::Backup;
+use super::contents::{Contents, FORMAT, StoredVolume, image_path};
+use super::restic::Restic;
+use super::scratch::scratch_error;
+use super::site::Site;
+use super::stage::Stage;
+use super::volume_reader::{Pace, VolumeReader};
+use crate::operations::firmware::download::download_to;
+use crate::operations::policy::Policy;
+use crate::operations::snapshots::copies::GuestVolumes;
+use crate::operations::volumes::disks::{disk, disks, no_disk, no_volume};
+use crate::operations::volumes::download::Dataset;
+use crate::operations::volumes::{template_copy, volume_name};
+use crate::{Client, ClusterView, Code, Result};
+
+/// While guests run, each read is followed by a pause of this share of its duration, in percent.
+const PAUSE_PERCENT: u32 = 100;
+
+/// What goes into one backup.
+pub struct Job {
+    pub backup: Backup,
+    volumes: Vec<Source>,
+    images: BTreeMap<String, Image>,
+    manifest: String,
+    policies: BTreeMap<String, Policy>,
+    pause_percent: u32,
+}
+
+/// Where a volume is read.
+struct Source {
+    /// It has no segments yet.
+    volume: StoredVolume,
+    dataset: Dataset,
+    boards: Vec<BoardId>,
+    /// Those of the boards that have the snapshot of the parent backup too.
+    boards_with_base: Vec<BoardId>,
+}
+
+/// A backup that is complete.
+pub struct Made {
+    pub backup: Backup,
+    /// What was read from the boards' volumes.
+    pub read_bytes: u64,
+    /// What was new to the repository.
+    pub added_bytes: u64,
+}
+
+impl Job {
+    /// Finds the copies of the snapshot that `backup` is read from.
+    pub fn for_guest(
+        client: &mut Client,
+        name: &str,
+        backup: Backup,
+        parent: Option<&Backup>,
+    ) -> Result<Self> {
+        let guest = GuestVolumes::query(client, name)?;
+        let (view, owner) = (&guest.view, guest.view.owner(guest.guest));
+        let holders = |name, id| {
+            let has_it = |board: &BoardId| {
+                let volume = guest.disk(*board).ok().and_then(|it| it.volume(name));
+                volume.is_some_and(|it| it.snapshot(id).is_some())
+            };
+            guest.boards.iter().filter(has_it).collect::<BoardSet>()
+        };
+        // The guest's own disk is the last resort.
+        let in_order = |boards: BoardSet| {
+            let mut boards = Vec::from_iter(boards.iter());
+            boards.sort_by_key(|it| Some(*it) == owner);
+            boards
+        };
+        let mut volumes: Vec<Source> = Vec::new();
+        for volume in view
+            .state
+            .volumes_of(guest.guest)
+            .filter(|it| it.kind != VolumeKind::Ephemeral)
+        {
+            let label = volume_name(&volume.name)?;
+            if volumes.iter().any(|it| it.volume.name == *volume.name) {
+                continue;
+            }
+            let Some(name) = guest.volumes.iter().find(|it| **it == label) else {
+                let disk =
+                    disk(client, view, volume.board)?.ok_or_else(|| no_disk(view, volume.board))?;
+                let info = disk.volume(&label).ok_or_else(|| no_volume(&label))?;
+                let mut source = Source::new(
+                    &label,
+                    info.bytes,
+                    info.thin,
+                    Dataset::Volume,
+                    vec![volume.board],
+                );
+                source.volume.shared = true;
+                volumes.push(source);
+                continue;
+            };
+            let boards = holders(name, backup.source);
+            let copy = boards
+                .iter()
+                .find_map(|it| guest.disk(it).ok()?.volume(name));
+            let (info, taken) = copy
+                .and_then(|it| Some((it, it.snapshot(backup.source)?)))
+                .ok_or_else(|| {
+                    Code::Unreachable.error(format!(
+                        "no board that answers has the new snapshot of {name}; a full pool deletes it"
+                    ))
+                })?;
+            let dataset = Dataset::Snapshot(backup.source);
+            volumes.push(Source {
+                boards_with_base: in_order(
+                    parent.map_or(BoardSet(0), |it| boards & holders(name, it.source)),
+                ),
+                ..Source::new(name, taken.bytes, info.thin, dataset, in_order(boards))
+            });
+        }
+        let site = Site::of(client, view)?;
+        let is_disk_in_use = view.state.volumes.iter().flatten().any(|it| {
+            it.kind != VolumeKind::Ephemeral
+                && view.is_owned(it.guest)
+                && !(view.state.boards_of(it) & guest.boards).is_empty()
+        });
+        Ok(Self {
+            backup,
+            volumes,
+            images: site.images_by_digest(site.position(name).into_iter()),
+            manifest: site.encode(&client.outline.cluster)?,
+            policies: policies(view, &site),
+            pause_percent: if is_disk_in_use { PAUSE_PERCENT } else { 0 },
+        })
+    }
+
+    /// Describes the site; `None` if it has no guest. Such a cluster is about to be restored, and must not hide what it
+    /// is restored from.
+    pub fn for_site(
+        client: &mut Client,
+        view: &ClusterView,
+        backup: Backup,
+    ) -> Result<Option<Self>> {
+        let site = Site::of(client, view)?;
+        let (manifest, volumes) = (
+            site.encode(&client.outline.cluster)?,
+            templates(client, view, &site)?,
+        );
+        let mut identity = manifest.clone().into_bytes();
+        let policies = policies(view, &site);
+        for (guest, policy) in &policies {
+            identity.extend(guest.bytes().chain(policy.to_toml().bytes()));
+        }
+        identity.extend(configuration_files(client).into_iter().flat_map(|it| it.1));
+        identity.extend(
+            volumes
+                .iter()
+                .flat_map(|it| it.volume.template_id)
+                .flat_map(u64::to_le_bytes),
+        );
+        Ok((!site.guests.is_empty()).then(|| Self {
+            backup: Backup {
+                source: content_id(&hearth_pack::digest(&identity).0),
+                ..backup
+            },
+            volumes,
+            images: site.images_by_digest(site.groups.iter().map(|it| it.template.at())),
+            manifest,
+            policies,
+            pause_percent: PAUSE_PERCENT,
+        }))
+    }
+
+    /// Reads what `parent` lacks from the boards, and completes the backup.
+    pub fn run(
+        &self,
+        client: &mut Client,
+        restic: &Restic,
+        parent: Option<(&Backup, &Contents)>,
+    ) -> Result<Made> {
+        let mut stage = Stage::new(restic, self.backup.clone(), parent.map(|it| it.0))?;
+        let mut readers = Vec::new();
+        for source in &self.volumes {
+            let earlier = parent.and_then(|it| it.1.volume(&source.volume.name));
+            let (volume, boards) = (source.volume.clone(), source.boards.clone());
+            let mut reader = VolumeReader::new(volume, source.dataset, boards, earlier);
+            let base = parent.map(|it| (it.0.source, source.boards_with_base.clone()));
+            reader.compare(client, &mut stage, base)?;
+            readers.push(reader);
+        }
+        let is_stored = |sha256: &String| parent.is_some_and(|it| it.1.images.contains_key(sha256));
+        let (stored, new): (Vec<_>, Vec<_>) = self.images.iter().partition(|it| is_stored(it.0));
+        for (sha256, image) in stored {
+            stage.reuse(&image_path(sha256), image.length.into())?;
+        }
+        for (sha256, image) in new {
+            let view = client.view()?;
+            stage.add_with(&image_path(sha256), |path| {
+                let file =
+                    fs::File::create_new(path).map_err(|error| scratch_error(path, error))?;
+                download_to(client, &view, &image.digest.0, (&file, path))
+            })?;
+        }
+        let mut pace = Pace {
+            meter: client.meter(format!(
+                "reading {}",
+                self.backup.guest.as_deref().unwrap_or("templates")
+            )),
+            read_bytes: 0,
+            total_bytes: readers.iter().map(VolumeReader::pending_bytes).sum(),
+            pause_percent: self.pause_percent,
+        };
+        for reader in &mut readers {
+            reader.read(client, &mut stage, &mut pace)?;
+        }
+        drop(pace.meter);
+        let contents = Contents {
+            format: FORMAT,
+            volumes: readers.into_iter().map(|it| it.stored).collect(),
+            images: self
+                .images
+                .iter()
+                .map(|it| (it.0.clone(), it.1.length.into()))
+                .collect(),
+            manifest: self.manifest.clone(),
+            policies: self.policies.clone(),
+        };
+        let backup = stage.finish(&contents, &configuration_files(client))?;
+        Ok(Made {
+            backup,
+            read_bytes: pace.read_bytes,
+            added_bytes: stage.added_bytes,
+        })
+    }
+}
+
+impl Source {
+    fn new(name: &Label, bytes: u64, thin: bool, dataset: Dataset, boards: Vec<BoardId>) -> Self {
+        Self {
+            volume: StoredVolume {
+                name: name.to_string(),
+                bytes,
+                thin,
+                shared: false,
+                template_id: None,
+                segments: BTreeMap::new(),
+            },
+            dataset,
+            boards,
+            boards_with_base: Vec::new(),
+        }
+    }
+}
+
+/// All templates. Members are cloned from them, and a restored site shares them again.
+fn templates(client: &mut Client, view: &ClusterView, site: &Site) -> Result<Vec<Source>> {
+    let disks = disks(client, view, &[])?;
+    let options = site
+        .groups
+        .iter()
+        .flat_map(|it| &site.volume_options[it.template.at()]);
+    let present = disks
+        .iter()
+        .flat_map(|it| &it.1.templates)
+        .map(|it| it.name.as_str());
+    // One that is incomplete or differs between boards holds up the site's backup only if a group needs it.
+    let is_usable =
+        |name: &&str| volume_name(name).is_ok_and(|it| template_copy::find(&disks, &it).is_ok());
+    let needed = options.filter_map(|it| it.template.as_deref());
+    let names = BTreeSet::from_iter(needed.chain(present.filter(is_usable)));
+    let source = |name| {
+        let name = volume_name(name)?;
+        let template = template_copy::find(&disks, &name)?;
+        let boards = disks.iter().filter(|it| it.1.template(&name).is_some());
+        let boards = boards.map(|it| it.0).collect();
+        let mut source = Source::new(&name, template.bytes, true, Dataset::Template, boards);
+        source.volume.template_id = Some(template.id);
+        Ok(source)
+    };
+    names.into_iter().map(source).collect()
+}
+
+/// The configuration and its lock, as far as they can be read. They are for people: a restore does not need them.
+fn configuration_files(client: &Client) -> Vec<(&'static str, Vec<u8>)> {
+    let path = &client.config().path;
+    let files = [
+        ("cluster.toml", path.clone()),
+        ("cluster.lock", hearth_pack::lock_path(path)),
+    ];
+    let read = |(name, path)| Some((name, fs::read(path).ok()?));
+    files.into_iter().filter_map(read).collect()
+}
+
+/// The policies of a site's guests and templates, for those that have one.
+fn policies(view: &ClusterView, site: &Site) -> BTreeMap<String, Policy> {
+    let guests = view
+        .state
+        .guests()
+        .map(|it| (it.2.spec.name.to_string(), view.state.guest_policy(it.0)));
+    guests
+        .filter(|(name, policy)| **policy != GuestPolicy::NONE && site.position(name).is_some())
+        .map(|(name, policy)| (name, policy.into()))
+        .collect()
+}

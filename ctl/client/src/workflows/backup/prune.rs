@@ -1,0 +1,198 @@
+//! Removes the backups that the retention does not keep, and frees their space.
+//!
+//! restic does both under its exclusive lock, which excludes every pass of a backup. Between two passes nothing that a
+//! backup relies on is removed: its parent is the newest of its series, and its passes are young.
+
+use std::collections::BTreeMap;
+
+use jiff::tz::TimeZone;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::catalog::{Backup, Catalog};
+use super::record::{awaits_repair, record_removal};
+use super::restic::{REPAIR_ADVICE, Restic};
+use super::retention::kept;
+use super::store::Store;
+use crate::plan::planned::{Planned, authorize};
+use crate::{Client, Code, Loss, LossKind, Plan, Preview, Result, SnapshotName};
+
+/// The passes of a backup are abandoned when it began this many seconds ago.
+const ABANDONED_AFTER_S: u64 = 7 * 86_400;
+/// The snapshots that one command line names.
+const FORGET_BATCH: usize = 500;
+
+/// Asks to prune the repositories.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PruneRequest {
+    /// Guests whose backups are all removed. Otherwise those of a deleted guest stay for ever.
+    #[serde(default)]
+    pub forget: Vec<String>,
+}
+
+/// What was pruned.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Pruned {
+    /// The backups that were removed.
+    pub removed: Vec<Backup>,
+    /// The number of the guests' backups that stay.
+    pub kept: usize,
+}
+
+/// Plans to prune a client's repositories.
+///
+/// # Errors
+/// Those of [`Store::plan_prune`].
+pub fn plan_prune(client: &Client, request: &PruneRequest) -> Result<Planned<PruneRequest>> {
+    Store::of(client).plan_prune(request)
+}
+
+/// Refuses to prune while the cluster knows of damage: the retention would keep the newest backups, and those may be
+/// the damaged ones. Executing a plan checks this, and [`Store::prune`] cannot.
+///
+/// # Errors
+/// [`Code::Damaged`] if so, or the cluster does not answer.
+pub fn check_may_prune(client: &mut Client) -> Result<()> {
+    match awaits_repair(&client.view()?) {
+        false => Ok(()),
+        true => Err(Code::Damaged.error(format!(
+            "nothing is pruned while a repository is damaged, since the older backups may be the only sound ones. \
+             {REPAIR_ADVICE}. If it has no space for that, `hearth backup prune --force` prunes all the same"
+        ))),
+    }
+}
+
+impl Plan for Planned<PruneRequest> {
+    type Output = Pruned;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Pruned> {
+        check_may_prune(client)?;
+        let pruned = Store::of(client).prune(&self)?;
+        record_removal(client, &pruned.removed).map(|()| pruned)
+    }
+}
+
+impl Store {
+    /// Lists the backups that pruning removes. Days begin at midnight in this machine's time zone.
+    ///
+    /// # Errors
+    /// A repository cannot be read, or a guest that is to be forgotten has no backup.
+    pub fn plan_prune(&self, request: &PruneRequest) -> Result<Planned<PruneRequest>> {
+        let catalog = self.catalog()?;
+        let expired = self.expired(&catalog, request)?;
+        let of_guests = catalog.complete.len() - catalog.of(None).count();
+        let step = format!("{} of {of_guests} backups stay", of_guests - expired.len());
+        Ok(Planned::new(
+            request,
+            step,
+            expired.iter().map(|it| self.loss(it, "")).collect(),
+        ))
+    }
+
+    /// Carries a plan out.
+    ///
+    /// # Errors
+    /// It would remove a backup that the plan does not list, or restic fails.
+    pub fn prune(&self, plan: &Planned<PruneRequest>) -> Result<Pruned> {
+        let catalog = self.catalog()?;
+        let removed = self.expired(&catalog, &plan.request)?;
+        let losses: Vec<_> = removed.iter().map(|it| self.loss(it, "")).collect();
+        authorize(&self.environment, &plan.destroys, &losses)?;
+        let now = self.environment.unix_ms() / 1000;
+        let is_abandoned = |pass: &&Backup| {
+            let is_later =
+                |it: &Backup| it.repository == pass.repository && it.number >= pass.number;
+            pass.time + ABANDONED_AFTER_S < now || catalog.of(pass.guest.as_deref()).any(is_later)
+        };
+        let unwanted = Vec::from_iter(
+            removed
+                .iter()
+                .chain(catalog.partial.iter().filter(is_abandoned)),
+        );
+        for config in self.repositories()? {
+            let restic = self.restic(&config.location)?;
+            let here = unwanted
+                .iter()
+                .filter(|it| it.repository == config.location);
+            let ids: Vec<_> = here.map(|it| it.id.as_str()).collect();
+            self.environment
+                .step(format!("pruning {}", config.location));
+            forget(&restic, &ids)?;
+            restic.run(&["prune"])?;
+        }
+        Ok(Pruned {
+            kept: catalog.complete.len() - catalog.of(None).count() - removed.len(),
+            removed,
+        })
+    }
+
+    /// Each series is thinned out by itself, so a new guest never pushes out an earlier one of its name.
+    fn expired(&self, catalog: &Catalog, request: &PruneRequest) -> Result<Vec<Backup>> {
+        // restic cannot tell which data such a snapshot needs.
+        if let Some(warning) = catalog.unreadable_warning() {
+            return Err(Code::Damaged.error(format!("{warning}. {REPAIR_ADVICE}")));
+        }
+        for guest in &request.forget {
+            catalog.select(Some(guest), &Default::default())?;
+        }
+        let mut series = BTreeMap::<_, Vec<&Backup>>::new();
+        for backup in catalog.complete.iter().rev() {
+            let key = (&backup.guest, &backup.repository, backup.series);
+            series.entry(key).or_default().push(backup);
+        }
+        let (now, zone) = (self.environment.unix_ms() / 1000, TimeZone::system());
+        let mut expired = Vec::new();
+        for ((guest, ..), backups) in series {
+            let Some(guest) = guest else {
+                // The site is backed up only when it changes, and a guest's backup of any age may need it.
+                continue;
+            };
+            let times: Vec<_> = backups.iter().map(|it| it.time).collect();
+            let stays = match self.config.policy(guest) {
+                _ if request.forget.contains(guest) => vec![false; times.len()],
+                Some(policy) if self.config.guests.contains_key(guest) => {
+                    kept(&times, policy.keep, now, &zone)
+                }
+                Some(policy) => kept(&times, backups[0].keep.unwrap_or(policy.keep), now, &zone),
+                None => continue,
+            };
+            expired.extend(
+                backups
+                    .into_iter()
+                    .zip(stays)
+                    .rev()
+                    .filter(|it| !it.1)
+                    .map(|it| it.0.clone()),
+            );
+        }
+        Ok(expired)
+    }
+
+    /// `condition` completes the sentence.
+    pub(super) fn loss(&self, backup: &Backup, condition: &str) -> Loss {
+        let time = self.environment.clock.format(backup.time * 1000);
+        let text = format!("{backup} ({time}) is removed{condition}");
+        Loss {
+            snapshots: vec![SnapshotName {
+                name: backup.id.clone(),
+                id: backup.source,
+            }],
+            ..Loss::new(
+                LossKind::Backup,
+                backup.guest.as_deref().unwrap_or_default(),
+                text,
+            )
+        }
+    }
+}
+
+/// Removes snapshots, and leaves their data to the next pruning.
+pub fn forget(restic: &Restic, ids: &[&str]) -> Result<()> {
+    let mut batches = ids.chunks(FORGET_BATCH);
+    batches.try_for_each(|batch| restic.run(&[&["forget"], batch].concat()).map(drop))
+}

@@ -1,0 +1,121 @@
+//! Notes in the cluster state how a guest's backups went, so that `status` needs neither repository nor server.
+
+use cluster_proto::state::types::{BackupRecord, Operation, TrialOutcome};
+
+use super::catalog::{Backup, record_time};
+use crate::cluster::submit::submit;
+use crate::operations::policy::require_support;
+use crate::{Client, ClusterView, Result};
+
+/// Changes a guest's record, even if the operation was cancelled.
+pub fn update(
+    client: &mut Client,
+    guest: &str,
+    change: impl FnOnce(&mut BackupRecord),
+) -> Result<()> {
+    client.uncancellable(|client| {
+        let view = client.view()?;
+        let guest = view.guest_named(guest)?;
+        let before = view.state.backup_record(guest);
+        let mut record = before;
+        change(&mut record);
+        if record != before {
+            submit(client, Operation::RecordBackup { guest, record })?;
+        }
+        Ok(())
+    })
+}
+
+/// Tells the cluster that a repository is damaged. Until that is [repaired](super::plan_repair), the cluster is not
+/// well, and no backup from before counts as good. A failure to record it is only noted.
+pub fn record_damage(client: &mut Client) {
+    let now = now(client);
+    damage_before(client, now.saturating_add(1));
+}
+
+/// The same for the backups from before that time.
+pub fn damage_before(client: &mut Client, time: u32) {
+    let recorded = client.uncancellable(|client| {
+        let view = client.view()?;
+        if require_support(&view).is_ok() {
+            let found_at = time
+                .saturating_sub(1)
+                .max(view.state.backup_damage_at)
+                .max(1);
+            return submit(client, Operation::RecordBackupDamage { found_at }).map(drop);
+        }
+        // All that boards of an earlier release can remember is a failed restore.
+        let guests = view.state.guests().map(|it| it.0);
+        guests
+            .filter(|it| view.state.backup_record(*it).succeeded_at != 0)
+            .try_for_each(|guest| {
+                update(client, &view.guest_name(guest), |it| {
+                    (it.trial, it.trial_at) = (TrialOutcome::Failed, time);
+                })
+            })
+    });
+    if let Err(why) = recorded {
+        client.note(format!("the damage is not recorded in the cluster: {why}"));
+    }
+}
+
+/// True if the cluster knows of damage, or may do so. What boards of an earlier release were told is a failed trial,
+/// also after their upgrade.
+pub fn knows_of_damage(view: &ClusterView) -> bool {
+    view.state.backup_damage_at != 0 || !with_failed_trial(view).is_empty()
+}
+
+/// True if the cluster has a record of damage that a repair would clear.
+pub fn awaits_repair(view: &ClusterView) -> bool {
+    match require_support(view) {
+        Ok(()) => view.state.backup_damage_at != 0,
+        Err(_) => knows_of_damage(view),
+    }
+}
+
+/// Tells the cluster that all repositories are sound.
+pub fn clear_damage(client: &mut Client) -> Result<()> {
+    let view = client.view()?;
+    if view.state.backup_damage_at != 0 {
+        submit(client, Operation::RecordBackupDamage { found_at: 0 })?;
+    }
+    if require_support(&view).is_ok() {
+        return Ok(());
+    }
+    let clear = |it: &mut BackupRecord| (it.trial, it.trial_at) = (TrialOutcome::None, 0);
+    let guests = with_failed_trial(&view);
+    guests.iter().try_for_each(|it| update(client, it, clear))
+}
+
+fn with_failed_trial(view: &ClusterView) -> Vec<String> {
+    let guests = view.state.guests().map(|it| it.0);
+    let failed = guests.filter(|it| view.state.backup_record(*it).trial == TrialOutcome::Failed);
+    failed.map(|it| view.guest_name(it)).collect()
+}
+
+/// Tells the cluster that these backups are gone, so that it calls none of them a guest's last good one.
+///
+/// # Errors
+/// The cluster does not answer.
+pub fn record_removal(client: &mut Client, removed: &[Backup]) -> Result<()> {
+    let view = client.view()?;
+    for backup in removed {
+        if let Some(guest) = &backup.guest
+            && backup.is_recorded_as(succeeded_at(&view, guest))
+        {
+            update(client, guest, |it| it.succeeded_at = 0)?;
+        }
+    }
+    Ok(())
+}
+
+/// The time of the last good backup of the cluster's guest of that name, or 0.
+pub fn succeeded_at(view: &ClusterView, guest: &str) -> u32 {
+    let guest = view.guest_named(guest);
+    guest.map_or(0, |it| view.state.backup_record(it).succeeded_at)
+}
+
+/// The present time, as a record has it.
+pub fn now(client: &Client) -> u32 {
+    record_time(client.unix_ms() / 1000)
+}

@@ -1,0 +1,192 @@
+//! Adds backups to one repository: finds each one's parent and series, and keeps the boards' snapshots to match.
+
+use hearth_pack::backup::RepositoryConfig;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::catalog::{Backup, Catalog, record_time};
+use super::contents::Contents;
+use super::job::{Job, Made};
+use super::restic::Restic;
+use super::{record, snapshot};
+use crate::operations::guest_agent::FreezeOutcome;
+use crate::workflows::managed::move_count;
+use crate::{Client, Code, Result};
+
+/// A backup that was made.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct GuestBackup {
+    /// The guest's name.
+    pub guest: String,
+    /// The backup's number.
+    pub number: u32,
+    /// The moment that it holds, in seconds since 1970.
+    pub time: u64,
+    /// The size of its segments that are not all zeros.
+    pub data_bytes: u64,
+    /// The size of the segments that were read from the boards.
+    pub read_bytes: u64,
+    /// What was new to the repository, before compression.
+    pub added_bytes: u64,
+    /// Whether file systems were frozen; only for a running guest that has an agent port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub freeze: Option<FreezeOutcome>,
+}
+
+/// A repository, and this cluster's backups in it when the run began.
+pub struct Repository {
+    restic: Restic,
+    catalog: Catalog,
+}
+
+impl Repository {
+    pub fn open(client: &mut Client, config: &RepositoryConfig) -> Result<Self> {
+        let (restic, mut catalog) = (Restic::open(config, client)?, Catalog::default());
+        if record::knows_of_damage(&client.view()?) {
+            restic.doubt();
+        }
+        catalog.read(&restic)?;
+        catalog.retain_cluster(client.outline.cluster.as_str());
+        Ok(Self { restic, catalog })
+    }
+
+    /// True once a backup of this run has met damage in it.
+    pub fn has_seen_damage(&self) -> bool {
+        self.restic.has_seen_damage()
+    }
+
+    pub fn back_up_guest(
+        &self,
+        client: &mut Client,
+        name: &str,
+        is_full: bool,
+    ) -> Result<GuestBackup> {
+        let before = snapshot::wait_until_steady(client, name)?;
+        // A renamed guest has the snapshot of a backup under its former name.
+        let is_base = |it: &&Backup| it.guest.is_some() && !before.holders(it.source).is_empty();
+        let base = self
+            .catalog
+            .complete
+            .iter()
+            .filter(is_base)
+            .max_by_key(|it| it.time);
+        let record = before.view.state.backup_record(before.guest);
+        // A restore sets the record, so that counts before a snapshot of what the guest was until then.
+        let recorded = self
+            .catalog
+            .of(Some(name))
+            .rfind(|it| it.is_recorded_as(record.succeeded_at));
+        // Its last backup may have been lost, and any since its first attempt is its own.
+        let is_own =
+            |it: &&Backup| (record.since..record.succeeded_at).contains(&record_time(it.time));
+        let previous = recorded
+            .or(base.filter(|it| it.guest.as_deref() == Some(name)))
+            .or_else(|| self.catalog.of(Some(name)).rfind(is_own));
+        snapshot::delete_others(client, name, base.map(|it| it.source));
+        let taken = snapshot::take(client, name)?;
+        // Damage that a verification has found since the run began would not count against this backup.
+        if record::knows_of_damage(&client.view()?) {
+            self.restic.doubt();
+        }
+        let backup = Backup {
+            time: taken.time,
+            frozen: taken.freeze == Some(FreezeOutcome::Frozen),
+            held: before.view.state.is_held(before.guest),
+            moves: move_count(&before.view, name),
+            source: taken.id,
+            keep: client
+                .outline
+                .backup
+                .guests
+                .get(name)
+                .and_then(|it| Some(it.as_ref()?.keep)),
+            ..self.next(client, Some(name), previous)
+        };
+        let parent = base.or(previous).filter(|_| !is_full);
+        let made = Job::for_guest(client, name, backup, parent)
+            .and_then(|it| self.make(client, &it, parent));
+        // Only the snapshot of the newest backup stays, for the next one to be compared with.
+        let newest = made.as_ref().ok().map(|it| &it.backup).or(base);
+        snapshot::delete_others(client, name, newest.map(|it| it.source));
+        let Made {
+            backup,
+            read_bytes,
+            added_bytes,
+        } = made?;
+        record::update(client, name, |it| {
+            (it.succeeded_at, it.failed_at) = (record_time(backup.time), 0);
+        })?;
+        Ok(GuestBackup {
+            guest: name.into(),
+            number: backup.number,
+            time: backup.time,
+            data_bytes: backup.data_bytes,
+            read_bytes,
+            added_bytes,
+            freeze: taken.freeze,
+        })
+    }
+
+    /// Backs the site up if it has changed, or `is_full` says so.
+    pub fn back_up_site(&self, client: &mut Client, is_full: bool) -> Result<()> {
+        let (view, last) = (client.view()?, self.catalog.of(None).next_back());
+        // A cluster that was founded anew may be half restored, and must not pass for the old one.
+        let has_history = view
+            .state
+            .guests()
+            .any(|it| view.state.backup_record(it.0).since != 0);
+        let previous = last.filter(|it| has_history && it.key_tag == client.key().cluster);
+        let backup = self.next(client, None, previous);
+        match Job::for_site(client, &view, backup)? {
+            Some(job) if is_full => self.make(client, &job, None).map(drop),
+            Some(job) if previous.is_none_or(|it| it.source != job.backup.source) => {
+                self.make(client, &job, last).map(drop)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The next backup of a guest or the site. It continues the series of `previous`, or begins one.
+    fn next(&self, client: &Client, guest: Option<&str>, previous: Option<&Backup>) -> Backup {
+        let number = self
+            .catalog
+            .of(guest)
+            .next_back()
+            .map_or(1, |it| it.number.saturating_add(1));
+        Backup {
+            guest: guest.map(String::from),
+            number,
+            series: previous.map_or(number, |it| it.series),
+            time: client.unix_ms() / 1000,
+            cluster: client.outline.cluster.to_string(),
+            key_tag: client.key().cluster,
+            repository: self.restic.config.location.clone(),
+            ..Backup::default()
+        }
+    }
+
+    /// Makes a backup. If the repository has lost some of the parent, everything is read again.
+    fn make(&self, client: &mut Client, job: &Job, parent: Option<&Backup>) -> Result<Made> {
+        let incremental = |client: &mut Client, parent| {
+            let contents = Contents::read(&self.restic, parent)?;
+            job.run(client, &self.restic, Some((parent, &contents)))
+        };
+        let made = match parent.map(|it| (it, incremental(client, it))) {
+            Some((parent, Err(error))) if error.code == Code::Damaged => {
+                client.note(format!("{error}; trying again without relying on {parent}"));
+                job.run(client, &self.restic, None)
+            }
+            Some((_, made)) => made,
+            None => job.run(client, &self.restic, None),
+        };
+        // Reading everything would get past neither a board's damaged block nor a damaged pack that restic reuses,
+        // so those have had another code until here.
+        made.map_err(|it| {
+            if it.code == Code::DiskFailed {
+                it.with_code(Code::Damaged)
+            } else {
+                it
+            }
+        })
+    }
+}

@@ -1,0 +1,240 @@
+//! Gives a guest's volumes the contents of a backup, and keeps their present state as a snapshot.
+//!
+//! The guest keeps running until all volumes have arrived beside its own, on one board. That copy is then declared the
+//! one that counts, and the others are resynced from it.
+
+use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::state::types::{Operation, Wanted};
+use el2_hyp::volume::Label;
+
+use super::blueprint::{Blueprint, PlannedVolume};
+use super::placement::Capacity;
+use super::transfer::{Displaced, Imported, Transfer};
+use super::{resume, stop};
+use crate::cluster::submit::submit;
+use crate::operations::lock;
+use crate::operations::snapshots::copies::{CurrentCopies, GuestVolumes};
+use crate::operations::snapshots::take::{check_not_started, take};
+use crate::operations::volumes::cleanup::clean_up;
+use crate::operations::volumes::disks::disk_of;
+use crate::plan::planned::{refusal, stale_plan};
+use crate::workflows::backup::stored::Stored;
+use crate::{Client, Code, Loss, LossKind, Result, VolumeSize};
+
+/// A restore in place that has passed all checks.
+pub struct InPlace {
+    guest: GuestVolumes,
+    /// The board that gets the volumes.
+    board: BoardId,
+    /// Each has its present size, since the copies on other boards cannot shrink.
+    volumes: Vec<Transfer>,
+    /// The snapshot that keeps the present state.
+    keep_as: Label,
+    /// What the plan says of shared volumes.
+    pub remarks: Vec<String>,
+}
+
+impl InPlace {
+    /// Returns `None` if the guest of that name is another machine, or has no current copy of the backup's volumes.
+    pub fn check(
+        client: &mut Client,
+        blueprint: &Blueprint,
+        capacity: &mut Capacity,
+    ) -> Result<Option<Self>> {
+        let guest = GuestVolumes::query(client, blueprint.name())?;
+        let state = &guest.view.state;
+        let addresses = blueprint.guest.nics.iter().map(|it| it.mac.octets());
+        let is_same_machine = state.machine_options(guest.guest).uuid
+            == blueprint.guest.machine.uuid
+            && addresses
+                .zip(lock::addresses(state, guest.guest))
+                .all(|it| it.0 == it.1);
+        let own: Vec<_> = blueprint
+            .volumes
+            .iter()
+            .filter(|it| !it.stored.shared)
+            .collect();
+        if !is_same_machine
+            || own.is_empty()
+            || !own.iter().all(|it| guest.volumes.contains(&it.name))
+        {
+            return Ok(None);
+        }
+        // A guest that waits for its fenced board may do so for ever, and its backup is the way out.
+        let runs = guest.view.is_owned(guest.guest) && !state.awaits_board(guest.guest);
+        let current = match guest.current(None) {
+            Err(error) if error.code == Code::Unsupported || runs => {
+                return Err(error);
+            }
+            Err(_) => return Ok(None),
+            Ok(current) => current,
+        };
+        if state.successor(guest.guest).is_some() {
+            let why = format!(
+                "{} has a change waiting: run `hearth apply --restart` first",
+                guest.name
+            );
+            return Err(refusal(Code::Conflict, why));
+        }
+        let (board, keep_as) = (current.primary, guest.unused_name("before-restore"));
+        guest.check_forceable(current)?;
+        guest.check_new_snapshot(board, &keep_as)?;
+        let (mut volumes, mut taken) = (Vec::new(), Vec::new());
+        for volume in own {
+            let present = guest
+                .disk(board)?
+                .volume(&volume.name)
+                .expect("the current copy has them all");
+            if present.bytes < volume.stored.bytes {
+                return Ok(None);
+            }
+            let mut planned = PlannedVolume {
+                is_thin: present.thin,
+                ..volume.clone()
+            };
+            planned.stored.bytes = present.bytes;
+            let cost = capacity.fit(|capacity| {
+                let disk = disk_of(&capacity.disks, board).unwrap_or(guest.disk(board)?);
+                let cost = capacity.bases.cost(&planned, board)?;
+                let purpose = "beside the guest's present volumes, which are kept";
+                disk.check_space(cost.bytes, purpose).map(|()| cost)
+            })?;
+            capacity.reserve(board, &planned, cost.bytes);
+            planned.stored.bytes = volume.stored.bytes;
+            volumes.push(Transfer {
+                volume: planned,
+                bytes: present.bytes,
+                boards: vec![board],
+                displaces: Some(Displaced::new(&volume.name, capacity, &mut taken)),
+                base: cost.base,
+            });
+        }
+        Ok(Some(Self {
+            guest,
+            board,
+            volumes,
+            keep_as,
+            remarks: blueprint
+                .volumes
+                .iter()
+                .filter(|it| it.stored.shared)
+                .map(PlannedVolume::shared_text)
+                .collect(),
+        }))
+    }
+
+    pub fn name(&self) -> &str {
+        &self.guest.name
+    }
+
+    /// True if the guest is meant to run.
+    pub fn starts(&self) -> bool {
+        let guest = self.guest.view.state.guest(self.guest.guest);
+        guest.is_some_and(|it| it.wanted == Wanted::Running)
+    }
+
+    pub fn losses(&self) -> Vec<Loss> {
+        let GuestVolumes {
+            view, guest, name, ..
+        } = &self.guest;
+        let sizes: Vec<_> = self
+            .volumes
+            .iter()
+            .map(|it| VolumeSize::new(&it.volume.name, Some(it.bytes)))
+            .collect();
+        let text = format!(
+            "what {name} has written to {} since the backup is rolled back, and kept as snapshot {}",
+            VolumeSize::list(&sizes),
+            self.keep_as
+        );
+        let running = view.state.guest(*guest).filter(|_| view.is_owned(*guest));
+        let memory = running.map(|it| Loss::memory(&it.spec));
+        memory
+            .into_iter()
+            .chain([Loss::new(LossKind::Rollback, name, text).of(&sizes)])
+            .collect()
+    }
+
+    /// Restores the volumes, and leaves the guest stopped. Returns what keeps its former state.
+    pub fn run(&self, client: &mut Client, stored: &Stored) -> Result<Vec<String>> {
+        let (view, name) = (&self.guest.view, self.name());
+        let (mut imported, mut has_stopped) = (Imported::default(), false);
+        let prepared = self
+            .volumes
+            .iter()
+            .try_for_each(|it| imported.import(client, stored, it))
+            .and_then(|()| {
+                has_stopped = true;
+                client.step(format!("stopping {name}"));
+                stop(client, name)
+            })
+            .and_then(|()| self.keep_present_state(client));
+        if let Err(error) = prepared {
+            imported.remove(client, view);
+            if has_stopped && self.starts() {
+                resume(client, name);
+            }
+            return Err(error);
+        }
+        client.uncancellable(|client| self.exchange_all(client))?;
+        Ok(vec![format!("snapshot {}", self.keep_as)])
+    }
+
+    /// Makes the board's copy the one that counts, and takes the snapshot there.
+    fn keep_present_state(&self, client: &mut Client) -> Result<()> {
+        let guest = GuestVolumes::query(client, self.name())?;
+        let current = guest.current(None)?;
+        let is_current = current.targets.has(self.board)
+            || guest.view.state.in_sync(guest.guest).has(self.board);
+        if guest.view.is_owned(guest.guest) || !is_current {
+            return Err(stale_plan(
+                "the guest's current copy is now on another board",
+            ));
+        }
+        guest.check_forceable(current)?;
+        let board = self.board;
+        if guest.view.state.replicas(guest.guest).is_some() {
+            submit(
+                client,
+                Operation::Force {
+                    guest: guest.guest,
+                    board,
+                },
+            )?;
+        }
+        let targets = match current.targets.has(board) {
+            true => current.targets,
+            false => BoardSet::of(board),
+        };
+        take(
+            client,
+            &guest,
+            CurrentCopies {
+                primary: board,
+                targets,
+                ..current
+            },
+            &self.keep_as,
+            true,
+        )?;
+        check_not_started(client, &guest)
+    }
+
+    fn exchange_all(&self, client: &mut Client) -> Result<()> {
+        let (view, name, kept) = (&self.guest.view, self.name(), &self.keep_as);
+        let exchanges = self.volumes.iter();
+        let exchanges = exchanges.filter_map(|it| Some((&it.volume, it.displaces.as_ref()?)));
+        for (volume, displaced) in exchanges.clone() {
+            displaced.exchange(client, view, &volume.name, self.board).map_err(|error| {
+                error.map_message(|why| format!(
+                    "{why}. Only some volumes of {name} may be restored, so it stays stopped: repeat the restore, or \
+                     undo it with `hearth guest rollback {name} {kept}`"
+                ))
+            })?;
+        }
+        // The snapshot has their contents.
+        let displaced: Vec<_> = exchanges.map(|it| it.1.kept_as.clone()).collect();
+        clean_up(client, view, &displaced, self.board);
+        Ok(())
+    }
+}

@@ -1,0 +1,126 @@
+//! The volumes of a restore that was killed. They hold only what the repository has too.
+
+use cluster_proto::ids::BoardId;
+use el2_hyp::volume::Label;
+
+use super::blueprint::{Blueprint, PlannedVolume};
+use super::placement::Capacity;
+use super::transfer::STAGING_SUFFIX;
+use crate::operations::volumes::cleanup::remove_when_released;
+use crate::operations::volumes::disks::{VolumeCopy, expected_boards};
+use crate::operations::volumes::read::to_temporary;
+use crate::operations::volumes::{Disk, VolumeInfo};
+use crate::workflows::backup::stored::Stored;
+use crate::{Client, Loss, Result};
+
+/// A volume is compared with its backup in pieces of this size. Volumes are whole MiB.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// The volumes that a restore removes before it begins.
+#[derive(Default)]
+pub struct Leftovers(Vec<(BoardId, Label, Loss)>);
+
+impl Leftovers {
+    /// Finds those of a guest's volumes, and adds their space to `capacity`.
+    pub fn find(blueprint: &Blueprint, capacity: &mut Capacity) -> Self {
+        let first_name = |it: &Label| Disk::default().unused_name(it, STAGING_SUFFIX, &[]);
+        let names: Vec<_> = blueprint
+            .volumes
+            .iter()
+            .map(|it| first_name(&it.name))
+            .collect();
+        let mut found = Vec::new();
+        for (board, disk) in &mut capacity.disks {
+            for name in names
+                .iter()
+                .filter(|it| expected_boards(&capacity.view.state, it.as_str()).is_empty())
+            {
+                let is_it = |it: &mut VolumeInfo| {
+                    it.name == name.as_str() && !it.used && it.snapshots.is_empty()
+                };
+                for volume in disk.volumes.extract_if(.., is_it) {
+                    disk.free_bytes += volume.occupied_bytes();
+                    found.push((*board, name.clone(), loss(&volume, name, &disk.board)));
+                }
+            }
+        }
+        Self(found)
+    }
+
+    /// Adds the unused volumes that have their final name already, and hold exactly what the backup does. A restore
+    /// that nobody watches would otherwise keep one more copy with each attempt, until the disks are full.
+    pub fn add_identical(
+        &mut self,
+        client: &mut Client,
+        stored: &Stored,
+        blueprint: &Blueprint,
+        capacity: &mut Capacity,
+    ) -> Result<()> {
+        for planned in &blueprint.volumes {
+            let name = &planned.name;
+            let in_use = expected_boards(&capacity.view.state, name.as_str());
+            for (board, disk) in capacity
+                .disks
+                .iter_mut()
+                .filter(|it| !in_use.contains(&it.0))
+            {
+                let is_candidate = |it: &VolumeInfo| {
+                    (it.name.as_str(), it.bytes) == (name.as_str(), planned.stored.bytes)
+                        && !it.used
+                        && it.snapshots.is_empty()
+                };
+                if let Some(at) = disk.volumes.iter().position(is_candidate)
+                    && is_identical(client, stored, planned, *board)?
+                {
+                    let volume = disk.volumes.remove(at);
+                    disk.free_bytes += volume.occupied_bytes();
+                    self.0
+                        .push((*board, name.clone(), loss(&volume, name, &disk.board)));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub fn losses(&self) -> Vec<Loss> {
+        self.0.iter().map(|it| it.2.clone()).collect()
+    }
+
+    pub fn remove(&self, client: &mut Client) -> Result<()> {
+        let view = client.view()?;
+        let mut all = self.0.iter();
+        all.try_for_each(|(board, name, _)| remove_when_released(client, &view, name, *board))
+    }
+}
+
+fn loss(volume: &VolumeInfo, name: &Label, board: &str) -> Loss {
+    Loss {
+        text: format!(
+            "volume {name} of {board}, which an interrupted restore has left, is removed"
+        ),
+        ..volume.loss(name, board)
+    }
+}
+
+/// False also for a volume that cannot be read, which is then kept.
+fn is_identical(
+    client: &mut Client,
+    stored: &Stored,
+    volume: &PlannedVolume,
+    board: BoardId,
+) -> Result<bool> {
+    let bytes = volume.stored.bytes;
+    let Ok(mut present) = to_temporary(client, &volume.name, VolumeCopy { board, bytes }) else {
+        return Ok(false);
+    };
+    let mut backup = stored.disk_image(&volume.stored)?;
+    let (mut ours, mut theirs) = (vec![0; PIECE_BYTES], vec![0; PIECE_BYTES]);
+    for offset in (0..bytes).step_by(PIECE_BYTES) {
+        present.read_at(&mut ours, offset)?;
+        backup.read_at(&mut theirs, offset)?;
+        if ours != theirs {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

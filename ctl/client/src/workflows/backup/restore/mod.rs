@@ -1,0 +1,328 @@
+//! Brings a guest back from a backup.
+//!
+//! `in_place` replaces only the volumes' contents. Where that is not possible, or under another name, `new_guest`
+//! creates the guest from a `blueprint`, on the boards that `placement` chooses, and `sharing` finds what its volumes
+//! can be clones of. Both send the volumes by a `transfer`. `site` does either for every guest, after its `templates`,
+//! and `files` needs no cluster. `leftovers` removes what a restore that was killed has left. `arrival` is for a guest
+//! that Kubernetes moves between clusters.
+
+mod arrival;
+pub(super) mod blueprint;
+mod files;
+mod in_place;
+mod leftovers;
+pub(super) mod new_guest;
+pub(super) mod placement;
+mod sharing;
+mod site;
+mod templates;
+pub(super) mod transfer;
+
+use std::net::Ipv4Addr;
+
+use cluster_proto::state::types::{Operation, Wanted};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::catalog::{Selection, record_time};
+use super::record;
+use super::scratch::exclude_others;
+use super::site::is_backed_up;
+use super::store::Store;
+use super::stored::Stored;
+use crate::cluster::connection::require_services;
+use crate::cluster::submit::submit;
+use crate::operations::guests::lifecycle::{RUN_TIMEOUT, wait_running, wait_stopped};
+use crate::operations::volumes::volume_name;
+use crate::plan::planned::{Planned, authorize};
+use crate::{Client, Code, Loss, Plan, Preview, Result, Waited};
+use blueprint::Blueprint;
+use in_place::InPlace;
+use leftovers::Leftovers;
+use new_guest::NewGuest;
+use placement::Capacity;
+
+pub use arrival::Arrival;
+pub use files::{FileFormat, RestoreToFilesRequest, WrittenFiles};
+pub use site::{RestoreSiteRequest, plan_restore_site};
+
+/// Asks to restore a guest, in its place or beside it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RestoreRequest {
+    /// The name under which it was backed up.
+    pub guest: String,
+    /// Which backup.
+    #[serde(default)]
+    pub backup: Selection,
+    /// The cluster that made the backup, if that had another name.
+    pub from_cluster: Option<String>,
+    /// Makes it a new guest of this name, with addresses of its own.
+    pub name: Option<String>,
+    /// What replaces the original's IPv4 addresses in a new guest. The default is the next free ones.
+    #[serde(default)]
+    pub addresses: Vec<Ipv4Addr>,
+    /// Do not start it.
+    #[serde(default)]
+    pub stopped: bool,
+}
+
+/// What was restored.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "RestoredBackup")]
+pub struct Restored {
+    /// The guests.
+    pub guests: Vec<RestoredGuest>,
+    /// The templates, groups and services of a site, as in "service www".
+    pub others: Vec<String>,
+    /// What could not be restored of a site, and why.
+    pub failed: Vec<String>,
+}
+
+/// A guest that was restored.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RestoredGuest {
+    /// Its name.
+    pub guest: String,
+    /// The backup's number.
+    pub number: u32,
+    /// The moment that it has returned to, in seconds since 1970.
+    pub time: u64,
+    /// What keeps its former state, as in "snapshot before-restore-1".
+    pub kept: Vec<String>,
+    /// True if it runs.
+    pub running: bool,
+    /// True if it should run, and does not yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pending: bool,
+}
+
+/// Plans a restore.
+///
+/// # Errors
+/// There is no such backup, a name or address is taken, or the boards have no space.
+pub fn plan_restore(
+    client: &mut Client,
+    request: &RestoreRequest,
+) -> Result<Planned<RestoreRequest>> {
+    let (restore, warning) = prepare(client, request)?;
+    let backup = &restore.stored.backup;
+    Ok(Planned {
+        request: RestoreRequest {
+            // A backup that is made meanwhile is not the one that was shown.
+            backup: Selection {
+                number: Some(backup.number),
+                before: Some(backup.time + 1),
+            },
+            ..request.clone()
+        },
+        steps: restore.steps().into_iter().chain(warning).collect(),
+        destroys: restore.losses(),
+    })
+}
+
+impl Plan for Planned<RestoreRequest> {
+    type Output = Restored;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Restored> {
+        let _exclusive = exclude_others(client)?;
+        let (restore, _) = prepare(client, &self.request)?;
+        authorize(client, &self.destroys, &restore.losses())?;
+        let mut guest = restore.run(client, !self.request.stopped)?;
+        guest.wait(client)?;
+        Ok(Restored {
+            guests: vec![guest],
+            ..Restored::default()
+        })
+    }
+}
+
+fn prepare(
+    client: &mut Client,
+    request: &RestoreRequest,
+) -> Result<(GuestRestore, Option<String>)> {
+    let store = Store::of(client).made_by(request.from_cluster.as_deref());
+    let succeeded_at = record::succeeded_at(&client.view()?, &request.guest);
+    let found = store.find(&request.guest, succeeded_at, &request.backup);
+    if found.as_ref().is_err_and(|it| it.code == Code::Damaged) {
+        record::record_damage(client);
+    }
+    let (stored, warning) = found?;
+    let capacity = &mut Capacity::query(client)?;
+    require_services(&capacity.view, "backups")?;
+    arrival::refuse_earlier_stay(&capacity.view, request, &stored)?;
+    let restore = match &request.name {
+        None if !request.addresses.is_empty() => {
+            return Err(
+                Code::InvalidRequest.error("only a guest with another name gets other addresses")
+            );
+        }
+        None => GuestRestore::in_its_place(client, stored, capacity)?,
+        Some(name) => {
+            let mut blueprint = Blueprint::of(&stored, stored.position()?, &capacity.view)?;
+            blueprint.rename(
+                client,
+                &capacity.view,
+                &volume_name(name)?,
+                &request.addresses,
+            )?;
+            GuestRestore {
+                leftovers: Leftovers::default(),
+                how: How::Beside(Box::new(NewGuest::check(
+                    client, blueprint, None, capacity,
+                )?)),
+                stored,
+            }
+        }
+    };
+    Ok((restore, warning))
+}
+
+/// A restore of one guest that has passed all checks.
+struct GuestRestore {
+    stored: Stored,
+    how: How,
+    leftovers: Leftovers,
+}
+
+enum How {
+    InPlace(Box<InPlace>),
+    /// It is created under its own name. A guest that has that name is deleted.
+    Anew(Box<NewGuest>),
+    Beside(Box<NewGuest>),
+}
+
+impl GuestRestore {
+    fn in_its_place(client: &mut Client, stored: Stored, capacity: &mut Capacity) -> Result<Self> {
+        let blueprint = Blueprint::of(&stored, stored.position()?, &capacity.view)?;
+        let present = capacity.view.guest_named(blueprint.name()).ok();
+        if present.is_some_and(|it| !is_backed_up(&capacity.view.state, it)) {
+            return Err(Code::Conflict.error(format!(
+                "{} is now a group's member or a trial: restore the backup under another name, with --as",
+                blueprint.name()
+            )));
+        }
+        let leftovers = Leftovers::find(&blueprint, capacity);
+        let in_place = present.map(|_| InPlace::check(client, &blueprint, capacity));
+        let how = match in_place.transpose()?.flatten() {
+            Some(in_place) => How::InPlace(Box::new(in_place)),
+            None => How::Anew(Box::new(NewGuest::check(
+                client, blueprint, present, capacity,
+            )?)),
+        };
+        Ok(Self {
+            stored,
+            how,
+            leftovers,
+        })
+    }
+
+    fn steps(&self) -> Vec<String> {
+        let backup = self.stored.describe();
+        match &self.how {
+            How::InPlace(it) => [format!(
+                "{} returns to {backup}, keeps its configuration, and {}",
+                it.name(),
+                if it.starts() {
+                    "boots again"
+                } else {
+                    "stays stopped"
+                }
+            )]
+            .into_iter()
+            .chain(it.remarks.clone())
+            .collect(),
+            How::Anew(it) | How::Beside(it) => it.steps(&backup),
+        }
+    }
+
+    fn losses(&self) -> Vec<Loss> {
+        let own = match &self.how {
+            How::InPlace(it) => it.losses(),
+            How::Anew(it) | How::Beside(it) => it.losses(),
+        };
+        [self.leftovers.losses(), own].concat()
+    }
+
+    /// Restores the guest. With `may_start` it is then started, unless it is or was meant to be stopped.
+    fn run(&self, client: &mut Client, may_start: bool) -> Result<RestoredGuest> {
+        let backup = &self.stored.backup;
+        client.step(format!("restoring {}", self.stored.describe()));
+        self.leftovers.remove(client)?;
+        let (name, kept, starts) = match &self.how {
+            How::InPlace(it) => (it.name(), it.run(client, &self.stored), it.starts()),
+            How::Anew(it) => (it.name(), it.run(client, &self.stored), it.starts()),
+            How::Beside(it) => (it.name(), it.run(client, &self.stored), true),
+        };
+        if self.stored.restic.has_seen_damage() {
+            record::record_damage(client);
+        }
+        let kept = kept?;
+        if !matches!(self.how, How::Beside(_)) {
+            // From now on it is the guest of this series, also to its next backup.
+            record::update(client, name, |record| {
+                if !self.stored.is_continued_by(record.succeeded_at) {
+                    record.succeeded_at = record_time(backup.time);
+                }
+            })?;
+        }
+        let pending = starts && may_start;
+        if pending {
+            want(client, name, Wanted::Running)?;
+        }
+        Ok(RestoredGuest {
+            guest: name.into(),
+            number: backup.number,
+            time: backup.time,
+            kept,
+            running: false,
+            pending,
+        })
+    }
+}
+
+impl RestoredGuest {
+    /// Waits for it to run, if it should.
+    fn wait(&mut self, client: &mut Client) -> Result<()> {
+        if self.pending {
+            let id = client.view()?.guest_named(&self.guest)?;
+            self.running = wait_running(client, id, Some(RUN_TIMEOUT))?;
+            self.pending = !self.running;
+        }
+        Ok(())
+    }
+}
+
+/// Sets a guest's desired state, even if the operation was cancelled.
+pub(super) fn want(client: &mut Client, name: &str, wanted: Wanted) -> Result<()> {
+    client.uncancellable(|client| {
+        let guest = client.view()?.guest_named(name)?;
+        submit(client, Operation::Want { guest, wanted }).map(drop)
+    })
+}
+
+/// Stops a guest as if its plug were pulled, and waits for that.
+pub(super) fn stop(client: &mut Client, name: &str) -> Result<()> {
+    want(client, name, Wanted::Stopped)?;
+    let guest = client.view()?.guest_named(name)?;
+    match wait_stopped(client, guest)? {
+        _ if client.is_cancelled() => {
+            Err(Code::Cancelled.error(format!("cancelled: {name} is not restored")))
+        }
+        Waited::Complete => Ok(()),
+        _ => Err(Code::Timeout.error(format!("{name} does not stop: see `hearth why {name}`"))),
+    }
+}
+
+/// Starts a guest again that was stopped for a restore which has changed nothing.
+fn resume(client: &mut Client, name: &str) {
+    if let Err(why) = want(client, name, Wanted::Running) {
+        client.note(format!(
+            "{why}; `hearth guest start {name}` starts it again"
+        ));
+    }
+}

@@ -1,0 +1,183 @@
+//! Chooses the boards for restored volumes, and counts what a plan has given away.
+
+use std::cmp::Reverse;
+
+use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::placement::free_mib;
+use cluster_proto::service::jobs::Origin;
+use cluster_proto::wire::frame::VERSION_8;
+use hearth_pack::Size;
+
+use super::blueprint::{Blueprint, PlannedVolume};
+use super::sharing::{Base, Bases};
+use crate::operations::volumes::disks::disks;
+use crate::operations::volumes::{Disk, VolumeInfo};
+use crate::workflows::backup::stored::VolumeSource;
+use crate::{Client, ClusterView, Code, Result};
+
+/// The cluster as it would be after the restores that were checked so far.
+#[derive(Clone)]
+pub struct Capacity {
+    pub view: ClusterView,
+    /// The pools of the boards that answer.
+    pub disks: Vec<(BoardId, Disk)>,
+    /// The memory of the planned guests that are tied to one board, in MiB.
+    pinned: Vec<(BoardId, u32)>,
+    pub bases: Bases,
+}
+
+impl PlannedVolume {
+    /// The plan's line for a shared volume that is not restored.
+    pub fn shared_text(&self) -> String {
+        format!(
+            "the shared read-only volume {} is used as it is now; --as restores it too",
+            self.name
+        )
+    }
+
+    /// False for a shared read-only volume that the board has already.
+    pub fn is_needed_on(&self, disk: &Disk) -> bool {
+        !(self.stored.shared
+            && disk
+                .volume(&self.name)
+                .is_some_and(|it| it.bytes == self.stored.bytes))
+    }
+}
+
+impl Capacity {
+    pub fn query(client: &mut Client) -> Result<Self> {
+        let view = client.view()?;
+        let mut disks = disks(client, &view, &[])?;
+        disks.retain(|it| it.1.has_pool());
+        let mut capacity = Self {
+            view,
+            disks,
+            pinned: Vec::new(),
+            bases: Bases::default(),
+        };
+        for (board, disk) in capacity.disks.clone() {
+            for template in disk.templates.iter().filter(|it| it.ready) {
+                capacity.add_template(board, &template.name, template.bytes, None);
+            }
+        }
+        Ok(capacity)
+    }
+
+    /// Lets later volumes share a template of that board. `source` has its contents.
+    pub fn add_template(
+        &mut self,
+        board: BoardId,
+        name: &str,
+        bytes: u64,
+        source: Option<VolumeSource>,
+    ) {
+        self.add_base(Base {
+            origin: Origin::Template {
+                name: name.try_into().unwrap_or_default(),
+            },
+            boards: BoardSet::of(board),
+            bytes,
+            template: Some(name.into()),
+            source,
+        });
+    }
+
+    /// Boards of an earlier release cannot import over a base.
+    pub fn add_base(&mut self, mut base: Base) {
+        let can_share = |board: &BoardId| self.view.supports(*board, VERSION_8);
+        base.boards = base.boards.iter().filter(can_share).collect();
+        self.bases.all.push(base);
+    }
+
+    /// Makes a check, and repeats it with exact sizes if the estimates do not fit.
+    pub fn fit<T>(&mut self, mut check: impl FnMut(&Self) -> Result<T>) -> Result<T> {
+        match check(self) {
+            Err(error) if error.code == Code::NoSpace && !self.bases.is_exact => {
+                self.bases.is_exact = true;
+                check(self)
+            }
+            result => result,
+        }
+    }
+
+    /// The free memory of a board in MiB.
+    pub fn free_mib(&self, board: BoardId) -> u32 {
+        let pinned = self.pinned.iter().filter(|it| it.0 == board);
+        free_mib(&self.view.state, board).saturating_sub(pinned.map(|it| it.1).sum())
+    }
+
+    /// The boards for a guest's volumes, the best first. If the cluster has fewer pools than the guest had copies, it
+    /// gets fewer.
+    pub fn choose(&self, blueprint: &mut Blueprint) -> Result<Vec<BoardId>> {
+        if blueprint.volumes.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (name, allowed) = (
+            blueprint.name().to_owned(),
+            BoardSet(blueprint.guest.allowed.into()),
+        );
+        let needed = |(board, disk): &(BoardId, Disk)| -> Result<u64> {
+            let volumes = blueprint.volumes.iter().filter(|it| it.is_needed_on(disk));
+            volumes
+                .map(|it| Ok(self.bases.cost(it, *board)?.bytes))
+                .sum()
+        };
+        let pools: Vec<_> = self
+            .disks
+            .iter()
+            .filter(|it| allowed.is_empty() || allowed.has(it.0))
+            .collect();
+        let Some(largest) = pools.iter().max_by_key(|it| it.1.free_bytes) else {
+            return Err(Code::Unreachable.error(format!(
+                "no board that may run {name} answers and has a pool: see `hearth volume list`"
+            )));
+        };
+        let copies = blueprint.copies().min(pools.len());
+        let mut fitting = Vec::new();
+        for pool in &pools {
+            let bytes = needed(pool)?;
+            fitting.extend((bytes <= pool.1.free_bytes).then_some((pool.0, &pool.1, bytes)));
+        }
+        if fitting.len() < copies {
+            return Err(Code::NoSpace.error(format!(
+                "{name} needs {} of free space on {copies} of the boards, and {} have that: see `hearth volume list`",
+                Size(needed(largest)?),
+                fitting.len()
+            )));
+        }
+        fitting.sort_by_key(|(board, disk, bytes)| {
+            let has_namesake = blueprint
+                .volumes
+                .iter()
+                .any(|it| disk.volume(&it.name).is_some());
+            let is_home = blueprint.guest.board.is_some_and(|it| it.0 == board.0);
+            let has_memory = self.free_mib(*board) >= blueprint.guest.memory.get();
+            // Where its name is taken, the old volume is moved aside. Elsewhere that would stay, to be mistaken for it.
+            Reverse((has_namesake, is_home, has_memory, disk.free_bytes - bytes))
+        });
+        if copies < blueprint.copies() {
+            blueprint.set_copies(copies as u8);
+            blueprint.changes.push(format!(
+                "{name} has only {copies} of its copies, for want of boards; `hearth volume copies` adds more"
+            ));
+        }
+        Ok(fitting.iter().take(copies).map(|it| it.0).collect())
+    }
+
+    /// Takes a volume's space from a board.
+    pub fn reserve(&mut self, board: BoardId, volume: &PlannedVolume, bytes: u64) {
+        for (_, disk) in self.disks.iter_mut().filter(|it| it.0 == board) {
+            disk.free_bytes = disk.free_bytes.saturating_sub(bytes);
+            disk.volumes.push(VolumeInfo {
+                name: volume.name.to_string(),
+                bytes: volume.stored.bytes,
+                ..VolumeInfo::default()
+            });
+        }
+    }
+
+    /// Takes the memory of a guest that can run on no other board.
+    pub fn pin(&mut self, board: BoardId, mib: u32) {
+        self.pinned.push((board, mib));
+    }
+}

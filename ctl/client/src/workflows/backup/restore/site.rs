@@ -1,0 +1,414 @@
+//! Brings back all guests, groups and services that a cluster lacks. It can be interrupted and repeated.
+
+use cluster_proto::service::jobs::Origin;
+use cluster_proto::state::types::{Backends, GroupSpec, Manager, Operation, ServiceSpec, Template};
+use hearth_pack::FullClusterState;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::blueprint::Blueprint;
+use super::new_guest::upload;
+use super::placement::Capacity;
+use super::sharing::Base;
+use super::{GuestRestore, Restored, templates};
+use crate::cluster::connection::require_services;
+use crate::cluster::standalone::find_guest;
+use crate::cluster::submit::submit;
+use crate::operations::snapshots::copies::GuestVolumes;
+use crate::operations::volumes::disks::{Disk, disk_of};
+use crate::plan::planned::{Planned, authorize};
+use crate::workflows::backup::catalog::{Backup, Catalog, Selection};
+use crate::workflows::backup::record;
+use crate::workflows::backup::scratch::exclude_others;
+use crate::workflows::backup::site::Site;
+use crate::workflows::backup::store::Store;
+use crate::workflows::backup::stored::Stored;
+use crate::workflows::create::entry::Purpose;
+use crate::{Client, Code, Plan, Preview, Result};
+
+/// Asks to restore a whole site.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RestoreSiteRequest {
+    /// Use the newest backups from before this time, in seconds since 1970.
+    pub before: Option<u64>,
+    /// The cluster that made the backups, if that had another name.
+    pub from_cluster: Option<String>,
+    /// Do not start the guests.
+    #[serde(default)]
+    pub stopped: bool,
+}
+
+/// Plans to restore a site. What cannot be restored is a step that says so, and does not hold up the rest.
+///
+/// # Errors
+/// A repository cannot be read, or has no backup of a site.
+pub fn plan_restore_site(
+    client: &mut Client,
+    request: &RestoreSiteRequest,
+) -> Result<Planned<RestoreSiteRequest>> {
+    let backups = SiteBackups::open(client, request)?;
+    let mut capacity = Capacity::query(client)?;
+    require_services(&capacity.view, "backups")?;
+    let site = &backups.stored.site;
+    let (mut plan, mut estimated) = (Planned::lossless(request.clone()), capacity.clone());
+    backups.plan_volumes(client, &mut plan, &mut estimated)?;
+    // Something has not fitted, perhaps only because those before it were estimated too high.
+    if estimated.bases.is_exact {
+        (plan, capacity.bases) = (
+            Planned::lossless(request.clone()),
+            estimated.bases.restart(capacity.bases.all),
+        );
+        backups.plan_volumes(client, &mut plan, &mut capacity)?;
+    } else {
+        capacity = estimated;
+    }
+    for name in backups.outside().filter_map(|it| it.guest.as_deref()) {
+        if capacity.view.guest_named(name).is_err() && !backups.guests().contains(&name) {
+            plan.steps.push(format!(
+                "{name} is left out, since the site no longer had it at its last backup; `hearth backup restore {name}` restores it"
+            ));
+        }
+    }
+    let state = &capacity.view.state;
+    let groups = site
+        .groups
+        .iter()
+        .filter(|it| state.group_named(&it.spec.name).is_none());
+    plan.steps
+        .extend(groups.map(|it| format!("group {} is created, with new members", it.spec.name)));
+    let services = site
+        .services
+        .iter()
+        .filter(|it| state.service_named(&it.name).is_none());
+    plan.steps
+        .extend(services.map(|it| format!("service {} is created", it.name)));
+    plan.steps.extend(
+        backups
+            .catalog
+            .earlier_series(&backups.stored.backup, client),
+    );
+    Ok(plan)
+}
+
+impl Plan for Planned<RestoreSiteRequest> {
+    type Output = Restored;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Restored> {
+        let _exclusive = exclude_others(client)?;
+        let backups = SiteBackups::open(client, &self.request)?;
+        let (site, mut answer) = (&backups.stored.site, Restored::default());
+        let mut attempt = |client: &mut Client, what: &str, result: Result<bool>| {
+            if client.is_cancelled() {
+                return Err(
+                    Code::Cancelled.error("cancelled: repeating the command restores the rest")
+                );
+            }
+            Ok(result.unwrap_or_else(|error| {
+                answer.failed.push(format!("{what}: {error}"));
+                false
+            }))
+        };
+        for template in &backups.stored.contents.volumes {
+            let what = format!("template {}", template.name);
+            let restored = templates::restore(client, &backups.stored, template);
+            if attempt(client, &what, restored)? {
+                answer.others.push(what);
+            }
+        }
+        let mut capacity = Capacity::query(client)?;
+        templates::describe(&backups.stored, &mut capacity);
+        let mut bases = capacity.bases;
+        for name in backups.guests() {
+            let restored = Capacity::query(client).and_then(|mut capacity| {
+                capacity.bases = bases.clone();
+                let restore = backups.check_guest(client, name, &mut capacity)?;
+                if let Some(restore) = &restore {
+                    authorize(client, &self.destroys, &restore.losses())?;
+                    answer
+                        .guests
+                        .push(restore.run(client, !self.request.stopped)?);
+                }
+                bases.all = capacity.bases.all;
+                Ok(restore.is_some())
+            });
+            attempt(client, &format!("guest {name}"), restored)?;
+        }
+        for (at, group) in site.groups.iter().enumerate() {
+            let (what, created) = (
+                format!("group {}", group.spec.name),
+                backups.restore_group(client, at),
+            );
+            if attempt(client, &what, created)? {
+                answer.others.push(what);
+            }
+        }
+        for service in &site.services {
+            let (what, created) = (
+                format!("service {}", service.name),
+                restore_service(client, site, service),
+            );
+            if attempt(client, &what, created)? {
+                answer.others.push(what);
+            }
+        }
+        answer
+            .guests
+            .iter_mut()
+            .try_for_each(|it| it.wait(client))?;
+        Ok(answer)
+    }
+}
+
+/// The backup of a site, and the catalog in which its guests' are.
+struct SiteBackups {
+    store: Store,
+    catalog: Catalog,
+    selection: Selection,
+    stored: Stored,
+    /// The tag of this cluster's key.
+    key_tag: u32,
+}
+
+impl SiteBackups {
+    fn open(client: &Client, request: &RestoreSiteRequest) -> Result<Self> {
+        let store = Store::of(client).made_by(request.from_cluster.as_deref());
+        let catalog = store.catalog()?;
+        let selection = Selection {
+            number: None,
+            before: request.before,
+        };
+        let backup = catalog.select(None, &selection)?;
+        catalog.check_is_newest(&backup, &selection, client)?;
+        let stored = store.open(&catalog, backup)?;
+        Ok(Self {
+            store,
+            catalog,
+            selection,
+            stored,
+            key_tag: client.key().cluster,
+        })
+    }
+
+    /// Adds the steps for the templates and the guests, and takes their space from `capacity`.
+    fn plan_volumes(
+        &self,
+        client: &mut Client,
+        plan: &mut Planned<RestoreSiteRequest>,
+        capacity: &mut Capacity,
+    ) -> Result<()> {
+        templates::describe(&self.stored, capacity);
+        for template in &self.stored.contents.volumes {
+            plan.steps
+                .extend(templates::plan(&self.stored, template, capacity)?);
+        }
+        for name in self.guests() {
+            match self.check_guest(client, name, capacity) {
+                Ok(None) => plan
+                    .steps
+                    .push(format!("{name} is here already, and is left alone")),
+                Ok(Some(restore)) => {
+                    plan.steps.extend(restore.steps());
+                    plan.steps
+                        .extend(self.catalog.earlier_series(&restore.stored.backup, client));
+                    plan.destroys.extend(restore.losses());
+                }
+                Err(error) if error.code == Code::Cancelled => return Err(error),
+                Err(error) => plan
+                    .steps
+                    .push(format!("{name} cannot be restored: {error}")),
+            }
+        }
+        Ok(())
+    }
+
+    /// The names of the guests that are to be backed up, or were, in the order in which they start.
+    fn guests(&self) -> Vec<&str> {
+        let site = &self.stored.site;
+        let is_excluded = |name: &str| {
+            self.store.config.guests.get(name) == Some(&None)
+                && self.catalog.of(Some(name)).next().is_none()
+        };
+        site.in_start_order()
+            .into_iter()
+            .map(|at| site.guests[at].name.as_str())
+            .filter(|it| !is_excluded(it))
+            .chain(
+                self.outside()
+                    .filter(|it| it.time >= self.stored.backup.time)
+                    .filter_map(|it| it.guest.as_deref()),
+            )
+            .collect()
+    }
+
+    /// The newest backups of the guests that the site does not list. They were deleted before its backup, or are newer.
+    fn outside(&self) -> impl Iterator<Item = &Backup> {
+        let is_chosen = |it: &&Backup| {
+            self.catalog
+                .select(it.guest.as_deref(), &self.selection)
+                .is_ok_and(|chosen| chosen == **it)
+        };
+        let is_outside = |it: &&Backup| {
+            it.guest
+                .as_deref()
+                .is_some_and(|name| self.stored.site.position(name).is_none())
+        };
+        self.catalog
+            .complete
+            .iter()
+            .filter(is_outside)
+            .filter(is_chosen)
+    }
+
+    /// Returns `None` for a guest that needs no restore.
+    fn check_guest(
+        &self,
+        client: &mut Client,
+        name: &str,
+        capacity: &mut Capacity,
+    ) -> Result<Option<GuestRestore>> {
+        let exists = capacity.view.guest_named(name).is_ok();
+        let succeeded_at = record::succeeded_at(&capacity.view, name);
+        let backup = match self.catalog.select_for(name, succeeded_at, &self.selection) {
+            Err(_) if exists => return Ok(None),
+            backup => backup?,
+        };
+        if exists && self.is_intact(client, name, &backup)? {
+            self.offer_as_base(backup, name, capacity)?;
+            return Ok(None);
+        }
+        // A time for the whole site does not ask for a guest that has moved away.
+        if !exists {
+            self.catalog.refuse_moved_on(&backup, succeeded_at)?;
+        }
+        self.catalog
+            .refuse_outdated(&backup, succeeded_at, &self.selection)?;
+        GuestRestore::in_its_place(client, self.store.open(&self.catalog, backup)?, capacity)
+            .map(Some)
+    }
+
+    /// Lets later guests share the volumes of one that an interrupted restore has brought, as they would have.
+    fn offer_as_base(&self, backup: Backup, name: &str, capacity: &mut Capacity) -> Result<()> {
+        let (guest, state) = (capacity.view.guest_named(name)?, &capacity.view.state);
+        // One that this cluster has backed up may have changed in any way since.
+        if backup.key_tag == self.key_tag {
+            return Ok(());
+        }
+        let stored = self.store.open(&self.catalog, backup)?;
+        let bases = Vec::from_iter(state.volumes_of(guest).filter_map(|it| {
+            let volume = stored.contents.volume(&it.name)?;
+            let has_it = |disk: &Disk| {
+                disk.volume(&volume.label())
+                    .is_some_and(|it| it.bytes == volume.bytes)
+            };
+            let boards = state.boards_of(it).iter();
+            Some(Base {
+                origin: Origin::Volume {
+                    name: it.name.clone(),
+                },
+                boards: boards
+                    .filter(|it| disk_of(&capacity.disks, *it).is_some_and(has_it))
+                    .collect(),
+                bytes: volume.bytes,
+                template: None,
+                source: Some(stored.source(volume)),
+            })
+        }));
+        bases.into_iter().for_each(|it| capacity.add_base(it));
+        Ok(())
+    }
+
+    /// True if the cluster's guest is the one that `backup` was made of, or was restored from it, and has its volumes.
+    fn is_intact(&self, client: &mut Client, name: &str, backup: &Backup) -> Result<bool> {
+        let guest = GuestVolumes::query(client, name)?;
+        let succeeded_at = guest.view.state.backup_record(guest.guest).succeeded_at;
+        let all = || self.catalog.of(Some(name));
+        let is_same = all()
+            .filter(|it| it.series == backup.series)
+            .any(|it| it.is_recorded_as(succeeded_at) || !guest.holders(it.source).is_empty());
+        // Its record is of its last backup at the site that it has come from, which is newer than any from here.
+        // A guest that was restored from another cluster has a record of this one from its next backup on.
+        let is_foreign = backup.cluster != client.outline.cluster.as_str();
+        let has_moved_here = (is_foreign
+            || guest.view.state.manager(guest.guest) == Manager::Kubernetes)
+            && succeeded_at != 0
+            && !all().any(|it| it.is_recorded_as(succeeded_at));
+        let has_volumes = guest
+            .volumes
+            .iter()
+            .all(|name| guest.disks.iter().any(|it| it.1.volume(name).is_some()));
+        Ok((is_same || has_moved_here) && has_volumes)
+    }
+
+    /// Creates a group unless the cluster has one of that name, and returns whether it has.
+    fn restore_group(&self, client: &mut Client, at: usize) -> Result<bool> {
+        let (stored, capacity) = (&self.stored, Capacity::query(client)?);
+        let group = &stored.site.groups[at];
+        if capacity.view.state.group_named(&group.spec.name).is_some() {
+            return Ok(false);
+        }
+        let blueprint = Blueprint::of(stored, group.template.at(), &capacity.view)?;
+        client.notes(&blueprint.changes);
+        upload(client, stored, blueprint.name())?;
+        let guest = blueprint.submit(&mut |it| submit(client, it), Purpose::Template)?;
+        let spec = GroupSpec {
+            manager: Manager::Command,
+            ..group.spec.clone()
+        };
+        let created = submit(
+            client,
+            Operation::CreateGroup {
+                spec,
+                template: Template::Adopt { guest },
+            },
+        );
+        if created.is_err() {
+            // If this fails too, the next `apply` removes it.
+            let _ = submit(client, Operation::DeleteGuest { guest });
+        }
+        created.map(|_| true)
+    }
+}
+
+/// Creates a service unless the cluster has one of that name, and returns whether it has.
+fn restore_service(client: &mut Client, site: &Site, spec: &ServiceSpec) -> Result<bool> {
+    let state = client.view()?.state;
+    if state.service_named(&spec.name).is_some() {
+        return Ok(false);
+    }
+    let backends = backends(&state, site, spec.backends).ok_or_else(|| {
+        Code::NotFound.error("its back ends are missing: restore them, and repeat this")
+    })?;
+    // Services on one address share their Ethernet address.
+    let neighbour = state
+        .services()
+        .find(|it| (it.1.spec.address, it.1.spec.vlan) == (spec.address, spec.vlan));
+    let spec = ServiceSpec {
+        backends,
+        mac: neighbour.map_or(spec.mac, |it| it.1.spec.mac),
+        manager: Manager::Command,
+        ..spec.clone()
+    };
+    submit(client, Operation::CreateService { spec }).map(|_| true)
+}
+
+/// The same back ends in this cluster; `None` unless it has them all.
+fn backends(state: &FullClusterState, site: &Site, backends: Backends) -> Option<Backends> {
+    Some(match backends {
+        Backends::Group { group } => Backends::Group {
+            group: state.group_named(&site.groups.get(group.at())?.spec.name)?,
+        },
+        Backends::Guests { guests } => {
+            let here = guests
+                .iter()
+                .map(|it| Some(find_guest(state, site.guests.get(it.at())?.name.as_str())?.0));
+            Backends::Guests {
+                guests: here.collect::<Option<_>>()?,
+            }
+        }
+    })
+}

@@ -1,0 +1,116 @@
+//! Restores the templates in a site's backup, so that its guests can share them again.
+
+use cluster_proto::ids::BoardId;
+use cluster_proto::service::jobs::ImportTarget;
+use hearth_pack::Size;
+
+use super::placement::Capacity;
+use crate::cluster::words::listed;
+use crate::operations::volumes::disks::{mib, name_list};
+use crate::operations::volumes::job::{Job, Task};
+use crate::workflows::backup::contents::StoredVolume;
+use crate::workflows::backup::stored::Stored;
+use crate::{Client, Code, Result};
+
+/// Where a template goes.
+struct TemplatePlaces {
+    /// The pools that lack it, and have space for it.
+    boards: Vec<BoardId>,
+    /// What it takes of each.
+    bytes: u64,
+    /// Says which pools have no space for it.
+    shortage: Option<String>,
+}
+
+/// Tells `capacity` what is in those of the boards' templates that the backup has.
+pub fn describe(stored: &Stored, capacity: &mut Capacity) {
+    for template in &stored.contents.volumes {
+        for (board, disk) in capacity.disks.clone() {
+            if disk.template(&template.label()).map(|it| it.id) == template.template_id {
+                let source = Some(stored.source(template));
+                capacity.add_template(board, &template.name, template.bytes, source);
+            }
+        }
+    }
+}
+
+fn place(
+    stored: &Stored,
+    template: &StoredVolume,
+    capacity: &mut Capacity,
+) -> Result<TemplatePlaces> {
+    let (source, name) = (stored.source(template), template.label());
+    let lacking = capacity
+        .disks
+        .iter()
+        .filter(|it| it.1.template(&name).is_none());
+    let lacking = Vec::from_iter(lacking.map(|it| (it.0, it.1.free_bytes)));
+    let is_tight = lacking.iter().any(|it| it.1 < template.data_bytes());
+    capacity.bases.is_exact |= is_tight;
+    let bytes = match lacking.is_empty() {
+        true => 0,
+        false => capacity.bases.data_bytes(&source)?,
+    };
+    let boards = |fits| {
+        Vec::from_iter(
+            lacking
+                .iter()
+                .filter(|it| (bytes <= it.1) == fits)
+                .map(|it| it.0),
+        )
+    };
+    let full = name_list(&capacity.view, &boards(false));
+    Ok(TemplatePlaces {
+        boards: boards(true),
+        bytes,
+        shortage: (!full.is_empty())
+            .then(|| format!("its {} do not fit on {}", Size(bytes), listed(&full, "and"))),
+    })
+}
+
+/// The plan's steps for a template. Its space is taken from `capacity`.
+pub fn plan(
+    stored: &Stored,
+    template: &StoredVolume,
+    capacity: &mut Capacity,
+) -> Result<Vec<String>> {
+    let (name, places) = (&template.name, place(stored, template, capacity)?);
+    for (board, disk) in &mut capacity.disks {
+        disk.free_bytes -= if places.boards.contains(board) {
+            places.bytes
+        } else {
+            0
+        };
+    }
+    for board in &places.boards {
+        capacity.add_template(*board, name, template.bytes, Some(stored.source(template)));
+    }
+    let boards = name_list(&capacity.view, &places.boards);
+    let restored = (!boards.is_empty())
+        .then(|| format!("template {name} is restored on {}", listed(&boards, "and")));
+    let shortage = places
+        .shortage
+        .map(|why| format!("template {name} cannot be restored: {why}"));
+    Ok(restored.into_iter().chain(shortage).collect())
+}
+
+/// Gives a template to the pools that lack it, and returns whether any did.
+pub fn restore(client: &mut Client, stored: &Stored, template: &StoredVolume) -> Result<bool> {
+    let capacity = &mut Capacity::query(client)?;
+    let TemplatePlaces {
+        boards, shortage, ..
+    } = place(stored, template, capacity)?;
+    if !boards.is_empty() {
+        let (image, time) = (stored.disk_image(template)?, stored.backup.time);
+        let task = Task::Import {
+            image,
+            target: ImportTarget::Template { time },
+        };
+        Job::new(&template.label(), mib(template.bytes)?, task).run(
+            client,
+            &capacity.view,
+            &boards,
+        )?;
+    }
+    shortage.map_or(Ok(!boards.is_empty()), |why| Err(Code::NoSpace.error(why)))
+}

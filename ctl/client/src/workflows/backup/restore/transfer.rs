@@ -1,0 +1,130 @@
+//! Sends a backup's volumes to the boards, beside those of the same names if there are any.
+
+use cluster_proto::ids::BoardId;
+use cluster_proto::service::jobs::{ImportTarget, Origin};
+use el2_hyp::volume::Label;
+
+use super::blueprint::PlannedVolume;
+use super::placement::Capacity;
+use crate::operations::volumes::cleanup::clean_up;
+use crate::operations::volumes::disks::{disks, mib};
+use crate::operations::volumes::import::{Import, ImportMode};
+use crate::operations::volumes::job::{Job, Task, run_when_released};
+use crate::workflows::backup::stored::Stored;
+use crate::{Client, ClusterView, Code, Result};
+
+/// A volume is called `NAME-restoring-1` until it takes the place of another.
+pub const STAGING_SUFFIX: &str = "restoring";
+
+/// A volume on its way to some boards.
+pub struct Transfer {
+    pub volume: PlannedVolume,
+    /// The size that it gets, which may exceed that in the backup.
+    pub bytes: u64,
+    pub boards: Vec<BoardId>,
+    /// Set if these boards have a volume of that name.
+    pub displaces: Option<Displaced>,
+    /// What it shares its equal chunks with.
+    pub base: Option<Origin>,
+}
+
+/// The names that it takes to put a restored volume in the place of another.
+pub struct Displaced {
+    /// That of the restored volume until all have arrived.
+    pub staged_as: Label,
+    /// That of the other volume afterwards.
+    pub kept_as: Label,
+}
+
+impl Displaced {
+    /// Two names that none of the boards has, and that are added to those `taken`.
+    pub fn new(name: &Label, capacity: &Capacity, taken: &mut Vec<Label>) -> Self {
+        let all = capacity.disks.iter().flat_map(|it| &it.1.volumes);
+        taken.extend(all.filter_map(|it| Label::new(&it.name)));
+        let [staged_as, kept_as] = [STAGING_SUFFIX, "before"].map(|suffix| {
+            let unused =
+                crate::operations::volumes::Disk::default().unused_name(name, suffix, taken);
+            taken.push(unused.clone());
+            unused
+        });
+        Self { staged_as, kept_as }
+    }
+
+    /// Gives the staged volume the name `name`. The snapshots stay with that name.
+    pub fn exchange(
+        &self,
+        client: &mut Client,
+        view: &ClusterView,
+        name: &Label,
+        board: BoardId,
+    ) -> Result<()> {
+        let task = || Task::Exchange {
+            replacement: self.staged_as.clone(),
+            keep_as: self.kept_as.clone(),
+        };
+        client.uncancellable(|client| {
+            run_when_released(client, view, board, || Job::new(name, 0, task()))
+        })
+    }
+}
+
+/// The volumes that a restore has created or begun, and removes if it fails.
+#[derive(Default)]
+pub struct Imported(Vec<(Label, BoardId)>);
+
+impl Imported {
+    /// Creates a volume under its final or staging name.
+    pub fn import(
+        &mut self,
+        client: &mut Client,
+        stored: &Stored,
+        transfer: &Transfer,
+    ) -> Result<()> {
+        let Transfer {
+            volume,
+            bytes,
+            boards,
+            displaces,
+            base,
+        } = transfer;
+        let name = displaces.as_ref().map_or(&volume.name, |it| &it.staged_as);
+        // Hours may have passed since the plan, and what somebody has given that name meanwhile is not ours to remove.
+        let view = client.view()?;
+        for (_, disk) in disks(client, &view, boards)? {
+            disk.check_creatable(name, 0)?;
+        }
+        let (mut image, mib, is_thin) = (
+            stored.disk_image(&volume.stored)?,
+            mib(*bytes)?,
+            volume.is_thin,
+        );
+        let result = match base {
+            None => {
+                Job::new(name, mib, Task::from_image(image, is_thin)).run(client, &view, boards)
+            }
+            Some(base) => Import {
+                name,
+                mib,
+                target: ImportTarget::Volume { is_thin },
+                image: &mut image,
+                mode: ImportMode::Over(base.clone()),
+            }
+            .run(client, &view, boards)
+            .map(drop),
+        };
+        if !result
+            .as_ref()
+            .is_err_and(|it| it.code == Code::AlreadyExists)
+        {
+            self.0.extend(boards.iter().map(|it| (name.clone(), *it)));
+        }
+        result
+    }
+
+    /// Removes them. A cancellation stays in effect.
+    pub fn remove(self, client: &mut Client, view: &ClusterView) {
+        for (name, board) in self.0 {
+            client.uncancellable(|client| clean_up(client, view, &[name], board));
+        }
+    }
+}

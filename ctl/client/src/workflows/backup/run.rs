@@ -1,0 +1,194 @@
+//! Backs guests up, and the site's groups, services and configuration beside them.
+
+use std::collections::BTreeMap;
+
+use hearth_pack::backup::RepositoryConfig;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::repository::{GuestBackup, Repository};
+use super::restic::REPAIR_ADVICE;
+use super::schedule::is_scheduled;
+use super::scratch::exclude_others;
+use super::site::is_backed_up;
+use super::store::{not_configured, policy_of};
+use super::{record, trial};
+use crate::cluster::connection::require_services;
+use crate::plan::planned::{Planned, authorize};
+use crate::{Client, Code, Error, Plan, Preview, Result};
+
+/// The key of the site's own backup in [`BackedUp::failed`].
+pub(super) const SITE: &str = "the site";
+
+/// Asks for backups.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BackupRequest {
+    /// The guests. The default is all that the configuration has a repository for.
+    #[serde(default)]
+    pub guests: Vec<String>,
+    /// Read everything from the boards, and not only what has changed.
+    #[serde(default)]
+    pub full: bool,
+}
+
+/// How the backups went. One guest's failure does not keep the others from theirs.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct BackedUp {
+    /// The guests that were backed up.
+    pub guests: Vec<GuestBackup>,
+    /// The errors of the others, by name. The site's configuration goes by "the site".
+    pub failed: BTreeMap<String, Error>,
+}
+
+/// Plans backups.
+///
+/// # Errors
+/// No repository is configured, or a named guest does not exist or is not to be backed up.
+pub fn plan_backup(client: &mut Client, request: &BackupRequest) -> Result<Planned<BackupRequest>> {
+    let step =
+        |(name, to): (String, RepositoryConfig)| format!("{name} is backed up to {}", to.location);
+    Ok(Planned {
+        request: request.clone(),
+        steps: targets(client, request)?.into_iter().map(step).collect(),
+        destroys: Vec::new(),
+    })
+}
+
+impl Plan for Planned<BackupRequest> {
+    type Output = BackedUp;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<BackedUp> {
+        let targets = targets(client, &self.request)?;
+        authorize(client, &self.destroys, &[])?;
+        let _exclusive = exclude_others(client)?;
+        let is_full = |guest: Option<&str>| guest.is_some() && self.request.full;
+        back_up(client, targets, &is_full)
+    }
+}
+
+/// Backs the site and these guests up. `is_full` says of each whether all is read again; `None` stands for the site.
+/// The caller has excluded other backups.
+pub(super) fn back_up(
+    client: &mut Client,
+    targets: Vec<(String, RepositoryConfig)>,
+    is_full: &dyn Fn(Option<&str>) -> bool,
+) -> Result<BackedUp> {
+    trial::remove_trials(client);
+    let mut repositories = Repositories::default();
+    // The site comes first, so that a run which is cut short leaves no guest out of it.
+    let first = client
+        .outline
+        .backup
+        .repositories()
+        .first()
+        .copied()
+        .cloned();
+    let site = repositories.with(client, &first.ok_or_else(not_configured)?, |client, it| {
+        it.back_up_site(client, is_full(None))
+    });
+    let (mut guests, mut failed) = (Vec::new(), BTreeMap::new());
+    for (name, config) in targets {
+        if client.is_cancelled() {
+            break;
+        }
+        client.step(format!("backing up {name}"));
+        let started = record::now(client);
+        let result = record::update(client, &name, |it| {
+            it.since = if it.since == 0 { started } else { it.since };
+        })
+        .and_then(|()| {
+            repositories.with(client, &config, |client, it| {
+                it.back_up_guest(client, &name, is_full(Some(&name)))
+            })
+        });
+        match result {
+            Ok(backup) => guests.push(backup),
+            Err(error) => {
+                let now = record::now(client);
+                // A cancelled backup counts too, or the schedule would start it again at once.
+                if let Err(why) = record::update(client, &name, |it| it.failed_at = now) {
+                    client.note(format!("the failure is not recorded in the cluster: {why}"));
+                }
+                failed.insert(name, error);
+            }
+        }
+    }
+    if client.is_cancelled() {
+        return Err(Code::Cancelled.error("cancelled: backups that were complete are kept"));
+    }
+    // If nothing has worked, its error would only repeat the guests'.
+    if let Some(error) = site
+        .err()
+        .filter(|_| !guests.is_empty() || failed.is_empty())
+    {
+        failed.insert(SITE.into(), error);
+    }
+    Ok(BackedUp { guests, failed })
+}
+
+/// The guests to back up, with their repositories.
+pub(super) fn targets(
+    client: &mut Client,
+    request: &BackupRequest,
+) -> Result<Vec<(String, RepositoryConfig)>> {
+    if client.outline.backup.repositories().is_empty() {
+        return Err(not_configured());
+    }
+    let view = client.view()?;
+    require_services(&view, "backups")?;
+    let mut names = request.guests.clone();
+    if names.is_empty() {
+        let guests = view
+            .state
+            .guests()
+            .filter(|it| is_scheduled(&view.state, it.0));
+        names.extend(guests.map(|it| it.2.spec.name.to_string()));
+        names.retain(|it| client.outline.backup.policy(it).is_some());
+    }
+    names.sort();
+    names.dedup();
+    let target = |name: String| {
+        if !is_backed_up(&view.state, view.guest_named(&name)?) {
+            return Err(Code::InvalidRequest.error(format!(
+                "{name} is a group's member or a trial, and has no backups: it is made anew when it is needed"
+            )));
+        }
+        let repository = policy_of(&client.outline.backup, &name)?.repository.clone();
+        Ok((name, repository))
+    };
+    names.into_iter().map(target).collect()
+}
+
+/// The repositories that a run has opened, by location. One that cannot be reached is tried only once.
+#[derive(Default)]
+struct Repositories(BTreeMap<String, Result<Repository>>);
+
+impl Repositories {
+    /// Makes a backup in a repository, and tells the cluster if that has shown it to be damaged.
+    fn with<T>(
+        &mut self,
+        client: &mut Client,
+        config: &RepositoryConfig,
+        back_up: impl FnOnce(&mut Client, &Repository) -> Result<T>,
+    ) -> Result<T> {
+        let open = || Repository::open(client, config);
+        let opened = self.0.entry(config.location.clone()).or_insert_with(open);
+        let repository = opened.as_ref().map_err(Error::clone)?;
+        let started = record::now(client);
+        let result = back_up(client, repository);
+        // Recording it again would disqualify the backups that have been read back since.
+        let is_recorded =
+            |client: &mut Client| client.view().is_ok_and(|it| record::awaits_repair(&it));
+        if repository.has_seen_damage() && !client.uncancellable(is_recorded) {
+            client.note(format!("{} is damaged. {REPAIR_ADVICE}", config.location));
+            // If this backup counts, it has been read back.
+            record::damage_before(client, started);
+        }
+        result
+    }
+}

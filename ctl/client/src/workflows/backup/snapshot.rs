@@ -1,0 +1,117 @@
+//! The snapshots that backups are read from. Each guest keeps that of its newest backup.
+
+use std::time::Duration;
+
+use cluster_proto::ids::BoardSet;
+use cluster_proto::service::jobs::JobTask;
+
+use crate::operations::guest_agent::FreezeOutcome;
+use crate::operations::snapshots::copies::{BACKUP_PREFIX, GuestVolumes};
+use crate::operations::snapshots::take::{self, change_catalogs};
+use crate::operations::volumes::catalog::check_not_paused;
+use crate::{Client, Code, Result};
+
+/// How long to wait for a guest that is starting, failing over or paused.
+const STEADY_TIMEOUT: Duration = Duration::from_secs(60);
+const STEADY_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The moment of a backup.
+pub struct Taken {
+    /// The snapshot's ID; 0 if the guest writes to no volume.
+    pub id: u64,
+    /// In seconds since 1970.
+    pub time: u64,
+    pub freeze: Option<FreezeOutcome>,
+}
+
+/// Lists a guest's volumes once it runs or is stopped.
+pub fn wait_until_steady(client: &mut Client, name: &str) -> Result<GuestVolumes> {
+    let (deadline, mut has_explained) = (client.deadline(STEADY_TIMEOUT), false);
+    loop {
+        let guest = GuestVolumes::query(client, name)?;
+        if guest.volumes.is_empty() {
+            return Ok(guest);
+        }
+        let steady = guest
+            .steady_owner()
+            .and_then(|_| check_not_paused(client, &guest.view, guest.guest));
+        if steady.is_err() && !std::mem::replace(&mut has_explained, true) {
+            client.step(format!(
+                "waiting up to {} s for {name} to run or stop (see `hearth why {name}`)",
+                STEADY_TIMEOUT.as_secs()
+            ));
+        }
+        match steady {
+            Err(error) if deadline.has_passed() => return Err(error),
+            Err(_) if client.pause(STEADY_POLL_INTERVAL) => {
+                return Err(Code::Cancelled.error("cancelled"));
+            }
+            Err(_) => {}
+            Ok(()) => return Ok(guest),
+        }
+    }
+}
+
+/// Takes a snapshot on the copies that are known to be current. As for a clone, the others need not get it.
+pub fn take(client: &mut Client, name: &str) -> Result<Taken> {
+    let guest = wait_until_steady(client, name)?;
+    let time = client.unix_ms() / 1000;
+    if guest.volumes.is_empty() {
+        return Ok(Taken {
+            id: 0,
+            time,
+            freeze: None,
+        });
+    }
+    for (_, disk) in &guest.disks {
+        disk.require_pool("backups")?;
+    }
+    let current = guest.current(None)?;
+    guest.check_snapshot_count(current.primary)?;
+    let taken = take::take(
+        client,
+        &guest,
+        current,
+        &guest.unused_name(BACKUP_PREFIX),
+        false,
+    )?;
+    Ok(Taken {
+        id: taken.id,
+        time,
+        freeze: taken.freeze,
+    })
+}
+
+/// Deletes the backups' snapshots of a guest, except the one with the ID `keep`, even if the operation was cancelled.
+/// The next backup deletes what this cannot.
+pub fn delete_others(client: &mut Client, name: &str, keep: Option<u64>) {
+    let deleted = client.uncancellable(|client| {
+        let guest = wait_until_steady(client, name)?;
+        let snapshots = guest
+            .snapshots()
+            .filter(|it| it.name.starts_with(BACKUP_PREFIX));
+        let mut ids: Vec<_> = snapshots
+            .map(|it| it.id)
+            .filter(|it| Some(*it) != keep)
+            .collect();
+        ids.sort_unstable();
+        ids.dedup();
+        ids.into_iter().try_for_each(|id| {
+            let has_it = |board| guest.on(board).any(|it| it.snapshot(id).is_some());
+            let holders = guest.boards.iter().filter(|it| has_it(*it)).collect();
+            let boards = guest.view.owner(guest.guest).map_or(holders, BoardSet::of);
+            let volumes = guest.wire_names();
+            change_catalogs(
+                client,
+                &guest.view,
+                boards,
+                &JobTask::DeleteSnapshot { volumes, id },
+            )
+        })
+    });
+    if let Err(why) = deleted {
+        client.note(format!(
+            "{why}; the next backup of {name} deletes the snapshot that may be left"
+        ));
+    }
+}

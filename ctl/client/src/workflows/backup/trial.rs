@@ -1,0 +1,407 @@
+//! Tries a restore: the newest backup boots as a guest that reaches nobody, and is removed again.
+
+use std::time::Duration;
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::placement::{Verdict, verdict};
+use cluster_proto::state::types::{
+    Manager, NicAddresses, Operation, TrialOutcome, VolumeKind, Wanted,
+};
+use el2_hyp::volume::Label;
+use hearth_pack::backup::TrialPolicy;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::catalog::Selection;
+use super::record;
+use super::restore::blueprint::Blueprint;
+use super::restore::new_guest::{NewGuest, upload};
+use super::restore::placement::Capacity;
+use super::restore::transfer::Imported;
+use super::restore::{stop, want};
+use super::scratch::exclude_others;
+use super::store::{Store, policy_of};
+use super::stored::Stored;
+use crate::cluster::connection::require_services;
+use crate::cluster::submit::submit;
+use crate::operations::guest_agent::is_answering;
+use crate::operations::guests::console::Console;
+use crate::operations::guests::lifecycle::wait_running;
+use crate::operations::snapshots::copies::BACKUP_PREFIX;
+use crate::operations::volumes::catalog::disk_report;
+use crate::operations::volumes::cleanup::remove_when_released;
+use crate::operations::volumes::disks::{disk, hosts};
+use crate::operations::volumes::{Disk, VolumeInfo, volume_name};
+use crate::plan::planned::Planned;
+use crate::queries::why;
+use crate::{Client, ClusterView, Code, Error, Plan, Preview, Result};
+
+/// What a pool must have left for a thin trial's writes, and at most for those of other guests, in bytes.
+const MARGIN_BYTES: u64 = 1 << 30;
+/// How often the agent is asked.
+const AGENT_INTERVAL: Duration = Duration::from_secs(2);
+/// How much of the console's end is kept, in bytes. It is longer than any `trial_line`.
+const CONSOLE_TAIL_BYTES: usize = 512;
+/// The longest part of a guest's name in that of its trial, which leaves space for the volumes' numbers.
+const NAME_BYTES: usize = 48;
+/// Why a trial is skipped while no guest can start.
+const SHUTTING_DOWN: &str = "the cluster is shutting down";
+const POOL_IS_FULL: &str = "its pool was running full, and the guests need the space";
+
+/// Asks to try the restore of a guest's newest backup.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TrialRequest {
+    /// The guest's name.
+    pub guest: String,
+}
+
+/// How a trial has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum TrialResult {
+    /// The backup has booted.
+    Passed,
+    /// It could not be restored, or did not boot.
+    Failed,
+    /// The cluster had no memory or space to spare, or was shutting down.
+    Skipped,
+}
+
+/// A restore that was tried.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Tried {
+    /// The guest's name.
+    pub guest: String,
+    /// The backup's number, if one was found.
+    pub number: Option<u32>,
+    /// How it has ended.
+    pub result: TrialResult,
+    /// Why. It may quote the guest's console.
+    pub reason: String,
+}
+
+impl Plan for Planned<TrialRequest> {
+    type Output = Tried;
+
+    fn preview(&self) -> Preview {
+        Preview::step(format!(
+            "the newest backup of {} is booted, and removed again",
+            self.request.guest
+        ))
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Tried> {
+        let guest = self.request.guest;
+        let policy = policy_of(&client.outline.backup, &guest)?.trial.clone();
+        let view = client.view()?;
+        view.guest_named(&guest)?;
+        require_services(&view, "backups")?;
+        let _exclusive = exclude_others(client)?;
+        remove_trials(client);
+        let stored = Store::of(client)
+            .find(
+                &guest,
+                record::succeeded_at(&view, &guest),
+                &Selection::default(),
+            )
+            .map(|it| it.0);
+        let number = stored.as_ref().ok().map(|it| it.backup.number);
+        let mut is_damaged = stored.as_ref().is_err_and(|it| it.code == Code::Damaged);
+        let outcome = stored.and_then(|stored| {
+            // The cache could hide damage that another machine would meet.
+            let restic = stored.restic.without_cache();
+            let stored = Stored { restic, ..stored };
+            let outcome = attempt(client, &stored, &policy);
+            is_damaged = stored.restic.has_seen_damage();
+            outcome
+        });
+        if is_damaged {
+            record::record_damage(client);
+        }
+        let is_shutting_down = client.view().is_ok_and(|it| it.state.is_shutting_down());
+        let was_cancelled = client.is_cancelled();
+        remove_trials(client);
+        let (result, reason) = match outcome {
+            _ if was_cancelled => (TrialResult::Skipped, "it was cancelled".into()),
+            Ok(ended @ (TrialResult::Passed, _)) => ended,
+            _ if is_shutting_down => (TrialResult::Skipped, SHUTTING_DOWN.into()),
+            Ok(ended) => ended,
+            // Its import has had to make way for a guest.
+            Err(error) if error.code == Code::NoSpace => (TrialResult::Skipped, error.message),
+            Err(error) => (TrialResult::Failed, error.message),
+        };
+        let now = record::now(client);
+        record::update(client, &guest, |it| {
+            it.trial_at = now;
+            (it.trial, it.trial_passed_at) = match result {
+                TrialResult::Passed => (TrialOutcome::Passed, now),
+                // Only a trial that passes clears a failure.
+                TrialResult::Skipped if it.trial != TrialOutcome::Failed => {
+                    (TrialOutcome::Skipped, it.trial_passed_at)
+                }
+                _ => (TrialOutcome::Failed, it.trial_passed_at),
+            };
+        })?;
+        match was_cancelled {
+            true => Err(Code::Cancelled.error("cancelled: the trial is removed")),
+            false => Ok(Tried {
+                guest,
+                number,
+                result,
+                reason,
+            }),
+        }
+    }
+}
+
+fn attempt(
+    client: &mut Client,
+    stored: &Stored,
+    policy: &TrialPolicy,
+) -> Result<(TrialResult, String)> {
+    let trial = match place(client, stored)? {
+        Ok(trial) => trial,
+        Err(why) => return Ok((TrialResult::Skipped, why.message)),
+    };
+    client.step(format!(
+        "restoring {} as {}",
+        stored.describe(),
+        trial.name()
+    ));
+    // The guest comes first here: it is what tells the next trial which volumes a killed one has left.
+    upload(client, stored, trial.name())?;
+    let guest = trial.create(client)?;
+    trial.import_all(client, stored, &mut Imported::default())?;
+    let view = client.view()?;
+    // A stopped guest holds no memory, so another may have taken it meanwhile.
+    if !hosts(&view)
+        .into_iter()
+        .any(|it| matches!(verdict(&view.state, guest, it), Verdict::Fits { .. }))
+    {
+        return Ok((
+            TrialResult::Skipped,
+            "its board can no longer spare the memory".into(),
+        ));
+    }
+    want(client, trial.name(), Wanted::Running)?;
+    client.step(format!("booting {}", trial.name()));
+    let outcome = watch(client, guest, trial.name(), policy);
+    if !matches!(outcome, Ok((TrialResult::Passed, _))) && has_lost_volume(client, guest)? {
+        return Ok((TrialResult::Skipped, POOL_IS_FULL.into()));
+    }
+    outcome
+}
+
+/// True if the trial's board has deleted one of its volumes, as it does when its pool is full.
+fn has_lost_volume(client: &mut Client, guest: GuestId) -> Result<bool> {
+    let view = client.view()?;
+    for (name, board) in local_volumes(&view, guest) {
+        if disk(client, &view, board)?.is_some_and(|it| it.volume(&name).is_none()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn local_volumes(view: &ClusterView, guest: GuestId) -> impl Iterator<Item = (Label, BoardId)> {
+    let volumes = view.state.volumes_of(guest);
+    let local = volumes.filter(|it| it.kind == VolumeKind::Local);
+    local.filter_map(|it| Some((Label::new(&it.name)?, it.board)))
+}
+
+/// Plans the trial on a board that has its memory and space to spare. The inner error says why there is none.
+fn place(client: &mut Client, stored: &Stored) -> Result<Result<NewGuest>> {
+    let boards = Capacity::query(client)?;
+    if boards.view.state.is_shutting_down() {
+        return Ok(Err(Code::Conflict.error(SHUTTING_DOWN)));
+    }
+    let original = stored.backup.guest.as_deref().unwrap_or_default();
+    let stem = original
+        .get(..NAME_BYTES)
+        .unwrap_or(original)
+        .trim_end_matches('-');
+    let mut names = (1..).map(|it| match it {
+        1 => format!("trial-{stem}"),
+        _ => format!("trial{it}-{stem}"),
+    });
+    let is_free = |name: &String| {
+        let volumes = boards
+            .disks
+            .iter()
+            .flat_map(|it| &it.1.volumes)
+            .map(|it| it.name.as_str());
+        let mut volumes = volumes.chain(
+            boards
+                .view
+                .state
+                .volumes
+                .iter()
+                .flatten()
+                .map(|it| it.name.as_str()),
+        );
+        boards.view.guest_named(name).is_err()
+            && !volumes.any(|it| it.starts_with(&format!("{name}-")))
+    };
+    let name = volume_name(&names.find(is_free).unwrap_or_default())?;
+    let mut hosts = hosts(&boards.view);
+    hosts.sort_by_key(|it| std::cmp::Reverse(boards.free_mib(*it)));
+    let mut obstacles = Vec::new();
+    // Reserving all of its space is preferred to any thin trial.
+    for (is_thin, board) in [false, true]
+        .into_iter()
+        .flat_map(|thin| hosts.iter().map(move |it| (thin, *it)))
+    {
+        let mut blueprint = Blueprint::of(stored, stored.position()?, &boards.view)?;
+        blueprint.isolate(&name)?;
+        match place_on(client, blueprint, (board, is_thin), boards.clone()) {
+            Ok(trial) => return Ok(Ok(trial)),
+            Err(why) if is_thin => {
+                obstacles.push(format!("{}: {why}", boards.view.board_name(board)))
+            }
+            Err(_) => {}
+        }
+    }
+    Ok(Err(Code::NoSpace.error(format!(
+        "no board can spare what it needs ({})",
+        obstacles.join("; ")
+    ))))
+}
+
+fn place_on(
+    client: &Client,
+    mut blueprint: Blueprint,
+    (board, is_thin): (BoardId, bool),
+    mut capacity: Capacity,
+) -> Result<NewGuest> {
+    blueprint.guest.allowed = 1 << board.0;
+    blueprint
+        .volumes
+        .iter_mut()
+        .for_each(|it| it.is_thin = is_thin);
+    for (_, disk) in &mut capacity.disks {
+        let margin = if is_thin {
+            MARGIN_BYTES
+        } else {
+            possible_growth(disk)
+        };
+        disk.free_bytes = disk.free_bytes.saturating_sub(margin.min(MARGIN_BYTES));
+    }
+    let trial = NewGuest::check(client, blueprint, None, &mut capacity)?;
+    let view = &capacity.view;
+    match verdict(&view.state, view.guest_named(trial.name())?, board) {
+        Verdict::Fits { .. } => Ok(trial),
+        obstacle => Err(Code::NoSpace.error(view.verdict_text(board, &obstacle))),
+    }
+}
+
+/// The unreserved space that the guests' volumes on a disk can come to take.
+fn possible_growth(disk: &Disk) -> u64 {
+    let growth = |volume: &VolumeInfo| {
+        let mut snapshots = volume.snapshots.iter();
+        match snapshots.any(|it| !it.name.starts_with(BACKUP_PREFIX)) {
+            true => volume.bytes,
+            false => volume.bytes.saturating_sub(volume.occupied_bytes()),
+        }
+    };
+    disk.volumes.iter().filter(|it| it.used).map(growth).sum()
+}
+
+/// The free space of the pool that has the trial.
+fn free_bytes(client: &mut Client, view: &ClusterView, guest: GuestId) -> Result<Option<u64>> {
+    let Some(board) = view.owner(guest) else {
+        return Ok(None);
+    };
+    Ok(disk_report(client, view, board)?.map(|it| it.free_bytes))
+}
+
+/// Waits until the guest's agent answers, or its console has the line.
+fn watch(
+    client: &mut Client,
+    guest: GuestId,
+    name: &str,
+    policy: &TrialPolicy,
+) -> Result<(TrialResult, String)> {
+    let (deadline, line) = (client.deadline(policy.timeout), &policy.line);
+    let explain = |client: &mut Client| {
+        Ok::<_, Error>(why::explain(&client.view()?, guest).map(|it| it.in_short()))
+    };
+    if !wait_running(client, guest, Some(policy.timeout))? {
+        let why = explain(client)?.unwrap_or_default();
+        return Ok((TrialResult::Failed, format!("it did not start: {why}")));
+    }
+    client.step(format!(
+        "waiting for the agent of {name}, or for {line:?} on its console (`trial_line`)"
+    ));
+    let (mut console, mut tail) = (Console::open(client, name)?, Vec::new());
+    let (mut ask_agent, view) = (client.deadline(AGENT_INTERVAL), client.view()?);
+    let least_free = free_bytes(client, &view, guest)?.map_or(0, |it| it.min(MARGIN_BYTES) / 2);
+    while !deadline.has_passed() && !client.pause(console.poll_delay()) {
+        tail.extend(console.poll(client)?.output);
+        if tail.windows(line.len()).any(|it| it == line.as_bytes()) {
+            return Ok((TrialResult::Passed, format!("its console showed {line:?}")));
+        }
+        tail.drain(..tail.len().saturating_sub(CONSOLE_TAIL_BYTES));
+        if ask_agent.has_passed() {
+            let view = client.view()?;
+            if is_answering(client, &view, guest)? {
+                return Ok((TrialResult::Passed, "its agent answered".into()));
+            }
+            if free_bytes(client, &view, guest)?.is_some_and(|it| it < least_free) {
+                return Ok((TrialResult::Skipped, POOL_IS_FULL.into()));
+            }
+            ask_agent = client.deadline(AGENT_INTERVAL);
+        }
+    }
+    let text = String::from_utf8_lossy(&tail);
+    let last = text
+        .lines()
+        .rfind(|it| !it.trim().is_empty())
+        .unwrap_or_default();
+    let reason = format!(
+        "within {} s no agent answered, and its console did not show {line:?}; its last line was {:?}. If it is up by \
+         then, set `trial_line`; `trial = \"never\"` ends the trials",
+        policy.timeout.as_secs(),
+        last.trim()
+    );
+    Ok((TrialResult::Failed, reason))
+}
+
+/// Removes all trials and their volumes, also those of a tool that was killed. The caller has excluded other trials.
+pub fn remove_trials(client: &mut Client) {
+    client.uncancellable(|client| {
+        let Ok(view) = client.view() else {
+            return;
+        };
+        for (guest, ..) in view
+            .state
+            .guests()
+            .filter(|it| view.state.manager(it.0) == Manager::Trial)
+        {
+            if let Err(why) = remove_trial(client, &view, guest) {
+                let name = view.guest_name(guest);
+                client.note(format!(
+                    "{why}; the next backup or trial removes what is left of {name}"
+                ));
+            }
+        }
+    });
+}
+
+fn remove_trial(client: &mut Client, view: &ClusterView, guest: GuestId) -> Result<()> {
+    stop(client, &view.guest_name(guest))?;
+    // If its board is away it has to stay, and the next trial of the same guest needs its addresses.
+    let addresses = NicAddresses::new();
+    submit(
+        client,
+        Operation::SetAddresses {
+            guest,
+            addresses,
+            replaces: None,
+        },
+    )?;
+    for (name, board) in local_volumes(view, guest) {
+        remove_when_released(client, view, &name, board)?;
+    }
+    submit(client, Operation::DeleteGuest { guest }).map(drop)
+}

@@ -1,0 +1,177 @@
+//! Derives a clone's configuration from what the cluster state says about the original.
+
+use std::net::Ipv4Addr;
+
+use cluster_proto::guest_from_state::{GuestDefinition, guest_definition};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::manifest::{Backing, BoardNumber, Disk, Guest, ImageNumber, Name};
+use cluster_proto::state::types::{
+    Digest, GuestPolicy, Manager, Operation, Protection, VolumeOptions,
+};
+use el2_hyp::volume::Label;
+use hearth_pack::{Uuid, variables_name};
+
+use super::{CloneRequest, addresses};
+use crate::operations::snapshots::copies::GuestVolumes;
+use crate::operations::volumes::volume_name;
+use crate::workflows::create::entry::{GuestEntry, Purpose, check_new_name};
+use crate::{Client, Code, Result, WithCode as _};
+
+/// A clone that is not in the cluster state yet.
+pub struct CloneDefinition {
+    pub guest: Guest,
+    /// The names of its volumes, in the order of the original's.
+    pub volumes: Vec<Label>,
+    pub ips: Vec<Ipv4Addr>,
+    /// The digests of its images, by number.
+    images: Vec<Digest>,
+    replica_boards: Option<BoardSet>,
+    policy: GuestPolicy,
+}
+
+impl CloneDefinition {
+    pub fn new(
+        client: &mut Client,
+        original: &GuestVolumes,
+        request: &CloneRequest,
+    ) -> Result<Self> {
+        let (view, name) = (&original.view, volume_name(&request.name)?);
+        check_new_name(&view.state, name.as_str())?;
+        let GuestDefinition {
+            mut guest,
+            kernel,
+            initrd,
+            disks,
+            ..
+        } = definition_of(client, original)?;
+        let volumes = original
+            .volumes
+            .iter()
+            .map(|it| clone_name(it, (&original.name, &original.volumes), name.as_str()));
+        let mut volumes = volumes.collect::<Result<Vec<_>>>()?;
+        if guest.machine.has_firmware() {
+            guest.machine.uuid = Uuid::random().code(Code::Failed)?.0;
+            name_variables(&original.volumes, &mut volumes);
+        }
+        let mut images = Vec::new();
+        let mut number = |digest| {
+            images.push(digest);
+            // A guest has a kernel, an initrd and a few disks.
+            ImageNumber(images.len() as u16 - 1)
+        };
+        guest.name = manifest_name(&name)?;
+        guest.kernel = number(kernel);
+        guest.initrd = initrd.map(&mut number);
+        for (disk, digest) in guest.disks.iter_mut().zip(disks) {
+            match (&mut disk.backing, digest) {
+                (Backing::Ephemeral { image, .. }, Some(digest)) => *image = number(digest),
+                (Backing::Local { volume, .. } | Backing::Replicated { volume, .. }, _) => {
+                    if let Some(index) = original
+                        .volumes
+                        .iter()
+                        .position(|it| it.as_str() == volume.as_str())
+                    {
+                        *volume = manifest_name(&volumes[index])?;
+                    }
+                }
+                _ => {}
+            }
+        }
+        // Its volumes are on the original's boards, so it cannot be kept apart from it. Nor does it need a standby.
+        (guest.apart, guest.prefer_apart, guest.protect) = (0, 0, Protection::None);
+        // A cluster has at most 16 boards.
+        guest.allowed = view
+            .state
+            .guest(original.guest)
+            .map_or(0, |it| it.spec.allowed.0 as u16);
+        guest.board = original.boards.iter().next().map(|it| BoardNumber(it.0));
+        Ok(Self {
+            ips: addresses::replace(client, view, &mut guest, &request.addresses)?,
+            guest,
+            volumes,
+            images,
+            replica_boards: view.state.replicas(original.guest).map(|it| it.boards),
+            policy: view.state.guest_policy(original.guest).clone(),
+        })
+    }
+
+    /// Sets the board whose copy of the volumes counts at first.
+    pub fn set_home(&mut self, board: BoardId) {
+        self.guest.board = Some(BoardNumber(board.0));
+    }
+
+    /// Adds the clone to a cluster state, as a stopped guest.
+    pub fn submit(&self, submit: &mut dyn FnMut(Operation) -> Result<u16>) -> Result<GuestId> {
+        let options = |disk: &Disk| VolumeOptions {
+            is_thin: !matches!(disk.backing, Backing::Ephemeral { .. }),
+            ..VolumeOptions::default()
+        };
+        let entry = GuestEntry {
+            guest: &self.guest,
+            images: self.images.clone(),
+            replica_boards: self.replica_boards,
+            manager: Manager::Command,
+            policy: self.policy.clone(),
+            volume_options: self.guest.disks.iter().map(options).collect(),
+        };
+        entry.submit(submit, Purpose::Stopped)
+    }
+}
+
+fn definition_of(client: &mut Client, original: &GuestVolumes) -> Result<GuestDefinition> {
+    let (id, mut state) = (original.guest, original.view.state.clone());
+    if state.device_spec(id).is_none() {
+        // Only the boards know the devices of a guest that came with their packages.
+        let unknown = || {
+            Code::Unreachable.error(format!(
+                "no board reports the devices of {}: try again",
+                original.name
+            ))
+        };
+        state.outfits[id.at()].gear = Some(
+            client
+                .device_spec(original.view.source, id)?
+                .ok_or_else(unknown)?,
+        );
+    }
+    guest_definition(&state, id).map_err(|why| {
+        Code::Conflict.error(format!(
+            "{} is not a guest that a board can start ({why:?})",
+            original.name
+        ))
+    })
+}
+
+/// For a clone `test` of `nas`, both `nas-data` and `data` become `test-data`, unless `nas` has both.
+pub fn clone_name(
+    volume: &Label,
+    (original, volumes): (&str, &[Label]),
+    clone: &str,
+) -> Result<Label> {
+    let stem = volume.as_str().strip_prefix(&format!("{original}-"));
+    let stem = stem.filter(|stem| volumes.iter().all(|it| it.as_str() != *stem));
+    let name = format!("{clone}-{}", stem.unwrap_or(volume.as_str()));
+    volume_name(&name).map_err(|error| {
+        error.map_message(|why| format!("its volume would be called {name}, but {why}"))
+    })
+}
+
+/// Names the UEFI variables, which come last, as a configuration would, so that `apply` can take the clone over.
+pub fn name_variables(originals: &[Label], clones: &mut [Label]) {
+    let derived = |volume: &Label| Label::new(variables_name(volume.as_str())?.as_str());
+    let namesake = originals
+        .iter()
+        .position(|it| derived(it).as_ref() == originals.last());
+    if let Some((name, last)) = namesake
+        .and_then(|at| derived(&clones[at]))
+        .zip(clones.last_mut())
+    {
+        *last = name;
+    }
+}
+
+pub fn manifest_name(name: &Label) -> Result<Name> {
+    Name::new(name.as_str())
+        .map_err(|why| why.to_string())
+        .code(Code::InvalidRequest)
+}

@@ -1,0 +1,174 @@
+//! Makes a second guest from an existing one, with thin volumes that share its blocks.
+//!
+//! `definition` derives the clone's configuration, `addresses` gives it its own place on the network, and `volumes`
+//! clones its data. A clone that fails or is cancelled leaves nothing behind.
+
+pub(crate) mod addresses;
+pub(crate) mod definition;
+mod volumes;
+
+use std::net::Ipv4Addr;
+
+use cluster_proto::state::types::{Operation, Wanted};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::connection::require_services;
+use crate::cluster::submit::{rehearse, submit};
+use crate::operations::guest_agent::FreezeOutcome;
+use crate::operations::snapshots::copies::GuestVolumes;
+use crate::plan::planned::{Planned, authorize};
+use crate::workflows::create::Created;
+use crate::{Client, Code, Plan, Preview, Result, Wait};
+use definition::CloneDefinition;
+use volumes::VolumeClones;
+
+/// Asks for a clone of a running or stopped guest. `apply` leaves it alone unless the configuration names it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CloneRequest {
+    /// The original's name.
+    pub guest: String,
+    /// The clone's name.
+    pub name: String,
+    /// The snapshot that its volumes start from. The default is their present state.
+    pub snapshot: Option<String>,
+    /// What replaces the original's IPv4 addresses, in order. The default is the next that the cluster does not use.
+    #[serde(default)]
+    pub addresses: Vec<Ipv4Addr>,
+    /// Do not start the clone.
+    #[serde(default)]
+    pub stopped: bool,
+    /// How long to wait until it runs. The default waits only a moment, for the cluster to choose a board.
+    pub wait: Option<Wait>,
+    /// Do not have the guest's agent freeze its file systems.
+    #[serde(default)]
+    pub no_freeze: bool,
+}
+
+/// A guest that was created as a clone.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Cloned {
+    /// The same as for any new guest.
+    #[serde(flatten)]
+    pub created: Created,
+    /// Its own volumes.
+    pub volumes: Vec<String>,
+    /// The Ethernet addresses of its NICs.
+    pub macs: Vec<String>,
+    /// The IPv4 addresses that it has instead of the original's.
+    pub ips: Vec<Ipv4Addr>,
+    /// Whether file systems were frozen; only for a new snapshot of a running guest that has an agent port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub freeze: Option<FreezeOutcome>,
+}
+
+/// Plans a clone.
+///
+/// # Errors
+/// A name or address is taken, or a board with the original's volumes has no pool or does not answer.
+pub fn plan_clone(client: &mut Client, request: &CloneRequest) -> Result<Planned<CloneRequest>> {
+    let definition = prepare(client, request)?.definition;
+    let mut plan = Planned::new(
+        request,
+        format!("guest {} is a new clone of {}", request.name, request.guest),
+        Vec::new(),
+    );
+    plan.steps.extend(
+        definition
+            .volumes
+            .iter()
+            .map(|it| format!("volume {it} is new")),
+    );
+    plan.steps.extend(
+        definition
+            .ips
+            .iter()
+            .map(|it| format!("{} gets the address {it}", request.name)),
+    );
+    Ok(plan)
+}
+
+impl Plan for Planned<CloneRequest> {
+    type Output = Cloned;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Cloned> {
+        let request = &self.request;
+        let Prepared {
+            original,
+            definition,
+            volumes,
+        } = prepare(client, request)?;
+        authorize(client, &self.destroys, &[])?;
+        let freeze = match &volumes {
+            Some(volumes) => volumes.create(client, &original, request.no_freeze)?,
+            None => None,
+        };
+        let guest = definition
+            .submit(&mut |it| submit(client, it))
+            .inspect_err(|error| {
+                // After a timeout the guest may exist.
+                if let Some(volumes) = volumes.filter(|_| error.code != Code::Timeout) {
+                    volumes.remove(client, &original);
+                }
+            })?;
+        for ip in definition.ips.iter().skip(request.addresses.len()) {
+            client.note(format!("nothing in the cluster has {ip}; if another machine does, choose one with --address"));
+        }
+        if !request.stopped {
+            submit(
+                client,
+                Operation::Want {
+                    guest,
+                    wanted: Wanted::Running,
+                },
+            )?;
+        }
+        let done = format!(
+            "guest {} is a clone of {} (number {guest})",
+            request.name, request.guest
+        );
+        Ok(Cloned {
+            created: Created::after_waiting(client, done, guest, !request.stopped, request.wait)?,
+            volumes: definition.volumes.iter().map(ToString::to_string).collect(),
+            macs: definition
+                .guest
+                .nics
+                .iter()
+                .map(|it| it.mac.to_string())
+                .collect(),
+            ips: definition.ips,
+            freeze,
+        })
+    }
+}
+
+struct Prepared {
+    original: GuestVolumes,
+    definition: CloneDefinition,
+    /// `None` if the original writes to no volume.
+    volumes: Option<VolumeClones>,
+}
+
+fn prepare(client: &mut Client, request: &CloneRequest) -> Result<Prepared> {
+    let original = GuestVolumes::query(client, &request.guest)?;
+    require_services(&original.view, "clones")?;
+    let mut definition = CloneDefinition::new(client, &original, request)?;
+    let volumes = (!original.volumes.is_empty() || request.snapshot.is_some())
+        .then(|| VolumeClones::check(&original, &definition.volumes, request.snapshot.as_deref()))
+        .transpose()?;
+    if let Some(volumes) = &volumes {
+        definition.set_home(volumes.current.primary);
+    }
+    let mut state = original.view.state.clone();
+    definition.submit(&mut |it| rehearse(&mut state, it))?;
+    Ok(Prepared {
+        original,
+        definition,
+        volumes,
+    })
+}

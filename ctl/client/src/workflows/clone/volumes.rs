@@ -1,0 +1,141 @@
+//! Clones a guest's volumes on all of its boards, by way of a snapshot.
+
+use cluster_proto::ids::BoardSet;
+use cluster_proto::service::jobs::{JobTask, Origin};
+use el2_hyp::volume::Label;
+
+use crate::operations::guest_agent::FreezeOutcome;
+use crate::operations::snapshots::copies::{CurrentCopies, GuestVolumes};
+use crate::operations::snapshots::take::{Taken, change_catalogs, discard, take};
+use crate::operations::volumes::cleanup::clean_up;
+use crate::operations::volumes::disks::{expected_boards, mib};
+use crate::operations::volumes::task::wire_name;
+use crate::{Client, Code, Result};
+
+/// Volumes that have passed all checks.
+pub struct VolumeClones {
+    pub current: CurrentCopies,
+    /// Their names, in the order of the original's volumes.
+    names: Vec<Label>,
+    start: Start,
+}
+
+/// What the clones hold at first.
+enum Start {
+    /// The snapshot with this ID.
+    Snapshot(u64),
+    /// The present state, which is a snapshot of this name meanwhile.
+    Present(Label),
+}
+
+impl VolumeClones {
+    pub fn check(original: &GuestVolumes, names: &[Label], snapshot: Option<&str>) -> Result<Self> {
+        let current = original.current(snapshot)?;
+        for name in names {
+            // A board that does not answer may have a volume of that name, which a resync would overwrite.
+            for board in original.boards.iter() {
+                let disk = original.disk(board).map_err(|error| {
+                    error.map_message(|why| format!(
+                        "{why}. A clone needs all boards of the original's copies: bring that one back, or \
+                         replace it with `hearth volume move {}`", original.name))
+                })?;
+                disk.check_creatable(name, 0)?;
+            }
+            if !expected_boards(&original.view.state, name.as_str()).is_empty() {
+                return Err(Code::AlreadyExists.error(format!(
+                    "a guest has a volume {name} already: give the clone another name"
+                )));
+            }
+        }
+        let start = match snapshot {
+            Some(name) => Start::Snapshot(original.find(current.primary, name)?.id),
+            None => {
+                let name = original.unused_name("for-clone");
+                original.steady_owner()?;
+                original.check_new_snapshot(current.primary, &name)?;
+                Start::Present(name)
+            }
+        };
+        Ok(Self {
+            current,
+            names: names.to_vec(),
+            start,
+        })
+    }
+
+    /// Creates all volumes or none.
+    pub fn create(
+        &self,
+        client: &mut Client,
+        original: &GuestVolumes,
+        no_freeze: bool,
+    ) -> Result<Option<FreezeOutcome>> {
+        client.step(format!("cloning the volumes of {}", original.name));
+        match &self.start {
+            Start::Snapshot(id) => self.create_from(client, original, *id).map(|()| None),
+            Start::Present(name) => {
+                let Taken { id, freeze } = take(client, original, self.current, name, no_freeze)?;
+                let created = GuestVolumes::query(client, &original.name)
+                    .and_then(|now| self.create_from(client, &now, id));
+                discard(client, original, self.current.targets, name, id);
+                created.map(|()| freeze)
+            }
+        }
+    }
+
+    fn create_from(&self, client: &mut Client, original: &GuestVolumes, id: u64) -> Result<()> {
+        let (primary, holders) = (self.current.primary, original.holders(id));
+        if !holders.has(primary) || original.on(primary).count() != self.names.len() {
+            return Err(Code::StalePlan.error(format!(
+                "the volumes of {} have changed meanwhile: try again",
+                original.name
+            )));
+        }
+        let mut created = Vec::new();
+        let mut volumes = original
+            .volumes
+            .iter()
+            .zip(original.on(primary))
+            .zip(&self.names);
+        let result = volumes.try_for_each(|((source, info), name)| {
+            let origin = info.snapshot(id).map(|_| Origin::Snapshot {
+                volume: wire_name(source),
+                id,
+            });
+            if origin.is_none() {
+                client.note(format!(
+                    "volume {source} is not in that snapshot, so {name} is empty"
+                ));
+            }
+            for board in original.boards.iter() {
+                // A board without the snapshot gets an empty copy, which is resynced when the clone starts.
+                let origin = origin.clone().filter(|_| holders.has(board));
+                let task = JobTask::Create {
+                    name: wire_name(name),
+                    mib: mib(info.bytes)?,
+                    is_thin: true,
+                    origin,
+                };
+                change_catalogs(client, &original.view, BoardSet::of(board), &task)?;
+                created.push((board, name.clone()));
+            }
+            match client.is_cancelled() {
+                true => Err(Code::Cancelled.error("cancelled: no clone was made")),
+                false => Ok(()),
+            }
+        });
+        if result.is_err() {
+            for (board, name) in created {
+                clean_up(client, &original.view, &[name], board);
+            }
+        }
+        result
+    }
+
+    /// Undoes [`create`](Self::create).
+    pub fn remove(&self, client: &mut Client, original: &GuestVolumes) {
+        for board in original.boards.iter() {
+            clean_up(client, &original.view, &self.names, board);
+        }
+    }
+}

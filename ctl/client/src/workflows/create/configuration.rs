@@ -1,0 +1,97 @@
+//! Adds a guest to `cluster.toml`, and leaves the rest of its text as it is.
+
+use std::fs;
+use std::io::{self, Write as _};
+use std::path::Path;
+
+use hearth_common::source::Source;
+use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, Value};
+
+use crate::plan::planned::refusal;
+use crate::{Code, Error, Result};
+
+/// The configuration with this `[[guest]]` after its others.
+pub fn with_guest(source: Source, guest: &Table) -> Result<Source> {
+    let path = source.path.display();
+    let invalid = || {
+        Code::InvalidRequest.error(format!(
+            "{path} has mistakes: `hearth apply --dry-run` lists them"
+        ))
+    };
+    let mut document: DocumentMut = source.text.parse().map_err(|_| invalid())?;
+    let guests = document
+        .entry("guest")
+        .or_insert(ArrayOfTables::new().into());
+    let name = guest["name"].as_str().unwrap_or_default();
+    // A guest with `was` would take the new one for itself.
+    let names = (0..)
+        .map_while(|at: usize| guests.get(at))
+        .flat_map(|it| [it.get("name"), it.get("was")]);
+    if names.flatten().any(|it| it.as_str() == Some(name)) {
+        return Err(refusal(
+            Code::AlreadyExists,
+            format!(
+                "{path} names a guest {name} already: choose another name, or run `hearth apply`"
+            ),
+        ));
+    }
+    match guests {
+        Item::ArrayOfTables(tables) => tables.push(guest.clone()),
+        Item::Value(Value::Array(inline)) => inline.push(guest.clone().into_inline_table()),
+        _ => return Err(invalid()),
+    }
+    Ok(Source {
+        text: document.to_string(),
+        path: source.path,
+    })
+}
+
+/// Replaces the file whole or not at all. It keeps its permissions, and a symbolic link to it stays one.
+pub fn write(source: &Source) -> Result<()> {
+    let write = || -> io::Result<()> {
+        let path = source.path.canonicalize()?;
+        let mut file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(Path::new("/")))?;
+        file.write_all(source.text.as_bytes())?;
+        file.as_file()
+            .set_permissions(fs::metadata(&path)?.permissions())?;
+        file.as_file().sync_all()?;
+        Ok(file.persist(&path).map(drop)?)
+    };
+    write().map_err(|error| Error::file("write", &source.path, error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_guest_goes_behind_the_others_and_comments_stay() {
+        let guest = Table::from_iter([("name", "nas")]);
+        let add = |text: &str| {
+            with_guest(
+                Source {
+                    path: "c".into(),
+                    text: text.into(),
+                },
+                &guest,
+            )
+            .map(|it| it.text)
+        };
+        let (head, tail) = (
+            "# mine\n[[guest]]\nname = 'web'  # old\n[[guest.nic]]\n",
+            "\n# the lab\n[lab]\n",
+        );
+        assert_eq!(
+            add(&[head, tail].concat()).unwrap(),
+            format!("{head}\n[[guest]]\nname = \"nas\"\n{tail}")
+        );
+        assert_eq!(
+            add("guest = []\n").unwrap(),
+            "guest = [{ name = \"nas\" }]\n"
+        );
+        assert_eq!(
+            add("guest = [{ was = 'nas' }]").unwrap_err().code,
+            Code::AlreadyExists
+        );
+    }
+}

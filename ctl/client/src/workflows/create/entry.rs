@@ -1,0 +1,246 @@
+//! Adds a guest to the cluster state, or to a private copy of it. That takes several log commands.
+
+use cluster_proto::guest_from_manifest::{
+    default_device_spec, device_spec_of, guest_spec, guest_volume, replica_rules,
+};
+use cluster_proto::ids::{BoardSet, GuestId};
+use cluster_proto::manifest::{Guest, Image, ImageNumber, MachineOptions, Nic, addresses_of};
+use cluster_proto::state::types::{
+    self, Digest, GuestPolicy, GuestSpec, Manager, Name, Operation, Protection, ReplicaRules,
+    Volume, VolumeOptionList, Wanted,
+};
+use hearth_pack::{AddressMap, Claim, FullClusterState, GuestFiles, is_member_name};
+
+use crate::cluster::connection::successor_name;
+use crate::cluster::submit::rehearse;
+use crate::plan::planned::refusal;
+use crate::{Code, Result};
+
+/// The keys of a guest that boards of earlier releases do not support.
+pub const GUEST_KEYS: &str = "guests' addresses and `prefer_apart`";
+
+/// What a guest uses that boards of earlier releases do not support, as a plural.
+pub fn newer_keys(guest: &Guest) -> Option<&'static str> {
+    if guest.machine.has_firmware() {
+        Some("guests with firmware")
+    } else if guest.machine != MachineOptions::KERNEL {
+        Some("`virtio`, `on_poweroff` and `agent`")
+    } else {
+        (guest.prefer_apart != 0 || !addresses_of(&guest.nics).is_empty()).then_some(GUEST_KEYS)
+    }
+}
+
+/// What a guest is created for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// To start at once.
+    Running,
+    /// To be started later.
+    Stopped,
+    /// To take the place of this guest.
+    Successor(GuestId),
+    /// To become a group's template.
+    Template,
+}
+
+/// Checks that nobody else has the addresses of a guest's NICs.
+pub fn check_addresses(taken: &AddressMap, guest: &Guest) -> Result<(), String> {
+    let claim = |nic: &Nic| {
+        Some(Claim::guest(
+            guest.name.as_str(),
+            nic.address.as_ref()?,
+            nic.rules.vlan,
+        ))
+    };
+    guest
+        .nics
+        .iter()
+        .filter_map(claim)
+        .try_for_each(|it| taken.check(&it))
+}
+
+/// Checks that a new guest's name is not one that a group gives its members.
+pub fn check_name(state: &FullClusterState, name: &str) -> Result<(), String> {
+    match state
+        .groups()
+        .find(|it| is_member_name(&it.1.spec.name, name))
+    {
+        Some((_, group)) => Err(format!(
+            "the name {name} belongs to group {}: choose another",
+            group.spec.name
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Checks that neither a guest nor a group has a claim to this name.
+pub fn check_new_name(state: &FullClusterState, name: &str) -> Result<()> {
+    check_name(state, name).map_err(|why| refusal(Code::AlreadyExists, why))?;
+    if state.guests().any(|it| it.2.spec.name == name) {
+        return Err(Code::AlreadyExists.error(format!(
+            "there is a guest {name} already: `hearth guest delete {name}` removes it"
+        )));
+    }
+    Ok(())
+}
+
+/// Creates a guest in a private copy of the cluster state.
+pub fn rehearse_guest(
+    goal: &mut FullClusterState,
+    files: &GuestFiles,
+    purpose: Purpose,
+) -> Result<GuestId> {
+    for found in files.all() {
+        assume_image(goal, &found.image);
+    }
+    GuestEntry::of(files).submit(&mut |it| rehearse(goal, it), purpose)
+}
+
+/// Enters an image that is not uploaded yet into a private copy of the cluster state.
+pub fn assume_image(goal: &mut FullClusterState, image: &Image) {
+    let (digest, size, held) = (image.digest.0, image.length.into(), BoardSet(0));
+    if !goal.images.iter().any(|it| it.digest == digest) {
+        // If the table is full, creating the guest fails.
+        let _ = goal.images.push(types::Image { digest, size, held });
+    }
+}
+
+pub fn spec_of(files: &GuestFiles) -> Result<GuestSpec> {
+    GuestEntry::of(files).spec()
+}
+
+/// What the cluster state records about a new guest.
+pub struct GuestEntry<'a> {
+    pub guest: &'a Guest,
+    /// The digests of its images, by number.
+    pub images: Vec<Digest>,
+    /// Where its replicas are. The default is its `board` and the next ones by number.
+    pub replica_boards: Option<BoardSet>,
+    pub manager: Manager,
+    pub volume_options: VolumeOptionList,
+    pub policy: GuestPolicy,
+}
+
+impl<'a> GuestEntry<'a> {
+    pub fn of(files: &'a GuestFiles) -> Self {
+        Self {
+            guest: &files.guest,
+            images: files.images.iter().map(|it| it.image.digest.0).collect(),
+            replica_boards: None,
+            manager: Manager::File,
+            volume_options: files.volume_options(),
+            policy: GuestPolicy::NONE,
+        }
+    }
+
+    fn digest(&self, number: ImageNumber) -> Option<Digest> {
+        self.images.get(usize::from(number.0)).copied()
+    }
+
+    fn spec(&self) -> Result<GuestSpec> {
+        let spec = guest_spec(self.guest, &|number| self.digest(number));
+        spec.ok_or_else(|| Code::InvalidRequest.error("an image of the guest is missing"))
+    }
+
+    /// Creates a guest and its volumes through `submit`. If any operation fails, the guest is deleted again.
+    pub fn submit(
+        &self,
+        submit: &mut dyn FnMut(Operation) -> Result<u16>,
+        purpose: Purpose,
+    ) -> Result<GuestId> {
+        let mut spec = self.spec()?;
+        let hidden_name = successor_name(&spec.name);
+        let hidden_name: Name = hidden_name.as_str().try_into().unwrap_or_default();
+        let stays_hidden = matches!(purpose, Purpose::Successor(_) | Purpose::Template);
+        if stays_hidden {
+            spec.name = hidden_name.clone();
+        }
+        // Volumes can be added only while the guest has no owner.
+        spec.wanted = Wanted::Stopped;
+        // A successor inherits protection, policy and `prefer_apart`, and may have the same addresses.
+        let replaces = match purpose {
+            Purpose::Successor(of) => Some(of),
+            _ => None,
+        };
+        // A controller that is killed here must find a whole guest under that name, or none.
+        let is_staged = self.manager == Manager::Kubernetes;
+        let is_revised = self.guest.stay || self.replica_boards.is_some() || is_staged;
+        let revised = is_revised.then(|| spec.clone());
+        if is_staged {
+            spec.name = hidden_name;
+        }
+        // The cluster puts replicas on allowed boards, so at first no others are allowed.
+        spec.allowed = self.replica_boards.unwrap_or(spec.allowed);
+        let guest = GuestId(submit(Operation::create_guest(spec, self.guest.machine))?);
+        let digest = |number| self.digest(number);
+        let disks = self.guest.disks.iter();
+        let volumes = disks.map(|disk| guest_volume(self.guest, disk, guest, &digest));
+        let volumes: Option<Vec<Volume>> = volumes.collect();
+        let device_spec = device_spec_of(self.guest);
+        let mut made = volumes
+            .ok_or_else(|| Code::InvalidRequest.error("an image of a disk is missing"))
+            .and_then(|volumes| {
+                let special = device_spec != default_device_spec(&volumes);
+                volumes.into_iter().try_for_each(|volume| {
+                    submit(Operation::CreateVolume { volume }).map(|_| ())
+                })?;
+                // Boards of older releases do not know the following commands, so each is sent only when needed.
+                if special {
+                    submit(Operation::Equip {
+                        guest,
+                        gear: device_spec,
+                    })?;
+                }
+                if let Some(rules) =
+                    replica_rules(self.guest).filter(|it| *it != ReplicaRules::DEFAULT)
+                {
+                    submit(Operation::SetRules { guest, rules })?;
+                }
+                if !self.volume_options.is_empty() {
+                    let options = self.volume_options.clone();
+                    submit(Operation::SetVolumeOptions { guest, options })?;
+                }
+                let wanted = self.guest.protect;
+                if wanted != Protection::None && replaces.is_none() {
+                    submit(Operation::Protect { guest, wanted })?;
+                }
+                let (addresses, set) = (addresses_of(&self.guest.nics), self.guest.prefer_apart);
+                if !addresses.is_empty() {
+                    submit(Operation::SetAddresses {
+                        guest,
+                        addresses,
+                        replaces,
+                    })?;
+                }
+                if set != 0 && replaces.is_none() {
+                    submit(Operation::PreferApart { guest, set })?;
+                }
+                if self.policy != GuestPolicy::NONE && replaces.is_none() {
+                    let policy = self.policy.clone();
+                    submit(Operation::SetPolicy { guest, policy })?;
+                }
+                if self.manager != Manager::File {
+                    submit(Operation::SetManager {
+                        guest,
+                        manager: self.manager,
+                    })?;
+                }
+                match revised {
+                    Some(spec) => {
+                        submit(Operation::revise(guest, spec, self.guest.stay)).map(|_| ())
+                    }
+                    None => Ok(()),
+                }
+            });
+        if made.is_ok() && purpose == Purpose::Running {
+            let wanted = Wanted::Running;
+            made = submit(Operation::Want { guest, wanted }).map(|_| ());
+        }
+        if let Err(error) = made {
+            // This may fail for the same reason; the first error is the one to report.
+            let _ = submit(Operation::DeleteGuest { guest });
+            return Err(error);
+        }
+        Ok(guest)
+    }
+}

@@ -1,0 +1,409 @@
+//! Creates a guest from a disk image. All of its volumes are new, so a request that fails can remove them again.
+
+use std::time::Duration;
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::state::types::{GuestPolicy, Manager, Operation};
+use el2_hyp::volume::Label;
+use hearth_common::source::Source;
+use hearth_pack::{GuestFiles, boot};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use toml_edit::Table;
+
+use super::configuration::{self, with_guest};
+use super::entry::{GuestEntry, Purpose, check_new_name, spec_of};
+use super::image_table::{ImageGuestRequest, TableBuilder};
+use super::images::upload_images;
+use super::{Created, check_guest, volumes_for};
+use crate::cluster::submit::submit;
+use crate::cluster::wait::wait_until;
+use crate::cluster::words::listed;
+use crate::operations::firmware::pins;
+use crate::operations::guests::lost_images::is_archived;
+use crate::operations::load::{check_configuration, load_guest};
+use crate::operations::policy::{DefaultDelay, Policy};
+use crate::operations::replicas::board_names;
+use crate::operations::volumes::cleanup::clean_up;
+use crate::operations::volumes::disks::{Disk, disks, expected_boards, volume_name};
+use crate::operations::volumes::provision::{Provision, create_missing};
+use crate::plan::planned::{Planned, authorize, refusal};
+use crate::{Client, ClusterView, Code, Plan, Preview, Result, Waited};
+
+/// How long the boards of a cluster that is starting may take to join.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A guest that was created from a disk image.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct CreatedFromImage {
+    /// The same as for any new guest.
+    #[serde(flatten)]
+    pub created: Created,
+    /// Its `[[guest]]` table, with everything that was chosen for it.
+    pub table: String,
+    /// Whether that was added to the configuration file.
+    pub saved: bool,
+}
+
+/// Asks for a guest from a disk image with a failover delay or a check.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ImageGuestWithPolicy {
+    /// The guest.
+    pub guest: ImageGuestRequest,
+    /// Its failover delay and check.
+    pub policy: Policy,
+}
+
+impl From<ImageGuestRequest> for ImageGuestWithPolicy {
+    fn from(guest: ImageGuestRequest) -> Self {
+        let policy = Policy::default();
+        Self { guest, policy }
+    }
+}
+
+/// Plans a guest from a disk image, which is fetched and unpacked for that if need be.
+///
+/// # Errors
+/// The image cannot boot, the name of the guest or of a volume is taken, or the boards lack memory or space.
+pub fn plan_from_image(
+    client: &mut Client,
+    request: &ImageGuestRequest,
+) -> Result<Planned<ImageGuestRequest>> {
+    let plan = plan_from_image_with_policy(client, &request.clone().into())?;
+    Ok(plan.map_request(|it| it.guest))
+}
+
+/// Like [`plan_from_image`], with a failover delay or a check.
+///
+/// # Errors
+/// Also if a board does not support those.
+pub fn plan_from_image_with_policy(
+    client: &mut Client,
+    request: &ImageGuestWithPolicy,
+) -> Result<Planned<ImageGuestWithPolicy>> {
+    wait_for_boards(client)?;
+    let Prepared {
+        view,
+        text,
+        volumes,
+        delay_step,
+        ..
+    } = Prepared::new(client, request)?;
+    let mut plan = Planned::new(
+        request,
+        format!("guest {} is new:", request.guest.name),
+        Vec::new(),
+    );
+    // The random values are drawn again when the plan is executed.
+    plan.steps.extend(
+        text.lines()
+            .filter(|it| !it.is_empty() && !it.starts_with("uuid =") && !it.starts_with("mac ="))
+            .map(|it| format!("  {it}")),
+    );
+    plan.steps
+        .extend(volumes.new.iter().map(|it| it.describe(&view)));
+    plan.steps.extend(delay_step);
+    Ok(plan)
+}
+
+/// Waits for a cluster that is starting, since the defaults depend on its boards. Those that are lost are not awaited.
+fn wait_for_boards(client: &mut Client) -> Result<()> {
+    let waited = wait_until(client, Some(JOIN_TIMEOUT), &mut |view| {
+        let out = view
+            .state
+            .boards()
+            .filter(|it| !it.1.witness && it.1.tenure.0 == 0);
+        let expected = out.filter(|it| it.1.fenced_at.0 == 0 || view.report(it.0).is_some());
+        let leader = view.leader.is_none().then(|| "waits for a leader".into());
+        expected
+            .map(|it| format!("{} has not joined yet", it.1.name))
+            .chain(leader)
+            .collect()
+    })?;
+    match waited {
+        Waited::Cancelled(_) => Err(refusal(Code::Cancelled, "cancelled")),
+        Waited::TimedOut(_) if client.view()?.leader.is_none() => Err(refusal(
+            Code::Unreachable,
+            "the cluster has no leader: `hearth status` says why",
+        )),
+        _ => Ok(()),
+    }
+}
+
+impl Plan for Planned<ImageGuestRequest> {
+    type Output = CreatedFromImage;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<CreatedFromImage> {
+        self.map_request(ImageGuestWithPolicy::from).execute(client)
+    }
+}
+
+impl Plan for Planned<ImageGuestWithPolicy> {
+    type Output = CreatedFromImage;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<CreatedFromImage> {
+        let ImageGuestRequest {
+            name,
+            save,
+            stopped,
+            wait,
+            ..
+        } = &self.request.guest;
+        let mut prepared = Prepared::new(client, &self.request)?;
+        authorize(client, &self.destroys, &prepared.volumes.losses)?;
+        DefaultDelay::confirm(&self.steps, prepared.delay_step.as_deref())?;
+        client.notes(&prepared.volumes.notes);
+        let mut begun = Vec::new();
+        let guest = prepared
+            .create(client, &mut begun)
+            .inspect_err(|_| remove_unused(client, &begun))?;
+        client
+            .uncancellable(|client| prepared.finish(client, guest, *save))
+            .map_err(|error| {
+                error.map_message(|why| format!("guest {name} is created, but {why}"))
+            })?;
+        let done = format!("guest {name} is created (number {guest})");
+        Ok(CreatedFromImage {
+            created: Created::after_waiting(client, done, guest, !stopped, *wait)?,
+            table: prepared.text,
+            saved: *save,
+        })
+    }
+}
+
+/// A volume that this request has begun to create.
+struct BegunVolume {
+    name: Label,
+    boards: BoardSet,
+}
+
+/// A request that has passed all checks.
+struct Prepared {
+    view: ClusterView,
+    table: Table,
+    /// The table as a file of its own.
+    text: String,
+    files: GuestFiles,
+    policy: GuestPolicy,
+    volumes: Provision,
+    /// Says which failover delay was chosen, if the request has none.
+    delay_step: Option<String>,
+}
+
+impl Prepared {
+    fn new(client: &mut Client, request: &ImageGuestWithPolicy) -> Result<Self> {
+        let (mut policy, request) = (request.policy.clone(), &request.guest);
+        let (view, path) = (client.view()?, client.config().path.clone());
+        check_new_name(&view.state, volume_name(&request.name)?.as_str())?;
+        let disks = disks(client, &view, &[])?;
+        let mut delay_step = None;
+        if policy.failover_delay_ms.is_none() {
+            let default = DefaultDelay::of(&view, &request.name);
+            (policy.failover_delay_ms, delay_step) = (default.delay_ms, Some(default.step));
+        }
+        let table = TableBuilder {
+            request,
+            policy: &policy,
+            client,
+            view: &view,
+            disks: &disks,
+        }
+        .build()?;
+        let extended = with_guest(Source::read(&path)?, &table)?;
+        let alone = with_guest(
+            Source {
+                path: path.with_file_name("the new guest"),
+                text: String::new(),
+            },
+            &table,
+        )?;
+        let (files, policy, notes) = load_guest(client, alone.clone())?;
+        check_guest(client, &view, &files.guest, &policy)?;
+        refuse_existing(&view, &disks, &files)?;
+        if request.save {
+            check_configuration(client, &extended)?;
+        }
+        let mut volumes = volumes_for(client, &view, &files)?;
+        if volumes.new.len() != files.new_volumes.len() || !volumes.effects.is_empty() {
+            return Err(refusal(
+                Code::Unreachable,
+                "a board for the guest's volumes does not answer or has no disk (see `hearth volume list`): bring it \
+                 back, or choose another --board or fewer --copies",
+            ));
+        }
+        if let Some(source) = files.new_volumes.first().and_then(|it| it.image_source())
+            && boot::inspect(&mut client.open_image(&source, None)?).is_iso
+        {
+            return Err(refusal(
+                Code::InvalidRequest,
+                format!(
+                    "{source} is an ISO: give it with --iso, and the guest gets an empty disk to install on"
+                ),
+            ));
+        }
+        volumes.notes.extend(notes);
+        if request.iso.is_none() && request.ssh_keys.is_empty() && request.user_data.is_none() {
+            volumes.notes.push(
+                "without --ssh-key or --user-data, nobody can log in to a cloud image".into(),
+            );
+        }
+        Ok(Self {
+            view,
+            table,
+            text: alone.text,
+            policy,
+            files,
+            volumes,
+            delay_step,
+        })
+    }
+
+    /// Creates the volumes and the stopped guest.
+    fn create(&mut self, client: &mut Client, begun: &mut Vec<BegunVolume>) -> Result<GuestId> {
+        let files = &self.files;
+        files.keep_boot_images(&client.config().path)?;
+        for missing in self.volumes.new.drain(..) {
+            let volume = BegunVolume {
+                name: volume_name(missing.name())?,
+                boards: missing.boards(),
+            };
+            let created = create_missing(client, vec![missing]);
+            // If the name was taken meanwhile, the volume is somebody else's.
+            if !created
+                .as_ref()
+                .is_err_and(|it| matches!(it.code, Code::AlreadyExists | Code::Busy))
+            {
+                begun.push(volume);
+            }
+            created?;
+        }
+        let view = client.view()?;
+        upload_images(client, &view, &spec_of(files)?, &files.all())?;
+        let entry = GuestEntry {
+            replica_boards: self
+                .volumes
+                .placements
+                .get(files.guest.name.as_str())
+                .copied(),
+            manager: Manager::Command,
+            policy: self.policy.clone(),
+            ..GuestEntry::of(files)
+        };
+        client.uncancellable(|client| entry.submit(&mut |it| submit(client, it), Purpose::Stopped))
+    }
+
+    /// Starts the guest as `apply` would, and records it beside or in the configuration.
+    fn finish(&self, client: &mut Client, guest: GuestId, save: bool) -> Result<()> {
+        submit(
+            client,
+            Operation::revise(guest, spec_of(&self.files)?, false),
+        )?;
+        let (view, path) = (client.view()?, client.config().path.clone());
+        pins::record(client, &view)?;
+        if save {
+            // The file may have been edited while the volumes were filled.
+            configuration::write(&with_guest(Source::read(&path)?, &self.table)?)?;
+            submit(
+                client,
+                Operation::SetManager {
+                    guest,
+                    manager: Manager::File,
+                },
+            )?;
+            // Otherwise a configuration that is pulled would remove this guest.
+            if view.state.configuration().is_some() {
+                crate::workflows::kept_config::keep(client);
+            }
+        }
+        let (name, path) = (&self.files.guest.name, path.display());
+        let is_durable = view
+            .state
+            .images_of(guest)
+            .all(|it| is_archived(&view.state, it));
+        client.note(match save {
+            true if is_durable => format!("{name} is added to {path}"),
+            false if is_durable => format!("{name} is not in {path} (--save adds a new guest)"),
+            true => format!(
+                "{name} is added to {path}. Its firmware is only in the boards' memory: on real boards, `hearth \
+                 upgrade` makes it survive a power cut"
+            ),
+            false => format!(
+                "{name} is not in {path} (--save adds a new guest). After all boards were off, it waits until `hearth \
+                 apply` uploads its firmware again"
+            ),
+        });
+        Ok(())
+    }
+}
+
+/// Refuses if any board or guest has a volume with one of the new names.
+fn refuse_existing(
+    view: &ClusterView,
+    disks: &[(BoardId, Disk)],
+    files: &GuestFiles,
+) -> Result<()> {
+    let mut taken = Vec::new();
+    for volume in &files.new_volumes {
+        let name = volume_name(volume.name.as_str())?;
+        let mut copies = disks.iter().filter_map(|it| it.1.volume(&name));
+        if copies.any(|it| !it.ready) {
+            return Err(refusal(
+                Code::AlreadyExists,
+                format!(
+                    "volume {name} is still being created. If that was interrupted, repeat this in a minute, and if it \
+                     is still there, remove it with `hearth volume remove {name}`"
+                ),
+            ));
+        }
+        let holders = disks
+            .iter()
+            .filter(|it| it.1.volume(&name).is_some())
+            .map(|it| it.0);
+        let boards: BoardSet = holders
+            .chain(expected_boards(&view.state, name.as_str()))
+            .collect();
+        taken.extend(
+            (!boards.is_empty()).then(|| format!("{name} (on {})", board_names(view, boards))),
+        );
+    }
+    match taken.is_empty() {
+        true => Ok(()),
+        false => Err(refusal(
+            Code::AlreadyExists,
+            format!(
+                "the guest needs new volumes, and the cluster has {} already. To get a guest back on them, add a \
+                 [[guest]] to the configuration whose [[guest.disk]] has `volume = \"{}-root\"` and its `copies`, and \
+                 run `hearth apply`. For a new guest, choose another name, or delete the data with `hearth volume \
+                 remove`",
+                listed(&taken, "and"),
+                files.guest.name
+            ),
+        )),
+    }
+}
+
+/// Removes the volumes of a request that has failed. After a timeout the guest may exist, and then it keeps them.
+fn remove_unused(client: &mut Client, begun: &[BegunVolume]) {
+    client.uncancellable(|client| {
+        let view = client.view();
+        for BegunVolume { name, boards } in begun {
+            match &view {
+                Ok(view) if expected_boards(&view.state, name.as_str()).is_empty() => {
+                    boards.iter().for_each(|board| {
+                        clean_up(client, view, std::slice::from_ref(name), board)
+                    });
+                }
+                _ => client.note(format!("volume {name} is left: see `hearth volume list`")),
+            }
+        }
+    });
+}

@@ -1,0 +1,327 @@
+//! Turns a request for a guest from a disk image into its `[[guest]]` table, with defaults that suit the cluster.
+
+use std::cmp::Reverse;
+use std::path::{self, Path, PathBuf};
+
+use cluster_proto::ids::BoardId;
+use cluster_proto::placement::free_mib;
+use cluster_proto::state::types::FLASH_MEMORY_MIB;
+use el2_hyp::volume::Label;
+use hearth_pack::{DEFAULT_FIRMWARE_MEMORY_MIB, ImageSource, Uuid, cloud, written};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use toml_edit::{Array, ArrayOfTables, Table, Value, value};
+
+use crate::operations::policy::Policy;
+use crate::operations::volumes::disks::{Disk, hosts, optional_board};
+use crate::{Client, ClusterView, Code, Error, Result, Wait, WithCode as _};
+
+/// The copies of the volumes, where the cluster has as many disks.
+const DEFAULT_COPIES: usize = 2;
+/// The size of an empty disk for an installer, in MiB.
+const DEFAULT_EMPTY_MIB: u32 = 16 << 10;
+/// What a board needs for its copies of firmware and seed, in MiB.
+const IMAGES_MIB: u32 = 6;
+
+/// Asks for a guest that boots a disk image or an installer by UEFI. Paths start in the working directory.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ImageGuestRequest {
+    /// Its name.
+    pub name: String,
+    /// A file, an http(s) URL or a template's name. Without it the disk is empty.
+    pub image: Option<String>,
+    /// Instead of `image`: a template's name, which is never taken for a file.
+    pub template: Option<String>,
+    /// An installer, as a file or URL.
+    pub iso: Option<String>,
+    /// The SHA-256 of whichever of the two is a URL.
+    pub sha256: Option<String>,
+    /// Take the files byte for byte, even if they seem to be compressed or truncated.
+    #[serde(default)]
+    pub raw: bool,
+    /// Its memory in MiB. The default is 1 GiB.
+    pub memory_mib: Option<u32>,
+    /// The size of its disk in MiB. The default is the image's, or 16 GiB without one.
+    pub size_mib: Option<u32>,
+    /// Its vCPUs.
+    pub vcpus: Option<u8>,
+    /// Its priority.
+    pub priority: Option<u8>,
+    /// Its `protect`, as in `cluster.toml`.
+    pub protect: Option<String>,
+    /// The `address` of its NIC. The default is to ask the network's DHCP server.
+    pub address: Option<String>,
+    /// The board for the first copy of its volumes. The default has the most free memory.
+    pub board: Option<String>,
+    /// The copies of its volumes. The default is two where the cluster can.
+    pub copies: Option<u8>,
+    /// Firmware other than Debian's EDK2.
+    pub firmware: Option<PathBuf>,
+    /// The user that cloud-init creates.
+    pub user: Option<String>,
+    /// That user's public keys, as files or text.
+    #[serde(default)]
+    pub ssh_keys: Vec<String>,
+    /// The packages that cloud-init installs.
+    #[serde(default)]
+    pub packages: Vec<String>,
+    /// Instead of keys and packages: cloud-init's whole user data.
+    pub user_data: Option<PathBuf>,
+    /// Add it to the configuration file. Otherwise `apply` leaves it alone.
+    #[serde(default)]
+    pub save: bool,
+    /// Do not start it.
+    #[serde(default)]
+    pub stopped: bool,
+    /// How long to wait until it runs. The default waits only a moment, for the cluster to choose a board.
+    pub wait: Option<Wait>,
+}
+
+/// A request, and the cluster that it is for.
+pub struct TableBuilder<'a> {
+    pub request: &'a ImageGuestRequest,
+    pub policy: &'a Policy,
+    pub client: &'a Client,
+    pub view: &'a ClusterView,
+    pub disks: &'a [(BoardId, Disk)],
+}
+
+impl TableBuilder<'_> {
+    /// The table. Its paths start in the configuration's folder.
+    pub fn build(&self) -> Result<Table> {
+        let request = self.request;
+        let memory_mib = request.memory_mib.unwrap_or(DEFAULT_FIRMWARE_MEMORY_MIB);
+        let (mut guest, mut nic) = (Table::new(), Table::new());
+        guest["name"] = value(&request.name);
+        guest["memory"] = value(size_text(memory_mib));
+        set(&mut guest, "vcpus", request.vcpus.map(i64::from));
+        guest["board"] = value(self.view.board_name(self.home(memory_mib)?));
+        set(&mut guest, "priority", request.priority.map(i64::from));
+        set(&mut guest, "protect", request.protect.as_ref());
+        guest.extend(self.policy.table());
+        set(&mut guest, "wanted", request.stopped.then_some("stopped"));
+        set(
+            &mut guest,
+            "firmware",
+            request
+                .firmware
+                .as_ref()
+                .map(|it| self.path_text(it))
+                .transpose()?,
+        );
+        set(&mut nic, "address", request.address.as_ref());
+        // It is a new machine, with new ssh host keys, even if a deleted guest had its name.
+        let uuid = Uuid::random().code(Code::Failed)?;
+        guest["uuid"] = value(uuid.to_string());
+        // The MAC address that would be derived from this name may belong to a guest that was renamed.
+        let mut renamed = self.client.outline.lock.names.iter();
+        if renamed.any(|(now, first)| [now, first].contains(&&request.name)) {
+            let [a, b, c, d, e, ..] = uuid.0;
+            nic["mac"] = value(written(&[2, a, b, c, d, e]));
+        }
+        guest.extend(self.cloud()?.map(|it| ("cloud", it)));
+        guest["nic"] = ArrayOfTables::from_iter([nic]).into();
+        guest["disk"] = self.disk_tables()?.into();
+        Ok(guest)
+    }
+
+    /// The boards that can get new volumes.
+    fn usable(&self) -> impl Iterator<Item = &(BoardId, Disk)> {
+        self.disks.iter().filter(|it| {
+            self.view
+                .state
+                .board(it.0)
+                .is_some_and(|it| !it.drained && it.tenure.0 != 0)
+        })
+    }
+
+    /// A board that is away counts, so that its absence leads to a refusal and not to a single copy.
+    fn default_copies(&self) -> usize {
+        let is_away = |board: &BoardId| {
+            self.view.report(*board).is_none() || self.view.state.tenure(*board).0 == 0
+        };
+        (self.usable().count() + hosts(self.view).into_iter().filter(is_away).count())
+            .min(DEFAULT_COPIES)
+    }
+
+    fn home(&self, memory_mib: u32) -> Result<BoardId> {
+        let (named, all) = (
+            optional_board(self.client, self.request.board.as_deref())?,
+            hosts(self.view),
+        );
+        let needed = memory_mib.saturating_add(FLASH_MEMORY_MIB + IMAGES_MIB);
+        let free = |board| free_mib(&self.view.state, board);
+        // The second copy goes to the next board unless that one answers and a better one is found.
+        let has_partner = |board| {
+            let next = all.iter().find(|it| **it > board).or(all.first());
+            self.usable().any(|it| Some(&it.0) == next)
+        };
+        let candidates = self
+            .usable()
+            .map(|it| it.0)
+            .filter(|it| named.is_none_or(|named| named == *it));
+        let Some(home) =
+            candidates.min_by_key(|it| Reverse((free(*it) >= needed, has_partner(*it), free(*it))))
+        else {
+            return Err(Code::NoSpace.error(
+                "the guest needs a board that has joined, is not drained, and has a disk: see `hearth volume list`. \
+                 In a lab, `disk_size = \"32G\"` under [lab] gives each board one at the next `hearth up`",
+            ));
+        };
+        if free(home) < needed && !self.request.stopped {
+            return Err(Code::NoSpace.error(format!(
+                "the guest needs {needed} MiB of memory with its firmware, and {} has {} MiB left: give it less \
+                 --memory, stop another guest, or in a lab raise `memory` under [lab]",
+                self.view.board_name(home),
+                free(home)
+            )));
+        }
+        Ok(home)
+    }
+
+    /// An image gets a seed only on request, since that makes cloud-init set up a used machine again.
+    fn cloud(&self) -> Result<Option<Table>> {
+        let (request, mut table) = (self.request, Table::new());
+        // The keys go in as text, so that the configuration works on other machines.
+        let mut keys = Vec::new();
+        for entry in &request.ssh_keys {
+            keys.extend(cloud::public_keys(entry, Path::new("")).code(Code::InvalidRequest)?);
+        }
+        set(
+            &mut table,
+            "user",
+            request
+                .user
+                .as_deref()
+                .or((!keys.is_empty()).then_some(cloud::DEFAULT_USER)),
+        );
+        for (key, list) in [("ssh_keys", &keys), ("packages", &request.packages)] {
+            set(
+                &mut table,
+                key,
+                (!list.is_empty()).then(|| Array::from_iter(list)),
+            );
+        }
+        set(
+            &mut table,
+            "user_data",
+            request
+                .user_data
+                .as_ref()
+                .map(|it| self.path_text(it))
+                .transpose()?,
+        );
+        Ok((!table.is_empty()).then_some(table))
+    }
+
+    fn disk_tables(&self) -> Result<ArrayOfTables> {
+        let ImageGuestRequest {
+            name,
+            image,
+            template,
+            iso,
+            sha256,
+            size_mib,
+            copies,
+            ..
+        } = self.request;
+        let urls = image
+            .iter()
+            .chain(iso)
+            .filter(|it| ImageSource::is_url(it))
+            .count();
+        if urls != usize::from(sha256.is_some()) {
+            return Err(Code::InvalidRequest.error(
+                "one of --image and --iso can be a URL; --sha256 is needed then, and only then",
+            ));
+        }
+        let mut root =
+            Table::from_iter([("name", "root".into()), ("volume", format!("{name}-root"))]);
+        match (image, template) {
+            (Some(_), Some(_)) => {
+                return Err(Code::InvalidRequest.error("give an image or a template, not both"));
+            }
+            (None, Some(name)) => root["template"] = value(name),
+            (Some(name), None) if self.is_template(name) => root["template"] = value(name),
+            (Some(location), None) => self.set_source(&mut root, "image", location)?,
+            (None, None) if iso.is_some() => {}
+            (None, None) => {
+                return Err(Code::InvalidRequest.error("the guest needs an image or an ISO"));
+            }
+        }
+        let is_empty = image.is_none() && template.is_none();
+        set(
+            &mut root,
+            "size",
+            size_mib
+                .or(is_empty.then_some(DEFAULT_EMPTY_MIB))
+                .map(size_text),
+        );
+        set(
+            &mut root,
+            "thin",
+            self.usable().all(|it| it.1.has_pool()).then_some(true),
+        );
+        root["copies"] = value(copies.map_or(self.default_copies() as i64, i64::from));
+        let mut tables = ArrayOfTables::from_iter([root]);
+        if let Some(location) = iso {
+            let mut table = Table::from_iter([("name", "iso")]);
+            self.set_source(&mut table, "iso", location)?;
+            tables.push(table);
+        }
+        Ok(tables)
+    }
+
+    /// A file counts before a template of the same name.
+    fn is_template(&self, name: &str) -> bool {
+        let label = Label::new(name).filter(|_| !Path::new(name).is_file());
+        label.is_some_and(|label| self.disks.iter().any(|it| it.1.template(&label).is_some()))
+    }
+
+    fn set_source(&self, table: &mut Table, key: &str, location: &str) -> Result<()> {
+        if ImageSource::is_url(location) {
+            table[key] = value(location);
+            set(table, "sha256", self.request.sha256.as_ref());
+        } else {
+            table[key] = value(self.path_text(Path::new(location))?);
+        }
+        set(table, "raw", self.request.raw.then_some(true));
+        Ok(())
+    }
+
+    /// The path of an existing file: relative if it is in the configuration's folder, and otherwise absolute.
+    fn path_text(&self, file: &Path) -> Result<String> {
+        if !file.exists() {
+            return Err(Code::NotFound.error(format!("there is no file {}", file.display())));
+        }
+        if file.is_dir() {
+            return Err(
+                Code::InvalidRequest.error(format!("{} is a folder: name a file", file.display()))
+            );
+        }
+        let absolute =
+            |it: &Path| path::absolute(it).map_err(|error| Error::file("find", it, error));
+        let (file, folder) = (
+            absolute(file)?,
+            absolute(&self.client.config().path)?.with_file_name(""),
+        );
+        Ok(file
+            .strip_prefix(folder)
+            .unwrap_or(&file)
+            .display()
+            .to_string())
+    }
+}
+
+/// Gives a table a key, if there is a value for it.
+pub fn set(table: &mut Table, key: &str, optional: Option<impl Into<Value>>) {
+    table.extend(optional.map(|it| (key, value(it))));
+}
+
+fn size_text(mib: u32) -> String {
+    match mib % 1024 {
+        0 => format!("{}G", mib / 1024),
+        _ => format!("{mib}M"),
+    }
+}

@@ -1,0 +1,138 @@
+//! Uploads a new guest's images to one board. The other boards fetch them from there.
+
+use std::time::Duration;
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::manifest::Image;
+use cluster_proto::placement::free_mib;
+use cluster_proto::state::types::{self, GuestPolicy, GuestSpec, Manager};
+use hearth_pack::{FoundImage, GuestFiles};
+
+use super::entry::{GuestEntry, Purpose, spec_of};
+use crate::cluster::submit::submit;
+use crate::cluster::upload::upload;
+use crate::cluster::wait::POLL_INTERVAL;
+use crate::{Client, ClusterView, Code, Result};
+
+/// How long it may take until the cluster state records an upload.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Uploads a guest's images, and adds it to the cluster state.
+pub fn upload_and_create(
+    client: &mut Client,
+    view: &ClusterView,
+    files: &GuestFiles,
+    policy: GuestPolicy,
+    (purpose, manager): (Purpose, Manager),
+    replica_boards: Option<BoardSet>,
+) -> Result<GuestId> {
+    upload_images(client, view, &spec_of(files)?, &files.all())?;
+    let entry = GuestEntry {
+        replica_boards,
+        manager,
+        policy,
+        ..GuestEntry::of(files)
+    };
+    entry.submit(&mut |it| submit(client, it), purpose)
+}
+
+/// Uploads images of a guest to a board that may run it, and waits until the cluster state records them.
+pub fn upload_images(
+    client: &mut Client,
+    view: &ClusterView,
+    spec: &GuestSpec,
+    images: &[&FoundImage],
+) -> Result<()> {
+    let board = upload_target(view, spec, images)?;
+    for found in images {
+        // A board that already has the image says so at once, and keeps it for the coming guest.
+        let was_sent = upload(client, board, found)?;
+        if was_sent || !is_recorded(view, &found.image, board) {
+            wait_recorded(client, &found.image, board)?;
+        }
+    }
+    Ok(())
+}
+
+/// Uploads an image that the cluster has lost, if a guest still needs it.
+pub fn upload_again(client: &mut Client, found: &FoundImage) -> Result<()> {
+    let view = client.view()?;
+    let needs = |id| {
+        view.state
+            .images_of(id)
+            .any(|it| *it == found.image.digest.0)
+    };
+    let Some((.., guest)) = view.state.guests().find(|it| needs(it.0)) else {
+        return Ok(());
+    };
+    // Other guests may need it while this one's boards are down. Boards fetch it from each other.
+    let anywhere = GuestSpec {
+        allowed: BoardSet(0),
+        ..guest.spec.clone()
+    };
+    upload_images(client, &view, &anywhere, &[found])
+}
+
+/// Chooses the board for the upload: of those that answer and may run the guest, the one with the most memory left
+/// afterwards.
+pub fn upload_target(
+    view: &ClusterView,
+    spec: &GuestSpec,
+    images: &[&FoundImage],
+) -> Result<BoardId> {
+    let answers = |board: BoardId| view.report(board).is_some();
+    let allowed = |board| spec.allowed.is_empty() || spec.allowed.has(board);
+    // Images that a board already has are accounted for in its free memory, or are in its package.
+    let needs = |board: BoardId| {
+        let missing = images.iter().map(|found| {
+            let (digest, size) = (found.image.digest.0, found.image.length.into());
+            let has = is_recorded(view, &found.image, board);
+            let held = BoardSet(0);
+            let image = types::Image { digest, size, held };
+            if has { 0 } else { image.memory_mib(board) }
+        });
+        missing.sum::<u32>()
+    };
+    let boards = view.state.boards();
+    let boards = boards.filter(|(id, board)| {
+        !board.witness && board.tenure.0 != 0 && answers(*id) && allowed(*id)
+    });
+    let candidates = boards.map(|(id, _)| (id, free_mib(&view.state, id), needs(id)));
+    let best = candidates.max_by_key(|(_, left, needs)| i64::from(*left) - i64::from(*needs));
+    let Some((board, left, needs)) = best else {
+        return Err(Code::Unreachable.error(
+            "no board that may run the guest is in the cluster and answers: `hearth status`",
+        ));
+    };
+    if needs > left {
+        return Err(Code::NoSpace.error(format!(
+            "no board has enough memory for the images of guest {}: they take {needs} \
+             MiB, and {} has the most left, {left} MiB. Stop a guest that is not needed \
+             (`hearth guest list`), or make the images smaller",
+            spec.name,
+            view.board_name(board)
+        )));
+    }
+    Ok(board)
+}
+
+fn is_recorded(view: &ClusterView, image: &Image, board: BoardId) -> bool {
+    let mut images = view.state.images.iter();
+    images.any(|it| it.digest == image.digest.0 && it.held.has(board))
+}
+
+/// Waits until the cluster knows that `board` has `image`.
+fn wait_recorded(client: &mut Client, image: &Image, board: BoardId) -> Result<()> {
+    let started = client.stopwatch();
+    while started.elapsed() < RECORD_TIMEOUT {
+        if is_recorded(&client.view()?, image, board) {
+            return Ok(());
+        }
+        client.sleep(POLL_INTERVAL);
+    }
+    Err(Code::Timeout.error(format!(
+        "{} has the image, and the cluster has not recorded it: `hearth status` says \
+         whether there is a leader",
+        client.board_name(board)
+    )))
+}

@@ -1,0 +1,267 @@
+//! Creates a guest in a running cluster. `images` uploads its files, and `entry` adds it to the cluster state.
+//!
+//! For a disk image, `image_table` writes the guest's table, `from_image` carries it out, and `configuration` adds it
+//! to `cluster.toml`.
+
+mod configuration;
+pub(crate) mod entry;
+mod from_image;
+pub(crate) mod image_table;
+pub(crate) mod images;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::manifest::Guest;
+use cluster_proto::state::types::{GuestPolicy, Manager, Phase};
+use hearth_common::source::Source;
+use hearth_pack::{AddressMap, GuestFiles};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use toml_edit::DocumentMut;
+
+use crate::cluster::connection::require_services;
+use crate::cluster::wait::POLL_INTERVAL;
+use crate::operations::guests::lifecycle::wait_running;
+use crate::operations::load::load_guest;
+use crate::operations::policy::{self, DefaultDelay};
+use crate::operations::volumes::provision::{
+    Configured, Growth, Provision, Scope, create_missing, survey,
+};
+use crate::plan::planned::{Planned, authorize, refusal};
+use crate::queries::why::{self, GuestExplanation};
+use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait};
+use entry::{Purpose, check_addresses, check_new_name, newer_keys, rehearse_guest, spec_of};
+use images::{upload_and_create, upload_target};
+
+pub use from_image::{
+    CreatedFromImage, ImageGuestWithPolicy, plan_from_image, plan_from_image_with_policy,
+};
+pub use image_table::ImageGuestRequest;
+
+/// How long the cluster may take to choose a board.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Asks for a new guest.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateGuestRequest {
+    /// One `[[guest]]` table, as in `cluster.toml`.
+    pub table: String,
+    /// The file that `table` came from. Errors name it, and relative paths start in its folder.
+    #[serde(default)]
+    pub origin: PathBuf,
+    /// Do not start the guest.
+    #[serde(default)]
+    pub stopped: bool,
+    /// How long to wait until it runs. The default waits only a moment, for the cluster to choose a board.
+    pub wait: Option<Wait>,
+}
+
+/// A guest that was created.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Created {
+    /// A summary sentence.
+    pub done: String,
+    /// The guest's slot in the cluster state.
+    pub number: u16,
+    /// Whether it came to run, if that was waited for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub complete: Option<bool>,
+    /// Where it is and why, if a board answers.
+    #[serde(flatten)]
+    pub explanation: Option<GuestExplanation>,
+}
+
+/// Plans a new guest and its volumes.
+///
+/// # Errors
+/// The table has mistakes, its name, address or volume is taken, or a disk has no space.
+pub fn plan_create(
+    client: &mut Client,
+    request: &CreateGuestRequest,
+) -> Result<Planned<CreateGuestRequest>> {
+    let Prepared {
+        view,
+        files,
+        volumes,
+        delay_step,
+        ..
+    } = prepare(client, request)?;
+    let mut steps: Vec<_> = volumes.new.iter().map(|it| it.describe(&view)).collect();
+    steps.extend(volumes.effects.into_iter().map(|it| it.text));
+    steps.push(format!("guest {} is new", files.guest.name));
+    steps.extend(delay_step);
+    Ok(Planned {
+        request: request.clone(),
+        steps,
+        destroys: volumes.losses,
+    })
+}
+
+impl Plan for Planned<CreateGuestRequest> {
+    type Output = Created;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Created> {
+        let Prepared {
+            view,
+            files,
+            volumes,
+            notes,
+            policy,
+            delay_step,
+        } = prepare(client, &self.request)?;
+        authorize(client, &self.destroys, &volumes.losses)?;
+        DefaultDelay::confirm(&self.steps, delay_step.as_deref())?;
+        client.notes(notes);
+        client.notes(delay_step);
+        volumes
+            .effects
+            .iter()
+            .for_each(|it| client.step(format!("  {}", it.text)));
+        client.notes(volumes.notes);
+        client.notes(volumes.small.iter().map(Growth::advice));
+        files.keep_boot_images(&client.config().path)?;
+        // The volumes come first, so that a cancelled request leaves no guest and can be repeated.
+        create_missing(client, volumes.new)?;
+        let starts = files.guest.starts && !self.request.stopped;
+        let purpose = if starts {
+            Purpose::Running
+        } else {
+            Purpose::Stopped
+        };
+        let name = files.guest.name.as_str();
+        let guest = upload_and_create(
+            client,
+            &view,
+            &files,
+            policy,
+            (purpose, Manager::File),
+            volumes.placements.get(name).copied(),
+        )?;
+        let done = format!("guest {name} is created (number {guest})");
+        Created::after_waiting(client, done, guest, starts, self.request.wait)
+    }
+}
+
+impl Created {
+    /// Waits for a new guest that `starts`, and describes it.
+    pub(crate) fn after_waiting(
+        client: &mut Client,
+        done: String,
+        guest: GuestId,
+        starts: bool,
+        wait: Option<Wait>,
+    ) -> Result<Self> {
+        Ok(Self {
+            done,
+            number: guest.0,
+            complete: wait
+                .filter(|it| starts && it.waits())
+                .map(|it| wait_running(client, guest, it.timeout()))
+                .transpose()?,
+            explanation: wait_placed(client, guest, starts && wait.is_none()),
+        })
+    }
+}
+
+struct Prepared {
+    view: ClusterView,
+    files: GuestFiles,
+    policy: GuestPolicy,
+    volumes: Provision,
+    notes: Vec<String>,
+    /// Says which failover delay was chosen for a guest with firmware.
+    delay_step: Option<String>,
+}
+
+fn prepare(client: &mut Client, request: &CreateGuestRequest) -> Result<Prepared> {
+    let source = Source {
+        path: request.origin.clone(),
+        text: request.table.clone(),
+    };
+    let (files, mut policy, notes) = load_guest(client, source)?;
+    let view = client.view()?;
+    check_guest(client, &view, &files.guest, &policy)?;
+    let mut delay_step = None;
+    if files.guest.machine.has_firmware() && !names_delay(&request.table) {
+        let default = DefaultDelay::of(&view, files.guest.name.as_str());
+        policy.failover_delay_ms = default.delay_ms.unwrap_or(0);
+        delay_step = Some(default.step);
+    }
+    let volumes = volumes_for(client, &view, &files)?;
+    Ok(Prepared {
+        view,
+        files,
+        volumes,
+        notes,
+        policy,
+        delay_step,
+    })
+}
+
+/// True if a `[[guest]]` table has a `failover_delay`, even one of zero.
+fn names_delay(table: &str) -> bool {
+    let document: DocumentMut = table.parse().unwrap_or_default();
+    document
+        .get("guest")
+        .and_then(|it| it.get(0)?.get("failover_delay"))
+        .is_some()
+}
+
+/// Checks that the boards support a new guest, and that its name, UUID and addresses are free.
+fn check_guest(
+    client: &Client,
+    view: &ClusterView,
+    guest: &Guest,
+    policy: &GuestPolicy,
+) -> Result<()> {
+    check_new_name(&view.state, guest.name.as_str())?;
+    newer_keys(guest).map_or(Ok(()), |what| require_services(view, what))?;
+    if *policy != GuestPolicy::NONE {
+        policy::require_support(view)?;
+    }
+    let has_uuid = |id| {
+        guest.machine.has_firmware() && view.state.machine_options(id).uuid == guest.machine.uuid
+    };
+    if let Some((.., other)) = view.state.guests().find(|it| has_uuid(it.0)) {
+        let why = format!(
+            "guest {} has the same UUID: give the new one a `uuid` from `uuidgen`",
+            other.spec.name
+        );
+        return Err(refusal(Code::AlreadyExists, why));
+    }
+    let taken = AddressMap::of(&client.outline.boards, &view.state);
+    check_addresses(&taken, guest).map_err(|why| refusal(Code::AlreadyExists, why))
+}
+
+/// Creates the guest in a copy of the cluster state, which says where its volumes would be, and checks them there.
+fn volumes_for(client: &mut Client, view: &ClusterView, files: &GuestFiles) -> Result<Provision> {
+    if files.new_volumes.is_empty() {
+        return Ok(Provision::default());
+    }
+    let mut goal = view.state.clone();
+    upload_target(view, &spec_of(files)?, &files.all())?;
+    let slot = rehearse_guest(&mut goal, files, Purpose::Stopped)?;
+    let configured = Configured::of(&goal, slot, None, &files.guest, &files.new_volumes);
+    survey(client, view, &configured, Scope::Listed, &[])
+}
+
+/// Explains where a new guest is, after waiting for an owner if it `starts`. The guest exists even if no board answers,
+/// so that is no error.
+fn wait_placed(client: &mut Client, guest: GuestId, starts: bool) -> Option<GuestExplanation> {
+    let started = client.stopwatch();
+    loop {
+        let view = client.view().ok()?;
+        let waits = starts && view.state.guest(guest)?.phase == Phase::Unowned;
+        if !waits || started.elapsed() > PLACEMENT_TIMEOUT {
+            return why::explain(&view, guest);
+        }
+        client.sleep(POLL_INTERVAL);
+    }
+}

@@ -1,0 +1,11 @@
+//! Changes that take many operations, such as applying a configuration, a backup or an upgrade.
+
+pub mod apply;
+pub mod backup;
+pub mod clone;
+pub mod create;
+pub mod kept_config;
+pub mod managed;
+pub(crate) mod saved_guests;
+pub mod startup;
+pub mod upgrade;

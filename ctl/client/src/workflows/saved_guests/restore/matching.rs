@@ -1,0 +1,285 @@
+//! Checks that a saved guest matches a guest of the cluster, and that some board can resume it.
+
+use std::fmt::Display;
+use std::path::Path;
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::placement::{Verdict, verdict_in_class};
+use cluster_proto::state::types::{
+    BootMethod, Class, Denied, DeviceSpec, GuestSpec, MachineOptions, VirtioBus, VolumeKind,
+};
+use el2_hyp::device::virtio::DeviceId;
+use el2_hyp::device::virtio::block::Serial;
+use el2_hyp::record::header::{Header, VERSIONS};
+use el2_hyp::volume::table::UNIT_SECTORS;
+use hearth_pack::{FullClusterState, Size};
+
+use crate::cluster::words;
+use crate::operations::firmware::is_seed;
+use crate::operations::replicas::{names_of, verdict_text};
+use crate::operations::volumes::disks::hosts;
+use crate::workflows::saved_guests::file::Contents;
+use crate::workflows::saved_guests::file::devices::SavedDisk;
+use crate::{Client, ClusterView, Code, Result};
+
+/// A record lists the digests of the kernel and the initrd, and then those of the disks.
+const FIRST_DISK_DIGEST: usize = 2;
+
+/// The class of the board on which a guest was saved.
+pub fn class(header: &Header) -> Class {
+    let identity = &header.identity;
+    Class {
+        // The upper half of the register is zero.
+        processor: identity.midr as u32,
+        features: identity.features(),
+        gic: header.gic.number(),
+        priorities: header.priority_registers,
+        frequency: header.frequency,
+        format: VERSIONS,
+    }
+}
+
+/// A guest's device spec, if it can be found. A cluster state from frame version 5 has none; it is then only in the
+/// packages of boards, and not of witnesses.
+pub fn device_spec(
+    client: &mut Client,
+    view: &ClusterView,
+    id: GuestId,
+) -> Result<Option<DeviceSpec>> {
+    let mut device_spec = view.state.device_spec(id).cloned();
+    for board in hosts(view) {
+        if device_spec.is_none() && view.report(board).is_some() {
+            device_spec = client.device_spec(board, id)?;
+        }
+    }
+    Ok(device_spec)
+}
+
+/// Checks that guest `id` can take the file at `path` once it is stopped, and returns the file's disks with the serials
+/// that the guest has now. Its name, its disks' serials and its `Identity` may differ from the file's.
+pub fn check_matches(
+    client: &mut Client,
+    view: &ClusterView,
+    id: GuestId,
+    contents: &Contents,
+    path: &Path,
+) -> Result<Vec<SavedDisk>> {
+    // A change that waits for the guest's next start takes effect when it stops.
+    let pending = view.state.successor(id);
+    let newest = pending.unwrap_or(id);
+    let Some(guest) = view.state.guest(newest) else {
+        return Err(Code::NotFound.error("there is no such guest any more"));
+    };
+    let devices = device_spec(client, view, newest)?;
+    let mut differences = basic_differences(&view.state, newest, &guest.spec, contents);
+    // Without a device spec, these checks are left to the board that gets the file.
+    if let Some(devices) = &devices {
+        differences.extend(device_differences(
+            &guest.spec,
+            view.state.machine_options(newest),
+            devices,
+            contents,
+        ));
+        differences.extend(disk_differences(&view.state, newest, devices, contents));
+    }
+    if !differences.is_empty() {
+        let pending = pending.map_or("", |_| ", with the change that waits for its next start");
+        return Err(Code::Conflict.error(format!(
+            "the guest in {} differs from {}{pending}, so it is not the same guest: {}. \
+             Nothing was changed",
+            path.display(),
+            view.guest_name(id),
+            differences.join("; ")
+        )));
+    }
+    let mut disks = contents.devices.disks.clone();
+    for (saved, present) in disks
+        .iter_mut()
+        .zip(devices.iter().flat_map(|it| &it.disks))
+    {
+        saved.serial = Serial::new(&present.serial);
+    }
+    Ok(disks)
+}
+
+fn difference<T: PartialEq + Display>(what: &str, saved: T, present: T) -> Option<String> {
+    (saved != present).then(|| format!("{what} is {saved} in the file and {present} now"))
+}
+
+/// The differences that the cluster state alone shows.
+fn basic_differences(
+    state: &FullClusterState,
+    id: GuestId,
+    spec: &GuestSpec,
+    contents: &Contents,
+) -> Vec<String> {
+    let image = |at: usize, present: &[u8; 32], what: &str| {
+        let differs = contents.images.get(at) != Some(present);
+        differs.then(|| format!("it was started from another {what}"))
+    };
+    let list = |names: Vec<String>| format!("[{}]", names.join(", "));
+    let saved = contents.volumes.iter().map(|it| it.name.clone());
+    let present = names_of(state, id).into_iter().map(|it| it.to_string());
+    let differences = [
+        difference("`vcpus`", contents.header.vcpus.into(), spec.vcpus),
+        image(0, &spec.kernel, "kernel").filter(|_| contents.boot.is_none()),
+        image(1, &spec.initrd, "initrd"),
+        difference(
+            "the list of volumes",
+            list(saved.collect()),
+            list(present.collect()),
+        ),
+    ];
+    differences.into_iter().flatten().collect()
+}
+
+/// How memory and devices differ.
+fn device_differences(
+    spec: &GuestSpec,
+    machine: MachineOptions,
+    device_spec: &DeviceSpec,
+    contents: &Contents,
+) -> Vec<String> {
+    let (header, devices) = (&contents.header, &contents.devices);
+    let overlays: u32 = device_spec
+        .disks
+        .iter()
+        .filter_map(|it| it.overlay_mib)
+        .sum();
+    let memory = u64::from(
+        spec.memory_mib
+            .saturating_sub(overlays + machine.flash_mib()),
+    ) << 20;
+    let nics = usize::from(spec.mac != [0; 6]) + device_spec.cards.len();
+    let has = |device| header.slots.contains(&device);
+    let differences = [
+        difference(
+            "`memory`",
+            Size(header.ram).to_string(),
+            Size(memory).to_string(),
+        ),
+        difference("the number of NICs", devices.addresses.len(), nics),
+        difference(
+            "the number of disks",
+            devices.disks.len(),
+            device_spec.disks.len(),
+        ),
+        difference(
+            "`virtio_console`",
+            has(DeviceId::Console),
+            device_spec.virtio_console,
+        ),
+        difference("`entropy`", has(DeviceId::Entropy), device_spec.entropy),
+        difference(
+            "starting by firmware",
+            header.profile.has_firmware,
+            machine.has_firmware(),
+        ),
+        difference(
+            "`acpi`",
+            header.profile.has_acpi,
+            machine.boot == BootMethod::UefiAcpi,
+        ),
+        difference(
+            "`virtio = \"pci\"`",
+            header.profile.has_pci,
+            machine.bus == VirtioBus::Pci,
+        ),
+        difference("`agent`", has(DeviceId::AgentPort), machine.has_agent_port),
+    ];
+    differences.into_iter().flatten().collect()
+}
+
+/// How each saved disk differs from the guest's disk at the same position.
+fn disk_differences(
+    state: &FullClusterState,
+    id: GuestId,
+    device_spec: &DeviceSpec,
+    contents: &Contents,
+) -> Vec<String> {
+    let disks = &contents.devices.disks;
+    let mut differences = Vec::new();
+    let volumes = state.volumes.iter().flatten().filter(|it| it.guest == id);
+    for (at, ((saved, present), volume)) in disks
+        .iter()
+        .zip(&device_spec.disks)
+        .zip(volumes)
+        .enumerate()
+    {
+        let disk = format!("disk {}", present.serial);
+        differences.push(difference(
+            &format!("`read_only` of {disk}"),
+            saved.read_only,
+            present.read_only,
+        ));
+        if contents.images.get(FIRST_DISK_DIGEST + at) != Some(&volume.image)
+            && !(is_seed(state, volume) && saved.serial == Serial::new(&present.serial))
+        {
+            differences.push(Some(format!("{disk} was made from another image")));
+        } else if volume.kind == VolumeKind::Ephemeral {
+            let mib = saved.sectors.div_ceil(UNIT_SECTORS);
+            differences.push(difference(
+                &format!("`size` of {disk}"),
+                mib,
+                volume.size_mib.into(),
+            ));
+        }
+    }
+    differences.into_iter().flatten().collect()
+}
+
+/// Checks that a board can take the guest as it was saved, before the guest is stopped for that.
+pub fn check_placeable(
+    view: &ClusterView,
+    id: GuestId,
+    class: Class,
+    to: Option<BoardId>,
+) -> Result<()> {
+    let mut boards = view
+        .state
+        .boards()
+        .map(|it| it.0)
+        .filter(|it| to.is_none_or(|to| to == *it));
+    // Too few cores are an obstacle only until the restore has raised the cluster's version.
+    let can = |board| {
+        let verdict = verdict_in_class(&view.state, id, &class, board);
+        matches!(verdict, Verdict::Fits { .. } | Verdict::Cores { .. })
+    };
+    match boards.any(can) {
+        true => Ok(()),
+        false => Err(Code::Refused.error(refusal(view, id, class, to, Denied::NoBoard))),
+    }
+}
+
+/// Explains why the cluster refuses to restore guest `id`, which was saved on a board of `class`.
+pub fn refusal(
+    view: &ClusterView,
+    id: GuestId,
+    class: Class,
+    to: Option<BoardId>,
+    why: Denied,
+) -> String {
+    let name = view.guest_name(id);
+    match why {
+        Denied::Running => format!(
+            "{name} runs, or is about to: `hearth guest stop {name} --wait` stops it, \
+             and its memory is lost"
+        ),
+        Denied::NoBoard => {
+            let asked = view
+                .state
+                .boards()
+                .filter(|(board, entry)| !entry.witness && to.is_none_or(|to| to == *board));
+            let verdicts = asked.map(|(board, _)| {
+                let verdict = verdict_in_class(&view.state, id, &class, board);
+                verdict_text(view, id, board, &verdict)
+            });
+            let verdicts: Vec<_> = verdicts.collect();
+            format!(
+                "no board can take {name} as it was saved: {}",
+                verdicts.join("; ")
+            )
+        }
+        other => words::denied(other).into(),
+    }
+}

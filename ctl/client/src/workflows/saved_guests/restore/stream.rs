@@ -1,0 +1,125 @@
+//! Sends a saved guest's record over a bulk stream to the board that restores it.
+
+use std::path::Path;
+use std::time::Duration;
+
+use cluster_proto::bulk::frame::{Body, StreamId};
+use cluster_proto::bulk::{ReceiverStatus, Refusal, Sender, Source};
+use cluster_proto::ids::{BoardId, Span};
+
+use crate::cluster::bulk::{FrameWriter, new_ring};
+use crate::workflows::saved_guests::file::Sections;
+use crate::workflows::saved_guests::file::devices::{SavedDisk, adapt};
+use crate::{Client, Code, Error, Result};
+
+/// How long the board may be silent.
+const TIMEOUT: Span = Span::millis(8_000);
+/// The longest wait between two checks for cancellation.
+const MAX_WAIT: Span = Span::millis(20);
+
+/// The record of a saved guest, at the start of its file.
+pub struct Record<'a> {
+    pub guest: &'a str,
+    pub path: &'a Path,
+    pub bytes: u64,
+    pub disks: &'a [SavedDisk],
+}
+
+/// Why a board does not have the whole record.
+pub enum SendError {
+    Cancelled,
+    Refused(Refusal),
+    Unresponsive,
+    Other(Error),
+}
+
+impl From<Error> for SendError {
+    fn from(error: Error) -> Self {
+        Self::Other(error)
+    }
+}
+
+/// Sends a record, and returns once `board` has all of it.
+pub fn send(
+    client: &mut Client,
+    board: BoardId,
+    stream: StreamId,
+    record: &Record<'_>,
+) -> Result<(), SendError> {
+    let mut source = RecordSource {
+        sections: Sections::open(record.path, record.bytes)?,
+        disks: record.disks,
+        section: Vec::new(),
+        consumed: 0,
+        is_finished: false,
+    };
+    let (key, meter) = (client.stream_key(stream), client.meter(record.guest));
+    let mut sender = Sender::new(new_ring(), client.now());
+    let mut total = 0;
+    while !client.is_cancelled() {
+        let now = client.now();
+        let mut writer = FrameWriter::new(client, board);
+        let sent = sender.poll(now, &mut source, &mut |body: &Body<'_>| {
+            writer.send(&key, body)
+        })?;
+        writer.finish()?;
+        total += sent.bytes as u64;
+        if source.is_finished {
+            sender.finish();
+        }
+        let mut wait = if sent.chunks > 0 {
+            Span(0)
+        } else {
+            sender.deadline().since(now).min(MAX_WAIT)
+        };
+        while let Some(frame) = client.receive_bulk(Duration::from_micros(wait.0))? {
+            wait = Span(0);
+            if let Some(body) = key.read(&frame) {
+                sender.on_frame(client.now(), &body);
+            }
+        }
+        match sender.status() {
+            ReceiverStatus::Whole => return Ok(()),
+            ReceiverStatus::Refused(why) => return Err(SendError::Refused(why)),
+            ReceiverStatus::Going if sender.is_silent(client.now(), TIMEOUT) => {
+                return Err(SendError::Unresponsive);
+            }
+            ReceiverStatus::Going => meter.show_part(total, record.bytes),
+        }
+    }
+    Err(SendError::Cancelled)
+}
+
+/// Reads a record one section at a time, since the board expects every section to start a new chunk.
+struct RecordSource<'a> {
+    sections: Sections,
+    /// The guest's disks, as the board has to find them in the record.
+    disks: &'a [SavedDisk],
+    section: Vec<u8>,
+    /// The bytes of `section` that have been sent.
+    consumed: usize,
+    is_finished: bool,
+}
+
+impl Source for RecordSource<'_> {
+    type Error = Error;
+
+    fn peek(&mut self, _max: usize) -> Result<&[u8]> {
+        if self.consumed == self.section.len() && !self.is_finished {
+            let changed =
+                |why| Code::Damaged.error(format!("the file has changed while it was sent: {why}"));
+            self.consumed = 0;
+            if self.sections.next(&mut self.section).map_err(changed)? {
+                adapt(&mut self.section, self.disks);
+            } else {
+                self.section.clear();
+                self.is_finished = true;
+            }
+        }
+        Ok(&self.section[self.consumed..])
+    }
+
+    fn consume(&mut self, count: usize) {
+        self.consumed += count;
+    }
+}

@@ -1,0 +1,340 @@
+//! Rolls a guest's volumes back to those in a file, and keeps the current ones under other names.
+
+use std::path::Path;
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::placement::{Verdict, verdict_in_class};
+use cluster_proto::state::types::Operation;
+use el2_hyp::volume::Label;
+use hearth_pack::{DiskImage, Size};
+
+use super::matching::class;
+use crate::cluster::submit::submit;
+use crate::operations::replicas::{names_of, verdict_text};
+use crate::operations::volumes::cleanup::clean_up;
+use crate::operations::volumes::disks::{CopyState, copy_state, disk, hosts, mib, no_disk};
+use crate::operations::volumes::import::summarize;
+use crate::operations::volumes::job::{Job, Task, run_when_released};
+use crate::plan::planned::{Loss, LossKind, VolumeSize};
+use crate::workflows::saved_guests::file::Contents;
+use crate::workflows::saved_guests::file::volumes::StoredVolume;
+use crate::{Client, ClusterView, Code, Result};
+
+/// The volumes of a saved guest, and the board that they go to.
+pub struct VolumeRestore {
+    guest: GuestId,
+    /// The guest resumes on this board too.
+    pub board: BoardId,
+    volumes: Vec<RestoredVolume>,
+}
+
+struct RestoredVolume {
+    name: Label,
+    stored: StoredVolume,
+    /// A volume that has grown since keeps its size, since its replicas on other boards cannot shrink.
+    bytes: u64,
+    is_thin: bool,
+    current: Option<CurrentVolume>,
+}
+
+/// A volume on the board whose place a restored one takes.
+struct CurrentVolume {
+    bytes: u64,
+    /// The name of the restored volume until all have arrived.
+    staged_as: Label,
+    /// The name of this volume afterwards.
+    kept_as: Label,
+}
+
+impl VolumeRestore {
+    /// Checks `to`, or chooses a board of the saved class that has the guest's current data. Returns `None` if the file
+    /// has no volumes.
+    pub fn check(
+        client: &mut Client,
+        view: &ClusterView,
+        guest: GuestId,
+        contents: &Contents,
+        path: &Path,
+        to: Option<BoardId>,
+    ) -> Result<Option<Self>> {
+        let (stored, class) = (&contents.volumes, class(&contents.header));
+        if stored.is_empty() {
+            return Ok(None);
+        }
+        let candidates = hosts(view)
+            .into_iter()
+            .filter(|it| to.is_none_or(|to| to == *it));
+        let mut verdicts: Vec<_> = candidates
+            .map(|it| (it, verdict_in_class(&view.state, guest, &class, it)))
+            .collect();
+        // Until the volumes have been used, the copy on their first board is the one that counts.
+        verdicts.sort_by_key(|it| {
+            view.state
+                .replicas(guest)
+                .is_none_or(|set| set.first != it.0)
+        });
+        let Some(&(board, _)) = verdicts
+            .iter()
+            .find(|it| matches!(it.1, Verdict::Fits { .. }))
+        else {
+            let why: Vec<_> = verdicts
+                .iter()
+                .map(|it| verdict_text(view, guest, it.0, &it.1))
+                .collect();
+            return Err(Code::Refused.error(format!(
+                "no board can take {} as it was saved: {}",
+                view.guest_name(guest),
+                why.join("; ")
+            )));
+        };
+        check_current_data(client, view, guest, board)?;
+        let disk = disk(client, view, board)?.ok_or_else(|| no_disk(view, board))?;
+        let (mut volumes, mut needed) = (Vec::new(), 0);
+        // Long names are cut, so two volumes could otherwise get the same one.
+        let mut taken = names_of(&view.state, guest);
+        let size_of = |name: &Label, stored: &StoredVolume| {
+            stored.bytes.max(disk.volume(name).map_or(0, |it| it.bytes))
+        };
+        let sizes = taken.iter().zip(stored).map(|it| size_of(it.0, it.1));
+        let fits_whole = sizes.sum::<u64>() <= disk.free_bytes;
+        for (name, stored) in taken.clone().into_iter().zip(stored.clone()) {
+            let bytes = size_of(&name, &stored);
+            let current = disk.volume(&name).map(|it| CurrentVolume {
+                bytes: it.bytes,
+                staged_as: disk.unused_name(&name, "restoring", &taken),
+                kept_as: disk.unused_name(&name, "before", &taken),
+            });
+            taken.extend(
+                current
+                    .iter()
+                    .flat_map(|it| [it.staged_as.clone(), it.kept_as.clone()]),
+            );
+            let is_configured_thin = view
+                .state
+                .volumes_of(guest)
+                .any(|it| it.name == name.as_str() && view.state.is_thin(it));
+            let is_thin = disk
+                .volume(&name)
+                .map_or(disk.has_pool() && is_configured_thin, |it| it.thin);
+            needed += match is_thin && !fits_whole {
+                true => {
+                    summarize(
+                        client,
+                        &mut DiskImage::within(path, stored.from, stored.bytes)?,
+                    )?
+                    .data_bytes
+                }
+                false => bytes,
+            };
+            volumes.push(RestoredVolume {
+                name,
+                stored,
+                bytes,
+                is_thin,
+                current,
+            });
+        }
+        disk.check_space(needed, "beside the guest's current volumes, which are kept")?;
+        Ok(Some(Self {
+            guest,
+            board,
+            volumes,
+        }))
+    }
+
+    fn replaced(&self) -> impl Iterator<Item = (&Label, &CurrentVolume)> {
+        self.volumes
+            .iter()
+            .filter_map(|it| Some((&it.name, it.current.as_ref()?)))
+    }
+
+    pub fn losses(&self, view: &ClusterView) -> Vec<Loss> {
+        let (guest, board) = (view.guest_name(self.guest), view.board_name(self.board));
+        let mut losses = Vec::new();
+        for (name, CurrentVolume { bytes, kept_as, .. }) in self.replaced() {
+            let text = format!(
+                "volume {name} is rolled back to when the guest was saved; what it holds now \
+                 ({}) is kept on {board} as {kept_as}",
+                Size(*bytes)
+            );
+            losses.push(
+                Loss::new(LossKind::Rollback, &guest, text)
+                    .on(&board)
+                    .of(&[VolumeSize::new(name, Some(*bytes))]),
+            );
+        }
+        losses
+    }
+
+    /// The names that the current volumes have afterwards.
+    pub fn kept(&self) -> Vec<String> {
+        self.replaced().map(|it| it.1.kept_as.to_string()).collect()
+    }
+
+    /// Restores the volumes of the stopped guest from `path`. None of its own changes before all have arrived.
+    pub fn run(&self, client: &mut Client, view: &ClusterView, path: &Path) -> Result<()> {
+        let (guest, board) = (self.guest, self.board);
+        let mut created = Vec::new();
+        let filled = self.volumes.iter().try_for_each(|volume| {
+            let name = volume
+                .current
+                .as_ref()
+                .map_or(&volume.name, |it| &it.staged_as);
+            let image = DiskImage::within(path, volume.stored.from, volume.stored.bytes)?;
+            created.push(name.clone());
+            Job::new(
+                name,
+                mib(volume.bytes)?,
+                Task::from_image(image, volume.is_thin),
+            )
+            .run(client, view, &[board])
+        });
+        let operation = match view.state.replicas(guest) {
+            Some(_) => Operation::Force { guest, board },
+            // Boards of frame version 5 cannot restore a guest with volumes. A command that they do not know keeps them
+            // out.
+            None => Operation::Follow {
+                edition: view.state.terms.edition,
+            },
+        };
+        filled
+            .and_then(|()| submit(client, operation))
+            .inspect_err(|_| clean_up(client, view, &created, board))?;
+        self.exchange_all(client, view)
+    }
+
+    /// Puts the restored volumes in place. A cancellation takes effect afterwards, or it would leave old and new mixed.
+    fn exchange_all(&self, client: &mut Client, view: &ClusterView) -> Result<()> {
+        let warning = "Only some of its volumes may be rolled back now: do not start the guest \
+            before it is restored";
+        for (name, current) in self.replaced() {
+            let job = exchange(name, &current.staged_as, &current.kept_as);
+            client
+                .uncancellable(|client| job.run(client, view, &[self.board]))
+                .map_err(|error| error.map_message(|why| format!("{why}. {warning}")))?;
+        }
+        Ok(())
+    }
+
+    /// Reverses [`run`](Self::run) for a guest that is stopped and has not run since.
+    pub fn undo(&self, client: &mut Client, view: &ClusterView) -> Result<()> {
+        for (
+            name,
+            CurrentVolume {
+                staged_as, kept_as, ..
+            },
+        ) in self.replaced()
+        {
+            client.uncancellable(|client| {
+                run_when_released(client, view, self.board, || {
+                    exchange(name, kept_as, staged_as)
+                })
+            })?;
+            clean_up(client, view, std::slice::from_ref(staged_as), self.board);
+        }
+        Ok(())
+    }
+}
+
+fn exchange<'a>(name: &'a Label, replacement: &Label, keep_as: &Label) -> Job<'a> {
+    let (replacement, keep_as) = (replacement.clone(), keep_as.clone());
+    Job::new(
+        name,
+        0,
+        Task::Exchange {
+            replacement,
+            keep_as,
+        },
+    )
+}
+
+/// Checks that `board` has the current data of a guest's replicated volumes, if they hold any. Only that board's copy
+/// is kept, and the others are overwritten.
+fn check_current_data(
+    client: &mut Client,
+    view: &ClusterView,
+    guest: GuestId,
+    board: BoardId,
+) -> Result<()> {
+    let Some(set) = view.state.replicas(guest).filter(|it| !it.forced) else {
+        return Ok(());
+    };
+    let names = names_of(&view.state, guest);
+    let names: Vec<_> = names.iter().map(Label::to_string).collect();
+    let own = copy_state(client, view, board, &names)?;
+    let mut counts = set
+        .on(board)
+        .is_none_or(|it| own == CopyState::Replica(it.name));
+    for other in set
+        .boards
+        .iter()
+        .filter(|it| *it != board && set.in_sync.is_empty())
+    {
+        counts &= match copy_state(client, view, other, &names)? {
+            CopyState::Missing => true,
+            CopyState::New => own != CopyState::Missing,
+            CopyState::Unknown | CopyState::Replica(_) => false,
+        };
+    }
+    if counts {
+        return Ok(());
+    }
+    let (name, board) = (view.guest_name(guest), view.board_name(board));
+    Err(Code::Conflict.error(format!(
+        "{board} is not known to have the current data of {name}, which must be \
+         kept: start {name} once, or name its other board by --to, or choose a copy \
+         by `hearth volume force`"
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use test_kit::Disk;
+
+    use super::*;
+    use crate::fake::Fake;
+
+    #[test]
+    fn a_cancellation_does_not_mix_old_and_restored_volumes() {
+        const NAMES: [&str; 2] = ["data", "logs"];
+        let (fake, mut disk, bytes) = (Fake::example(), Disk::default(), 1 << 20);
+        let volumes = NAMES.map(|name| {
+            let label = |suffix| Label::new(&format!("{name}{suffix}")).unwrap();
+            let (staged_as, kept_as) = (label("-restoring"), label("-before"));
+            disk.put(name, vec![1; bytes as usize]);
+            disk.put(staged_as.as_str(), vec![2; bytes as usize]);
+            RestoredVolume {
+                name: label(""),
+                stored: StoredVolume {
+                    name: name.into(),
+                    from: 0,
+                    bytes,
+                },
+                bytes,
+                is_thin: false,
+                current: Some(CurrentVolume {
+                    bytes,
+                    staged_as,
+                    kept_as,
+                }),
+            }
+        });
+        fake.cluster.lock().boards[0].disk = Some(disk);
+        let first_byte = |name: &str| {
+            fake.cluster.lock().boards[0].disk.as_ref().unwrap().volumes[name].bytes[0]
+        };
+        let restore = VolumeRestore {
+            guest: GuestId(0),
+            board: BoardId(0),
+            volumes: volumes.into(),
+        };
+        let client = &mut fake.connect();
+        let view = client.view().unwrap();
+        client.cancel_token().cancel();
+        restore.exchange_all(client, &view).unwrap();
+        assert_eq!(NAMES.map(first_byte), [2, 2]);
+        assert!(client.is_cancelled());
+        restore.undo(client, &view).unwrap();
+        assert_eq!(NAMES.map(first_byte), [1, 1]);
+    }
+}

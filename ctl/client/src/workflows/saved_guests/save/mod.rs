@@ -1,0 +1,204 @@
+//! Writes a running guest to a file, and leaves it running. `stream` receives its memory and devices, and `volumes`
+//! appends its disks as they were at the same instant.
+
+mod stream;
+mod volumes;
+
+use std::path::PathBuf;
+
+use cluster_proto::bulk::frame::StreamId;
+use cluster_proto::ids::{BoardId, MigrationId};
+use cluster_proto::state::types::Phase;
+use hearth_pack::{Size, secret};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::words::listed;
+use crate::operations::firmware::BootImages;
+use crate::operations::partial_file::{Access, PartialFile, replaced_file};
+use crate::operations::replicas::names_of;
+use crate::operations::volumes::repair::{diagnose, with_repair};
+use crate::plan::planned::{Cancellable, Planned, authorize};
+use crate::workflows::saved_guests::file;
+use crate::{Client, ClusterView, Code, Plan, Preview, Result, WithCode as _};
+use stream::Received;
+use volumes::SaveSnapshot;
+
+/// Asks to save a running guest.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SaveRequest {
+    /// The guest's name.
+    pub guest: String,
+    /// The file to write. It appears only once it is complete.
+    pub file: PathBuf,
+    /// Replace the file if it exists.
+    #[serde(default)]
+    pub overwrite: bool,
+}
+
+/// A guest that was saved.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct SaveReport {
+    /// A summary sentence.
+    pub done: String,
+    /// The guest's name.
+    pub guest: String,
+    /// The file.
+    pub file: PathBuf,
+    /// The size of its memory and device state in the file.
+    pub bytes: u64,
+    /// The volumes that the file holds too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
+    /// How long the guest was paused.
+    #[serde(rename = "still_ms")]
+    pub downtime_ms: f64,
+    /// The number of pre-copy rounds.
+    pub rounds: u32,
+    /// How long the save took.
+    pub seconds: f64,
+}
+
+/// Plans to save a guest.
+///
+/// # Errors
+/// The guest does not run, or the file exists.
+pub fn plan_save(client: &mut Client, request: &SaveRequest) -> Result<Planned<SaveRequest>> {
+    new_stream(&client.view()?, &request.guest)?;
+    let step = format!("{} is saved to {}", request.guest, request.file.display());
+    Ok(Planned::new(
+        request,
+        step,
+        replaced_file(&request.file, request.overwrite)?,
+    ))
+}
+
+impl Plan for Planned<SaveRequest> {
+    type Output = Cancellable<SaveReport>;
+
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Cancellable<SaveReport>> {
+        let request = &self.request;
+        with_repair(client, |client| {
+            let view = client.view()?;
+            let (board, stream) = new_stream(&view, &request.guest)?;
+            let losses = replaced_file(&request.file, request.overwrite)?;
+            if client.is_cancelled() {
+                return Ok(Ok(cancelled(&request.guest)));
+            }
+            authorize(client, &self.destroys, &losses)?;
+            let boot = BootImages::download(client, &view, stream.guest)?;
+            // The file holds all of the guest's secrets.
+            let file = PartialFile::create(&request.file, Access::Owner)?;
+            let snapshot = SaveSnapshot::request(client, &view, board, stream)?;
+            let mut save = Save {
+                request,
+                view: &view,
+                board,
+                stream,
+                snapshot,
+                boot,
+            };
+            let saved = save.write(client, file);
+            if let Some(snapshot) = save.snapshot {
+                snapshot.remove(client, &view);
+            }
+            diagnose(client, board, &names_of(&view.state, stream.guest), saved)
+        })
+    }
+}
+
+fn cancelled(guest: &str) -> Cancellable<SaveReport> {
+    Cancellable::cancelled(format!("{guest} keeps running, and no file was written"))
+}
+
+/// One attempt to save a guest.
+struct Save<'a> {
+    request: &'a SaveRequest,
+    view: &'a ClusterView,
+    board: BoardId,
+    stream: StreamId,
+    snapshot: Option<SaveSnapshot>,
+    boot: Option<BootImages>,
+}
+
+impl Save<'_> {
+    fn write(
+        &mut self,
+        client: &mut Client,
+        mut file: PartialFile,
+    ) -> Result<Cancellable<SaveReport>> {
+        let (guest, started) = (&self.request.guest, client.stopwatch());
+        let mut keep_alive = |client: &mut Client| {
+            self.snapshot
+                .as_mut()
+                .map_or(Ok(()), |it| it.keep_alive(client))
+        };
+        let received = stream::receive(
+            client,
+            self.board,
+            self.stream,
+            guest,
+            &mut file,
+            &mut keep_alive,
+        )?;
+        let Some(Received { bytes, summary }) = received else {
+            return Ok(cancelled(guest));
+        };
+        let boot = self
+            .boot
+            .as_ref()
+            .map(file::boot::encode)
+            .unwrap_or_default();
+        file.write(&boot)?;
+        let (mut volumes, mut sizes) = (Vec::new(), Size(bytes).to_string());
+        if let Some(snapshot) = &self.snapshot {
+            snapshot.append_to(client, self.view, &mut file, bytes + boot.len() as u64)?;
+            volumes = snapshot.names();
+            sizes += &format!(
+                ", and {} of {},",
+                Size(snapshot.bytes()),
+                listed(&volumes, "and")
+            );
+        }
+        file.finish()?;
+        let seconds = started.elapsed().as_secs_f64();
+        let downtime_ms = f64::from(summary.still_us) / 1000.0;
+        Ok(Cancellable::Complete(SaveReport {
+            done: format!(
+                "{guest} is saved to {}: {sizes} in {seconds:.1} s; it was paused for \
+                 {downtime_ms:.1} ms, and keeps running",
+                self.request.file.display()
+            ),
+            guest: guest.clone(),
+            file: self.request.file.clone(),
+            bytes,
+            volumes,
+            downtime_ms,
+            rounds: summary.rounds,
+            seconds: (seconds * 10.0).round() / 10.0,
+        }))
+    }
+}
+
+/// Returns the owner of a running guest, and a new ID for the stream of its save.
+fn new_stream(view: &ClusterView, name: &str) -> Result<(BoardId, StreamId)> {
+    let id = view.guest_named(name)?;
+    let guest = view.state.guest(id);
+    let Some(guest) = guest.filter(|guest| guest.phase == Phase::Running) else {
+        return Err(Code::Conflict.error(format!(
+            "{name} is not running, and only a guest that runs is saved: see `hearth why {name}`"
+        )));
+    };
+    let random = secret::random_number().code(Code::Failed)?;
+    let stream = StreamId {
+        guest: id,
+        epoch: view.state.epoch(id),
+        id: MigrationId::of_file(random),
+    };
+    Ok((guest.owner, stream))
+}

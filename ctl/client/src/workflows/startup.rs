@@ -1,0 +1,112 @@
+//! Brings up a cluster whose boards have just been switched on.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::state::types::{Digest, VolumeKind};
+
+use crate::cluster::wait::{wait_asking, wait_until};
+use crate::operations::guests::lost_images::{self, is_held};
+use crate::operations::protection::obstacles;
+use crate::operations::volumes::provision::create_initial;
+use crate::queries::status::{ClusterStatus, GuestStatus};
+use crate::workflows::apply::upload_lost;
+use crate::{Client, ClusterView, Result, Waited};
+
+/// How long the other guests get to start while one waits for a template, which only the operator can add.
+const TEMPLATE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Waits until all boards have joined, all wanted guests run and all services are healthy. Volumes that guests have
+/// never had are created on the way, and lost images are uploaded. The timeout applies before and after that,
+/// separately.
+///
+/// # Errors
+/// The configuration cannot be read, or a volume cannot be created.
+pub fn wait_until_up(client: &mut Client, timeout: Option<Duration>) -> Result<Waited> {
+    let cluster = client.outline.cluster.to_string();
+    let mut has_volumes = false;
+    let waited = wait_until(client, timeout, &mut |view| {
+        let mut volumes = view.state.volumes.iter().flatten();
+        has_volumes = volumes.any(|it| it.kind != VolumeKind::Ephemeral);
+        match have_joined(&cluster, view) && (has_volumes || !lost(view).is_empty()) {
+            true => Vec::new(),
+            false => pending_startup(&cluster, view),
+        }
+    })?;
+    if waited != Waited::Complete {
+        return Ok(waited);
+    }
+    let limit = (has_volumes && create_initial(client)?).then_some(TEMPLATE_TIMEOUT);
+    let timeout = timeout.into_iter().chain(limit).min();
+    let mut tried = BTreeSet::new();
+    wait_asking(client, timeout, &mut |client, view| {
+        let lost = lost(view);
+        if lost.is_subset(&tried) {
+            return Ok(pending_startup(&cluster, view));
+        }
+        tried.extend(lost);
+        upload_lost(client)?;
+        Ok(vec!["waits for the guests' images".into()])
+    })
+}
+
+/// The images that guests need and no board holds.
+fn lost(view: &ClusterView) -> BTreeSet<Digest> {
+    let state = &view.state;
+    let needed = state.guests().flat_map(|it| state.images_of(it.0));
+    needed.filter(|it| !is_held(state, it)).copied().collect()
+}
+
+/// True if all boards have joined since they booted. Until then, a resumed cluster's state is that of its last run.
+fn have_joined(cluster: &str, view: &ClusterView) -> bool {
+    let mut hosts = view.state.boards().filter(|it| !it.1.witness);
+    view.leader.is_some()
+        && hosts.all(|it| it.1.tenure.0 != 0)
+        && !ClusterStatus::of(cluster, view)
+            .boards
+            .iter()
+            .any(|it| it.rebooted)
+}
+
+/// What a starting cluster still waits for.
+fn pending_startup(cluster: &str, view: &ClusterView) -> Vec<String> {
+    let status = ClusterStatus::of(cluster, view);
+    let quorum = &status.quorum;
+    if !status.founded {
+        return vec![format!(
+            "waits for all voters: {} of {} are there",
+            quorum.present, quorum.voters
+        )];
+    }
+    if status.leader.is_none() {
+        return vec!["waits for a leader".into()];
+    }
+    let boards = status
+        .boards
+        .iter()
+        .filter(|board| board.state.as_str() == "out" || board.rebooted);
+    let boards = boards.map(|board| format!("{} has not joined yet", board.name));
+    let awaits_standby = |guest: &GuestStatus| {
+        guest.board.is_some()
+            && guest.protection.lacks.is_some()
+            && !obstacles::is_permanent(view, GuestId(guest.number))
+    };
+    let guests = status
+        .guests
+        .iter()
+        .filter(|guest| !guest.settled() || awaits_standby(guest));
+    let have_joined = have_joined(cluster, view);
+    let guests = guests.map(|guest| {
+        // Boards may still bring the image from their pools or packages, and otherwise it is uploaded next.
+        if !have_joined && lost_images::trouble(&view.state, GuestId(guest.number)).is_some() {
+            return format!("guest {}: it waits for its images", guest.name);
+        }
+        let trouble = guest.trouble.as_deref().unwrap_or(&guest.phase);
+        format!("guest {}: {trouble}", guest.name)
+    });
+    boards
+        .chain(guests)
+        .chain(status.unready_services())
+        .collect()
+}

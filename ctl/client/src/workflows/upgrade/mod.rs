@@ -1,0 +1,343 @@
+//! A rolling upgrade: boards get a new image and boot package one after another, while guests keep running.
+//!
+//! `outdated` finds the boards that need it, `downtime` says what their restarts cost, and `readiness` when they are
+//! safe. `claim` keeps other clients from upgrading at the same time. `rollout` takes each board through its restart.
+//! A `loader` boots a board on trial; `sd_card` is the one for real boards. `convert` uses the same rolling restart to
+//! give boards' disks a pool.
+
+mod claim;
+mod convert;
+mod downtime;
+mod founding;
+mod loader;
+mod outdated;
+mod readiness;
+mod rollout;
+mod sd_card;
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use hearth_pack as pack;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::operations::load::load_configuration;
+use crate::operations::lock;
+use crate::operations::volumes::disks::optional_board;
+use crate::plan::planned::{refusal, stale_plan};
+use crate::{Client, ClusterView, Code, Preview, Result, WithCode as _};
+use claim::{UpgradeClaim, already_claimed, running_image};
+use outdated::{UpgradeGoal, check_accepted, check_restartable, predict_downtime};
+use rollout::{End, NewImage, Rollout, loader_for};
+use sd_card::check_package;
+
+pub use convert::{ConvertPlan, ConvertRequest, Converted, ExtentDisk, plan_convert};
+pub use downtime::{Downtime, DowntimeKind};
+pub use loader::{Loader, UpgradeHost};
+pub use outdated::{OutdatedBoard, UpgradeReason};
+
+/// Asks to bring boards to an [`UpgradeHost`]'s image and the client's configuration.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[serde(default)]
+pub struct UpgradeRequest {
+    /// Upgrade only this board.
+    pub board: Option<String>,
+    /// Also restart boards that are up to date.
+    pub all: bool,
+    /// How many seconds a board may take to rejoin after its restart, before it goes back to its old image.
+    pub trial_timeout_s: u64,
+}
+
+impl UpgradeRequest {
+    /// The valid values of `trial_timeout_s`.
+    pub const TRIAL_TIMEOUTS_S: RangeInclusive<u64> = 5..=300;
+    /// Its default.
+    pub const DEFAULT_TRIAL_TIMEOUT_S: u64 = 120;
+}
+
+impl Default for UpgradeRequest {
+    fn default() -> Self {
+        Self {
+            board: None,
+            all: false,
+            trial_timeout_s: Self::DEFAULT_TRIAL_TIMEOUT_S,
+        }
+    }
+}
+
+/// What was found, and what was done about it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Upgraded {
+    /// A summary.
+    pub done: String,
+    /// True if all boards are up to date.
+    pub complete: bool,
+    /// The image's ID, as boards report it.
+    pub image: String,
+    /// The boards that needed the upgrade.
+    pub boards: Vec<OutdatedBoard>,
+    /// Those of them that have it now.
+    pub upgraded: Vec<String>,
+    /// What is left to do by hand.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub next: Vec<String>,
+}
+
+/// What an upgrade would do. Executing it needs an [`UpgradeHost`], so it does not implement [`crate::Plan`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct UpgradePlan {
+    /// What was asked for.
+    pub request: UpgradeRequest,
+    /// A digest of the configuration that boards will get.
+    pub configuration: String,
+    /// The answer of a dry run. The execution restarts no boards but those listed here.
+    pub report: Upgraded,
+}
+
+/// Plans an upgrade.
+///
+/// # Errors
+/// There is no leader, a restart would cost the quorum because a voter is missing, only silent boards are left, or the
+/// boot package is too large.
+pub fn plan_upgrade(
+    client: &mut Client,
+    request: &UpgradeRequest,
+    host: &dyn UpgradeHost,
+) -> Result<UpgradePlan> {
+    let found = Outdated::find(client, request, host)?;
+    client.notes(found.configuration.images.notes());
+    found.check(client, host)?;
+    let mut plan = found.plan(request, host);
+    if plan.report.complete {
+        plan.report.next.extend(convert::offer(client));
+    }
+    Ok(plan)
+}
+
+impl UpgradePlan {
+    /// The boards that will be restarted, why, and with what downtime.
+    pub fn preview(&self) -> Preview {
+        preview(&self.report.boards)
+    }
+
+    /// Upgrades the boards. If one fails its trial, or the client is cancelled, that board goes back to its old image
+    /// and the answer is not `complete`.
+    ///
+    /// # Errors
+    /// Those of [`plan_upgrade`], the plan is out of date, another upgrade is in flight, or a board refuses its image.
+    pub fn execute(self, client: &mut Client, host: &dyn UpgradeHost) -> Result<Upgraded> {
+        let found = Outdated::find(client, &self.request, host)?;
+        let Self {
+            configuration,
+            mut report,
+            ..
+        } = found.plan(&self.request, host);
+        if report.complete {
+            return Ok(report);
+        }
+        if found.is_claimed {
+            return Err(already_claimed());
+        }
+        found.check(client, host)?;
+        if configuration != self.configuration || report.image != self.report.image {
+            return Err(stale_plan("the image or the configuration has changed"));
+        }
+        for board in &report.boards {
+            if !self.report.boards.iter().any(|it| it.name == board.name) {
+                return Err(stale_plan(board));
+            }
+            loader_for(client, board, host)?;
+        }
+        let accepted = Vec::from_iter(self.report.boards.into_iter().flat_map(|it| it.downtime));
+        check_accepted(&report.boards, &accepted)?;
+        let new = NewImage {
+            host,
+            package: found.package,
+            trial_timeout: Duration::from_secs(self.request.trial_timeout_s),
+        };
+        let mut rollout = Rollout {
+            client,
+            claim: UpgradeClaim::new()?,
+            accepted,
+        };
+        let end = rollout.run(&report.boards, &mut report.upgraded, &|it, board| {
+            it.upgrade(&new, board)
+        });
+        rollout.claim.release(rollout.client);
+        report.done = match &report.upgraded[..] {
+            [] => "no board has the new image".into(),
+            names => format!("upgraded: {}", names.join(", ")),
+        };
+        match end? {
+            End::Done => {
+                report.complete = found.silent.is_empty();
+                report.next.extend(convert::offer(client));
+            }
+            End::Stopped(why) => {
+                report.done = format!("{why}. The upgrade stops here; {}", report.done)
+            }
+        }
+        Ok(report)
+    }
+}
+
+fn preview(boards: &[OutdatedBoard]) -> Preview {
+    let mut preview = Preview::default();
+    for board in boards {
+        preview.steps.push(board.to_string());
+        board.downtime.iter().for_each(|it| it.add_to(&mut preview));
+    }
+    preview
+}
+
+/// The boards that need an upgrade according to `view`.
+struct Outdated {
+    view: ClusterView,
+    configuration: pack::Plan,
+    /// The digest that boards report for a package of that configuration.
+    package: u64,
+    /// The protocol version that the cluster and the configuration need.
+    needed_version: u8,
+    boards: Vec<OutdatedBoard>,
+    /// What the operator has to do by hand, such as restarting a witness.
+    next: Vec<String>,
+    /// What to do about each board that is left out because it does not answer.
+    silent: Vec<String>,
+    /// True if another client is upgrading boards.
+    is_claimed: bool,
+}
+
+impl Outdated {
+    fn find(client: &mut Client, request: &UpgradeRequest, host: &dyn UpgradeHost) -> Result<Self> {
+        let valid = UpgradeRequest::TRIAL_TIMEOUTS_S;
+        if !valid.contains(&request.trial_timeout_s) {
+            return Err(Code::InvalidRequest.error(format!(
+                "the trial timeout must be from {} to {} s",
+                valid.start(),
+                valid.end()
+            )));
+        }
+        let (configuration, _) = load_configuration(client)?;
+        let wanted = configuration
+            .first_cluster_state()
+            .code(Code::InvalidRequest)?;
+        let view = client.view()?;
+        lock::refuse_if_lost(&client.config().path, &view, &wanted)?;
+        let goal = UpgradeGoal {
+            image: host.image_id(),
+            package: wanted.package_digest(),
+            encrypt: configuration.settings.encrypt,
+            without_key: client.without_new_key()?.unwrap_or_default(),
+            all: request.all,
+            limit_s: request.trial_timeout_s,
+        };
+        let only = optional_board(client, request.board.as_deref())?;
+        let (mut boards, mut next, mut is_claimed) = (Vec::new(), Vec::new(), false);
+        let mut silent = Vec::new();
+        for (board, _) in view
+            .state
+            .boards()
+            .filter(|it| only.is_none_or(|only| only == it.0))
+        {
+            let running = running_image(client, board)?;
+            is_claimed |= running.is_some_and(|it| it.claimant.is_some());
+            match goal.compare(&view, board, running.map(|it| it.id)) {
+                Some(OutdatedBoard {
+                    name,
+                    witness: true,
+                    ..
+                }) if host.external_loader().is_none() => next.push(format!(
+                    "{name}: restart the witness from the configuration (`hearth witness \
+                     {name}`), or from a package of it"
+                )),
+                Some(_) if view.report(board).is_none() => {
+                    // One that has left the configuration needs no upgrade.
+                    silent.extend(
+                        wanted
+                            .board(board)
+                            .map(|_| readiness::silent_text(&view, board)),
+                    )
+                }
+                outdated => boards.extend(outdated),
+            }
+        }
+        predict_downtime(&view, &mut boards);
+        if view.leader.is_some() {
+            founding::check_voters(&view.state, &wanted)?;
+        }
+        founding::check_founding(&view, &configuration, &wanted, &mut boards)?;
+        if view.state.disarmed {
+            // An upgrade that was killed may have left it so.
+            next.push("failover is off everywhere: `hearth arm` turns it on".into());
+        }
+        Ok(Self {
+            needed_version: view.state.terms.version.max(wanted.terms.version),
+            view,
+            configuration,
+            package: goal.package,
+            boards,
+            next,
+            silent,
+            is_claimed,
+        })
+    }
+
+    fn check(&self, client: &mut Client, host: &dyn UpgradeHost) -> Result<()> {
+        let restartable = match self.silent.first() {
+            Some(why) if self.boards.is_empty() => Err(refusal(Code::Conflict, why)),
+            _ => check_restartable(&self.view, &self.boards),
+        };
+        // Another upgrade explains a missing board, so nobody should set out to repair it.
+        restartable.map_err(|error| {
+            if self.is_claimed {
+                already_claimed()
+            } else {
+                error
+            }
+        })?;
+        if !host.speaks(self.needed_version) {
+            let why = "this image is too old to join the cluster, which uses features of a later release, such as \
+                       `failover_delay` or `check`; use a later one";
+            return Err(refusal(Code::Unsupported, why));
+        }
+        if !host.reads_pools() {
+            convert::refuse_downgrade(client, &self.view, &self.boards)?;
+        }
+        // The images are all but a few KiB of a package. Its exact size is checked before each board is drained.
+        let bytes = self.configuration.images.total_bytes();
+        self.boards
+            .iter()
+            .try_for_each(|it| check_package(client, it, host, bytes))
+    }
+
+    fn plan(&self, request: &UpgradeRequest, host: &dyn UpgradeHost) -> UpgradePlan {
+        let done = match (&self.boards[..], &request.board) {
+            ([], Some(board)) => format!("{board} has this image and this configuration"),
+            ([], None) => "all boards have this image and this configuration".into(),
+            (boards, _) => {
+                let Preview { steps, destroys } = preview(boards);
+                steps
+                    .iter()
+                    .chain(&destroys)
+                    .map(|it| format!("  {it}\n"))
+                    .collect::<String>()
+                    + "nothing was changed"
+            }
+        };
+        let report = Upgraded {
+            done,
+            complete: self.boards.is_empty() && self.silent.is_empty(),
+            image: format!("{:016x}", host.image_id()),
+            boards: self.boards.clone(),
+            upgraded: Vec::new(),
+            next: [&self.silent[..], &self.next].concat(),
+        };
+        UpgradePlan {
+            request: request.clone(),
+            configuration: format!("{:016x}", self.package),
+            report,
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! Upgrades a board that boots from an SD card written by `hearth flash`. The card has two boot partitions: the board
+//! writes the new files to the inactive one, and boots that once.
+
+use std::fs::File;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::path::Path;
+use std::time::Duration;
+
+use cluster_proto::service::ServiceMessage;
+use cluster_proto::service::sd_card::{CardState, CardStep, Trouble};
+use cluster_proto::service::seal::Seal;
+use cluster_proto::state::types::Digest;
+use hearth_pack::{FoundImage, Size};
+
+use super::loader::{Loader, UpgradeHost};
+use super::outdated::OutdatedBoard;
+use crate::cluster::upload::upload;
+use crate::cluster::wait::POLL_INTERVAL;
+use crate::{Client, Code, Error, Result};
+
+/// How long a board may be silent while it writes its SD card.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The partition image is padded to a multiple of this.
+const PAGE_BYTES: u64 = 4096;
+/// How much is encrypted at once.
+const SEGMENT_BYTES: usize = 1 << 20;
+/// What to do with a board that cannot be upgraded over the network.
+pub const BY_HAND: &str =
+    "drain it, rewrite its SD card (`hearth flash --help`), and start it from that";
+
+pub struct SdCardLoader<'a> {
+    host: &'a dyn UpgradeHost,
+    firmware_warning: Option<String>,
+    /// The size of the inactive partition.
+    sectors: u64,
+    image: SealedImage,
+}
+
+/// Identifies an uploaded partition image, and says how to decrypt it.
+#[derive(Clone, Copy)]
+struct SealedImage {
+    digest: Digest,
+    seal: Seal,
+}
+
+impl SealedImage {
+    const NONE: Self = Self {
+        digest: [0; 32],
+        seal: Seal::NONE,
+    };
+
+    /// Requests a step, and returns the SD card's state if the board answers.
+    fn request(
+        self,
+        client: &mut Client,
+        board: &OutdatedBoard,
+        step: CardStep,
+    ) -> Result<Option<CardState>> {
+        let Self { digest, seal } = self;
+        client.query(
+            board.id(),
+            &ServiceMessage::Card { step, digest, seal },
+            |reply| match reply {
+                ServiceMessage::CardIs { state } => Some(state),
+                _ => None,
+            },
+        )
+    }
+}
+
+impl<'a> SdCardLoader<'a> {
+    /// Returns `None` if the board boots from no such SD card, and an error if it does but cannot be upgraded.
+    pub fn find(
+        client: &mut Client,
+        board: &OutdatedBoard,
+        host: &'a dyn UpgradeHost,
+    ) -> Result<Option<Self>> {
+        let state = card_state(client, board)?;
+        if state.sectors == 0 {
+            return Ok(None);
+        }
+        if !state.can_try {
+            return Err(Code::Unsupported.error(format!(
+                "{} cannot try another image: its loader (EEPROM) is older than October \
+                 2022. Upgrade that with Raspberry Pi Imager, or {BY_HAND}",
+                board.name
+            )));
+        }
+        Ok(Some(Self {
+            host,
+            firmware_warning: host.check_firmware()?,
+            sectors: state.sectors.into(),
+            image: SealedImage::NONE,
+        }))
+    }
+
+    /// Requests a step, and waits until it has ended. Only the wait for a write can be cancelled.
+    fn run_step(
+        &self,
+        client: &mut Client,
+        board: &OutdatedBoard,
+        step: CardStep,
+        on_progress: impl Fn(&CardState),
+    ) -> Result<CardState> {
+        let (mut last_reply, mut next) = (client.stopwatch(), step);
+        loop {
+            if let Some(state) = self.image.request(client, board, next)? {
+                // From here on the board is only polled, so that a step that has failed is not started again.
+                (last_reply, next) = (client.stopwatch(), CardStep::Look);
+                on_progress(&state);
+                if !state.busy {
+                    return Ok(state);
+                }
+            }
+            if last_reply.elapsed() > SILENCE_TIMEOUT {
+                return Err(Code::Unreachable.error(format!(
+                    "{} does not take its new image: it no longer answers",
+                    board.name
+                )));
+            }
+            if step != CardStep::Write {
+                client.sleep(POLL_INTERVAL);
+            } else if client.pause(POLL_INTERVAL) {
+                return Err(Code::Cancelled.error("cancelled"));
+            }
+        }
+    }
+
+    /// Builds the partition image beside `package`. It holds the cluster's key, so it is private, and encrypted for the
+    /// upload.
+    fn build(
+        &mut self,
+        client: &Client,
+        board: &OutdatedBoard,
+        package: &Path,
+    ) -> Result<FoundImage> {
+        let path = package.with_file_name("partition.img");
+        let write_error = |error| Error::file("write", &path, error);
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&path)
+            .map_err(write_error)?;
+        let length = self
+            .host
+            .write_boot_partition(&file, self.sectors, &board.name, package)?
+            .next_multiple_of(PAGE_BYTES);
+        file.set_len(length).map_err(write_error)?;
+        let measure = || FoundImage::plain(&path).map_err(|why| why.into_failure(&path));
+        let mut seal = Seal {
+            cluster: client.key().cluster,
+            ..Seal::NONE
+        };
+        seal.nonce.copy_from_slice(&measure()?.image.digest.0[..24]);
+        let mut segment = vec![0; SEGMENT_BYTES];
+        for at in (0..length).step_by(SEGMENT_BYTES) {
+            let segment = &mut segment[..SEGMENT_BYTES.min((length - at) as usize)];
+            file.read_exact_at(segment, at).map_err(write_error)?;
+            // The board refuses an image whose offsets would not fit 32 bits.
+            seal.apply_cipher(client.key(), at as u32, segment);
+            file.write_all_at(segment, at).map_err(write_error)?;
+        }
+        let found = measure()?;
+        self.image = SealedImage {
+            digest: found.image.digest.0,
+            seal,
+        };
+        Ok(found)
+    }
+}
+
+impl Loader for SdCardLoader<'_> {
+    fn start_trial(
+        &mut self,
+        client: &mut Client,
+        board: &OutdatedBoard,
+        package: &Path,
+        _: Duration,
+    ) -> Result<()> {
+        let name = &board.name;
+        if let Some(warning) = &self.firmware_warning {
+            client.step(format!("{name}: {warning}"));
+        }
+        let found = self.build(client, board, package)?;
+        upload(client, board.id(), &found)?;
+        let length = u64::from(found.image.length);
+        let meter = client.meter(format!("{name} writes its SD card"));
+        let written = self.run_step(client, board, CardStep::Write, move |state| {
+            meter.show_part(state.checked.into(), length)
+        })?;
+        if written.trouble != Trouble::None || u64::from(written.checked) != length {
+            return Err(refused(board, written.trouble));
+        }
+        client.step(format!("{name}: {} are on its SD card", Size(length)));
+        // The board may restart before it has answered.
+        match self.image.request(client, board, CardStep::Try)? {
+            Some(state) if state.trouble != Trouble::None => Err(refused(board, state.trouble)),
+            _ => Ok(()),
+        }
+    }
+
+    fn commit(&mut self, client: &mut Client, board: &OutdatedBoard) -> Result<()> {
+        match self.run_step(client, board, CardStep::Keep, |_| ())? {
+            state if state.on_trial => Err(refused(board, state.trouble)),
+            _ => Ok(()),
+        }
+    }
+
+    fn roll_back(&mut self, client: &mut Client, board: &OutdatedBoard) -> Result<()> {
+        // A board that misses this goes back by itself.
+        self.image
+            .request(client, board, CardStep::GoBack)
+            .map(drop)
+    }
+}
+
+/// Checks that `board` can load a boot package of this size. Only boards that boot from an SD card have a limit.
+pub fn check_package(
+    client: &mut Client,
+    board: &OutdatedBoard,
+    host: &dyn UpgradeHost,
+    bytes: u64,
+) -> Result<()> {
+    match host.check_package(bytes) {
+        Err(too_large) if card_state(client, board)?.sectors != 0 => Err(too_large),
+        _ => Ok(()),
+    }
+}
+
+pub fn card_state(client: &mut Client, board: &OutdatedBoard) -> Result<CardState> {
+    Ok(SealedImage::NONE
+        .request(client, board, CardStep::Look)?
+        .unwrap_or(CardState::NONE))
+}
+
+fn refused(board: &OutdatedBoard, trouble: Trouble) -> Error {
+    let (code, why) = match trouble {
+        Trouble::None => (Code::Failed, "it gives no reason"),
+        Trouble::NotHere => (Code::Failed, "it no longer has the upload: try again"),
+        Trouble::Unfit => (
+            Code::NoSpace,
+            "the image is larger than its partition: rewrite the SD card (`hearth flash`)",
+        ),
+        Trouble::OnTrial => (
+            Code::Busy,
+            "it runs an image on trial: try again in a few minutes",
+        ),
+        Trouble::OldLoader => (Code::Unsupported, "its loader cannot try a partition"),
+        Trouble::Disk => (
+            Code::DiskFailed,
+            "its SD card refuses it, or reads back something else: it may be worn out",
+        ),
+    };
+    code.error(format!("{} does not take its new image: {why}", board.name))
+}

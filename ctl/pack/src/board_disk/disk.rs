@@ -1,0 +1,399 @@
+//! A board's disk on this machine: a raw image file, or a block device.
+
+use std::fs::{File, OpenOptions};
+use std::io::{Seek as _, SeekFrom};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use cluster_proto::journal_area::{AREA_BYTES, LARGE_AREA_BYTES};
+use el2_hyp::volume::metadata::REGION_BYTES;
+use el2_hyp::volume::partition::{self, PartitionError};
+use el2_hyp::volume::table::{
+    COPY_START, Condition, Copies, JOURNAL_SECTORS, JOURNAL_START, MIN_DISK_SECTORS, Table,
+    TableError,
+};
+use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
+use hearth_common::report::Failure;
+use rustix::fs::{FallocateFlags, FlockOperation, fallocate, fcntl_lock};
+use storage::label::{PoolLabel, tail_offset};
+use storage::{Device, DiskError};
+use takeover::checksum;
+
+use crate::formats::content::{START_BYTES, not_raw};
+use crate::{DiskFormat, Size, secret};
+
+pub use crate::deprecated::in_disk::*;
+
+/// What is to be done with a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// It is only looked at.
+    Read,
+    /// It is changed: nobody else may use it meanwhile.
+    Write,
+}
+
+/// What of a disk is for volumes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VolumeRegion {
+    /// All of it, or the partition that is made for them.
+    Found,
+    /// The partition that is made for them; without one all of it, whatever partitions it has.
+    Forced,
+    /// All of it, whatever partitions it has.
+    Whole,
+}
+
+/// The disk, or rather its place for volumes: bytes count from there.
+pub struct Disk {
+    file: File,
+    path: PathBuf,
+    place: Extent,
+}
+
+impl Disk {
+    /// The disk at `path`, which exists.
+    pub fn open(path: &Path, access: Access, room: VolumeRegion) -> Result<Self, Failure> {
+        let write = access == Access::Write;
+        let opened = OpenOptions::new().read(true).write(write).open(path);
+        let file = opened.map_err(|error| Failure::file("open", path, error))?;
+        Self::new(file, path, access, room)
+    }
+
+    /// A new image file of `bytes` without volumes, in the [default format](DiskFormat::default_for).
+    pub fn make_ready(path: &Path, bytes: u64) -> Result<(), Failure> {
+        Self::make(path, bytes)?.initialise(DiskFormat::default_for(bytes))
+    }
+
+    /// Gives the disk an empty pool or table, and an empty journal. Whatever it held is lost.
+    ///
+    /// # Errors
+    /// It cannot be written, or is smaller than [`DiskFormat::min_bytes`].
+    pub fn initialise(&self, format: DiskFormat) -> Result<(), Failure> {
+        let too_small =
+            || Failure::Trouble(format!("{} is too small for volumes", self.path.display()));
+        let mut device = self.device();
+        match format {
+            DiskFormat::Pool => {
+                let id = secret::random_number().map_err(|it| Failure::Trouble(it.to_string()))?;
+                let label = PoolLabel::new(device.bytes(), self.at(0), id).ok_or_else(too_small)?;
+                label
+                    .format(&mut device, checksum)
+                    .map_err(|it| device.failure(it))
+            }
+            DiskFormat::Extents => {
+                let mut table = Table::new(self.sectors()).ok_or_else(too_small)?;
+                PoolLabel::erase_tail(&mut device, checksum).map_err(|it| device.failure(it))?;
+                self.clear_journal()?;
+                self.commit(&mut table)
+            }
+        }
+    }
+
+    /// Erases the board's persistent state and replica metadata. Areas of zeros are not written, so that a new image
+    /// stays sparse.
+    fn clear_journal(&self) -> Result<(), Failure> {
+        // The replica metadata follows each journal area.
+        let mut area = vec![0; JOURNAL_SECTORS as usize * SECTOR_BYTES as usize + REGION_BYTES];
+        for start in JOURNAL_START {
+            let offset = start.0 * SECTOR_BYTES;
+            self.read(offset, &mut area)?;
+            if area.iter().any(|&byte| byte != 0) {
+                area.fill(0);
+                self.write(offset, &area)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the two areas of the board's journal.
+    pub fn journal_areas(&self) -> Result<[Vec<u8>; 2], Failure> {
+        let (offsets, bytes) = match self.pool_label() {
+            Some(label) => (label.journal_offsets(), LARGE_AREA_BYTES),
+            None => (JOURNAL_START.map(|it| it.0 * SECTOR_BYTES), AREA_BYTES),
+        };
+        let mut areas = [vec![0; bytes], vec![0; bytes]];
+        for (offset, area) in offsets.into_iter().zip(&mut areas) {
+            self.read(offset, area)?;
+        }
+        Ok(areas)
+    }
+
+    /// The label of its pool, if it has one.
+    pub fn pool_label(&self) -> Option<PoolLabel> {
+        PoolLabel::find(&mut self.device(), checksum)
+    }
+
+    /// The disk as the `storage` crate takes it.
+    pub fn device(&self) -> PoolDevice<'_> {
+        PoolDevice {
+            disk: self,
+            last_failure: None,
+        }
+    }
+
+    /// The sectors of the file or device that are for volumes.
+    pub fn region(&self) -> Extent {
+        self.place
+    }
+
+    /// A new image file of `bytes`, full of holes. It goes away again if it cannot be a disk.
+    pub fn make(path: &Path, bytes: u64) -> Result<Self, Failure> {
+        let least = MIN_DISK_SECTORS * SECTOR_BYTES;
+        if bytes < least {
+            let what = format!(
+                "{} are too few for a disk; give at least {}",
+                Size(bytes),
+                Size(least)
+            );
+            return Err(Failure::Trouble(what));
+        }
+        let mut options = OpenOptions::new();
+        let made = options.read(true).write(true).create_new(true).open(path);
+        let file = made.map_err(|error| Failure::file("make", path, error))?;
+        file.set_len(bytes / SECTOR_BYTES * SECTOR_BYTES)
+            .map_err(|error| {
+                let _ = std::fs::remove_file(path); // What matters is why it could not be made.
+                Failure::file("make", path, error)
+            })?;
+        Self::new(file, path, Access::Write, VolumeRegion::Whole)
+    }
+
+    fn new(
+        mut file: File,
+        path: &Path,
+        access: Access,
+        room: VolumeRegion,
+    ) -> Result<Self, Failure> {
+        // The locks of an emulator that has the disk conflict with this one, and so do those of another `hearth`.
+        if access == Access::Write
+            && fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive).is_err()
+        {
+            let what = format!(
+                "{} is in use; stop the board, or whatever has it, first",
+                path.display()
+            );
+            return Err(Failure::Trouble(what));
+        }
+        // Also tells the size of a block device, of which the metadata knows none.
+        let end = file.seek(SeekFrom::End(0));
+        let bytes = end.map_err(|error| Failure::file("read", path, error))?;
+        let place = find_volume_region(&file, path, bytes / SECTOR_BYTES, room)?;
+        Ok(Self {
+            file,
+            path: path.to_path_buf(),
+            place,
+        })
+    }
+
+    /// The first sector of the partition that has the volumes, if they do not have the whole disk.
+    pub fn partition(&self) -> Option<Sector> {
+        Some(self.place.first()).filter(|first| first.0 > 0)
+    }
+
+    /// Where on the file the byte at `offset` is.
+    fn at(&self, offset: u64) -> u64 {
+        self.place.first().0 * SECTOR_BYTES + offset
+    }
+
+    /// Makes a range zeros without writing them, where the system can: a hole in a file, a discard that zeros on a
+    /// device.
+    pub fn clear_at_once(&self, offset: u64, length: u64) -> bool {
+        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        fallocate(&self.file, flags, self.at(offset), length).is_ok()
+    }
+
+    /// As the operator named it.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// How many sectors it has.
+    pub fn sectors(&self) -> u64 {
+        self.place.sectors()
+    }
+
+    /// Fills `bytes` from the byte at `offset` on.
+    pub fn read(&self, offset: u64, bytes: &mut [u8]) -> Result<(), Failure> {
+        let read = self.file.read_exact_at(bytes, self.at(offset));
+        read.map_err(|error| Failure::file("read", &self.path, error))
+    }
+
+    /// Puts `bytes` at `offset`.
+    pub fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), Failure> {
+        let written = self.file.write_all_at(bytes, self.at(offset));
+        written.map_err(|error| Failure::file("write", &self.path, error))
+    }
+
+    /// Returns when what was written is safe.
+    pub fn sync(&self) -> Result<(), Failure> {
+        let synced = self.file.sync_data();
+        synced.map_err(|error| Failure::file("write", &self.path, error))
+    }
+
+    /// Both copies of the table, as they are. One that cannot be read is zeros, as are both on a disk that is too
+    /// small.
+    ///
+    /// # Errors
+    /// Neither can be read.
+    pub fn copies(&self) -> Result<Copies, Failure> {
+        let mut copies = Copies::default();
+        if self.sectors() >= MIN_DISK_SECTORS {
+            let mut failed_before = false;
+            for (start, bytes) in copies.each_mut() {
+                if let Err(failure) = self.read(start.0 * SECTOR_BYTES, bytes) {
+                    bytes.fill(0);
+                    if std::mem::replace(&mut failed_before, true) {
+                        return Err(failure);
+                    }
+                }
+            }
+        }
+        Ok(copies)
+    }
+
+    /// Whether it is stored byte by byte, as a board finds it.
+    ///
+    /// # Errors
+    /// Its format, and how to convert it.
+    pub fn check_raw(&self) -> Result<(), Failure> {
+        let length = (self.sectors() * SECTOR_BYTES).min(START_BYTES as u64);
+        let mut start = vec![0; length as usize];
+        self.read(0, &mut start)?;
+        match not_raw(&start, &self.path) {
+            Some(why) => Err(why.into_failure(&self.path)),
+            None => Ok(()),
+        }
+    }
+
+    /// The table of volumes.
+    ///
+    /// # Errors
+    /// There is none, or none that is known to be current.
+    pub fn table(&self) -> Result<Table, Failure> {
+        let shown = self.path.display();
+        match self.inspect_table()? {
+            (_, Condition::MaybeOutdated) => Err(Failure::Trouble(format!(
+                "{shown}: one copy of the table of volumes is damaged, and the other may lack the last change; \
+                 `hearth volume list {shown}` shows it, and `hearth volume repair-table {shown}` accepts it"
+            ))),
+            (table, _) => Ok(table),
+        }
+    }
+
+    /// The table of volumes, even if it may be outdated, and the state of its copies.
+    pub fn inspect_table(&self) -> Result<(Table, Condition), Failure> {
+        let shown = self.path.display();
+        Table::inspect(&self.copies()?, self.sectors()).map_err(|error| {
+            if let (TableError::None, Err(failure)) = (&error, self.check_raw()) {
+                return failure;
+            }
+            let help = match error {
+                TableError::None => format!("make it ready with `hearth volume init {shown}`"),
+                TableError::Version(_) => "use the `hearth` that made it".into(),
+                TableError::Disk(_) => "the file was cut short; copy it again, whole".into(),
+                _ => format!(
+                    "`hearth volume init --force {shown}` makes a new one, without the volumes"
+                ),
+            };
+            Failure::Trouble(format!("{shown}: {error}; {help}"))
+        })
+    }
+
+    /// Writes both copies of the table, one after the other; when this returns, the change counts.
+    pub fn commit(&self, table: &mut Table) -> Result<(), Failure> {
+        // What the table speaks of is on the disk before it does.
+        self.sync()?;
+        for write in table.commit_pair() {
+            self.write(write.start.0 * SECTOR_BYTES, &write.bytes[..])?;
+            self.sync()?;
+        }
+        Ok(())
+    }
+}
+
+/// A [`Disk`] that keeps the system's last error, of which a pool learns nothing.
+pub struct PoolDevice<'a> {
+    disk: &'a Disk,
+    last_failure: Option<Failure>,
+}
+
+impl PoolDevice<'_> {
+    /// The system's error behind an error of the pool, or else that error itself.
+    pub fn failure(&mut self, error: storage::Error) -> Failure {
+        self.last_failure
+            .take()
+            .unwrap_or_else(|| Failure::Trouble(format!("{}: {error}", self.disk.path.display())))
+    }
+
+    fn note(&mut self, result: Result<(), Failure>) -> Result<(), DiskError> {
+        result.map_err(|failure| {
+            self.last_failure = Some(failure);
+            DiskError
+        })
+    }
+}
+
+impl Device for PoolDevice<'_> {
+    fn bytes(&self) -> u64 {
+        self.disk.sectors() * SECTOR_BYTES
+    }
+
+    fn has_write_cache(&self) -> bool {
+        true
+    }
+
+    fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        self.note(self.disk.read(offset, buffer))
+    }
+
+    fn write(&mut self, offset: u64, data: &[u8]) -> Result<(), DiskError> {
+        self.note(self.disk.write(offset, data))
+    }
+
+    fn flush(&mut self) -> Result<(), DiskError> {
+        self.note(self.disk.sync())
+    }
+}
+
+/// Where the volumes of a disk of `sectors` are.
+fn find_volume_region(
+    file: &File,
+    path: &Path,
+    sectors: u64,
+    room: VolumeRegion,
+) -> Result<Extent, Failure> {
+    let mut first = [0; SECTOR_BYTES as usize];
+    if room != VolumeRegion::Whole && sectors > 0 {
+        let read = file.read_exact_at(&mut first, 0);
+        if let Err(error) = read {
+            // Without partitions this sector is part of the table's first copy, and the second or a pool's last label
+            // may serve.
+            let second = file.read_exact_at(&mut first, COPY_START[1].0 * SECTOR_BYTES);
+            let tail = tail_offset(sectors * SECTOR_BYTES);
+            second
+                .or_else(|_| file.read_exact_at(&mut first, tail))
+                .map_err(|_| Failure::file("read", path, error))?;
+            first.fill(0);
+        }
+    }
+    let found = match partition::find(&first, sectors) {
+        // As on a disk without partitions.
+        Err(PartitionError::NoPartition) if room == VolumeRegion::Forced => {
+            partition::find(&[0; _], sectors)
+        }
+        found => found,
+    };
+    found.map_err(|why| {
+        let shown = path.display();
+        let help = match why {
+            PartitionError::NoPartition => format!(
+                "make one, for example with `echo ',,da' | sfdisk --append {shown}`. \
+                 (`hearth volume init --force {shown}` takes all of it, and its partitions are lost)"
+            ),
+            PartitionError::Unfit => "make it again".into(),
+            PartitionError::Small => "take another".into(),
+        };
+        Failure::Trouble(format!("{shown} cannot be used: {why}; {help}"))
+    })
+}

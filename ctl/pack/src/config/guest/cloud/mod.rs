@@ -1,0 +1,154 @@
+//! `[guest.cloud]`, which becomes the seed from which cloud-init sets a guest up at its first start.
+//!
+//! A new seed depends on this table alone. The instance ID and the host name come from SMBIOS, so that renamed guests,
+//! clones and a group's members need no other seed. A guest keeps the seed that an earlier release has made from the
+//! same table.
+
+mod seed;
+mod ssh_keys;
+mod user_data;
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+
+use hearth_common::source::{Problem, resolve};
+use toml::de::DeTable;
+
+use crate::config::guest::role::Role;
+use crate::config::pins::PinnedSeeds;
+use crate::config::syntax::keys::{Keys, Located};
+use user_data::Settings;
+
+pub(crate) use seed::DISK_BYTES;
+pub use seed::{SEED_NAME, user_of};
+pub use ssh_keys::{is_inline_key, public_keys};
+
+/// The user that a guest gets unless it names another.
+pub const DEFAULT_USER: &str = "hearth";
+/// The longest name that `useradd` takes.
+const MAX_USER_BYTES: usize = 32;
+/// The largest file with keys or user data.
+const MAX_FILE_BYTES: u64 = DISK_BYTES / 2;
+
+/// Reads the table, and returns the image of its seed.
+pub(crate) fn read_seed(
+    table: &Located<&DeTable<'_>>,
+    role: Role,
+    folder: &Path,
+    pinned: &PinnedSeeds,
+    problems: &mut Vec<Problem>,
+) -> Option<Vec<u8>> {
+    let mut keys = Keys::new(
+        table.value,
+        table.span.clone(),
+        role.cloud_heading(),
+        problems,
+    );
+    let mut user = keys
+        .parsed("user", "user = \"anna\"", parse_user)
+        .map(|it| it.value);
+    let user_data = match keys.text("user_data", "user_data = \"user-data.yaml\"") {
+        Some(path) => {
+            for key in ["ssh_keys", "packages"] {
+                keys.refuse(
+                    key,
+                    "`user_data` is used as it is, so put this into that file",
+                );
+            }
+            keys.checked(path.span, read_user_data(&resolve(folder, path.value)))
+        }
+        None => {
+            let user = user.get_or_insert_with(|| DEFAULT_USER.into());
+            let settings = read_settings(&mut keys, user, folder);
+            Some(cloud_config(&settings, pinned).into_bytes())
+        }
+    };
+    let seed = user_data.and_then(|data| {
+        let built = seed::build(user.as_deref(), &data);
+        keys.checked(
+            table.span.clone(),
+            built.map_err(|error| format!("the seed cannot hold this ({error}): shorten it")),
+        )
+    });
+    keys.finish();
+    seed
+}
+
+/// The user data for a table without a file: the first text if that gives the very seed that the guest has, so that a
+/// newer tool restarts no guest. New guests and edited tables get the present text.
+fn cloud_config(settings: &Settings, pinned: &PinnedSeeds) -> String {
+    let first = settings.first_text();
+    if seed::build(Some(&settings.user), first.as_bytes()).is_ok_and(|it| pinned.includes(&it)) {
+        first
+    } else {
+        settings.text()
+    }
+}
+
+fn read_settings(keys: &mut Keys<'_, '_, '_>, user: &str, folder: &Path) -> Settings {
+    let mut ssh_keys = Vec::new();
+    for entry in keys
+        .texts("ssh_keys", "ssh_keys = [\"~/.ssh/id_ed25519.pub\"]")
+        .unwrap_or_default()
+    {
+        // An error quotes its line, which must not be that of a private key.
+        let span = if ssh_keys::is_private(entry.value) {
+            keys.span.clone()
+        } else {
+            entry.span
+        };
+        ssh_keys.extend(
+            keys.checked(span, public_keys(entry.value, folder))
+                .unwrap_or_default(),
+        );
+    }
+    let packages = keys
+        .texts("packages", "packages = [\"qemu-guest-agent\"]")
+        .unwrap_or_default();
+    Settings {
+        user: user.into(),
+        ssh_keys,
+        packages: packages.iter().map(|it| it.value.to_string()).collect(),
+    }
+}
+
+fn parse_user(text: &str) -> Result<String, String> {
+    let is_valid = text.len() <= MAX_USER_BYTES
+        && text.starts_with(|it: char| it.is_ascii_alphanumeric() || it == '_')
+        && text
+            .chars()
+            .all(|it| it.is_ascii_alphanumeric() || "_-.".contains(it));
+    is_valid.then(|| text.into()).ok_or_else(|| {
+        format!("{text:?} cannot be a user's name: use up to {MAX_USER_BYTES} letters, digits, hyphens and underscores")
+    })
+}
+
+/// User data need not be cloud-init's (Talos takes its own format), and may hold host keys on purpose.
+fn read_user_data(path: &Path) -> Result<Vec<u8>, String> {
+    let bytes = read_file(path)?;
+    match String::from_utf8_lossy(&bytes)
+        .trim_start()
+        .lines()
+        .next()
+        .is_some_and(ssh_keys::is_private)
+    {
+        true => Err(format!(
+            "{} is a private key: name a file that begins with #cloud-config",
+            path.display()
+        )),
+        false => Ok(bytes),
+    }
+}
+
+fn read_file(path: &Path) -> Result<Vec<u8>, String> {
+    let (shown, mut bytes) = (path.display(), Vec::new());
+    match File::open(path).and_then(|it| it.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)) {
+        Err(error) => Err(format!("cannot read {shown} ({error}): check the path")),
+        Ok(length) if length as u64 > MAX_FILE_BYTES => Err(format!(
+            "{shown} has more than {} KiB: name a smaller file",
+            MAX_FILE_BYTES >> 10
+        )),
+        Ok(_) => Ok(bytes),
+    }
+}

@@ -1,0 +1,418 @@
+//! `cluster.lock` beside `cluster.toml`: what has to stay the same from one edition of a configuration to the next.
+//!
+//! A board keeps its number, whatever is written before it later; a guest keeps the Ethernet addresses that were made
+//! for it, even under another name; and editions are counted, so that nobody carries out an older one over a newer. A
+//! cluster whose key was there before its lock has none until `hearth apply` makes it: its boards are numbered as they
+//! are written.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::fs;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use cluster_proto::manifest::{MAX_BOARDS, Mac, Name};
+use cluster_proto::timing::Timing;
+use hearth_common::report::Failure;
+use serde::Deserialize;
+
+use crate::config::pins::{Pin, PinnedSeeds};
+use crate::secret;
+
+const ABOUT: &str = "\
+# hearth keeps this file beside the cluster's description. Do not edit it, and put it under version control with that.
+";
+
+/// The table with the digests of guests' cloud-init seeds. It is kept in [`Lock::later`], where earlier releases
+/// preserve it too, since a new field would break that struct's users.
+const SEEDS: &str = "seeds";
+
+/// What is kept.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq)]
+pub struct Lock {
+    /// From what guests' Ethernet addresses are made; none: from the cluster's name.
+    pub id: Option<String>,
+    /// How many different configurations there were.
+    #[serde(default)]
+    pub edition: u32,
+    /// What tells the newest from another.
+    #[serde(default)]
+    pub digest: String,
+    /// What boards that were packed from the newest say of their package.
+    pub package: Option<String>,
+    /// The names of boards and witnesses, by number; empty where one was removed.
+    #[serde(default)]
+    pub boards: Vec<String>,
+    /// The longest `patience` of all editions that boards may still have, milliseconds; none: the usual one.
+    pub patience: Option<u16>,
+    /// Guests whose addresses were made for another name.
+    #[serde(default)]
+    pub names: BTreeMap<String, String>,
+    /// Guests whose Ethernet addresses are not derived from `id`, with one address for each NIC: those that the cluster
+    /// had when this file was rebuilt, or that a restored guest has brought.
+    #[serde(default)]
+    pub addresses: BTreeMap<String, Vec<String>>,
+    /// What guests with firmware keep.
+    #[serde(default)]
+    pub machines: BTreeMap<String, Pin>,
+    /// What a later `hearth` keeps here, as it is.
+    #[serde(flatten)]
+    pub later: BTreeMap<String, toml::Value>,
+}
+
+/// Where the lock of `configuration` is.
+pub fn path_of(configuration: &Path) -> PathBuf {
+    configuration.with_extension("lock")
+}
+
+impl Lock {
+    /// That of a new cluster.
+    ///
+    /// # Errors
+    /// The system has no random numbers.
+    pub fn new() -> Result<Self, String> {
+        Ok(Self {
+            id: Some(format!("{:016x}", secret::random_number()?)),
+            ..Self::default()
+        })
+    }
+
+    /// Reads the lock of `configuration`, if there is one.
+    ///
+    /// # Errors
+    /// It cannot be read, or was edited.
+    pub fn read(configuration: &Path) -> Result<Option<Self>, Failure> {
+        let path = path_of(configuration);
+        let text = match fs::read_to_string(&path) {
+            Ok(text) => text,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(Failure::file("read", &path, error)),
+        };
+        let lock: Result<Self, _> = toml::from_str(&text);
+        let lock = lock.map_err(|error| error.message().to_string());
+        lock.and_then(Self::checked).map(Some).map_err(|why| {
+            Failure::Trouble(format!(
+                "{} is not as hearth wrote it: {why}. Put it back as it was, from version control or a copy; or remove it while the cluster runs, and `hearth apply` rebuilds it",
+                path.display()
+            ))
+        })
+    }
+
+    fn checked(self) -> Result<Self, String> {
+        if self.boards.len() > MAX_BOARDS {
+            return Err(format!("it names more than {MAX_BOARDS} boards"));
+        }
+        let mut addresses = self.addresses.values().flatten();
+        match addresses.find(|it| it.parse::<Mac>().is_err()) {
+            Some(wrong) => Err(format!("\"{wrong}\" is no Ethernet address")),
+            None => Ok(self),
+        }
+    }
+
+    /// Writes it, whole or not at all.
+    ///
+    /// # Errors
+    /// It cannot be written.
+    pub fn write(&self, configuration: &Path) -> Result<(), Failure> {
+        self.put(configuration, false).map(|_| ())
+    }
+
+    /// Writes it where there is none, and gives the one that is there then.
+    ///
+    /// # Errors
+    /// It can be neither written nor read.
+    pub fn make(self, configuration: &Path) -> Result<Self, Failure> {
+        match self.put(configuration, true)? {
+            true => Ok(self),
+            // Somebody else made it meanwhile: theirs is the cluster's.
+            false => Ok(Self::read(configuration)?.unwrap_or(self)),
+        }
+    }
+
+    /// Whether it was written: with `new`, only where there is none.
+    fn put(&self, configuration: &Path, new: bool) -> Result<bool, Failure> {
+        let path = path_of(configuration);
+        let folder = match path.parent() {
+            Some(folder) if folder != Path::new("") => folder,
+            _ => Path::new("."),
+        };
+        let written = tempfile::Builder::new()
+            .prefix(".cluster.lock")
+            .permissions(std::os::unix::fs::PermissionsExt::from_mode(0o644))
+            .tempfile_in(folder)
+            .and_then(|mut file| {
+                file.write_all(self.text().as_bytes())?;
+                file.as_file().sync_all()?;
+                match new {
+                    true => file.persist_noclobber(&path),
+                    false => file.persist(&path),
+                }
+                .map_err(|error| error.error)
+            });
+        match written {
+            Ok(_) => Ok(true),
+            Err(error) if new && error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
+            Err(error) => Err(Failure::file("write", &path, error)),
+        }
+    }
+
+    /// The file's text. Names hold nothing that TOML minds.
+    fn text(&self) -> String {
+        let mut text = String::from(ABOUT);
+        // A string takes everything.
+        if let Some(id) = &self.id {
+            let _ = writeln!(text, "id = \"{id}\"");
+        }
+        let _ = writeln!(text, "edition = {}", self.edition);
+        let _ = writeln!(text, "digest = \"{}\"", self.digest);
+        if let Some(package) = &self.package {
+            let _ = writeln!(text, "package = \"{package}\"");
+        }
+        let boards: Vec<_> = self.boards.iter().map(|it| format!("\"{it}\"")).collect();
+        let _ = writeln!(text, "boards = [{}]", boards.join(", "));
+        if let Some(ms) = self.patience {
+            let _ = writeln!(text, "patience = {ms}");
+        }
+        for (key, value) in self.later.iter().filter(|it| it.0 != SEEDS) {
+            let _ = writeln!(text, "{key} = {value}");
+        }
+        if !self.names.is_empty() {
+            let _ = writeln!(text, "\n[names]");
+            for (name, former) in &self.names {
+                let _ = writeln!(text, "{name} = \"{former}\"");
+            }
+        }
+        if !self.addresses.is_empty() {
+            let _ = writeln!(text, "\n[addresses]");
+            for (guest, addresses) in &self.addresses {
+                let _ = writeln!(text, "{guest:?} = {addresses:?}");
+            }
+        }
+        if let Some(seeds) = self.cloud_seeds() {
+            let _ = writeln!(text, "\n[{SEEDS}]");
+            for (guest, digests) in seeds {
+                let _ = writeln!(text, "{guest:?} = {digests:?}");
+            }
+        }
+        for (guest, pin) in &self.machines {
+            let _ = write!(
+                text,
+                "\n[machines.{guest:?}]\n{}",
+                toml::to_string(pin).unwrap_or_default()
+            );
+        }
+        text
+    }
+
+    /// Records that a guest's NICs keep these addresses, unless the configuration gives them a `mac`.
+    pub fn pin(&mut self, guest: &str, addresses: &[[u8; 6]]) {
+        if !addresses.is_empty() {
+            let addresses = addresses.iter().map(crate::written).collect();
+            self.addresses.insert(guest.into(), addresses);
+        }
+    }
+
+    /// Records the SHA-256 of these guests' cloud-init seeds. From then on, a guest without an entry has no seed.
+    pub fn pin_cloud_seeds(&mut self, seeds: BTreeMap<String, Vec<String>>) {
+        let mut all = self.cloud_seeds().unwrap_or_default();
+        all.extend(seeds);
+        self.later.insert(SEEDS.into(), all.into());
+    }
+
+    /// Records that no guest has a cloud-init seed.
+    pub fn clear_cloud_seeds(&mut self) {
+        self.later.insert(SEEDS.into(), toml::Table::new().into());
+    }
+
+    fn cloud_seeds(&self) -> Option<BTreeMap<String, Vec<String>>> {
+        self.later.get(SEEDS)?.clone().try_into().ok()
+    }
+
+    /// The seeds of a guest that has a pin, and may have had a `former` name.
+    pub(crate) fn pinned_seeds(&self, name: Option<&Name>, former: Option<&Name>) -> PinnedSeeds {
+        let Some(mut seeds) = self.cloud_seeds() else {
+            return PinnedSeeds::Unrecorded;
+        };
+        let digests = self
+            .pin_names(name, former)
+            .find_map(|it| seeds.remove(it.as_str()));
+        PinnedSeeds::Recorded(digests.unwrap_or_default())
+    }
+
+    /// The numbers of these boards and witnesses: those that they have, and for a new one the first that nobody had, or
+    /// else that nobody has. None where there are too many.
+    pub fn numbers(&self, names: &[Option<&Name>]) -> Vec<Option<u8>> {
+        let mut taken = self.boards.clone();
+        let known = |name: &&Name| self.boards.iter().position(|it| it == name.as_str());
+        let mut numbers: Vec<_> = names
+            .iter()
+            .map(|name| name.as_ref().and_then(known))
+            .collect();
+        for (number, _) in numbers.iter_mut().zip(names).filter(|it| it.0.is_none()) {
+            let free = |at: &usize| taken[*at].is_empty();
+            let at = if taken.len() < MAX_BOARDS {
+                taken.push(String::new());
+                Some(taken.len() - 1)
+            } else {
+                (0..taken.len()).find(free)
+            };
+            if let Some(at) = at {
+                taken[at] = "taken".into();
+            }
+            *number = at;
+        }
+        // There are at most 16.
+        let numbers = numbers.into_iter();
+        numbers
+            .map(|at| at.and_then(|at| u8::try_from(at).ok()))
+            .collect()
+    }
+
+    /// Gives the board called `name` another number, so that its former one is nobody's.
+    ///
+    /// # Errors
+    /// There is no such board, or no number left.
+    pub fn renumber(&mut self, name: &str) -> Result<(), String> {
+        let at = self.boards.iter().position(|it| it == name);
+        let at = at.ok_or_else(|| format!("the cluster has no board {name}"))?;
+        if self.boards.len() == MAX_BOARDS {
+            let free = self.boards.iter().position(String::is_empty);
+            let free = free.ok_or("all numbers of boards are taken: remove one first")?;
+            self.boards.swap(at, free);
+        } else {
+            let name = core::mem::take(&mut self.boards[at]);
+            self.boards.push(name);
+        }
+        Ok(())
+    }
+
+    /// How patient the cluster may be, whatever the newest configuration says.
+    pub fn pace(&self) -> Timing {
+        self.patience.and_then(Timing::new).unwrap_or_default()
+    }
+
+    /// Takes note that boards may be as patient as that, or as before.
+    pub fn allow(&mut self, pace: Timing) {
+        let longest = pace.max(self.pace());
+        self.patience = (longest != Timing::DEFAULT).then_some(longest.milliseconds());
+    }
+
+    /// The names under which to look for what a guest keeps. Until a rename is recorded, an entry under the new name
+    /// may be that of a guest that was removed.
+    pub(crate) fn pin_names<'a>(
+        &self,
+        name: Option<&'a Name>,
+        former: Option<&'a Name>,
+    ) -> impl Iterator<Item = &'a Name> {
+        let is_recorded = name.is_some_and(|it| self.names.contains_key(it.as_str()));
+        let names = if is_recorded {
+            [name, former]
+        } else {
+            [former, name]
+        };
+        names.into_iter().flatten()
+    }
+
+    /// For which name a guest's addresses are made.
+    pub fn seed<'a>(&'a self, guest: &'a str) -> &'a str {
+        self.names.get(guest).map_or(guest, String::as_str)
+    }
+
+    /// What boards that were packed from the newest edition say of their package, if that is known.
+    pub fn package(&self) -> Option<u64> {
+        u64::from_str_radix(self.package.as_ref()?, 16).ok()
+    }
+
+    /// Takes note of an edition that is told from others by `digest`. Returns whether it is a new one.
+    pub fn follow(&mut self, digest: String, boards: Vec<String>) -> bool {
+        let new = self.digest != digest;
+        self.edition += u32::from(new);
+        (self.digest, self.boards) = (digest, boards);
+        new
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn name(text: &str) -> Name {
+        Name::new(text).unwrap()
+    }
+
+    #[test]
+    fn a_lock_is_read_as_it_was_written_and_made_once() {
+        let folder = tempfile::tempdir().unwrap();
+        let configuration = folder.path().join("cluster.toml");
+        assert_eq!(Lock::read(&configuration).unwrap(), None);
+        let mut lock = Lock::new().unwrap().make(&configuration).unwrap();
+        let other = Lock::new().unwrap().make(&configuration).unwrap();
+        assert_eq!(other, lock, "the first one counts");
+        assert!(lock.follow("12ab".into(), vec!["alpha".into(), String::new()]));
+        assert!(!lock.follow("12ab".into(), lock.boards.clone()));
+        lock.names.insert("shop".into(), "web".into());
+        lock.pin("db", &[[2, 0, 0, 0, 0, 1], [2, 0, 0, 0, 0, 2]]);
+        lock.pin_cloud_seeds([("db".into(), vec!["12".into(), "34".into()])].into());
+        lock.allow(Timing::new(900).unwrap());
+        lock.allow(Timing::DEFAULT);
+        assert_eq!(lock.pace().milliseconds(), 900);
+        lock.write(&configuration).unwrap();
+        assert_eq!(Lock::read(&configuration).unwrap(), Some(lock.clone()));
+        // What a later tool has added outlives this one.
+        let path = path_of(&configuration);
+        let later = format!("shape = {{ sides = 3 }}\nage = 7\n{}", lock.text());
+        fs::write(&path, later).unwrap();
+        Lock::read(&configuration)
+            .unwrap()
+            .unwrap()
+            .write(&configuration)
+            .unwrap();
+        let text = fs::read_to_string(&path).unwrap();
+        assert!(text.contains("\nage = 7\n") && text.contains("shape = { sides = 3 }"));
+        lock.write(&configuration).unwrap();
+        assert_eq!(
+            (lock.edition, lock.seed("shop"), lock.seed("db")),
+            (1, "web", "db")
+        );
+        fs::write(path_of(&configuration), "edition = \"many\"\n").unwrap();
+        assert!(Lock::read(&configuration).is_err());
+        fs::write(path_of(&configuration), "addresses.db = [\"02:00\"]\n").unwrap();
+        assert!(Lock::read(&configuration).is_err());
+    }
+
+    #[test]
+    fn who_has_a_number_keeps_it_and_new_ones_take_none_that_was_used() {
+        let lock = Lock {
+            boards: ["alpha", "", "desk"].map(String::from).to_vec(),
+            ..Lock::default()
+        };
+        let [alpha, gamma, delta, desk] = ["alpha", "gamma", "delta", "desk"].map(name);
+        let names = [Some(&alpha), Some(&gamma), Some(&delta), None, Some(&desk)];
+        assert_eq!(
+            lock.numbers(&names),
+            [Some(0), Some(3), Some(4), Some(5), Some(2)]
+        );
+        let full = Lock {
+            boards: (0..16)
+                .map(|at| {
+                    if at == 5 {
+                        String::new()
+                    } else {
+                        format!("b{at}")
+                    }
+                })
+                .collect(),
+            ..Lock::default()
+        };
+        assert_eq!(full.numbers(&[Some(&gamma), Some(&delta)]), [Some(5), None]);
+        let (mut lock, mut full) = (lock, full);
+        lock.renumber("alpha").unwrap();
+        assert_eq!(lock.boards, ["", "", "desk", "alpha"]);
+        full.renumber("b3").unwrap();
+        assert_eq!(
+            (full.boards[3].as_str(), full.boards[5].as_str()),
+            ("", "b3")
+        );
+        assert!(lock.renumber("gamma").is_err());
+    }
+}

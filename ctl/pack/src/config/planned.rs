@@ -1,0 +1,119 @@
+//! What a package will hold, once its configuration was read.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use cluster_proto::manifest::{Backing, Board, Guest, Image, ImageNumber, Summary};
+use cluster_proto::package::Settings;
+use cluster_proto::state::types::{ServiceSpec, VolumeOptionList};
+use hearth_common::report::Failure;
+
+use crate::config::group::PlannedGroup;
+use crate::config::guest::PlannedGuest;
+use crate::config::guest::disks::new_volume::{NewVolume, volume_options};
+use crate::config::images::{FoundImage, Images};
+use crate::config::pins::{FirmwareStore, seed_image};
+
+/// What a package will hold.
+#[derive(Debug)]
+pub struct Plan {
+    /// The manifest's head.
+    pub summary: Summary,
+    /// All boards and witnesses, by number.
+    pub boards: Vec<Board>,
+    /// What the manifest has no place for.
+    pub settings: Settings,
+    /// All guests.
+    pub guests: Vec<PlannedGuest>,
+    /// All groups.
+    pub groups: Vec<PlannedGroup>,
+    /// All services. Their back ends are positions in `guests` and `groups`.
+    pub services: Vec<ServiceSpec>,
+    /// The images that they need.
+    pub images: Images,
+}
+
+impl Plan {
+    /// The guests and then the groups' templates, as the manifest and the first cluster state list them.
+    pub fn machines(&self) -> impl Iterator<Item = &PlannedGuest> {
+        self.guests
+            .iter()
+            .chain(self.groups.iter().map(|it| &it.template))
+    }
+
+    /// The guest or template at that position of [`Self::machines`], and its files.
+    pub fn files(&self, at: usize) -> Option<GuestFiles> {
+        let planned = self.machines().nth(at)?;
+        Some(GuestFiles {
+            guest: planned.guest.clone(),
+            images: self.images.iter().cloned().collect(),
+            new_volumes: planned.new_volumes.clone(),
+        })
+    }
+
+    /// The guests' volumes.
+    pub fn new_volumes(&self) -> Vec<NewVolume> {
+        let guests = self.guests.iter();
+        guests
+            .flat_map(|it| it.new_volumes.iter().cloned())
+            .collect()
+    }
+
+    /// Whether the package is for a witness.
+    pub fn is_for_witness(&self) -> bool {
+        let number = usize::from(self.summary.board.0);
+        self.boards.get(number).is_some_and(|board| board.witness)
+    }
+}
+
+/// A guest of its own, and the files of its images.
+#[derive(Debug)]
+pub struct GuestFiles {
+    /// The guest.
+    pub guest: Guest,
+    /// Its images, by number; others may be among them.
+    pub images: Vec<FoundImage>,
+    /// Its volumes.
+    pub new_volumes: Vec<NewVolume>,
+}
+
+impl GuestFiles {
+    /// How its volumes are created; empty if none is thin or has a template.
+    pub fn volume_options(&self) -> VolumeOptionList {
+        volume_options(&self.guest, &self.new_volumes)
+    }
+
+    /// What the manifest would say of image `number`.
+    pub fn image(&self, number: ImageNumber) -> Option<&Image> {
+        let found = self.images.get(usize::from(number.0))?;
+        Some(&found.image)
+    }
+
+    /// Copies its firmware and seed, if it has any, to the store beside `configuration`.
+    ///
+    /// # Errors
+    /// They cannot be written.
+    pub fn keep_boot_images(&self, configuration: &Path) -> Result<(), Failure> {
+        let numbers = seed_image(&self.guest)
+            .into_iter()
+            .chain([self.guest.kernel])
+            .filter(|_| self.guest.machine.has_firmware());
+        let mut images = numbers.filter_map(|it| self.images.get(usize::from(it.0)));
+        images.try_for_each(|it| FirmwareStore::beside(configuration).keep(it))
+    }
+
+    /// Its images, each once.
+    pub fn all(&self) -> Vec<&FoundImage> {
+        let guest = &self.guest;
+        let disks = guest.disks.iter().filter_map(|disk| match disk.backing {
+            Backing::Ephemeral { image, .. } => Some(image),
+            Backing::Local { .. } | Backing::Replicated { .. } => None,
+        });
+        let all = disks.chain(guest.initrd).chain([guest.kernel]);
+        let all: BTreeSet<u16> = all.map(|number| number.0).collect();
+        let found = all.into_iter();
+        found
+            .filter_map(|number| self.images.get(usize::from(number)))
+            .collect()
+    }
+}

@@ -1,0 +1,207 @@
+//! Turns a disk image as it was downloaded into one that can be read at any offset.
+//!
+//! A raw or qcow2 file is read in place. Any other passes through up to three steps, each streamed in bounded memory:
+//! [`download`] fetches a URL into the cache, [`unpack`] decompresses with a [`decoder`], and [`convert`] runs
+//! `qemu-img`. The last two write [`scratch`] files. [`detect`] tells images from data that must stay as they are.
+
+mod convert;
+mod decoder;
+mod detect;
+mod download;
+mod scratch;
+mod source;
+mod task;
+#[cfg(test)]
+mod tests;
+mod unpack;
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::formats::content::{Content, Unusable, Use, read_start};
+use crate::formats::disk_image::DiskImage;
+use crate::progress::Observer;
+use convert::ForeignFormat;
+use decoder::Compression;
+pub use detect::{holds_known_disk, needs_unpacking};
+pub use scratch::scratch_folder;
+pub use source::{Download, ImageSource};
+pub use task::ImageError;
+use task::Task;
+
+/// No volume is larger, so nothing is unpacked beyond this.
+const MAX_IMAGE_BYTES: u64 = 2 << 40;
+
+/// Opens disk images. It keeps what it has unpacked until it is dropped, so a plan and its execution share the work.
+#[derive(Debug, Default)]
+pub struct ImageStore {
+    /// Overrides both the scratch folder and the download cache.
+    folder: Option<PathBuf>,
+    done: Mutex<Done>,
+}
+
+#[derive(Debug, Default)]
+struct Done {
+    verified: HashMap<Download, PathBuf>,
+    unpacked: HashMap<FileVersion, PreparedImage>,
+}
+
+/// Identifies a file's contents without reading them.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct FileVersion {
+    device: u64,
+    inode: u64,
+    length: u64,
+    changed: [i64; 2],
+}
+
+impl FileVersion {
+    fn of(file: &File) -> io::Result<Self> {
+        let metadata = file.metadata()?;
+        Ok(Self {
+            device: metadata.dev(),
+            inode: metadata.ino(),
+            length: metadata.len(),
+            changed: [metadata.ctime(), metadata.ctime_nsec()],
+        })
+    }
+}
+
+/// An open raw or qcow2 file.
+#[derive(Clone, Debug)]
+pub struct PreparedImage {
+    file: Arc<File>,
+    /// The file is raw even if it begins like another format.
+    is_converted: bool,
+    /// The formats that were removed, outermost first.
+    wrapping: Vec<&'static str>,
+}
+
+impl PreparedImage {
+    /// `path` is the original file, for messages.
+    pub fn content(&self, path: &Path) -> Result<Content, Unusable> {
+        let file = self.file.try_clone()?;
+        let content = match self.is_converted {
+            true => Content::part(file, 0, self.file.metadata()?.len()),
+            false => Content::of_file(file, path, Use::Disk)?,
+        };
+        Ok(content.taken_out_of(&self.wrapping))
+    }
+}
+
+impl ImageStore {
+    /// A store that keeps its downloads and scratch files in `folder`.
+    pub fn in_folder(folder: &Path) -> Self {
+        Self {
+            folder: Some(folder.into()),
+            done: Mutex::default(),
+        }
+    }
+
+    /// Opens an image to fill a volume. Unpacking stops as soon as the disk is known to exceed `max_bytes`. A file that
+    /// is read in place may be longer, which the caller checks.
+    ///
+    /// # Errors
+    /// It cannot be fetched or read, is not a disk, or is too large; or `observer` has cancelled.
+    pub fn open(
+        &self,
+        source: &ImageSource,
+        max_bytes: Option<u64>,
+        observer: &dyn Observer,
+    ) -> Result<DiskImage, ImageError> {
+        let path = self.fetch(source, observer)?;
+        if let ImageSource::Raw(_) = source {
+            return Ok(DiskImage::new(Content::raw(&path)?, &path, None)?);
+        }
+        let packaging = detect::packaging(&File::open(&path)?)?;
+        let content = match packaging {
+            Some(packaging) => Content::raw(&path)?.with_note(packaging.note(source)),
+            None => self.prepare(&path, max_bytes, observer)?.content(&path)?,
+        };
+        Ok(DiskImage::new(content, &path, packaging)?)
+    }
+
+    /// The file that holds `source`. A URL is downloaded unless the cache has it intact.
+    ///
+    /// # Errors
+    /// The download fails or has another digest, or `observer` has cancelled.
+    pub fn fetch(
+        &self,
+        source: &ImageSource,
+        observer: &dyn Observer,
+    ) -> Result<PathBuf, ImageError> {
+        let download = match source {
+            ImageSource::File(path) | ImageSource::Raw(path) => return Ok(path.clone()),
+            ImageSource::Url(download) => download,
+        };
+        if let Some(path) = self.done().verified.get(download).filter(|it| it.exists()) {
+            return Ok(path.clone());
+        }
+        let cache = self
+            .folder
+            .clone()
+            .or_else(|| hearth_common::state::cache_folder("images"));
+        let cache =
+            cache.ok_or_else(|| Unusable::new("cannot be cached", "set HOME or XDG_CACHE_HOME"))?;
+        let task = Task {
+            name: download.file_name(),
+            max_bytes: MAX_IMAGE_BYTES,
+            folder: Some(&cache),
+            observer,
+        };
+        let path = download::fetch(download, &cache, &task)?;
+        self.done().verified.insert(download.clone(), path.clone());
+        Ok(path)
+    }
+
+    /// Decompresses and converts the file at `path` as far as it needs.
+    pub(crate) fn prepare(
+        &self,
+        path: &Path,
+        max_bytes: Option<u64>,
+        observer: &dyn Observer,
+    ) -> Result<PreparedImage, ImageError> {
+        let mut file = File::open(path)?;
+        let version = FileVersion::of(&file)?;
+        if let Some(known) = self.done().unpacked.get(&version) {
+            return Ok(known.clone());
+        }
+        let task = Task {
+            name: path
+                .file_name()
+                .unwrap_or(path.as_os_str())
+                .display()
+                .to_string(),
+            max_bytes: max_bytes.unwrap_or(MAX_IMAGE_BYTES),
+            folder: self.folder.as_deref(),
+            observer,
+        };
+        let mut wrapping = Vec::new();
+        if let Some(compression) = Compression::of(&read_start(&file)?) {
+            file = unpack::unpack(&file, compression, &task)?;
+            wrapping.push(compression.name());
+        }
+        let format = ForeignFormat::of(&read_start(&file)?);
+        if let Some(format) = format {
+            file = convert::to_raw(&file, path, format, &task)?;
+            wrapping.push(format.driver());
+        }
+        let image = PreparedImage {
+            file: Arc::new(file),
+            is_converted: format.is_some(),
+            wrapping,
+        };
+        if !image.wrapping.is_empty() {
+            self.done().unpacked.insert(version, image.clone());
+        }
+        Ok(image)
+    }
+
+    fn done(&self) -> MutexGuard<'_, Done> {
+        self.done.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
