@@ -3,11 +3,9 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
-use std::time::Duration;
 
-use cluster_proto::bulk::frame::Body;
-use cluster_proto::bulk::{MIN_WINDOW, Receiver};
-use cluster_proto::encryption::Plaintext;
+use cluster_proto::bulk::MIN_WINDOW;
+use cluster_proto::ids::Span;
 use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::jobs::{ChunkWindow, ExportMode, JobError, JobStatus, JobTask, Origin};
 use cluster_proto::service::volume_stream::{Decoder, Record, TIMEOUT, is_zero, stream_of};
@@ -18,15 +16,13 @@ use serde::{Deserialize, Serialize};
 use super::disks::VolumeCopy;
 use super::task::{BoardJob, CONNECT_TIMEOUT, wire_name};
 use super::trouble::{stream_blocked, task_error};
-use crate::cluster::bulk::{FrameWriter, new_ring};
+use crate::cluster::bulk::{Arrival, Incoming, MAX_WAIT};
 use crate::{Client, Code, Error, Result};
 
 /// An ack follows this many frames, so that even the smallest window never runs dry.
 const FRAMES_PER_ACK: u32 = MIN_WINDOW / 2;
 /// How long an ack is delayed for further frames.
-const ACK_DELAY: Duration = Duration::from_millis(1);
-/// The longest wait between two checks for cancellation.
-const MAX_WAIT: Duration = Duration::from_millis(20);
+const ACK_DELAY: Span = Span::millis(1);
 
 /// Where a volume's contents are written. The file must end at or before `offset`, so that holes read as zeros.
 pub struct Destination<'a> {
@@ -196,27 +192,19 @@ impl Download<'_> {
         sink: &mut Sink<'_>,
     ) -> Result<Option<Vec<ChangedRange>>> {
         let VolumeCopy { board, bytes: size } = self.copy;
-        let key = client.stream_key(stream_of(job));
-        let (mut receiver, mut decoder) = (
-            Receiver::new(new_ring(), client.now()),
-            Decoder::new(vec![0; CHUNK]),
-        );
+        let mut stream = Incoming::new(client, board, stream_of(job));
+        let mut decoder = Decoder::new(vec![0; CHUNK]);
         let (connected_by, board_name) =
             (client.deadline(CONNECT_TIMEOUT), client.board_name(board));
         let malformed = || malformed(&board_name);
         let (mut ranges, mut records, mut unacked) = (Vec::new(), 0u64, 0);
-        let mut plaintext = Plaintext::new();
         while !client.is_cancelled() {
-            let frame = client.receive_bulk(if unacked == 0 { MAX_WAIT } else { ACK_DELAY })?;
+            let wait = if unacked == 0 { MAX_WAIT } else { ACK_DELAY };
+            let arrival = stream
+                .receive(client, &mut decoder, wait)?
+                .map_err(|_| malformed())?;
             let now = client.now();
-            if let Some(frame) = &frame
-                && let Some(body) = client.read_stream_frame(&key, frame, &mut plaintext)
-            {
-                receiver
-                    .on_frame(now, &body, &mut decoder)
-                    .map_err(|_| malformed())?;
-                unacked += 1;
-            }
+            unacked += u32::from(arrival == Arrival::Frame);
             while let Some((record, data)) = decoder.record() {
                 let (first, count, zero) = match *record {
                     Record::Data { chunk } => (chunk, 1, false),
@@ -242,19 +230,20 @@ impl Download<'_> {
                 sink(offset, bytes, data)?;
                 records += 1;
                 decoder.clear();
-                receiver.deliver(&mut decoder).map_err(|_| malformed())?;
+                stream
+                    .receiver
+                    .deliver(&mut decoder)
+                    .map_err(|_| malformed())?;
             }
-            if frame.is_none() || unacked >= FRAMES_PER_ACK {
-                let mut writer = FrameWriter::new(client, board);
-                receiver.poll(now, &mut |body: &Body<'_>| writer.send(&key, body));
-                writer.finish()?;
+            if arrival == Arrival::Nothing || unacked >= FRAMES_PER_ACK {
+                stream.ack(client)?;
                 unacked = 0;
             }
             // The first record is a position, and comes even if no ack gets through.
             if records < 2 && connected_by.has_passed() {
                 return Ok(None);
             }
-            if receiver.is_silent(now, TIMEOUT) {
+            if stream.receiver.is_silent(now, TIMEOUT) {
                 return Err(Code::Unreachable.error(format!("{board_name} no longer answers")));
             }
         }

@@ -1,23 +1,18 @@
 //! Sends the same records to several boards, each in a stream of its own. The slowest board sets the pace.
 
-use std::time::Duration;
-
-use cluster_proto::bulk::frame::{Body, StreamKey};
-use cluster_proto::bulk::{ReceiverStatus, Sender};
+use cluster_proto::bulk::ReceiverStatus;
 use cluster_proto::ids::{BoardId, Span};
 use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::volume_stream::{Encoder, POSITION_INTERVAL, Record, stream_of};
 
 use super::reader::ImageReader;
 use crate::base::progress::Meter;
-use crate::cluster::bulk::{FrameWriter, Ring, new_ring};
+use crate::cluster::bulk::{MAX_WAIT, Outgoing};
 use crate::operations::volumes::task::{BoardJob, CONNECT_TIMEOUT};
 use crate::{Client, Result};
 
 /// A stream whose board is silent for this long is given up. A board with a slow disk still answers.
 const STALL_TIMEOUT: Span = Span::millis(10_000);
-/// The longest wait between two checks for cancellation.
-const MAX_WAIT: Span = Span::millis(20);
 
 /// How the streams have ended.
 pub enum Outcome {
@@ -30,31 +25,6 @@ pub enum Outcome {
     Broken(BoardId),
 }
 
-struct Stream {
-    board: BoardId,
-    key: StreamKey,
-    sender: Sender<Ring>,
-    encoder: Encoder<Vec<u8>>,
-}
-
-impl Stream {
-    /// Sends a batch of frames, and returns false if there were none.
-    fn send(&mut self, client: &mut Client) -> Result<bool> {
-        let now = client.now();
-        let mut writer = FrameWriter::new(client, self.board);
-        let Ok(sent) = self
-            .sender
-            .poll(now, &mut self.encoder, &mut |body: &Body<'_>| {
-                writer.send(&self.key, body)
-            });
-        writer.finish().map(|()| sent.chunks > 0)
-    }
-
-    fn is_drained(&self) -> bool {
-        self.encoder.is_empty() && self.sender.is_all_acked()
-    }
-}
-
 /// Sends all of `reader`'s records to the boards of `jobs`.
 pub fn send(
     client: &mut Client,
@@ -62,11 +32,9 @@ pub fn send(
     mut reader: ImageReader<'_>,
     meter: &Meter,
 ) -> Result<Outcome> {
-    let open = |job: &BoardJob| Stream {
-        board: job.board,
-        key: client.stream_key(stream_of(job.request.id)),
-        sender: Sender::new(new_ring(), client.now()),
-        encoder: Encoder::new(vec![0; CHUNK]),
+    let open = |job: &BoardJob| {
+        let stream = Outgoing::new(client, job.board, stream_of(job.request.id));
+        (stream, Encoder::new(vec![0; CHUNK]))
     };
     let mut streams: Vec<_> = jobs.iter().map(open).collect();
     let connected_by = client.deadline(CONNECT_TIMEOUT);
@@ -77,7 +45,7 @@ pub fn send(
         }
         // Even a poll of an empty socket can take a millisecond, so it is read only when nothing else can be done.
         let mut must_receive = true;
-        if !has_ended && streams.iter().all(|it| it.encoder.is_empty()) {
+        if !has_ended && streams.iter().all(|it| it.1.is_empty()) {
             let record = reader.next_record()?;
             meter.show_part(reader.point.offset.min(reader.length()), reader.length());
             if matches!(record, Record::Position { .. })
@@ -90,27 +58,28 @@ pub fn send(
             } else {
                 &[]
             };
-            streams
-                .iter_mut()
-                .for_each(|it| it.encoder.put(&record, data));
+            streams.iter_mut().for_each(|it| it.1.put(&record, data));
             // After a pause, acks are waiting, and without them the frames in flight would count as lost.
             if client.now().since(last_record_at) >= MAX_WAIT {
-                while receive(client, &mut streams, Span(0))? {}
+                while Outgoing::receive(client, streams.iter_mut().map(|it| &mut it.0), Span(0))? {}
             }
             (has_ended, last_record_at) = (matches!(record, Record::End { .. }), client.now());
         }
-        for stream in &mut streams {
-            must_receive &= !stream.send(client)?;
+        for (stream, encoder) in &mut streams {
+            let Ok(sent) = stream.send(client, encoder)?;
+            must_receive &= sent.chunks == 0;
         }
         if must_receive {
-            let waits = streams
+            let wait = streams
                 .iter()
-                .map(|it| it.sender.deadline().since(client.now()));
-            let wait = waits.fold(MAX_WAIT, Ord::min);
-            receive(client, &mut streams, wait)?;
+                .map(|it| it.0.idle_time(client))
+                .fold(MAX_WAIT, Ord::min);
+            Outgoing::receive(client, streams.iter_mut().map(|it| &mut it.0), wait)?;
         }
-        streams.retain(|it| !(has_ended && it.is_drained()));
-        for Stream { board, sender, .. } in &streams {
+        streams.retain(|(stream, encoder)| {
+            !(has_ended && encoder.is_empty() && stream.sender.is_all_acked())
+        });
+        for (Outgoing { board, sender, .. }, _) in &streams {
             if !sender.is_accepted() && connected_by.has_passed() {
                 return Ok(Outcome::Blocked(*board));
             }
@@ -122,17 +91,4 @@ pub fn send(
         }
     }
     Ok(Outcome::Delivered)
-}
-
-/// Passes one frame to its stream. Returns false if none has arrived within `wait`.
-fn receive(client: &mut Client, streams: &mut [Stream], wait: Span) -> Result<bool> {
-    let Some(frame) = client.receive_bulk(Duration::from_micros(wait.0))? else {
-        return Ok(false);
-    };
-    for stream in streams {
-        if let Some(body) = stream.key.read(&frame) {
-            stream.sender.on_frame(client.now(), &body);
-        }
-    }
-    Ok(true)
 }

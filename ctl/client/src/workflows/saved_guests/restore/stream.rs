@@ -1,21 +1,18 @@
 //! Sends a saved guest's record over a bulk stream to the board that restores it.
 
 use std::path::Path;
-use std::time::Duration;
 
-use cluster_proto::bulk::frame::{Body, StreamId};
-use cluster_proto::bulk::{ReceiverStatus, Refusal, Sender, Source};
+use cluster_proto::bulk::frame::StreamId;
+use cluster_proto::bulk::{ReceiverStatus, Refusal, Source};
 use cluster_proto::ids::{BoardId, Span};
 
-use crate::cluster::bulk::{FrameWriter, new_ring};
+use crate::cluster::bulk::Outgoing;
 use crate::workflows::saved_guests::file::Sections;
 use crate::workflows::saved_guests::file::devices::{SavedDisk, adapt};
 use crate::{Client, Code, Error, Result};
 
 /// How long the board may be silent.
 const TIMEOUT: Span = Span::millis(8_000);
-/// The longest wait between two checks for cancellation.
-const MAX_WAIT: Span = Span::millis(20);
 
 /// The record of a saved guest, at the start of its file.
 pub struct Record<'a> {
@@ -53,35 +50,29 @@ pub fn send(
         consumed: 0,
         is_finished: false,
     };
-    let (key, meter) = (client.stream_key(stream), client.meter(record.guest));
-    let mut sender = Sender::new(new_ring(), client.now());
+    let (mut stream, meter) = (
+        Outgoing::new(client, board, stream),
+        client.meter(record.guest),
+    );
     let mut total = 0;
     while !client.is_cancelled() {
-        let now = client.now();
-        let mut writer = FrameWriter::new(client, board);
-        let sent = sender.poll(now, &mut source, &mut |body: &Body<'_>| {
-            writer.send(&key, body)
-        })?;
-        writer.finish()?;
+        let sent = stream.send(client, &mut source)??;
         total += sent.bytes as u64;
         if source.is_finished {
-            sender.finish();
+            stream.sender.finish();
         }
         let mut wait = if sent.chunks > 0 {
             Span(0)
         } else {
-            sender.deadline().since(now).min(MAX_WAIT)
+            stream.idle_time(client)
         };
-        while let Some(frame) = client.receive_bulk(Duration::from_micros(wait.0))? {
+        while Outgoing::receive(client, [&mut stream], wait)? {
             wait = Span(0);
-            if let Some(body) = key.read(&frame) {
-                sender.on_frame(client.now(), &body);
-            }
         }
-        match sender.status() {
+        match stream.sender.status() {
             ReceiverStatus::Whole => return Ok(()),
             ReceiverStatus::Refused(why) => return Err(SendError::Refused(why)),
-            ReceiverStatus::Going if sender.is_silent(client.now(), TIMEOUT) => {
+            ReceiverStatus::Going if stream.sender.is_silent(client.now(), TIMEOUT) => {
                 return Err(SendError::Unresponsive);
             }
             ReceiverStatus::Going => meter.show_part(total, record.bytes),

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use cluster_proto::bulk::frame::{Body, StreamId, StreamKey};
-use cluster_proto::bulk::{BATCH, Receiver, ReceiverStatus, Refusal, SaveSummary, Sink};
-use cluster_proto::encryption::Plaintext;
+use cluster_proto::bulk::frame::StreamId;
+use cluster_proto::bulk::{BATCH, ReceiverStatus, Refusal, SaveSummary, Sink};
 use cluster_proto::ids::{BoardId, Micros, Span};
 use cluster_proto::service::{SaveRefusal, ServiceMessage};
 use el2_hyp::record::MAX_SECTION;
 
-use crate::cluster::bulk::{FrameWriter, Ring, new_ring};
+use crate::cluster::bulk::{Arrival, Incoming, MAX_WAIT};
 use crate::operations::partial_file::PartialFile;
 use crate::workflows::saved_guests::file::RecordChecker;
 use crate::{Client, Code, Error, Result};
@@ -21,8 +20,6 @@ const REQUEST_INTERVAL: Span = Span::millis(250);
 const TIMEOUT: Span = Span::millis(10_000);
 /// How long to wait for a board that is busy.
 const BUSY_TIMEOUT: Span = Span::millis(60_000);
-/// The longest wait for a frame.
-const MAX_WAIT: Duration = Duration::from_millis(20);
 /// How often the final ack is sent, since nothing confirms it.
 const FINAL_ACKS: usize = 3;
 
@@ -43,11 +40,10 @@ pub fn receive(
 ) -> Result<Option<Received>> {
     let now = client.now();
     let mut transfer = Transfer {
-        key: client.stream_key(stream),
+        incoming: Incoming::new(client, board, stream),
         client,
         guest,
-        board,
-        receiver: Receiver::new(new_ring(), now),
+        stream,
         sink: RecordSink {
             checker: RecordChecker::new(),
             section: Vec::new(),
@@ -108,9 +104,8 @@ impl Sink for RecordSink<'_> {
 struct Transfer<'a> {
     client: &'a mut Client,
     guest: &'a str,
-    board: BoardId,
-    key: StreamKey,
-    receiver: Receiver<Ring>,
+    stream: StreamId,
+    incoming: Incoming,
     sink: RecordSink<'a>,
     started_at: Micros,
     /// When the board last sent a frame, or answered that it is busy.
@@ -129,12 +124,12 @@ impl Transfer<'_> {
             keep_alive(self.client)?;
             self.receive_batch()?;
             self.check_for_refusal()?;
-            self.ack()?;
+            self.incoming.ack(self.client)?;
             if self.sink.summary.is_some() {
                 return Ok(self.sink.summary);
             }
             if self.client.now().since(self.heard_at) > TIMEOUT {
-                let board = self.client.board_name(self.board);
+                let board = self.client.board_name(self.incoming.board);
                 return Err(Code::Unreachable.error(format!(
                     "board {board} does not answer any more; no file was written"
                 )));
@@ -150,12 +145,13 @@ impl Transfer<'_> {
         let is_due = self
             .requested_at
             .is_none_or(|at| now.since(at.max(self.heard_at)) > REQUEST_INTERVAL);
-        let StreamId { guest, epoch, id } = self.key.name();
+        let StreamId { guest, epoch, id } = self.stream;
         // Nothing is sent until the client has a session with the board.
         if is_due
-            && self
-                .client
-                .send(self.board, &ServiceMessage::Save { guest, epoch, id })?
+            && self.client.send(
+                self.incoming.board,
+                &ServiceMessage::Save { guest, epoch, id },
+            )?
         {
             self.requested_at = Some(now);
         }
@@ -163,29 +159,23 @@ impl Transfer<'_> {
     }
 
     fn receive_batch(&mut self) -> Result<()> {
-        let (mut wait, mut plaintext) = (MAX_WAIT, Plaintext::new());
+        let mut wait = MAX_WAIT;
         for _ in 0..BATCH {
-            let Some(frame) = self.client.receive_bulk(wait)? else {
-                break;
-            };
-            wait = Duration::ZERO;
-            if let Some(body) = self
-                .client
-                .read_stream_frame(&self.key, &frame, &mut plaintext)
-            {
-                self.heard_at = self.client.now();
-                self.receiver
-                    .on_frame(self.heard_at, &body, &mut self.sink)?;
+            match self.incoming.receive(self.client, &mut self.sink, wait)?? {
+                Arrival::Nothing => break,
+                Arrival::Stray => {}
+                Arrival::Frame => self.heard_at = self.client.now(),
             }
+            wait = Span(0);
         }
         Ok(())
     }
 
     fn check_for_refusal(&mut self) -> Result<()> {
-        let stream = self.key.name();
+        let stream = self.stream;
         while let Some((from, bytes)) = self.client.try_receive() {
             if let Ok(ServiceMessage::NotSaved { guest, id, why }) = ServiceMessage::get(&bytes)
-                && (from, guest, id) == (self.board, stream.guest, stream.id)
+                && (from, guest, id) == (self.incoming.board, stream.guest, stream.id)
             {
                 self.heard_at = self.client.now();
                 if why != SaveRefusal::Busy || self.heard_at.since(self.started_at) >= BUSY_TIMEOUT
@@ -193,7 +183,7 @@ impl Transfer<'_> {
                     return Err(refusal_error(
                         why,
                         self.guest,
-                        &self.client.board_name(self.board),
+                        &self.client.board_name(self.incoming.board),
                     ));
                 }
             }
@@ -201,23 +191,14 @@ impl Transfer<'_> {
         Ok(())
     }
 
-    /// Sends an ack if one is due.
-    fn ack(&mut self) -> Result<()> {
-        let now = self.client.now();
-        let mut writer = FrameWriter::new(self.client, self.board);
-        self.receiver
-            .poll(now, &mut |body: &Body<'_>| writer.send(&self.key, body));
-        writer.finish()
-    }
-
     /// Reports the final status. A board that misses it times out.
     fn close(&mut self, status: ReceiverStatus) {
         for _ in 0..FINAL_ACKS {
-            self.receiver.set_status(status);
-            if self.ack().is_err() {
+            self.incoming.receiver.set_status(status);
+            if self.incoming.ack(self.client).is_err() {
                 return;
             }
-            self.client.sleep(MAX_WAIT);
+            self.client.sleep(Duration::from_micros(MAX_WAIT.0));
         }
     }
 }
