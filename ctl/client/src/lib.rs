@@ -99,9 +99,8 @@ pub use operations::services;
 pub use operations::snapshots;
 pub use operations::templates;
 pub use operations::volumes;
-pub use plan::planned::{
-    Cancellable, Loss, LossKind, Planned, SnapshotName, VolumeFingerprint, VolumeSize,
-};
+pub use plan::loss::{Loss, LossKind, SnapshotName, VolumeFingerprint, VolumeSize};
+pub use plan::planned::{Cancellable, Planned};
 pub use plan::{Done, Plan, Preview};
 pub use queries::inventory;
 pub use queries::metrics;

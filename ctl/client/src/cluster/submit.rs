@@ -7,64 +7,7 @@ use cluster_proto::wire::frame::VERSION_6;
 use hearth_pack::FullClusterState;
 
 use crate::cluster::words;
-use crate::{Client, ClusterView, Code, Preview, Result};
-
-/// Operations that the cluster is expected to accept.
-#[derive(Debug, PartialEq)]
-pub(crate) struct Batch {
-    /// What to tell the user once they are applied.
-    pub summary: String,
-    /// What they destroy.
-    pub destroys: Vec<String>,
-    /// The operations, in order.
-    pub operations: Vec<Operation>,
-}
-
-impl Batch {
-    /// An empty batch.
-    pub fn new(summary: String) -> Self {
-        Self {
-            summary,
-            destroys: Vec::new(),
-            operations: Vec::new(),
-        }
-    }
-
-    /// A batch whose operations have succeeded on a copy of the cluster state.
-    ///
-    /// # Errors
-    /// The cluster would refuse one of them.
-    pub fn checked(
-        view: &ClusterView,
-        summary: String,
-        operations: Vec<Operation>,
-    ) -> Result<Self> {
-        let mut state = view.state.clone();
-        for operation in &operations {
-            rehearse(&mut state, operation.clone())?;
-        }
-        Ok(Self {
-            operations,
-            ..Self::new(summary)
-        })
-    }
-
-    /// Submits the operations in order, and returns the summary.
-    pub fn execute(self, client: &mut Client) -> Result<String> {
-        for operation in self.operations {
-            submit(client, operation)?;
-        }
-        Ok(self.summary)
-    }
-
-    /// The preview of a plan whose only step is this batch.
-    pub fn preview(&self, step: String) -> Preview {
-        Preview {
-            steps: Vec::from_iter((!self.operations.is_empty()).then_some(step)),
-            destroys: self.destroys.clone(),
-        }
-    }
-}
+use crate::{Client, ClusterView, Code, Result};
 
 /// Submits an operation, and returns the number of whatever it has created.
 ///

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use hearth_pack::Size;
 
-use crate::plan::planned::{Loss, LossKind};
+use crate::plan::loss::{Loss, LossKind};
 use crate::{Code, Error, Result};
 
 /// Returns the loss of the file at `path` if there is one, or refuses unless `overwrite` is set.

@@ -21,8 +21,9 @@ use crate::operations::volumes::import::{summarize, thin_bytes};
 use crate::operations::volumes::job::{Job, Task};
 use crate::operations::volumes::task::{run_task, wire_name};
 use crate::operations::volumes::{Disk, TemplateInfo, template_copy, volume_name};
-use crate::plan::planned::{Planned, authorize, refusal};
-use crate::{Client, ClusterView, Code, Loss, LossKind, Plan, Preview, Result, SnapshotName};
+use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
+use crate::plan::planned::Planned;
+use crate::{Client, ClusterView, Code, Loss, LossKind, Result, SnapshotName};
 
 /// Asks to put a template on every board that has a pool.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -81,7 +82,7 @@ pub struct Template {
 }
 
 /// The pools of the boards that answer.
-struct Pools {
+pub(crate) struct Pools {
     view: ClusterView,
     disks: Vec<(BoardId, Disk)>,
 }
@@ -274,41 +275,37 @@ pub fn plan_add(
     client: &mut Client,
     request: &AddTemplateRequest,
 ) -> Result<Planned<AddTemplateRequest>> {
-    let Upload {
-        pools,
-        name,
-        bytes,
-        to,
-        ..
-    } = Upload::check(client, request)?;
-    let boards: BoardSet = to.into_iter().collect();
-    let step = match boards.is_empty() {
-        true => format!("all pools have template {name} already"),
-        false => format!(
-            "template {name} ({}) is sent to {}",
-            Size(bytes),
-            board_names(&pools.view, boards)
-        ),
-    };
-    Ok(Planned::new(request, step, Vec::new()))
+    executor::plan(client, request.clone())
 }
 
-impl Plan for Planned<AddTemplateRequest> {
+impl_plan!(Planned<AddTemplateRequest> => TemplateChanged);
+
+impl Request for AddTemplateRequest {
+    type Found = Upload;
     type Output = TemplateChanged;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Upload)> {
+        let upload = Upload::check(client, self)?;
+        let (name, boards) = (&upload.name, BoardSet::from_iter(upload.to.iter().copied()));
+        let step = match boards.is_empty() {
+            true => format!("all pools have template {name} already"),
+            false => format!(
+                "template {name} ({}) is sent to {}",
+                Size(upload.bytes),
+                board_names(&upload.pools.view, boards)
+            ),
+        };
+        Ok((Effects::step(step), upload))
     }
 
-    fn execute(self, client: &mut Client) -> Result<TemplateChanged> {
+    fn run(&self, client: &mut Client, found: Upload, _: &Effects) -> Result<TemplateChanged> {
         let Upload {
             pools,
             name,
             image,
             bytes,
             to,
-        } = Upload::check(client, &self.request)?;
-        authorize(client, &self.destroys, &[])?;
+        } = found;
         match image {
             _ if to.is_empty() => {}
             None => template_copy::provide(client, &pools.view, &pools.disks, &name, &to)?,
@@ -326,7 +323,7 @@ impl Plan for Planned<AddTemplateRequest> {
             }
         }
         Ok(TemplateChanged {
-            image: self.request.name,
+            image: self.name.clone(),
             bytes: Some(bytes),
             boards: name_list(&pools.view, &pools.boards(|_| true)),
             without: pools.without(),
@@ -334,7 +331,7 @@ impl Plan for Planned<AddTemplateRequest> {
     }
 }
 
-struct Upload {
+pub(crate) struct Upload {
     pools: Pools,
     name: Label,
     /// `None` if a board supplies the contents.
@@ -417,24 +414,23 @@ pub fn plan_delete(
     client: &mut Client,
     request: &DeleteTemplateRequest,
 ) -> Result<Planned<DeleteTemplateRequest>> {
-    let losses = Pools::query(client)?.losses(&request.name)?;
-    Ok(Planned::new(
-        request,
-        format!("template {} is deleted", request.name),
-        losses,
-    ))
+    executor::plan(client, request.clone())
 }
 
-impl Plan for Planned<DeleteTemplateRequest> {
+impl_plan!(Planned<DeleteTemplateRequest> => TemplateChanged);
+
+impl Request for DeleteTemplateRequest {
+    type Found = Pools;
     type Output = TemplateChanged;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Pools)> {
+        let (name, pools) = (volume_name(&self.name)?, Pools::query(client)?);
+        let effects = Effects::step(format!("template {name} is deleted"));
+        Ok((effects.losing(pools.losses(&self.name)?), pools))
     }
 
-    fn execute(self, client: &mut Client) -> Result<TemplateChanged> {
-        let (name, pools) = (volume_name(&self.request.name)?, Pools::query(client)?);
-        authorize(client, &self.destroys, &pools.losses(name.as_str())?)?;
+    fn run(&self, client: &mut Client, pools: Pools, _: &Effects) -> Result<TemplateChanged> {
+        let name = volume_name(&self.name)?;
         let boards = pools.boards(|disk| disk.templates.iter().any(|it| it.name == name.as_str()));
         run_task(
             client,
@@ -445,7 +441,7 @@ impl Plan for Planned<DeleteTemplateRequest> {
             },
         )?;
         Ok(TemplateChanged {
-            image: self.request.name,
+            image: self.name.clone(),
             bytes: None,
             boards: name_list(&pools.view, &boards),
             without: pools.without(),

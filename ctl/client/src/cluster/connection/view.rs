@@ -250,21 +250,6 @@ impl Client {
         })
     }
 
-    /// Takes the view with which a plan's execution begins. Fails if that was cancelled meanwhile, or if the plan's
-    /// guest was deleted, since its number would be reused.
-    pub(crate) fn view_with_guest(&mut self, guest: GuestId, name: &str) -> Result<ClusterView> {
-        let view = self.view()?;
-        if self.is_cancelled() {
-            return Err(Code::Cancelled.error("interrupted; nothing was changed"));
-        }
-        if view.guest_named(name).ok() != Some(guest) {
-            return Err(
-                Code::StalePlan.error(format!("{name} was deleted after the plan was made"))
-            );
-        }
-        Ok(view)
-    }
-
     /// Reads the cluster state from a board, page by page.
     fn read_state(&mut self, board: BoardId) -> Result<(Era, Box<FullClusterState>)> {
         // The protocol sends the following requests to the board that it has asked last.

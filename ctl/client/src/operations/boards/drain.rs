@@ -8,13 +8,17 @@ use cluster_proto::state::types::{Guest, Membership, Operation, Phase};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Loss;
+use crate::LossKind;
+use crate::Planned;
 use crate::cluster::submit::{share_cores, submit};
 use crate::cluster::wait::wait_until;
 use crate::cluster::words;
 use crate::operations::guests::stopping;
 use crate::operations::migrate::progress::{self, MigrationProgress};
 use crate::operations::protection::obstacles;
-use crate::{Client, ClusterView, Done, Plan, Preview, Result, Wait, Waited};
+use crate::plan::executor::{Effects, Request, impl_plan};
+use crate::{Client, ClusterView, Done, Result, Wait, Waited};
 
 /// Moves all guests off a board, and keeps others away.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -31,12 +35,13 @@ pub struct DrainRequest {
 
 /// A checked [`DrainRequest`].
 #[derive(Debug)]
-pub struct DrainPlan {
+pub struct DrainPlan(Planned<Drain>);
+
+#[derive(Debug)]
+struct Drain {
     request: DrainRequest,
-    board: BoardId,
-    /// Whether the board is silent after an outage, and the cluster is to stop waiting for it.
-    ends_grace: bool,
-    preview: Preview,
+    /// False if the board was not in its rejoin grace when the plan was made, which has then announced no failover.
+    may_end_grace: bool,
 }
 
 /// Plans a drain.
@@ -44,66 +49,74 @@ pub struct DrainPlan {
 /// # Errors
 /// There is no such board, or no board answers.
 pub fn plan_drain(client: &mut Client, request: &DrainRequest) -> Result<DrainPlan> {
-    client.check_board_numbers()?;
-    let board = client.board(&request.board)?;
-    let view = client.view()?;
-    let ends_grace =
-        view.grace_left_s(board).is_some() && !view.is_heard(board) && !view.is_disarmed(board);
-    let mut preview = Preview::step(format!("drain {}", request.board));
-    match ends_grace {
-        true => add_failovers(&mut preview, &view, board),
-        false => preview.steps.extend(remaining_guests(&view, board)),
-    }
-    Ok(DrainPlan {
+    let mut drain = Drain {
         request: request.clone(),
-        board,
-        ends_grace,
-        preview,
-    })
+        may_end_grace: true,
+    };
+    let (effects, (_, ends_grace)) = drain.check(client)?;
+    drain.may_end_grace = ends_grace;
+    Ok(DrainPlan(effects.into_plan(drain)))
 }
 
 /// Says what becomes of the guests of a silent board when its rejoin grace is ended.
-fn add_failovers(preview: &mut Preview, view: &ClusterView, board: BoardId) {
-    preview.steps.push(format!(
+fn add_failovers(steps: &mut Vec<String>, view: &ClusterView, board: BoardId) -> Vec<Loss> {
+    let mut losses = Vec::new();
+    steps.push(format!(
         "stop waiting for {} (`rejoin_grace`)",
         view.board_name(board)
     ));
     for (id, _, guest) in view.state.owned_by(board) {
         let name = &guest.spec.name;
         if view.has_ready_standby(id) {
-            preview.steps.push(format!("{name} resumes on its standby"));
+            steps.push(format!("{name} resumes on its standby"));
         } else if view.waits_beyond_grace(id) {
-            preview
-                .steps
-                .push(format!("{name} goes on waiting (`failover_delay`)"));
+            steps.push(format!("{name} goes on waiting (`failover_delay`)"));
         } else {
             let then = match placement::fits_elsewhere(&view.state, id, board) {
                 true => "reboots on another board",
                 false => "no other board can run it",
             };
-            preview
-                .destroys
-                .push(format!("{name} loses its memory, and {then}"));
+            let text = format!("{name} loses its memory, and {then}");
+            losses.push(Loss::new(LossKind::Memory, name, text));
         }
     }
+    losses
 }
 
-impl Plan for DrainPlan {
+impl_plan!(DrainPlan => Done);
+
+impl Request for Drain {
+    type Found = (BoardId, bool);
     type Output = Done;
 
-    fn preview(&self) -> Preview {
-        self.preview.clone()
+    fn check(&self, client: &mut Client) -> Result<(Effects, (BoardId, bool))> {
+        client.check_board_numbers()?;
+        let (board, view) = (client.board(&self.request.board)?, client.view()?);
+        let ends_grace = self.may_end_grace
+            && view.grace_left_s(board).is_some()
+            && !view.is_heard(board)
+            && !view.is_disarmed(board);
+        let (mut steps, mut losses) = (vec![format!("drain {}", self.request.board)], Vec::new());
+        match ends_grace {
+            true => losses = add_failovers(&mut steps, &view, board),
+            false => steps.extend(remaining_guests(&view, board)),
+        }
+        Ok((
+            Effects::steps(steps).losing_in(&view, losses),
+            (board, ends_grace),
+        ))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Done> {
-        let DrainRequest {
-            board: name,
-            downtime_ms,
-            wait,
-        } = self.request;
-        start_drain(client, self.board, downtime_ms)?;
-        if self.ends_grace {
-            client.end_grace(self.board)?;
+    fn run(
+        &self,
+        client: &mut Client,
+        (board, ends_grace): (BoardId, bool),
+        _: &Effects,
+    ) -> Result<Done> {
+        let (name, wait) = (&self.request.board, self.request.wait);
+        start_drain(client, board, self.request.downtime_ms)?;
+        if ends_grace {
+            client.end_grace(board)?;
         }
         if !wait.waits() {
             return Ok(Done::new(format!(
@@ -113,15 +126,15 @@ impl Plan for DrainPlan {
         let (mut has_begun, mut is_undrained) = (false, false);
         let waited = wait_until(client, wait.timeout(), &mut |view| {
             // The first view may be from before the drain.
-            let is_drained = view.state.board(self.board).is_some_and(|it| it.drained);
+            let is_drained = view.state.board(board).is_some_and(|it| it.drained);
             has_begun |= is_drained;
             is_undrained = has_begun && !is_drained;
             if is_undrained {
                 return Vec::new();
             }
-            let mut pending = shutdown_blockers(view, self.board);
+            let mut pending = shutdown_blockers(view, board);
             if pending.is_empty() {
-                pending.extend(obstacles::after_drain(view, self.board));
+                pending.extend(obstacles::after_drain(view, board));
             }
             pending
         })?;

@@ -5,8 +5,12 @@ use cluster_proto::state::types::Operation;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Loss;
+use crate::LossKind;
+use crate::Planned;
 use crate::cluster::submit::{accepted, submit};
-use crate::{Client, Code, Done, Plan, Preview, Result};
+use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::{Client, Code, Done, Result};
 
 /// Turns failover on or off.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -53,53 +57,49 @@ pub struct ReformRequest {
 
 /// A checked [`ReformRequest`]. Whether a reform is needed and safe is decided by the board, on execution.
 #[derive(Debug)]
-pub struct ReformPlan {
-    request: ReformRequest,
-    board: BoardId,
-    lost: BoardSet,
-}
+pub struct ReformPlan(Planned<ReformRequest>);
 
 /// Plans a reform.
 ///
 /// # Errors
 /// A board is unknown, or the surviving board is among the lost ones.
 pub fn plan_reform(client: &mut Client, request: &ReformRequest) -> Result<ReformPlan> {
-    client.check_board_numbers()?;
-    let board = client.board(&request.board)?;
-    let lost = request.lost.iter().map(|name| client.board(name));
-    let lost = lost.collect::<Result<BoardSet>>()?;
-    if lost.has(board) {
-        return Err(Code::InvalidRequest.error(format!(
-            "{} cannot be both lost and the board to re-form the cluster around",
-            request.board
-        )));
-    }
-    Ok(ReformPlan {
-        request: request.clone(),
-        board,
-        lost,
-    })
+    executor::plan(client, request.clone()).map(ReformPlan)
 }
 
-impl Plan for ReformPlan {
+impl_plan!(ReformPlan => Done);
+
+impl Request for ReformRequest {
+    type Found = (BoardId, BoardSet);
     type Output = Done;
 
-    fn preview(&self) -> Preview {
-        let ReformRequest { board, lost } = &self.request;
-        Preview {
-            destroys: lost
-                .iter()
-                .map(|it| format!("decisions that {it} knew and {board} does not are lost"))
-                .collect(),
-            ..Preview::step(format!("re-form the cluster from the state on {board}"))
+    fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
+        client.check_board_numbers()?;
+        let board = client.board(&self.board)?;
+        let lost = self.lost.iter().map(|name| client.board(name));
+        let lost = lost.collect::<Result<BoardSet>>()?;
+        if lost.has(board) {
+            return Err(Code::InvalidRequest.error(format!(
+                "{} cannot be both lost and the board to re-form the cluster around",
+                self.board
+            )));
         }
+        let losses = self.lost.iter().map(|it| {
+            let text = format!(
+                "decisions that {it} knew and {} does not are lost",
+                self.board
+            );
+            Loss::new(LossKind::Rollback, it, text)
+        });
+        let step = format!("re-form the cluster from the state on {}", self.board);
+        Ok((Effects::step(step).losing(losses), (board, lost)))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Done> {
-        accepted(client.reform(self.board, self.lost)?)?;
+    fn run(&self, client: &mut Client, (board, lost): Self::Found, _: &Effects) -> Result<Done> {
+        accepted(client.reform(board, lost)?)?;
         Ok(Done::new(format!(
             "the cluster was re-formed around {}; the others join as new members",
-            self.request.board
+            self.board
         )))
     }
 }

@@ -3,8 +3,11 @@
 use hearth_pack::secret;
 use sha2::{Digest as _, Sha256};
 
-use crate::plan::planned::stale_plan;
-use crate::{Client, ClusterConfig, Code, Done, Plan, Preview, Result};
+use crate::Loss;
+use crate::LossKind;
+use crate::Planned;
+use crate::plan::executor::{Effects, Request, impl_plan, stale_plan};
+use crate::{Client, ClusterConfig, Code, Done, Result};
 
 /// Writes a new key file, and keeps the former key beside it.
 ///
@@ -20,11 +23,27 @@ pub fn renew(config: &ClusterConfig) -> Result<Done> {
 
 /// The removal of the former key, which ends a rotation.
 #[derive(Debug)]
-pub struct FinishRotationPlan {
+pub struct FinishRotationPlan(Planned<FinishRotation>);
+
+#[derive(Debug)]
+struct FinishRotation {
     /// The boards that do not answer under the new key; `None` if there is no former key.
     locked_out: Option<Vec<String>>,
     /// The SHA-256 of the former key that the plan is about.
     former_key: Option<[u8; 32]>,
+}
+
+impl FinishRotation {
+    fn effects(&self) -> Effects {
+        let Some(boards) = &self.locked_out else {
+            return Effects::default();
+        };
+        let steps = boards
+            .iter()
+            .map(|it| format!("lock {it} out until it is repacked"));
+        let text = "the former key is removed".into();
+        Effects::steps(steps).losing([Loss::new(LossKind::File, "the former key", text)])
+    }
 }
 
 fn digest(key: Option<[u8; 32]>) -> Option<[u8; 32]> {
@@ -41,32 +60,30 @@ pub fn plan_finish(client: &Client, force: bool) -> Result<FinishRotationPlan> {
             "{}: no answer under the new key. Repack and restart them first; --force leaves them outside until then",
             silent.join(", ")
         ))),
-        locked_out => Ok(FinishRotationPlan { locked_out, former_key: digest(client.config().former_key) }),
+        locked_out => {
+            let former_key = digest(client.config().former_key);
+            let request = FinishRotation { locked_out, former_key };
+            Ok(FinishRotationPlan(request.effects().into_plan(request)))
+        }
     }
 }
 
-impl Plan for FinishRotationPlan {
+impl_plan!(FinishRotationPlan => Done);
+
+impl Request for FinishRotation {
+    type Found = ();
     type Output = Done;
 
-    fn preview(&self) -> Preview {
-        let Some(boards) = &self.locked_out else {
-            return Preview::default();
-        };
-        Preview {
-            steps: boards
-                .iter()
-                .map(|it| format!("lock {it} out until it is repacked"))
-                .collect(),
-            destroys: vec!["the former key is removed".into()],
-        }
-    }
-
-    fn execute(self, client: &mut Client) -> Result<Done> {
+    fn check(&self, client: &mut Client) -> Result<(Effects, ())> {
         // After another rotation has begun, the former key is the only one that the boards have.
         let former_key = digest(secret::read_former(&client.config().key_file)?);
         if former_key.is_some() && former_key != self.former_key {
             return Err(stale_plan("the key has been renewed again"));
         }
+        Ok((self.effects(), ()))
+    }
+
+    fn run(&self, client: &mut Client, (): (), _: &Effects) -> Result<Done> {
         let is_removed =
             self.locked_out.is_some() && secret::forget_former(&client.config().key_file)?;
         Ok(Done::new(match is_removed {

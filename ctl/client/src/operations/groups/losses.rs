@@ -7,7 +7,7 @@ use el2_hyp::volume::Label;
 use hearth_pack::FullClusterState;
 
 use crate::operations::volumes::disks::disks;
-use crate::plan::planned::{Loss, LossKind, VolumeSize};
+use crate::plan::loss::{Loss, LossKind, VolumeSize};
 use crate::{Client, ClusterView, Result};
 
 /// The members that a group may remove because of a new size. Which ones go depends on their health at that time.

@@ -14,10 +14,12 @@ use cluster_proto::state::types::Operation;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::submit::Batch;
+use crate::Planned;
 use crate::operations::guests::addresses::LearnedAddressTable;
-use crate::plan::planned::{Loss, authorize};
-use crate::{Client, ClusterView, Done, Plan, Preview, Result, Wait, Waited};
+use crate::plan::batch::Batch;
+use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::plan::loss::Loss;
+use crate::{Client, ClusterView, Done, Result, Wait, Waited};
 
 pub(crate) use follow::follow_roll;
 pub(crate) use losses::{endangered_by_size, member_losses, scaling_loss};
@@ -48,35 +50,27 @@ pub fn list(client: &mut Client, name: Option<&str>) -> Result<GroupList> {
 
 /// A checked [`GroupRequest`].
 #[derive(Debug)]
-pub struct GroupPlan {
-    request: GroupRequest,
-    learned: LearnedAddressTable,
-    batch: Batch,
-    losses: Vec<Loss>,
-}
+pub struct GroupPlan(Planned<GroupRequest>);
 
 /// Plans to create or change a group. The plan is empty if the group is already as requested.
 ///
 /// # Errors
 /// The request is malformed, its addresses are taken, the guest cannot be copied, or no board answers.
 pub fn plan_change(client: &mut Client, request: &GroupRequest) -> Result<GroupPlan> {
-    let view = client.view()?;
-    let learned = LearnedAddressTable::ask(client, &view)?;
-    let batch = operations::plan_change(&client.outline, &view, &learned, request)?;
-    Ok(GroupPlan {
-        request: request.clone(),
-        learned,
-        losses: losses_of(client, &view, &batch)?,
-        batch,
-    })
+    executor::plan(client, request.clone()).map(GroupPlan)
 }
 
-impl Plan for GroupPlan {
+impl_plan!(GroupPlan => Done);
+
+impl Request for GroupRequest {
+    type Found = Batch;
     type Output = Done;
 
-    fn preview(&self) -> Preview {
-        let name = &self.request.name;
-        let step = |operation: &Operation| match operation {
+    fn check(&self, client: &mut Client) -> Result<(Effects, Batch)> {
+        let (view, name) = (client.view()?, &self.name);
+        let learned = LearnedAddressTable::ask(client, &view)?;
+        let batch = operations::plan_change(&client.outline, &view, &learned, self)?;
+        let steps = batch.operations.iter().map(|it| match it {
             Operation::CreateGroup { spec, .. } => {
                 format!("create group {name}: {}", operations::settings(spec))
             }
@@ -84,20 +78,13 @@ impl Plan for GroupPlan {
                 format!("change group {name}: {}", operations::settings(spec))
             }
             _ => format!("replace the members of {name}, one at a time"),
-        };
-        Preview {
-            steps: self.batch.operations.iter().map(step).collect(),
-            destroys: self.losses.iter().map(Loss::to_string).collect(),
-        }
+        });
+        let losses = losses_of(client, &view, &batch)?;
+        Ok((Effects::steps(steps).losing_in(&view, losses), batch))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Done> {
-        // Guests and groups may have changed their numbers since the plan was made.
-        let view = client.view()?;
-        let batch = operations::plan_change(&client.outline, &view, &self.learned, &self.request)?;
-        let losses = losses_of(client, &view, &batch)?;
-        authorize(client, &self.losses, &losses)?;
-        execute_and_wait(client, batch, &self.request.name, self.request.wait)
+    fn run(&self, client: &mut Client, batch: Batch, _: &Effects) -> Result<Done> {
+        execute_and_wait(client, batch, &self.name, self.wait)
     }
 }
 
@@ -114,51 +101,42 @@ pub struct DeleteGroupRequest {
 
 /// A checked [`DeleteGroupRequest`].
 #[derive(Debug)]
-pub struct DeleteGroupPlan {
-    request: DeleteGroupRequest,
-    batch: Batch,
-    losses: Vec<Loss>,
-}
+pub struct DeleteGroupPlan(Planned<DeleteGroupRequest>);
 
 /// Plans to delete a group.
 ///
 /// # Errors
 /// There is no such group, a service uses it, or no board answers.
 pub fn plan_delete(client: &mut Client, request: &DeleteGroupRequest) -> Result<DeleteGroupPlan> {
-    let view = client.view()?;
-    let batch = operations::plan_delete(&view, &request.name)?;
-    Ok(DeleteGroupPlan {
-        request: request.clone(),
-        losses: losses_of(client, &view, &batch)?,
-        batch,
-    })
+    executor::plan(client, request.clone()).map(DeleteGroupPlan)
 }
 
-impl Plan for DeleteGroupPlan {
+impl_plan!(DeleteGroupPlan => Done);
+
+impl Request for DeleteGroupRequest {
+    type Found = Batch;
     type Output = Done;
 
-    fn preview(&self) -> Preview {
-        let mut preview = self
-            .batch
-            .preview(format!("delete group {}", self.request.name));
-        preview
-            .destroys
-            .extend(self.losses.iter().map(Loss::to_string));
-        preview
+    fn check(&self, client: &mut Client) -> Result<(Effects, Batch)> {
+        let view = client.view()?;
+        let batch = operations::plan_delete(&view, &self.name)?;
+        let step = (!batch.operations.is_empty()).then(|| format!("delete group {}", self.name));
+        let losses = losses_of(client, &view, &batch)?;
+        Ok((Effects::steps(step).losing_in(&view, losses), batch))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Done> {
-        // Another group may have taken its slot since the plan was made.
-        let view = client.view()?;
-        let batch = operations::plan_delete(&view, &self.request.name)?;
-        let losses = losses_of(client, &view, &batch)?;
-        authorize(client, &self.losses, &losses)?;
-        execute_and_wait(client, batch, &self.request.name, self.request.wait)
+    fn run(&self, client: &mut Client, batch: Batch, _: &Effects) -> Result<Done> {
+        execute_and_wait(client, batch, &self.name, self.wait)
     }
 }
 
 fn losses_of(client: &mut Client, view: &ClusterView, batch: &Batch) -> Result<Vec<Loss>> {
-    let mut all = member_losses(client, view, losses::endangered_by(view, &batch.operations))?;
+    let mut all = batch.destroys.clone();
+    all.extend(member_losses(
+        client,
+        view,
+        losses::endangered_by(view, &batch.operations),
+    )?);
     all.extend(
         batch
             .operations

@@ -12,10 +12,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::status::services_of;
+use crate::Loss;
+use crate::LossKind;
 use crate::cluster::connection::{parse_name, require_services, template_name};
-use crate::cluster::submit::{Batch, rehearse};
+use crate::cluster::submit::rehearse;
 use crate::cluster::words;
 use crate::operations::guests::addresses::LearnedAddressTable;
+use crate::plan::batch::Batch;
 use crate::{ClusterView, Code, Result, Wait, WithCode as _};
 
 /// The bounds of a group's size.
@@ -96,6 +99,7 @@ pub(crate) fn plan_delete(view: &ClusterView, name: &str) -> Result<Batch> {
     Ok(Batch {
         destroys: members
             .map(|it| format!("guest {it} is stopped and deleted"))
+            .map(|text| Loss::new(LossKind::Group, name, text))
             .collect(),
         ..Batch::checked(view, summary, vec![Operation::DeleteGroup { group }])?
     })

@@ -9,12 +9,16 @@ use cluster_proto::state::types::{Operation, Phase, Wanted};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Loss;
+use crate::LossKind;
+use crate::Planned;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_until;
 use crate::cluster::words::listed;
 use crate::operations::replicas::{board_names, boards_of, names_of};
+use crate::plan::executor::{Effects, Request, impl_plan, stale_plan};
 use crate::queries::why;
-use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result, Wait, Waited};
+use crate::{Client, ClusterView, Code, Done, Result, Wait, Waited};
 
 /// How long a guest may take to stop or to start.
 pub(crate) const RUN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -46,11 +50,13 @@ pub struct PowerRequest {
 
 /// A checked [`PowerRequest`].
 #[derive(Debug)]
-pub struct PowerPlan {
+pub struct PowerPlan(Planned<Power>);
+
+#[derive(Debug)]
+struct Power {
     request: PowerRequest,
-    guest: GuestId,
-    is_running: bool,
-    warnings: Vec<String>,
+    /// The guest was about to get a board when the plan was made, so that having one by now is no surprise.
+    was_starting: bool,
 }
 
 /// Plans to start, stop or restart a guest.
@@ -58,42 +64,50 @@ pub struct PowerPlan {
 /// # Errors
 /// There is no such guest, its group is deleting it, or no board answers.
 pub fn plan_power(client: &mut Client, request: &PowerRequest) -> Result<PowerPlan> {
-    let view = client.view()?;
-    let guest = find_for(&view, &request.guest, request.action)?;
-    let mut warnings = warnings_for(&view, guest, request.action);
-    warnings.extend(absent_board_warning(&view, guest, request.action));
-    Ok(PowerPlan {
+    let mut power = Power {
         request: request.clone(),
-        guest,
-        is_running: view.is_owned(guest),
-        warnings,
-    })
+        was_starting: false,
+    };
+    let (effects, (view, guest)) = power.check(client)?;
+    power.was_starting = !view.is_owned(guest) && !is_stopped(&view, guest);
+    Ok(PowerPlan(effects.into_plan(power)))
 }
 
-impl Plan for PowerPlan {
+impl_plan!(PowerPlan => Done);
+
+impl Request for Power {
+    type Found = (ClusterView, GuestId);
     type Output = Done;
 
-    fn preview(&self) -> Preview {
-        let name = &self.request.guest;
-        let verb = match self.request.action {
-            PowerAction::Start => return Preview::step(format!("start {name}")),
+    fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
+        let (
+            view,
+            PowerRequest {
+                guest: name,
+                action,
+                ..
+            },
+        ) = (client.view()?, &self.request);
+        let guest = find_for(&view, name, *action)?;
+        let verb = match action {
+            PowerAction::Start => {
+                return Ok((Effects::step(format!("start {name}")), (view, guest)));
+            }
             PowerAction::Stop => "stop",
             PowerAction::Restart => "restart",
         };
-        Preview {
-            destroys: Vec::from_iter(self.is_running.then(|| format!("{name} loses its memory"))),
-            ..Preview::step(format!("{verb} {name}"))
-        }
+        let loses_memory = view.is_owned(guest) && !self.was_starting;
+        let loss = loses_memory
+            .then(|| Loss::new(LossKind::Memory, name, format!("{name} loses its memory")));
+        Ok((
+            Effects::step(format!("{verb} {name}")).losing_in(&view, loss),
+            (view, guest),
+        ))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Done> {
-        let PowerRequest {
-            guest: name,
-            action,
-            wait,
-        } = self.request;
-        let guest = self.guest;
-        let epoch = client.view_with_guest(guest, &name)?.state.epoch(guest);
+    fn run(&self, client: &mut Client, (view, guest): Self::Found, _: &Effects) -> Result<Done> {
+        let (name, action, wait) = (&self.request.guest, self.request.action, self.request.wait);
+        let epoch = view.state.epoch(guest);
         let want = |wanted| Operation::Want { guest, wanted };
         let (operation, intent, goal, result) = match action {
             PowerAction::Start => (want(Wanted::Running), "is to run", Phase::Running, "runs"),
@@ -111,7 +125,8 @@ impl Plan for PowerPlan {
             ),
         };
         submit(client, operation)?;
-        client.notes(&self.warnings);
+        client.notes(warnings_for(&view, guest, action));
+        client.notes(absent_board_warning(&view, guest, action));
         if !wait.waits() {
             return Ok(Done::new(format!("{name} {intent}")));
         }
@@ -139,9 +154,13 @@ impl Plan for PowerPlan {
 
 /// The deletion of a stopped guest. Its volumes stay on the boards' disks.
 #[derive(Debug)]
-pub struct DeleteGuestPlan {
+pub struct DeleteGuestPlan(Planned<DeleteGuest>);
+
+#[derive(Debug)]
+struct DeleteGuest {
     name: String,
-    guest: GuestId,
+    /// Whether it was stopped when the plan was made.
+    was_stopped: bool,
 }
 
 /// Plans to delete a guest.
@@ -149,35 +168,42 @@ pub struct DeleteGuestPlan {
 /// # Errors
 /// There is no such guest, it is a running member of a group, or no board answers.
 pub fn plan_delete(client: &mut Client, name: &str) -> Result<DeleteGuestPlan> {
-    let view = client.view()?;
-    let guest = view.guest_named(name)?;
-    if let Some(hint) = shrink_hint(&view, guest).filter(|_| view.is_owned(guest)) {
-        return Err(Code::Conflict.error(format!(
-            "{name} is a running member of a group: {hint}. `hearth guest restart {name}` restarts it"
-        )));
-    }
-    Ok(DeleteGuestPlan {
+    let mut deletion = DeleteGuest {
         name: name.into(),
-        guest,
-    })
+        was_stopped: false,
+    };
+    let (effects, (view, guest)) = deletion.check(client)?;
+    deletion.was_stopped = is_stopped(&view, guest);
+    Ok(DeleteGuestPlan(effects.into_plan(deletion)))
 }
 
-impl Plan for DeleteGuestPlan {
+impl_plan!(DeleteGuestPlan => Done);
+
+impl Request for DeleteGuest {
+    type Found = (ClusterView, GuestId);
     type Output = Done;
 
-    fn preview(&self) -> Preview {
-        Preview {
-            destroys: vec![format!(
-                "the cluster forgets the configuration of {}",
-                self.name
-            )],
-            ..Preview::step(format!("delete guest {}, and keep its volumes", self.name))
+    fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
+        let (view, name) = (client.view()?, &self.name);
+        let guest = view.guest_named(name)?;
+        if let Some(hint) = shrink_hint(&view, guest).filter(|_| view.is_owned(guest)) {
+            return Err(Code::Conflict.error(format!(
+            "{name} is a running member of a group: {hint}. `hearth guest restart {name}` restarts it"
+        )));
         }
+        if self.was_stopped && !is_stopped(&view, guest) {
+            return Err(stale_plan(format!("{name} has been started")));
+        }
+        let text = format!("the cluster forgets the configuration of {name}");
+        let effects = Effects::step(format!("delete guest {name}, and keep its volumes"));
+        Ok((
+            effects.losing_in(&view, [Loss::new(LossKind::Guest, name, text)]),
+            (view, guest),
+        ))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Done> {
-        let Self { name, guest } = self;
-        let view = client.view_with_guest(guest, &name)?;
+    fn run(&self, client: &mut Client, (view, guest): Self::Found, _: &Effects) -> Result<Done> {
+        let name = &self.name;
         submit(client, Operation::DeleteGuest { guest })?;
         Ok(Done::new(format!(
             "deleted guest {name}{}",

@@ -12,12 +12,16 @@ use serde::{Deserialize, Serialize};
 
 use super::lifecycle::{PowerAction, find_for, is_stopped, warnings_for};
 use super::stopping::{duration_text, progress};
+use crate::Loss;
+use crate::LossKind;
+use crate::Planned;
 use crate::cluster::connection::require_services;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_asking;
 use crate::cluster::words;
+use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::queries::why;
-use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result, Wait};
+use crate::{Client, ClusterView, Code, Done, Result, Wait};
 
 /// How long a request without force stays in effect, unless the client waits longer. It covers a slow shutdown, and
 /// ends soon enough that the operator still remembers it.
@@ -43,11 +47,13 @@ pub struct ShutdownRequest {
 
 /// A checked [`ShutdownRequest`].
 #[derive(Debug)]
-pub struct ShutdownPlan {
+pub struct ShutdownPlan(Planned<ShutdownRequest>);
+
+/// A shutdown that has passed its checks.
+pub(crate) struct Shutdown {
     request: ShutdownRequest,
+    view: ClusterView,
     guest: GuestId,
-    /// It is paused on a fenced board, so a forced shutdown has nothing to wait for.
-    awaits_board: bool,
     /// False if it is paused or dead.
     can_react: bool,
     timeout_s: u16,
@@ -60,45 +66,7 @@ pub struct ShutdownPlan {
 /// There is no such guest, one that is to reboot does not run, `force_after_s` is out of range, a board has an earlier
 /// release, or no board answers.
 pub fn plan_shutdown(client: &mut Client, request: &ShutdownRequest) -> Result<ShutdownPlan> {
-    let (view, name) = (client.view()?, &request.guest);
-    let action = if request.reboot {
-        PowerAction::Restart
-    } else {
-        PowerAction::Stop
-    };
-    let guest = find_for(&view, name, action)?;
-    if request.reboot && !view.is_owned(guest) {
-        return Err(Code::Conflict.error(format!(
-            "{name} does not run: `hearth guest start {name}` starts it"
-        )));
-    }
-    if !is_stopped(&view, guest) {
-        require_services(&view, "power buttons").map_err(|error| {
-            error.map_message(|why| format!("{why}. {}", request.plug_advice(true)))
-        })?;
-    }
-    let mut warnings = warnings_for(&view, guest, action);
-    let mut symptoms = super::health::ask(client, &view)?.into_iter();
-    let death = symptoms.find(|it| it.0 == guest && it.1.is_certain());
-    let wait = view
-        .failover_wait(guest)
-        .map(|wait| format!("it is {wait}"));
-    let obstacle = wait.or(death.map(|it| it.1.fact().into()));
-    let can_react = obstacle.is_none();
-    warnings.extend(obstacle.map(|why| {
-        format!(
-            "{name} cannot react to its button: {why}. {}",
-            request.plug_advice(can_react)
-        )
-    }));
-    Ok(ShutdownPlan {
-        request: request.clone(),
-        guest,
-        can_react,
-        awaits_board: view.state.awaits_board(guest),
-        timeout_s: request.timeout_s()?,
-        warnings,
-    })
+    executor::plan(client, request.clone()).map(ShutdownPlan)
 }
 
 impl ShutdownRequest {
@@ -132,68 +100,106 @@ impl ShutdownRequest {
     }
 }
 
-impl Plan for ShutdownPlan {
+impl_plan!(ShutdownPlan => Done);
+
+impl Request for ShutdownRequest {
+    type Found = Shutdown;
     type Output = Done;
 
-    fn preview(&self) -> Preview {
-        let name = &self.request.guest;
-        let then = if self.request.reboot {
+    fn check(&self, client: &mut Client) -> Result<(Effects, Shutdown)> {
+        let (view, name) = (client.view()?, &self.guest);
+        let action = if self.reboot {
+            PowerAction::Restart
+        } else {
+            PowerAction::Stop
+        };
+        let guest = find_for(&view, name, action)?;
+        if self.reboot && !view.is_owned(guest) {
+            return Err(Code::Conflict.error(format!(
+                "{name} does not run: `hearth guest start {name}` starts it"
+            )));
+        }
+        if !is_stopped(&view, guest) {
+            require_services(&view, "power buttons").map_err(|error| {
+                error.map_message(|why| format!("{why}. {}", self.plug_advice(true)))
+            })?;
+        }
+        let mut warnings = warnings_for(&view, guest, action);
+        let mut symptoms = super::health::ask(client, &view)?.into_iter();
+        let death = symptoms.find(|it| it.0 == guest && it.1.is_certain());
+        let wait = view
+            .failover_wait(guest)
+            .map(|wait| format!("it is {wait}"));
+        let obstacle = wait.or(death.map(|it| it.1.fact().into()));
+        let can_react = obstacle.is_none();
+        warnings.extend(obstacle.map(|why| {
+            format!(
+                "{name} cannot react to its button: {why}. {}",
+                self.plug_advice(can_react)
+            )
+        }));
+        let (timeout_s, awaits_board) = (self.timeout_s()?, view.state.awaits_board(guest));
+        let then = if self.reboot {
             "start it again"
         } else {
             "leave it off"
         };
-        let loss = self.request.force_after_s.map(|_| match self.awaits_board {
+        let loss = self.force_after_s.map(|_| match awaits_board {
             true => {
                 format!("{name} loses its memory at once, since its board is out of the cluster")
             }
             false => format!(
                 "{name} loses its memory unless it shuts down within {}",
-                duration_text(self.timeout_s)
+                duration_text(timeout_s)
             ),
         });
-        Preview {
-            destroys: Vec::from_iter(loss),
-            ..Preview::step(format!("press the power button of {name}, and {then}"))
-        }
+        let effects = Effects::step(format!("press the power button of {name}, and {then}"))
+            .losing_in(&view, loss.map(|it| Loss::new(LossKind::Memory, name, it)));
+        let request = self.clone();
+        Ok((
+            effects,
+            Shutdown {
+                request,
+                view,
+                guest,
+                can_react,
+                timeout_s,
+                warnings,
+            },
+        ))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Done> {
-        let (request, guest) = (&self.request, self.guest);
-        let name = &request.guest;
-        let view = client.view_with_guest(guest, name)?;
-        if request.reboot || !is_stopped(&view, guest) {
+    fn run(&self, client: &mut Client, shutdown: Shutdown, _: &Effects) -> Result<Done> {
+        let (name, view, guest) = (&self.guest, &shutdown.view, shutdown.guest);
+        if self.reboot || !is_stopped(view, guest) {
             let operation = Operation::Shutdown {
                 guest,
-                then: if request.reboot {
+                then: if self.reboot {
                     PowerOffAction::Restart
                 } else {
                     PowerOffAction::Stop
                 },
-                timeout_s: self.timeout_s,
-                force: request.force_after_s.is_some(),
+                timeout_s: shutdown.timeout_s,
+                force: self.force_after_s.is_some(),
             };
             submit(client, operation)?;
-            client.notes(&self.warnings);
+            client.notes(&shutdown.warnings);
         }
-        if !request.wait.waits() {
-            let verb = if request.reboot {
-                "reboot"
-            } else {
-                "shut down"
-            };
+        if !self.wait.waits() {
+            let verb = if self.reboot { "reboot" } else { "shut down" };
             return Ok(Done::new(format!(
                 "{name} is asked to {verb}; `hearth events` shows the outcome"
             )));
         }
         let mut watch = Watch {
-            plan: &self,
+            plan: &shutdown,
             since: view.state.index,
             epoch: view.state.epoch(guest),
             has_begun: false,
             ending: None,
         };
         let started = client.stopwatch();
-        let waited = wait_asking(client, request.wait.timeout(), &mut |_, view| {
+        let waited = wait_asking(client, self.wait.timeout(), &mut |_, view| {
             watch.poll(view, started.elapsed())
         })?;
         Ok(Done::after(
@@ -216,7 +222,7 @@ enum Ending {
 
 /// Follows one shutdown through the cluster's state.
 struct Watch<'a> {
-    plan: &'a ShutdownPlan,
+    plan: &'a Shutdown,
     /// The log index and the guest's epoch before the request.
     since: Index,
     epoch: Epoch,
@@ -228,7 +234,7 @@ struct Watch<'a> {
 impl Watch<'_> {
     /// What is still pending, after the client has waited so long.
     fn poll(&mut self, view: &ClusterView, elapsed: Duration) -> Result<Vec<String>> {
-        let ShutdownPlan {
+        let Shutdown {
             request, guest: id, ..
         } = self.plan;
         let name = &request.guest;

@@ -17,8 +17,10 @@ use serde::{Deserialize, Serialize};
 use crate::operations::volumes::copies::SecondCopy;
 use crate::operations::volumes::disks::optional_board;
 use crate::operations::volumes::relocate::NewReplica;
-use crate::plan::planned::{Loss, Planned, authorize};
-use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result, Wait};
+use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::plan::loss::Loss;
+use crate::plan::planned::Planned;
+use crate::{Client, ClusterView, Code, Done, Result, Wait};
 
 pub use follow::{MigrationOutcome, MigrationReport};
 
@@ -48,46 +50,48 @@ pub fn plan_migrate(
     client: &mut Client,
     request: &MigrateRequest,
 ) -> Result<Planned<MigrateRequest>> {
-    let Prepared {
-        view,
-        migration,
-        volumes,
-    } = prepare(client, request)?;
-    let to = migration
-        .to
-        .map_or("another board".into(), |it| view.board_name(it));
-    let migrates = format!("{} migrates to {to}", request.guest);
-    let steps = match &volumes {
-        Volumes::InPlace => vec![migrates],
-        Volumes::Replicated(replica) => vec![replica.step(&view), migrates],
-        Volumes::Local(copy) => vec![
-            copy.step(&view),
-            migrates,
-            "the copy that it leaves behind is removed".into(),
-        ],
-    };
-    Ok(Planned {
-        request: request.clone(),
-        steps,
-        destroys: volumes.losses(&view),
-    })
+    executor::plan(client, request.clone())
 }
 
-impl Plan for Planned<MigrateRequest> {
+impl_plan!(Planned<MigrateRequest> => MigrationReport);
+
+impl Request for MigrateRequest {
+    type Found = Prepared;
     type Output = MigrationReport;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Prepared)> {
+        let prepared = prepare(client, self)?;
+        let Prepared {
+            view,
+            migration,
+            volumes,
+        } = &prepared;
+        let to = migration
+            .to
+            .map_or("another board".into(), |it| view.board_name(it));
+        let migrates = format!("{} migrates to {to}", self.guest);
+        let steps = match volumes {
+            Volumes::InPlace => vec![migrates],
+            Volumes::Replicated(replica) => vec![replica.step(view), migrates],
+            Volumes::Local(copy) => vec![
+                copy.step(view),
+                migrates,
+                "the copy that it leaves behind is removed".into(),
+            ],
+        };
+        Ok((
+            Effects::steps(steps).losing_in(view, volumes.losses(view)),
+            prepared,
+        ))
     }
 
-    fn execute(self, client: &mut Client) -> Result<MigrationReport> {
+    fn run(&self, client: &mut Client, found: Prepared, _: &Effects) -> Result<MigrationReport> {
         let Prepared {
             mut view,
             migration,
             volumes,
-        } = prepare(client, &self.request)?;
-        authorize(client, &self.destroys, &volumes.losses(&view))?;
-        let wait = self.request.wait;
+        } = found;
+        let wait = self.wait;
         match volumes {
             Volumes::InPlace => {}
             Volumes::Replicated(replica) => {
@@ -110,7 +114,7 @@ impl Plan for Planned<MigrateRequest> {
     }
 }
 
-struct Prepared {
+pub(crate) struct Prepared {
     view: ClusterView,
     migration: Migration,
     volumes: Volumes,

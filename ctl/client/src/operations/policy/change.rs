@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Policy, differences, require_support};
 use crate::cluster::submit::submit;
-use crate::plan::planned::{Planned, refusal};
-use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result};
+use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
+use crate::plan::planned::Planned;
+use crate::{Client, ClusterView, Code, Done, Result};
 
 /// Asks to change a guest's failover delay or check. That needs no restart.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -28,24 +29,27 @@ pub fn plan_set_policy(
     client: &mut Client,
     request: &SetPolicyRequest,
 ) -> Result<Planned<SetPolicyRequest>> {
-    let change = Change::check(&client.view()?, request)?;
-    Ok(Planned::new(request, change.text, Vec::new()))
+    executor::plan(client, request.clone())
 }
 
-impl Plan for Planned<SetPolicyRequest> {
+impl_plan!(Planned<SetPolicyRequest> => Done);
+
+impl Request for SetPolicyRequest {
+    type Found = Change;
     type Output = Done;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Change)> {
+        let change = Change::check(&client.view()?, self)?;
+        Ok((Effects::step(&change.text), change))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Done> {
+    fn run(&self, client: &mut Client, found: Change, _: &Effects) -> Result<Done> {
         let Change {
             guest,
             policy,
             manager,
             text,
-        } = Change::check(&client.view()?, &self.request)?;
+        } = found;
         if let Some(policy) = policy {
             submit(client, Operation::SetPolicy { guest, policy })?;
             match manager {
@@ -63,7 +67,7 @@ impl Plan for Planned<SetPolicyRequest> {
 }
 
 /// A request that has passed all checks.
-struct Change {
+pub(crate) struct Change {
     /// The guest, or the group's template.
     guest: GuestId,
     /// `None` if it has that policy already.

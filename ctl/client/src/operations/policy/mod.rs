@@ -13,7 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use toml_edit::Table;
 
-use crate::plan::planned::stale_plan;
+use crate::plan::executor::stale_plan;
 use crate::workflows::apply::difference;
 use crate::workflows::create::image_table::set;
 use crate::{ClusterView, Result};

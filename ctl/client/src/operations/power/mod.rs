@@ -17,10 +17,12 @@ use cluster_proto::state::types::{Operation, ShutdownStage};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Planned;
 use crate::cluster::connection::require_services;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_for;
-use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result, Wait};
+use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::{Client, ClusterView, Code, Done, Result, Wait};
 use watch::Watch;
 
 /// What a wait allows for flushing and halting, beyond the guests' time.
@@ -63,12 +65,7 @@ pub struct UncleanGuest {
 
 /// A checked [`ClusterShutdownRequest`].
 #[derive(Debug)]
-pub struct ClusterShutdownPlan {
-    force_after_s: u16,
-    wake_after_s: Option<u32>,
-    wait: Wait,
-    preview: Preview,
-}
+pub struct ClusterShutdownPlan(Planned<ClusterShutdownRequest>);
 
 /// Plans to shut the cluster down.
 ///
@@ -78,37 +75,7 @@ pub fn plan_shutdown(
     client: &mut Client,
     request: &ClusterShutdownRequest,
 ) -> Result<ClusterShutdownPlan> {
-    let force_after_s = u16::try_from(request.force_after_s.unwrap_or(SHUTDOWN_GRACE_S.into()))
-        .ok()
-        .filter(|it| *it <= SHUTDOWN_TIMEOUT_MAX_S)
-        .ok_or_else(|| out_of_range("a guest's time to shut down", 0, SHUTDOWN_TIMEOUT_MAX_S))?;
-    let wake_after_s = request.wake_after_s.map(|seconds| {
-        u32::try_from(seconds)
-            .ok()
-            .filter(|it| (1..=WAKE_AFTER_MAX_S).contains(it))
-            .ok_or_else(|| out_of_range("the time until boards wake", 1, WAKE_AFTER_MAX_S))
-    });
-    let wake_after_s = wake_after_s.transpose()?;
-    let view = client.view()?;
-    match require_services(&view, "shutdowns of the whole cluster") {
-        // A battery does not wait for a board that is down. The others may have heard its release, and refuse if not.
-        Err(error) if error.code == Code::Unreachable => {}
-        checked => checked?,
-    }
-    check_not_halting(&view)?;
-    // Whoever hurries a UPS's shutdown must not leave the boards off by accident.
-    let wake_after_s = wake_after_s.or_else(|| view.state.cluster_shutdown?.wake_after_s);
-    if view.leader.is_none() {
-        return Err(Code::NoLeader.error(
-            "the cluster has no leader, so it cannot shut down, and its guests are paused: see `hearth status`",
-        ));
-    }
-    Ok(ClusterShutdownPlan {
-        preview: preview::of(&view, force_after_s, wake_after_s),
-        force_after_s,
-        wake_after_s,
-        wait: request.wait,
-    })
+    executor::plan(client, request.clone()).map(ClusterShutdownPlan)
 }
 
 fn out_of_range(what: &str, least: u32, most: impl Into<u32>) -> crate::Error {
@@ -123,19 +90,50 @@ fn check_not_halting(view: &ClusterView) -> Result<()> {
     }
 }
 
-impl Plan for ClusterShutdownPlan {
+impl_plan!(ClusterShutdownPlan => ClusterShutdownReport);
+
+impl Request for ClusterShutdownRequest {
+    type Found = (ClusterView, u16, Option<u32>);
     type Output = ClusterShutdownReport;
 
-    fn preview(&self) -> Preview {
-        self.preview.clone()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
+        let force_after_s = u16::try_from(self.force_after_s.unwrap_or(SHUTDOWN_GRACE_S.into()))
+            .ok()
+            .filter(|it| *it <= SHUTDOWN_TIMEOUT_MAX_S)
+            .ok_or_else(|| {
+                out_of_range("a guest's time to shut down", 0, SHUTDOWN_TIMEOUT_MAX_S)
+            })?;
+        let wake_after_s = self.wake_after_s.map(|seconds| {
+            u32::try_from(seconds)
+                .ok()
+                .filter(|it| (1..=WAKE_AFTER_MAX_S).contains(it))
+                .ok_or_else(|| out_of_range("the time until boards wake", 1, WAKE_AFTER_MAX_S))
+        });
+        let wake_after_s = wake_after_s.transpose()?;
+        let view = client.view()?;
+        match require_services(&view, "shutdowns of the whole cluster") {
+            // A battery does not wait for a board that is down. The others may have heard its release, and refuse if not.
+            Err(error) if error.code == Code::Unreachable => {}
+            checked => checked?,
+        }
+        check_not_halting(&view)?;
+        // Whoever hurries a UPS's shutdown must not leave the boards off by accident.
+        let wake_after_s = wake_after_s.or_else(|| view.state.cluster_shutdown?.wake_after_s);
+        if view.leader.is_none() {
+            return Err(Code::NoLeader.error(
+            "the cluster has no leader, so it cannot shut down, and its guests are paused: see `hearth status`",
+        ));
+        }
+        let effects = preview::of(&view, force_after_s, wake_after_s);
+        Ok((effects, (view, force_after_s, wake_after_s)))
     }
 
-    fn execute(self, client: &mut Client) -> Result<ClusterShutdownReport> {
-        let view = client.view()?;
-        if client.is_cancelled() {
-            return Err(Code::Cancelled.error("interrupted; nothing was changed"));
-        }
-        let (force_after_s, wake_after_s) = (self.force_after_s, self.wake_after_s);
+    fn run(
+        &self,
+        client: &mut Client,
+        (view, force_after_s, wake_after_s): Self::Found,
+        _: &Effects,
+    ) -> Result<ClusterShutdownReport> {
         submit(
             client,
             Operation::ShutDownCluster {

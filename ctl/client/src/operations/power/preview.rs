@@ -5,11 +5,14 @@ use cluster_proto::state::types::Digest;
 use hearth_pack::FullClusterState;
 
 use super::{duration_text, order, return_text};
+use crate::ClusterView;
+use crate::Loss;
+use crate::LossKind;
 use crate::cluster::words;
 use crate::operations::guests::lost_images::is_archived;
-use crate::{ClusterView, Preview};
+use crate::plan::executor::Effects;
 
-pub(super) fn of(view: &ClusterView, force_after_s: u16, wake_after_s: Option<u32>) -> Preview {
+pub(super) fn of(view: &ClusterView, force_after_s: u16, wake_after_s: Option<u32>) -> Effects {
     let state = &view.state;
     let mut steps = Vec::from_iter(order::shutdown_waves(state).into_iter().map(|wave| {
         format!(
@@ -44,10 +47,9 @@ pub(super) fn of(view: &ClusterView, force_after_s: u16, wake_after_s: Option<u3
             order::names(state, waiting)
         ));
     }
-    Preview {
-        steps,
-        destroys: losses(view),
-    }
+    // A battery does not wait for a new plan, so agreeing to one of these losses covers them all.
+    let losses = losses(view).into_iter();
+    Effects::steps(steps).losing(losses.map(|it| Loss::new(LossKind::Memory, "the cluster", it)))
 }
 
 /// The boards that somebody hears, and the others. Witnesses are in neither set, since they stay on.

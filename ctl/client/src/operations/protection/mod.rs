@@ -14,10 +14,12 @@ use cluster_proto::state::types::{Operation, Protection, Wanted};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Planned;
 use crate::base::ids::ProtectionKind;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::POLL_INTERVAL;
-use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result, Wait};
+use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::{Client, ClusterView, Code, Done, Result, Wait};
 
 pub use checkpoints::{CheckpointRates, CheckpointStats};
 pub use obstacles::ObstacleId;
@@ -62,69 +64,64 @@ pub struct ProtectRequest {
 
 /// A checked [`ProtectRequest`].
 #[derive(Debug)]
-pub struct ProtectPlan {
-    request: ProtectRequest,
-    guest: GuestId,
-    wanted: Protection,
-}
+pub struct ProtectPlan(Planned<ProtectRequest>);
 
 /// Plans to change a guest's protection.
 ///
 /// # Errors
 /// There is no such guest, its volumes do not allow that protection, or no board answers.
 pub fn plan_protect(client: &mut Client, request: &ProtectRequest) -> Result<ProtectPlan> {
-    let wanted = match request.kind {
-        ProtectionKind::None => Protection::None,
-        ProtectionKind::Memory => Protection::Memory,
-        ProtectionKind::Snapshot => Protection::Snapshot,
-        ProtectionKind::Unknown => {
-            return Err(Code::InvalidRequest.error("the protection is none, memory or snapshot"));
-        }
-    };
-    let (view, name) = (client.view()?, &request.guest);
-    let guest = view.guest_named(name)?;
-    if let Some((why, help)) = volume_conflict(&view.state, guest, wanted) {
-        return Err(Code::Conflict.error(format!("{name} cannot be protected: {why}; {help}")));
-    }
-    let next = view.state.successor(guest);
-    if let Some((why, help)) = next.and_then(|it| volume_conflict(&view.state, it, wanted)) {
-        return Err(Code::Conflict.error(format!(
-            "{name} cannot be protected as it is configured for its next start: {why}; {help}"
-        )));
-    }
-    Ok(ProtectPlan {
-        request: request.clone(),
-        guest,
-        wanted,
-    })
+    executor::plan(client, request.clone()).map(ProtectPlan)
 }
 
-impl Plan for ProtectPlan {
+impl_plan!(ProtectPlan => ProtectionReport);
+
+impl Request for ProtectRequest {
+    type Found = (GuestId, [Protection; 2]);
     type Output = ProtectionReport;
 
-    fn preview(&self) -> Preview {
-        let ProtectRequest { guest, kind, .. } = &self.request;
-        Preview::step(format!("set the protection of {guest} to {kind}"))
+    fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
+        let wanted = match self.kind {
+            ProtectionKind::None => Protection::None,
+            ProtectionKind::Memory => Protection::Memory,
+            ProtectionKind::Snapshot => Protection::Snapshot,
+            ProtectionKind::Unknown => {
+                return Err(
+                    Code::InvalidRequest.error("the protection is none, memory or snapshot")
+                );
+            }
+        };
+        let (view, name) = (client.view()?, &self.guest);
+        let guest = view.guest_named(name)?;
+        if let Some((why, help)) = volume_conflict(&view.state, guest, wanted) {
+            return Err(Code::Conflict.error(format!("{name} cannot be protected: {why}; {help}")));
+        }
+        let next = view.state.successor(guest);
+        if let Some((why, help)) = next.and_then(|it| volume_conflict(&view.state, it, wanted)) {
+            return Err(Code::Conflict.error(format!(
+                "{name} cannot be protected as it is configured for its next start: {why}; {help}"
+            )));
+        }
+        let effects = Effects::step(format!("set the protection of {name} to {}", self.kind));
+        Ok((
+            effects,
+            (guest, [view.state.protection_state(guest).wanted, wanted]),
+        ))
     }
 
-    fn execute(self, client: &mut Client) -> Result<ProtectionReport> {
-        let Self {
-            request,
-            guest,
-            wanted,
-        } = self;
-        let name = &request.guest;
-        let before = client
-            .view_with_guest(guest, name)?
-            .state
-            .protection_state(guest)
-            .wanted;
+    fn run(
+        &self,
+        client: &mut Client,
+        (guest, [before, wanted]): Self::Found,
+        _: &Effects,
+    ) -> Result<ProtectionReport> {
+        let name = &self.guest;
         // Even an operation that changes nothing would lock out the releases that do not know it.
         if [wanted, before] != [Protection::None; 2] {
             submit(client, Operation::Protect { guest, wanted })?;
         }
         let meter = client.meter(name);
-        let deadline = client.deadline(request.wait.timeout().unwrap_or(Duration::MAX));
+        let deadline = client.deadline(self.wait.timeout().unwrap_or(Duration::MAX));
         loop {
             let view = client.view()?;
             let desired = view
@@ -133,10 +130,10 @@ impl Plan for ProtectPlan {
                 .ok_or_else(|| view.no_guest(name))?
                 .wanted;
             let mut answer = report(client, &view, guest)?;
-            if !request.wait.waits() || wanted == Protection::None || desired == Wanted::Stopped {
+            if !self.wait.waits() || wanted == Protection::None || desired == Wanted::Stopped {
                 return Ok(answer);
             }
-            let is_set = answer.protection.kind == request.kind;
+            let is_set = answer.protection.kind == self.kind;
             let is_ready = is_set && answer.protection.ready;
             answer.done.complete = Some(is_ready);
             // Only the leader is sure to have applied this change, so only there another value means a later one.

@@ -4,11 +4,13 @@ use cluster_proto::state::types::Operation;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Planned;
 use crate::cluster::submit::submit;
 use crate::operations::boards::load;
 use crate::operations::guests::health;
 use crate::operations::migrate::{self, Migration, MigrationReport};
-use crate::{Client, Done, Plan, Preview, Result, Wait};
+use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::{Client, Done, Result, Wait};
 
 pub use super::advice::{BalanceStatus, HoldReason, SuggestedMigration};
 
@@ -37,7 +39,11 @@ pub fn set_enabled(client: &mut Client, on: bool) -> Result<Done> {
 
 /// The migration that would help most now, if there is one.
 #[derive(Debug)]
-pub struct RebalancePlan {
+pub struct RebalancePlan(Planned<Rebalance>);
+
+/// Loads change all the time, so this keeps the migration that the plan has suggested.
+#[derive(Debug)]
+struct Rebalance {
     status: BalanceStatus,
     wait: Wait,
 }
@@ -58,26 +64,29 @@ pub enum Rebalanced {
 /// No board answers.
 pub fn plan_rebalance(client: &mut Client, wait: Wait) -> Result<RebalancePlan> {
     client.check_board_numbers()?;
-    Ok(RebalancePlan {
-        status: query(client)?,
-        wait,
-    })
+    let status = query(client)?;
+    executor::plan(client, Rebalance { status, wait }).map(RebalancePlan)
 }
 
-impl Plan for RebalancePlan {
+impl_plan!(RebalancePlan => Rebalanced);
+
+impl Request for Rebalance {
+    type Found = ();
     type Output = Rebalanced;
 
-    fn preview(&self) -> Preview {
-        match &self.status.would_move {
-            Some(SuggestedMigration { guest, to, why, .. }) => {
-                Preview::step(format!("migrate {guest} to {to}: {why}"))
-            }
-            None => Preview::default(),
-        }
+    fn check(&self, _: &mut Client) -> Result<(Effects, ())> {
+        let steps =
+            self.status
+                .would_move
+                .iter()
+                .map(|SuggestedMigration { guest, to, why, .. }| {
+                    format!("migrate {guest} to {to}: {why}")
+                });
+        Ok((Effects::steps(steps), ()))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Rebalanced> {
-        let Some(SuggestedMigration { guest, to, .. }) = self.status.would_move else {
+    fn run(&self, client: &mut Client, (): (), _: &Effects) -> Result<Rebalanced> {
+        let Some(SuggestedMigration { guest, to, .. }) = &self.status.would_move else {
             let why = self
                 .status
                 .held_back
@@ -89,8 +98,8 @@ impl Plan for RebalancePlan {
         };
         let view = client.view()?;
         let migration = Migration {
-            guest: view.guest_named(&guest)?,
-            to: Some(client.board(&to)?),
+            guest: view.guest_named(guest)?,
+            to: Some(client.board(to)?),
             downtime: None,
         };
         let report = match self.wait {

@@ -7,9 +7,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::shares::{Placement, check_use, place};
+use crate::ClusterView;
+use crate::Planned;
 use crate::cluster::submit::submit;
 use crate::operations::migrate::{self, Migration, MigrationReport};
-use crate::{Client, Code, Done, Plan, Preview, Result, Wait, WithCode as _};
+use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::{Client, Code, Done, Result, Wait, WithCode as _};
 
 /// Whether a guest's cap follows its demand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -72,12 +75,7 @@ impl ScaleRequest {
 
 /// A checked [`ScaleRequest`].
 #[derive(Debug)]
-pub struct ScalePlan {
-    request: ScaleRequest,
-    guest: GuestId,
-    placement: Placement,
-    steps: Vec<String>,
-}
+pub struct ScalePlan(Planned<ScaleRequest>);
 
 /// The answer of a [`ScalePlan`].
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -94,79 +92,77 @@ pub enum Scaled {
 /// # Errors
 /// The request is empty or out of range, there is no such guest, no board can give it that much, or none answers.
 pub fn plan_scale(client: &mut Client, request: &ScaleRequest) -> Result<ScalePlan> {
-    let ScaleRequest {
-        cpu_cap,
-        weight,
-        auto,
-        ..
-    } = *request;
-    if matches!(
-        (cpu_cap, auto, weight),
-        (None, None, None) | (Some(_), Some(_), _)
-    ) {
-        return Err(
-            Code::InvalidRequest.error("give a weight, or either a fixed or an automatic cap")
-        );
-    }
-    if weight.is_some_and(|it| !(1..=WEIGHT_MAX).contains(&it)) {
-        return Err(Code::InvalidRequest.error(format!("a weight is from 1 to {WEIGHT_MAX}")));
-    }
-    let view = client.view()?;
-    let guest = view.guest_named(&request.guest)?;
-    let highest = match auto {
-        Some(AutoCap::Between { least, most }) if !(1..=most).contains(&least) => {
-            return Err(
-                Code::InvalidRequest.error("a cap's lower bound is from 1 to its upper bound")
-            );
-        }
-        Some(AutoCap::Between { most, .. }) => Some(most),
-        _ => cpu_cap,
-    };
-    if let Some((state, percent)) = view.state.guest(guest).zip(highest) {
-        check_use(state, percent).code(Code::InvalidRequest)?;
-    }
-    let placement = match request.sets_share() {
-        true => place(&view, guest, cpu_cap, weight).code(Code::NoSpace)?,
-        false => Placement::Here,
-    };
-    let mut steps = Vec::new();
-    if let Placement::Move { to, why } = &placement {
-        steps.push(format!(
-            "migrate {} to {}: {why}",
-            request.guest,
-            view.board_name(*to)
-        ));
-    }
-    steps.push(request.summary());
-    Ok(ScalePlan {
-        request: request.clone(),
-        guest,
-        placement,
-        steps,
-    })
+    executor::plan(client, request.clone()).map(ScalePlan)
 }
 
-impl Plan for ScalePlan {
+impl_plan!(ScalePlan => Scaled);
+
+impl Request for ScaleRequest {
+    type Found = (ClusterView, GuestId, Placement);
     type Output = Scaled;
 
-    fn preview(&self) -> Preview {
-        Preview {
-            steps: self.steps.clone(),
-            destroys: Vec::new(),
+    fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
+        let ScaleRequest {
+            cpu_cap,
+            weight,
+            auto,
+            ..
+        } = *self;
+        if matches!(
+            (cpu_cap, auto, weight),
+            (None, None, None) | (Some(_), Some(_), _)
+        ) {
+            return Err(
+                Code::InvalidRequest.error("give a weight, or either a fixed or an automatic cap")
+            );
         }
+        if weight.is_some_and(|it| !(1..=WEIGHT_MAX).contains(&it)) {
+            return Err(Code::InvalidRequest.error(format!("a weight is from 1 to {WEIGHT_MAX}")));
+        }
+        let view = client.view()?;
+        let guest = view.guest_named(&self.guest)?;
+        let highest = match auto {
+            Some(AutoCap::Between { least, most }) if !(1..=most).contains(&least) => {
+                return Err(
+                    Code::InvalidRequest.error("a cap's lower bound is from 1 to its upper bound")
+                );
+            }
+            Some(AutoCap::Between { most, .. }) => Some(most),
+            _ => cpu_cap,
+        };
+        if let Some((state, percent)) = view.state.guest(guest).zip(highest) {
+            check_use(state, percent).code(Code::InvalidRequest)?;
+        }
+        let placement = match self.sets_share() {
+            true => place(&view, guest, cpu_cap, weight).code(Code::NoSpace)?,
+            false => Placement::Here,
+        };
+        let mut steps = Vec::new();
+        if let Placement::Move { to, why } = &placement {
+            steps.push(format!(
+                "migrate {} to {}: {why}",
+                self.guest,
+                view.board_name(*to)
+            ));
+        }
+        steps.push(self.summary());
+        Ok((Effects::steps(steps), (view, guest, placement)))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Scaled> {
-        let Self { request, guest, .. } = self;
-        let view = client.view_with_guest(guest, &request.guest)?;
-        let mut done = request.summary();
-        if let Placement::Move { to, why } = self.placement {
+    fn run(
+        &self,
+        client: &mut Client,
+        (view, guest, placement): Self::Found,
+        _: &Effects,
+    ) -> Result<Scaled> {
+        let mut done = self.summary();
+        if let Placement::Move { to, why } = placement {
             let migration = Migration {
                 guest,
                 to: Some(to),
                 downtime: None,
             };
-            let report = match request.wait {
+            let report = match self.wait {
                 Wait::No => migrate::start(client, &view, migration)?,
                 wait => migrate::follow(client, &view, migration, wait.timeout())?,
             };
@@ -174,7 +170,7 @@ impl Plan for ScalePlan {
                 return Ok(Scaled::NotMigrated(Box::new(report)));
             }
             let has_arrived = client.view()?.owner(guest) == Some(to);
-            if request.wait.waits() && !has_arrived {
+            if self.wait.waits() && !has_arrived {
                 return Err(Code::Cancelled
                     .error("it has not migrated yet, so nothing else is changed: try again"));
             }
@@ -185,20 +181,20 @@ impl Plan for ScalePlan {
             };
             done += &format!(", on {}: {why}, so it {moves}", view.board_name(to));
         }
-        if let Some(auto) = request.auto {
+        if let Some(auto) = self.auto {
             let limits = match auto {
                 AutoCap::Off => None,
                 AutoCap::Between { least, most } => Some(CapLimits { least, most }),
             };
             submit(client, Operation::Limit { guest, limits })?;
         }
-        if request.sets_share() {
+        if self.sets_share() {
             submit(
                 client,
                 Operation::Scale {
                     guest,
-                    weight: request.weight,
-                    cap: request.cpu_cap,
+                    weight: self.weight,
+                    cap: self.cpu_cap,
                 },
             )?;
         }

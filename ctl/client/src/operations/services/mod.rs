@@ -11,11 +11,15 @@ use hearth_pack::AddressMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::submit::Batch;
+use crate::Loss;
+use crate::LossKind;
+use crate::Planned;
 use crate::cluster::wait::wait_asking;
 use crate::cluster::words::listed;
 use crate::operations::guests::addresses::LearnedAddressTable;
-use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result, Waited};
+use crate::plan::batch::Batch;
+use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::{Client, ClusterView, Code, Done, Result, Waited};
 
 pub use operations::ServiceRequest;
 pub(crate) use operations::plan_create_by;
@@ -47,53 +51,48 @@ pub fn list(client: &mut Client, name: Option<&str>) -> Result<ServiceList> {
 
 /// A checked [`ServiceRequest`].
 #[derive(Debug)]
-pub struct ServicePlan {
-    request: ServiceRequest,
-    learned: LearnedAddressTable,
-    batch: Batch,
-}
+pub struct ServicePlan(Planned<ServiceRequest>);
 
 /// Plans to create or replace a service. The plan is empty if the service already exists as requested.
 ///
 /// # Errors
 /// The request is malformed, its name, address or port is taken, a back end cannot serve it, or no board answers.
 pub fn plan_create(client: &mut Client, request: &ServiceRequest) -> Result<ServicePlan> {
-    let view = client.view()?;
-    let learned = LearnedAddressTable::ask(client, &view)?;
-    let batch = operations::plan_create(&client.outline, &view, &learned, request)?;
-    Ok(ServicePlan {
-        request: request.clone(),
-        learned,
-        batch,
-    })
+    executor::plan(client, request.clone()).map(ServicePlan)
 }
 
-impl Plan for ServicePlan {
+impl_plan!(ServicePlan => Done);
+
+impl Request for ServiceRequest {
+    type Found = (ClusterView, Batch);
     type Output = Done;
 
-    fn preview(&self) -> Preview {
-        let ServiceRequest {
-            name, address, to, ..
-        } = &self.request;
-        self.batch.preview(format!(
-            "serve {name} at {address} by {}",
-            listed(to, "and")
+    fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
+        let (
+            view,
+            Self {
+                name, address, to, ..
+            },
+        ) = (client.view()?, self);
+        let learned = LearnedAddressTable::ask(client, &view)?;
+        let batch = operations::plan_create(&client.outline, &view, &learned, self)?;
+        let step = format!("serve {name} at {address} by {}", listed(to, "and"));
+        Ok((
+            Effects::steps((!batch.operations.is_empty()).then_some(step)),
+            (view, batch),
         ))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Done> {
-        let (request, view) = (&self.request, client.view()?);
-        // Guests and services may have changed their numbers since the plan was made.
-        let done = operations::plan_create(&client.outline, &view, &self.learned, request)?
-            .execute(client)?;
-        let (name, timeout) = (&request.name, request.wait.timeout());
+    fn run(&self, client: &mut Client, (view, batch): Self::Found, _: &Effects) -> Result<Done> {
+        let done = batch.execute(client)?;
+        let (name, timeout) = (&self.name, self.wait.timeout());
         let addresses = AddressMap::of(&client.outline.boards, &view.state);
-        client.notes(addresses.subnet_note(name, request.address, request.vlan));
-        if !request.wait.waits() {
+        client.notes(addresses.subnet_note(name, self.address, self.vlan));
+        if !self.wait.waits() {
             return Ok(Done::new(done));
         }
         let stopwatch = client.stopwatch();
-        let mut waited = match Recheck::of(&view.state, name, &request.check()?) {
+        let mut waited = match Recheck::of(&view.state, name, &self.check()?) {
             Some(mut recheck) => recheck.wait(client, timeout)?,
             None => Waited::Complete,
         };
@@ -113,32 +112,38 @@ impl Plan for ServicePlan {
 
 /// The deletion of a service. Its back ends keep running.
 #[derive(Debug)]
-pub struct DeleteServicePlan {
-    name: String,
-}
+pub struct DeleteServicePlan(Planned<DeleteService>);
+
+/// Asks to delete the service of this name.
+#[derive(Debug)]
+struct DeleteService(String);
 
 /// Plans to delete a service.
 ///
 /// # Errors
 /// There is no such service, or no board answers.
 pub fn plan_delete(client: &mut Client, name: &str) -> Result<DeleteServicePlan> {
-    operations::plan_delete(&client.view()?, name)?;
-    Ok(DeleteServicePlan { name: name.into() })
+    executor::plan(client, DeleteService(name.into())).map(DeleteServicePlan)
 }
 
-impl Plan for DeleteServicePlan {
+impl_plan!(DeleteServicePlan => Done);
+
+impl Request for DeleteService {
+    type Found = Batch;
     type Output = Done;
 
-    fn preview(&self) -> Preview {
-        Preview {
-            destroys: vec![format!("the connections to {} break", self.name)],
-            ..Preview::step(format!("delete service {}", self.name))
-        }
+    fn check(&self, client: &mut Client) -> Result<(Effects, Batch)> {
+        let (view, name) = (client.view()?, &self.0);
+        let loss = Loss::new(
+            LossKind::Service,
+            name,
+            format!("the connections to {name} break"),
+        );
+        let effects = Effects::step(format!("delete service {name}")).losing_in(&view, [loss]);
+        Ok((effects, operations::plan_delete(&view, name)?))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Done> {
-        // Another service may have taken its slot since the plan was made.
-        let batch = operations::plan_delete(&client.view()?, &self.name)?;
+    fn run(&self, client: &mut Client, batch: Batch, _: &Effects) -> Result<Done> {
         batch.execute(client).map(Done::new)
     }
 }

@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 
 use super::ports::Port;
 use crate::cluster::connection::{parse_name, require_services};
-use crate::cluster::submit::Batch;
 use crate::cluster::words;
 use crate::operations::guests::addresses::LearnedAddressTable;
+use crate::plan::batch::Batch;
 use crate::{ClusterView, Code, Result, Wait, WithCode as _};
 
 /// Marks a back end's name as that of a group.

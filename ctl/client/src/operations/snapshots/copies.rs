@@ -13,7 +13,7 @@ use crate::operations::replicas::{board_names, boards_of, is_read_only};
 use crate::operations::volumes::disks::{disk_of, disks, is_to_run, no_disk};
 use crate::operations::volumes::task::wire_name;
 use crate::operations::volumes::{Disk, SnapshotInfo, VolumeInfo, source};
-use crate::plan::planned::refusal;
+use crate::plan::executor::refusal;
 use crate::{Client, ClusterView, Code, Error, Result};
 
 /// The volumes that a guest writes to, as the boards list them.

@@ -10,8 +10,9 @@ use super::list::GuestSnapshot;
 use super::take::{SnapshotChanged, change_catalogs};
 use crate::cluster::words::listed;
 use crate::operations::volumes::disks::no_disk;
-use crate::plan::planned::{Planned, authorize};
-use crate::{Client, Loss, LossKind, Plan, Preview, Result, SnapshotName, VolumeSize};
+use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::plan::planned::Planned;
+use crate::{Client, Loss, LossKind, Result, SnapshotName, VolumeSize};
 
 /// Asks to delete a guest's snapshot. Its clones keep their contents.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -31,27 +32,25 @@ pub fn plan_delete(
     client: &mut Client,
     request: &DeleteSnapshotRequest,
 ) -> Result<Planned<DeleteSnapshotRequest>> {
-    let step = format!(
-        "snapshot {} of {} is deleted",
-        request.snapshot, request.guest
-    );
-    Ok(Planned::new(
-        request,
-        step,
-        Deletion::check(client, request)?.losses(client),
-    ))
+    executor::plan(client, request.clone())
 }
 
-impl Plan for Planned<DeleteSnapshotRequest> {
+impl_plan!(Planned<DeleteSnapshotRequest> => SnapshotChanged);
+
+impl Request for DeleteSnapshotRequest {
+    type Found = Deletion;
     type Output = SnapshotChanged;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Deletion)> {
+        let deletion = Deletion::check(client, self)?;
+        let step = format!("snapshot {} of {} is deleted", self.snapshot, self.guest);
+        Ok((
+            Effects::step(step).losing(deletion.losses(client)),
+            deletion,
+        ))
     }
 
-    fn execute(self, client: &mut Client) -> Result<SnapshotChanged> {
-        let deletion = Deletion::check(client, &self.request)?;
-        authorize(client, &self.destroys, &deletion.losses(client))?;
+    fn run(&self, client: &mut Client, deletion: Deletion, _: &Effects) -> Result<SnapshotChanged> {
         let Deletion {
             guest,
             holders,
@@ -75,12 +74,12 @@ impl Plan for Planned<DeleteSnapshotRequest> {
         Ok(SnapshotChanged {
             deleted: true,
             boards: guest.board_list(done_on & holders),
-            ..SnapshotChanged::new(&guest, &self.request.snapshot, done_on)
+            ..SnapshotChanged::new(&guest, &self.snapshot, done_on)
         })
     }
 }
 
-struct Deletion {
+pub(crate) struct Deletion {
     guest: GuestVolumes,
     /// The boards that have the snapshot.
     holders: BoardSet,

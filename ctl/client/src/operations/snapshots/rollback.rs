@@ -19,8 +19,9 @@ use crate::cluster::submit::submit;
 use crate::operations::guests::lifecycle::{RUN_TIMEOUT, wait_running, wait_stopped};
 use crate::operations::replicas::only_copy_note;
 use crate::operations::volumes::{SnapshotInfo, VolumeInfo, volume_name};
-use crate::plan::planned::{Planned, authorize, refusal};
-use crate::{Client, Code, Loss, LossKind, Plan, Preview, Result, VolumeSize, Waited};
+use crate::plan::executor::{Effects, Request, impl_plan, recheck, refusal};
+use crate::plan::planned::Planned;
+use crate::{Client, Code, Loss, LossKind, Result, VolumeSize, Waited};
 
 /// Asks to roll a guest back. One that runs is stopped as if its plug were pulled, and booted again.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -65,25 +66,12 @@ pub fn plan_rollback(
     client: &mut Client,
     request: &RollbackRequest,
 ) -> Result<Planned<RollbackRequest>> {
-    let rollback = Rollback::check(client, request)?;
-    let RollbackRequest {
-        guest, snapshot, ..
-    } = request;
-    let mut steps = vec![format!("{guest} returns to snapshot {snapshot}")];
-    let volumes = rollback.guest.on(rollback.current.primary);
-    steps.extend(volumes.filter_map(|it| change_since(it, rollback.snapshot.id)));
-    if rollback.is_wanted_running() && !request.stopped {
-        steps.push(format!("{guest} boots again afterwards"));
-    }
-    Ok(Planned {
+    let (effects, rollback) = request.check(client)?;
+    Ok(effects.into_plan(RollbackRequest {
         // This also keeps the plan from being executed twice.
-        request: RollbackRequest {
-            keep_as: Some(rollback.keep_as.to_string()),
-            ..request.clone()
-        },
-        steps,
-        destroys: rollback.losses(client),
-    })
+        keep_as: Some(rollback.keep_as.to_string()),
+        ..request.clone()
+    }))
 }
 
 /// Describes what a rollback to the snapshot `id` does not undo.
@@ -102,21 +90,38 @@ fn change_since(volume: &VolumeInfo, id: u64) -> Option<String> {
     }
 }
 
-impl Plan for Planned<RollbackRequest> {
+impl_plan!(Planned<RollbackRequest> => RolledBack);
+
+impl Request for RollbackRequest {
+    type Found = Rollback;
     type Output = RolledBack;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Rollback)> {
+        let (
+            rollback,
+            Self {
+                guest, snapshot, ..
+            },
+        ) = (Rollback::check(client, self)?, self);
+        let mut steps = vec![format!("{guest} returns to snapshot {snapshot}")];
+        let volumes = rollback.guest.on(rollback.current.primary);
+        steps.extend(volumes.filter_map(|it| change_since(it, rollback.snapshot.id)));
+        if rollback.is_wanted_running() && !self.stopped {
+            steps.push(format!("{guest} boots again afterwards"));
+        }
+        Ok((
+            Effects::steps(steps).losing_in(&rollback.guest.view, rollback.losses(client)),
+            rollback,
+        ))
     }
 
-    fn execute(self, client: &mut Client) -> Result<RolledBack> {
-        let before = Rollback::authorized(client, &self)?;
-        let (guest, name) = (before.guest.guest, &self.request.guest);
+    fn run(&self, client: &mut Client, before: Rollback, approved: &Effects) -> Result<RolledBack> {
+        let (guest, name) = (before.guest.guest, &self.guest);
         // Its copies can fall out of sync until it has stopped, so they are checked again.
         let result = before
             .stop(client)
-            .and_then(|()| Rollback::authorized(client, &self)?.run(client));
-        if !before.is_wanted_running() || self.request.stopped && result.is_ok() {
+            .and_then(|()| recheck(client, self, approved)?.run(client));
+        if !before.is_wanted_running() || self.stopped && result.is_ok() {
             if let Ok(view) = client.view()
                 && let Some(set) = view.state.replicas(guest).filter(|it| it.forced)
             {
@@ -163,7 +168,7 @@ fn check_can_boot(guest: &GuestVolumes, board: BoardId) -> Result<()> {
     Err(refusal(Code::Refused, why))
 }
 
-struct Rollback {
+pub(crate) struct Rollback {
     guest: GuestVolumes,
     current: CurrentCopies,
     snapshot: SnapshotInfo,
@@ -207,12 +212,6 @@ impl Rollback {
             snapshot,
             keep_as,
         })
-    }
-
-    fn authorized(client: &mut Client, plan: &Planned<RollbackRequest>) -> Result<Self> {
-        let rollback = Self::check(client, &plan.request)?;
-        authorize(client, &plan.destroys, &rollback.losses(client))?;
-        Ok(rollback)
     }
 
     fn is_wanted_running(&self) -> bool {

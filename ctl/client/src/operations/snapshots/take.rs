@@ -17,8 +17,9 @@ use crate::operations::volumes::catalog::check_not_paused;
 use crate::operations::volumes::job::{RELEASE_TIMEOUT, new_job_id};
 use crate::operations::volumes::task::{run_task, wire_name};
 use crate::operations::volumes::volume_name;
-use crate::plan::planned::{Planned, authorize};
-use crate::{Client, ClusterView, Code, Plan, Preview, Result};
+use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::plan::planned::Planned;
+use crate::{Client, ClusterView, Code, Result};
 
 /// Asks for a snapshot of all volumes that a guest writes to.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -76,28 +77,26 @@ pub fn plan_take(
     client: &mut Client,
     request: &TakeSnapshotRequest,
 ) -> Result<Planned<TakeSnapshotRequest>> {
-    prepare(client, request)?;
-    let step = format!(
-        "snapshot {} of {} is taken",
-        request.snapshot, request.guest
-    );
-    Ok(Planned::new(request, step, Vec::new()))
+    executor::plan(client, request.clone())
 }
 
-impl Plan for Planned<TakeSnapshotRequest> {
+impl_plan!(Planned<TakeSnapshotRequest> => SnapshotChanged);
+
+impl Request for TakeSnapshotRequest {
+    type Found = Prepared;
     type Output = SnapshotChanged;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Prepared)> {
+        let step = format!("snapshot {} of {} is taken", self.snapshot, self.guest);
+        Ok((Effects::step(step), prepare(client, self)?))
     }
 
-    fn execute(self, client: &mut Client) -> Result<SnapshotChanged> {
+    fn run(&self, client: &mut Client, found: Prepared, _: &Effects) -> Result<SnapshotChanged> {
         let Prepared {
             guest,
             current,
             name,
-        } = prepare(client, &self.request)?;
-        authorize(client, &self.destroys, &[])?;
+        } = found;
         if !current.unproven.is_empty() {
             // Only the resync from this copy gives the others the same snapshot.
             submit(
@@ -114,7 +113,7 @@ impl Plan for Planned<TakeSnapshotRequest> {
                 guest.view.board_name(current.primary)
             ));
         }
-        let Taken { id, freeze } = take(client, &guest, current, &name, self.request.no_freeze)?;
+        let Taken { id, freeze } = take(client, &guest, current, &name, self.no_freeze)?;
         client.notes(space_warnings(&guest));
         let holders = GuestVolumes::query(client, &guest.name).map(|after| after.holders(id));
         Ok(SnapshotChanged {
@@ -145,7 +144,7 @@ fn space_warnings(guest: &GuestVolumes) -> impl Iterator<Item = String> {
     })
 }
 
-struct Prepared {
+pub(crate) struct Prepared {
     guest: GuestVolumes,
     current: CurrentCopies,
     name: Label,

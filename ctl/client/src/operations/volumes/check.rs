@@ -16,8 +16,10 @@ use super::job::{is_over, new_job_id};
 use super::scrub::{SILENCE_TIMEOUT, ScrubResult, scrub};
 use crate::cluster::wait::POLL_INTERVAL;
 use crate::cluster::words::listed;
-use crate::plan::planned::{Loss, LossKind, Planned, VolumeSize, authorize};
-use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait};
+use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::plan::loss::{Loss, LossKind, VolumeSize};
+use crate::plan::planned::Planned;
+use crate::{Client, ClusterView, Code, Result, Wait};
 
 /// Asks to scrub a volume, and to compare the copies of all replicated volumes of its guest if that runs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -81,39 +83,30 @@ impl CheckReport {
 /// # Errors
 /// No pool has the volume, and it is not replicated or its guest does not run.
 pub fn plan_check(client: &mut Client, request: &CheckRequest) -> Result<Planned<CheckRequest>> {
-    let Check {
-        view,
-        name,
-        pools,
-        comparer,
-        ..
-    } = Check::new(client, request)?;
-    let mut plan = Planned::lossless(request.clone());
-    if let Some(Comparer { report, losses, .. }) = comparer {
-        plan.steps.push(format!(
-            "{} compares the copies of {} ({})",
-            report.board,
-            listed(&report.volumes, "and"),
-            Size(report.bytes)
-        ));
-        plan.destroys = losses;
-    }
-    plan.steps.extend(
-        name_list(&view, &pools)
-            .iter()
-            .map(|board| format!("{board} scrubs {name}")),
-    );
-    Ok(plan)
+    executor::plan(client, request.clone())
 }
 
-impl Plan for Planned<CheckRequest> {
+impl_plan!(Planned<CheckRequest> => CheckReport);
+
+impl Request for CheckRequest {
+    type Found = Check;
     type Output = CheckReport;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Check)> {
+        let (check, mut effects) = (Check::new(client, self)?, Effects::default());
+        if let Some(Comparer { report, losses, .. }) = &check.comparer {
+            let (volumes, size) = (listed(&report.volumes, "and"), Size(report.bytes));
+            let step = format!("{} compares the copies of {volumes} ({size})", report.board);
+            effects = Effects::step(step).losing_in(&check.view, losses.clone());
+        }
+        let pools = name_list(&check.view, &check.pools).into_iter();
+        effects
+            .steps
+            .extend(pools.map(|board| format!("{board} scrubs {}", check.name)));
+        Ok((effects, check))
     }
 
-    fn execute(self, client: &mut Client) -> Result<CheckReport> {
+    fn run(&self, client: &mut Client, found: Check, _: &Effects) -> Result<CheckReport> {
         let Check {
             view,
             name,
@@ -121,13 +114,8 @@ impl Plan for Planned<CheckRequest> {
             pools,
             unscrubbed,
             comparer,
-        } = Check::new(client, &self.request)?;
-        authorize(
-            client,
-            &self.destroys,
-            comparer.as_ref().map_or(&[], |it| &it.losses),
-        )?;
-        let (wait, started) = (self.request.wait, client.stopwatch());
+        } = found;
+        let (wait, started) = (self.wait, client.stopwatch());
         let report = match comparer {
             Some(comparer) => comparer.compare(client, &view, wait),
             None => {
@@ -171,7 +159,7 @@ impl Plan for Planned<CheckRequest> {
     }
 }
 
-struct Check {
+pub(crate) struct Check {
     view: ClusterView,
     name: Label,
     bytes: u64,

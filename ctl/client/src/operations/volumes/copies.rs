@@ -20,8 +20,10 @@ use super::relocate::NewReplica;
 use crate::cluster::submit::{accepted, submit, would_accept};
 use crate::cluster::wait::wait_asking;
 use crate::operations::replicas::{self, board_names, boards_of, names_of};
-use crate::plan::planned::{Loss, Planned, authorize};
-use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result, Wait, Waited};
+use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::plan::loss::Loss;
+use crate::plan::planned::Planned;
+use crate::{Client, ClusterView, Code, Done, Result, Wait, Waited};
 
 /// How long a migrated guest's new board may take to get the last of its snapshots.
 const SNAPSHOTS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -48,28 +50,34 @@ pub struct CopiesRequest {
 /// # Errors
 /// No guest has the volume, no board can take a copy, or a copy cannot be spared.
 pub fn plan_copies(client: &mut Client, request: &CopiesRequest) -> Result<Planned<CopiesRequest>> {
-    let view = client.view()?;
-    let (guest, transition) = prepare(client, &view, request)?;
-    let step = format!(
-        "the volumes of {} get copies = {}",
-        view.guest_name(guest),
-        request.copies
-    );
-    Ok(Planned::new(request, step, transition.losses().to_vec()))
+    executor::plan(client, request.clone())
 }
 
-impl Plan for Planned<CopiesRequest> {
+impl_plan!(Planned<CopiesRequest> => Done);
+
+impl Request for CopiesRequest {
+    type Found = (ClusterView, GuestId, Transition);
     type Output = Done;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
+        let view = client.view()?;
+        let (guest, transition) = prepare(client, &view, self)?;
+        let step = format!(
+            "the volumes of {} get copies = {}",
+            view.guest_name(guest),
+            self.copies
+        );
+        let effects = Effects::step(step).losing_in(&view, transition.losses().to_vec());
+        Ok((effects, (view, guest, transition)))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Done> {
-        let CopiesRequest { copies, wait, .. } = self.request;
-        let view = client.view()?;
-        let (guest, transition) = prepare(client, &view, &self.request)?;
-        authorize(client, &self.destroys, transition.losses())?;
+    fn run(
+        &self,
+        client: &mut Client,
+        (view, guest, transition): Self::Found,
+        _: &Effects,
+    ) -> Result<Done> {
+        let Self { copies, wait, .. } = *self;
         let complete = match transition {
             Transition::None => None,
             Transition::AddSecond(second) if copies == 2 => second.add(client, &view, wait)?,
@@ -107,7 +115,7 @@ impl Plan for Planned<CopiesRequest> {
 }
 
 /// The first step from the current number of copies towards the requested one.
-enum Transition {
+pub(crate) enum Transition {
     None,
     AddSecond(SecondCopy),
     AddThird(NewReplica),

@@ -25,8 +25,9 @@ use super::template_copy;
 use crate::cluster::submit::submit;
 use crate::cluster::words::listed;
 use crate::operations::guest_agent::FreezeOutcome;
-use crate::plan::planned::{Planned, authorize};
-use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait};
+use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::plan::planned::Planned;
+use crate::{Client, ClusterView, Code, Result, Wait};
 
 /// Asks for a new volume.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -82,29 +83,27 @@ pub fn plan_create(
     client: &mut Client,
     request: &CreateVolumeRequest,
 ) -> Result<Planned<CreateVolumeRequest>> {
-    let Creation {
-        view, spec, boards, ..
-    } = prepare(client, request)?;
-    let (name, size) = (spec.name, Size(spec.bytes));
-    let boards = listed(&name_list(&view, &boards), "and");
-    Ok(Planned::new(
-        request,
-        format!("volume {name} ({size}) is created on {boards}"),
-        Vec::new(),
-    ))
+    executor::plan(client, request.clone())
 }
 
-impl Plan for Planned<CreateVolumeRequest> {
+impl_plan!(Planned<CreateVolumeRequest> => VolumeChanged);
+
+impl Request for CreateVolumeRequest {
+    type Found = Creation;
     type Output = VolumeChanged;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Creation)> {
+        let creation = prepare(client, self)?;
+        let (name, size) = (&creation.spec.name, Size(creation.spec.bytes));
+        let boards = listed(&name_list(&creation.view, &creation.boards), "and");
+        Ok((
+            Effects::step(format!("volume {name} ({size}) is created on {boards}")),
+            creation,
+        ))
     }
 
-    fn execute(self, client: &mut Client) -> Result<VolumeChanged> {
-        let creation = prepare(client, &self.request)?;
-        authorize(client, &self.destroys, &[])?;
-        creation.start(client, self.request.wait)
+    fn run(&self, client: &mut Client, creation: Creation, _: &Effects) -> Result<VolumeChanged> {
+        creation.start(client, self.wait)
     }
 }
 

@@ -13,8 +13,10 @@ use super::repair::first_sound;
 use super::source::choose_snapshot;
 use crate::base::ids::hex;
 use crate::operations::partial_file::{Access, PartialFile, replaced_file};
-use crate::plan::planned::{Loss, Planned, authorize};
-use crate::{Client, Code, Plan, Preview, Result};
+use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::plan::loss::Loss;
+use crate::plan::planned::Planned;
+use crate::{Client, Code, Result};
 
 /// Asks for the difference of two snapshots. They need not descend from each other, and the guest may be running.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -67,33 +69,29 @@ pub struct Difference {
 /// # Errors
 /// The file exists, or no board that answers has both snapshots.
 pub fn plan_diff(client: &mut Client, request: &DiffRequest) -> Result<Planned<DiffRequest>> {
-    let DiffRequest { name, from, to, .. } = request;
-    Ok(Planned {
-        steps: vec![format!(
-            "the snapshots {from} and {to} of volume {name} are compared"
-        )],
-        destroys: Diff::check(client, request)?.losses,
-        request: request.clone(),
-    })
+    executor::plan(client, request.clone())
 }
 
-impl Plan for Planned<DiffRequest> {
+impl_plan!(Planned<DiffRequest> => Difference);
+
+impl Request for DiffRequest {
+    type Found = Diff;
     type Output = Difference;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Diff)> {
+        let (diff, Self { name, from, to, .. }) = (Diff::check(client, self)?, self);
+        let step = format!("the snapshots {from} and {to} of volume {name} are compared");
+        Ok((Effects::step(step).losing(diff.losses.clone()), diff))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Difference> {
-        let diff = Diff::check(client, &self.request)?;
-        authorize(client, &self.destroys, &diff.losses)?;
-        let read = |client: &mut Client, copy| diff.read(client, copy, &self.request);
+    fn run(&self, client: &mut Client, diff: Diff, _: &Effects) -> Result<Difference> {
+        let read = |client: &mut Client, copy| diff.read(client, copy, self);
         let ranges = first_sound(client, &diff.name, &diff.copies, read)?.map_err(|it| it.error)?;
         Ok(Difference {
-            volume: self.request.name,
-            from: self.request.from,
+            volume: self.name.clone(),
+            from: self.from.clone(),
             from_id: diff.from_id,
-            to: self.request.to,
+            to: self.to.clone(),
             to_id: diff.to_id,
             bytes: diff.copies[0].bytes,
             changed_bytes: ranges.iter().map(|it| it.bytes).sum(),
@@ -102,7 +100,7 @@ impl Plan for Planned<DiffRequest> {
     }
 }
 
-struct Diff {
+pub(crate) struct Diff {
     name: Label,
     from_id: u64,
     to_id: u64,

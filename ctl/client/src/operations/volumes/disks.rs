@@ -14,7 +14,7 @@ pub use super::inventory::{Disk, SnapshotInfo, VolumeInfo};
 use crate::base::ids::FormatId;
 use crate::cluster::connection::QUERIES_SINCE;
 use crate::operations::replicas::{boards_of, names_of};
-use crate::plan::planned::VolumeSize;
+use crate::plan::loss::VolumeSize;
 use crate::{Client, ClusterView, Code, Error, Result};
 
 /// One board's copy of a volume.

@@ -8,7 +8,7 @@ use super::disks::{snapshots_on, volume_sizes};
 use crate::cluster::submit::{submit, would_accept};
 use crate::cluster::words::listed;
 use crate::operations::replicas::{self, board_names};
-use crate::plan::planned::{Loss, LossKind, VolumeSize};
+use crate::plan::loss::{Loss, LossKind, VolumeSize};
 use crate::{Client, ClusterView, Code, Result};
 
 /// One of three replicas that is to be removed.

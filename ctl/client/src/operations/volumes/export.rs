@@ -18,8 +18,10 @@ use super::source;
 use crate::operations::boards::damage::Damage;
 use crate::operations::guests::stopping::stop_command;
 use crate::operations::partial_file::{Access, PartialFile, replaced_file};
-use crate::plan::planned::{Loss, Planned, authorize};
-use crate::{Client, ClusterView, Code, Plan, Preview, Result};
+use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::plan::loss::Loss;
+use crate::plan::planned::Planned;
+use crate::{Client, ClusterView, Code, Result};
 
 /// Asks to export a snapshot, or a volume that no guest is writing to.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -67,38 +69,36 @@ pub struct Exported {
 /// # Errors
 /// The file exists, a guest writes to the volume, or it is unclear which copy is meant.
 pub fn plan_export(client: &mut Client, request: &ExportRequest) -> Result<Planned<ExportRequest>> {
-    let export = Export::check(client, request)?;
-    let step = format!(
-        "volume {} ({}) is written to {}",
-        request.name,
-        Size(export.copies[0].bytes),
-        request.file.display()
-    );
-    Ok(Planned {
-        steps: [step].into_iter().chain(export.warning).collect(),
-        destroys: export.losses,
-        request: request.clone(),
-    })
+    executor::plan(client, request.clone())
 }
 
-impl Plan for Planned<ExportRequest> {
+impl_plan!(Planned<ExportRequest> => Exported);
+
+impl Request for ExportRequest {
+    type Found = Export;
     type Output = Exported;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Export)> {
+        let export = Export::check(client, self)?;
+        let size = Size(export.copies[0].bytes);
+        let step = format!(
+            "volume {} ({size}) is written to {}",
+            self.name,
+            self.file.display()
+        );
+        let effects = Effects::steps([step].into_iter().chain(export.warning.clone()));
+        Ok((effects.losing(export.losses.clone()), export))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Exported> {
-        let (export, request) = (Export::check(client, &self.request)?, &self.request);
-        authorize(client, &self.destroys, &export.losses)?;
+    fn run(&self, client: &mut Client, export: Export, _: &Effects) -> Result<Exported> {
         client.notes(&export.warning);
-        let write = |client: &mut Client, copy| export.write(client, copy, Task::Read, request);
+        let write = |client: &mut Client, copy| export.write(client, copy, Task::Read, self);
         match first_sound(client, &export.name, &export.copies, write)? {
             Ok(exported) => Ok(exported),
-            Err(unreadable) if !self.request.salvage => Err(unreadable.error),
+            Err(unreadable) if !self.salvage => Err(unreadable.error),
             Err(_) => {
                 let (copy, names) = (export.copies[0], std::slice::from_ref(&export.name));
-                let mut exported = export.write(client, copy, Task::Salvage, request)?;
+                let mut exported = export.write(client, copy, Task::Salvage, self)?;
                 exported.damage = Some(damage_of(client, &export.view, copy.board, names)?);
                 Ok(exported)
             }
@@ -106,7 +106,7 @@ impl Plan for Planned<ExportRequest> {
     }
 }
 
-struct Export {
+pub(crate) struct Export {
     view: ClusterView,
     name: Label,
     /// The ID of the snapshot that is read instead of the volume.

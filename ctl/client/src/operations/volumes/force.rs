@@ -11,8 +11,10 @@ use crate::cluster::submit::submit;
 use crate::cluster::words::{self, listed};
 use crate::operations::events::happened_at;
 use crate::operations::replicas;
-use crate::plan::planned::{Loss, LossKind, Planned, VolumeSize, authorize};
-use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result};
+use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::plan::loss::{Loss, LossKind, VolumeSize};
+use crate::plan::planned::Planned;
+use crate::{Client, ClusterView, Code, Done, Result};
 
 /// Asks to make one board's replica the current one, even if others have newer data.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -29,36 +31,37 @@ pub struct ForceRequest {
 /// # Errors
 /// The guest runs, or the board has no usable copy.
 pub fn plan_force(client: &mut Client, request: &ForceRequest) -> Result<Planned<ForceRequest>> {
-    let Forced { losses, .. } = prepare(client, request)?;
-    let ForceRequest { guest, board } = request;
-    let step = match losses.iter().any(|it| it.kind == LossKind::Rollback) {
-        true => format!("{guest} is rolled back to the copy on {board}"),
-        false => format!("{board} has all data of {guest}, as far as the cluster knows"),
-    };
-    Ok(Planned::new(request, step, losses))
+    executor::plan(client, request.clone())
 }
 
-impl Plan for Planned<ForceRequest> {
+impl_plan!(Planned<ForceRequest> => Done);
+
+impl Request for ForceRequest {
+    type Found = Forced;
     type Output = Done;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Forced)> {
+        let (forced, Self { guest, board }) = (prepare(client, self)?, self);
+        let step = match forced.losses.iter().any(|it| it.kind == LossKind::Rollback) {
+            true => format!("{guest} is rolled back to the copy on {board}"),
+            false => format!("{board} has all data of {guest}, as far as the cluster knows"),
+        };
+        Ok((
+            Effects::step(step).losing_in(&forced.view, forced.losses.clone()),
+            forced,
+        ))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Done> {
+    fn run(&self, client: &mut Client, found: Forced, _: &Effects) -> Result<Done> {
         let Forced {
-            view,
-            guest,
-            board,
-            losses,
-        } = prepare(client, &self.request)?;
-        authorize(client, &self.destroys, &losses)?;
+            view, guest, board, ..
+        } = found;
         submit(client, Operation::Force { guest, board })?;
         Ok(Done::new(summary(&view, guest, board)))
     }
 }
 
-struct Forced {
+pub(crate) struct Forced {
     view: ClusterView,
     guest: GuestId,
     board: BoardId,

@@ -17,8 +17,9 @@ use super::job::{Job, Task};
 use super::task::{run_task, wire_name};
 use crate::cluster::words::listed;
 use crate::operations::guests::stopping::stop_command;
-use crate::plan::planned::{Planned, authorize, refusal};
-use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait};
+use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
+use crate::plan::planned::Planned;
+use crate::{Client, ClusterView, Code, Result, Wait};
 
 /// Asks to grow a volume. Its guest may run if all copies are in pools.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -57,41 +58,37 @@ pub struct Grown {
 /// # Errors
 /// Its guest runs and a copy has extents, it is already larger, or a board has no space.
 pub fn plan_grow(client: &mut Client, request: &GrowRequest) -> Result<Planned<GrowRequest>> {
-    let name = volume_name(&request.name)?;
-    let mib = mib(request.bytes)?;
-    let view = client.view()?;
-    let Targets { boards, .. } = growable_on(client, &view, &name, mib, &request.boards)?;
-    let size = Size(u64::from(mib) << 20);
-    let boards = listed(&name_list(&view, &boards), "and");
-    Ok(Planned::new(
-        request,
-        format!("volume {name} grows to {size} on {boards}"),
-        Vec::new(),
-    ))
+    executor::plan(client, request.clone())
 }
 
-impl Plan for Planned<GrowRequest> {
+impl_plan!(Planned<GrowRequest> => Grown);
+
+impl Request for GrowRequest {
+    type Found = (ClusterView, Targets);
     type Output = Grown;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
+        let (name, mib, view) = (volume_name(&self.name)?, mib(self.bytes)?, client.view()?);
+        let targets = growable_on(client, &view, &name, mib, &self.boards)?;
+        let size = Size(u64::from(mib) << 20);
+        let boards = listed(&name_list(&view, &targets.boards), "and");
+        Ok((
+            Effects::step(format!("volume {name} grows to {size} on {boards}")),
+            (view, targets),
+        ))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Grown> {
-        let request = self.request;
-        let name = volume_name(&request.name)?;
-        let mib = mib(request.bytes)?;
-        let view = client.view()?;
-        let Targets { boards, running } = growable_on(client, &view, &name, mib, &request.boards)?;
-        authorize(client, &self.destroys, &[])?;
+    fn run(&self, client: &mut Client, found: Self::Found, _: &Effects) -> Result<Grown> {
+        let (view, Targets { boards, running }) = found;
+        let (name, mib) = (volume_name(&self.name)?, mib(self.bytes)?);
         let is_finished = match running {
             Some(guest) => grow_online(client, guest, &name, mib).map(|()| true)?,
-            None => Job::new(&name, mib, Task::Grow).start(client, &view, &boards, request.wait)?,
+            None => Job::new(&name, mib, Task::Grow).start(client, &view, &boards, self.wait)?,
         };
         let mut later = expected_boards(&view.state, name.as_str());
         later.retain(|it| !boards.contains(it));
         Ok(Grown {
-            volume: request.name,
+            volume: self.name.clone(),
             bytes: u64::from(mib) << 20,
             boards: name_list(&view, &boards),
             later: name_list(&view, &later),
@@ -126,7 +123,7 @@ pub fn grow_online(client: &mut Client, guest: GuestId, name: &Label, mib: u32) 
 }
 
 /// Where a volume grows.
-struct Targets {
+pub(crate) struct Targets {
     boards: Vec<BoardId>,
     /// Its guest, if that keeps running meanwhile.
     running: Option<GuestId>,

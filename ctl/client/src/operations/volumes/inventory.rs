@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::base::ids::{FormatId, hex};
-use crate::plan::planned::{Loss, SnapshotName, VolumeFingerprint};
+use crate::plan::loss::{Loss, SnapshotName, VolumeFingerprint};
 use crate::{Code, Result};
 
 /// A board's disk and its volumes.

@@ -13,8 +13,10 @@ use super::job::{Job, Task};
 use crate::cluster::submit::{submit, would_accept};
 use crate::cluster::words::listed;
 use crate::operations::replicas::{self, board_names};
-use crate::plan::planned::{Loss, Planned, authorize};
-use crate::{Client, ClusterView, Code, Done, Plan, Preview, Result, Wait, Waited};
+use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::plan::loss::Loss;
+use crate::plan::planned::Planned;
+use crate::{Client, ClusterView, Code, Done, Result, Wait, Waited};
 
 /// Asks to move one replica of a guest's volumes to another board.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -36,27 +38,29 @@ pub struct MoveRequest {
 /// # Errors
 /// The old copy is the owner's or the only complete one, or no board can take the new one.
 pub fn plan_move(client: &mut Client, request: &MoveRequest) -> Result<Planned<MoveRequest>> {
-    let view = client.view()?;
-    let (replica, _) = prepare(client, &view, request)?;
-    Ok(Planned::new(
-        request,
-        replica.step(&view),
-        replica.losses(&view),
-    ))
+    executor::plan(client, request.clone())
 }
 
-impl Plan for Planned<MoveRequest> {
+impl_plan!(Planned<MoveRequest> => Done);
+
+impl Request for MoveRequest {
+    type Found = (ClusterView, NewReplica, BoardId);
     type Output = Done;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
+        let view = client.view()?;
+        let (replica, from) = prepare(client, &view, self)?;
+        let effects = Effects::step(replica.step(&view)).losing_in(&view, replica.losses(&view));
+        Ok((effects, (view, replica, from)))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Done> {
-        let view = client.view()?;
-        let (replica, from) = prepare(client, &view, &self.request)?;
-        authorize(client, &self.destroys, &replica.losses(&view))?;
-        let complete = replica.create(client, self.request.wait)?;
+    fn run(
+        &self,
+        client: &mut Client,
+        (view, replica, from): Self::Found,
+        _: &Effects,
+    ) -> Result<Done> {
+        let complete = replica.create(client, self.wait)?;
         let (new, old) = (view.board_name(replica.to), view.board_name(from));
         let names: Vec<_> = replica
             .volumes

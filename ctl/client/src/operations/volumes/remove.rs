@@ -16,8 +16,10 @@ use super::disks::{
 use super::import::{summarize, thin_bytes};
 use super::job::{Job, Task};
 use crate::cluster::words::listed;
-use crate::plan::planned::{Loss, Planned, authorize};
-use crate::{Client, ClusterView, Code, Plan, Preview, Result};
+use crate::plan::executor::{self, Effects, Request, authorize, impl_plan};
+use crate::plan::loss::Loss;
+use crate::plan::planned::Planned;
+use crate::{Client, ClusterView, Code, Result};
 
 /// Asks to remove a volume that no guest has.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -51,25 +53,24 @@ pub struct ImportRequest {
 /// # Errors
 /// The volume does not exist or belongs to a guest, or a named board does not answer.
 pub fn plan_remove(client: &mut Client, request: &RemoveRequest) -> Result<Planned<RemoveRequest>> {
-    let losses = request.prepare(client)?.losses();
-    Ok(Planned::new(
-        request,
-        format!("volume {} is removed", request.name),
-        losses,
-    ))
+    executor::plan(client, request.clone())
 }
 
-impl Plan for Planned<RemoveRequest> {
+impl_plan!(Planned<RemoveRequest> => VolumeChanged);
+
+impl Request for RemoveRequest {
+    type Found = Removal;
     type Output = VolumeChanged;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Removal)> {
+        let removal = self.prepare(client)?;
+        let step = format!("volume {} is removed", self.name);
+        Ok((Effects::step(step).losing(removal.losses()), removal))
     }
 
-    fn execute(self, client: &mut Client) -> Result<VolumeChanged> {
-        let removal = self.request.prepare(client)?;
-        removal.run(client, &self.destroys)?;
-        client.notes(removal.absent_note(&self.request.boards));
+    fn run(&self, client: &mut Client, removal: Removal, _: &Effects) -> Result<VolumeChanged> {
+        removal.run(client)?;
+        client.notes(removal.absent_note(&self.boards));
         Ok(removal.answer(None))
     }
 }
@@ -86,34 +87,36 @@ impl RemoveRequest {
 /// # Errors
 /// The volume does not exist or belongs to a guest, or the image cannot be read or does not fit.
 pub fn plan_import(client: &mut Client, request: &ImportRequest) -> Result<Planned<ImportRequest>> {
-    let losses = request.prepare(client)?.losses();
+    let plan = executor::plan(client, request.clone())?;
     // A wrong download should be noticed before the old contents are given up.
     client.notes(client.open_image(&request.source(), None)?.note());
-    let step = format!(
-        "volume {} is filled from {}",
-        request.name,
-        request.image.display()
-    );
-    Ok(Planned::new(request, step, losses))
+    Ok(plan)
 }
 
-impl Plan for Planned<ImportRequest> {
+impl_plan!(Planned<ImportRequest> => VolumeChanged);
+
+impl Request for ImportRequest {
+    type Found = Removal;
     type Output = VolumeChanged;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Removal)> {
+        let removal = self.prepare(client)?;
+        let step = format!(
+            "volume {} is filled from {}",
+            self.name,
+            self.image.display()
+        );
+        Ok((Effects::step(step).losing(removal.losses()), removal))
     }
 
-    fn execute(self, client: &mut Client) -> Result<VolumeChanged> {
-        // An image that cannot be read to its end must fail while the old contents still exist.
-        summarize(
-            client,
-            &mut client.open_image(&self.request.source(), None)?,
-        )?;
-        let all = self.request.prepare(client)?;
-        authorize(client, &self.destroys, &all.losses())?;
-        client.notes(all.absent_note(&self.request.boards));
-        let (name, image) = (&all.name, &self.request.image);
+    /// An image that cannot be read to its end must fail while the old contents still exist.
+    fn before_execution(&self, client: &mut Client) -> Result<impl Sized + use<>> {
+        summarize(client, &mut client.open_image(&self.source(), None)?).map(drop)
+    }
+
+    fn run(&self, client: &mut Client, all: Removal, approved: &Effects) -> Result<VolumeChanged> {
+        client.notes(all.absent_note(&self.boards));
+        let (name, image) = (&all.name, &self.image);
         // All old copies go first, so that an interruption cannot leave old and new contents under one name. What an
         // interrupted import has left stays, to be continued.
         let old = Vec::from_iter(
@@ -124,7 +127,10 @@ impl Plan for Planned<ImportRequest> {
         );
         if !old.is_empty() {
             let removal = Removal::check(client, name.clone(), &old)?;
-            client.uncancellable(|client| removal.run(client, &self.destroys))?;
+            client.uncancellable(|client| {
+                authorize(client, &approved.losses, &removal.losses())?;
+                removal.run(client)
+            })?;
         }
         let mut missing = &all.copies[..];
         for copies in all.copies.chunk_by(UnusedCopy::can_share_import) {
@@ -133,7 +139,7 @@ impl Plan for Planned<ImportRequest> {
                 name: name.clone(),
                 bytes,
                 is_thin: thin,
-                contents: Contents::Image(client.open_image(&self.request.source(), None)?),
+                contents: Contents::Image(client.open_image(&self.source(), None)?),
             };
             let lacking = name_list(&all.view, &boards_of(missing));
             let advice = format!(
@@ -144,7 +150,7 @@ impl Plan for Planned<ImportRequest> {
                 lacking.join(","),
                 bytes >> 20,
                 if thin { " --thin" } else { "" },
-                if self.request.raw { " --raw" } else { "" }
+                if self.raw { " --raw" } else { "" }
             );
             create_volume(client, spec, &boards_of(copies))
                 .map_err(|error| error.map_message(|why| format!("{why}. {advice}")))?;
@@ -232,7 +238,7 @@ fn refuse_until_restart(view: &ClusterView, name: &Label, board: BoardId) -> Res
 }
 
 /// Copies of a volume that no guest has according to `view`.
-struct Removal {
+pub(crate) struct Removal {
     view: ClusterView,
     name: Label,
     copies: Vec<UnusedCopy>,
@@ -287,13 +293,12 @@ impl Removal {
         self.copies.iter().map(loss).collect()
     }
 
-    fn run(&self, client: &mut Client, planned: &[Loss]) -> Result<()> {
+    fn run(&self, client: &mut Client) -> Result<()> {
         // Somebody may have given the volume to a guest while the disks were listed.
         let expected = |view: &ClusterView| expected_boards(&view.state, self.name.as_str());
         if expected(&client.view()?) != expected(&self.view) {
             return Err(Code::StalePlan.error("a guest has the volume by now"));
         }
-        authorize(client, planned, &self.losses())?;
         Job::new(&self.name, 0, Task::Remove).run(client, &self.view, &boards_of(&self.copies))
     }
 

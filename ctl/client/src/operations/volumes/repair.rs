@@ -7,6 +7,7 @@ use super::check::CheckRequest;
 use super::disks::{VolumeCopy, no_volume};
 use super::source;
 use crate::operations::boards::damage::{self, Damage};
+use crate::plan::executor::{Effects, Request, recheck};
 use crate::plan::planned::Planned;
 use crate::{Client, ClusterView, Code, Error, Plan as _, Result, Wait};
 
@@ -126,11 +127,13 @@ pub fn first_sound<T>(
 }
 
 /// Runs an operation. If it meets damage that another copy may repair, repairs that and runs it once more.
-pub fn with_repair<T>(
+pub fn with_repair<R: Request, T>(
     client: &mut Client,
-    mut operation: impl FnMut(&mut Client) -> Result<Attempt<T>>,
+    request: &R,
+    (found, approved): (R::Found, &Effects),
+    mut operation: impl FnMut(&mut Client, R::Found) -> Result<Attempt<T>>,
 ) -> Result<T> {
-    let unreadable = match operation(client)? {
+    let unreadable = match operation(client, found)? {
         Ok(answer) => return Ok(answer),
         Err(unreadable) => unreadable,
     };
@@ -149,5 +152,6 @@ pub fn with_repair<T>(
         client.note(error.message);
         return Err(unreadable.error);
     }
-    operation(client)?.map_err(|it| it.error)
+    let found = recheck(client, request, approved)?;
+    operation(client, found)?.map_err(|it| it.error)
 }

@@ -11,8 +11,9 @@ use super::disks::{Disk, VolumeCopy, board_ids, disk_of, disks, volume_name};
 use super::repair::{first_sound, with_repair};
 use super::source;
 use crate::operations::guest_agent::while_frozen;
-use crate::plan::planned::{Planned, authorize};
-use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait};
+use crate::plan::executor::{Effects, Request, impl_plan};
+use crate::plan::planned::Planned;
+use crate::{Client, ClusterView, Code, Result, Wait};
 
 /// Asks for a snapshot of a volume.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -41,40 +42,46 @@ pub fn plan_snapshot(
     client: &mut Client,
     request: &SnapshotRequest,
 ) -> Result<Planned<SnapshotRequest>> {
-    let snapshot = Snapshot::check(client, request)?;
-    let first = snapshot.copies[0];
-    snapshot.creation(client, first)?;
-    let step = format!(
-        "volume {} ({}) is copied to {}",
-        request.name,
-        Size(first.bytes),
-        request.snapshot
-    );
-    Ok(Planned::new(request, step, Vec::new()))
+    let (effects, snapshot) = request.check(client)?;
+    // The execution may read another copy, so it checks the space itself.
+    snapshot.creation(client, snapshot.copies[0])?;
+    Ok(effects.into_plan(request.clone()))
 }
 
-impl Plan for Planned<SnapshotRequest> {
+impl_plan!(Planned<SnapshotRequest> => VolumeChanged);
+
+impl Request for SnapshotRequest {
+    type Found = Snapshot;
     type Output = VolumeChanged;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Snapshot)> {
+        let snapshot = Snapshot::check(client, self)?;
+        let size = Size(snapshot.copies[0].bytes);
+        let step = format!(
+            "volume {} ({size}) is copied to {}",
+            self.name, self.snapshot
+        );
+        Ok((Effects::step(step), snapshot))
     }
 
-    fn execute(self, client: &mut Client) -> Result<VolumeChanged> {
-        with_repair(client, |client| {
-            let snapshot = Snapshot::check(client, &self.request)?;
-            authorize(client, &self.destroys, &[])?;
+    fn run(
+        &self,
+        client: &mut Client,
+        snapshot: Snapshot,
+        approved: &Effects,
+    ) -> Result<VolumeChanged> {
+        with_repair(client, self, (snapshot, approved), |client, snapshot| {
             first_sound(
                 client,
                 &snapshot.source,
                 &snapshot.copies,
-                |client, copy| snapshot.take(client, copy, &self.request),
+                |client, copy| snapshot.take(client, copy, self),
             )
         })
     }
 }
 
-struct Snapshot {
+pub(crate) struct Snapshot {
     source: Label,
     name: Label,
     /// The copies that may be read; at least one.

@@ -11,7 +11,7 @@ use crate::cluster::standalone::find_guest;
 use crate::operations::protection::volume_conflict;
 use crate::operations::replicas::{self, board_names, names_of};
 use crate::operations::volumes::provision::Absent;
-use crate::plan::planned::refusal;
+use crate::plan::executor::refusal;
 use crate::{ClusterView, Code, Error, Result};
 
 /// The board of a guest's local volumes, if it is not the configured one and that matters: when they get a second copy,

@@ -3,14 +3,13 @@
 //! `types` has the request and the answer. `prepare` drives the planning: `changes` lists the differences, each as a
 //! `step`, with `machine`, `groups`, `services` and `images` comparing one kind of object and `managers` deciding which
 //! objects belong to the file. `rehearsal` orders the steps, and `checks` and `capacity` refuse what would fail
-//! halfway. `executor` runs the steps, with `rollout` for groups and services and `starting` for restarts, and `report`
+//! halfway. `runner` runs the steps, with `rollout` for groups and services and `starting` for restarts, and `report`
 //! describes the result. `replace_board` applies only what follows from new hardware, and `one_guest` only what
 //! Kubernetes asks of a guest. `policies` compares failover delays, checks and the rejoin grace.
 
 mod capacity;
 mod changes;
 mod checks;
-mod executor;
 mod groups;
 mod images;
 mod machine;
@@ -22,6 +21,7 @@ mod rehearsal;
 mod replace_board;
 mod report;
 mod rollout;
+mod runner;
 mod services;
 mod starting;
 mod step;
@@ -31,10 +31,12 @@ use hearth_common::source::Source;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Planned;
 use crate::operations::load::check_configuration;
 use crate::operations::lock;
 use crate::operations::volumes::provision::Compared;
-use crate::plan::planned::{Loss, authorize, stale_plan};
+use crate::plan::executor::{self, Effects, Request, stale_plan};
+use crate::plan::loss::Loss;
 use crate::workflows::kept_config;
 use crate::{Client, Code, Plan, Preview, Result, WithCode as _};
 use prepare::Prepared;
@@ -80,7 +82,7 @@ pub fn plan_apply(client: &mut Client, request: &ApplyRequest) -> Result<ApplyPl
     Ok(ApplyPlan {
         request: request.clone(),
         configuration: prepared.digest(),
-        destroys: prepared.losses(),
+        destroys: prepared.effects().into_plan(()).destroys,
         report: prepared.report,
         compared: prepared.volumes.compared,
         planned_unix_ms: client.unix_ms(),
@@ -116,6 +118,22 @@ impl Plan for ApplyPlan {
         if client.unix_ms().abs_diff(self.planned_unix_ms) > COMPARISON_LIFETIME_MS {
             self.compared.clear();
         }
+        let destroys = self.destroys.clone();
+        executor::execute(
+            client,
+            Planned {
+                destroys,
+                ..Planned::lossless(&self)
+            },
+        )
+    }
+}
+
+impl<'a> Request for &'a ApplyPlan {
+    type Found = Prepared<'a>;
+    type Output = Applied;
+
+    fn check(&self, client: &mut Client) -> Result<(Effects, Prepared<'a>)> {
         lock::rebuild_if_missing(client)?;
         let prepared = Prepared::new(client, &self.request, None, &self.compared)?;
         if prepared.digest() != self.configuration {
@@ -130,7 +148,10 @@ impl Plan for ApplyPlan {
         if let Some(change) = prepared.report.changes.iter().find(|it| !is_planned(it)) {
             return Err(stale_plan(change));
         }
-        authorize(client, &self.destroys, &prepared.losses())?;
+        Ok((prepared.effects(), prepared))
+    }
+
+    fn run(&self, client: &mut Client, prepared: Prepared<'a>, _: &Effects) -> Result<Applied> {
         prepared.run(client).inspect(|_| kept_config::keep(client))
     }
 }

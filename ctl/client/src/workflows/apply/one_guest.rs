@@ -8,17 +8,17 @@ use hearth_pack::FullClusterState;
 
 use super::capacity::check_capacity;
 use super::checks::{check_data, check_volumes};
-use super::executor::Executor;
 use super::images;
 use super::prepare::{compare, configured};
 use super::rehearsal::rehearsed;
+use super::runner::Executor;
 use super::step::{Change, ObjectKind, Step};
 use super::types::ApplyRequest;
 use crate::operations::replicas::names_of;
 use crate::operations::volumes::provision::{
     Provision, Scope, create_missing, place_replicas, survey,
 };
-use crate::plan::planned::refusal;
+use crate::plan::executor::refusal;
 use crate::{Client, ClusterView, Code, Result, WithCode as _};
 
 const MANAGER: Manager = Manager::Kubernetes;

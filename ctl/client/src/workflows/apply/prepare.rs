@@ -14,10 +14,10 @@ use super::changes::{Goal, changes};
 use super::checks::{
     advise_two_steps, check_data, check_protection, check_removed_boards, check_volumes,
 };
-use super::executor::Executor;
 use super::managers::{may_take, unmanaged};
 use super::rehearsal::rehearsed;
 use super::report::{self, boards_where, manual_steps, misplaced, outdated_packages};
+use super::runner::Executor;
 use super::step::{Change, Step};
 use super::types::{Applied, ApplyRequest};
 use super::{groups, images};
@@ -32,7 +32,8 @@ use crate::operations::volumes::provision::{
     Compared, Configured, Provision, Scope, create_missing, place_replicas, survey,
 };
 use crate::operations::volumes::template_copy;
-use crate::plan::planned::{Loss, LossKind};
+use crate::plan::executor::Effects;
+use crate::plan::loss::{Loss, LossKind};
 use crate::queries::status::encryption::has_other_setting;
 use crate::workflows::managed;
 use crate::{Client, ClusterView, Code, Result, WithCode as _};
@@ -189,6 +190,11 @@ impl<'a> Prepared<'a> {
     /// Identifies the configuration.
     pub fn digest(&self) -> String {
         pack::configuration_digest(&self.wanted)
+    }
+
+    /// The losses. The steps are in the report.
+    pub fn effects(&self) -> Effects {
+        Effects::default().losing_in(&self.view, self.losses())
     }
 
     /// What running the changes destroys.

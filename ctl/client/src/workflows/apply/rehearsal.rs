@@ -15,7 +15,7 @@ use super::{groups, services};
 use crate::cluster::connection::require_services;
 use crate::cluster::standalone::find_guest;
 use crate::cluster::submit::rehearse;
-use crate::plan::planned::refusal;
+use crate::plan::executor::refusal;
 use crate::workflows::create::entry::{
     GUEST_KEYS, Purpose, check_addresses, check_name, newer_keys, rehearse_guest,
 };

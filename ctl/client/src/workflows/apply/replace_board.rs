@@ -10,8 +10,9 @@ use super::prepare::Prepared;
 use super::step::{Change, Step};
 use super::types::{Applied, ApplyRequest};
 use crate::operations::lock;
-use crate::plan::planned::{Planned, authorize};
-use crate::{Client, Code, Plan, Preview, Result, WithCode as _};
+use crate::plan::executor::{self, Effects, Request, authorize, impl_plan};
+use crate::plan::planned::Planned;
+use crate::{Client, ClusterView, Code, Result, WithCode as _};
 
 /// Asks to replace a board. Other differences between the configuration and the cluster are left alone.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -29,31 +30,37 @@ pub fn plan_replace_board(
     client: &mut Client,
     request: &ReplaceBoardRequest,
 ) -> Result<Planned<ReplaceBoardRequest>> {
-    let board = check_off(client, &request.board)?;
-    let step = format!(
-        "{} gets a new number, and its old hardware is removed from the cluster",
-        request.board
-    );
-    let removal = Change {
-        step: Step::Dismiss { board },
-        name: request.board.clone(),
-        text: step.clone(),
-    };
-    check_removed_boards(&client.view()?, &[removal])?;
-    Ok(Planned::new(request, step, Vec::new()))
+    executor::plan(client, request.clone())
 }
 
-impl Plan for Planned<ReplaceBoardRequest> {
+impl_plan!(Planned<ReplaceBoardRequest> => Applied);
+
+impl Request for ReplaceBoardRequest {
+    type Found = (ClusterView, BoardId);
     type Output = Applied;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
+        let (board, view) = (check_off(client, &self.board)?, client.view()?);
+        let step = format!(
+            "{} gets a new number, and its old hardware is removed from the cluster",
+            self.board
+        );
+        let removal = Change {
+            step: Step::Dismiss { board },
+            name: self.board.clone(),
+            text: step.clone(),
+        };
+        check_removed_boards(&view, &[removal])?;
+        Ok((Effects::step(step), (view, board)))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Applied> {
-        let (name, path) = (&self.request.board, client.config().path.clone());
-        let board = check_off(client, name)?;
-        let view = client.view()?;
+    fn run(
+        &self,
+        client: &mut Client,
+        (view, board): Self::Found,
+        approved: &Effects,
+    ) -> Result<Applied> {
+        let (name, path) = (&self.board, client.config().path.clone());
         let before = lock::read_or_rebuild(client, &view)?;
         let mut lock = before.clone();
         lock.renumber(name).code(Code::Conflict)?;
@@ -61,7 +68,7 @@ impl Plan for Planned<ReplaceBoardRequest> {
         let applied = client.reconnect().and_then(|()| {
             let request = ApplyRequest::default();
             let prepared = Prepared::new(client, &request, Some(board), &[])?;
-            authorize(client, &self.destroys, &prepared.losses())?;
+            authorize(client, &approved.losses, &prepared.losses())?;
             prepared
                 .report
                 .changes

@@ -4,7 +4,7 @@ use cluster_proto::ids::{GroupId, GuestId, ServiceId};
 use cluster_proto::state::types::{Group, Operation};
 use hearth_pack::FullClusterState;
 
-use super::executor::{Executor, unfinished};
+use super::runner::{Executor, unfinished};
 use super::step::{Step, not_configured};
 use super::{groups, services};
 use crate::cluster::submit::submit;

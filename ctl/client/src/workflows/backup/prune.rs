@@ -14,8 +14,9 @@ use super::record::{awaits_repair, record_removal};
 use super::restic::{REPAIR_ADVICE, Restic};
 use super::retention::kept;
 use super::store::Store;
-use crate::plan::planned::{Planned, authorize};
-use crate::{Client, Code, Loss, LossKind, Plan, Preview, Result, SnapshotName};
+use crate::plan::executor::{Effects, Request, authorize, impl_plan};
+use crate::plan::planned::Planned;
+use crate::{Client, Code, Loss, LossKind, Result, SnapshotName};
 
 /// The passes of a backup are abandoned when it began this many seconds ago.
 const ABANDONED_AFTER_S: u64 = 7 * 86_400;
@@ -63,16 +64,25 @@ pub fn check_may_prune(client: &mut Client) -> Result<()> {
     }
 }
 
-impl Plan for Planned<PruneRequest> {
+/// What the repositories hold, and the backups among it that go.
+pub(crate) struct Pruning {
+    catalog: Catalog,
+    removed: Vec<Backup>,
+}
+
+impl_plan!(Planned<PruneRequest> => Pruned);
+
+impl Request for PruneRequest {
+    type Found = Pruning;
     type Output = Pruned;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Pruning)> {
+        check_may_prune(client)?;
+        Store::of(client).check_prune(self)
     }
 
-    fn execute(self, client: &mut Client) -> Result<Pruned> {
-        check_may_prune(client)?;
-        let pruned = Store::of(client).prune(&self)?;
+    fn run(&self, client: &mut Client, pruning: Pruning, _: &Effects) -> Result<Pruned> {
+        let pruned = Store::of(client).remove(pruning)?;
         record_removal(client, &pruned.removed).map(|()| pruned)
     }
 }
@@ -83,15 +93,7 @@ impl Store {
     /// # Errors
     /// A repository cannot be read, or a guest that is to be forgotten has no backup.
     pub fn plan_prune(&self, request: &PruneRequest) -> Result<Planned<PruneRequest>> {
-        let catalog = self.catalog()?;
-        let expired = self.expired(&catalog, request)?;
-        let of_guests = catalog.complete.len() - catalog.of(None).count();
-        let step = format!("{} of {of_guests} backups stay", of_guests - expired.len());
-        Ok(Planned::new(
-            request,
-            step,
-            expired.iter().map(|it| self.loss(it, "")).collect(),
-        ))
+        Ok(self.check_prune(request)?.0.into_plan(request.clone()))
     }
 
     /// Carries a plan out.
@@ -99,10 +101,21 @@ impl Store {
     /// # Errors
     /// It would remove a backup that the plan does not list, or restic fails.
     pub fn prune(&self, plan: &Planned<PruneRequest>) -> Result<Pruned> {
+        let (effects, pruning) = self.check_prune(&plan.request)?;
+        authorize(&self.environment, &plan.destroys, &effects.losses)?;
+        self.remove(pruning)
+    }
+
+    fn check_prune(&self, request: &PruneRequest) -> Result<(Effects, Pruning)> {
         let catalog = self.catalog()?;
-        let removed = self.expired(&catalog, &plan.request)?;
-        let losses: Vec<_> = removed.iter().map(|it| self.loss(it, "")).collect();
-        authorize(&self.environment, &plan.destroys, &losses)?;
+        let removed = self.expired(&catalog, request)?;
+        let of_guests = catalog.complete.len() - catalog.of(None).count();
+        let step = format!("{} of {of_guests} backups stay", of_guests - removed.len());
+        let effects = Effects::step(step).losing(removed.iter().map(|it| self.loss(it, "")));
+        Ok((effects, Pruning { catalog, removed }))
+    }
+
+    fn remove(&self, Pruning { catalog, removed }: Pruning) -> Result<Pruned> {
         let now = self.environment.unix_ms() / 1000;
         let is_abandoned = |pass: &&Backup| {
             let is_later =

@@ -16,7 +16,8 @@ use super::repository::GuestBackup;
 use super::run::{BackedUp, BackupRequest, SITE, back_up, targets};
 use super::scratch::exclude_others;
 use super::store::Store;
-use crate::plan::planned::authorize;
+use crate::Planned;
+use crate::plan::executor::{self, Effects, Request};
 use crate::{Client, Loss, Plan, Preview, Result};
 
 /// What is damaged, and what a repair may cost.
@@ -111,9 +112,21 @@ impl Plan for RepairPlan {
         }
     }
 
-    /// It removes no backup that the plan has not named, so nothing has to be read again first.
     fn execute(self, client: &mut Client) -> Result<Repaired> {
-        authorize(client, &self.destroys, &[])?;
+        executor::execute(client, Planned::lossless(self))
+    }
+}
+
+impl Request for RepairPlan {
+    type Found = ();
+    type Output = Repaired;
+
+    /// A repair removes no backup that the plan has not named, so nothing has to be read again.
+    fn check(&self, _: &mut Client) -> Result<(Effects, ())> {
+        Ok((Effects::default(), ()))
+    }
+
+    fn run(&self, client: &mut Client, (): (), _: &Effects) -> Result<Repaired> {
         let _exclusive = exclude_others(client)?;
         if !self.damage.is_empty() {
             // That stays if the repair is interrupted, and has each new backup read back.

@@ -14,8 +14,9 @@ use super::site::is_backed_up;
 use super::store::{not_configured, policy_of};
 use super::{record, trial};
 use crate::cluster::connection::require_services;
-use crate::plan::planned::{Planned, authorize};
-use crate::{Client, Code, Error, Plan, Preview, Result};
+use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::plan::planned::Planned;
+use crate::{Client, Code, Error, Result};
 
 /// The key of the site's own backup in [`BackedUp::failed`].
 pub(super) const SITE: &str = "the site";
@@ -46,27 +47,26 @@ pub struct BackedUp {
 /// # Errors
 /// No repository is configured, or a named guest does not exist or is not to be backed up.
 pub fn plan_backup(client: &mut Client, request: &BackupRequest) -> Result<Planned<BackupRequest>> {
-    let step =
-        |(name, to): (String, RepositoryConfig)| format!("{name} is backed up to {}", to.location);
-    Ok(Planned {
-        request: request.clone(),
-        steps: targets(client, request)?.into_iter().map(step).collect(),
-        destroys: Vec::new(),
-    })
+    executor::plan(client, request.clone())
 }
 
-impl Plan for Planned<BackupRequest> {
+impl_plan!(Planned<BackupRequest> => BackedUp);
+
+impl Request for BackupRequest {
+    type Found = Vec<(String, RepositoryConfig)>;
     type Output = BackedUp;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
+        let targets = targets(client, self)?;
+        let steps = targets
+            .iter()
+            .map(|(name, to)| format!("{name} is backed up to {}", to.location));
+        Ok((Effects::steps(steps), targets))
     }
 
-    fn execute(self, client: &mut Client) -> Result<BackedUp> {
-        let targets = targets(client, &self.request)?;
-        authorize(client, &self.destroys, &[])?;
+    fn run(&self, client: &mut Client, targets: Self::Found, _: &Effects) -> Result<BackedUp> {
         let _exclusive = exclude_others(client)?;
-        let is_full = |guest: Option<&str>| guest.is_some() && self.request.full;
+        let is_full = |guest: Option<&str>| guest.is_some() && self.full;
         back_up(client, targets, &is_full)
     }
 }

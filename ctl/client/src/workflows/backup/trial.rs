@@ -32,6 +32,7 @@ use crate::operations::volumes::catalog::disk_report;
 use crate::operations::volumes::cleanup::remove_when_released;
 use crate::operations::volumes::disks::{disk, hosts};
 use crate::operations::volumes::{Disk, VolumeInfo, volume_name};
+use crate::plan::executor::{self, Effects, Request};
 use crate::plan::planned::Planned;
 use crate::queries::why;
 use crate::{Client, ClusterView, Code, Error, Plan, Preview, Result};
@@ -85,18 +86,33 @@ impl Plan for Planned<TrialRequest> {
     type Output = Tried;
 
     fn preview(&self) -> Preview {
+        let guest = &self.request.guest;
         Preview::step(format!(
-            "the newest backup of {} is booted, and removed again",
-            self.request.guest
+            "the newest backup of {guest} is booted, and removed again"
         ))
     }
 
     fn execute(self, client: &mut Client) -> Result<Tried> {
-        let guest = self.request.guest;
-        let policy = policy_of(&client.outline.backup, &guest)?.trial.clone();
+        executor::execute(client, self)
+    }
+}
+
+impl Request for TrialRequest {
+    type Found = TrialPolicy;
+    type Output = Tried;
+
+    fn check(&self, client: &mut Client) -> Result<(Effects, TrialPolicy)> {
+        let policy = policy_of(&client.outline.backup, &self.guest)?
+            .trial
+            .clone();
         let view = client.view()?;
-        view.guest_named(&guest)?;
+        view.guest_named(&self.guest)?;
         require_services(&view, "backups")?;
+        Ok((Effects::default(), policy))
+    }
+
+    fn run(&self, client: &mut Client, policy: TrialPolicy, _: &Effects) -> Result<Tried> {
+        let (guest, view) = (self.guest.clone(), client.view()?);
         let _exclusive = exclude_others(client)?;
         remove_trials(client);
         let stored = Store::of(client)

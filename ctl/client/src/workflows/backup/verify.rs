@@ -7,8 +7,8 @@ use super::catalog::Backup;
 use super::record::record_damage;
 use super::store::Store;
 use super::stored::Stored;
-use crate::plan::planned::Planned;
-use crate::{Client, Code, Plan, Preview, Result};
+use crate::plan::executor::{Effects, Request, impl_plan};
+use crate::{Client, Code, Result};
 
 /// Asks to verify backups.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -76,15 +76,18 @@ impl Store {
     }
 }
 
-impl Plan for Planned<VerifyRequest> {
+impl_plan!(Planned<VerifyRequest> => Verified);
+
+impl Request for VerifyRequest {
+    type Found = ();
     type Output = Verified;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, _: &mut Client) -> Result<(Effects, ())> {
+        Ok((Effects::default(), ()))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Verified> {
-        let verified = Store::of(client).verify(&self.request)?;
+    fn run(&self, client: &mut Client, (): (), _: &Effects) -> Result<Verified> {
+        let verified = Store::of(client).verify(self)?;
         if !verified.problems.is_empty() {
             record_damage(client);
         }

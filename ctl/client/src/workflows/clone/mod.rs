@@ -17,9 +17,10 @@ use crate::cluster::connection::require_services;
 use crate::cluster::submit::{rehearse, submit};
 use crate::operations::guest_agent::FreezeOutcome;
 use crate::operations::snapshots::copies::GuestVolumes;
-use crate::plan::planned::{Planned, authorize};
+use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::plan::planned::Planned;
 use crate::workflows::create::Created;
-use crate::{Client, Code, Plan, Preview, Result, Wait};
+use crate::{Client, Code, Result, Wait};
 use definition::CloneDefinition;
 use volumes::VolumeClones;
 
@@ -68,44 +69,32 @@ pub struct Cloned {
 /// # Errors
 /// A name or address is taken, or a board with the original's volumes has no pool or does not answer.
 pub fn plan_clone(client: &mut Client, request: &CloneRequest) -> Result<Planned<CloneRequest>> {
-    let definition = prepare(client, request)?.definition;
-    let mut plan = Planned::new(
-        request,
-        format!("guest {} is a new clone of {}", request.name, request.guest),
-        Vec::new(),
-    );
-    plan.steps.extend(
-        definition
-            .volumes
-            .iter()
-            .map(|it| format!("volume {it} is new")),
-    );
-    plan.steps.extend(
-        definition
-            .ips
-            .iter()
-            .map(|it| format!("{} gets the address {it}", request.name)),
-    );
-    Ok(plan)
+    executor::plan(client, request.clone())
 }
 
-impl Plan for Planned<CloneRequest> {
+impl_plan!(Planned<CloneRequest> => Cloned);
+
+impl Request for CloneRequest {
+    type Found = Prepared;
     type Output = Cloned;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Prepared)> {
+        let (prepared, Self { name, guest, .. }) = (prepare(client, self)?, self);
+        let (volumes, ips) = (&prepared.definition.volumes, &prepared.definition.ips);
+        let mut steps = vec![format!("guest {name} is a new clone of {guest}")];
+        steps.extend(volumes.iter().map(|it| format!("volume {it} is new")));
+        steps.extend(ips.iter().map(|it| format!("{name} gets the address {it}")));
+        Ok((Effects::steps(steps), prepared))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Cloned> {
-        let request = &self.request;
+    fn run(&self, client: &mut Client, found: Prepared, _: &Effects) -> Result<Cloned> {
         let Prepared {
             original,
             definition,
             volumes,
-        } = prepare(client, request)?;
-        authorize(client, &self.destroys, &[])?;
+        } = found;
         let freeze = match &volumes {
-            Some(volumes) => volumes.create(client, &original, request.no_freeze)?,
+            Some(volumes) => volumes.create(client, &original, self.no_freeze)?,
             None => None,
         };
         let guest = definition
@@ -116,10 +105,10 @@ impl Plan for Planned<CloneRequest> {
                     volumes.remove(client, &original);
                 }
             })?;
-        for ip in definition.ips.iter().skip(request.addresses.len()) {
+        for ip in definition.ips.iter().skip(self.addresses.len()) {
             client.note(format!("nothing in the cluster has {ip}; if another machine does, choose one with --address"));
         }
-        if !request.stopped {
+        if !self.stopped {
             submit(
                 client,
                 Operation::Want {
@@ -130,10 +119,10 @@ impl Plan for Planned<CloneRequest> {
         }
         let done = format!(
             "guest {} is a clone of {} (number {guest})",
-            request.name, request.guest
+            self.name, self.guest
         );
         Ok(Cloned {
-            created: Created::after_waiting(client, done, guest, !request.stopped, request.wait)?,
+            created: Created::after_waiting(client, done, guest, !self.stopped, self.wait)?,
             volumes: definition.volumes.iter().map(ToString::to_string).collect(),
             macs: definition
                 .guest
@@ -147,7 +136,7 @@ impl Plan for Planned<CloneRequest> {
     }
 }
 
-struct Prepared {
+pub(crate) struct Prepared {
     original: GuestVolumes,
     definition: CloneDefinition,
     /// `None` if the original writes to no volume.

@@ -7,7 +7,7 @@ use std::path::Path;
 use hearth_common::source::Source;
 use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, Value};
 
-use crate::plan::planned::refusal;
+use crate::plan::executor::refusal;
 use crate::{Code, Error, Result};
 
 /// The configuration with this `[[guest]]` after its others.

@@ -13,7 +13,7 @@ use hearth_pack::{AddressMap, Claim, FullClusterState, GuestFiles, is_member_nam
 
 use crate::cluster::connection::successor_name;
 use crate::cluster::submit::rehearse;
-use crate::plan::planned::refusal;
+use crate::plan::executor::refusal;
 use crate::{Code, Result};
 
 /// The keys of a guest that boards of earlier releases do not support.

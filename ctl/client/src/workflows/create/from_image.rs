@@ -27,7 +27,8 @@ use crate::operations::replicas::board_names;
 use crate::operations::volumes::cleanup::clean_up;
 use crate::operations::volumes::disks::{Disk, disks, expected_boards, volume_name};
 use crate::operations::volumes::provision::{Provision, create_missing};
-use crate::plan::planned::{Planned, authorize, refusal};
+use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
+use crate::plan::planned::Planned;
 use crate::{Client, ClusterView, Code, Plan, Preview, Result, Waited};
 
 /// How long the boards of a cluster that is starting may take to join.
@@ -83,28 +84,7 @@ pub fn plan_from_image_with_policy(
     request: &ImageGuestWithPolicy,
 ) -> Result<Planned<ImageGuestWithPolicy>> {
     wait_for_boards(client)?;
-    let Prepared {
-        view,
-        text,
-        volumes,
-        delay_step,
-        ..
-    } = Prepared::new(client, request)?;
-    let mut plan = Planned::new(
-        request,
-        format!("guest {} is new:", request.guest.name),
-        Vec::new(),
-    );
-    // The random values are drawn again when the plan is executed.
-    plan.steps.extend(
-        text.lines()
-            .filter(|it| !it.is_empty() && !it.starts_with("uuid =") && !it.starts_with("mac ="))
-            .map(|it| format!("  {it}")),
-    );
-    plan.steps
-        .extend(volumes.new.iter().map(|it| it.describe(&view)));
-    plan.steps.extend(delay_step);
-    Ok(plan)
+    executor::plan(client, request.clone())
 }
 
 /// Waits for a cluster that is starting, since the defaults depend on its boards. Those that are lost are not awaited.
@@ -143,24 +123,47 @@ impl Plan for Planned<ImageGuestRequest> {
     }
 }
 
-impl Plan for Planned<ImageGuestWithPolicy> {
+impl_plan!(Planned<ImageGuestWithPolicy> => CreatedFromImage);
+
+impl Request for ImageGuestWithPolicy {
+    type Found = Prepared;
     type Output = CreatedFromImage;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Prepared)> {
+        let prepared = Prepared::new(client, self)?;
+        let Prepared {
+            view,
+            text,
+            volumes,
+            ..
+        } = &prepared;
+        let mut steps = vec![format!("guest {} is new:", self.guest.name)];
+        // The random values are drawn again when the plan is executed.
+        let is_shown =
+            |it: &&str| !it.is_empty() && !it.starts_with("uuid =") && !it.starts_with("mac =");
+        steps.extend(text.lines().filter(is_shown).map(|it| format!("  {it}")));
+        steps.extend(volumes.new.iter().map(|it| it.describe(view)));
+        steps.extend(prepared.delay_step.clone());
+        Ok((
+            Effects::steps(steps).losing_in(view, volumes.losses.clone()),
+            prepared,
+        ))
     }
 
-    fn execute(self, client: &mut Client) -> Result<CreatedFromImage> {
+    fn run(
+        &self,
+        client: &mut Client,
+        mut prepared: Prepared,
+        approved: &Effects,
+    ) -> Result<CreatedFromImage> {
         let ImageGuestRequest {
             name,
             save,
             stopped,
             wait,
             ..
-        } = &self.request.guest;
-        let mut prepared = Prepared::new(client, &self.request)?;
-        authorize(client, &self.destroys, &prepared.volumes.losses)?;
-        DefaultDelay::confirm(&self.steps, prepared.delay_step.as_deref())?;
+        } = &self.guest;
+        DefaultDelay::confirm(&approved.steps, prepared.delay_step.as_deref())?;
         client.notes(&prepared.volumes.notes);
         let mut begun = Vec::new();
         let guest = prepared
@@ -187,7 +190,7 @@ struct BegunVolume {
 }
 
 /// A request that has passed all checks.
-struct Prepared {
+pub(crate) struct Prepared {
     view: ClusterView,
     table: Table,
     /// The table as a file of its own.

@@ -29,9 +29,10 @@ use crate::operations::policy::{self, DefaultDelay};
 use crate::operations::volumes::provision::{
     Configured, Growth, Provision, Scope, create_missing, survey,
 };
-use crate::plan::planned::{Planned, authorize, refusal};
+use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
+use crate::plan::planned::Planned;
 use crate::queries::why::{self, GuestExplanation};
-use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait};
+use crate::{Client, ClusterView, Code, Result, Wait};
 use entry::{Purpose, check_addresses, check_new_name, newer_keys, rehearse_guest, spec_of};
 use images::{upload_and_create, upload_target};
 
@@ -82,32 +83,29 @@ pub fn plan_create(
     client: &mut Client,
     request: &CreateGuestRequest,
 ) -> Result<Planned<CreateGuestRequest>> {
-    let Prepared {
-        view,
-        files,
-        volumes,
-        delay_step,
-        ..
-    } = prepare(client, request)?;
-    let mut steps: Vec<_> = volumes.new.iter().map(|it| it.describe(&view)).collect();
-    steps.extend(volumes.effects.into_iter().map(|it| it.text));
-    steps.push(format!("guest {} is new", files.guest.name));
-    steps.extend(delay_step);
-    Ok(Planned {
-        request: request.clone(),
-        steps,
-        destroys: volumes.losses,
-    })
+    executor::plan(client, request.clone())
 }
 
-impl Plan for Planned<CreateGuestRequest> {
+impl_plan!(Planned<CreateGuestRequest> => Created);
+
+impl Request for CreateGuestRequest {
+    type Found = Prepared;
     type Output = Created;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Prepared)> {
+        let prepared = prepare(client, self)?;
+        let Prepared { view, volumes, .. } = &prepared;
+        let mut steps: Vec<_> = volumes.new.iter().map(|it| it.describe(view)).collect();
+        steps.extend(volumes.effects.iter().map(|it| it.text.clone()));
+        steps.push(format!("guest {} is new", prepared.files.guest.name));
+        steps.extend(prepared.delay_step.clone());
+        Ok((
+            Effects::steps(steps).losing_in(view, volumes.losses.clone()),
+            prepared,
+        ))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Created> {
+    fn run(&self, client: &mut Client, found: Prepared, approved: &Effects) -> Result<Created> {
         let Prepared {
             view,
             files,
@@ -115,9 +113,8 @@ impl Plan for Planned<CreateGuestRequest> {
             notes,
             policy,
             delay_step,
-        } = prepare(client, &self.request)?;
-        authorize(client, &self.destroys, &volumes.losses)?;
-        DefaultDelay::confirm(&self.steps, delay_step.as_deref())?;
+        } = found;
+        DefaultDelay::confirm(&approved.steps, delay_step.as_deref())?;
         client.notes(notes);
         client.notes(delay_step);
         volumes
@@ -129,7 +126,7 @@ impl Plan for Planned<CreateGuestRequest> {
         files.keep_boot_images(&client.config().path)?;
         // The volumes come first, so that a cancelled request leaves no guest and can be repeated.
         create_missing(client, volumes.new)?;
-        let starts = files.guest.starts && !self.request.stopped;
+        let starts = files.guest.starts && !self.stopped;
         let purpose = if starts {
             Purpose::Running
         } else {
@@ -145,7 +142,7 @@ impl Plan for Planned<CreateGuestRequest> {
             volumes.placements.get(name).copied(),
         )?;
         let done = format!("guest {name} is created (number {guest})");
-        Created::after_waiting(client, done, guest, starts, self.request.wait)
+        Created::after_waiting(client, done, guest, starts, self.wait)
     }
 }
 
@@ -170,7 +167,7 @@ impl Created {
     }
 }
 
-struct Prepared {
+pub(crate) struct Prepared {
     view: ClusterView,
     files: GuestFiles,
     policy: GuestPolicy,

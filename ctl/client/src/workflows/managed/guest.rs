@@ -17,7 +17,7 @@ use crate::operations::replicas::names_of;
 use crate::operations::snapshots::copies::BACKUP_PREFIX;
 use crate::operations::volumes::cleanup::remove_when_released;
 use crate::operations::volumes::disks::{disk, disks, expected_boards, no_disk, volume_name};
-use crate::plan::planned::refusal;
+use crate::plan::executor::refusal;
 use crate::workflows::apply::GuestChanges;
 use crate::{Client, ClusterView, Code, Error, Result};
 

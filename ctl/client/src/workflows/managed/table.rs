@@ -23,7 +23,7 @@ use super::template::{
 use crate::operations::lock;
 use crate::operations::replicas::names_of;
 use crate::operations::volumes::disks::{disks, volume_name};
-use crate::plan::planned::refusal;
+use crate::plan::executor::refusal;
 use crate::workflows::create::image_table::set;
 use crate::{Client, ClusterView, Code, Error, Result, WithCode as _};
 

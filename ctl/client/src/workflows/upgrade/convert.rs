@@ -16,6 +16,7 @@ use super::outdated::{OutdatedBoard, check_accepted, check_restartable, predict_
 use super::readiness::silent_text;
 use super::rollout::{End, Rollout, has_rejoined, unchanged};
 use super::sd_card::card_state;
+use crate::Planned;
 use crate::operations::volumes::catalog::disk_report;
 use crate::operations::volumes::convert::{
     IRREVERSIBLE, obstacle_code, obstacle_reason, obstacle_text,
@@ -23,7 +24,7 @@ use crate::operations::volumes::convert::{
 use crate::operations::volumes::disks::{board_ids, hosts, no_disk};
 use crate::operations::volumes::task::{BoardJob, require_release};
 use crate::operations::volumes::trouble::{task_error, unresponsive};
-use crate::plan::planned::{refusal, stale_plan};
+use crate::plan::executor::{self, Effects, Request, refusal, stale_plan};
 use crate::{Client, ClusterView, Code, Plan, Preview, Result, Waited};
 
 /// How long a drained board may stay busy, and how often it is asked meanwhile.
@@ -111,28 +112,52 @@ impl Plan for ConvertPlan {
     }
 
     fn execute(self, client: &mut Client) -> Result<Converted> {
-        let Survey {
-            mut report,
-            restarts,
-        } = survey(client, &self.request)?;
-        if report.complete {
-            return Ok(report);
-        }
+        executor::execute(client, Planned::lossless(self))
+    }
+}
+
+impl ConvertPlan {
+    /// The downtime that the plan has announced.
+    fn accepted(&self) -> Vec<Downtime> {
+        self.report
+            .boards
+            .iter()
+            .flat_map(|it| it.downtime.clone())
+            .collect()
+    }
+}
+
+impl Request for ConvertPlan {
+    type Found = Survey;
+    type Output = Converted;
+
+    fn check(&self, client: &mut Client) -> Result<(Effects, Survey)> {
+        let survey = survey(client, &self.request)?;
         let is_planned = |name| {
             self.report
                 .boards
                 .iter()
                 .any(|it| &it.name == name && it.not_convertible.is_none())
         };
-        if let Some(board) = restarts.iter().find(|it| !is_planned(&it.name)) {
+        if let Some(board) = survey.restarts.iter().find(|it| !is_planned(&it.name)) {
             return Err(stale_plan(format!("{} is converted", board.name)));
         }
-        let accepted = Vec::from_iter(self.report.boards.into_iter().flat_map(|it| it.downtime));
-        check_accepted(&restarts, &accepted)?;
+        check_accepted(&survey.restarts, &self.accepted())?;
+        Ok((Effects::default(), survey))
+    }
+
+    fn run(&self, client: &mut Client, survey: Survey, _: &Effects) -> Result<Converted> {
+        let Survey {
+            mut report,
+            restarts,
+        } = survey;
+        if report.complete {
+            return Ok(report);
+        }
         let mut rollout = Rollout {
             client,
             claim: UpgradeClaim::new()?,
-            accepted,
+            accepted: self.accepted(),
         };
         let end = rollout.run(&restarts, &mut report.converted, &|rollout, board| {
             rollout.while_drained(board, |rollout| convert(rollout, board))
@@ -236,7 +261,7 @@ fn check_images(client: &mut Client, view: &ClusterView) -> Result<()> {
     Ok(())
 }
 
-struct Survey {
+pub(crate) struct Survey {
     report: Converted,
     /// The boards that can be converted.
     restarts: Vec<OutdatedBoard>,

@@ -11,7 +11,7 @@ use super::downtime::DowntimeKind;
 use super::outdated::OutdatedBoard;
 use super::readiness::silent_text;
 use crate::cluster::standalone::is_standalone;
-use crate::plan::planned::refusal;
+use crate::plan::executor::refusal;
 use crate::workflows::apply::managers::unmanaged;
 use crate::{ClusterView, Code, Result};
 

@@ -22,10 +22,11 @@ use hearth_pack as pack;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Planned;
 use crate::operations::load::load_configuration;
 use crate::operations::lock;
 use crate::operations::volumes::disks::optional_board;
-use crate::plan::planned::{refusal, stale_plan};
+use crate::plan::executor::{self, Effects, Request, refusal, stale_plan};
 use crate::{Client, ClusterView, Code, Preview, Result, WithCode as _};
 use claim::{UpgradeClaim, already_claimed, running_image};
 use outdated::{UpgradeGoal, check_accepted, check_restartable, predict_downtime};
@@ -128,39 +129,74 @@ impl UpgradePlan {
     /// # Errors
     /// Those of [`plan_upgrade`], the plan is out of date, another upgrade is in flight, or a board refuses its image.
     pub fn execute(self, client: &mut Client, host: &dyn UpgradeHost) -> Result<Upgraded> {
-        let found = Outdated::find(client, &self.request, host)?;
-        let Self {
+        executor::execute(client, Planned::lossless(Upgrade { plan: self, host }))
+    }
+
+    /// The downtime that the plan has announced.
+    fn accepted(&self) -> Vec<Downtime> {
+        self.report
+            .boards
+            .iter()
+            .flat_map(|it| it.downtime.clone())
+            .collect()
+    }
+}
+
+struct Upgrade<'a> {
+    plan: UpgradePlan,
+    host: &'a dyn UpgradeHost,
+}
+
+impl Request for Upgrade<'_> {
+    type Found = (Outdated, Upgraded);
+    type Output = Upgraded;
+
+    fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
+        let (plan, host) = (&self.plan, self.host);
+        let found = Outdated::find(client, &plan.request, host)?;
+        let UpgradePlan {
             configuration,
-            mut report,
+            report,
             ..
-        } = found.plan(&self.request, host);
+        } = found.plan(&plan.request, host);
         if report.complete {
-            return Ok(report);
+            return Ok((Effects::default(), (found, report)));
         }
         if found.is_claimed {
             return Err(already_claimed());
         }
         found.check(client, host)?;
-        if configuration != self.configuration || report.image != self.report.image {
+        if configuration != plan.configuration || report.image != plan.report.image {
             return Err(stale_plan("the image or the configuration has changed"));
         }
         for board in &report.boards {
-            if !self.report.boards.iter().any(|it| it.name == board.name) {
+            if !plan.report.boards.iter().any(|it| it.name == board.name) {
                 return Err(stale_plan(board));
             }
             loader_for(client, board, host)?;
         }
-        let accepted = Vec::from_iter(self.report.boards.into_iter().flat_map(|it| it.downtime));
-        check_accepted(&report.boards, &accepted)?;
+        check_accepted(&report.boards, &plan.accepted())?;
+        Ok((Effects::default(), (found, report)))
+    }
+
+    fn run(
+        &self,
+        client: &mut Client,
+        (found, mut report): Self::Found,
+        _: &Effects,
+    ) -> Result<Upgraded> {
+        if report.complete {
+            return Ok(report);
+        }
         let new = NewImage {
-            host,
+            host: self.host,
             package: found.package,
-            trial_timeout: Duration::from_secs(self.request.trial_timeout_s),
+            trial_timeout: Duration::from_secs(self.plan.request.trial_timeout_s),
         };
         let mut rollout = Rollout {
             client,
             claim: UpgradeClaim::new()?,
-            accepted,
+            accepted: self.plan.accepted(),
         };
         let end = rollout.run(&report.boards, &mut report.upgraded, &|it, board| {
             it.upgrade(&new, board)

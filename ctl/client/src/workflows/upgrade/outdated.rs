@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::downtime::{self, Downtime};
 use super::readiness::{Blocker, blocker, reachable_state};
-use crate::plan::planned::{refusal, stale_plan};
+use crate::plan::executor::{refusal, stale_plan};
 use crate::queries::status::encryption::has_other_setting;
 use crate::{ClusterView, Code, Result};
 

@@ -18,5 +18,6 @@ mod pools;
 mod power;
 pub mod rig;
 mod snapshots;
+mod stale_plans;
 mod upgrade;
 mod volumes;

@@ -12,7 +12,7 @@ use super::types::{Compared, Configured};
 use crate::operations::replicas::{board_names, is_read_only};
 use crate::operations::volumes::disks::VolumeCopy;
 use crate::operations::volumes::read::to_temporary;
-use crate::plan::planned::refusal;
+use crate::plan::executor::refusal;
 use crate::{Code, Result};
 
 /// Two copies are compared by a digest of each segment of so many bytes. Volumes are whole MiB.

@@ -9,7 +9,7 @@ use hearth_pack::boot::{self, Loader};
 use super::missing::Origin;
 use super::survey::Survey;
 use super::types::Configured;
-use crate::plan::planned::refusal;
+use crate::plan::executor::refusal;
 use crate::{Code, Error, Result};
 
 impl Survey<'_> {

@@ -13,7 +13,8 @@ use crate::operations::replicas::{board_names, restore_advice};
 use crate::operations::volumes::disks::{Disk, disk_of};
 use crate::operations::volumes::grow::can_grow_online;
 use crate::operations::volumes::template_copy;
-use crate::plan::planned::{Loss, LossKind, SnapshotName, VolumeSize, refusal};
+use crate::plan::executor::refusal;
+use crate::plan::loss::{Loss, LossKind, SnapshotName, VolumeSize};
 use crate::{Client, ClusterView, Code, Result};
 
 /// The cluster, its disks and the configuration, while they are compared.

@@ -9,7 +9,7 @@ use el2_hyp::volume::Label;
 use hearth_pack::{FullClusterState, NewVolume, VolumeOrigin};
 
 use super::missing::{Growth, Missing, Origin, Placement};
-use crate::plan::planned::Loss;
+use crate::plan::loss::Loss;
 
 /// A volume as the configuration has it.
 pub struct Configured {

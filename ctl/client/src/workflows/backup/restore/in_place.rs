@@ -17,7 +17,7 @@ use crate::operations::snapshots::copies::{CurrentCopies, GuestVolumes};
 use crate::operations::snapshots::take::{check_not_started, take};
 use crate::operations::volumes::cleanup::clean_up;
 use crate::operations::volumes::disks::disk_of;
-use crate::plan::planned::{refusal, stale_plan};
+use crate::plan::executor::{refusal, stale_plan};
 use crate::workflows::backup::stored::Stored;
 use crate::{Client, Code, Loss, LossKind, Result, VolumeSize};
 

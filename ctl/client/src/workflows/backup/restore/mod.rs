@@ -30,12 +30,14 @@ use super::scratch::exclude_others;
 use super::site::is_backed_up;
 use super::store::Store;
 use super::stored::Stored;
+use crate::ClusterView;
 use crate::cluster::connection::require_services;
 use crate::cluster::submit::submit;
 use crate::operations::guests::lifecycle::{RUN_TIMEOUT, wait_running, wait_stopped};
 use crate::operations::volumes::volume_name;
-use crate::plan::planned::{Planned, authorize};
-use crate::{Client, Code, Loss, Plan, Preview, Result, Waited};
+use crate::plan::executor::{Effects, Request, impl_plan};
+use crate::plan::planned::Planned;
+use crate::{Client, Code, Loss, Result, Waited};
 use blueprint::Blueprint;
 use in_place::InPlace;
 use leftovers::Leftovers;
@@ -105,34 +107,36 @@ pub fn plan_restore(
     client: &mut Client,
     request: &RestoreRequest,
 ) -> Result<Planned<RestoreRequest>> {
-    let (restore, warning) = prepare(client, request)?;
+    let (effects, restore) = request.check(client)?;
     let backup = &restore.stored.backup;
-    Ok(Planned {
-        request: RestoreRequest {
-            // A backup that is made meanwhile is not the one that was shown.
-            backup: Selection {
-                number: Some(backup.number),
-                before: Some(backup.time + 1),
-            },
-            ..request.clone()
+    Ok(effects.into_plan(RestoreRequest {
+        // A backup that is made meanwhile is not the one that was shown.
+        backup: Selection {
+            number: Some(backup.number),
+            before: Some(backup.time + 1),
         },
-        steps: restore.steps().into_iter().chain(warning).collect(),
-        destroys: restore.losses(),
-    })
+        ..request.clone()
+    }))
 }
 
-impl Plan for Planned<RestoreRequest> {
+impl_plan!(Planned<RestoreRequest> => Restored);
+
+impl Request for RestoreRequest {
+    type Found = GuestRestore;
     type Output = Restored;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, GuestRestore)> {
+        let (restore, warning, view) = prepare(client, self)?;
+        let effects = Effects::steps(restore.steps().into_iter().chain(warning));
+        Ok((effects.losing_in(&view, restore.losses()), restore))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Restored> {
-        let _exclusive = exclude_others(client)?;
-        let (restore, _) = prepare(client, &self.request)?;
-        authorize(client, &self.destroys, &restore.losses())?;
-        let mut guest = restore.run(client, !self.request.stopped)?;
+    fn before_execution(&self, client: &mut Client) -> Result<impl Sized + use<>> {
+        exclude_others(client)
+    }
+
+    fn run(&self, client: &mut Client, restore: GuestRestore, _: &Effects) -> Result<Restored> {
+        let mut guest = restore.run(client, !self.stopped)?;
         guest.wait(client)?;
         Ok(Restored {
             guests: vec![guest],
@@ -144,9 +148,10 @@ impl Plan for Planned<RestoreRequest> {
 fn prepare(
     client: &mut Client,
     request: &RestoreRequest,
-) -> Result<(GuestRestore, Option<String>)> {
+) -> Result<(GuestRestore, Option<String>, ClusterView)> {
     let store = Store::of(client).made_by(request.from_cluster.as_deref());
-    let succeeded_at = record::succeeded_at(&client.view()?, &request.guest);
+    let view = client.view()?;
+    let succeeded_at = record::succeeded_at(&view, &request.guest);
     let found = store.find(&request.guest, succeeded_at, &request.backup);
     if found.as_ref().is_err_and(|it| it.code == Code::Damaged) {
         record::record_damage(client);
@@ -179,11 +184,11 @@ fn prepare(
             }
         }
     };
-    Ok((restore, warning))
+    Ok((restore, warning, view))
 }
 
 /// A restore of one guest that has passed all checks.
-struct GuestRestore {
+pub(crate) struct GuestRestore {
     stored: Stored,
     how: How,
     leftovers: Leftovers,

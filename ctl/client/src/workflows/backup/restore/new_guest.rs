@@ -17,7 +17,7 @@ use crate::operations::policy::require_support;
 use crate::operations::volumes::disks::{disk_of, is_to_run, name_list};
 use crate::operations::volumes::source::users;
 use crate::operations::volumes::task::wire_name;
-use crate::plan::planned::refusal;
+use crate::plan::executor::refusal;
 use crate::workflows::backup::scratch::Scratch;
 use crate::workflows::backup::stored::Stored;
 use crate::workflows::create::entry::{Purpose, check_addresses, check_new_name};

@@ -16,7 +16,8 @@ use crate::cluster::standalone::find_guest;
 use crate::cluster::submit::submit;
 use crate::operations::snapshots::copies::GuestVolumes;
 use crate::operations::volumes::disks::{Disk, disk_of};
-use crate::plan::planned::{Planned, authorize};
+use crate::plan::executor::{Effects, Request, authorize, impl_plan};
+use crate::plan::planned::Planned;
 use crate::workflows::backup::catalog::{Backup, Catalog, Selection};
 use crate::workflows::backup::record;
 use crate::workflows::backup::scratch::exclude_others;
@@ -24,7 +25,7 @@ use crate::workflows::backup::site::Site;
 use crate::workflows::backup::store::Store;
 use crate::workflows::backup::stored::Stored;
 use crate::workflows::create::entry::Purpose;
-use crate::{Client, Code, Plan, Preview, Result};
+use crate::{Client, Code, Result};
 
 /// Asks to restore a whole site.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -91,16 +92,27 @@ pub fn plan_restore_site(
     Ok(plan)
 }
 
-impl Plan for Planned<RestoreSiteRequest> {
+impl_plan!(Planned<RestoreSiteRequest> => Restored);
+
+impl Request for RestoreSiteRequest {
+    type Found = SiteBackups;
     type Output = Restored;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, SiteBackups)> {
+        // Each guest's place depends on those before it, so each is checked and authorised in its turn.
+        Ok((Effects::default(), SiteBackups::open(client, self)?))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Restored> {
-        let _exclusive = exclude_others(client)?;
-        let backups = SiteBackups::open(client, &self.request)?;
+    fn before_execution(&self, client: &mut Client) -> Result<impl Sized + use<>> {
+        exclude_others(client)
+    }
+
+    fn run(
+        &self,
+        client: &mut Client,
+        backups: SiteBackups,
+        approved: &Effects,
+    ) -> Result<Restored> {
         let (site, mut answer) = (&backups.stored.site, Restored::default());
         let mut attempt = |client: &mut Client, what: &str, result: Result<bool>| {
             if client.is_cancelled() {
@@ -128,10 +140,8 @@ impl Plan for Planned<RestoreSiteRequest> {
                 capacity.bases = bases.clone();
                 let restore = backups.check_guest(client, name, &mut capacity)?;
                 if let Some(restore) = &restore {
-                    authorize(client, &self.destroys, &restore.losses())?;
-                    answer
-                        .guests
-                        .push(restore.run(client, !self.request.stopped)?);
+                    authorize(client, &approved.losses, &restore.losses())?;
+                    answer.guests.push(restore.run(client, !self.stopped)?);
                 }
                 bases.all = capacity.bases.all;
                 Ok(restore.is_some())
@@ -165,7 +175,7 @@ impl Plan for Planned<RestoreSiteRequest> {
 }
 
 /// The backup of a site, and the catalog in which its guests' are.
-struct SiteBackups {
+pub(crate) struct SiteBackups {
     store: Store,
     catalog: Catalog,
     selection: Selection,

@@ -8,7 +8,7 @@ use cluster_proto::wire::frame::SERVICES_SINCE;
 use el2_hyp::machine::Version;
 
 use crate::operations::volumes::disks::hosts;
-use crate::plan::planned::refusal;
+use crate::plan::executor::refusal;
 use crate::{ClusterView, Code, Result};
 
 /// Checks the board `to`. If there is none, and the cluster might choose one that is too old, chooses one instead.

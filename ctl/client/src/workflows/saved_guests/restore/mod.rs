@@ -25,7 +25,9 @@ use crate::cluster::submit::submit;
 use crate::cluster::words::{self, listed};
 use crate::operations::guests::lifecycle::{is_stopped, wait_stopped};
 use crate::operations::volumes::disks::optional_board;
-use crate::plan::planned::{Cancellable, Loss, LossKind, Planned, authorize};
+use crate::plan::executor::{self, Effects, Request, authorize};
+use crate::plan::loss::{Loss, LossKind};
+use crate::plan::planned::{Cancellable, Planned};
 use crate::workflows::saved_guests::file::{Contents, inspect};
 use crate::{Client, ClusterView, Code, Plan, Preview, Result, Waited};
 use identity::Identity;
@@ -105,10 +107,12 @@ pub struct Restored {
 pub fn plan_restore(client: &mut Client, request: &RestoreRequest) -> Result<RestorePlan> {
     let stamp = FileStamp::of(&request.file);
     let contents = inspect(&request.file)?;
-    let (_, losses) = prepare(client, request, &contents)?;
-    let step = format!("{} resumes from {}", request.guest, request.file.display());
+    let resume = Resume {
+        request,
+        contents: &contents,
+    };
     Ok(RestorePlan {
-        planned: Planned::new(request, step, losses),
+        planned: executor::plan(client, resume)?.map_request(|_| request.clone()),
         checked: stamp.map(|it| (it, Arc::new(contents))),
     })
 }
@@ -121,21 +125,50 @@ impl Plan for RestorePlan {
     }
 
     fn execute(self, client: &mut Client) -> Result<Self::Output> {
-        let Planned {
-            request, destroys, ..
-        } = &self.planned;
+        let request = &self.planned.request.clone();
         let contents = match self.checked {
             Some((stamp, contents)) if Some(&stamp) == FileStamp::of(&request.file).as_ref() => {
                 contents
             }
             _ => Arc::new(inspect(&request.file)?),
         };
-        let (start, losses) = prepare(client, request, &contents)?;
-        if client.is_cancelled() {
-            return Ok(Cancellable::cancelled("nothing was changed"));
-        }
-        authorize(client, destroys, &losses)?;
-        let restored = match stop(client, start.id, request.force, destroys)? {
+        let contents = &*contents;
+        executor::execute(
+            client,
+            self.planned.map_request(|_| Resume { request, contents }),
+        )
+    }
+}
+
+/// A request whose file has been read.
+struct Resume<'a> {
+    request: &'a RestoreRequest,
+    contents: &'a Contents,
+}
+
+impl<'a> Request for Resume<'a> {
+    type Found = (Start<'a>, Vec<Loss>);
+    type Output = Cancellable<Restored>;
+
+    fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
+        let (view, RestoreRequest { guest, file, .. }) = (client.view()?, self.request);
+        let (start, losses) = prepare(client, &view, self.request, self.contents)?;
+        let effects = Effects::step(format!("{guest} resumes from {}", file.display()));
+        Ok((effects.losing_in(&view, losses.clone()), (start, losses)))
+    }
+
+    fn cancelled(&self) -> Result<Self::Output> {
+        Ok(Cancellable::cancelled("nothing was changed"))
+    }
+
+    fn run(
+        &self,
+        client: &mut Client,
+        (start, losses): Self::Found,
+        approved: &Effects,
+    ) -> Result<Self::Output> {
+        let request = self.request;
+        let restored = match stop(client, start.id, request.force, &approved.losses)? {
             Waited::Complete => restore(client, &start, &losses)?,
             Waited::Cancelled(_) => None,
             Waited::TimedOut(_) => {
@@ -154,26 +187,26 @@ impl Plan for RestorePlan {
 
 fn prepare<'a>(
     client: &mut Client,
+    view: &ClusterView,
     request: &'a RestoreRequest,
     contents: &'a Contents,
 ) -> Result<(Start<'a>, Vec<Loss>)> {
     let to = optional_board(client, request.to.as_deref())?;
-    let view = client.view()?;
     let id = view.guest_named(&request.guest).map_err(|error| error.map_message(|why| format!(
                 "{why}. A restore needs the guest: copy its [[guest]] table into the configuration, run `hearth \
                  apply`, and restore with --force. If it was made from an image, create it again as it was, with an \
                  ssh key if it had one"
     )))?;
-    let disks = check_matches(client, &view, id, contents, &request.file)?;
-    let identity = Identity::saved(contents).losses(&view, id)?;
-    let volumes = VolumeRestore::check(client, &view, id, contents, &request.file, to)?;
-    check_placeable(&view, id, class(&contents.header), to)?;
-    let mut losses = Vec::from_iter(memory_loss(&view, id, request.force)?);
+    let disks = check_matches(client, view, id, contents, &request.file)?;
+    let identity = Identity::saved(contents).losses(view, id)?;
+    let volumes = VolumeRestore::check(client, view, id, contents, &request.file, to)?;
+    check_placeable(view, id, class(&contents.header), to)?;
+    let mut losses = Vec::from_iter(memory_loss(view, id, request.force)?);
     losses.extend(identity);
-    losses.extend(volumes.iter().flat_map(|it| it.losses(&view)));
+    losses.extend(volumes.iter().flat_map(|it| it.losses(view)));
     let to = volumes.map(|it| it.board).or(to);
     let to = machine::destination(
-        &view,
+        view,
         id,
         contents.header.machine,
         &class(&contents.header),

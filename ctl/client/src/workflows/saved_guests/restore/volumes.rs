@@ -15,7 +15,7 @@ use crate::operations::volumes::cleanup::clean_up;
 use crate::operations::volumes::disks::{CopyState, copy_state, disk, hosts, mib, no_disk};
 use crate::operations::volumes::import::summarize;
 use crate::operations::volumes::job::{Job, Task, run_when_released};
-use crate::plan::planned::{Loss, LossKind, VolumeSize};
+use crate::plan::loss::{Loss, LossKind, VolumeSize};
 use crate::workflows::saved_guests::file::Contents;
 use crate::workflows::saved_guests::file::volumes::StoredVolume;
 use crate::{Client, ClusterView, Code, Result};

@@ -18,9 +18,10 @@ use crate::operations::firmware::BootImages;
 use crate::operations::partial_file::{Access, PartialFile, replaced_file};
 use crate::operations::replicas::names_of;
 use crate::operations::volumes::repair::{diagnose, with_repair};
-use crate::plan::planned::{Cancellable, Planned, authorize};
+use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::plan::planned::{Cancellable, Planned};
 use crate::workflows::saved_guests::file;
-use crate::{Client, ClusterView, Code, Plan, Preview, Result, WithCode as _};
+use crate::{Client, ClusterView, Code, Result, WithCode as _};
 use stream::Received;
 use volumes::SaveSnapshot;
 
@@ -65,50 +66,63 @@ pub struct SaveReport {
 /// # Errors
 /// The guest does not run, or the file exists.
 pub fn plan_save(client: &mut Client, request: &SaveRequest) -> Result<Planned<SaveRequest>> {
-    new_stream(&client.view()?, &request.guest)?;
-    let step = format!("{} is saved to {}", request.guest, request.file.display());
-    Ok(Planned::new(
-        request,
-        step,
-        replaced_file(&request.file, request.overwrite)?,
-    ))
+    executor::plan(client, request.clone())
 }
 
-impl Plan for Planned<SaveRequest> {
+impl_plan!(Planned<SaveRequest> => Cancellable<SaveReport>);
+
+impl Request for SaveRequest {
+    type Found = (ClusterView, BoardId, StreamId);
     type Output = Cancellable<SaveReport>;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
+    fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
+        let view = client.view()?;
+        let (board, stream) = new_stream(&view, &self.guest)?;
+        let effects = Effects::step(format!(
+            "{} is saved to {}",
+            self.guest,
+            self.file.display()
+        ));
+        Ok((
+            effects.losing(replaced_file(&self.file, self.overwrite)?),
+            (view, board, stream),
+        ))
     }
 
-    fn execute(self, client: &mut Client) -> Result<Cancellable<SaveReport>> {
-        let request = &self.request;
-        with_repair(client, |client| {
-            let view = client.view()?;
-            let (board, stream) = new_stream(&view, &request.guest)?;
-            let losses = replaced_file(&request.file, request.overwrite)?;
-            if client.is_cancelled() {
-                return Ok(Ok(cancelled(&request.guest)));
-            }
-            authorize(client, &self.destroys, &losses)?;
-            let boot = BootImages::download(client, &view, stream.guest)?;
-            // The file holds all of the guest's secrets.
-            let file = PartialFile::create(&request.file, Access::Owner)?;
-            let snapshot = SaveSnapshot::request(client, &view, board, stream)?;
-            let mut save = Save {
-                request,
-                view: &view,
-                board,
-                stream,
-                snapshot,
-                boot,
-            };
-            let saved = save.write(client, file);
-            if let Some(snapshot) = save.snapshot {
-                snapshot.remove(client, &view);
-            }
-            diagnose(client, board, &names_of(&view.state, stream.guest), saved)
-        })
+    fn cancelled(&self) -> Result<Self::Output> {
+        Ok(cancelled(&self.guest))
+    }
+
+    fn run(
+        &self,
+        client: &mut Client,
+        found: Self::Found,
+        approved: &Effects,
+    ) -> Result<Cancellable<SaveReport>> {
+        with_repair(
+            client,
+            self,
+            (found, approved),
+            |client, (view, board, stream)| {
+                let boot = BootImages::download(client, &view, stream.guest)?;
+                // The file holds all of the guest's secrets.
+                let file = PartialFile::create(&self.file, Access::Owner)?;
+                let snapshot = SaveSnapshot::request(client, &view, board, stream)?;
+                let mut save = Save {
+                    request: self,
+                    view: &view,
+                    board,
+                    stream,
+                    snapshot,
+                    boot,
+                };
+                let saved = save.write(client, file);
+                if let Some(snapshot) = save.snapshot {
+                    snapshot.remove(client, &view);
+                }
+                diagnose(client, board, &names_of(&view.state, stream.guest), saved)
+            },
+        )
     }
 }
 

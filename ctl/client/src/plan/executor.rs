@@ -1,0 +1,206 @@
+//! The one way in which a change is planned and carried out. `docs/internals/client.md` has the design.
+
+use std::fmt;
+
+use super::identity::Identity;
+use super::loss::Loss;
+use super::planned::Planned;
+use crate::{Client, ClusterView, Code, Environment, Error, Result};
+
+/// Something that a caller can ask of the cluster.
+pub(crate) trait Request {
+    /// What the check has found out, and the change relies on.
+    type Found;
+    /// The answer.
+    type Output;
+
+    /// Makes every check that is possible beforehand, and changes nothing.
+    fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)>;
+
+    /// Makes the change. If that has stages between which more can come to be lost, it [rechecks](recheck) the request
+    /// or [authorises](authorize) a stage against `approved`.
+    fn run(
+        &self,
+        client: &mut Client,
+        found: Self::Found,
+        approved: &Effects,
+    ) -> Result<Self::Output>;
+
+    /// Does what is too slow or too exclusive for planning. The result is kept until the execution ends.
+    fn before_execution(&self, _: &mut Client) -> Result<impl Sized + use<Self>> {
+        Ok(())
+    }
+
+    /// The answer if the execution is cancelled before it has changed anything.
+    fn cancelled(&self) -> Result<Self::Output> {
+        Err(refusal(Code::Cancelled, "cancelled"))
+    }
+}
+
+/// What a request would do.
+#[derive(Default)]
+pub(crate) struct Effects {
+    pub steps: Vec<String>,
+    pub losses: Vec<Loss>,
+    identity: Option<Identity>,
+}
+
+impl Effects {
+    pub fn step(text: impl Into<String>) -> Self {
+        Self::steps([text.into()])
+    }
+
+    pub fn steps(steps: impl IntoIterator<Item = String>) -> Self {
+        Self {
+            steps: Vec::from_iter(steps),
+            ..Self::default()
+        }
+    }
+
+    /// Sets losses that identify their subjects by themselves, as those of files, templates and backups do.
+    pub fn losing(self, losses: impl IntoIterator<Item = Loss>) -> Self {
+        Self {
+            losses: Vec::from_iter(losses),
+            ..self
+        }
+    }
+
+    /// Sets the losses, whose guests, groups and services are those of `view`.
+    pub fn losing_in(self, view: &ClusterView, losses: impl IntoIterator<Item = Loss>) -> Self {
+        let mut effects = self.losing(losses);
+        effects.identity = Some(Identity::of(view, &effects.losses));
+        effects
+    }
+
+    /// The plan that shows these effects.
+    pub fn into_plan<R>(mut self, request: R) -> Planned<R> {
+        if let Some(identity) = &self.identity {
+            identity.record_in(&mut self.losses);
+        }
+        Planned {
+            request,
+            steps: self.steps,
+            destroys: self.losses,
+        }
+    }
+
+    /// Fails unless whoever has approved these effects has agreed to the `actual` ones.
+    fn cover(&self, client: &Environment, actual: &Self) -> Result<()> {
+        authorize(client, &self.losses, &actual.losses)?;
+        match actual
+            .identity
+            .as_ref()
+            .and_then(|it| it.replaced_since(&self.losses))
+        {
+            Some(name) => Err(stale_plan(format!("{name} may have been replaced"))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Checks a request, and returns its plan.
+pub(crate) fn plan<R: Request>(client: &mut Client, request: R) -> Result<Planned<R>> {
+    Ok(request.check(client)?.0.into_plan(request))
+}
+
+/// Checks a plan's request again, and runs it if the plan covers all that would now be lost.
+pub(crate) fn execute<R: Request>(client: &mut Client, plan: Planned<R>) -> Result<R::Output> {
+    execute_with(client, plan, |error| error)
+}
+
+/// The same for a plan that is known to have passed the check, since callers cannot build it. Its subject did exist.
+pub(crate) fn execute_checked<R: Request>(
+    client: &mut Client,
+    plan: Planned<R>,
+) -> Result<R::Output> {
+    execute_with(client, plan, |error| match error.code {
+        Code::NotFound => stale_plan(error),
+        _ => error,
+    })
+}
+
+fn execute_with<R: Request>(
+    client: &mut Client,
+    plan: Planned<R>,
+    explain: fn(Error) -> Error,
+) -> Result<R::Output> {
+    let (request, approved) = (
+        plan.request,
+        Effects::steps(plan.steps).losing(plan.destroys),
+    );
+    let _held = request.before_execution(client)?;
+    let (actual, found) = request.check(client).map_err(explain)?;
+    if client.is_cancelled() {
+        return request.cancelled();
+    }
+    approved.cover(client, &actual)?;
+    request.run(client, found, &approved)
+}
+
+/// Repeats the check in the middle of an execution.
+pub(crate) fn recheck<R: Request>(
+    client: &mut Client,
+    request: &R,
+    approved: &Effects,
+) -> Result<R::Found> {
+    let (actual, found) = request.check(client)?;
+    approved.cover(client, &actual).map(|()| found)
+}
+
+/// Implements [`Plan`](crate::Plan) for `Planned<REQUEST>`, or for a struct whose only field is a `Planned`.
+macro_rules! impl_plan {
+    (Planned<$request:ty> => $output:ty) => {
+        impl $crate::Plan for $crate::Planned<$request> {
+            type Output = $output;
+
+            fn preview(&self) -> $crate::Preview {
+                self.to_preview()
+            }
+
+            fn execute(self, client: &mut $crate::Client) -> $crate::Result<$output> {
+                $crate::plan::executor::execute(client, self)
+            }
+        }
+    };
+    ($plan:ident => $output:ty) => {
+        impl $crate::Plan for $plan {
+            type Output = $output;
+
+            fn preview(&self) -> $crate::Preview {
+                self.0.to_preview()
+            }
+
+            fn execute(self, client: &mut $crate::Client) -> $crate::Result<$output> {
+                $crate::plan::executor::execute_checked(client, self.0)
+            }
+        }
+    };
+}
+pub(crate) use impl_plan;
+
+/// Fails if the execution has been cancelled, or the `planned` losses do not cover all `actual` ones.
+pub(crate) fn authorize(client: &Environment, planned: &[Loss], actual: &[Loss]) -> Result<()> {
+    if client.is_cancelled() {
+        return Err(refusal(Code::Cancelled, "cancelled"));
+    }
+    match actual
+        .iter()
+        .find(|loss| !planned.iter().any(|it| it.covers(loss)))
+    {
+        Some(loss) => Err(stale_plan(loss)),
+        None => Ok(()),
+    }
+}
+
+/// The error for a plan that did not announce `effect`.
+pub(crate) fn stale_plan(effect: impl fmt::Display) -> Error {
+    Code::StalePlan.error(format!(
+        "the plan is out of date, and does not cover this: {effect}. Repeat the \
+         command for a new plan"
+    ))
+}
+
+/// The error for a request that is refused before anything has changed.
+pub(crate) fn refusal(code: Code, why: impl fmt::Display) -> Error {
+    code.error(format!("{why}. Nothing was changed"))
+}

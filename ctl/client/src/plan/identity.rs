@@ -1,0 +1,76 @@
+//! Tells a plan's guests, groups and services from others that have taken their names since.
+//!
+//! They have no unique identifiers, but the cluster records an event whenever one is created. A plan keeps the log
+//! index at which it was made, in [`Loss::last_start`].
+
+use cluster_proto::limits::EVENTS;
+use cluster_proto::state::types::EventKind;
+
+use super::loss::{Loss, LossKind};
+use crate::ClusterView;
+
+/// What a view knows about the age of the subjects of some losses.
+pub(super) struct Identity {
+    /// The view's log index.
+    seen_at: u64,
+    /// The latest log index at which one of them may have been created, and its name.
+    newest: Option<(u64, String)>,
+}
+
+impl Identity {
+    pub fn of(view: &ClusterView, losses: &[Loss]) -> Self {
+        let events = || view.state.events.iter();
+        // A full list may have dropped any earlier creation.
+        let oldest = events()
+            .nth(EVENTS - 1)
+            .and(events().map(|it| it.index.0).min());
+        let created_at = |name: &str| {
+            let creations = events().filter(|it| is_creation(it.what) && it.name == name);
+            creations.map(|it| it.index.0).max().or(oldest)
+        };
+        let names = losses
+            .iter()
+            .filter(|it| is_known_by_name(it))
+            .map(|it| &it.subject);
+        Self {
+            seen_at: view.state.index.0,
+            newest: names
+                .filter_map(|it| Some((created_at(it)?, it.clone())))
+                .max(),
+        }
+    }
+
+    /// Notes in a plan's losses when the plan was made.
+    pub fn record_in(&self, losses: &mut [Loss]) {
+        for loss in losses.iter_mut().filter(|it| is_known_by_name(it)) {
+            loss.last_start = Some(self.seen_at);
+        }
+    }
+
+    /// The name of a subject that may be younger than the plan with these losses.
+    pub fn replaced_since(&self, planned: &[Loss]) -> Option<&str> {
+        // The plans of earlier releases do not say when they were made.
+        let planned_at = planned.iter().filter_map(|it| it.last_start).max()?;
+        let (created_at, name) = self.newest.as_ref()?;
+        (*created_at > planned_at).then_some(name)
+    }
+}
+
+fn is_creation(event: EventKind) -> bool {
+    matches!(
+        event,
+        EventKind::Created | EventKind::GroupCreated | EventKind::ServiceCreated
+    )
+}
+
+/// False for what has an ID or a fingerprint of its own, or is not in the cluster.
+fn is_known_by_name(loss: &Loss) -> bool {
+    !matches!(
+        loss.kind,
+        LossKind::Volume
+            | LossKind::Snapshot
+            | LossKind::Template
+            | LossKind::Backup
+            | LossKind::File
+    )
+}
