@@ -32,7 +32,7 @@ pub(crate) trait Request {
     }
 
     /// The answer if the execution is cancelled before it has changed anything.
-    fn cancelled(&self) -> Result<Self::Output> {
+    fn cancelled(&self, _: &mut Client, _: Self::Found) -> Result<Self::Output> {
         Err(refusal(Code::Cancelled, "cancelled"))
     }
 }
@@ -131,7 +131,7 @@ fn execute_with<R: Request>(
     let _held = request.before_execution(client)?;
     let (actual, found) = request.check(client).map_err(explain)?;
     if client.is_cancelled() {
-        return request.cancelled();
+        return request.cancelled(client, found);
     }
     approved.cover(client, &actual)?;
     request.run(client, found, &approved)

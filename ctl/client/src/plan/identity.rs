@@ -59,7 +59,10 @@ impl Identity {
 fn is_creation(event: EventKind) -> bool {
     matches!(
         event,
-        EventKind::Created | EventKind::GroupCreated | EventKind::ServiceCreated
+        EventKind::Created
+            | EventKind::MemberAdded
+            | EventKind::GroupCreated
+            | EventKind::ServiceCreated
     )
 }
 

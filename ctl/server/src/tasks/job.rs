@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock};
 
-use hearth_client::{CancelToken, Client, Code, Plan, Preview};
+use hearth_client::{CancelToken, Client, ClusterView, Code, Plan, Preview};
 use serde_json::Value;
 
 use super::{Task, TaskState};
@@ -28,6 +28,7 @@ pub struct Start {
     pub decisions: Receiver<bool>,
     pub review: bool,
     pub needs_lock: bool,
+    pub guest: Option<String>,
 }
 
 /// What an operation has at hand.
@@ -41,6 +42,8 @@ pub struct Job {
     review: bool,
     is_confirmed: bool,
     is_incomplete: bool,
+    /// The guest that the request names.
+    guest: Option<String>,
     space: Arc<SpaceWatch>,
 }
 
@@ -63,6 +66,8 @@ impl Job {
     /// The plan itself stays on this thread, so what is confirmed is exactly what was shown.
     pub fn approve(&mut self, mut plan: Preview) -> ApiResult<()> {
         let needs_confirmation = self.review || !plan.destroys.is_empty() && !self.is_confirmed;
+        let guest = self.guest.clone().filter(|_| needs_confirmation);
+        let planned_in = guest.as_ref().map(|_| self.client.view()).transpose()?;
         for line in plan.steps.iter_mut().chain(&mut plan.destroys) {
             *line = self.app.images.hide_paths(line);
         }
@@ -78,13 +83,28 @@ impl Job {
             false => Ok(true),
         };
         let why = match decision {
-            Ok(true) if !self.client.is_cancelled() => return Ok(()),
+            Ok(true) if !self.client.is_cancelled() => {
+                return guest
+                    .zip(planned_in)
+                    .map_or(Ok(()), |(name, view)| self.check_same_guest(&name, &view));
+            }
             Ok(_) => "cancelled",
             Err(_) => "the plan was not confirmed in time",
         };
         Err(Code::Cancelled
             .error(format!("{why}; nothing was changed"))
             .into())
+    }
+
+    /// The executor guards only what a plan destroys. A review also holds for a plan that destroys nothing.
+    fn check_same_guest(&mut self, name: &str, planned_in: &ClusterView) -> ApiResult<()> {
+        if !self.client.view()?.has_new_instance(name, planned_in) {
+            return Ok(());
+        }
+        let why = format!(
+            "{name} may have been started or replaced since the plan was made: repeat the request"
+        );
+        Err(Code::StalePlan.error(why).into())
     }
 
     /// [Approves](Self::approve) a change that has one step and destroys nothing.
@@ -178,6 +198,7 @@ fn perform(app: &Arc<App>, start: Start, work: Work) -> ApiResult<(Value, bool)>
         review: start.review,
         is_confirmed: false,
         is_incomplete: false,
+        guest: start.guest,
         space,
     };
     let result = work(&mut job).map_err(|error| job.who.censor(error));

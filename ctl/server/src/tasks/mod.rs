@@ -88,6 +88,7 @@ pub fn start(app: &Arc<App>, who: &Principal, new: NewTask, work: Work) -> ApiRe
     let text = format!("started task {}: {}", task.id, task.title);
     app.audit(who, task.guest.as_deref(), task.board.as_deref(), &text);
     let (id, cancel, (decide, decisions)) = (task.id, CancelToken::default(), sync_channel(1));
+    let guest = task.guest.clone();
     let entry = Entry {
         task,
         owner: who.id.clone(),
@@ -104,6 +105,7 @@ pub fn start(app: &Arc<App>, who: &Principal, new: NewTask, work: Work) -> ApiRe
         decisions,
         review,
         needs_lock,
+        guest,
     };
     let shared = app.clone();
     if let Err(error) = spawn("task", move || job::run(&shared, start, work)) {

@@ -92,7 +92,7 @@ fn a_plan_for_a_guest_is_not_applied_to_its_successor() {
             &format!("POST /tasks/{}/confirm", harmless["id"]),
             json!({}),
         )
-        .refused(409, "web loses its memory");
+        .refused(409, "started or replaced");
 }
 
 #[test]

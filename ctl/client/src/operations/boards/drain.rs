@@ -18,7 +18,7 @@ use crate::operations::guests::stopping;
 use crate::operations::migrate::progress::{self, MigrationProgress};
 use crate::operations::protection::obstacles;
 use crate::plan::executor::{Effects, Request, impl_plan};
-use crate::{Client, ClusterView, Done, Result, Wait, Waited};
+use crate::{Client, ClusterView, Code, Done, Result, Wait, Waited};
 
 /// Moves all guests off a board, and keeps others away.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -40,8 +40,8 @@ pub struct DrainPlan(Planned<Drain>);
 #[derive(Debug)]
 struct Drain {
     request: DrainRequest,
-    /// False if the board was not in its rejoin grace when the plan was made, which has then announced no failover.
-    may_end_grace: bool,
+    /// Once it is planned: whether the plan has announced to end the board's rejoin grace.
+    ends_grace: Option<bool>,
 }
 
 /// Plans a drain.
@@ -51,10 +51,10 @@ struct Drain {
 pub fn plan_drain(client: &mut Client, request: &DrainRequest) -> Result<DrainPlan> {
     let mut drain = Drain {
         request: request.clone(),
-        may_end_grace: true,
+        ends_grace: None,
     };
     let (effects, (_, ends_grace)) = drain.check(client)?;
-    drain.may_end_grace = ends_grace;
+    drain.ends_grace = Some(ends_grace);
     Ok(DrainPlan(effects.into_plan(drain)))
 }
 
@@ -92,10 +92,15 @@ impl Request for Drain {
     fn check(&self, client: &mut Client) -> Result<(Effects, (BoardId, bool))> {
         client.check_board_numbers()?;
         let (board, view) = (client.board(&self.request.board)?, client.view()?);
-        let ends_grace = self.may_end_grace
+        let ends_grace = self.ends_grace != Some(false)
             && view.grace_left_s(board).is_some()
             && !view.is_heard(board)
             && !view.is_disarmed(board);
+        if self.ends_grace == Some(true) && view.leader.is_none() {
+            return Err(
+                Code::NoLeader.error("the cluster has no leader just now: repeat the command")
+            );
+        }
         let (mut steps, mut losses) = (vec![format!("drain {}", self.request.board)], Vec::new());
         match ends_grace {
             true => losses = add_failovers(&mut steps, &view, board),

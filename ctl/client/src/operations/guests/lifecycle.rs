@@ -22,6 +22,8 @@ use crate::{Client, ClusterView, Code, Done, Result, Wait, Waited};
 
 /// How long a guest may take to stop or to start.
 pub(crate) const RUN_TIMEOUT: Duration = Duration::from_secs(60);
+/// A guest may get its board between a plan and its immediate execution. For this long it has nothing to lose.
+const START_ALLOWANCE_MS: u64 = 5_000;
 
 /// What to do with a guest's virtual power switch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -55,8 +57,8 @@ pub struct PowerPlan(Planned<Power>);
 #[derive(Debug)]
 struct Power {
     request: PowerRequest,
-    /// The guest was about to get a board when the plan was made, so that having one by now is no surprise.
-    was_starting: bool,
+    /// When the plan was made, in milliseconds since 1970, if the guest was about to start then.
+    planned_while_starting: Option<u64>,
 }
 
 /// Plans to start, stop or restart a guest.
@@ -66,10 +68,11 @@ struct Power {
 pub fn plan_power(client: &mut Client, request: &PowerRequest) -> Result<PowerPlan> {
     let mut power = Power {
         request: request.clone(),
-        was_starting: false,
+        planned_while_starting: None,
     };
     let (effects, (view, guest)) = power.check(client)?;
-    power.was_starting = !view.is_owned(guest) && !is_stopped(&view, guest);
+    let is_starting = !view.is_owned(guest) && !is_stopped(&view, guest);
+    power.planned_while_starting = is_starting.then(|| client.unix_ms());
     Ok(PowerPlan(effects.into_plan(power)))
 }
 
@@ -96,7 +99,10 @@ impl Request for Power {
             PowerAction::Stop => "stop",
             PowerAction::Restart => "restart",
         };
-        let loses_memory = view.is_owned(guest) && !self.was_starting;
+        let has_just_started = self
+            .planned_while_starting
+            .is_some_and(|it| client.unix_ms().abs_diff(it) < START_ALLOWANCE_MS);
+        let loses_memory = view.is_owned(guest) && !has_just_started;
         let loss = loses_memory
             .then(|| Loss::new(LossKind::Memory, name, format!("{name} loses its memory")));
         Ok((

@@ -21,7 +21,7 @@ use crate::Planned;
 use crate::cluster::connection::require_services;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_for;
-use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::plan::executor::{Effects, Request, impl_plan};
 use crate::{Client, ClusterView, Code, Done, Result, Wait};
 use watch::Watch;
 
@@ -75,7 +75,14 @@ pub fn plan_shutdown(
     client: &mut Client,
     request: &ClusterShutdownRequest,
 ) -> Result<ClusterShutdownPlan> {
-    executor::plan(client, request.clone()).map(ClusterShutdownPlan)
+    let (_, (view, force_after_s, wake_after_s)) = request.check(client)?;
+    if view.leader.is_none() {
+        return Err(Code::NoLeader.error(
+            "the cluster has no leader, so it cannot shut down, and its guests are paused: see `hearth status`",
+        ));
+    }
+    let effects = preview::of(&view, force_after_s, wake_after_s);
+    Ok(ClusterShutdownPlan(effects.into_plan(request.clone())))
 }
 
 fn out_of_range(what: &str, least: u32, most: impl Into<u32>) -> crate::Error {
@@ -119,13 +126,8 @@ impl Request for ClusterShutdownRequest {
         check_not_halting(&view)?;
         // Whoever hurries a UPS's shutdown must not leave the boards off by accident.
         let wake_after_s = wake_after_s.or_else(|| view.state.cluster_shutdown?.wake_after_s);
-        if view.leader.is_none() {
-            return Err(Code::NoLeader.error(
-            "the cluster has no leader, so it cannot shut down, and its guests are paused: see `hearth status`",
-        ));
-        }
-        let effects = preview::of(&view, force_after_s, wake_after_s);
-        Ok((effects, (view, force_after_s, wake_after_s)))
+        // A battery does not wait for a new plan or an election, so the execution asks for no more than this.
+        Ok((Effects::default(), (view, force_after_s, wake_after_s)))
     }
 
     fn run(

@@ -47,7 +47,6 @@ pub(super) fn of(view: &ClusterView, force_after_s: u16, wake_after_s: Option<u3
             order::names(state, waiting)
         ));
     }
-    // A battery does not wait for a new plan, so agreeing to one of these losses covers them all.
     let losses = losses(view).into_iter();
     Effects::steps(steps).losing(losses.map(|it| Loss::new(LossKind::Memory, "the cluster", it)))
 }

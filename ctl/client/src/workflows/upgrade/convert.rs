@@ -146,6 +146,11 @@ impl Request for ConvertPlan {
         Ok((Effects::default(), survey))
     }
 
+    /// The rollout stops before its first board, and reports that.
+    fn cancelled(&self, client: &mut Client, found: Self::Found) -> Result<Self::Output> {
+        self.run(client, found, &Effects::default())
+    }
+
     fn run(&self, client: &mut Client, survey: Survey, _: &Effects) -> Result<Converted> {
         let Survey {
             mut report,

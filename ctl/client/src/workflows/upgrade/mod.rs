@@ -179,6 +179,11 @@ impl Request for Upgrade<'_> {
         Ok((Effects::default(), (found, report)))
     }
 
+    /// The rollout stops before its first board, and reports that.
+    fn cancelled(&self, client: &mut Client, found: Self::Found) -> Result<Self::Output> {
+        self.run(client, found, &Effects::default())
+    }
+
     fn run(
         &self,
         client: &mut Client,

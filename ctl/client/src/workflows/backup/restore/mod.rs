@@ -150,15 +150,16 @@ fn prepare(
     request: &RestoreRequest,
 ) -> Result<(GuestRestore, Option<String>, ClusterView)> {
     let store = Store::of(client).made_by(request.from_cluster.as_deref());
-    let view = client.view()?;
-    let succeeded_at = record::succeeded_at(&view, &request.guest);
+    let succeeded_at = record::succeeded_at(&client.view()?, &request.guest);
     let found = store.find(&request.guest, succeeded_at, &request.backup);
     if found.as_ref().is_err_and(|it| it.code == Code::Damaged) {
         record::record_damage(client);
     }
     let (stored, warning) = found?;
     let capacity = &mut Capacity::query(client)?;
-    require_services(&capacity.view, "backups")?;
+    // The checks rehearse their changes on that of `capacity`.
+    let view = capacity.view.clone();
+    require_services(&view, "backups")?;
     arrival::refuse_earlier_stay(&capacity.view, request, &stored)?;
     let restore = match &request.name {
         None if !request.addresses.is_empty() => {

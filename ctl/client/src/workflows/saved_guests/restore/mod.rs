@@ -157,7 +157,7 @@ impl<'a> Request for Resume<'a> {
         Ok((effects.losing_in(&view, losses.clone()), (start, losses)))
     }
 
-    fn cancelled(&self) -> Result<Self::Output> {
+    fn cancelled(&self, _: &mut Client, _: Self::Found) -> Result<Self::Output> {
         Ok(Cancellable::cancelled("nothing was changed"))
     }
 

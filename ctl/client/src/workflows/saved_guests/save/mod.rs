@@ -89,7 +89,7 @@ impl Request for SaveRequest {
         ))
     }
 
-    fn cancelled(&self) -> Result<Self::Output> {
+    fn cancelled(&self, _: &mut Client, _: Self::Found) -> Result<Self::Output> {
         Ok(cancelled(&self.guest))
     }
 
