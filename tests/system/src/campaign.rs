@@ -2,8 +2,8 @@
 //! alike.
 //!
 //! A campaign does one thing very often, or with very many machines. `scripts/test` does a sample of each, from a seed
-//! that is another each time; `scripts/test long` does the whole. A failure names the seed, and `HEARTH_SEED` repeats
-//! it.
+//! that it derives from the commit; `scripts/test long` does the whole, from a random seed. A failure names the seed,
+//! and `HEARTH_SEED` repeats it.
 
 use std::env;
 use std::hash::{BuildHasher, RandomState};
