@@ -50,6 +50,23 @@ pub mod in_root {
         pub type Scribe<'a> = crate::journal_area::JournalWriter<'a>;
     }
 
+    #[deprecated = "use `guest_from_state`"]
+    pub mod described {
+        pub use crate::guest_from_manifest::overlay_mib;
+        pub use crate::guest_from_state::DefinitionError as Undescribed;
+        pub use crate::guest_from_state::GuestDefinition as Described;
+        pub use crate::guest_from_state::guest_definition as describe;
+        pub use crate::guest_from_state::{is_packed, memory_mib};
+        pub use crate::state::types::NO_IMAGE;
+    }
+
+    #[deprecated = "use `initial_state` and `guest_from_manifest`"]
+    pub mod first {
+        pub use crate::guest_from_manifest::{guest_spec, guest_volume};
+        pub use crate::initial_state::InitialStateError as FirstError;
+        pub use crate::initial_state::initial_state as first_ledger;
+    }
+
     #[deprecated = "use `initial_state`"]
     pub mod first_ledger {
         pub use crate::initial_state::InitialStateError as FirstError;
@@ -83,6 +100,11 @@ pub mod in_root {
             crate::state::ClusterState<B, G, D>;
         #[deprecated = "use `GuestEntry`"]
         pub type Place = crate::state::GuestEntry;
+
+        #[deprecated = "use `state::types`"]
+        pub mod apply {
+            pub use crate::state::types::NO_NUMBER;
+        }
 
         #[deprecated = "use `state::class`"]
         pub mod class {
@@ -230,6 +252,8 @@ pub mod in_ids {
 
 pub mod in_lease {
     pub use crate::lease::PromiseBasis as Under;
+    #[deprecated = "use `Grant`"]
+    pub type Permit = crate::lease::Grant;
 }
 
 pub mod in_limits {
@@ -501,6 +525,11 @@ impl<R: AsMut<[Chunk]>> ReceiveWindow<R> {
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
+    #[deprecated = "use `frames`"]
+    pub fn bytes(&self, number: u32) -> &[u8] {
+        let ring = self.ring.as_ref();
+        ring[number as usize % ring.len()].bytes()
+    }
     #[deprecated = "use `can_send`"]
     pub fn has_room(&self) -> bool {
         self.can_send()

@@ -4,12 +4,42 @@
 //! re-exports, since a type alias cannot stand in for them everywhere; the compiler does not warn about those.
 #![allow(missing_docs, reason = "each item is documented under its new name")]
 
+use core::ops::Range;
+
 use crate::device::virtio::chain::{Reader, Segment, Writer};
+use crate::device::virtio::entropy::{Generator, SEED_BYTES};
 use crate::device::virtio::net::Receive;
 use crate::device::watchdog::Watchdog;
 use crate::frame::{Fragment, Source};
 use crate::gate::{Cleared, Gate};
+use crate::image::Foreign;
+use crate::memory::dirty::DirtyLog;
 use crate::switch::{PortId, Uplink, Wire};
+
+#[cfg(target_os = "none")]
+pub mod in_arch_config {
+    pub use crate::arch::monitor::el2_instructions;
+    pub use crate::arch::setup::initialise_core;
+    #[deprecated = "`initialise_core` sets up stage 2"]
+    pub const IPA_BITS: u32 = crate::arch::setup::IPA_BITS;
+}
+
+#[cfg(target_os = "none")]
+pub mod in_arch_enter {
+    #[deprecated = "use `vectors::set`"]
+    pub fn vectors() -> u64 {
+        crate::arch::vectors::address()
+    }
+}
+
+pub mod in_arch_maintenance {
+    pub use crate::arch::maintenance::zero_to_coherency as zero_pages;
+}
+
+pub mod in_arch_regs {
+    #[deprecated = "use `fp::FpRegisters`"]
+    pub type FpRegisters = crate::arch::fp::FpRegisters;
+}
 
 #[cfg(target_os = "none")]
 pub mod in_checkpoint_cadence {
@@ -74,6 +104,11 @@ pub mod in_guest_devices {
 pub mod in_image {
     #[deprecated = "use `Region`"]
     pub type Place = crate::image::Region;
+}
+
+pub mod in_machine {
+    #[deprecated = "use `Version::LATEST`"]
+    pub const VERSION: u16 = crate::machine::Version::LATEST as u16;
 }
 
 #[cfg(target_os = "none")]
@@ -232,6 +267,15 @@ impl<'a> Writer<'a> {
     }
 }
 
+impl Generator {
+    #[deprecated = "make a new generator"]
+    pub fn reseed(&mut self, seed: &[u8; SEED_BYTES]) {
+        let mut drawn = [0; SEED_BYTES];
+        self.fill(&mut drawn);
+        *self = Self::new(core::array::from_fn(|at| drawn[at] ^ seed[at]));
+    }
+}
+
 impl Receive {
     #[deprecated = "use `set_paused`"]
     pub fn set_still(&mut self, is_still: bool) {
@@ -293,6 +337,19 @@ impl crate::guest::Guest {
     #[deprecated = "use `notify_vcpus`"]
     pub fn tell<H: crate::host::Host>(&self, host: &H, vcpus: crate::vgic::VcpuMask) {
         self.notify_vcpus(host, vcpus);
+    }
+}
+
+impl Foreign {
+    #[deprecated = "use `Compressed`"]
+    #[allow(non_upper_case_globals, reason = "it stands in for a variant")]
+    pub const Gzip: Self = Self::Compressed("gzip");
+}
+
+impl DirtyLog {
+    #[deprecated = "use `set_pages`"]
+    pub fn set_all(&self, words: Range<usize>) {
+        words.for_each(|word| self.set_pages(word, u64::MAX));
     }
 }
 

@@ -143,7 +143,7 @@ impl Chunk {
         self.fragments == (1 << part.count) - 1
     }
 
-    fn bytes(&self) -> &[u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes[..usize::from(self.length)]
     }
 }

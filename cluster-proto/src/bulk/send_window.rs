@@ -30,7 +30,7 @@ const OUTAGE_TIMEOUT: Span = Span::millis(100);
 
 /// The chunks in flight. `R` is the ring that holds them for retransmission.
 pub struct SendWindow<R> {
-    ring: R,
+    pub(crate) ring: R,
     /// The first chunk that no cumulative ack has covered.
     first: u32,
     /// The number of the next new chunk.

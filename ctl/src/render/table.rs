@@ -39,7 +39,8 @@ pub fn drop_if_all(rows: &mut [Vec<String>], heading: &str, usual: &str) {
     }
 }
 
-/// A row of cells.
+/// A row of cells. It is public only because release d9584c5 exported it.
+#[macro_export]
 macro_rules! row {
     ($($cell:expr),* $(,)?) => { vec![$($cell.to_string()),*] };
 }

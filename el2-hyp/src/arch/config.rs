@@ -1,5 +1,8 @@
 //! How EL2 confines EL1: one value a register, one reason a bit (Arm ARM DDI 0487, D19).
 
+#[cfg(target_os = "none")]
+pub use crate::deprecated::in_arch_config::*;
+
 /// HCR_EL2.VM: stage 2 is on.
 pub(super) const VM: u64 = 1 << 0;
 /// HCR_EL2.SWIO: a cache invalidate by set/way also cleans, so that no guest can drop another's data.

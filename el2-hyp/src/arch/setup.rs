@@ -15,7 +15,7 @@ const CPTR: u64 = 0x22ff | 1 << 8 | 1 << 12 | 1 << 20 | 1 << 30;
 const MDCR: u64 = 1 << 5 | 1 << 6 | 1 << 9 | 1 << 10 | 1 << 11 | 1 << 14 | 1 << 19;
 
 /// Size of the intermediate physical address space, in bits.
-const IPA_BITS: u32 = 39;
+pub(crate) const IPA_BITS: u32 = 39;
 
 /// VTCR_EL2: 39 bits of IPA translated from level 1 in 4 KiB granules, walks inner shareable and write-back.
 fn vtcr() -> u64 {

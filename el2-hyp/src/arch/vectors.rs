@@ -17,7 +17,7 @@ unsafe extern "C" {
 static hearth_forget_call: AtomicU32 = AtomicU32::new(0);
 
 /// The address for VBAR_EL2.
-fn address() -> u64 {
+pub(crate) fn address() -> u64 {
     // The address alone is taken; nothing is read.
     if hearth_forget_call.load(Ordering::Relaxed) == 0 {
         &raw const hearth_vectors as u64

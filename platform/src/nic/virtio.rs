@@ -5,14 +5,13 @@
 
 use heapless::Vec;
 
-use super::{
-    Control, FRAME_BYTES, Interrupts, Link, MacAddress, Nic, TRANSMIT_SLOTS, TransmitError,
-};
+use super::{Control, FRAME_BYTES, Interrupts, Link, MacAddress, Nic, TransmitError};
 use crate::dma::{self, BUFFER_BYTES, Buffer, Memory, PAGE_BYTES, Page};
 use crate::mmio::Mmio;
 use crate::virtio::queue::{Access, Fault, Head, Queue, Rings};
 use crate::virtio::{self, Device, Kind, OpenError, Registers, feature, register};
 
+pub use super::TRANSMIT_SLOTS;
 pub use crate::deprecated::in_nic_virtio::*;
 
 /// Frames that may wait to be looked at.
