@@ -194,11 +194,11 @@ impl Site {
         output.stdout
     }
 
-    /// Overwrites a part of the largest pack, which holds a volume's data.
+    /// Overwrites a part of a volume's data in the largest pack. restic may put small files at either end.
     fn damage_a_pack(&self) {
         self.shell(
             "pack=$(ls -S repository/data/*/* | head -n 1); chmod u+w $pack; \
-             printf rotten | dd of=$pack bs=1 seek=20 conv=notrunc",
+             printf rotten | dd of=$pack bs=1 seek=$(($(wc -c <$pack) / 4)) conv=notrunc",
         );
     }
 
