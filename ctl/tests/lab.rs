@@ -9,6 +9,7 @@ use std::process::{Command, Output, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use hearth_pack::disk::{Access, Disk, VolumeRegion};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
@@ -514,4 +515,54 @@ fn a_tunnel_ends_with_its_holder() {
         assert!(started.elapsed() < LIMIT);
     }
     labs.good("a", &["down"]);
+}
+
+#[test]
+fn small_disks_follow_the_configuration_as_it_is_now() {
+    let labs = Labs::new("disks");
+    let path = |name: &str| labs.folder.path().join(name);
+    // The mark of an image that reads pools follows its header and ID.
+    fs::write(path("hearth.img"), [&[0; 72][..], b"POOL"].concat()).unwrap();
+    fs::write(path("kernel"), [1; 4096]).unwrap();
+    let configure = |size: &str, thin: bool| {
+        let text = format!(
+            "cluster.name = 'home'\nlab.disk_size = '{size}'\n\
+             board = [{{ name = 'alpha', address = '10.7.0.1/24' }}, {{ name = 'beta', address = '10.7.0.2/24' }}]\n\
+             [[guest]]\nname = 'db'\nmemory = 16\nkernel = 'kernel'\n\
+             disk = [{{ volume = 'data', size = 8, thin = {thin} }}]"
+        );
+        fs::write(path("cluster.toml"), text).unwrap();
+    };
+    let words = [&labs.up_words("a")[..], &["cluster.toml"]].concat();
+    let notes_on_extents = || {
+        let output = labs.command("a", &words).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        labs.good("a", &["down"]);
+        let notes = String::from_utf8(output.stderr).unwrap();
+        notes.matches("the new disks have extents").count()
+    };
+    let disks = ["alpha.img", "beta.img"].map(path);
+    let have_pools = || {
+        disks.each_ref().map(|disk| {
+            let disk = Disk::open(disk, Access::Read, VolumeRegion::Found).unwrap();
+            disk.pool_label().is_some()
+        })
+    };
+
+    configure("64M", false);
+    assert_eq!((notes_on_extents(), have_pools()), (1, [false; 2]));
+    // Disks that exist are neither changed nor mentioned again.
+    configure("32M", true);
+    assert_eq!((notes_on_extents(), have_pools()), (0, [false; 2]));
+
+    disks.iter().for_each(|it| fs::remove_file(it).unwrap());
+    assert!(labs.bad("a", &words).contains("too small for a pool"));
+    assert!(!disks.iter().any(|it| it.exists()));
+    configure("32M", false);
+    assert_eq!((notes_on_extents(), have_pools()), (1, [false; 2]));
+
+    // The lab's folder still has the packages without a thin volume.
+    disks.iter().for_each(|it| fs::remove_file(it).unwrap());
+    configure("64M", true);
+    assert_eq!((notes_on_extents(), have_pools()), (0, [true; 2]));
 }

@@ -16,9 +16,9 @@
 //!
 //! Read [`switch`] first, which is pure logic; then [`ports`], [`forward`] and [`station`], what lies behind its ports;
 //! [`background`], [`plan`], [`spawn`], [`scrollback`], [`starved`] and [`board`]; [`supervisor`], which has them all;
-//! [`protocol`], [`client`], [`datagrams`] and [`frames`]; [`describe`], [`emulator`], [`mod@up`], [`misbehave`],
-//! [`attach`] and [`commands`], the operator's side. [`carried`] is what boards run unless told otherwise, and
-//! [`drill`] judges what a client of theirs saw.
+//! [`protocol`], [`client`], [`datagrams`] and [`frames`]; [`describe`], [`emulator`], [`disks`], [`mod@up`],
+//! [`misbehave`], [`attach`] and [`commands`], the operator's side. [`carried`] is what boards run unless told
+//! otherwise, and [`drill`] judges what a client of theirs saw.
 
 pub mod address;
 mod attach;
@@ -31,6 +31,7 @@ mod configuration;
 mod datagrams;
 mod deprecated;
 mod dhcp;
+mod disks;
 pub mod drill;
 mod emulator;
 mod forward;

@@ -20,6 +20,7 @@ use super::address::{network, parse_mac};
 use super::configuration::{
     BoardTable, Cluster, ClusterBoard, FORMAT, LabTable, describe, read_cluster, tables,
 };
+use super::disks::NewDisk;
 use super::plan::{
     BoardKind, BoardPlan, Emulated, GuestPlan, Machine, Plan, Witness, mac, second_mac,
 };
@@ -237,11 +238,13 @@ fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
         staging: staging.path(),
         repacked: Vec::new(),
         guests: Vec::new(),
+        disk_note: None,
     };
     let mut boards = Vec::new();
     for (place, table) in tables.iter().enumerate() {
         boards.push(making.board(place, table)?);
     }
+    pack::print_notes(making.disk_note);
     pack::print_notes(choose_packages(&folder, &making.repacked)?);
     let subnet = address.map_or(Subnet::of_board(named.network), |(own, prefix)| Subnet {
         own,
@@ -307,6 +310,8 @@ struct Making<'a> {
     staging: &'a Path,
     repacked: Vec<Repacked>,
     guests: Vec<GuestPlan>,
+    /// What the operator should know about the disks that were created.
+    disk_note: Option<String>,
 }
 
 impl Making<'_> {
@@ -391,7 +396,7 @@ impl Making<'_> {
             }
         };
         let own = table.disk.as_ref().map(|disk| resolve(self.base, disk));
-        let disk = self.disk(name, given(&self.arguments.disk).or(own))?;
+        let disk = self.disk(name, given(&self.arguments.disk).or(own), initrd.as_deref())?;
         let files = [Some(&kernel), initrd.as_ref(), disk.as_ref()];
         for file in files.into_iter().flatten() {
             File::open(file).map_err(|error| Failure::file("read", file, error))?;
@@ -411,18 +416,32 @@ impl Making<'_> {
     }
 
     /// A board's disk, which is made if it is to be.
-    fn disk(&self, name: &str, named: Option<PathBuf>) -> Result<Option<PathBuf>, Failure> {
+    fn disk(
+        &mut self,
+        name: &str,
+        named: Option<PathBuf>,
+        package: Option<&Path>,
+    ) -> Result<Option<PathBuf>, Failure> {
         let Some(size) = self.arguments.disk_size.or(self.lab.disk_size) else {
             return Ok(named);
         };
         let path = named.unwrap_or_else(|| self.base.join(format!("{name}.img")));
         if !path.exists() {
             let image = self.named_image().and_then(|it| fs::read(it).ok());
-            let format = match image {
-                Some(image) if !DiskFormat::Pool.is_read_by(&image) => DiskFormat::Extents,
-                _ => DiskFormat::default_for(size),
+            // A board that was just packed still has its previous package under that name.
+            let repacked = self
+                .repacked
+                .iter()
+                .find(|it| Some(&*it.package) == package);
+            let disk = NewDisk {
+                bytes: size,
+                image_reads_pools: image.is_none_or(|it| DiskFormat::Pool.is_read_by(&it)),
+                cluster: self.cluster,
+                package: repacked.map(|it| &*it.staged).or(package),
             };
+            let (format, note) = disk.choose_format()?;
             Disk::make(&path, size)?.initialise(format)?;
+            self.disk_note = note.or(self.disk_note.take());
         }
         Ok(Some(path))
     }

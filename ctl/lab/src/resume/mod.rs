@@ -15,7 +15,8 @@ use hearth_common::report::Failure;
 use hearth_pack::FullClusterState;
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
 
-use package::{Journal, PackageInfo};
+use package::Journal;
+pub use package::PackageInfo;
 
 /// The file in a lab's folder that identifies the last configuration which its cluster got in full.
 pub struct AppliedConfiguration(PathBuf);

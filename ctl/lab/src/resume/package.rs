@@ -31,6 +31,8 @@ pub struct PackageInfo {
     pub setup: BoardSetup,
     /// The initial cluster state.
     pub state: Box<FullClusterState>,
+    /// True if a volume is thin, or the clone of a template.
+    pub has_pool_volumes: bool,
 }
 
 impl PackageInfo {
@@ -57,7 +59,12 @@ impl PackageInfo {
                 ..package.settings()
             },
         };
-        Some(Self { setup, state })
+        let has_pool_volumes = package.manifest().volume_options().any(|it| !it.is_empty());
+        Some(Self {
+            setup,
+            state,
+            has_pool_volumes,
+        })
     }
 
     fn frame_key(&self) -> FrameKey {

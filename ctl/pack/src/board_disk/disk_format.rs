@@ -2,10 +2,6 @@
 
 use serde::Serialize;
 
-/// New disks of at least this size get a pool unless told otherwise. A pool's own metadata takes over 30 MiB, which
-/// is too much of a smaller disk.
-const DEFAULT_POOL_FROM_BYTES: u64 = 256 << 20;
-
 /// Where a board's image that reads pools says so, after its header and ID.
 const IMAGE_MARK: std::ops::Range<usize> = 72..76;
 
@@ -21,9 +17,13 @@ pub enum DiskFormat {
 }
 
 impl DiskFormat {
+    /// New disks of at least this size get a pool unless told otherwise. A pool's own metadata takes over 30 MiB, which
+    /// is too much of a smaller disk.
+    pub const DEFAULT_POOL_FROM_BYTES: u64 = 256 << 20;
+
     /// The format of a new disk or partition of `bytes` bytes.
     pub fn default_for(bytes: u64) -> Self {
-        if bytes >= DEFAULT_POOL_FROM_BYTES {
+        if bytes >= Self::DEFAULT_POOL_FROM_BYTES {
             Self::Pool
         } else {
             Self::Extents
