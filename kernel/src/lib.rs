@@ -19,6 +19,8 @@
 //! | who decides | [`agent`] in a cluster; otherwise [`standalone`] and [`rehearsal`] |
 //! | the core loop and all wiring | [`board`] |
 //!
+//! What replicas and volume jobs need for the disk format before pools is in `extents`, in the I/O layer.
+//!
 //! Start with [`board`] and [`guests`]. Then [`agent`] explains a failover, [`protection`] a checkpoint, and [`disk`] a
 //! guest's write.
 #![cfg_attr(not(any(test, feature = "testing")), no_std)]
@@ -32,6 +34,7 @@ pub mod convert;
 pub mod cores;
 pub mod damage;
 pub mod disk;
+mod extents;
 pub mod frame_pool;
 pub mod guests;
 pub mod health;

@@ -5,7 +5,6 @@
 
 mod answer;
 mod bytes;
-mod checksums;
 mod extents;
 mod inputs;
 mod pool;

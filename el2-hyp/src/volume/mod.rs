@@ -6,50 +6,26 @@
 //! - *ephemeral*: an [`overlay`] over a read-only image, which lies in memory in [`pieces`]. What the guest writes lies
 //!   in memory, and is forgotten when the guest starts anew.
 //!
-//! What a disk says of volumes that are replicated, it says by [`metadata`]. Their blocks have [`checksums`].
-//!
-//! A volume is copied as it is at one moment by [`snapshot`]. Whoever copies one checks it with [`verify`].
+//! [`table`], [`metadata`], [`checksums`], [`snapshot`] and [`verify`] are the disk format before pools, and lie in the
+//! folder `extents`.
 //!
 //! A disk with partitions has volumes in one of them; [`partition`] finds it. [`slots`] are those that a board boots
 //! from.
 //!
-//! Nothing here does input or output. Whoever has the disk (the board's kernel, or `hearth volume` with a file) reads
-//! the table's two copies and hands them to [`table::Table::read`]; both use this same code. docs/internals/formats.md
-//! has the format.
-//!
-//! On a board:
-//! ```
-//! use el2_hyp::volume::{Label, table::{COPY_SECTORS, Copies, Table}};
-//! # fn read_disk(_: u64, to: &mut [u8]) { to.fill(0) }
-//! # let sectors = 1 << 21;
-//! let mut copies = Copies::default();
-//! for (start, bytes) in copies.each_mut() {
-//!     read_disk(start.0, bytes); // COPY_SECTORS of them
-//! }
-//! match Table::read(&copies, sectors) {
-//!     Ok(table) => {
-//!         let volume = Label::new("web-data").and_then(|name| table.find(&name));
-//!         // volume.extent() goes into Block::local(...)
-//!     }
-//!     Err(why) => println!("no volumes: {why}"),
-//! }
-//! ```
+//! Nothing here does input or output.
 
-pub mod checksums;
-pub mod metadata;
+mod extents;
 pub mod overlay;
 pub mod partition;
 pub mod pieces;
 pub mod slots;
-pub mod snapshot;
-pub mod table;
-pub mod verify;
 
 use core::fmt;
 
 use heapless::String;
 
 pub use crate::deprecated::in_volume::*;
+pub use extents::{checksums, metadata, snapshot, table, verify};
 
 /// Bytes of a sector, the unit in which disks and virtio count, whatever the medium's own is.
 pub const SECTOR_BYTES: u64 = 512;

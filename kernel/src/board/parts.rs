@@ -16,6 +16,7 @@ use crate::console::{Console, Mode, RemoteLog, Uart};
 use crate::convert::Converter;
 use crate::damage::DamageReports;
 use crate::disk::{BoardDisk, DiskDriver};
+use crate::extents::CopyBeforeWrite;
 use crate::guests::Guests;
 use crate::journal::DiskJournal;
 use crate::led::StatusLed;
@@ -30,7 +31,7 @@ use crate::stream::Streams;
 use crate::tasks::StreamTasks;
 use crate::time::Ticks;
 use crate::upgrade::{BootControl, Upgrade};
-use crate::volumes::{CopyBeforeWrite, MAX_JOBS, Volumes};
+use crate::volumes::{MAX_JOBS, Volumes};
 use crate::wall_clock::WallClock;
 use crate::{alert, info, warn};
 

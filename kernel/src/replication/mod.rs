@@ -8,12 +8,11 @@
 //! - `group`: one replica, which switches between the protocol's two roles as its `view` of the cluster changes.
 //! - `requests`: the guest's queue in front of the owner.
 //! - `host` and `store`: the traits through which a group reaches its board and its disk.
-//! - `pool_store`: a store in a storage pool. `extent_store`: one on contiguous extents, through `extent_access`.
-//! - `any_store`: a store of either format.
+//! - `pool_store`: a store in a storage pool.
+//! - `any_store`: that or an [`ExtentStore`].
 //!
 //! These bind them to a board:
 //! - `replicator`: all groups of the board, and which of them have work.
-//! - `board_extents`: the disk under extents, with the cache of their `checksums`.
 //! - `rings`: the buffers that busy groups borrow. `volumes`: what both stores share.
 //!
 //! A guest's write takes these steps:
@@ -29,10 +28,6 @@
 
 mod any_store;
 mod bits;
-mod board_extents;
-mod checksums;
-mod extent_access;
-mod extent_store;
 mod group;
 mod host;
 mod parts;
@@ -44,18 +39,18 @@ mod store;
 mod view;
 mod volumes;
 
+pub use crate::extents::{ChecksumCache, ExtentAccess, ExtentStore, MetadataPayload};
 pub use any_store::AnyStore;
-pub use checksums::ChecksumCache;
-pub use extent_access::{ExtentAccess, MetadataPayload};
-pub use extent_store::ExtentStore;
 pub use group::ReplicaGroup;
 pub use host::{GroupEvent, GroupHost, RequestId};
 pub use parts::{MAX_GROUPS, ReplicaParts, ReplicationHooks};
 pub use pool_store::{PoolAccess, PoolStore, pool_metadata, pool_version};
 pub use replicator::{Mismatch, ReplicatedDevice, Replicator, VolumeChange};
 pub use requests::{GuestRequest, RequestKind};
+pub(crate) use store::MAX_STORE_REQUESTS;
 pub use store::{
     ChangeError, DeliverRead, Outcome, Store, StoreCompletion, StoreRequest, VolumeSizes,
     newest_metadata,
 };
 pub use view::{ClusterView, LocalBoard};
+pub(crate) use volumes::GroupDisk;

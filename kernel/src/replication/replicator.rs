@@ -30,9 +30,6 @@ use spin::Once;
 
 use super::any_store::AnyStore;
 use super::bits::each_bit;
-use super::board_extents::BoardExtents;
-use super::checksums::ChecksumCache;
-use super::extent_store::ExtentStore;
 use super::group::ReplicaGroup;
 use super::parts::{MAX_GROUPS, ReplicaParts};
 use super::pool_store::PoolStore;
@@ -40,6 +37,7 @@ use super::rings::Rings;
 use super::volumes::{GroupDisk, Volume};
 use crate::cores::{self, HOUSEKEEPING_CORE};
 use crate::disk::{Completion, DiskDriver, IoResult, ReplicaIo};
+use crate::extents::{BoardExtents, ChecksumCache, ExtentStore};
 use crate::limits::MAX_BOARD_GUESTS;
 use crate::net::{Network, NicDriver};
 use crate::time::{AT_ONCE, AtomicTicks, Ticks, now_micros};

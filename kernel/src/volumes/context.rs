@@ -1,8 +1,8 @@
 //! The parts of the board that jobs use.
 
-use super::copy_before_write::CopyBeforeWrite;
 use super::jobs::Effect;
 use crate::disk::{BoardDisk, DiskDriver};
+use crate::extents::CopyBeforeWrite;
 use crate::info;
 use crate::pool::BoardPool;
 use crate::replication::Replicator;

@@ -2,7 +2,7 @@
 //!
 //! Each such operation is a *job*, which a tool requests or the board derives from the cluster state. Core 0 runs the
 //! jobs in short steps, and nobody waits for them. In reading order:
-//! - `jobs`: what both formats of disk offer. `pool` and `extents` implement it, the latter with `copy_before_write`.
+//! - `jobs`: what both formats of disk offer. `pool` implements it, and so does `crate::extents`.
 //! - `transfers`: the streams of imports and exports.
 //! - `provision`, `members`: the volumes that the board makes by itself. `report`: the disk's state.
 //! - `context`, `board_host`: the rest of the board.
@@ -10,10 +10,8 @@
 //! **Lock order.** The agent, the jobs, replication, the pool, the disk.
 
 mod board_host;
-mod context;
-mod copy_before_write;
-mod extents;
-mod jobs;
+pub(crate) mod context;
+pub(crate) mod jobs;
 mod members;
 mod pool;
 mod provision;
@@ -43,6 +41,7 @@ use spin::Once;
 
 use crate::cores::{self, HOUSEKEEPING_CORE};
 use crate::disk::{BoardDisk, DiskDriver, IoResult};
+use crate::extents::{self, CopyBeforeWrite, ExtentJobs, SumEraser};
 use crate::limits::BoardClusterState;
 use crate::net::NetHost;
 use crate::net::datagram::FrameBuffer;
@@ -52,8 +51,6 @@ use crate::replication::Replicator;
 use crate::time::{self, AT_ONCE, AtomicTicks, Ticks, now_micros};
 use board_host::{BatchLink, BoardHost};
 use context::Context;
-pub(crate) use copy_before_write::CopyBeforeWrite;
-use extents::{ExtentJobs, SumEraser};
 pub use jobs::{Effect, Jobs};
 pub use pool::{JobHost, PoolJobs, PoolRunner, RollbackTarget, VolumeUser, take_snapshot};
 pub(crate) use pool::{MAX_JOBS, delete_dataset};
@@ -178,10 +175,9 @@ impl<D: DiskDriver> Volumes<D> {
         cluster: &BoardClusterState,
         guests: &mut dyn Iterator<Item = GuestId>,
     ) -> DiskReport {
-        let report = self
-            .context
-            .get()
-            .and_then(|it| report::of_pool(it, cluster, guests).or_else(|| report::of_extents(it)));
+        let report = self.context.get().and_then(|it| {
+            report::of_pool(it, cluster, guests).or_else(|| extents::disk_report(it))
+        });
         report.unwrap_or_else(|| DiskReport::new(DiskFormat::None))
     }
 

@@ -1,30 +1,13 @@
-//! The report on a disk's space and health.
+//! The report on a pool's space and health.
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::service::datasets::{DiskFormat, DiskReport, MAX_WAITING};
 use cluster_proto::state::types::VolumeKind;
-use el2_hyp::volume::{Extent, SECTOR_BYTES};
 
 use super::context::Context;
 use super::pool::free_bytes;
 use crate::disk::DiskDriver;
 use crate::limits::BoardClusterState;
-
-#[inline(never)]
-pub fn of_extents(board: &Context<impl DiskDriver>) -> Option<DiskReport> {
-    let table = board.disk.table()?;
-    Some(DiskReport {
-        bytes: table.disk_sectors() * SECTOR_BYTES,
-        used_bytes: table
-            .volumes()
-            .iter()
-            .map(|it| it.extent().sectors())
-            .sum::<u64>()
-            * SECTOR_BYTES,
-        free_bytes: table.free().iter().map(Extent::sectors).sum::<u64>() * SECTOR_BYTES,
-        ..DiskReport::new(DiskFormat::Extents)
-    })
-}
 
 /// `guests` are those that this board owns.
 #[inline(never)]

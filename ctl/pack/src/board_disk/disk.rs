@@ -6,12 +6,8 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use cluster_proto::journal_area::{AREA_BYTES, LARGE_AREA_BYTES};
-use el2_hyp::volume::metadata::REGION_BYTES;
 use el2_hyp::volume::partition::{self, PartitionError};
-use el2_hyp::volume::table::{
-    COPY_START, Condition, Copies, JOURNAL_SECTORS, JOURNAL_START, MIN_DISK_SECTORS, Table,
-    TableError,
-};
+use el2_hyp::volume::table::{COPY_START, JOURNAL_START, MIN_DISK_SECTORS, Table};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use hearth_common::report::Failure;
 use rustix::fs::{FallocateFlags, FlockOperation, fallocate, fcntl_lock};
@@ -82,28 +78,9 @@ impl Disk {
                     .map_err(|it| device.failure(it))
             }
             DiskFormat::Extents => {
-                let mut table = Table::new(self.sectors()).ok_or_else(too_small)?;
-                PoolLabel::erase_tail(&mut device, checksum).map_err(|it| device.failure(it))?;
-                self.clear_journal()?;
-                self.commit(&mut table)
+                self.initialise_extents(Table::new(self.sectors()).ok_or_else(too_small)?)
             }
         }
-    }
-
-    /// Erases the board's persistent state and replica metadata. Areas of zeros are not written, so that a new image
-    /// stays sparse.
-    fn clear_journal(&self) -> Result<(), Failure> {
-        // The replica metadata follows each journal area.
-        let mut area = vec![0; JOURNAL_SECTORS as usize * SECTOR_BYTES as usize + REGION_BYTES];
-        for start in JOURNAL_START {
-            let offset = start.0 * SECTOR_BYTES;
-            self.read(offset, &mut area)?;
-            if area.iter().any(|&byte| byte != 0) {
-                area.fill(0);
-                self.write(offset, &area)?;
-            }
-        }
-        Ok(())
     }
 
     /// Reads the two areas of the board's journal.
@@ -231,27 +208,6 @@ impl Disk {
         synced.map_err(|error| Failure::file("write", &self.path, error))
     }
 
-    /// Both copies of the table, as they are. One that cannot be read is zeros, as are both on a disk that is too
-    /// small.
-    ///
-    /// # Errors
-    /// Neither can be read.
-    pub fn copies(&self) -> Result<Copies, Failure> {
-        let mut copies = Copies::default();
-        if self.sectors() >= MIN_DISK_SECTORS {
-            let mut failed_before = false;
-            for (start, bytes) in copies.each_mut() {
-                if let Err(failure) = self.read(start.0 * SECTOR_BYTES, bytes) {
-                    bytes.fill(0);
-                    if std::mem::replace(&mut failed_before, true) {
-                        return Err(failure);
-                    }
-                }
-            }
-        }
-        Ok(copies)
-    }
-
     /// Whether it is stored byte by byte, as a board finds it.
     ///
     /// # Errors
@@ -264,51 +220,6 @@ impl Disk {
             Some(why) => Err(why.into_failure(&self.path)),
             None => Ok(()),
         }
-    }
-
-    /// The table of volumes.
-    ///
-    /// # Errors
-    /// There is none, or none that is known to be current.
-    pub fn table(&self) -> Result<Table, Failure> {
-        let shown = self.path.display();
-        match self.inspect_table()? {
-            (_, Condition::MaybeOutdated) => Err(Failure::Trouble(format!(
-                "{shown}: one copy of the table of volumes is damaged, and the other may lack the last change; \
-                 `hearth volume list {shown}` shows it, and `hearth volume repair-table {shown}` accepts it"
-            ))),
-            (table, _) => Ok(table),
-        }
-    }
-
-    /// The table of volumes, even if it may be outdated, and the state of its copies.
-    pub fn inspect_table(&self) -> Result<(Table, Condition), Failure> {
-        let shown = self.path.display();
-        Table::inspect(&self.copies()?, self.sectors()).map_err(|error| {
-            if let (TableError::None, Err(failure)) = (&error, self.check_raw()) {
-                return failure;
-            }
-            let help = match error {
-                TableError::None => format!("make it ready with `hearth volume init {shown}`"),
-                TableError::Version(_) => "use the `hearth` that made it".into(),
-                TableError::Disk(_) => "the file was cut short; copy it again, whole".into(),
-                _ => format!(
-                    "`hearth volume init --force {shown}` makes a new one, without the volumes"
-                ),
-            };
-            Failure::Trouble(format!("{shown}: {error}; {help}"))
-        })
-    }
-
-    /// Writes both copies of the table, one after the other; when this returns, the change counts.
-    pub fn commit(&self, table: &mut Table) -> Result<(), Failure> {
-        // What the table speaks of is on the disk before it does.
-        self.sync()?;
-        for write in table.commit_pair() {
-            self.write(write.start.0 * SECTOR_BYTES, &write.bytes[..])?;
-            self.sync()?;
-        }
-        Ok(())
     }
 }
 

@@ -2,3 +2,4 @@
 
 pub mod disk;
 pub(crate) mod disk_format;
+mod extents;

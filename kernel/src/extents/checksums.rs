@@ -68,7 +68,7 @@ fn report_disabled() {
 }
 
 impl ChecksumCache {
-    pub(super) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self(Mutex::new(State {
             cache: None,
             is_disabled: false,
@@ -159,7 +159,7 @@ impl ChecksumCache {
     }
 
     /// Submits the next request, if there is one. Returns true if it has failed at once.
-    pub(super) fn poll(&self, now: Micros, disk: &BoardDisk<impl DiskDriver>) -> bool {
+    pub(crate) fn poll(&self, now: Micros, disk: &BoardDisk<impl DiskDriver>) -> bool {
         let state = &mut *self.0.lock();
         let Some(cache) = state
             .cache
@@ -194,14 +194,14 @@ impl ChecksumCache {
     }
 
     /// Takes that request's result.
-    pub(super) fn complete(&self, succeeded: bool) {
+    pub(crate) fn complete(&self, succeeded: bool) {
         if let Some(cache) = &mut self.0.lock().cache {
             cache.sums.complete(succeeded, block(&mut cache.buffer));
         }
     }
 
     /// Disables the cache because the disk is broken.
-    pub(super) fn lose_disk(&self) {
+    pub(crate) fn lose_disk(&self) {
         self.0.lock().is_disabled = true;
     }
 }

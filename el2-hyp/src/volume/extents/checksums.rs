@@ -1,5 +1,5 @@
-//! A checksum for each block of 4 KiB of a disk, and those of them that are in memory (`docs/internals/formats.md`,
-//! "Checksums").
+//! A checksum for each block of 4 KiB of a disk, and those of them that are in memory (see
+//! `docs/reference/extents.md#checksums`).
 //!
 //! They lie in the last thousandth of the disk, as long as no volume does. No write waits for its checksum, so after a
 //! power cut one may be of what its block held before; a replica's write intents say where. A page of them that is not
@@ -20,9 +20,9 @@ use core::num::NonZero;
 use core::task::Poll;
 
 use super::table::{BLOCK_SECTORS, DATA_START, Table};
-use super::{Extent, SECTOR_BYTES, Sector};
 use crate::device::virtio::block::disk::Operation;
 use crate::record::checksum::checksum;
+use crate::volume::{Extent, SECTOR_BYTES, Sector};
 
 /// Bytes of a block, and of a page of checksums.
 pub const BLOCK_BYTES: usize = (BLOCK_SECTORS * SECTOR_BYTES) as usize;

@@ -14,7 +14,7 @@ use core::task::{Poll, ready};
 
 use super::checksums::{BLOCK_BYTES, Checksums, MAX_NOTED, Sum};
 use super::table::{BLOCK_SECTORS, DATA_START, MAX_VOLUMES, Table, Volume};
-use super::{Extent, Label, Sector};
+use crate::volume::{Extent, Label, Sector};
 
 /// The most blocks of a chunk.
 pub const CHUNK_BLOCKS: usize = MAX_NOTED / BLOCK_BYTES;

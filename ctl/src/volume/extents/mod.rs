@@ -1,6 +1,8 @@
 //! The offline commands on a disk with extents. Each writes contents first and the table last, so that a crash does the
 //! least harm.
 
+mod checksums;
+
 use std::path::Path;
 
 use cluster_proto::replication::ReplicaMetadata;
@@ -16,8 +18,8 @@ use hearth_pack::{DiskFormat, print_notes};
 
 use super::answer::{CheckReport, Done, VolumeList, VolumeReport};
 use super::bytes::{self, Contents, OnDamage, length};
-use super::checksums::{self, Cache, DiskSums, EMPTY_CACHE};
 use super::inputs::{ExportOptions, NewVolume, name_taken, no_volume, open_image_for};
+use checksums::{Cache, DiskSums, EMPTY_CACHE};
 
 /// Reads both copies of the replica metadata.
 pub fn read_replica_metadata(disk: &Disk) -> MetadataTable {

@@ -23,9 +23,9 @@ pub trait ExtentAccess {
     /// The metadata last given to a volume, even if that is not durable yet.
     fn metadata(&self, volume: u8) -> Option<MetadataPayload>;
 
-    /// See [`Store::acquire_ring`](super::Store::acquire_ring).
+    /// See [`Store::acquire_ring`](crate::replication::Store::acquire_ring).
     fn acquire_ring(&mut self) -> bool;
-    /// See [`Store::release_ring`](super::Store::release_ring).
+    /// See [`Store::release_ring`](crate::replication::Store::release_ring).
     fn release_ring(&mut self);
     /// Bytes of the ring, which the disk may be reading.
     fn ring(&mut self, at: usize, bytes: usize) -> &[u8];
@@ -44,7 +44,7 @@ pub trait ExtentAccess {
         at: usize,
         bytes: usize,
     ) -> Result<(), SubmitError>;
-    /// See [`Store::read_for_guest`](super::Store::read_for_guest).
+    /// See [`Store::read_for_guest`](crate::replication::Store::read_for_guest).
     fn read_for_guest(&mut self, slot: u8, first: Sector, buffers: &[DmaSegment]) -> bool;
     /// Starts to write a volume's metadata. Its previous write must have completed.
     ///

@@ -5,7 +5,7 @@
 
 use alloc::vec::Vec;
 
-use super::{Extent, Sector};
+use crate::volume::{Extent, Sector};
 
 /// A bit for each of so many units at most: larger volumes have larger units.
 const MAX_UNITS: u64 = 1 << 20;

@@ -17,13 +17,13 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::{Extent, Label, Sector};
+use crate::volume::{Extent, Label, SECTOR_BYTES, Sector};
 pub use pair::Condition;
 
 /// Bytes of one copy.
 pub const COPY_BYTES: usize = 8 << 10;
 /// Sectors of one copy.
-pub const COPY_SECTORS: u64 = COPY_BYTES as u64 / super::SECTOR_BYTES;
+pub const COPY_SECTORS: u64 = COPY_BYTES as u64 / SECTOR_BYTES;
 /// Where the copies start: far apart, so that a damaged spot of the medium seldom takes both.
 pub const COPY_START: [Sector; 2] = [Sector(0), Sector(1024)];
 /// The first sector that a volume may have: 1 MiB into the disk.

@@ -13,8 +13,8 @@
 //! | 24 | 64 | the volume's name, zeros behind |
 //! | 88 | 32 | what the mark says |
 
-use super::{Label, SECTOR_BYTES, Sector};
 use crate::record::checksum;
+use crate::volume::{Label, SECTOR_BYTES, Sector};
 
 /// Where the two places begin.
 pub const START: [Sector; 2] = [Sector(1008), Sector(2032)];

@@ -10,7 +10,7 @@ use platform::disk::Operation;
 
 use super::{CHUNK_SECTORS, Job, Outcome, Step, Submitted};
 use crate::disk::{BoardDisk, DiskDriver};
-use crate::volumes::extents::verifier::Verdict;
+use crate::extents::jobs::verifier::Verdict;
 use crate::volumes::jobs::fragments_with_data;
 
 impl<D: DiskDriver> Job<D> {

@@ -22,12 +22,12 @@ use el2_hyp::volume::table::BLOCK_SECTORS;
 use el2_hyp::volume::{Extent, Sector};
 use platform::disk::{Flush, SubmitError};
 
-use super::extent_access::{ExtentAccess, MetadataPayload};
-use super::store::{
+use super::access::{ExtentAccess, MetadataPayload};
+use crate::disk::ReplicaIo;
+use crate::replication::{
     DeliverRead, MAX_STORE_REQUESTS, Store, StoreCompletion, StoreRequest, VolumeSizes,
     newest_metadata,
 };
-use crate::disk::ReplicaIo;
 
 const _: () = assert!(ReplicaMetadata::BYTES + IntentRecord::BYTES <= PAYLOAD_BYTES);
 

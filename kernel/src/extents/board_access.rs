@@ -11,13 +11,11 @@ use el2_hyp::volume::table::BLOCK_SECTORS;
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector, metadata};
 use platform::disk::{self as driver, Flush, SubmitError};
 
+use super::access::{ExtentAccess, MetadataPayload};
 use super::checksums::ChecksumCache;
-use super::extent_access::{ExtentAccess, MetadataPayload};
-use super::extent_store::ExtentStore;
-use super::parts::ReplicaParts;
-use super::store::Store as _;
-use super::volumes::GroupDisk;
+use super::store::ExtentStore;
 use crate::disk::{DiskDriver, DmaBuffer, ReplicaIo, Requester, VolumeError};
+use crate::replication::{GroupDisk, ReplicaParts, Store as _};
 
 /// One group's share of a disk with extents.
 pub struct BoardExtents<D: 'static> {

@@ -25,9 +25,9 @@ use el2_hyp::volume::table::UNIT_SECTORS;
 use el2_hyp::volume::{Extent, Label};
 use heapless::Vec;
 
-use super::context::Context;
-use super::jobs::{Effect, Jobs, Results};
 use crate::disk::{DiskDriver, Holder};
+use crate::volumes::context::Context;
+use crate::volumes::jobs::{Effect, Jobs, Results};
 use crate::warn;
 use job::{Job, Outcome, Submitted};
 pub use sums::SumEraser;
