@@ -1,47 +1,19 @@
 //! A sparse disk with a volatile write cache.
 
-use std::collections::{BTreeMap, BTreeSet};
+// Other crates include this file by its path, and find the module only by this attribute.
+#[path = "image.rs"]
+mod image;
+
+use std::collections::BTreeSet;
 use std::ops::Range;
-use std::rc::Rc;
 
 use fastrand::Rng;
 use storage::{BLOCK_BYTES, Device, DiskError};
 
+pub use image::Image;
+
 pub const SECTOR: usize = 512;
 pub const BLOCK: u64 = BLOCK_BYTES as u64;
-
-/// The blocks that are not zeros, by offset.
-#[derive(Clone, Default, PartialEq)]
-pub struct Image(pub BTreeMap<u64, Rc<[u8; BLOCK_BYTES]>>);
-
-/// Splits a transfer into each block's offset, the part of that block, and the part of the buffer.
-fn parts(offset: u64, length: usize) -> impl Iterator<Item = (u64, Range<usize>, Range<usize>)> {
-    let end = offset + length as u64;
-    (offset - offset % BLOCK..end)
-        .step_by(BLOCK_BYTES)
-        .map(move |block| {
-            let from = |base: u64| {
-                (offset.max(block) - base) as usize..(end.min(block + BLOCK) - base) as usize
-            };
-            (block, from(block), from(offset))
-        })
-}
-
-impl Image {
-    pub fn write(&mut self, offset: u64, data: &[u8]) {
-        for (block, inside, part) in parts(offset, data.len()) {
-            if data[part.clone()] == [0; BLOCK_BYTES] {
-                self.0.remove(&block);
-            } else {
-                let stored = self
-                    .0
-                    .entry(block)
-                    .or_insert_with(|| Rc::new([0; BLOCK_BYTES]));
-                Rc::make_mut(stored)[inside].copy_from_slice(&data[part]);
-            }
-        }
-    }
-}
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counts {
@@ -175,15 +147,7 @@ impl Device for Disk {
         {
             return Err(DiskError);
         }
-        for (block, inside, part) in parts(offset, buffer.len()) {
-            buffer[part].copy_from_slice(
-                &self
-                    .current
-                    .0
-                    .get(&block)
-                    .map_or(&[0; BLOCK_BYTES], Rc::as_ref)[inside],
-            );
-        }
+        self.current.read(offset, buffer);
         Ok(())
     }
 

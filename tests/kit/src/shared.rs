@@ -101,16 +101,14 @@ impl Socket {
         cluster.network.send(cluster.now, self.endpoint, to, bytes);
     }
 
-    /// Runs the cluster until a datagram arrives, and returns its length and sender; `None` after `timeout`.
-    pub fn recv_from(&self, buffer: &mut [u8], timeout: Duration) -> Option<(usize, SocketAddrV4)> {
+    /// Runs the cluster until a datagram arrives, and returns it with its sender; `None` after `timeout`.
+    pub fn receive(&self, timeout: Duration) -> Option<(SocketAddrV4, Vec<u8>)> {
         let position =
             |cluster: &Cluster| cluster.outbox.iter().position(|it| it.to == self.endpoint);
         let mut cluster = self.cluster.lock();
         cluster.wait(span_of(timeout), &mut |it| position(it).is_some());
         let index = position(&cluster)?;
         let datagram = cluster.outbox.remove(index);
-        let length = datagram.bytes.len().min(buffer.len());
-        buffer[..length].copy_from_slice(&datagram.bytes[..length]);
-        Some((length, address_of(datagram.from)))
+        Some((address_of(datagram.from), datagram.bytes))
     }
 }

@@ -9,8 +9,9 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use cluster_proto::state::types::RequestId;
+use test_kit::Socket;
 
-use crate::site::{FakeSite, MemoryWire};
+use crate::site::FakeSite;
 
 /// A board's ports for commands and for bulk streams.
 const PORTS: [u16; 2] = [7_266, 7_267];
@@ -134,18 +135,16 @@ fn footprint(site: &FakeSite) -> (Option<RequestId>, u64) {
 }
 
 fn serve(site: &FakeSite, ports: &[(SocketAddrV4, UdpSocket)], shared: &Shared) {
-    let mut clients: BTreeMap<SocketAddr, MemoryWire> = BTreeMap::new();
+    let mut clients: BTreeMap<SocketAddr, Socket> = BTreeMap::new();
     let (mut buffer, mut last) = ([0; 2_048], footprint(site));
     while !shared.is_ending.load(Ordering::Relaxed) {
         let is_open = || shared.budget.load(Ordering::Relaxed) > 0;
         let mut is_idle = true;
         for (board, socket) in ports {
             while let Ok((length, from)) = socket.recv_from(&mut buffer) {
-                let client = clients
-                    .entry(from)
-                    .or_insert_with(|| MemoryWire(site.cluster.socket()));
+                let client = clients.entry(from).or_insert_with(|| site.cluster.socket());
                 if is_open() {
-                    client.0.send_to(&buffer[..length], *board);
+                    client.send_to(&buffer[..length], *board);
                     is_idle = false;
                 }
             }
@@ -158,7 +157,7 @@ fn serve(site: &FakeSite, ports: &[(SocketAddrV4, UdpSocket)], shared: &Shared) 
                 .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| it.checked_sub(1));
         }
         for (to, client) in &clients {
-            while let Some((from, bytes)) = client.take(Duration::ZERO) {
+            while let Some((from, bytes)) = client.receive(Duration::ZERO) {
                 if let Some((_, socket)) = ports.iter().find(|it| it.0 == from && is_open()) {
                     // A full buffer drops the datagram, as a network may.
                     let _ = socket.send_to(&bytes, to);

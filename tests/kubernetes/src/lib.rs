@@ -10,6 +10,8 @@ mod control_plane;
 mod fleet;
 mod images;
 mod process;
+#[path = "../../../ctl/client/tests/client/simulation.rs"]
+mod simulation;
 mod site;
 
 pub use bridge::Bridge;

@@ -1,22 +1,20 @@
 //! A cluster of fake boards with pools, and the folder of its operator.
 
-use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
-use std::{fmt, fs, io};
+use std::{fmt, fs};
 
 use cluster_proto::ids::{GuestId, Span};
 use cluster_proto::state::types::{Phase, ReplicaObstacle, Wanted};
-use hearth_client::clock::{Clock, SystemClock};
-use hearth_client::transport::{Transport, Wire};
+use hearth_client::clock::{Clock as _, SystemClock};
 use hearth_client::{Client, ClusterConfig, ConfigSource, Environment};
-use test_kit::{BoardSpec, Cluster, Disk, Pool, SharedCluster, Socket};
+use test_kit::{BoardSpec, Cluster, Disk, Pool, SharedCluster};
+
+use crate::simulation;
 
 /// Boards have 512 MiB each, and run 16 guests at most.
 const BOARDS: [&str; 4] = ["alpha", "beta", "gamma", "delta"];
 const FOUNDING_TIMEOUT: Span = Span::millis(30_000);
-const MAX_DATAGRAM_BYTES: usize = 2_048;
 
 /// A site without an operator. Its time passes only while something drives it.
 #[derive(Clone)]
@@ -73,12 +71,7 @@ impl FakeSite {
 
     /// Reaches its boards in memory. Whenever a client waits, the cluster's time passes.
     pub fn environment(&self) -> Environment {
-        let world = Arc::new(InMemory(self.cluster.clone()));
-        Environment {
-            clock: world.clone(),
-            transport: world,
-            ..Environment::default()
-        }
+        simulation::environment(self.cluster.clone(), |_| SystemClock::default().unix_time())
     }
 
     /// A client, as somebody at the site would have.
@@ -152,48 +145,4 @@ struct Quiet;
 impl hearth_pack::Observer for Quiet {
     fn status(&self, _: fmt::Arguments<'_>) {}
     fn note(&self, _: &str) {}
-}
-
-struct InMemory(SharedCluster);
-
-impl Clock for InMemory {
-    fn monotonic(&self) -> Duration {
-        self.0.now()
-    }
-
-    fn unix_time(&self) -> Duration {
-        SystemClock::default().unix_time()
-    }
-
-    fn sleep(&self, duration: Duration) {
-        self.0.sleep(duration);
-    }
-}
-
-impl Transport for InMemory {
-    fn open(&self) -> hearth_client::Result<Box<dyn Wire + Send>> {
-        Ok(Box::new(MemoryWire(self.0.socket())))
-    }
-}
-
-/// A socket on the kit's network.
-pub(crate) struct MemoryWire(pub Socket);
-
-impl MemoryWire {
-    pub fn take(&self, timeout: Duration) -> Option<(SocketAddrV4, Vec<u8>)> {
-        let mut buffer = [0; MAX_DATAGRAM_BYTES];
-        let (length, from) = self.0.recv_from(&mut buffer, timeout)?;
-        Some((from, buffer[..length].to_vec()))
-    }
-}
-
-impl Wire for MemoryWire {
-    fn send(&mut self, to: SocketAddrV4, bytes: &[u8]) -> io::Result<()> {
-        self.0.send_to(bytes, to);
-        Ok(())
-    }
-
-    fn receive(&mut self, timeout: Duration) -> io::Result<Option<(SocketAddrV4, Vec<u8>)>> {
-        Ok(self.take(timeout))
-    }
 }

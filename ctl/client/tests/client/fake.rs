@@ -1,20 +1,19 @@
 // Connects a client to the test kit's boards. The crate's front page includes this file, so it has no inner doc
 // comment.
 
-use std::net::SocketAddrV4;
-use std::sync::Arc;
-use std::time::Duration;
-use std::{fs, io};
+pub mod simulation {
+    include!("simulation.rs");
+}
 
-use hearth_client::clock::Clock;
-use hearth_client::transport::{Transport, Wire};
-use hearth_client::{Client, ClusterConfig, ConfigSource, Environment, Result};
+use std::fs;
+use std::time::Duration;
+
+use hearth_client::{Client, ClusterConfig, ConfigSource, Environment};
 use tempfile::TempDir;
-use test_kit::{Cluster, KEY, NAME, SharedCluster, Socket};
+use test_kit::{Cluster, KEY, NAME, SharedCluster};
 
 /// The time of day at which the virtual clock starts.
-const START: Duration = Duration::from_secs(1_800_000_000);
-const MAX_DATAGRAM: usize = 2_048;
+pub const START: Duration = Duration::from_secs(1_800_000_000);
 
 /// A running cluster, and a folder with its configuration and key.
 pub struct Fake {
@@ -41,53 +40,11 @@ impl Fake {
     }
 
     pub fn environment(&self) -> Environment {
-        let world = Arc::new(Virtual(self.cluster.clone()));
-        Environment {
-            clock: world.clone(),
-            transport: world,
-            ..Environment::default()
-        }
+        simulation::environment(self.cluster.clone(), |now| START + now)
     }
 
     pub fn connect(&self) -> Client {
         let source = ConfigSource::new(self.folder.path().join("cluster.toml"));
         Client::connect(ClusterConfig::load(&source).unwrap(), self.environment()).unwrap()
-    }
-}
-
-struct Virtual(SharedCluster);
-
-impl Clock for Virtual {
-    fn monotonic(&self) -> Duration {
-        self.0.now()
-    }
-
-    fn unix_time(&self) -> Duration {
-        START + self.0.now()
-    }
-
-    fn sleep(&self, duration: Duration) {
-        self.0.sleep(duration);
-    }
-}
-
-impl Transport for Virtual {
-    fn open(&self) -> Result<Box<dyn Wire + Send>> {
-        Ok(Box::new(VirtualWire(self.0.socket())))
-    }
-}
-
-struct VirtualWire(Socket);
-
-impl Wire for VirtualWire {
-    fn send(&mut self, to: SocketAddrV4, bytes: &[u8]) -> io::Result<()> {
-        self.0.send_to(bytes, to);
-        Ok(())
-    }
-
-    fn receive(&mut self, timeout: Duration) -> io::Result<Option<(SocketAddrV4, Vec<u8>)>> {
-        let mut buffer = [0; MAX_DATAGRAM];
-        let received = self.0.recv_from(&mut buffer, timeout);
-        Ok(received.map(|(length, from)| (from, buffer[..length].to_vec())))
     }
 }

@@ -1,55 +1,27 @@
 //! The bytes under a simulated pool, with a write cache.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Range;
+#[path = "../../../../storage/tests/pool/image.rs"]
+mod image;
+
+use std::collections::{BTreeSet, VecDeque};
 
 use cluster_proto::replication::{BLOCK, SECTOR};
 use storage::{Device, DiskError};
 
 use super::disk::{Decay, GARBAGE, fill};
 use crate::dice::Dice;
+pub use image::Image;
+use image::parts;
 
 /// The size of the smallest pool, and a little more.
 pub const MEDIUM_BYTES: u64 = 28 << 20;
 
-/// The blocks that have been written. The others are zeros.
-#[derive(Clone, Default)]
-pub struct Blocks(BTreeMap<u64, Vec<u8>>);
-
-/// Calls `body` with each block that a transfer touches, the bytes within it, and those within the transfer.
-fn for_each_block(
-    offset: u64,
-    length: usize,
-    mut body: impl FnMut(u64, Range<usize>, Range<usize>),
-) {
-    let mut done = 0;
-    while done < length {
-        let at = offset as usize + done;
-        let bytes = (BLOCK - at % BLOCK).min(length - done);
-        body(
-            (at / BLOCK) as u64,
-            at % BLOCK..at % BLOCK + bytes,
-            done..done + bytes,
-        );
-        done += bytes;
-    }
-}
-
-impl Blocks {
-    fn write(&mut self, offset: u64, data: &[u8]) {
-        for_each_block(offset, data.len(), |block, within, part| {
-            self.0.entry(block).or_insert_with(|| vec![0; BLOCK])[within]
-                .copy_from_slice(&data[part]);
-        });
-    }
-}
-
 /// A disk's contents. As a [`Device`] it answers at once.
 #[derive(Default)]
 pub struct Medium {
-    current: Blocks,
+    current: Image,
     /// What a power cut leaves at least.
-    pub durable: Blocks,
+    pub durable: Image,
     /// The writes since, each with its offset, and the number of writes before those.
     cached: VecDeque<(u64, Vec<u8>)>,
     flushed: usize,
@@ -58,7 +30,7 @@ pub struct Medium {
 
 impl Medium {
     /// One that holds these blocks.
-    pub fn of(blocks: Blocks) -> Self {
+    pub fn of(blocks: Image) -> Self {
         Self {
             current: blocks.clone(),
             durable: blocks,
@@ -126,20 +98,21 @@ impl Device for Medium {
 
     fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
         let mut result = Ok(());
-        for_each_block(offset, buffer.len(), |block, within, part| {
-            match self.current.0.get(&block) {
-                _ if self.unreadable.contains(&block) => result = Err(DiskError),
-                Some(bytes) => buffer[part].copy_from_slice(&bytes[within]),
-                None => buffer[part].fill(0),
+        for (block, _, part) in parts(offset, buffer.len()) {
+            match self.unreadable.contains(&(block / BLOCK as u64)) {
+                true => result = Err(DiskError),
+                false => self
+                    .current
+                    .read(offset + part.start as u64, &mut buffer[part]),
             }
-        });
+        }
         result
     }
 
     fn write(&mut self, offset: u64, data: &[u8]) -> Result<(), DiskError> {
-        for_each_block(offset, data.len(), |block, _, _| {
-            _ = self.unreadable.remove(&block)
-        });
+        for (block, ..) in parts(offset, data.len()) {
+            self.unreadable.remove(&(block / BLOCK as u64));
+        }
         self.current.write(offset, data);
         self.cached.push_back((offset, data.to_vec()));
         Ok(())

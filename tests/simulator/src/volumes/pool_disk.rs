@@ -16,7 +16,7 @@ use storage::{DatasetId, Device, DiskError, Error, Extent, Geometry, Kind, Pool,
 use super::checksums::{BLOCK_SECTORS, BlockId, checksum_of_bytes};
 use super::disk::{Contents, Decay, Disk, Drive, GARBAGE, QUEUE_DEPTH, is_uniform, number};
 use super::fixture::NAMES;
-use super::medium::{Blocks, MEDIUM_BYTES, Medium};
+use super::medium::{Image, MEDIUM_BYTES, Medium};
 
 /// A small log, so that checkpoints are frequent.
 const GEOMETRY: Geometry = Geometry {
@@ -48,7 +48,7 @@ pub struct PoolDisk {
     last_command_at: Micros,
     ring: Vec<u8>,
     has_ring: bool,
-    image: Option<Blocks>,
+    image: Option<Image>,
     restores_image: bool,
 }
 

@@ -1,25 +1,22 @@
 //! Three boards with the real pool, volume jobs and replication, in virtual time.
 
+use std::fs;
 use std::net::SocketAddrV4;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io};
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{Operation, Phase, Wanted};
-use hearth_client::clock::Clock;
-use hearth_client::transport::{Transport, Wire};
-use hearth_client::{Environment, Result};
+use hearth_client::Environment;
 use tempfile::TempDir;
 use test_boards::{Boards, BoardsHandle, DISK_KERNEL, FakeDisk, SharedBoards};
 
+use crate::fake::START;
+use crate::fake::simulation::{self, Simulation};
 use crate::operations::rig::{BOARDS, MIB, Rig, World, pack_board};
 
 /// The size of the disks. Their pools have about 36 MiB for volumes.
 const DISK_BYTES: usize = 64 * MIB;
-/// The time of day at which the virtual clock starts.
-const START: Duration = Duration::from_secs(1_800_000_000);
 const CLUSTER: &str = "\
 cluster = { name = 'home', patience = 1500 }
 board = [
@@ -56,12 +53,7 @@ impl World for RealBoards {
     }
 
     fn environment(&self) -> Environment {
-        let world = Arc::new(Virtual(self.boards.handle()));
-        Environment {
-            clock: world.clone(),
-            transport: world,
-            ..Environment::default()
-        }
+        simulation::environment(self.boards.handle(), |now| START + now)
     }
 
     fn sleep(&self, duration: Duration) {
@@ -165,38 +157,27 @@ fn is_volume(dataset: &str) -> bool {
     dataset.starts_with(|it: char| it.is_ascii_lowercase()) && !dataset.contains('@')
 }
 
-struct Virtual(BoardsHandle);
+impl Simulation for BoardsHandle {
+    /// Its port.
+    type Socket = u16;
 
-impl Clock for Virtual {
-    fn monotonic(&self) -> Duration {
-        self.0.with(|it| it.now())
-    }
-
-    fn unix_time(&self) -> Duration {
-        START + self.monotonic()
+    fn now(&self) -> Duration {
+        self.with(|it| it.now())
     }
 
     fn sleep(&self, duration: Duration) {
-        self.0.with(|it| it.sleep(duration));
-    }
-}
-
-impl Transport for Virtual {
-    fn open(&self) -> Result<Box<dyn Wire + Send>> {
-        let port = self.0.with(Boards::open_socket);
-        Ok(Box::new(VirtualWire(self.0, port)))
-    }
-}
-
-struct VirtualWire(BoardsHandle, u16);
-
-impl Wire for VirtualWire {
-    fn send(&mut self, to: SocketAddrV4, bytes: &[u8]) -> io::Result<()> {
-        self.0.with(|it| it.send(self.1, to, bytes));
-        Ok(())
+        self.with(|it| it.sleep(duration));
     }
 
-    fn receive(&mut self, timeout: Duration) -> io::Result<Option<(SocketAddrV4, Vec<u8>)>> {
-        Ok(self.0.with(|it| it.receive(self.1, timeout)))
+    fn socket(&self) -> u16 {
+        self.with(Boards::open_socket)
+    }
+
+    fn send(&self, port: &u16, to: SocketAddrV4, bytes: &[u8]) {
+        self.with(|it| it.send(*port, to, bytes));
+    }
+
+    fn receive(&self, port: &u16, timeout: Duration) -> Option<(SocketAddrV4, Vec<u8>)> {
+        self.with(|it| it.receive(*port, timeout))
     }
 }
