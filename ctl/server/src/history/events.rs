@@ -74,18 +74,24 @@ impl EventLog {
 
     /// Adds the events of the cluster that the log lacks. Boards offer the same ones again whenever the server starts.
     ///
-    /// Log indexes start over in each `era`, so an event without a time is recognised only within one.
+    /// Log indexes start over in each `era`, so an event without a time is recognised only within one. An event of
+    /// the cluster state is recognised by its fields, since another release may have logged it in other words.
     pub fn add(&self, era: &str, records: &[EventRecord], now_ms: u64) -> Result<()> {
-        let sql = "SELECT 1 FROM events WHERE log_index = ?1 AND text = ?2 AND author IS NULL
-                   AND CASE WHEN dated AND ?3 IS NOT NULL THEN abs(time - ?3) <= ?4 ELSE era = ?5 END";
+        let fields = "'$.what', '$.reason_id', '$.board', '$.guest', '$.service', '$.group'";
+        let sql = format!(
+            "SELECT 1 FROM events WHERE log_index = ?1 AND author IS NULL
+             AND (text = ?2 OR json_extract(record, {fields}) = json_extract(?6, {fields}))
+             AND CASE WHEN dated AND ?3 IS NOT NULL THEN abs(time - ?3) <= ?4 ELSE era = ?5 END"
+        );
         self.append(|connection| {
             for record in records {
                 let (index, time) = (
                     record.index.cast_signed(),
                     record.unix_ms.map(u64::cast_signed),
                 );
-                let known = params![index, record.text, time, SAME_TIME_MS, era];
-                if !connection.prepare_cached(sql)?.exists(known)? {
+                let json = record.reason_id.map(|_| to_json(record));
+                let known = params![index, record.text, time, SAME_TIME_MS, era, json];
+                if !connection.prepare_cached(&sql)?.exists(known)? {
                     insert(connection, era, record, None, now_ms)?;
                 }
             }
@@ -236,5 +242,13 @@ mod tests {
             4,
             "a new era has the old events, and is founded"
         );
+        let worded = |guest: &str, text| EventRecord {
+            reason_id: Some(hearth_client::ids::ReasonId::Operator),
+            guest: Some(guest.into()),
+            ..record(9, text, None)
+        };
+        assert_eq!(add("b", &[worded("web", "web is to run")]), 5);
+        assert_eq!(add("b", &[worded("web", "web is starting")]), 5);
+        assert_eq!(add("b", &[worded("db", "db is starting")]), 6);
     }
 }
