@@ -442,6 +442,6 @@ groups:
         for: 10m
         labels: { severity: warning, trouble: group_degraded }
         annotations:
-          summary: A group of cluster {{ $labels.cluster }} is below its least size, or its restart is stuck
+          summary: A group of cluster {{ $labels.cluster }} is below its minimum size, or its restart is stuck
           description: >-
             `hearth status` names the group, and `hearth why GROUP` gives each member's reason.

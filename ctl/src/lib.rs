@@ -1,16 +1,19 @@
 //! `hearth`, the operator's tool. The binary only calls [`main`].
 //!
 //! Everything that is done to a running cluster is in [`hearth_client`]. Here, [`commands`] has its options, prompts
-//! and Ctrl-C, and [`render`] turns its answers into text.
+//! and Ctrl-C, and [`render`] turns its answers into text. [`help`] groups the commands by task.
 //!
 //! The other commands work on this machine: [`pack`] makes a board's boot package and [`show`] lists one, [`flash`]
 //! writes an SD card with the board's [`image`], [`volume`] edits a board's disk, [`symbolize`] resolves a backtrace,
 //! and [`manual`] writes man pages and shell completions. [`witness`] votes in a cluster, [`lab`] runs boards under
 //! QEMU, and [`drill`] judges how they fail.
 
+#[cfg(test)]
+mod advice_tests;
 mod always_waits;
 mod commands;
 mod flash;
+mod help;
 mod image;
 mod manual;
 mod render;
@@ -37,7 +40,7 @@ struct Arguments {
     /// Print the outcome, good or bad, as one JSON object on standard output.
     #[arg(long, global = true)]
     json: bool,
-    /// Log requests to the cluster on standard error; with -vv, every datagram.
+    /// Show epochs and terms, and log requests on standard error; with -vv, every datagram.
     #[arg(long, short, global = true, action = clap::ArgAction::Count)]
     verbose: u8,
     #[command(subcommand)]
@@ -99,7 +102,7 @@ fn whole_command_line() -> clap::Command {
     built.build();
     // clap has copied the commands below `help` before it built them, so start again from the built ones.
     let replace = |it: clap::Command| built.find_subcommand(it.get_name()).cloned().unwrap_or(it);
-    Arguments::command().mut_subcommands(replace)
+    help::by_task(Arguments::command().mut_subcommands(replace))
 }
 
 /// Building the options of all commands would be most of a start's work, so only those of the named one are built.
@@ -117,6 +120,7 @@ fn parse_arguments() -> Arguments {
 pub fn main() -> ExitCode {
     let arguments = parse_arguments();
     start_tracing(arguments.verbose);
+    render::VERBOSE.set(arguments.verbose > 0);
     let json = arguments.json;
     let outcome = match &arguments.command {
         Command::Apply(command) => commands::apply::run(command),

@@ -62,3 +62,18 @@ impl Pages {
         })
     }
 }
+
+/// Asserts that the file at `path` holds `text`. With `HEARTH_UPDATE_DOCS` set, it writes the file instead.
+#[cfg(test)]
+#[track_caller]
+pub fn assert_current(path: &str, text: &str) {
+    if std::env::var_os("HEARTH_UPDATE_DOCS").is_some() {
+        fs::write(path, text).expect("the file written");
+    }
+    let kept = fs::read_to_string(path).unwrap_or_default();
+    let difference = kept.lines().zip(text.lines()).find(|(old, new)| old != new);
+    assert!(
+        kept == text,
+        "{path} is out of date; run `HEARTH_UPDATE_DOCS=1 cargo test -p hearth --lib`\n{difference:#?}"
+    );
+}

@@ -15,7 +15,7 @@ use hearth_pack::protect;
 use hearth_pack::{Balancing, Devices, Size, crc32c, digest};
 use serde::Serialize;
 
-/// Look into a boot package and check it.
+/// Inspect and verify a boot package.
 #[derive(clap::Args)]
 #[command(after_long_help = EXIT_CODES)]
 pub struct Arguments {

@@ -467,7 +467,7 @@ fn nonsense_gets_an_answer() {
         BufReader::new(stream).read_line(&mut line).unwrap();
         line
     };
-    assert!(ask(b"hello\n").contains("no JSON"));
+    assert!(ask(b"hello\n").contains("not JSON"));
     assert!(ask(b"{}\n").contains("version"));
     assert!(ask(b"{\"hearth_lab\":99,\"verb\":\"list\"}\n").contains("the request's is 99"));
     assert!(ask(b"{\"hearth_lab\":1,\"verb\":\"dance\"}\n").contains("not understood"));

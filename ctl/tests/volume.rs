@@ -112,7 +112,7 @@ fn a_volume_is_made_listed_and_removed() {
     let text = hearth(folder.path(), &["list", "disk.img"]);
     let text = String::from_utf8_lossy(&text.stdout);
     assert!(
-        text.starts_with("disk.img: 16.0 MiB, 11 MiB free\n"),
+        text.starts_with("disk.img: 16 MiB, 11 MiB free\n"),
         "{text}"
     );
     assert!(
@@ -347,11 +347,7 @@ fn mistakes_are_told_with_what_to_do() {
     fs::write(folder.path().join("plain"), vec![0; 4 * MIB as usize]).unwrap();
     let cases: &[(&[&str], i32, &str)] = &[
         (&["init", "nowhere.img"], 3, "give --size"),
-        (
-            &["init", "small.img", "--size", "1M"],
-            3,
-            "at least 2048.0 KiB",
-        ),
+        (&["init", "small.img", "--size", "1M"], 3, "at least 2 MiB"),
         (
             &["init", "x.img", "--size", "8x"],
             2,

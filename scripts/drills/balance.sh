@@ -59,10 +59,10 @@ for _ in {1..20}; do
     hearth lab sleep 500ms
 done
 hearth balance | grep "no migration would help now"
-overloaded=$(when tail "rival was handed over")
+overloaded=$(when tail "rival migrated ")
 raised=$(when head "$greater")
 echo "from the overload to the greater share: $((raised - overloaded)) s"
 [ $((raised - overloaded)) -le 90 ]
-hearth why web | grep "from 50 to 100 %, and is 100 %"
+hearth why web | grep "is 100 %, and follows its demand between 50 and 100 %"
 hearth drill until rival --owner "$owner"
 hearth drill judge --stall 2s --boots 1

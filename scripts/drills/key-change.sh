@@ -20,7 +20,7 @@ hearth lab sleep 1s
 hearth lab restart gamma --package "$folder/old.cpio"
 hearth drill until web --members 2 --running --led
 hearth key done && exit 1
-hearth status | grep -E '^leader|nobody hears board gamma'
+hearth status | grep -E '^leader|board gamma is offline'
 hearth lab restart gamma --package "$folder/gamma.cpio"
 hearth drill until web --members 3 --running --led
 hearth status --check --key "$folder/stolen.key" && exit 1

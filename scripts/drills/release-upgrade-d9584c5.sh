@@ -1,3 +1,3 @@
 #!/bin/bash
 # What release-upgrade does, from the release d9584c5, whose clusters balance themselves from the start.
-exec "$(dirname "${BASH_SOURCE[0]}")/release-upgrade.sh" d9584c5 "guests leave busy boards by themselves"
+exec "$(dirname "${BASH_SOURCE[0]}")/release-upgrade.sh" d9584c5 "automatic balancing is on"

@@ -6,7 +6,7 @@
 describe alpha beta gamma | sed s/answer.bin/web.bin/ >"$HEARTH_CLUSTER"
 # Another release's drill names its commit, what `hearth balance` says of its clusters, and whether it has services.
 before=$(../lib/release "${1-0dbbcd2}")
-balances=${2-guests stay where they are}
+balances=${2-automatic balancing is off}
 has_services=${3-}
 now=$PWD/../../target/hearth.img
 

@@ -18,7 +18,7 @@ if said=$(hearth guest stop web --key "$key" 2>&1); then
     exit 1
 fi
 # He was kept out, and did not fail otherwise.
-grep -F 'nobody of cluster three answers' <<<"$said"
+grep -F 'no board of cluster three answers' <<<"$said"
 
 # A frame that he makes himself names another cluster, because that name comes from the key, and is dropped for it. A real one that he has changed names the right
 # cluster, so only the code that he cannot make without the key is wrong. Each board has refused such frames for that: it calls them forged.

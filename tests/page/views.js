@@ -53,7 +53,7 @@ await withPage(loginLink, async (page) => {
   await button("Roll back to monday").waitFor();
   await inspect(page, "storage");
   await button("Delete monday").click();
-  await sees("This cannot be undone");
+  await sees("What is lost or replaced");
   assert.equal(await focused(), "Cancel");
   await inspect(page, "confirmation");
   await page.keyboard.press("Escape");

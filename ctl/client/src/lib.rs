@@ -44,7 +44,7 @@
 //!
 //! | layer | modules |
 //! |---|---|
-//! | `base` | [`clock`], [`transport`], [`ids`], [`Error`], [`Environment`] |
+//! | `base` | [`clock`], [`transport`], [`ids`], [`Error`], [`Advice`], [`Environment`] |
 //! | `cluster`: talking to boards | [`connection`], [`submit`], [`wait`], [`words`] |
 //! | `plan`: how every change is checked and run | [`Plan`], [`Planned`], [`Loss`] |
 //! | `operations` on boards | [`boards`], [`power`], [`events`], [`lock`] |
@@ -70,6 +70,7 @@ mod queries;
 pub mod testing;
 mod workflows;
 
+pub use base::advice::{ActionId, Advice};
 pub use base::clock;
 pub use base::config::{ClusterConfig, ConfigSource, parse_address, parse_board_address};
 pub use base::environment::{CancelToken, Environment};

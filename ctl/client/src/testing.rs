@@ -13,6 +13,7 @@ use hearth_pack::FullClusterState;
 
 use crate::ClusterView;
 use crate::cluster::connection::BoardReport;
+use crate::operations::events::{EventRecord, records};
 
 /// The guest.
 pub const WEB: GuestId = GuestId(0);
@@ -223,6 +224,11 @@ impl Scene {
             notes: Vec::new(),
         };
         self.0.reports = packed.map(report).map(Some).to_vec();
+    }
+
+    /// The events so far.
+    pub fn events(&self) -> Vec<EventRecord> {
+        records(&self.0)
     }
 
     /// The guest.

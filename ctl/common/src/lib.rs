@@ -3,7 +3,7 @@
 //!
 //! - [`report`]: a command's answer or failure, and its exit code.
 //! - [`source`]: the operator's text files, and mistakes in them.
-//! - [`units`] and [`size`]: parse and format sizes and durations.
+//! - [`units`] and [`size`]: parse and format sizes and durations. [`plural`]: formats counts.
 //! - [`whole`]: writes files atomically. [`state`]: the tool's own state directory.
 //! - [`wire`]: datagram sockets.
 //!
@@ -13,6 +13,7 @@
 mod deprecated;
 #[cfg(feature = "cli")]
 pub mod interrupt;
+pub mod plural;
 #[cfg(feature = "cli")]
 pub mod process;
 #[cfg(feature = "cli")]

@@ -99,7 +99,7 @@ mod tests {
     fn what_is_left_is_reckoned_from_what_is_done() {
         assert_eq!(pace(1, 50, 1 << 20), "");
         assert_eq!(pace(9, 0, 0), "");
-        assert_eq!(pace(10, 25, 20 << 20), ", 2048.0 KiB a second, 30 s left");
-        assert_eq!(pace(10, 100, 10), ", 1 bytes a second, 0 s left");
+        assert_eq!(pace(10, 25, 20 << 20), ", 2 MiB a second, 30 s left");
+        assert_eq!(pace(10, 100, 10), ", 1 byte a second, 0 s left");
     }
 }

@@ -97,9 +97,9 @@ pub fn ask(lab: &str, request: Request) -> Result<Answered, String> {
         ));
     }
     let answer: Value = serde_json::from_str(&line)
-        .map_err(|error| format!("lab {lab} answers nonsense: {error}"))?;
+        .map_err(|error| format!("lab {lab} sent an invalid answer: {error}"))?;
     if answer["ok"] != true {
-        let trouble = answer["trouble"].as_str().unwrap_or("it does not say why");
+        let trouble = answer["trouble"].as_str().unwrap_or("no reason was given");
         return Err(trouble.to_string());
     }
     Ok(Answered { answer, reader })
@@ -112,5 +112,5 @@ pub fn ask(lab: &str, request: Request) -> Result<Answered, String> {
 pub fn get<T: DeserializeOwned>(lab: &str, request: Request) -> Result<T, String> {
     let answer = ask(lab, request)?.answer;
     serde_json::from_value(answer)
-        .map_err(|error| format!("lab {lab} answers something else: {error}"))
+        .map_err(|error| format!("lab {lab} sent an unexpected answer: {error}"))
 }

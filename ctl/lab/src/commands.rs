@@ -17,7 +17,7 @@ use super::show::{Answered, Captures, Echoed, Forwarded, Labs, Links, Log, Seen}
 use super::switch::faults::duration;
 use super::{attach, client, up};
 
-/// Run boards under QEMU on this machine, joined by an Ethernet that can be made to misbehave.
+/// Run emulated boards on this machine, and inject faults.
 #[derive(Args)]
 #[command(after_long_help = EXAMPLE)]
 pub struct Arguments {
@@ -29,7 +29,7 @@ pub struct Arguments {
 }
 
 const EXAMPLE: &str = "\
-A lab is one process that needs no rights and leaves nothing behind, however it ends. For example:
+A lab is one process that needs no privileges and leaves nothing behind, however it ends. For example:
   hearth lab up cluster.toml
   hearth lab forward 127.0.0.1:6379 web:6379
   hearth lab faults alpha --loss 20% --delay 5ms
@@ -48,25 +48,25 @@ enum LabCommand {
     Kill(Board),
     /// Stop a board; its clock runs on, as in a machine that stalls.
     Pause(Board),
-    /// Let a board that is paused run on.
+    /// Resume a paused board.
     Resume(Board),
     Restart(up::Restart),
     /// Show what has happened: faults, starts and ends of boards, and where guests were heard.
     Events,
-    /// Show links: what is wrong with them, what passed, and who is behind them.
+    /// Show links with their faults, traffic and stations.
     Links,
     Faults(Box<Faults>),
-    /// Make links sound again: one, or all.
+    /// Remove the faults of one link, or of all.
     Heal(Link),
     Capture(Capture),
     Forward(Forward),
-    /// Ask a guest for an echo, from the lab's own link.
+    /// Ping a guest from the lab's own link.
     Ping(Ping),
     Send(Send),
-    /// Let so much of the lab's time pass, whatever this machine's does.
+    /// Sleep for this long by the lab's clock.
     Sleep(Sleep),
     Console(Console),
-    /// Print what a board said.
+    /// Print a board's console output.
     Log(LogArguments),
     /// Type on a board's console.
     Type(Type),
@@ -85,8 +85,8 @@ struct Board {
 
 /// Write frames to a file that Wireshark and tcpdump read.
 ///
-/// Of the whole switch each frame is written once, as it is switched. Of a link there is what the board
-/// sends, before faults, and what it receives, behind them.
+/// A capture of the whole switch has each frame once. That of a link has what the board sends before faults apply, and
+/// what it receives after.
 #[derive(Args)]
 struct Capture {
     /// The file; with --end, which capture ends, or all.
@@ -100,10 +100,10 @@ struct Capture {
     end: bool,
 }
 
-/// Let a port of this machine lead to a guest's port, wherever the guest runs.
+/// Forward a port of this machine to a guest's port, wherever the guest runs.
 ///
-/// The lab is a station of its own network: it finds the guest by ARP, and speaks TCP with it. Connections go
-/// on when the guest migrates to another board.
+/// The lab is a station of its own network: it finds the guest by ARP, and speaks TCP with it. Connections survive when
+/// the guest migrates to another board.
 #[derive(Args)]
 struct Forward {
     /// This machine's end, a loopback address: 127.0.0.1:6379; port 0 takes a free one.
@@ -137,9 +137,9 @@ struct Sleep {
 /// Send a datagram from the lab's own link, and print what comes back first.
 #[derive(Args)]
 struct Send {
-    /// Whom to: an IPv4 address and a port of UDP.
+    /// The destination: an IPv4 address and a UDP port.
     to: SocketAddrV4,
-    /// What; \n, \r, \t, \\ and \xNN are bytes.
+    /// The payload; \n, \r, \t, \\ and \xNN are bytes.
     text: String,
     /// TEXT is any bytes, two hexadecimal digits each; colons and spaces between them do not count.
     #[arg(long)]
@@ -158,10 +158,10 @@ struct Send {
 struct Console {
     /// A board's name, or a guest's.
     who: String,
-    /// On which board to look for the guest; unless told, where it was last heard.
+    /// On which board to look for the guest; by default where it was last heard.
     #[arg(long)]
     board: Option<String>,
-    /// How many lines of what was said come first.
+    /// How many lines of earlier output to show first.
     #[arg(long, value_name = "N", default_value_t = 50)]
     lines: usize,
     #[command(flatten)]
@@ -173,7 +173,7 @@ struct Console {
 struct LogArguments {
     /// The board.
     board: String,
-    /// How many lines, from the end; all that is kept (1 MiB) unless told.
+    /// How many lines, from the end; by default all that is kept (1 MiB).
     #[arg(long, value_name = "N")]
     lines: Option<usize>,
 }
@@ -187,12 +187,12 @@ struct Type {
     text: String,
 }
 
-/// Wait until a board says something.
+/// Wait until a text appears on a board's console.
 #[derive(Args)]
 struct Wait {
     /// The board.
     board: String,
-    /// What it is to say.
+    /// The text to wait for.
     #[arg(long = "for", value_name = "TEXT")]
     text: String,
     /// How long to wait.
@@ -217,7 +217,7 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
 
 fn verb(name: Option<&str>, command: &LabCommand) -> Result<Answer, String> {
     match command {
-        LabCommand::Up(_) => Err("`up` is no request".into()),
+        LabCommand::Up(_) => Err("`up` cannot be sent to a running lab".into()),
         LabCommand::Supervise => up::supervise().map(|()| Answer::from(done("the lab has ended"))),
         LabCommand::List => list(name).map(Answer::from),
         _ => {
@@ -294,7 +294,7 @@ fn ask(lab: &str, command: &LabCommand) -> Result<Answer, String> {
             client::get::<Seen>(lab, request).map(Answer::from)
         }
         LabCommand::Up(_) | LabCommand::List | LabCommand::Supervise => {
-            Err("this is no request".into())
+            Err("this command cannot be sent to a running lab".into())
         }
     }
 }
@@ -428,11 +428,13 @@ fn unescape(text: &str) -> Result<String, String> {
                 let code = code.filter(|code| {
                     code.is_ascii() && digits.len() == 2 && !digits.starts_with('+')
                 });
-                char::from(code.ok_or_else(|| format!("`\\x{digits}` is no key: \\x00 to \\x7f"))?)
+                char::from(code.ok_or_else(|| {
+                    format!("`\\x{digits}` is not a valid escape: use \\x00 to \\x7f")
+                })?)
             }
             other => {
                 return Err(format!(
-                    "`\\{}` is no key: \\n, \\r, \\t, \\\\ or \\xNN",
+                    "`\\{}` is not a valid escape: use \\n, \\r, \\t, \\\\ or \\xNN",
                     other.map_or(String::new(), String::from)
                 ));
             }

@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
+use hearth_common::plural::counted;
 use hearth_common::report::Failure;
 use hearth_common::size::Size;
 use hearth_common::source::{Problem, Source, resolve};
@@ -244,8 +245,8 @@ pub fn tables(
         let names: Vec<_> = match (cluster.is_empty(), count) {
             (false, Some(count)) if count > cluster.len() => {
                 return Err(format!(
-                    "the cluster has {} boards, not {count}",
-                    cluster.len()
+                    "the cluster has {}, not {count}",
+                    counted(cluster.len(), "board")
                 ));
             }
             (false, count) => cluster[..count.unwrap_or(cluster.len())]

@@ -77,7 +77,7 @@ impl LabWire {
     pub(crate) fn open(lab: &str, request: Request) -> Result<Self, String> {
         let answered = client::ask(lab, request)?;
         let opened = serde_json::from_value::<Opened>(answered.answer)
-            .map_err(|error| format!("lab {lab} answers something else: {error}"))?;
+            .map_err(|error| format!("lab {lab} sent an unexpected answer: {error}"))?;
         instant::follow(&opened.clock)
             .map_err(|error| format!("cannot read the clock of lab {lab}: {error}"))?;
         // Datagrams may have come right behind the answer.

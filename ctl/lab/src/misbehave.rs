@@ -34,10 +34,10 @@ impl Link {
     }
 }
 
-/// Say what is wrong with links. What is not given stays as it is.
+/// Inject faults into links. Faults that are not given stay as they are.
 ///
-/// Each direction of each link has its own dice: the same seed (`up --seed`) and the same frames have the same
-/// fate. Without --from or --to both directions change, without a link all links.
+/// Each direction of each link has its own random sequence, so the same seed (`up --seed`) and frames give the same
+/// faults. Without --from or --to both directions change, without a link all links.
 #[derive(Args)]
 pub struct Faults {
     #[command(flatten)]
@@ -45,36 +45,36 @@ pub struct Faults {
     /// Nothing passes, and what is in flight is lost; `--cut off` joins it again.
     #[arg(long, value_name = "on|off", num_args = 0..=1, default_missing_value = "on", value_parser = switch)]
     cut: Option<bool>,
-    /// Frames to groups are lost, as on many wireless and virtual networks, but for ARP's broadcasts.
+    /// Drop multicast and broadcast frames except ARP, as many wireless and virtual networks do.
     #[arg(long, value_name = "on|off", num_args = 0..=1, default_missing_value = "on", value_parser = switch)]
     no_multicast: Option<bool>,
     /// The longest IP packet that passes, 576 to 65535 bytes; longer ones are lost, and nobody is told, as in a tunnel
     /// whose ICMP is filtered.
     #[arg(long, value_name = "BYTES")]
     mtu: Option<Mtu>,
-    /// How many frames are lost: 20%.
+    /// The share of frames that are lost, such as 20%.
     #[arg(long, value_name = "P")]
     loss: Option<Probability>,
-    /// How many have one bit flipped.
+    /// The share of frames that have one bit flipped.
     #[arg(long, value_name = "P")]
     corrupt: Option<Probability>,
-    /// How many of the cluster's own frames have one bit of their datagram flipped, and its checksum made right again:
-    /// only their code tells.
+    /// The share of cluster frames that have one bit flipped and their checksum corrected, so that only authentication
+    /// catches them.
     #[arg(long, value_name = "P")]
     tamper: Option<Probability>,
-    /// How many come twice.
+    /// The share of frames that arrive twice.
     #[arg(long, value_name = "P")]
     duplicate: Option<Probability>,
-    /// How many are held back, so that those behind pass them.
+    /// The share of frames that are held back, so that later ones overtake them.
     #[arg(long, value_name = "P")]
     reorder: Option<Probability>,
-    /// How long those are held back; 1ms unless told.
+    /// How long those are held back; by default 1ms.
     #[arg(long, value_name = "TIME")]
     hold: Option<Span>,
     /// How long every frame takes: 5ms, up to 60s.
     #[arg(long, value_name = "TIME")]
     delay: Option<Span>,
-    /// Up to how much longer, uniformly; frames stay in order.
+    /// A random extra delay of up to this long; frames stay in order.
     #[arg(long, value_name = "TIME")]
     jitter: Option<Span>,
     /// How fast the line is: 100mbit. What would wait longer than 50ms for its turn is dropped.

@@ -37,7 +37,7 @@ impl Capture {
     pub fn create(path: &Path) -> io::Result<Self> {
         // Opening a pipe that nobody reads would stop the lab.
         if std::fs::metadata(path).is_ok_and(|there| !there.is_file()) {
-            return Err(io::Error::other("there is something that is no file"));
+            return Err(io::Error::other("it exists and is not a regular file"));
         }
         let file = BackgroundFile::new(File::create(path)?)?;
         Self::new(BufWriter::new(file))

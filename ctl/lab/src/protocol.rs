@@ -171,7 +171,7 @@ pub enum Request {
         who: String,
         /// Which board the guest is to be looked for on.
         board: Option<String>,
-        /// How many lines of what was said come first.
+        /// How many lines of earlier output to show first.
         lines: usize,
     },
     /// What a board said.

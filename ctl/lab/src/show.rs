@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::{SocketAddr, SocketAddrV4};
 
+use hearth_common::plural::counted;
 use lab_clock::Pace;
 use serde::{Deserialize, Serialize};
 
@@ -58,7 +59,7 @@ impl fmt::Display for LabState {
             self.lab, self.pid, self.seed
         )?;
         match self.pace {
-            Pace::Real => writeln!(f, "  time    this machine's, whoever waits for a core")?,
+            Pace::Real => writeln!(f, "  time    real time, even while boards wait for a core")?,
             Pace::Served { .. } => writeln!(
                 f,
                 "  time    {:.0} % as fast as this machine's, of {:.0} %",
@@ -72,8 +73,12 @@ impl fmt::Display for LabState {
         for forward in &self.forwards {
             writeln!(
                 f,
-                "  forward {} to {} as {}: {} connections open, {} in all",
-                forward.listen, forward.to, forward.from, forward.connections, forward.total
+                "  forward {} to {} as {}: {} open, {} in all",
+                forward.listen,
+                forward.to,
+                forward.from,
+                counted(forward.connections, "connection"),
+                forward.total
             )?;
         }
         for capture in &self.captures {
@@ -86,7 +91,12 @@ impl fmt::Display for LabState {
 impl fmt::Display for CaptureState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let of = self.link.as_ref().map_or("the switch", String::as_str);
-        write!(f, "{} of {of}: {} frames", self.file.display(), self.frames)?;
+        write!(
+            f,
+            "{} of {of}: {}",
+            self.file.display(),
+            counted(self.frames, "frame")
+        )?;
         match &self.trouble {
             Some(trouble) => write!(f, ", and no more: {trouble}"),
             None => Ok(()),
@@ -120,8 +130,11 @@ impl fmt::Display for DirectionState {
         let it = &self.counters;
         write!(
             f,
-            "{}; {} frames, {} bytes, {} passed",
-            self.faults, it.frames, it.bytes, it.passed
+            "{}; {}, {} bytes, {} passed",
+            self.faults,
+            counted(it.frames, "frame"),
+            it.bytes,
+            it.passed
         )?;
         for (name, count) in [
             ("cut", it.cut),
@@ -153,7 +166,7 @@ impl fmt::Display for Links {
                 ("malformed", link.malformed),
             ] {
                 if count > 0 {
-                    writeln!(f, "  {count} frames {name}")?;
+                    writeln!(f, "  {} {name}", counted(count, "frame"))?;
                 }
             }
             for station in &link.stations {

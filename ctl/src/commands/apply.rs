@@ -20,8 +20,9 @@ takes effect when the guest next starts, for whatever reason; with --restart now
 Services and groups' sizes change at once. A group's other keys count for new members; --restart replaces the old \
 ones, one at a time, and continues only when the new one is healthy.
 
-It removes what the file had, and guests of `hearth guest create`. Services and groups that a command created are \
-listed and left alone. If the file names one of them, it takes it over.
+It removes what is no longer in the file. That includes guests that `hearth guest create` made from --kernel or from \
+a table: add those to the file to keep them. Guests made with --image or --iso, clones, and services and groups that \
+a command created are listed and left alone. If the file names one of these, it takes it over.
 
 It can be interrupted and repeated at any time: what is done stays done, and nothing is done twice. Each changed \
 configuration gets a number, so that an older copy is never applied over a newer one. That number, and whatever else \
@@ -40,7 +41,7 @@ const PROMPT: Prompt = Prompt {
 #[derive(clap::Args)]
 #[command(after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
 pub struct Arguments {
-    /// The cluster's configuration; otherwise what --cluster says.
+    /// The cluster's configuration; by default that of --cluster.
     file: Option<PathBuf>,
     /// Only show what differs.
     #[arg(long)]
@@ -52,7 +53,7 @@ pub struct Arguments {
     /// members.
     #[arg(long)]
     restart: bool,
-    /// Give up when a step makes no progress for so long, such as a new member that does not get healthy.
+    /// Give up when a step makes no progress for this long, such as a new member that does not get healthy.
     #[arg(long, value_name = "SECONDS", default_value_t = ApplyRequest::DEFAULT_TIMEOUT_S)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     timeout: u64,

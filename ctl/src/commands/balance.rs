@@ -13,7 +13,7 @@ One guest migrates at a time, and is then left alone for half an hour. None does
 or if it has `stay = true` in cluster.toml.
 Balancing is on in new clusters. In one that was founded by a release without it, use --on.";
 
-/// Show or switch the automatic migration of guests away from busy boards.
+/// Show or set the automatic migration away from busy boards.
 #[derive(clap::Args)]
 #[command(after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
 #[command(group(clap::ArgGroup::new("what")))]

@@ -13,10 +13,11 @@ use crate::render::time::{FORMATS, LocalTime, TimeSpec};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 const ABOUT: &str = "\
-Each line begins with the local time at which that happened, and its date if that is not today's. What happened before anybody told the boards the time has none.
+Each line has the local time, with the date unless it is today's, and the event's index in the cluster's log. Events \
+from before the boards learned the time of day have no time.
 In JSON, `time` is in UTC (RFC 3339), and --follow prints an object a line.";
 
-/// Show the cluster's recent events: boards that joined or failed, migrations, operators' commands.
+/// Show recent events: failures, migrations, operators' commands.
 #[derive(clap::Args)]
 #[command(after_long_help = format!("{ABOUT}\n\n{FORMATS}\n\n{EXIT_CODES}"))]
 pub struct Arguments {

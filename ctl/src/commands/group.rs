@@ -12,7 +12,7 @@ use super::{Output, Prompt, Target, WaitOptions, confirmed, execute};
 
 const ABOUT: &str = "\
 Examples:
-  hearth group                                list all groups and their members
+  hearth group list                           list all groups and their members
   hearth group web --size 2..5 --busy 70      change group web, or create it from guest web
   hearth group web --from web-next --restart  replace its members with copies of another guest
 
@@ -30,13 +30,13 @@ const CHANGE: Prompt = Prompt {
     unattended: "--yes lets the group delete these volumes",
 };
 
-/// List, create, resize, restart and delete groups: copies of a guest, whose number follows their load.
+/// Manage groups: copies of a guest, whose number follows their load.
 #[derive(Args)]
 #[command(after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
 #[command(group = ArgGroup::new("change").multiple(true).requires("name"))]
 #[command(mut_group("WaitOptions", |it| it.requires("name")))]
 pub struct Arguments {
-    /// The group. Without options it is only shown.
+    /// The group. Without options it is only shown; `list`, or no name, shows all.
     #[arg(value_parser = parse_name)]
     name: Option<Name>,
     /// How many members it has: a number, or a range such as 2..5.
@@ -85,7 +85,15 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         Some(name) if !arguments.only_lists() => {
             target.change(|client| change(client, name, arguments))
         }
-        name => Ok(Output::of(&groups::list(&mut target.connect()?, name)?)),
+        name => {
+            let client = &mut target.connect()?;
+            // `list` is the verb of other commands, unless a group has that name.
+            let is_verb = name == Some("list") && client.view()?.group_named("list").is_err();
+            Ok(Output::of(&groups::list(
+                client,
+                name.filter(|_| !is_verb),
+            )?))
+        }
     }
 }
 

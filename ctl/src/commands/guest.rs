@@ -19,7 +19,7 @@ const POWER_BUTTON: &str = "\
 The guest needs a program that handles the button, such as systemd-logind or acpid. The cluster repeats the press for \
 15 minutes, or until --force-after, even if this command has ended. `hearth guest start` withdraws the request.";
 
-/// List, start, shut down, wake, create, clone, snapshot, save and restore guests, and attach to their consoles.
+/// Create, start, stop, snapshot and log in to guests.
 #[derive(Args)]
 pub struct Arguments {
     #[command(subcommand)]

@@ -6,9 +6,9 @@ use hearth_client::{Done, Plan as _, Result};
 use super::{Output, Target};
 
 const ABOUT: &str = "\
-Who has the key commands the cluster. If others may have it, change it:
+Anyone who has the key controls the cluster. If it may have leaked, change it:
   hearth key renew             a new cluster.key; the former one is kept beside it
-  hearth upgrade               packs every board anew, and restarts one after another
+  hearth upgrade               repacks and restarts the boards, one at a time
   hearth status                says who is still missing
   hearth key done              removes the former key
 Both keys count until the last board has the new one, so the cluster is never without protection, and never without a leader.";

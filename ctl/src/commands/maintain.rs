@@ -86,7 +86,7 @@ The cluster continues from the cluster state on BOARD. The command is refused
 With --lost you guarantee that the board is off, and will not come back with its state. Otherwise there can be two \
 clusters.";
 
-/// Re-form the cluster around one board, after a majority of the voters have lost their persistent state.
+/// Re-form the cluster after most voters are lost for good.
 #[derive(clap::Args)]
 #[command(after_long_help = format!("{REFORM}\n\n{EXIT_CODES}"))]
 pub struct Reform {

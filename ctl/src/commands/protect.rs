@@ -15,7 +15,7 @@ setting stays in effect then, as it does after Ctrl-C: the guest gets a standby 
 Also write `protect = \"memory\"` or `\"snapshot\"` under its [[guest]] in cluster.toml, or the next `hearth apply` \
 undoes this.";
 
-/// Have a guest resume on a standby board, with its memory, when its own board is lost.
+/// Let a guest survive the loss of its board without a reboot.
 #[derive(clap::Args)]
 #[command(after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
 #[command(mut_group("WaitOptions", |it| it.requires("kind")))]

@@ -21,7 +21,7 @@ With --auto the cap follows the guest's demand within your bounds: up within sec
 minutes. If its board has too little for a minute, the guest migrates. `hearth why` shows which guests limit it, and \
 --cpu-cap fixes the cap again.";
 
-/// Change a guest's share of its board's cores, and migrate it if that board has too little left.
+/// Change a guest's CPU cap or weight.
 #[derive(clap::Args)]
 #[command(after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
 #[command(group(clap::ArgGroup::new("what").required(true).multiple(true)))]

@@ -19,7 +19,7 @@ Examples:
 Choose an unused address in the guests' subnet, outside the range of your DHCP server. The guests need no set-up. \
 --wait waits for an announcer and a healthy back end. `hearth apply` leaves such a service alone.";
 
-/// Create, list and delete services: addresses that several guests serve.
+/// Manage services: addresses that several guests serve.
 #[derive(Args)]
 pub struct Arguments {
     #[command(subcommand)]

@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Moves the cursor home and clears the screen (ECMA-48: CUP, ED).
 const FROM_THE_TOP: &str = "\x1b[H\x1b[J";
 
-/// Show the cluster's status: boards, links, leader and voters, guests, services, and anything that is wrong.
+/// Show boards, guests, services, and anything that is wrong.
 #[derive(clap::Args)]
 #[command(after_long_help = EXIT_CODES)]
 pub struct Arguments {

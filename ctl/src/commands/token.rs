@@ -22,7 +22,9 @@ volumes that no guest has.
 
 Only the token is printed on standard output, and only this once: the server keeps its hash.";
 
-/// Create, list and revoke the tokens of `hearth serve`. Changes take effect at once.
+/// Create, list and revoke the tokens of `hearth serve`.
+///
+/// Changes take effect at once.
 #[derive(clap::Args)]
 pub struct Arguments {
     #[command(subcommand)]

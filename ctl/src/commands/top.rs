@@ -27,7 +27,7 @@ const REST: &str = "\x1b[J";
 /// Ctrl-C, which sends no signal while the terminal gives single keys.
 const CTRL_C: u8 = 3;
 
-/// Show the load of boards and guests with its history, the busiest first, until q or Ctrl-C.
+/// Show the load of boards and guests, until q or Ctrl-C.
 ///
 /// Without a terminal it is shown once.
 #[derive(clap::Args)]

@@ -82,7 +82,7 @@ pub fn up(arguments: &Up) -> Result<Output> {
     let addressed = known.addresses.iter().any(Option::is_some);
     if !addressed {
         return Ok(Output::message(format!(
-            "lab {name} is up; its board has no address, so there is nobody to ask how it is"
+            "lab {name} is up; its board has no address, so its status is unknown"
         )));
     }
     let output = |done: Done, guests| {
@@ -129,7 +129,9 @@ pub fn up(arguments: &Up) -> Result<Output> {
                 complete: Some(false),
                 code: waited.code(),
                 waits_for: left.clone(),
-                ..Done::new(format!("lab {name} is up, and the cluster is not yet:"))
+                ..Done::new(format!(
+                    "lab {name} is up, but the cluster is not ready yet:"
+                ))
             };
             Ok(output(done, Vec::new()))
         }
@@ -149,7 +151,7 @@ fn configuration(arguments: &Up) -> Result<PathBuf> {
             lab::check_free(name).code(Code::AlreadyExists)?;
             let made = quick::write(here, quick::FIRST)?;
             eprintln!(
-                "made {}: three boards, and a web server on one of them; they start",
+                "made {}: three boards, and a web server on one of them. Starting them",
                 made.join(" and ")
             );
             Ok(here.join(quick::CONFIGURATION))

@@ -43,7 +43,7 @@ const PROMPT: Prompt = Prompt {
 /// How much longer than this tool the lab waits before it ends a trial by itself.
 const LAB_TRIAL_MARGIN: Duration = Duration::from_secs(30);
 
-/// Give the boards a new image and configuration, one after another, while guests keep running.
+/// Upgrade the boards one at a time, while guests keep running.
 #[derive(clap::Args)]
 #[command(after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
 pub struct Arguments {

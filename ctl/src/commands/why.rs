@@ -5,7 +5,7 @@ use hearth_common::report::EXIT_CODES;
 
 use super::{Output, Target};
 
-/// Explain where a guest is, and what keeps it from each board; or how a service or group is doing.
+/// Explain the state of a guest, service or group.
 #[derive(clap::Args)]
 #[command(after_long_help = EXIT_CODES)]
 pub struct Arguments {

@@ -1,7 +1,5 @@
 //! Renders the command line as `docs/reference/cli.md`, and tests that the page is current.
 
-use std::{env, fs};
-
 use clap::{Arg, Command, CommandFactory as _};
 use hearth_common::report::EXIT_CODES;
 
@@ -172,16 +170,5 @@ fn render(mut tool: Command) -> String {
 #[test]
 fn the_command_reference_is_current() {
     let rendered = render(crate::Arguments::command());
-    if env::var_os("HEARTH_UPDATE_DOCS").is_some() {
-        fs::write(PAGE, &rendered).expect("the page written");
-    }
-    let page = fs::read_to_string(PAGE).expect("the page");
-    let difference = page
-        .lines()
-        .zip(rendered.lines())
-        .find(|(old, new)| old != new);
-    assert!(
-        page == rendered,
-        "the page is out of date; run `{UPDATE}`\n{difference:#?}"
-    );
+    super::assert_current(PAGE, &rendered);
 }

@@ -60,7 +60,7 @@ impl Render for Repaired {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_backups(f, &self.guests)?;
         for backup in &self.removed {
-            writeln!(f, "{backup} could not be mended, and is removed")?;
+            writeln!(f, "{backup} could not be repaired, and was removed")?;
         }
         self.problems
             .iter()

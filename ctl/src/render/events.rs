@@ -4,8 +4,8 @@ use std::fmt;
 
 use hearth_client::events::{EventList, EventRecord};
 
-use super::Render;
 use super::time::LocalTime;
+use super::{Render, epoch_suffix};
 
 /// The width of a time of day without a date.
 const TIME_WIDTH: usize = "00:00:00".len();
@@ -17,9 +17,10 @@ fn write_events(f: &mut fmt::Formatter<'_>, events: &[EventRecord]) -> fmt::Resu
         .iter()
         .map(|it| time(it).len())
         .fold(TIME_WIDTH, usize::max);
-    events
-        .iter()
-        .try_for_each(|it| writeln!(f, "{:width$} {:>6}  {}", time(it), it.index, it.text))
+    events.iter().try_for_each(|it| {
+        let epoch = epoch_suffix(it.epoch);
+        writeln!(f, "{:width$} {:>6}  {}{epoch}", time(it), it.index, it.text)
+    })
 }
 
 impl Render for EventRecord {
@@ -31,10 +32,7 @@ impl Render for EventRecord {
 impl Render for EventList {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.events[..] {
-            [] if self.filtered => writeln!(
-                f,
-                "nothing happened in that time, as far as the cluster remembers"
-            ),
+            [] if self.filtered => writeln!(f, "the cluster has no events from that time"),
             [] => writeln!(f, "nothing has happened yet"),
             events => write_events(f, events),
         }

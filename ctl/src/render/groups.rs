@@ -4,6 +4,7 @@ use std::fmt;
 
 use hearth_client::groups::{GroupList, GroupStatus};
 use hearth_client::words;
+use hearth_common::plural::counted;
 use hearth_pack::parse::GroupSize;
 
 use super::table::{self, or_dash, percent_cell};
@@ -91,7 +92,11 @@ impl Render for GroupStatus {
             busy_target,
             ..
         } = self;
-        writeln!(f, "group {name}: {state}, {ready} of {size} members ready")?;
+        writeln!(
+            f,
+            "group {name}: {state}, {ready} of {} ready",
+            counted(size, "member")
+        )?;
         if let Some(remark) = self.note().or_else(|| self.reason.clone()) {
             writeln!(f, "  {remark}")?;
         }

@@ -6,6 +6,8 @@ mod groups;
 mod migrate;
 mod operations;
 pub mod progress;
+#[cfg(test)]
+mod screens;
 mod services;
 mod short;
 mod snapshots;
@@ -16,6 +18,7 @@ mod top;
 mod volumes;
 mod why;
 
+use std::cell::Cell;
 use std::fmt;
 
 pub(crate) use table::row;
@@ -24,6 +27,19 @@ pub(crate) use table::row;
 pub trait Render {
     /// Writes the answer as text.
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result;
+}
+
+thread_local! {
+    /// Whether `--verbose` was given. Only then does text show epochs, terms and incarnations.
+    pub static VERBOSE: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The words that give an ownership epoch, with `--verbose`.
+fn epoch_suffix(epoch: u64) -> String {
+    match VERBOSE.get() && epoch > 0 {
+        true => format!(" (epoch {})", cluster_proto::ids::Epoch(epoch)),
+        false => String::new(),
+    }
 }
 
 /// Renders an answer into a string.

@@ -69,8 +69,8 @@ impl Render for Cloned {
         if !self.volumes.is_empty() {
             writeln!(
                 f,
-                "change inside the clone what it still shares with the original: host name, \
-                 /etc/machine-id (which DHCP may go by), SSH host keys, and any address that is set there"
+                "the clone still has the original's host name, /etc/machine-id (which DHCP may use), SSH host keys and \
+                 static addresses: change them inside it"
             )?;
         }
         self.created

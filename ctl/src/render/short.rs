@@ -30,8 +30,11 @@ impl Render for ProtectionReport {
 impl Render for BalanceStatus {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.on {
-            true => writeln!(f, "guests leave busy boards by themselves")?,
-            false => writeln!(f, "guests stay where they are: `hearth balance --on`")?,
+            true => writeln!(f, "automatic balancing is on")?,
+            false => writeln!(
+                f,
+                "automatic balancing is off: `hearth balance --on` turns it on"
+            )?,
         }
         match (&self.would_move, &self.held_back) {
             (_, Some(why)) => writeln!(f, "  none would be migrated now: {why}"),
@@ -53,7 +56,7 @@ impl Render for LogExcerpt {
             writeln!(f, "-- {board} has restarted --")?;
         }
         if dropped > 0 {
-            writeln!(f, "-- {board} no longer has the {dropped} bytes before --")?;
+            writeln!(f, "-- {board} has dropped {dropped} earlier bytes --")?;
         }
         self.lines.iter().try_for_each(|it| writeln!(f, "{it}"))
     }

@@ -8,13 +8,17 @@ use hearth_client::guest_agent::ClaimedAddress;
 use hearth_client::guests::addresses::GuestAddress;
 use hearth_client::ids::{FormatId, ManagerId, TroubleId};
 use hearth_client::status::{ClusterStatus, GuestList, Quorum};
+use hearth_common::plural::counted;
 use hearth_pack::Size;
 
 use super::groups::write_groups;
 use super::services::write_services;
 use super::table::{self, percent_cell};
 use super::time::LocalTime;
-use super::{Render, row};
+use super::{Render, VERBOSE, row};
+
+/// A longer note would make its table wrap, so it goes below.
+const MAX_NOTE_WIDTH: usize = 40;
 
 impl Render for ClusterStatus {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -34,19 +38,18 @@ impl Render for ClusterStatus {
             needed,
             ..
         } = self.quorum;
-        let survives = match present.saturating_sub(needed) {
-            0 => "one more loss is not survived".to_string(),
-            1 => "one more loss is survived".to_string(),
-            losses => format!("{losses} more losses are survived"),
+        let margin = match present.checked_sub(needed) {
+            None => String::new(),
+            Some(0) => ": none to spare".into(),
+            Some(spare) => format!(": {spare} to spare"),
         };
         match &self.leader {
-            Some(leader) => write!(f, "leader {leader}, term {}", self.term)?,
-            None => write!(f, "no leader, as {} knows it", self.told_by)?,
+            Some(leader) if VERBOSE.get() => write!(f, "leader {leader}, term {}", self.term)?,
+            Some(leader) => write!(f, "leader {leader}")?,
+            None => write!(f, "no leader, according to {}", self.told_by)?,
         }
-        writeln!(
-            f,
-            "; {present} of {voters} voters, {needed} needed: {survives}"
-        )?;
+        let voters = counted(voters, "voter");
+        writeln!(f, "; {present} of {voters} online, {needed} needed{margin}")?;
         writeln!(f)?;
         write_boards(f, self)?;
         write_links(f, self)?;
@@ -121,6 +124,7 @@ fn write_boards(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Resu
             board.guests.join(" "),
         ]);
     }
+    table::drop_unless_verbose(&mut rows, "BOOT");
     table::write(f, &rows)
 }
 
@@ -240,20 +244,41 @@ fn write_guests(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Resu
             guest.vcpus,
             percent_cell(guest.cpu_used_percent),
             percent_cell(guest.cpu_waited_percent),
-            format!("{} MiB", guest.memory_mib),
+            format!("{} MiB", guest.ram_mib),
             address_cell(&guest.addresses, &guest.agent_addresses),
             guest.manager,
             guest.note(),
         ]);
     }
-    write_guest_table(f, rows)
+    write_guest_table(f, rows, &status.troubles)
 }
 
-/// Writes a table of guests, without the columns that tell nothing about any of them.
-fn write_guest_table(f: &mut fmt::Formatter<'_>, mut rows: Vec<Vec<String>>) -> fmt::Result {
+/// Writes a table of guests, without the columns that tell nothing about any of them. The last column has notes. Long
+/// ones go below the table, unless they are among the troubles that were written `above` it.
+fn write_guest_table(
+    f: &mut fmt::Formatter<'_>,
+    mut rows: Vec<Vec<String>>,
+    above: &[String],
+) -> fmt::Result {
+    let mut below = String::new();
+    for row in &mut rows {
+        if let [guest, .., note] = &mut row[..]
+            && note.len() > MAX_NOTE_WIDTH
+        {
+            let line = format!("guest {guest}: {note}");
+            *note = if above.contains(&line) {
+                "see above".into()
+            } else {
+                below += &format!("  - {line}\n");
+                "see below".into()
+            };
+        }
+    }
+    table::drop_unless_verbose(&mut rows, "EPOCH");
     table::drop_if_all(&mut rows, "ADDRESS", &address_cell(&[], &[]));
     table::drop_if_all(&mut rows, "MANAGER", ManagerId::File.as_str());
-    table::write(f, &rows)
+    table::write(f, &rows)?;
+    f.write_str(&below)
 }
 
 /// Writes who hears whom: a row for each board that has answered, and a column for each board.
@@ -305,24 +330,18 @@ impl Render for GuestList {
             rows.push(row![
                 guest.name,
                 guest.wanted,
-                if guest.suspended {
-                    "suspended"
-                } else if guest.is_paused() {
-                    "paused"
-                } else {
-                    &guest.phase
-                },
+                guest.state_text(),
                 guest.board.as_deref().unwrap_or("-"),
                 Epoch(guest.epoch),
                 guest.priority,
                 guest.vcpus,
-                format!("{} MiB", guest.memory_mib),
+                format!("{} MiB", guest.ram_mib),
                 address_cell(&guest.addresses, &guest.agent_addresses),
                 guest.manager,
                 guest.note(),
             ]);
         }
-        write_guest_table(f, rows)
+        write_guest_table(f, rows, &[])
     }
 }
 
@@ -384,13 +403,13 @@ mod tests {
         let mut status = ClusterStatus::of("home", &Scene::new().0);
         (status.quorum.voters, status.quorum.needed) = (7, 4);
         for (present, text) in [
-            (7, "3 more losses are survived"),
-            (5, "one more loss is survived"),
-            (4, "one more loss is not survived"),
-            (3, "one more loss is not survived"),
+            (7, ": 3 to spare"),
+            (5, ": 1 to spare"),
+            (4, ": none to spare"),
+            (3, ""),
         ] {
             status.quorum.present = present;
-            let line = format!("{present} of 7 voters, 4 needed: {text}\n");
+            let line = format!("{present} of 7 voters online, 4 needed{text}\n");
             assert!(render::text(&status).contains(&line), "{status:?}");
         }
     }
@@ -415,10 +434,11 @@ mod tests {
         assert_eq!(status.guests[0].moves_to.as_deref(), Some("gamma"));
         assert_eq!(status.guests[0].trouble, None);
         scene.abort_migration(Reason::NotConverged);
-        let shown = web(&scene);
+        assert!(web(&scene).ends_with("see below"));
+        let shown = render::text(&ClusterStatus::of("home", &scene.0));
         assert!(
             shown.ends_with(
-                "its last migration was aborted: it wrote to its memory faster than that could be copied"
+                "web: its last migration was aborted: it wrote to its memory faster than that could be copied\n"
             ),
             "{shown}"
         );
@@ -453,7 +473,7 @@ mod tests {
         load.guests[0].used = 0;
         status.add_load("beta", &load);
         assert!(row(&status, "alpha ").contains("4      96 %  "));
-        assert!(row(&status, "gamma ").contains("4      -  "));
+        assert!(row(&status, "gamma ").ends_with("4      -"));
         let web = row(&status, "web ");
         assert!(web.contains("1      51 %  41 %    400 MiB"), "{web}");
         let json = serde_json::to_value(&status).unwrap();

@@ -29,10 +29,19 @@ pub fn or_dash(value: &Option<impl ToString>) -> String {
 
 /// Removes the column with that heading if every cell below it is `usual`.
 pub fn drop_if_all(rows: &mut [Vec<String>], heading: &str, usual: &str) {
+    drop_if(rows, heading, |cell| cell == usual);
+}
+
+/// Removes the column with that heading unless `--verbose` was given.
+pub fn drop_unless_verbose(rows: &mut [Vec<String>], heading: &str) {
+    drop_if(rows, heading, |_| !super::VERBOSE.get());
+}
+
+fn drop_if(rows: &mut [Vec<String>], heading: &str, is_needless: impl Fn(&str) -> bool) {
     let column = rows
         .first()
         .and_then(|row| row.iter().position(|it| it == heading));
-    if let Some(column) = column.filter(|it| rows[1..].iter().all(|row| row[*it] == usual)) {
+    if let Some(column) = column.filter(|it| rows[1..].iter().all(|row| is_needless(&row[*it]))) {
         for row in rows {
             row.remove(column);
         }

@@ -11,8 +11,8 @@ use lab_clock::instant;
 
 /// For the help of options that take a [`TimeSpec`].
 pub const FORMATS: &str = "\
-TIME is a time of day (02:00, the last one that was), a date and a time (\"2026-12-20 02:00\"), or so long ago: 45s, 90m, 2h, 3d.
-All in local time, which TZ changes.";
+TIME is a time of day (02:00 means the most recent one), a date and a time (\"2026-12-20 02:00\"), or an age (45s, \
+90m, 2h, 3d). Times are local; TZ sets the zone.";
 
 /// A time zone and the present time, which is a lab's once the process has connected to one.
 #[derive(Clone, Debug)]
@@ -104,7 +104,7 @@ impl FromStr for TimeSpec {
         }
         // A date without a time means the start of that day.
         let shown = text.parse::<DateTime>().map(Self::Civil);
-        let help = "give 02:00, \"2026-12-20 02:00\", or 90m, 2h, 3d for so long ago";
+        let help = "give 02:00, \"2026-12-20 02:00\", or an age such as 90m, 2h or 3d";
         shown.map_err(|_| help.to_string())
     }
 }

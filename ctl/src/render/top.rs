@@ -60,12 +60,15 @@ impl Render for Top {
         for guest in &self.guests {
             rows.push(row![
                 guest.name,
-                guest.state,
+                guest
+                    .board
+                    .as_ref()
+                    .map_or(guest.state_id.as_str(), |_| &guest.state),
                 guest.board.as_deref().unwrap_or("-"),
                 percent_cell(guest.cpu_used_percent),
                 percent_cell(guest.cpu_waited_percent),
                 guest.vcpus,
-                format!("{} MiB", guest.memory_mib),
+                format!("{} MiB", guest.ram_mib),
                 sparkline(&guest.course, 100 * u32::from(guest.vcpus.max(1))),
             ]);
         }

@@ -10,6 +10,9 @@ use hearth_pack::Size;
 
 use super::{Render, row, table};
 
+/// The units in which a check counts what differs, and what cannot be read.
+const BLOCK_BYTES: u64 = 4 << 10;
+const SEGMENT_BYTES: u64 = 64 << 10;
 const IN_PROGRESS: &str = "`hearth volume list` shows when that is done";
 
 impl Render for VolumeList {
@@ -139,8 +142,7 @@ impl Render for Grown {
         }
         write!(
             f,
-            ". The file system on it is as large as before: `resize2fs` in the guest, \
-             say, changes that"
+            ". Its file system still has the old size: grow that in the guest, such as with `resize2fs`"
         )
     }
 }
@@ -216,12 +218,13 @@ impl Render for CheckReport {
             1 => ("both", "copy"),
             _ => ("all three", "copies"),
         };
-        let amount = |blocks: u32| format!("{} KiB of {volumes}", 4 * u64::from(blocks));
+        let amount =
+            |blocks: u32| format!("{} of {volumes}", Size(u64::from(blocks) * BLOCK_BYTES));
         if unreadable > 0 {
             writeln!(
                 f,
-                "the disk of {board} cannot read {unreadable} segments of 64 KiB of \
-                 {volumes}: run `hearth migrate {guest}`, and replace that disk"
+                "the disk of {board} cannot read {} of {volumes}: run `hearth migrate {guest}`, and replace that disk",
+                Size(u64::from(unreadable) * SEGMENT_BYTES)
             )?;
         }
         if repaired > 0 {
@@ -249,7 +252,7 @@ impl Render for CheckReport {
             0 => write!(f, "all else is the same on {both} boards"),
             _ if self.repaired => write!(
                 f,
-                "{} differed, and are as on {board} now",
+                "{} differed, and now match the copy on {board}",
                 amount(undecided)
             ),
             _ => write!(

@@ -48,8 +48,9 @@ const TELL_TIME: Duration = Duration::from_secs(60);
 const LOCK: &str = "lock";
 
 const ABOUT: &str = "\
-A witness runs no guests. It needs no privileges: it hears boards by UDP port 7266 and multicast group 239.72.69.65. What it promised is kept in a folder, written before it
-answers; keep that folder, and give it to one witness only. A memory that is damaged is put aside, and the witness begins as a newcomer, which the cluster lets in by itself.
+A witness runs no guests. It needs no privileges: it hears boards by UDP port 7266 and multicast group 239.72.69.65. \
+It writes its votes to a folder before it answers: keep that folder, and use it for one witness only. If its state is \
+damaged, the witness sets that aside and rejoins as a new voter by itself.
 It needs the package that `hearth pack --board WITNESS` made (it carries no images), or the configuration with all that belongs to it.";
 
 /// Vote in a cluster from this machine, until Ctrl-C.
@@ -61,7 +62,7 @@ pub struct Arguments {
     /// The package that was packed for it; otherwise it is made from the configuration.
     #[arg(long, value_name = "FILE")]
     package: Option<PathBuf>,
-    /// Where its memory is; otherwise ~/.local/state/hearth/witness/CLUSTER/WITNESS.
+    /// Where it keeps its state; otherwise ~/.local/state/hearth/witness/CLUSTER/WITNESS.
     #[arg(long, value_name = "FOLDER")]
     folder: Option<PathBuf>,
     /// Where it listens.

@@ -38,7 +38,7 @@ fn a_description_is_carried_out_and_an_older_one_is_not() {
     for guest in ["shop", "mail"] {
         let why = boards.says(0, &["why", guest]);
         assert!(
-            why.contains("it stays on its board when that is short"),
+            why.contains("it stays on its board even if that is overloaded"),
             "{why}"
         );
     }

@@ -11,7 +11,8 @@ fn a_guest_shares_cores_rather_than_not_run_and_moves_so_too() {
     let status = boards.well();
     let home = named(&status, "guests", "web")["board"].as_str().unwrap();
     let why = boards.says(0, &["why", "web"]);
-    let shares = format!("it shares cores, and is slower for it: {home} has 4 cores for its 8");
+    let shares =
+        format!("its vCPUs share cores, which slows it down: {home} has 4 cores for its 8");
     assert!(why.contains(&shares), "{why}");
     let moved = boards.says(0, &["migrate", "web", "--follow", "--patience", "50"]);
     assert!(moved.contains("web"), "{moved}");

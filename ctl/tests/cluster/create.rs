@@ -52,7 +52,10 @@ fn a_guest_is_made_while_the_cluster_runs() {
         "--check-startup=5m",
     ];
     let text = boards.says(0, &[&["guest", "create"], &options[..]].concat());
-    assert!(text.contains("later is stopped, as an operator"), "{text}");
+    assert!(
+        text.contains("later is stopped. `hearth guest start later`"),
+        "{text}"
+    );
     let policy = serde_json::json!({
         "failover_delay_ms": 5_000, "check": "agent",
         "check_startup_s": 300, "check_interval_s": 10, "check_failures": 3,
@@ -70,7 +73,10 @@ fn a_guest_is_made_while_the_cluster_runs() {
     let table = "[[guest]]\nname = 'last'\nmemory = 16\nkernel = 'kernel'\nentropy = false\n";
     fs::write(boards.path("last.toml"), table).unwrap();
     let events = boards.says(0, &["events"]);
-    assert!(events.contains("  late was made: an operator"), "{events}");
+    assert!(
+        events.contains("  late was created (requested by an operator)"),
+        "{events}"
+    );
     let text = boards.says(0, &["guest", "create", "last.toml"]);
     assert!(text.contains("guest last is created"), "{text}");
 }

@@ -85,7 +85,7 @@ fn a_group_is_created_resized_and_deleted() {
         &boards,
         1,
         "status --check",
-        "group app: below its least size",
+        "group app: below its minimum size",
     );
     expect(&boards, 0, "guest delete app-1", "makes a new member");
     expect(

@@ -85,7 +85,7 @@ fn an_operator_looks_after_a_cluster() {
     let text = boards.says(0, &["status", "--check"]);
     assert!(text.starts_with("cluster home: well\nleader "), "{text}");
     assert!(
-        text.contains("3 of 3 voters, 2 needed: one more loss is survived"),
+        text.contains("3 of 3 voters online, 2 needed: 1 to spare"),
         "{text}"
     );
     assert!(text.contains("\nspare  stopped"), "{text}");
@@ -94,7 +94,9 @@ fn an_operator_looks_after_a_cluster() {
     let home = web["board"].as_str().unwrap().to_string();
     let why = boards.says(0, &["why", "web"]);
     assert!(
-        why.starts_with(&format!("web is running on {home}: it had no owner")),
+        why.starts_with(&format!(
+            "web is running on {home}: this board was the best fit"
+        )),
         "{why}"
     );
     assert!(
@@ -112,10 +114,7 @@ fn an_operator_looks_after_a_cluster() {
     let judged = judged.find(|it| it["board"] == home.as_str()).unwrap();
     assert_eq!(
         (&judged["fits"], &judged["why"]),
-        (
-            &false.into(),
-            &"is drained (`hearth undrain` takes that back)".into()
-        )
+        (&false.into(), &"is drained (see `hearth undrain`)".into())
     );
     boards.says(0, &["undrain", &home]);
     let back = boards.eventually(&["status"], |it| {
@@ -136,7 +135,9 @@ fn an_operator_looks_after_a_cluster() {
     assert!(named(&list, "guests", "spare")["epoch"].as_u64().unwrap() > epoch);
     let text = boards.says(3, &["guest", "delete", "spare"]);
     assert!(
-        text.contains("not while it runs: `hearth guest stop` first"),
+        text.contains(
+            "the guest is running. Use `hearth guest shutdown` or `hearth guest stop` first"
+        ),
         "{text}"
     );
     boards.says(0, &["guest", "stop", "spare", "--wait"]);
@@ -167,10 +168,10 @@ fn an_operator_looks_after_a_cluster() {
     let events = boards.says(0, &["events"]);
     for part in [
         "the cluster was founded by alpha\n",
-        "alpha has joined",
-        "spare was deleted: an operator ordered it",
-        "the cluster was disarmed: an operator ordered it",
-        "web runs on ",
+        "alpha joined the cluster",
+        "spare was deleted (requested by an operator)",
+        "the cluster was disarmed (requested by an operator)",
+        "web is running on ",
         "its board is being drained",
     ] {
         assert!(events.contains(part), "{part}: {events}");
@@ -194,7 +195,7 @@ fn a_guest_that_says_nothing_is_named() {
     let silent = "has run for 42 s without a sign of life: `hearth why web`";
     assert!(text.contains(silent), "{text}");
     let text = boards.says(0, &["why", "web"]);
-    for told in ["no virtio driver that is up", "console=ttyAMA0"] {
+    for told in ["no active virtio driver", "console=ttyAMA0"] {
         assert!(text.contains(told), "{text}");
     }
     boards.silent(None);
@@ -274,16 +275,16 @@ fn what_is_wrong_is_named() {
     );
     let text = boards.says(1, &["status", "--check"]);
     assert!(
-        text.contains(&format!("nobody hears board {lost}: it is off or cut off")),
+        text.contains(&format!("board {lost} is offline. Check its power")),
         "{text}"
     );
     assert!(
-        text.contains("the loss of one more stops the cluster from deciding"),
+        text.contains("if one more is lost, all guests are paused"),
         "{text}"
     );
     let events = boards.says(0, &["events"]);
     assert!(
-        events.contains(&format!("{lost} was fenced: too few voters heard")),
+        events.contains(&format!("{lost} was fenced: the board stopped responding")),
         "{events}"
     );
 
@@ -304,17 +305,17 @@ fn what_is_wrong_is_named() {
     });
     let troubles = status["troubles"].to_string();
     assert!(
-        troubles.contains("there is no leader: 1 of 3 voters answer, and 2 are needed"),
+        troubles.contains("are offline. Guests are paused until one of them returns"),
         "{troubles}"
     );
     let text = boards.says(3, &["guest", "stop", "web"]);
     assert!(
-        text.contains("the cluster refuses: ") || text.contains("no answer came"),
+        text.contains("the cluster refuses: ") || text.contains("no answer from"),
         "{text}"
     );
     let text = boards.says(3, &["reform", other, "--lost", &lost]);
     assert!(
-        text.contains("a voter is neither heard nor given as lost"),
+        text.contains("a voter is offline, and may have a newer cluster state"),
         "{text}"
     );
     boards.says(0, &["reform", other, "--lost", &lost, third]);
@@ -324,7 +325,9 @@ fn what_is_wrong_is_named() {
     assert_eq!(status["quorum"]["present"], 3);
     let events = boards.says(0, &["events"]);
     assert!(
-        events.contains(&format!("the cluster was founded again around {other}, ")),
+        events.contains(&format!(
+            "the cluster was founded again around {other} (requested"
+        )),
         "{events}"
     );
 
@@ -333,7 +336,7 @@ fn what_is_wrong_is_named() {
     boards.off("gamma");
     let text = boards.says(3, &["status"]);
     assert!(
-        text.contains("nobody of cluster home answers; asked: alpha at 127.0.0.1:"),
+        text.contains("no board of cluster home answers (tried alpha at 127.0.0.1:"),
         "{text}"
     );
 }
@@ -400,7 +403,7 @@ fn a_guest_is_moved_while_it_runs() {
         "{text}"
     );
     let events = boards.says(0, &["events"]);
-    let off = format!("web was not migrated and stays on {there} (epoch ");
+    let off = format!("web was not migrated and stays on {there}: ");
     assert!(
         events.contains(&off) && events.contains("an operator called it off"),
         "{events}"
@@ -412,7 +415,7 @@ fn a_guest_is_moved_while_it_runs() {
     boards.moves(Migrations::Done);
     boards.says(0, &["drain", there, "--timeout", "50"]);
     let events = boards.says(0, &["events"]);
-    let newest = events.lines().rfind(|line| line.contains("handed over"));
+    let newest = events.lines().rfind(|line| line.contains("web migrated "));
     assert!(
         newest.is_some_and(|line| line.ends_with("its board is being drained")),
         "{events}"
@@ -454,13 +457,13 @@ fn what_happened_has_its_time() {
     assert_eq!(ahead % (24 * 60), 5 * 60 + 45, "{text} {time}");
 
     let text = boards.says(0, &["events", "--until", "1h"]);
-    assert!(text.starts_with("nothing happened in that time"), "{text}");
+    assert!(text.starts_with("the cluster has no events"), "{text}");
     let text = boards.says(2, &["events", "--since", "soon"]);
     assert!(text.contains("give 02:00"), "{text}");
     let why = boards.eventually(&["why", "web"], |why| why["since"].is_string());
     assert!(why["since"].as_str().unwrap() <= time);
     let text = boards.says(0, &["why", "web"]);
-    assert!(text.contains("\n  it is there since "), "{text}");
+    assert!(text.contains("\n  it has been there since "), "{text}");
 }
 
 const TWO: &str = "\

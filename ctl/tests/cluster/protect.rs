@@ -74,19 +74,14 @@ fn a_guest_is_protected_and_goes_on_at_its_backup() {
     boards.eventually(&["why", "web"], |it| {
         it["board"] == web["protection"]["backup"] && it["protection"]["ready"] == true
     });
-    says(
-        &boards,
-        0,
-        "why web",
-        &["from its standby, since its board was lost"],
-    );
+    says(&boards, 0, "why web", &["after a failover to its standby"]);
     says(
         &boards,
         0,
         "events",
         &[
             "web is protected by a standby on",
-            "web has survived its board",
+            "web failed over to its standby",
         ],
     );
     says(&boards, 0, "protect web --off", &["web is not protected"]);

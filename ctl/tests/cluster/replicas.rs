@@ -48,7 +48,7 @@ fn a_guest_waits_for_a_board_with_all_its_data_or_goes_on_by_force() {
     // The other board takes over, and nobody brings the first one up to date.
     boards.apart(true);
     boards.off(home);
-    let alone = format!("only {other} has all of its data: {home}, which is to have it, too, is");
+    let alone = format!("1 of 2 copies: {home} is offline");
     boards.eventually(&["status"], |status| {
         let trouble = &named(status, "guests", "web")["trouble"];
         trouble.as_str().is_some_and(|it| it.starts_with(&alone))
@@ -56,9 +56,7 @@ fn a_guest_waits_for_a_board_with_all_its_data_or_goes_on_by_force() {
     let why = boards.says(0, &["why", "web"]);
     assert!(why.contains("too few voters are left"), "{why}");
     boards.on(home);
-    let alone = json!(format!(
-        "only {other} has all of its data: {home} is resyncing"
-    ));
+    let alone = json!(format!("1 of 2 copies: {home} is resyncing"));
     boards.eventually(&["status"], |status| {
         named(status, "guests", "web")["trouble"] == alone && status["quorum"]["present"] == 3
     });
@@ -69,7 +67,7 @@ fn a_guest_waits_for_a_board_with_all_its_data_or_goes_on_by_force() {
     );
 
     boards.off(other);
-    let waits = format!("it waits for {other}: no board that is in has all of its data");
+    let waits = format!("it waits for {other}: no online board has all of its data");
     boards.eventually(&["why", "web"], |why| {
         let notes = why["notes"].as_array().into_iter().flatten();
         let mut notes = notes.filter_map(Value::as_str);
@@ -95,9 +93,9 @@ fn a_guest_waits_for_a_board_with_all_its_data_or_goes_on_by_force() {
     boards.well();
     let events = boards.says(0, &["events"]);
     for told in [
-        format!("web continues without the copy of its volumes on {home} "),
-        format!("web is to start from the copy of its volumes on {home} "),
-        format!("web has its volumes in sync on {other} "),
+        format!("web continues without the copy of its volumes on {home}"),
+        format!("web was forced to use the copy of its volumes on {home}"),
+        format!("web has its volumes in sync on {other}"),
     ] {
         assert!(events.contains(&told), "{told}: {events}");
     }

@@ -33,7 +33,7 @@ fn a_guest_that_sleeps_is_shown_so_and_woken() {
         assert!(lines.any(|line| line.contains(" suspended ")), "{shown}");
     }
     let why = boards.says(0, &["why", "web"]);
-    assert!(why.contains("it has put itself to sleep"), "{why}");
+    assert!(why.contains("it has suspended itself"), "{why}");
     let woken = boards.says(0, &wake);
     assert!(woken.starts_with("web wakes, on "), "{woken}");
     assert_eq!(boards.says(0, &wake), "web does not sleep\n");

@@ -139,7 +139,7 @@ fn a_copied_card_is_reported_until_one_of_the_two_is_off() {
     boards.well();
     let said = boards.says(0, &["events"]);
     assert!(said.contains(told), "{said}");
-    assert!(said.contains("alpha: no longer so: two boards"), "{said}");
+    assert!(said.contains("alpha: resolved: two boards"), "{said}");
 }
 
 #[test]

@@ -43,7 +43,7 @@ impl ConfigSource {
         let path = self.cluster.clone();
         let text = source::read(&path).map_err(|error| {
             Code::File.error(format!(
-                "cannot read the cluster's configuration {}: {error}; --cluster or HEARTH_CLUSTER names it",
+                "cannot read the cluster's configuration {}: {error}. Give its path with --cluster or HEARTH_CLUSTER",
                 path.display()
             ))
         })?;
@@ -106,8 +106,8 @@ impl ClusterConfig {
         );
         let secret = secret::read(&key_file)?.ok_or_else(|| {
             Code::File.error(format!(
-                "the cluster's key {} is not there: `hearth pack` makes it; if boards were packed elsewhere, bring \
-                 it from there (--key names it)",
+                "the cluster's key {} is missing. If the boards were packed on another machine, copy it from there, or \
+                 give its path with --key. For a new cluster, `hearth pack` creates it",
                 key_file.display()
             ))
         })?;

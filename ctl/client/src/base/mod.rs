@@ -1,5 +1,6 @@
 //! The lowest layer: errors, identifiers, and what the library takes from its caller. Nothing here talks to a board.
 
+pub(crate) mod advice;
 pub mod clock;
 pub(crate) mod config;
 pub(crate) mod environment;

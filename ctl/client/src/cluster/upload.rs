@@ -234,6 +234,6 @@ impl Upload<'_> {
             ImageRefusal::Digest => (Code::Damaged, "the file changed during the upload".into()),
         };
         let (board, path) = (self.client.board_name(self.board), self.file.path.display());
-        Err(code.error(format!("board {board} does not take {path}: {reason}")))
+        Err(code.error(format!("board {board} rejected {path}: {reason}")))
     }
 }

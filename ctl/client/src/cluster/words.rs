@@ -1,10 +1,14 @@
 //! The protocol's states and reasons as sentences. Programs should use [`crate::ids`] instead.
+//!
+//! Scripts compare the JSON values `phase`, `reason` and `stays_because`, so [`phase`], [`reason`],
+//! [`migration_reason`] and [`abort_reason`] keep their released wording. All other text may change.
 
 use cluster_proto::limits::BOARD_GUESTS;
 use cluster_proto::placement::Verdict;
 use cluster_proto::state::types::{
     Denied, EventKind, Guest, Incompatibility, Manager, Origin, Overload, Phase, Reason,
 };
+use hearth_common::plural::counted;
 
 use crate::base::ids::ManagerId;
 use crate::cluster::connection::TimeSource;
@@ -93,6 +97,37 @@ pub fn reason(reason: Reason) -> &'static str {
     }
 }
 
+/// Why something happened, for a sentence. It differs from [`reason`] where that is hard to understand.
+pub(crate) fn cause(why: Reason) -> &'static str {
+    match why {
+        Reason::Operator => "requested by an operator",
+        Reason::Silent => "the board stopped responding",
+        Reason::Leaseless => "the board lost contact with the quorum",
+        Reason::Rebooted => "the board rebooted",
+        Reason::Placed => "this board was the best fit",
+        Reason::Displaced => "a guest of higher priority needed the capacity",
+        Reason::Crashed => "it ended unexpectedly",
+        Reason::Restored => "an operator restored it from a file",
+        Reason::NoImage => {
+            "an image is missing: no reachable board has it, or there was no space for it"
+        }
+        Reason::Needed => "its demand for CPU changed",
+        Reason::OldVolumes => {
+            "the board's copy of its volumes may be out of date, or its disk was swapped"
+        }
+        Reason::NotRestored => "the saved state arrived incomplete, or was rejected",
+        other => reason(other),
+    }
+}
+
+/// Like [`cause`], for a migration.
+pub(crate) fn migration_cause(why: Reason) -> &'static str {
+    match why {
+        Reason::Placed => migration_reason(why),
+        other => cause(other),
+    }
+}
+
 /// Why a guest migrates.
 pub fn migration_reason(why: Reason) -> &'static str {
     match why {
@@ -130,15 +165,16 @@ pub fn standby_loss(why: Reason) -> &'static str {
     match why {
         Reason::DestinationLost => "the standby's board left the cluster or no longer answered",
         Reason::DestinationRefused => "the standby's board had no memory for the copy",
-        Reason::Busy => "the guest was being saved, or the stream to its standby was renewed",
+        Reason::Busy => "the guest was being saved, or the stream to its standby was restarted",
         Reason::CannotMove => "the guest's own board had no memory for its checkpoints",
         Reason::Drained => "the standby's board is being drained",
         Reason::Displaced => {
-            "another guest needed the room on the standby's board, or is kept apart from it"
+            "another guest needed the capacity of the standby's board, or must be kept apart from it"
         }
         Reason::OldVolumes => "the copy of its volumes on the standby's board fell out of sync",
         Reason::Operator => "the guest is no longer allowed on the standby's board",
-        other => abort_reason(other),
+        Reason::None => abort_reason(why),
+        other => cause(other),
     }
 }
 
@@ -156,45 +192,45 @@ pub fn time_source(source: TimeSource) -> &'static str {
 pub fn event(what: EventKind) -> &'static str {
     match what {
         EventKind::Founded => "the cluster was founded",
-        EventKind::Joined => "has joined",
+        EventKind::Joined => "joined the cluster",
         EventKind::Fenced => "was fenced",
         EventKind::Vacated => "lost its vote",
-        EventKind::Seated => "votes",
-        EventKind::Owned => "was given to",
-        EventKind::Ran => "runs on",
-        EventKind::Leaving => "is to leave",
-        EventKind::Left => "has left",
-        EventKind::Scaled => "was given another share of its board",
-        EventKind::Moving => "begins a live migration to",
-        EventKind::Handed => "was handed over, while it ran, to",
+        EventKind::Seated => "became a voter",
+        EventKind::Owned => "was assigned to",
+        EventKind::Ran => "is running on",
+        EventKind::Leaving => "is being stopped on",
+        EventKind::Left => "is no longer running on",
+        EventKind::Scaled => "was given a new CPU share",
+        EventKind::Moving => "is migrating to",
+        EventKind::Handed => "migrated to",
         EventKind::Stayed => "was not migrated and stays on",
-        EventKind::Created => "was made",
+        EventKind::Created => "was created",
         EventKind::Deleted => "was deleted",
-        EventKind::Started => "is to run",
-        EventKind::Stopped => "is to stop",
-        EventKind::Restarted => "is to restart",
+        EventKind::Started => "is starting",
+        EventKind::Stopped => "is stopping",
+        EventKind::Restarted => "is restarting",
         EventKind::Drained => "is being drained",
         EventKind::Undrained => "is no longer drained",
         EventKind::Disarmed => "was disarmed",
         EventKind::Armed => "was armed",
-        EventKind::Admitted => "belongs to the cluster",
+        EventKind::Admitted => "was added to the cluster",
         EventKind::Dismissed => "was removed from the cluster",
         EventKind::Revised => "was reconfigured",
         EventKind::Replaced => "starts with its new configuration",
-        EventKind::Described => "follows another edition of its configuration",
-        EventKind::Balancing => "has guests leave busy boards by themselves",
-        EventKind::Unbalancing => "no longer has guests leave busy boards by themselves",
+        EventKind::Described => "applied a new configuration",
+        EventKind::Balancing => "turned automatic balancing on",
+        EventKind::Unbalancing => "turned automatic balancing off",
         EventKind::InStep => "has its volumes in sync on",
         EventKind::OutOfStep => "continues without the copy of its volumes on",
-        EventKind::Forced => "is to start from the copy of its volumes on",
-        EventKind::Relocated => "is to have a copy of its volumes on",
-        EventKind::Protected => "is to be protected",
+        EventKind::Forced => "was forced to use the copy of its volumes on",
+        EventKind::Relocated => "gets a copy of its volumes on",
+        EventKind::Protected => "had protection turned on",
         EventKind::Unprotected => "is no longer protected",
         EventKind::Backed => "is protected by a standby on",
         EventKind::Unbacked => "has lost its standby on",
-        EventKind::Continued => "has survived its board, and resumes from its standby on",
+        EventKind::Continued => "failed over to its standby on",
         EventKind::Rebuilding => "has lost a copy of its volumes, and gets a new one on",
-        EventKind::Localized => "has its volumes only on",
+        EventKind::Localized => "now has its volumes only on",
         EventKind::ServiceCreated => "was created",
         EventKind::ServiceChanged => "was changed",
         EventKind::ServiceDeleted => "was deleted",
@@ -226,12 +262,10 @@ pub fn event(what: EventKind) -> &'static str {
 /// The difference between two boards that prevents a live migration.
 pub fn difference(what: &Incompatibility) -> String {
     match what {
-        Incompatibility::Format => {
-            "its image is of another version, to which guests cannot go while they run".into()
-        }
-        Incompatibility::Processor => "its processor is another model".into(),
+        Incompatibility::Format => "it runs an incompatible version of Hearth".into(),
+        Incompatibility::Processor => "it has a different processor model".into(),
         Incompatibility::Features => "its processor has other features".into(),
-        Incompatibility::InterruptController => "its interrupt controller is another".into(),
+        Incompatibility::InterruptController => "it has a different interrupt controller".into(),
         Incompatibility::Frequency { need, has } => {
             format!("its counter runs at {has} Hz, and the guest's at {need} Hz")
         }
@@ -245,10 +279,13 @@ pub fn shared_cores(need: u16, has: u16) -> String {
 
 /// A number of cores, with the noun.
 pub fn cores(count: u16) -> String {
-    match count {
-        1 => "1 core".into(),
-        _ => format!("{count} cores"),
-    }
+    counted(count, "core")
+}
+
+/// Names and the verb that agrees with them: "alpha is", "alpha and beta are".
+pub(crate) fn names_are(names: &[String]) -> String {
+    let verb = if names.len() == 1 { "is" } else { "are" };
+    format!("{} {verb}", listed(names, "and"))
 }
 
 /// Joins names as in "a, b and c", with `word` as the conjunction.
@@ -270,8 +307,8 @@ pub fn verdict(
     match verdict {
         Verdict::Absent => "there is no such board".into(),
         Verdict::Witness => "is a witness, which runs no guests".into(),
-        Verdict::Out => "is out of the cluster: off, cut off, or not joined yet".into(),
-        Verdict::Drained => "is drained (`hearth undrain` takes that back)".into(),
+        Verdict::Out => "is offline, or has not joined yet".into(),
+        Verdict::Drained => "is drained (see `hearth undrain`)".into(),
         Verdict::NotAllowed => "is not among the boards that the guest is allowed on".into(),
         Verdict::VolumeOn(other) => {
             format!(
@@ -291,16 +328,16 @@ pub fn verdict(
         Verdict::Class(other) => format!("is of another class: {}", difference(other)),
         Verdict::Cores { need, has } => {
             format!(
-                "{}, and takes it only by a restart",
+                "{}, so the guest can move there only by a restart",
                 shared_cores(*need, *has)
             )
         }
         Verdict::Apart(other) => {
             format!("runs {}, from which the guest is kept apart", guest(*other))
         }
-        Verdict::Full => format!("has {BOARD_GUESTS} guests, as many as a board can run"),
+        Verdict::Full => format!("has reached the limit of {BOARD_GUESTS} guests"),
         Verdict::Memory { need, left } => {
-            format!("has {left} MiB of memory left, and the guest and its images need {need}")
+            format!("has {left} MiB of memory left, and the guest and its images need {need} MiB")
         }
         Verdict::Fits { left } => format!("fits, with {left} MiB to spare"),
     }
@@ -309,9 +346,7 @@ pub fn verdict(
 /// Why the cluster has refused an operation, and what to do.
 pub fn denied(why: Denied) -> &'static str {
     match why {
-        Denied::Unknown => {
-            "the cluster knows no such guest, board or volume: `hearth status` shows what there is"
-        }
+        Denied::Unknown => "there is no such guest, board or volume. See `hearth status`",
         Denied::Taken => "the name is taken: choose another",
         Denied::Capacity => {
             "the cluster has no capacity for one more: delete what is not needed. It holds 240 guests, 1,024 disks \
@@ -319,14 +354,14 @@ pub fn denied(why: Denied) -> &'static str {
              no disk has extents (`hearth volume convert`)"
         }
         Denied::Running => {
-            "not while it runs: `hearth guest stop` first, or `hearth guest shutdown`"
+            "the guest is running. Use `hearth guest shutdown` or `hearth guest stop` first"
         }
         Denied::Busy => {
-            "the cluster is busy and did not get to it in time: look whether it was done, or try again"
+            "the cluster is busy, and the request timed out. Check whether it took effect, or try again"
         }
         Denied::NoLeader => {
-            "there is no leader, so nothing can be agreed: `hearth status` says who is missing. If a majority of the \
-             voters is gone for good, see `hearth reform --help`"
+            "there is no leader, so nothing can be changed. `hearth status` shows which voters are missing. If a \
+             majority of the voters is gone for good, see `hearth reform --help`"
         }
         Denied::Invalid => "a value is out of its range",
         Denied::NotAlone => {
@@ -334,46 +369,42 @@ pub fn denied(why: Denied) -> &'static str {
              `hearth status`"
         }
         Denied::Behind => {
-            "another board has a newer cluster state than this one: a reform around this one would lose what that \
-             one knows. Run the command for the other"
+            "another board has a newer cluster state than this one: a reform around this one would lose those changes. \
+             Run the command for the other board"
         }
-        Denied::NotRunning => {
-            "it does not run, or not yet, and this needs a running guest (`hearth why` says what it waits for)"
-        }
+        Denied::NotRunning => "the guest is not running. `hearth why` shows what it is waiting for",
         Denied::LocalVolume => {
-            "a volume on a board's disk holds it there: `hearth why` names the boards of a guest's volumes"
+            "a local volume ties the guest to its board. `hearth why` shows where its volumes are"
         }
-        Denied::NoBoard => {
-            "that board cannot run it, or no other one can: `hearth why` says what is in the way"
-        }
-        Denied::AlreadyThere => "it is on that board",
+        Denied::NoBoard => "no suitable board can run it. `hearth why` lists each board's reason",
+        Denied::AlreadyThere => "it is already on that board",
         Denied::Moving => {
             "it is migrating to another board: wait, or cancel that first (`hearth migrate --cancel`)"
         }
         Denied::NotMoving => "it is not migrating",
         Denied::OldRelease => {
             "a board runs an older release that does not know this command, or is down and its release is unknown: \
-             start all boards from the present image first"
+             upgrade all boards first (`hearth upgrade`)"
         }
         Denied::Outdated => {
-            "a newer edition of the configuration was carried out already: get that, and change it"
+            "a newer configuration has already been applied. Make your change in that one (`hearth config pull`)"
         }
         Denied::AddressTaken => "a guest, service or group already has that address",
         Denied::PortTaken => "another service already has that port on that address",
         Denied::InUse => "a service uses this group: delete or change the service first",
         Denied::NoMemory => "a board lacks the 8 MiB that services need: stop or migrate a guest",
-        Denied::ShuttingDown => "it is shutting down: `hearth status` says how far it is",
-        Denied::Superseded => "this site has had a later order for it",
+        Denied::ShuttingDown => "it is shutting down: `hearth status` shows the progress",
+        Denied::Superseded => "this site has already received a newer request for it",
         Denied::Held => {
             "Kubernetes is moving or removing it, and it may be running at another site. If it is not, `hearth guest \
              release` takes it from Kubernetes"
         }
         Denied::NoData => {
-            "nobody would be left that has all of its data: `hearth why` says who has"
+            "no complete copy of its data would be left. `hearth why` shows where the copies are"
         }
         Denied::Unaccounted => {
-            "a voter is neither heard nor given as lost, and it may have a newer cluster state: switch it on, or, if \
-             it is off and stays so until the reform is done, name it with --lost"
+            "a voter is offline, and may have a newer cluster state. Switch it on, or name it with --lost if it will \
+             stay off until the reform is done"
         }
     }
 }

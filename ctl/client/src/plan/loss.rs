@@ -193,7 +193,7 @@ impl VolumeSize {
         }
     }
 
-    /// Formats volumes as "data (16.0 MiB) and logs (32.0 MiB)".
+    /// Formats volumes as "data (16 MiB) and logs (32 MiB)".
     pub(crate) fn list(volumes: &[Self]) -> String {
         let text = |it: &Self| match it.bytes {
             Some(bytes) => format!("{} ({})", it.name, Size(bytes)),

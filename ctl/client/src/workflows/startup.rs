@@ -7,7 +7,7 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{Digest, VolumeKind};
 
 use crate::cluster::wait::{wait_asking, wait_until};
-use crate::operations::guests::lost_images::{self, is_held};
+use crate::operations::guests::lost_images::is_held;
 use crate::operations::protection::obstacles;
 use crate::operations::volumes::provision::create_initial;
 use crate::queries::status::{ClusterStatus, GuestStatus};
@@ -47,7 +47,7 @@ pub fn wait_until_up(client: &mut Client, timeout: Option<Duration>) -> Result<W
         }
         tried.extend(lost);
         upload_lost(client)?;
-        Ok(vec!["waits for the guests' images".into()])
+        Ok(vec!["waiting for the guests' images".into()])
     })
 }
 
@@ -75,18 +75,22 @@ fn pending_startup(cluster: &str, view: &ClusterView) -> Vec<String> {
     let quorum = &status.quorum;
     if !status.founded {
         return vec![format!(
-            "waits for all voters: {} of {} are there",
+            "waiting for the boards to start: {} of {} online",
             quorum.present, quorum.voters
         )];
     }
     if status.leader.is_none() {
-        return vec!["waits for a leader".into()];
+        return vec!["waiting for a leader".into()];
     }
     let boards = status
         .boards
         .iter()
         .filter(|board| board.state.as_str() == "out" || board.rebooted);
     let boards = boards.map(|board| format!("{} has not joined yet", board.name));
+    // Until then, guests and services only seem to lack a board or an image.
+    if !have_joined(cluster, view) {
+        return boards.collect();
+    }
     let awaits_standby = |guest: &GuestStatus| {
         guest.board.is_some()
             && guest.protection.lacks.is_some()
@@ -96,13 +100,8 @@ fn pending_startup(cluster: &str, view: &ClusterView) -> Vec<String> {
         .guests
         .iter()
         .filter(|guest| !guest.settled() || awaits_standby(guest));
-    let have_joined = have_joined(cluster, view);
     let guests = guests.map(|guest| {
-        // Boards may still bring the image from their pools or packages, and otherwise it is uploaded next.
-        if !have_joined && lost_images::trouble(&view.state, GuestId(guest.number)).is_some() {
-            return format!("guest {}: it waits for its images", guest.name);
-        }
-        let trouble = guest.trouble.as_deref().unwrap_or(&guest.phase);
+        let trouble = guest.trouble.as_deref().unwrap_or(guest.state_text());
         format!("guest {}: {trouble}", guest.name)
     });
     boards

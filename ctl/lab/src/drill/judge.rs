@@ -405,13 +405,13 @@ fn keep_limits(limits: &Limits, verdict: &mut Verdict) {
                 true => "nobody".into(),
                 false => names.join(", then "),
             };
-            let said = format!("one board was to be it all the time, but {names} {what}");
+            let said = format!("expected the same board throughout, but {names} {what}");
             verdict.violations.push(said);
         }
     }
     if let Some(wanted) = limits.boots.filter(|it| *it != verdict.boots.len()) {
         verdict.violations.push(format!(
-            "the guest booted {} times, and was to boot {wanted} times",
+            "the guest's boots: {}, instead of {wanted}",
             verdict.boots.len()
         ));
     }

@@ -52,7 +52,7 @@ const VERDICT: &str = "verdict.json";
 const COST: &str = "cost.json";
 const LATE: &str = "late.json";
 
-/// Watch a failure from outside, judge it, and show it.
+/// Measure a failover from outside, and judge it.
 #[derive(Args)]
 #[command(after_long_help = EXAMPLE)]
 pub struct Arguments {
@@ -88,8 +88,10 @@ enum DrillCommand {
     Record,
 }
 
-/// Begin to ask a guest's service, a numbered question every few milliseconds, and to note what comes back and what
-/// happens to the lab. Returns when the service has answered first; goes on until `judge`, or the lab's end.
+/// Start probing a guest's service, and record its answers and the lab's events.
+///
+/// It sends a numbered question every few milliseconds. The command returns at the first answer; the probing continues
+/// until `judge`, or until the lab ends.
 #[derive(Args)]
 struct Watch {
     /// The guest; with --connections, a guest or a service.
@@ -97,10 +99,10 @@ struct Watch {
     /// Its service: the address and port to which datagrams with questions go.
     #[arg(long, value_name = "ADDRESS:PORT")]
     service: SocketAddrV4,
-    /// Use TCP: hold so many connections open, and ask each question on a further, new one.
+    /// Use TCP: hold this many connections open, and ask each question on a further, new one.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(connections::MAX_HELD)))]
     connections: Option<u16>,
-    /// Between two questions.
+    /// The time between two questions.
     #[arg(long, value_name = "TIME", default_value = "10ms", value_parser = duration)]
     every: Duration,
     /// How long to wait for the first answer.
@@ -109,7 +111,7 @@ struct Watch {
     /// Which lab.
     #[arg(env = "HEARTH_LAB", long, value_name = "LAB")]
     lab: Option<String>,
-    /// Where what is seen goes.
+    /// The folder for the recording.
     #[arg(env = "HEARTH_DRILL", long, value_name = "FOLDER")]
     folder: PathBuf,
 }
@@ -131,15 +133,15 @@ struct Guest {
     of: Of,
 }
 
-/// Wait until the cluster is as it is to be: all that is given here holds at once.
+/// Wait until all the given conditions hold at once.
 #[derive(Args)]
 struct Until {
-    /// The guest that is spoken of, or a service, whose owner is its announcer.
+    /// The guest, or a service. The owner of a service is the board that announces it.
     guest: String,
-    /// So many back ends of the service are healthy.
+    /// This many back ends of the service are healthy.
     #[arg(long, value_name = "N")]
     healthy: Option<usize>,
-    /// So many boards are in the cluster; a witness is never in, it only votes.
+    /// This many boards have joined the cluster, not counting witnesses.
     #[arg(long, value_name = "N")]
     members: Option<usize>,
     /// The guest's owner says that it runs.
@@ -157,7 +159,7 @@ struct Until {
     /// There is a leader, and it is not this board.
     #[arg(long, value_name = "BOARD")]
     not_leader: Option<String>,
-    /// The guest's service has answered after so many boots, its first one included; the guest must be watched.
+    /// The guest has booted and answered this many times in all. This needs `watch`.
     #[arg(long, value_name = "N", requires = "folder")]
     boots: Option<usize>,
     /// How long to wait.
@@ -165,7 +167,7 @@ struct Until {
     timeout: Duration,
     #[command(flatten)]
     of: Of,
-    /// Where what is seen goes, for --boots.
+    /// The folder with the recording, for --boots.
     #[arg(env = "HEARTH_DRILL", long, value_name = "FOLDER")]
     folder: Option<PathBuf>,
 }
@@ -187,7 +189,7 @@ impl Until {
     }
 }
 
-/// Print how a guest and its cluster are, and each change, until the lab ends; in JSON an object a line.
+/// Print the state of a guest and its cluster at each change, until the lab ends. JSON has one object per line.
 #[derive(Args)]
 struct Follow {
     #[command(flatten)]
@@ -204,10 +206,10 @@ struct Failover {
     /// or not.
     #[arg(long, value_name = "N", default_value_t = 50)]
     kills: usize,
-    /// What the moments of the kills depend on.
+    /// The random seed for the times of the kills.
     #[arg(env = "HEARTH_SEED", long, default_value_t = 1)]
     seed: u64,
-    /// Where what is seen goes.
+    /// The folder for the recording.
     #[arg(env = "HEARTH_DRILL", long, value_name = "FOLDER")]
     folder: PathBuf,
 }
@@ -226,11 +228,11 @@ struct CostOf {
     folder: PathBuf,
 }
 
-/// Print how late each board came to a heartbeat at the most, by its own time, since it was asked last.
+/// Print each board's worst heartbeat delay since the last query, by its own clock.
 #[derive(Args)]
 struct LateOf {
-    /// The exit code is 1 if one was later than a board itself may make it. This machine makes them later, too, unless
-    /// they count instructions and never wait.
+    /// Exit with code 1 if a delay is over its budget. A busy host adds to the delays, unless the boards count
+    /// instructions and never idle.
     #[arg(long)]
     judge: bool,
     #[command(flatten)]
@@ -240,8 +242,10 @@ struct LateOf {
     folder: Option<PathBuf>,
 }
 
-/// End the watch, and judge what was seen. The exit code is 1 if anything was as it may not be: two copies of the guest
-/// at once, an answer that was lost after it had come, or what is asked for here.
+/// End the watch, and judge the recording.
+///
+/// The exit code is 1 if two copies of the guest ran at once, an acknowledged answer was lost, or a limit given here
+/// was exceeded.
 #[derive(Args)]
 struct Judge {
     /// The client may be without an answer for this long.
@@ -250,13 +254,13 @@ struct Judge {
     /// For power cuts: a stall in which boards start counts from the last of these starts.
     #[arg(long)]
     from_power: bool,
-    /// The guest was to boot so often, its first boot included.
+    /// The expected number of boots, including the first.
     #[arg(long, value_name = "N")]
     boots: Option<usize>,
-    /// One board was to own the guest, and one to lead, all the time and without a break.
+    /// Expect the guest's owner and the leader to stay the same throughout.
     #[arg(long)]
     steady: bool,
-    /// Where what was seen is.
+    /// The folder with the recording.
     #[arg(env = "HEARTH_DRILL", long, value_name = "FOLDER")]
     folder: PathBuf,
     #[command(flatten)]
@@ -332,7 +336,7 @@ fn watch(command: &Watch) -> Result<Done, String> {
 fn viewer(of: &Of) -> Result<Viewer, String> {
     let lab = crate::choose(of.lab.as_deref())?;
     let viewer = Viewer::of_lab(&lab)?;
-    viewer.ok_or_else(|| format!("the boards of lab {lab} are in no cluster"))
+    viewer.ok_or_else(|| format!("the boards of lab {lab} are not in a cluster"))
 }
 
 fn until(command: &Until) -> Result<Now, String> {
@@ -349,7 +353,7 @@ fn until(command: &Until) -> Result<Now, String> {
     });
     now.map_err(|trouble| match &boots {
         Some((wanted, boots)) => format!(
-            "{trouble}; its service has answered after {} boots, of {wanted}",
+            "{trouble}; its service has answered after {} of {wanted} boots",
             boots.seen()
         ),
         None => trouble,
@@ -378,7 +382,7 @@ fn follow(guest: &Guest, json: bool) -> Result<Done, String> {
                 None => Answer::from(Done("no board answers".into())),
             };
             if writeln!(stdout(), "{}", answer.line(json)).is_err() {
-                return Ok(Done("nobody reads it any more".into()));
+                return Ok(Done("the output was closed".into()));
             }
             before = view;
         }

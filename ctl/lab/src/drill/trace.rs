@@ -6,7 +6,6 @@ use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
 use std::path::Path;
 
-use cluster_proto::ids::Epoch;
 use lab_clock::instant;
 use serde::{Deserialize, Serialize};
 
@@ -142,26 +141,24 @@ pub struct View {
 
 impl fmt::Display for View {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = |name: &Option<String>| name.clone().unwrap_or_else(|| "nobody".into());
-        let role = match self.healthy {
-            Some(healthy) => format!("announces the service ({healthy} healthy back ends)"),
-            None => format!(
-                "owns the guest ({}, epoch {})",
-                self.phase,
-                Epoch(self.epoch)
+        if self.members.is_empty() {
+            return f.write_str("waiting for the boards to form a cluster");
+        }
+        match (&self.owner, self.healthy) {
+            (None, None) => write!(f, "the guest is not running"),
+            (None, Some(_)) => write!(f, "no board announces the service"),
+            (Some(board), None) => write!(
+                f,
+                "the guest is {} on {board}",
+                self.phase.replace("leaving", "stopping")
             ),
-        };
-        write!(
-            f,
-            "{} leads in term {}, {} {role}, {} are in",
-            name(&self.leader),
-            self.term,
-            name(&self.owner),
-            match self.members.is_empty() {
-                true => "no boards".into(),
-                false => self.members.join(", "),
-            }
-        )
+            (Some(board), Some(healthy)) => write!(
+                f,
+                "{board} announces the service (healthy back ends: {healthy})"
+            ),
+        }?;
+        let leader = self.leader.as_deref().unwrap_or("none");
+        write!(f, "; leader: {leader}; boards: {}", self.members.join(", "))
     }
 }
 
@@ -275,6 +272,25 @@ pub fn read(path: &Path) -> Result<Vec<Record>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_view_says_where_the_guest_is_once_the_cluster_has_formed() {
+        assert_eq!(
+            View::default().to_string(),
+            "waiting for the boards to form a cluster"
+        );
+        let view = View {
+            leader: Some("alpha".into()),
+            owner: Some("beta".into()),
+            phase: "running".into(),
+            members: vec!["alpha".into(), "beta".into()],
+            ..View::default()
+        };
+        assert_eq!(
+            view.to_string(),
+            "the guest is running on beta; leader: alpha; boards: alpha, beta"
+        );
+    }
 
     #[test]
     fn boots_are_counted_while_the_trace_grows() {

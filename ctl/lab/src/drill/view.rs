@@ -214,7 +214,7 @@ impl Viewer {
             }
             std::thread::sleep(LOOK);
         }
-        Err(format!("it has not come to that in time; {last}"))
+        Err(format!("timed out; last seen: {last}"))
     }
 
     /// Whether the last look found a leader, and knew of all that is agreed.

@@ -55,7 +55,7 @@ pub struct WatchSpec {
     pub service: std::net::SocketAddrV4,
     /// With TCP, how many connections are held open; `None` for datagrams.
     pub connections: Option<u16>,
-    /// Between two questions.
+    /// The time between two questions.
     pub every: Duration,
     /// Where the trace goes.
     pub folder: PathBuf,

@@ -48,7 +48,7 @@ impl Supervisor<'_> {
             let name = entry.plan.name.clone();
             self.clock.let_go();
             self.note(&format!(
-                "board {name} does not follow the lab's clock: the time is this machine's"
+                "board {name} does not follow the lab's clock, so the lab runs in real time"
             ));
         }
     }
@@ -147,7 +147,7 @@ impl Supervisor<'_> {
         }
         let state = |board: &&Board| match &board.condition {
             Condition::Ended(how) => Some(format!(
-                "board {} has ended at once: {how}\n{}",
+                "board {} exited right after its start: {how}\n{}",
                 board.plan.name,
                 board.complaint()
             )),

@@ -393,7 +393,7 @@ impl Supervisor<'_> {
                 match &board.condition {
                     Condition::Starting => None,
                     Condition::Ended(how) => Some(Err(format!(
-                        "board {name} has ended at once: {how}\n{}",
+                        "board {name} exited right after its start: {how}\n{}",
                         board.complaint()
                     ))),
                     _ => Some(Ok(done(format!("board {name} runs")))),
@@ -507,7 +507,7 @@ impl Supervisor<'_> {
 /// Reads a request.
 fn parse(line: &[u8]) -> Result<super::super::protocol::Request, String> {
     let version = serde_json::from_slice::<Value>(line)
-        .map_err(|error| format!("the request is no JSON: {error}"))?["hearth_lab"]
+        .map_err(|error| format!("the request is not JSON: {error}"))?["hearth_lab"]
         .as_u64();
     if version != Some(VERSION.into()) {
         return Err(format!(

@@ -342,12 +342,12 @@ impl Supervisor<'_> {
         })?;
         let told = |mac: &[u8; 6]| self.ports.neighbour(Mac(*mac));
         guest.macs.iter().find_map(told).or(guest.address).ok_or_else(|| {
-            format!("guest {who} has not told its address on this network yet: give the address instead of the name")
+            format!("guest {who} has no known address on this network yet: give the address instead of the name")
         })
     }
 
     fn endpoint(&self, to: &str) -> Result<SocketAddrV4, String> {
-        let help = || format!("`{to}` is no guest and port: write 10.0.0.5:6379 or web:6379");
+        let help = || format!("`{to}` is not a guest and a port: write 10.0.0.5:6379 or web:6379");
         let (who, port) = to.rsplit_once(':').ok_or_else(help)?;
         let port = port.parse().map_err(|_| help())?;
         Ok(SocketAddrV4::new(self.address(who)?, port))

@@ -266,7 +266,7 @@ impl<'r> Supervisor<'r> {
     fn run(&mut self) -> Result<(), String> {
         if self.clock.pace() != self.plan.pace {
             self.note(
-                "this machine does not tell how boards are served: the time is this machine's",
+                "this machine does not report how long boards wait for a core, so the lab runs in real time",
             );
         }
         for board in 0..self.boards.len() {

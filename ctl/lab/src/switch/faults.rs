@@ -272,13 +272,13 @@ pub struct Faults {
     pub mtu: Mtu,
     /// How many frames are lost.
     pub loss: Probability,
-    /// How many have one bit flipped.
+    /// The share of frames that have one bit flipped.
     pub corrupt: Probability,
     /// How many of the cluster's own have one bit of their datagram flipped, and its checksum made right again.
     pub tamper: Probability,
-    /// How many come twice.
+    /// The share of frames that arrive twice.
     pub duplicate: Probability,
-    /// How many are held back, so that those behind pass them.
+    /// The share of frames that are held back, so that later ones overtake them.
     pub reorder: Probability,
     /// How long a reordered frame is held back; 0 is [`HOLD`].
     pub hold: Span,

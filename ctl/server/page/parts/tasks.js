@@ -74,7 +74,7 @@ export function Plan({ plan }) {
   return html`
     <ul class="steps">${items(plan.steps)}</ul>
     ${plan.destroys.length > 0 && html`<div class="losses bad">
-      <strong><${Icon} name="alert" />This cannot be undone</strong>
+      <strong><${Icon} name="alert" />What is lost or replaced</strong>
       <ul>${items(plan.destroys)}</ul>
     </div>`}`;
 }

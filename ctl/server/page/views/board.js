@@ -38,7 +38,7 @@ export function BoardView({ status, name }) {
       ${operatesCluster() && !board.witness && html`<${BoardActions} board=${board} />`}
     <//>
     ${!isHeard && html`<${Problem}
-      text="No other board hears it. Check its power and its cable: it rejoins by itself." />`}
+      text="No other board can reach it. Check its power and its cable: it rejoins by itself." />`}
     ${board.alerts.map((it) => html`<${Problem} tone=${it.failure ? "bad" : "warn"} text=${it.text} />`)}
     ${board.slowed_by.map((why) => html`<${Problem} tone="warn" text="It is throttled: ${why}." />`)}
     <div class="columns">

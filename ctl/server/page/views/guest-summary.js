@@ -4,6 +4,7 @@ import { path } from "../api.js";
 import { addressesOf, percent, size } from "../format.js";
 import { useResource } from "../hooks.js";
 import { html } from "../html.js";
+import { Advised } from "../parts/advice.js";
 import { Action, Badge, Card, Copyable, Facts, Input, Problem, Sentence, boardLink, loaded } from "../parts/basics.js";
 import { Prompt } from "../parts/dialog.js";
 import { RecentEvents } from "../parts/events.js";
@@ -16,7 +17,7 @@ const MANAGERS = {
   command: "A command",
   kubernetes: "Kubernetes",
   group: "A group",
-  trial: "A tried restore",
+  trial: "A trial restore",
   unknown: "–",
 };
 
@@ -131,10 +132,10 @@ function Why({ guest }) {
     everyMs: WHY_REFRESH_MS,
   });
   return html`<${Card} title=${guest.board ? "Why it is here" : "Why it does not run"}>
-    ${loaded(why, ({ summary, notes, boards }) => html`
-      <p><${Sentence} text=${summary} /></p>
+    ${loaded(why, ({ summary, notes, advice, boards }) => html`
+      <p><${Advised} text=${summary} advice=${advice} /></p>
       ${notes.length > 0 &&
-        html`<ul class="steps">${notes.map((it) => html`<li><${Sentence} text=${it} /></li>`)}</ul>`}
+        html`<ul class="steps">${notes.map((it) => html`<li><${Advised} text=${it} advice=${advice} /></li>`)}</ul>`}
       <ul class="verdicts">
         ${boards.map((it) => html`<li class=${it.fits ? "good" : "idle"}>
           <span class="dot" /><span>${boardLink(it.board)} <${Sentence} text=${it.why} /></span>

@@ -36,7 +36,7 @@ export function GuestView({ status, name, tab = "" }) {
   const subtitle = html`<${Badge} ...${guestCondition(guest)} />
     <span>
       ${guest.board && html`on ${boardLink(guest.board)} · `}
-      ${count(guest.vcpus, "vCPU")} · ${size(guest.memory_mib * MIB)}
+      ${count(guest.vcpus, "vCPU")} · ${size(guest.ram_mib * MIB)}
     </span>`;
   return html`
     <${Heading} title=${name} back=${back} subtitle=${subtitle}>

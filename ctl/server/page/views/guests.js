@@ -52,7 +52,7 @@ function Row({ guest }) {
     <td>${boardLink(guest.board)}</td>
     <td>${address ? html`<${Copyable} text=${address} />` : "–"}</td>
     <td>${percent(guest.cpu_used_percent)}</td>
-    <td>${size(guest.memory_mib * MIB)}</td>
+    <td>${size(guest.ram_mib * MIB)}</td>
     <td>${protection.filter(Boolean).join(", ") || "–"}</td>
   </tr>`;
 }

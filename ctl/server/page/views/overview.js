@@ -3,7 +3,8 @@ import { useLayoutEffect, useRef } from "preact/hooks";
 import { MIB, boardCondition, byName, count, isBackupFresh, size } from "../format.js";
 import { useTitle } from "../hooks.js";
 import { html } from "../html.js";
-import { Badge, Heading, Sentence, boardLink } from "../parts/basics.js";
+import { Advised } from "../parts/advice.js";
+import { Badge, Heading, boardLink } from "../parts/basics.js";
 import { BoardMeters, GuestChip, LabControls, LossSummary } from "../parts/board.js";
 import { RecentEvents } from "../parts/events.js";
 import { Icon } from "../parts/icons.js";
@@ -18,10 +19,10 @@ const MOVE_MS = 700;
  * What to do about the troubles whose sentences do not say it.
  * @type {Partial<Record<Api<"TroubleId">, string>>}
  */
-const ADVICE = {
+const HINTS = {
   not_founded: "Switch on every board and witness.",
   quorum_at_risk: "Bring the missing board back before you take another one away.",
-  board_silent: "Check its power and its cable. It rejoins by itself.",
+  board_silent: "It rejoins by itself once it is back.",
   board_joining: "This takes a few seconds.",
   no_lease: "Check its cable and the switch.",
   link_fault: "Check the cables and the switch.",
@@ -67,11 +68,11 @@ function margin(status) {
 
 /** @param {{ status: ClusterStatus }} props */
 function Health({ status }) {
-  const { troubles, trouble_ids, in_the_clear = [] } = status;
+  const { troubles, trouble_ids, advice, in_the_clear = [] } = status;
   const notes = [...status.notes, ...in_the_clear.filter((text) => !troubles.includes(text))];
   const rows = troubles.map((text, index) => {
-    const advice = ADVICE[trouble_ids[index]];
-    return html`<li><${Sentence} text=${text} />${advice && html`<small>${advice}</small>`}</li>`;
+    const hint = HINTS[trouble_ids[index]];
+    return html`<li><${Advised} text=${text} advice=${advice} />${hint && html`<small>${hint}</small>`}</li>`;
   });
   const isGrave = !status.leader || status.guests.some((guest) => guest.wanted === "running" && !guest.board);
   const subject = troubles.length ? count(troubles.length, "thing needs", "things need") : "Another guest needs";
@@ -96,7 +97,7 @@ function Health({ status }) {
       </details>`}
       ${notes.length > 0 && html`<details>
         <summary>${count(notes.length, "note")}</summary>
-        <ul class="steps">${notes.map((text) => html`<li><${Sentence} text=${text} /></li>`)}</ul>
+        <ul class="steps">${notes.map((text) => html`<li><${Advised} text=${text} advice=${advice} /></li>`)}</ul>
       </details>`}
     </div>
   </section>`;
@@ -138,7 +139,7 @@ function BoardCard({ board, guests }) {
       <small>${roles.filter(Boolean).join(" · ")}</small>
       <${Badge} ...${condition} />
     </header>
-    ${isOffline && html`<p class="muted">No other board hears it.</p>`}
+    ${isOffline && html`<p class="muted">No other board can reach it.</p>`}
     ${!isOffline && !board.witness && html`<${BoardMeters} board=${board} />`}
     <ul class="chips">
       ${own.map((guest) => html`<${GuestChip} key=${guest.name} guest=${guest} />`)}

@@ -117,6 +117,10 @@ fn limit_status(status: &mut ClusterStatus, who: &Principal) {
     let troubles = troubles.filter(|(id, text)| is_visible(id, text));
     (status.trouble_ids, status.troubles) = troubles.unzip();
     status.notes.clear();
+    let troubles = &status.troubles;
+    status
+        .advice
+        .retain(|advice| troubles.iter().any(|it| advice.is_quoted_in(it)));
     status.services.clear();
     status.groups.clear();
     status.guests.retain(|it| who.has_guest(&it.name));

@@ -92,7 +92,7 @@ enum Command {
         repository: RepositoryOptions,
     },
     Restore(restore::Arguments),
-    /// Boot a guest's newest backup as a guest that reaches nobody, and remove that again.
+    /// Test a guest's newest backup: boot it as an isolated guest, and remove that again.
     Try {
         /// The guest.
         guest: String,

@@ -13,7 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 const ABOUT: &str = "\
 A board keeps the last 32 KiB of its own messages in memory, until it restarts. Each line begins with the seconds since
-it was switched on. What its guests say is shown by `hearth guest console`.
+it was switched on. `hearth guest console` shows its guests' output.
 With --json, --follow prints an object a line.";
 
 /// Show what a board has written to its console since it booted.
@@ -22,7 +22,7 @@ With --json, --follow prints an object a line.";
 pub struct Arguments {
     /// The board.
     name: String,
-    /// Go on with what it writes from now on, also after it restarts, until Ctrl-C.
+    /// Keep printing its output, also across restarts, until Ctrl-C.
     #[arg(long)]
     follow: bool,
     #[command(flatten)]

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 
 use cluster_proto::manifest::Name;
 use hearth_client::{Code, Error, Result};
+use hearth_common::plural::counted;
 use hearth_common::report::EXIT_CODES;
 use serde::Serialize;
 
@@ -54,7 +55,7 @@ pub struct Arguments {
     /// The web server's address.
     #[arg(long, value_name = "ADDRESS")]
     guest_address: Option<Ipv4Addr>,
-    /// Take what is proposed, and ask nothing.
+    /// Accept the proposed addresses without asking.
     #[arg(short, long)]
     yes: bool,
 }
@@ -96,8 +97,8 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
     quick::guest()?;
     if arguments.addresses.len() > arguments.boards.into() {
         return Err(Code::InvalidRequest.error(format!(
-            "there are {} boards: --boards says how many",
-            arguments.boards
+            "there are too many addresses for {}: --boards says how many",
+            counted(arguments.boards, "board")
         )));
     }
     let own = arguments.addresses.first().copied().or_else(cidr::own);

@@ -33,7 +33,8 @@ const ABOUT: &str = "\
 A guest of cluster.toml gets a volume as a disk by
   [[guest.disk]]
   volume = \"web-data\"
-With copies = 2 or 3 below that, it is replicated on so many boards, each of which needs a volume of that name and size.
+With copies = 2 or 3 below that, it is replicated on that many boards, each of which needs a volume of that name and \
+size.
 
 Without a DISK the commands work on the boards of a running cluster. With one they work on that disk alone, while \
 its board is off, and always wait.
@@ -177,7 +178,7 @@ struct Create {
     /// Guests may only read it.
     #[arg(long)]
     read_only: bool,
-    /// Create it on so many boards: those of its guest, or else those with the most free space.
+    /// Create it on this many boards: those of its guest, or else those with the most free space.
     #[arg(long, conflicts_with = "boards", value_parser = clap::value_parser!(u8).range(1..=REPLICAS as i64))]
     copies: Option<u8>,
     #[command(flatten)]

@@ -5,11 +5,10 @@ mod tests;
 
 use std::fmt;
 
-use cluster_proto::ids::Epoch;
 use hearth_client::why::{Explanation, GuestExplanation, Namesakes};
 
 use super::time::LocalTime;
-use super::{Render, row, table};
+use super::{Render, epoch_suffix, row, table};
 use crate::render;
 
 impl Render for Explanation {
@@ -23,10 +22,10 @@ impl Render for Explanation {
 
 impl Render for GuestExplanation {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{} (epoch {})", self.summary, Epoch(self.epoch))?;
+        writeln!(f, "{}{}", self.summary, epoch_suffix(self.epoch))?;
         if let Some(since) = self.since_unix_ms {
             let since = LocalTime::now().show(since);
-            writeln!(f, "  it is there since {since}")?;
+            writeln!(f, "  it has been there since {since}")?;
         }
         for address in &self.addresses {
             writeln!(f, "  {address}")?;

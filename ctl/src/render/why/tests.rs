@@ -16,7 +16,7 @@ fn a_move_is_explained_and_so_is_why_there_was_none() {
     scene.migrate(GAMMA);
     let text = explained(&scene);
     assert!(
-        text.contains("it is migrating to gamma: an operator ordered it"),
+        text.contains("it is migrating to gamma: requested by an operator"),
         "{text}"
     );
     scene.abort_migration(Reason::NotConverged);
@@ -87,8 +87,8 @@ fn a_guest_that_is_to_stay_says_so_and_who_moves_it() {
     assert!(!explained(&scene).contains("stays on its board"));
     scene.0.state.outfits[WEB.at()].stay = true;
     let text = explained(&scene);
-    let note = "it stays on its board when that is short of cores (`stay` in its configuration): `hearth migrate \
-     web` moves it";
+    let note = "it stays on its board even if that is overloaded (`stay` in its configuration). `hearth migrate web` \
+                moves it";
     assert!(text.contains(note), "{text}");
 }
 
@@ -102,8 +102,8 @@ fn a_guest_that_shares_cores_is_told_what_would_help() {
     let text = explained(&scene);
     assert!(
         text.contains(
-            "it shares cores, and is slower for it: alpha has 1 core for its 4 vCPUs; gamma has \
-             enough: `hearth migrate web --to gamma`"
+            "its vCPUs share cores, which slows it down: alpha has 1 core for its 4 vCPUs; gamma has enough: `hearth \
+             migrate web --to gamma`"
         ),
         "{text}"
     );

@@ -191,7 +191,7 @@ fn a_restart_goes_on_only_when_the_back_end_is_healthy_again() {
     expect(&boards, "apply --yes --restart", 0, "guest two: memory");
     let events = boards.says(0, &["events"]);
     let (_, since) = events.rsplit_once("one is healthy").expect(&events);
-    assert!(since.contains("two runs on"), "{events}");
+    assert!(since.contains("two is running on"), "{events}");
 }
 
 #[test]

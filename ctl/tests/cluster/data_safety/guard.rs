@@ -49,12 +49,19 @@ fn commands(folder: &Path, words: &[&str]) -> Vec<String> {
     let help = hearth(folder, &[words, &["-h"]].concat()).stdout;
     let help = String::from_utf8(help).unwrap();
     let name = words.join(" ");
-    let list = help.split_once("\nCommands:\n").map(|it| it.1);
+    let list = match words {
+        // The first screen has several headings.
+        [] => help.split_once("\nOptions:").map(|it| it.0),
+        _ => help
+            .split_once("\nCommands:\n")
+            .and_then(|it| it.1.split("\n\n").next()),
+    };
     let Some(list) = list.filter(|_| !exempt().contains(&name)) else {
         return vec![name];
     };
-    let lines = list.lines().take_while(|line| !line.is_empty());
-    let names = lines.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    let names = list
+        .lines()
+        .filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     let below = names.filter(|name| !["", "help"].contains(name));
     below
         .flat_map(|name| commands(folder, &[words, &[name]].concat()))

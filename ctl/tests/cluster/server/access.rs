@@ -189,7 +189,7 @@ fn a_token_for_one_guest_sees_and_reaches_no_other() {
     assert!(
         tenant.get("/status")["troubles"]
             .to_string()
-            .contains("nobody hears board gamma")
+            .contains("board gamma is offline")
     );
     let early = site.user("bert", &["--role=operator", "--guest=future"]);
     for refusal in [

@@ -29,7 +29,7 @@ fn nothing_is_destroyed_before_its_plan_is_confirmed() {
     let task = admin.plans("DELETE /volumes/orphan", json!({}));
     assert_eq!(
         task["plan"]["destroys"],
-        json!(["whatever is on volume orphan of beta is lost (1024.0 KiB)"])
+        json!(["whatever is on volume orphan of beta is lost (1 MiB)"])
     );
     let cancelled = admin.change("POST /tasks/1/cancel", json!({})).expect(200);
     assert_eq!(cancelled["state"], "cancelled");

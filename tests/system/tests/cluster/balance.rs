@@ -49,13 +49,13 @@ fn a_guest_leaves_a_busy_board_and_its_cap_follows_its_need() {
     let mut why = String::new();
     let scaled = cluster.until(SCALED, || {
         why = cluster.good(&["why", BUSY]);
-        why.contains("from 20 to 100 %, and is 100 %")
+        why.contains("is 100 %, and follows its demand between 20 and 100 %")
     });
     assert!(scaled, "{why}");
 
     // An operator has it moved once more, and turns the rest off and on.
     let off = cluster.good(&["balance", "--off"]);
-    assert!(off.contains("guests stay where they are"), "{off}");
+    assert!(off.contains("automatic balancing is now off"), "{off}");
     cluster.good(&["guest", "start", LATE, "--wait"]);
     let mut advice = String::new();
     let helps = cluster.until(TOLD, || {
@@ -71,5 +71,5 @@ fn a_guest_leaves_a_busy_board_and_its_cap_follows_its_need() {
     assert_eq!(cluster.owner(BUSY), "gamma", "{moved}");
     cluster.good(&["balance", "--on"]);
     let on = cluster.good(&["balance"]);
-    assert!(on.starts_with("guests leave busy boards"), "{on}");
+    assert!(on.starts_with("automatic balancing is on"), "{on}");
 }

@@ -82,7 +82,7 @@ fn events_have_their_time_and_it_does_not_go_back_when_all_boards_restart() {
     let recent = cluster.good(&["events", "--since", "1h"]);
     assert_eq!(recent.lines().count(), after.len(), "{recent}");
     let old = cluster.good(&["events", "--until", "1h"]);
-    assert!(old.starts_with("nothing happened in that time"), "{old}");
+    assert!(old.starts_with("the cluster has no events"), "{old}");
     saw!(NAME, "{} events from {last} on", after.len() - before.len());
 }
 

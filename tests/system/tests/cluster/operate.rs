@@ -56,7 +56,7 @@ fn a_guest_comes_and_goes_while_boards_run() {
     // It runs, so it cannot be deleted.
     let refused = operator.run(&["guest", "delete", "late"]);
     let complaint = String::from_utf8_lossy(&refused.stderr);
-    assert!(complaint.contains("not while it runs"), "{complaint}");
+    assert!(complaint.contains("the guest is running"), "{complaint}");
     operator.good(&["guest", "stop", "late", "--wait"]);
     operator.good(&["guest", "delete", "late"]);
     let silent = operator.run(&["lab", "send", SERVICE, "42", "--timeout", "1s"]);

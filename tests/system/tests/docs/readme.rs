@@ -340,18 +340,18 @@ fn boot_of_the_page(not: &str) -> String {
 #[test]
 fn run_keeps_a_guest_alive() {
     let mut session = Session::start("scripts/run", usize::MAX, &[]);
-    session.expect("owns the guest (running");
+    session.expect("the guest is running on");
     let first = boot_of_the_page("");
     // Wherever the guest is, it is not on beta afterwards.
     output("target/hearth lab kill beta", &[]);
     let left = [
-        "alpha owns the guest (running",
-        "gamma owns the guest (running",
+        "the guest is running on alpha",
+        "the guest is running on gamma",
     ];
     session.expect_any(&left);
     let second = boot_of_the_page("");
     output("target/hearth lab restart beta", &[]);
-    session.expect("alpha, beta, gamma are in");
+    session.expect("boards: alpha, beta, gamma");
     saw!(CLUSTER, "boot {first}, and {second} after beta was lost");
 }
 

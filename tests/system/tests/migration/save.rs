@@ -89,7 +89,7 @@ fn ends(cluster: &Cluster, words: &[&str], code: i32) -> String {
 fn is_stopped(cluster: &Cluster) {
     let said = cluster.good(&["why", "mover"]);
     assert!(
-        said.contains("mover is stopped, as an operator wants it"),
+        said.contains("mover is stopped. `hearth guest start mover` starts it"),
         "{said}"
     );
 }
@@ -292,7 +292,10 @@ fn what_does_not_fit_is_refused_and_the_guest_stays_as_it_is() {
     assert!(said.contains("it is not the same guest"), "{said}");
     assert_eq!(before, events(), "nothing was ordered");
     // What makes another class, of which there is no board: the model of the processor, and CTR_EL0.
-    for (at, differs) in [(27, "is another model"), (35, "has other features")] {
+    for (at, differs) in [
+        (27, "has a different processor model"),
+        (35, "has other features"),
+    ] {
         change(&cluster, HEAD_BYTES + at, true);
         let said = ends(&cluster, &restore, 3);
         let class = format!("is of another class: its processor {differs}");

@@ -57,7 +57,7 @@ fn either_of_two_networks_can_be_lost() {
         cluster.good(&["lab", "faults", "--switch", switch, "--cut"]);
         writes_on(&cluster, owner);
         if switch == "link" {
-            is_told(&cluster, "link carries nothing");
+            is_told(&cluster, "the cluster link is down");
         }
         cluster.good(&["lab", "heal"]);
         cluster.sleep(HEALED);
@@ -75,11 +75,11 @@ fn either_of_two_networks_can_be_lost() {
     cluster.is_in_sync();
 
     // A cable of the board that has the guest. It leaves by the other one.
-    for (cable, told) in [("", "link alone"), (".link", "network alone")] {
+    for (cable, told) in [("", "from the network"), (".link", "from the cluster link")] {
         let owner = cluster.owner(GUEST);
         let cut = format!("{owner}{cable}");
         cluster.good(&["lab", "faults", &cut, "--cut"]);
-        is_told(&cluster, &format!("{owner} is heard by the "));
+        is_told(&cluster, &format!("{owner} is cut off from the "));
         is_told(&cluster, told);
         cluster.good(&["migrate", GUEST, "--follow"]);
         let now = cluster.owner(GUEST);

@@ -110,7 +110,7 @@ fn a_volume_on_three_boards_keeps_two_copies_when_its_owner_is_lost() {
             cluster.loses_power(&[owner], seed);
             cluster.good(&["lab", "heal"]);
         });
-        cluster.wait_for_reason(" have all of its data");
+        cluster.wait_for_reason("2 of 3 copies");
         writer.writes();
         cluster.good(&["lab", "restart", owner]);
         cluster.is_in_sync();
@@ -161,7 +161,7 @@ fn a_lost_copy_is_made_anew_by_itself() {
     let [owner, other] = first_two(&writer.cluster);
     writer.bears(|cluster| {
         cluster.good(&["lab", "kill", other]);
-        cluster.wait_for_reason("it waits for its disks (min_copies = 2)");
+        cluster.wait_for_reason("until enough copies are in sync (min_copies = 2)");
         // What it was told before may still be on its way to its console.
         cluster.sleep(Duration::from_secs(1));
         let flushes = writer.flushes();
@@ -201,7 +201,7 @@ fn a_copy_in_trouble_costs_no_write() {
     let troubles: [fn(&Cluster, &str); 3] = [
         |cluster, other| {
             cluster.good(&["lab", "faults", other, "--from", "--cut"]);
-            cluster.wait_for_reason("has all of its data");
+            cluster.wait_for_reason("1 of 2 copies");
             cluster.good(&["lab", "heal", other]);
         },
         |cluster, other| {
@@ -216,7 +216,7 @@ fn a_copy_in_trouble_costs_no_write() {
             cluster.gets_disk(other, disks(Format::of_run()));
             cluster.good(&["lab", "faults", other, "--to", "--rate", "10mbit"]);
             cluster.good(&["lab", "restart", other]);
-            cluster.wait_for_reason("% of that are done");
+            cluster.wait_for_reason(" % done");
             cluster.loses_power(&[other], seed());
             cluster.good(&["lab", "heal", other]);
             cluster.good(&["lab", "restart", other]);
@@ -287,7 +287,7 @@ fn a_guest_is_saved_with_its_copies_and_they_grow() {
         cluster.good(&["guest", "stop", GUEST, "--wait"]);
         let said = cluster.good(&grow);
         assert!(
-            said.contains(&format!("40.0 MiB on {owner}, and later on {other}")),
+            said.contains(&format!("40 MiB on {owner}, and later on {other}")),
             "{said}"
         );
         cluster.good(&["guest", "start", GUEST]);
@@ -368,7 +368,7 @@ fn what_a_disk_cannot_read_or_has_lost_comes_from_the_other_copy() {
         cluster.sleep(Duration::from_secs(6));
     }
     cluster.good(&["lab", "kill", other]);
-    cluster.wait_for_reason("has all of its data");
+    cluster.wait_for_reason("1 of 2 copies");
     cluster.good(&["lab", "restart", other]);
     cluster.is_in_sync();
     cluster.good(&["migrate", GUEST, "--follow"]);
@@ -526,7 +526,7 @@ fn the_good_copy_wins_after_a_power_cut_and_over_an_old_card() {
 
     let [owner, other] = first_two(&cluster);
     cluster.good(&["lab", "kill", other]);
-    cluster.wait_for_reason("has all of its data");
+    cluster.wait_for_reason("1 of 2 copies");
     cluster.damages(owner, BLOCK);
     reads("alone", "");
     cluster.good(&["lab", "restart", other]);

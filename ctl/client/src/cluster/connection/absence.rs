@@ -3,14 +3,14 @@
 use std::iter::once;
 
 use cluster_proto::client::Question;
-use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, Span};
 use cluster_proto::placement::{
     Choice, PlacementHints, choose_except, fits_elsewhere, pinned_by_volume,
 };
 use cluster_proto::wire::note::Note;
 
 use super::ClusterView;
-use crate::{Client, Code, Result};
+use crate::{ActionId, Advice, Client, Code, Result};
 
 /// The timers of an absent board, in milliseconds.
 #[derive(Default)]
@@ -54,6 +54,11 @@ impl ClusterView {
         (self.leader.is_some() && left > 0).then_some(left)
     }
 
+    /// For how long `board` has been out of the cluster.
+    pub(crate) fn absent_for(&self, board: BoardId) -> Span {
+        Span::millis(self.absence(board).absent_ms.into())
+    }
+
     /// True if failover is off for `board`, or for all boards.
     pub(crate) fn is_disarmed(&self, board: BoardId) -> bool {
         self.state.disarmed || self.state.board(board).is_some_and(|it| it.disarmed)
@@ -80,14 +85,18 @@ impl ClusterView {
     /// What an operator must do first if `board` is lost while its failover is off, since nothing releases its guests.
     pub(crate) fn arm_advice(&self, board: BoardId) -> Option<String> {
         let name = self.board_name(board);
-        let which = if self.state.disarmed {
-            String::new()
-        } else {
-            format!(" {name}")
-        };
-        (self.is_disarmed(board) && !self.is_heard(board)).then(|| {
-            format!("Failover is off: if {name} is lost, `hearth arm{which}` releases its guests")
-        })
+        let arm = self.how_to_arm(board);
+        (self.is_disarmed(board) && !self.is_heard(board))
+            .then(|| format!("Failover is off: if {name} is lost, {arm} releases its guests"))
+    }
+
+    /// What turns failover on again for `board`.
+    pub(crate) fn how_to_arm(&self, board: BoardId) -> Advice {
+        let name = self.board_name(board);
+        Advice::new(
+            ActionId::Arm,
+            (!self.state.disarmed).then_some(name.as_str()),
+        )
     }
 
     /// Describes a guest that is paused on an absent board, and has not failed over yet because the cluster waits.
@@ -322,7 +331,7 @@ mod tests {
         assert_eq!(
             notes([(40, 604), (44, 600), (5, 9_000)]),
             [
-                "alpha and beta had no quorum for 40 s to 44 s, 10 min ago. No guest can run on a board without one"
+                "alpha and beta had no quorum for 40 s to 44 s, 10 min ago. Guests cannot run without a quorum"
             ]
         );
         assert_eq!(notes([(40, 90_000); 3]), [""; 0]);

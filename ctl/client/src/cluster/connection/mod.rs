@@ -457,7 +457,7 @@ impl Client {
 
     fn nobody_answers(&self) -> Error {
         Code::Unreachable.error(format!(
-            "nobody of cluster {} answers; asked: {}. Are the boards on (`hearth up` starts those of a lab), is this \
+            "no board of cluster {} answers (tried {}). Are the boards on (`hearth up` starts those of a lab), is this \
              machine on their network, and were they packed with this key?",
             self.outline.cluster,
             self.asked()
@@ -466,8 +466,8 @@ impl Client {
 
     fn unanswered_order(&self) -> Error {
         Code::Timeout.error(format!(
-            "no answer came; asked: {}. It may have been carried out or not: `hearth events` shows it if it was; \
-             check before you repeat the command",
+            "no answer from {}. The request may still have taken effect: check `hearth events` before you repeat the \
+             command",
             self.asked()
         ))
     }

@@ -36,9 +36,22 @@ impl ClusterView {
 
     /// Describes a placement verdict in a sentence that starts with the board's name.
     pub fn verdict_text(&self, board: BoardId, verdict: &Verdict) -> String {
-        let name = |board| self.board_name(board);
-        let text = words::verdict(verdict, &name, &|guest| self.guest_name(guest));
-        format!("{} {text}", name(board))
+        format!(
+            "{} {}",
+            self.board_name(board),
+            self.verdict_phrase(board, verdict)
+        )
+    }
+
+    /// The same without the board's name.
+    pub(crate) fn verdict_phrase(&self, board: BoardId, verdict: &Verdict) -> String {
+        match verdict {
+            Verdict::Out if self.is_heard(board) => "has not joined the cluster yet".into(),
+            Verdict::Out => "is offline".into(),
+            _ => words::verdict(verdict, &|it| self.board_name(it), &|it| {
+                self.guest_name(it)
+            }),
+        }
     }
 
     /// The guest called `name`.

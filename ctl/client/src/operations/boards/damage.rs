@@ -155,7 +155,7 @@ impl Damage {
     fn advice(&self) -> String {
         match self.subject {
             DamageSubject::Blocks => self.advice_for_blocks(),
-            DamageSubject::TableCopy => "the other copy serves; replace the disk".into(),
+            DamageSubject::TableCopy => "the other copy is in use; replace the disk".into(),
             DamageSubject::Table => {
                 "the board uses none of its volumes; switch it off and see `hearth volume \
              repair-table --help`, or replace the disk"

@@ -15,11 +15,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Client, ClusterView, Result};
-use record::records;
 use reported::ReportedEvents;
 
 pub use record::EventRecord;
-pub(crate) use record::happened_at;
+pub(crate) use record::{happened_at, records};
 
 /// How long to wait for the cluster to timestamp its newest events, and the pause between polls meanwhile.
 const DATING_TIMEOUT: Duration = Duration::from_secs(3);

@@ -77,6 +77,7 @@ impl EventRecord {
             (None, Some(size)) => group_text(event, size),
             (None, None) if let Some(text) = super::resyncs::text_at_start(view, event) => text,
             (None, None) if let Some(text) = ended_delay_text(view, event) => text,
+            (None, None) if let Some(text) = migrated_text(view, event) => text,
             (None, None) => text(event, board.as_deref(), guest.as_deref()),
         };
         Self {
@@ -114,8 +115,30 @@ fn ended_delay_text(view: &ClusterView, event: &Event) -> Option<String> {
     let fence = view.state.events.iter().filter(is_fence).last()?;
     let board = view.board_name(event.board?);
     (fence.index < event.index).then(|| {
-        format!("{} has stopped waiting for {board} (`failover_delay`), and loses its memory (epoch {})", event.name, event.epoch)
+        format!(
+            "{} has stopped waiting for {board} (`failover_delay`), and loses its memory",
+            event.name
+        )
     })
+}
+
+/// The sentence for a completed migration, if an earlier event still tells where the guest was.
+fn migrated_text(view: &ClusterView, event: &Event) -> Option<String> {
+    let to = event.board.filter(|_| event.what == EventKind::Handed)?;
+    let is_arrival = |it: &&Event| {
+        matches!(
+            it.what,
+            EventKind::Owned | EventKind::Handed | EventKind::Continued | EventKind::Ran
+        ) && it.guest == event.guest
+            && it.index < event.index
+    };
+    let from = view.state.events.iter().filter(is_arrival).last()?.board?;
+    let [from, to] = [from, to].map(|it| view.board_name(it));
+    Some(format!(
+        "{} migrated from {from} to {to}{}",
+        event.name,
+        because(event)
+    ))
 }
 
 /// Why it happened.
@@ -131,6 +154,20 @@ fn reason(event: &Event) -> &'static str {
     }
 }
 
+/// The end of an event's sentence, which says why it happened.
+fn because(event: &Event) -> String {
+    let why = match (event.what, event.reason) {
+        (_, Reason::None) => return String::new(),
+        (EventKind::Founded, Reason::Rebooted) | (EventKind::Stayed | EventKind::Unbacked, _) => {
+            reason(event)
+        }
+        (_, Reason::Operator) => return format!(" ({})", words::cause(event.reason)),
+        (EventKind::Moving | EventKind::Handed, why) => words::migration_cause(why),
+        (_, why) => words::cause(why),
+    };
+    format!(": {why}")
+}
+
 /// The `reason` of a lost standby. Scripts compare these values, so they keep the released word "backup".
 fn standby_loss_value(why: Reason) -> &'static str {
     match why {
@@ -143,7 +180,8 @@ fn standby_loss_value(why: Reason) -> &'static str {
         }
         Reason::OldVolumes => "the copy of its volumes on the backup's board fell out of step",
         Reason::Operator => "the guest is no longer allowed on the backup's board",
-        other => words::standby_loss(other),
+        Reason::CannotMove => words::standby_loss(why),
+        other => words::abort_reason(other),
     }
 }
 
@@ -177,10 +215,7 @@ fn group_text(event: &Event, size: u8) -> String {
 /// An event in words.
 pub(super) fn text(event: &Event, board: Option<&str>, guest: Option<&str>) -> String {
     let what = words::event(event.what);
-    let because = match event.reason {
-        Reason::None => String::new(),
-        _ => format!(": {}", reason(event)),
-    };
+    let because = because(event);
     let cap = event.cap.filter(|cap| *cap > 0);
     if let (EventKind::Scaled, Some(guest), Some(cap)) = (event.what, guest, cap) {
         let on = board.map_or_else(String::new, |board| format!(" on {board}"));
@@ -188,7 +223,7 @@ pub(super) fn text(event: &Event, board: Option<&str>, guest: Option<&str>) -> S
     }
     match (event.what, guest, board) {
         (EventKind::Founded, _, Some(board)) => match event.reason {
-            Reason::Operator => format!("{what} again around {board}, as an operator ordered"),
+            Reason::Operator => format!("{what} again around {board}{because}"),
             Reason::Rebooted => format!("the cluster came back by itself around {board}{because}"),
             // Boards of the previous release give this reason for both of the above.
             Reason::Reformed => format!("{what} again around {board}"),
@@ -198,26 +233,20 @@ pub(super) fn text(event: &Event, board: Option<&str>, guest: Option<&str>) -> S
             format!("the cluster starts again after its shutdown, since {board} is back")
         }
         (EventKind::Continued, Some(guest), Some(board)) if event.reason == Reason::PoolFull => {
-            format!(
-                "{guest} resumes from its standby on {board} (epoch {})",
-                event.epoch
-            )
+            format!("{guest} resumes from its standby on {board}")
         }
         (EventKind::Unbacked, Some(guest), Some(board)) if event.reason == Reason::StartFailed => {
             format!(
-                "{guest} has lost its memory, and reboots: it could not resume from its standby on {board} (epoch {})",
-                event.epoch
+                "{guest} has lost its memory, and reboots: it could not resume from its standby on {board}"
             )
         }
         (EventKind::Unbacked, Some(guest), Some(board)) if is_own_loss(event) => {
             format!(
-                "{guest} has lost its memory with {board}, and reboots, since no standby could take over (epoch \
-                 {}){because}",
-                event.epoch
+                "{guest} has lost its memory with {board}, and reboots, since no standby could take over{because}"
             )
         }
         (_, Some(guest), Some(board)) => {
-            format!("{guest} {what} {board} (epoch {}){because}", event.epoch)
+            format!("{guest} {what} {board}{because}")
         }
         (_, subject, None) | (_, None, subject) => {
             format!("{} {what}{because}", subject.unwrap_or("the cluster"))
@@ -226,7 +255,7 @@ pub(super) fn text(event: &Event, board: Option<&str>, guest: Option<&str>) -> S
 }
 
 /// The events in the cluster state, the oldest first.
-pub(super) fn records(view: &ClusterView) -> Vec<EventRecord> {
+pub(crate) fn records(view: &ClusterView) -> Vec<EventRecord> {
     let templates = template_names(view);
     let events = view.state.events.iter();
     let events = events.filter(|it| !templates.contains(it.name.as_str()));

@@ -52,7 +52,7 @@ impl ReportedEvents {
             let cleared = alert.cleared.map(|at| {
                 // The advice behind the colon is no longer needed.
                 let what = alert.text.rsplit_once(": ").map_or(&*alert.text, |it| it.0);
-                ("cleared", at, format!("{board}: no longer so: {what}"))
+                ("cleared", at, format!("{board}: resolved: {what}"))
             });
             for (what, at, text) in [raised].into_iter().chain(cleared) {
                 let key = (board.clone(), text.clone(), at.on_board.0);

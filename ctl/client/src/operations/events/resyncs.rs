@@ -30,10 +30,9 @@ pub(super) fn text_at_start(view: &ClusterView, event: &Event) -> Option<String>
         && was_in(view, board, event);
     is_routine.then(|| {
         format!(
-            "{} has started, and resyncs the copy of its volumes on {} (epoch {})",
+            "{} has started, and resyncs the copy of its volumes on {}",
             event.name,
-            view.board_name(board),
-            event.epoch
+            view.board_name(board)
         )
     })
 }

@@ -103,15 +103,16 @@ fn a_move_and_its_end_have_a_line_each() {
     assert_eq!(
         lines,
         [
-            "web begins a live migration to beta (epoch 1): an operator ordered it",
-            "web was not migrated and stays on alpha (epoch 1): the other board would not take it",
-            "web begins a live migration to beta (epoch 1): an operator ordered it",
-            "web was not migrated and stays on alpha (epoch 1): an operator called it off",
-            "web begins a live migration to gamma (epoch 1): an operator ordered it",
-            "web was handed over, while it ran, to gamma (epoch 2): an operator ordered it",
+            "web is migrating to beta (requested by an operator)",
+            "web was not migrated and stays on alpha: the other board would not take it",
+            "web is migrating to beta (requested by an operator)",
+            "web was not migrated and stays on alpha: an operator called it off",
+            "web is migrating to gamma (requested by an operator)",
+            "web migrated from alpha to gamma (requested by an operator)",
         ]
     );
     assert_eq!(events[before + 3].reason, "an operator called it off");
+    assert_eq!(events[before + 5].reason, "an operator ordered it");
 }
 
 #[test]
@@ -136,10 +137,10 @@ fn each_step_of_scaling_names_the_cap() {
         lines,
         [
             // Until a newer feature is used, the cluster stays compatible with a release whose events have no cap.
-            "web was given another share of its board: an operator ordered it",
-            "web may use up to 60 % of a core: an operator ordered it",
-            "web may use up to 90 % of a core on alpha: its need of cores has changed",
-            "web was given another share of its board: an operator ordered it",
+            "web was given a new CPU share (requested by an operator)",
+            "web may use up to 60 % of a core (requested by an operator)",
+            "web may use up to 90 % of a core on alpha: its demand for CPU changed",
+            "web was given a new CPU share (requested by an operator)",
         ]
     );
     assert_eq!(events[before + 2].cap_percent, Some(90));
@@ -170,16 +171,16 @@ fn each_order_has_a_line_that_names_what_it_was_and_for_whom() {
     assert_eq!(
         lines,
         [
-            "old was deleted: an operator ordered it",
-            "new is to run: an operator ordered it",
-            "web is to restart: an operator ordered it",
-            "web is to leave alpha (epoch 1): an operator ordered it",
-            "gamma is being drained: an operator ordered it",
-            "gamma was disarmed: an operator ordered it",
-            "the cluster was disarmed: an operator ordered it",
-            "gamma is no longer drained: an operator ordered it",
-            "gamma was armed: an operator ordered it",
-            "the cluster was armed: an operator ordered it",
+            "old was deleted (requested by an operator)",
+            "new is starting (requested by an operator)",
+            "web is restarting (requested by an operator)",
+            "web is being stopped on alpha (requested by an operator)",
+            "gamma is being drained (requested by an operator)",
+            "gamma was disarmed (requested by an operator)",
+            "the cluster was disarmed (requested by an operator)",
+            "gamma is no longer drained (requested by an operator)",
+            "gamma was armed (requested by an operator)",
+            "the cluster was armed (requested by an operator)",
         ]
     );
 }
@@ -201,7 +202,7 @@ fn a_lost_backup_is_told_from_lost_memory() {
     };
     assert_eq!(
         line(Reason::DestinationRefused),
-        "web has lost its standby on beta (epoch 1): the standby's board had no memory for the copy"
+        "web has lost its standby on beta: the standby's board had no memory for the copy"
     );
     assert!(line(Reason::StartFailed).contains("could not resume from its standby on beta"));
     assert!(line(Reason::Silent).starts_with("web has lost its memory with beta, and reboots"));
@@ -215,7 +216,7 @@ fn only_an_ordered_reform_is_put_down_to_an_operator() {
         event.reason = reason;
         text(&event, Some("alpha"), None)
     };
-    assert!(reported(Reason::Operator).ends_with("around alpha, as an operator ordered"));
+    assert!(reported(Reason::Operator).ends_with("around alpha (requested by an operator)"));
     assert!(
         reported(Reason::Rebooted).starts_with("the cluster came back by itself around alpha: a")
     );

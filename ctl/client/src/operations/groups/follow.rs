@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use cluster_proto::ids::GroupId;
+use hearth_common::plural::counted;
 
 use super::status::{GroupState, GroupStatus, MemberState};
 use crate::cluster::wait::wait_asking;
@@ -47,7 +48,10 @@ fn pending(group: &GroupStatus) -> Vec<String> {
         GroupState::Steady => return Vec::new(),
         GroupState::Deleting => format!("group {name}: {state}"),
         _ if *to_replace > 0 => format!("group {name}: {state}, {to_replace} left to replace"),
-        _ => format!("group {name}: {state}, {ready} of {size} members ready"),
+        _ => format!(
+            "group {name}: {state}, {ready} of {} ready",
+            counted(size, "member")
+        ),
     };
     let members = group
         .members

@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use cluster_proto::ids::{BoardId, GroupId, GuestId};
 use cluster_proto::service::load::BoardLoad;
 use cluster_proto::state::types::{Backends, Group, GroupObstacle, Phase, Wanted};
+use hearth_common::plural::counted;
 use hearth_pack::parse::Ipv4Range;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -194,7 +195,10 @@ impl GroupStatus {
         let what = match self.state {
             GroupState::Stuck => "its rolling restart is stuck".into(),
             GroupState::BelowMinimum => {
-                format!("below its least size, with {ready} of {min} members ready")
+                format!(
+                    "below its minimum size, with {ready} of {} ready",
+                    counted(min, "member")
+                )
             }
             _ => return None,
         };
@@ -308,7 +312,7 @@ impl fmt::Display for GroupState {
             Self::Shrinking => "shrinking",
             Self::Rolling => "rolling restart",
             Self::Stuck => "rolling restart stuck",
-            Self::BelowMinimum => "below its least size",
+            Self::BelowMinimum => "below its minimum size",
             Self::Deleting => "being deleted",
         })
     }

@@ -8,7 +8,7 @@ use cluster_proto::wire::frame::VERSION_8;
 
 use super::silent::ask_owners;
 use crate::base::ids::identifiers;
-use crate::{Client, ClusterView, Result};
+use crate::{ActionId, Advice, Client, ClusterView, Result};
 
 identifiers! {
     /// Why a running guest is dead, or seems so.
@@ -42,10 +42,10 @@ impl SymptomId {
     }
 
     /// The fact, and what to do about it.
-    pub(crate) fn explain(self, guest: &str) -> String {
+    pub(crate) fn explain(self, guest: &str, advice: &mut Vec<Advice>) -> String {
         let (console, restart) = (
             format!("`hearth guest console {guest}`"),
-            format!("`hearth guest restart {guest}`"),
+            ActionId::Restart.offer(guest, advice),
         );
         let remedy = match self {
             Self::KernelPanic => format!("{console} shows why, and {restart} boots it again"),

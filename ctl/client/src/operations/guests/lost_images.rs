@@ -34,7 +34,7 @@ pub(crate) fn trouble(state: &FullClusterState, id: GuestId) -> Option<String> {
         None => "`hearth apply` uploads it again if cluster.toml names it",
     };
     let cause = match state.machine_options(id).has_firmware() {
-        true => "none has read an intact copy from its pool so far",
+        true => "no intact copy has been found in a pool so far",
         false => "a power cut loses uploaded images",
     };
     Some(format!(

@@ -79,8 +79,9 @@ impl OverlayUsage {
         [
             self.trouble(),
             format!(
-                "`overlay = {}` under the [[guest.disk]] of {disk} enlarges it, and without that key all of the disk can be written; \
-                 `hearth apply`, and the guest has it from its next start. What it deletes frees space only if the disk is mounted with `discard`",
+                "to enlarge it, set `overlay = {}` under the [[guest.disk]] of {disk}, or remove that key to make the \
+                 whole disk writable. Then run `hearth apply`, and restart the guest. Deleting files frees space only \
+                 if the disk is mounted with `discard`",
                 2 * u64::from(most)
             ),
         ]
@@ -116,6 +117,6 @@ mod tests {
             full,
             "its disk web-root is full: 7 writes found no space in 32 MiB"
         );
-        assert!(repair.starts_with("`overlay = 64` under the [[guest.disk]] of web-root"));
+        assert!(repair.contains("set `overlay = 64` under the [[guest.disk]] of web-root"));
     }
 }

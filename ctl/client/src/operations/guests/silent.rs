@@ -61,16 +61,18 @@ pub fn notes(view: &ClusterView, id: GuestId, seconds: u32) -> [String; 2] {
     let guest = view.guest_name(id);
     [
         format!(
-            "it has run for {seconds} s without a sign of life: not a byte on its console, no virtio driver that is \
-             up, no frame"
+            "it has run for {seconds} s without a sign of life: no console output, no active virtio driver, and no \
+             network traffic"
         ),
         if view.state.machine_options(id).has_firmware() {
             "UEFI firmware normally prints within seconds. It needs at least 128 MiB of `memory`, and a `firmware` \
              file must be a build for QEMU's arm64 `virt`, such as Debian's QEMU_EFI.fd".into()
         } else {
             format!(
-                "`console=ttyAMA0 earlycon=pl011,0x9000000` on its `command_line` makes Linux speak from its first moments, to `hearth guest console {guest}`; \
-             a kernel that stays silent then was not made for this machine (docs/reference/guest-machine.md): it needs the PL011 and virtio over MMIO, as for QEMU's `virt`"
+                "`console=ttyAMA0 earlycon=pl011,0x9000000` on its `command_line` makes Linux print its earliest \
+                 messages to `hearth guest console {guest}`. A kernel that still prints nothing was not built for this \
+                 machine (docs/reference/guest-machine.md): it needs the PL011 and virtio over MMIO, as for QEMU's \
+                 `virt`"
             )
         },
     ]

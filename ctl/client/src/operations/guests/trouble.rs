@@ -53,7 +53,7 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
         (Wanted::Running, Phase::Running)
             if view.leader.is_some() && !view.is_heard(guest.owner) =>
         {
-            TroubleId::BoardSilent.with(format!("nobody hears its board, {}", owner()))
+            TroubleId::BoardSilent.with(format!("its board, {}, is offline", owner()))
         }
         (Wanted::Running, Phase::Running)
             if view.leader.is_none()
@@ -78,7 +78,7 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
             TroubleId::ImageLost.with(lost)
         }
         (_, Phase::Starting) if matches!(guest.origin, Origin::Restored { .. }) => {
-            TroubleId::Restoring.with(format!("comes from a file to {}", owner()))
+            TroubleId::Restoring.with(format!("being restored from a file on {}", owner()))
         }
         (_, Phase::Starting) if view.has_failed_over(id) => {
             TroubleId::FailingOver.with(format!("resumes from its standby on {}", owner()))
@@ -91,7 +91,7 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
         (_, Phase::Leaving) => TroubleId::Stopping.with(format!(
             "leaving {}: {}",
             owner(),
-            words::reason(guest.cause())
+            words::cause(guest.cause())
         )),
         (Wanted::Stopped, Phase::Running) => {
             TroubleId::Stopping.with(format!("still running on {}", owner()))
@@ -102,7 +102,7 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
                     TroubleId::AwaitingPlacement.with("off, since the cluster is shutting down")
                 }
                 _ if view.leader.is_none() => {
-                    TroubleId::NoLeader.with("not running, and no leader is there to place it")
+                    TroubleId::NoLeader.with("cannot start while the cluster has no leader")
                 }
                 _ if let Some(text) = replicas::why_waiting(view, id) => {
                     TroubleId::AwaitingVolumes.with(text)
@@ -122,8 +122,9 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
                     view.board_name(board)
                 )),
                 Choice::Nowhere => TroubleId::Unplaceable.with(format!(
-                    "no board can run it: {} (`hearth why` has each board's reason)",
-                    nearest_fit(view, id)
+                    "no board can run it: {} (`hearth why {}` lists each board's reason)",
+                    nearest_fit(view, id),
+                    guest.spec.name
                 )),
             }
         }

@@ -272,12 +272,12 @@ fn report(
         Stage::HandedOver => (
             MigrationOutcome::Moving,
             None,
-            format!("{guest} was handed over to {there} in epoch {epoch}{took}"),
+            format!("{guest} was handed over to {there}{took}"),
         ),
         Stage::Moved => (
             MigrationOutcome::Moved,
             None,
-            format!("{guest} has moved from {from} to {there}: handed over in epoch {epoch}{took}"),
+            format!("{guest} has moved from {from} to {there}{took}"),
         ),
         Stage::Aborted(why) => {
             let why = words::abort_reason(why);
@@ -287,7 +287,7 @@ fn report(
         Stage::Ended { handed, reason } => {
             let why = words::reason(reason);
             let what = if handed {
-                format!("was handed over to {there} in epoch {epoch}, and did not resume there")
+                format!("was handed over to {there}, and did not resume there")
             } else {
                 format!("did not move, and left {from} otherwise{took}")
             };
@@ -360,7 +360,7 @@ mod tests {
         );
         scene.hand_over(true, Reason::None);
         let text = seen(&mut tracker, &scene, 1_320);
-        assert_eq!(text, "web was handed over to gamma in epoch 2, after 1.3 s");
+        assert_eq!(text, "web was handed over to gamma, after 1.3 s");
         assert!(!tracker.ended());
         assert_eq!(
             tracker.unfinished().done,
@@ -368,10 +368,7 @@ mod tests {
         );
         scene.observe(WEB, Observation::Running {});
         let text = seen(&mut tracker, &scene, 1_650);
-        assert_eq!(
-            text,
-            "web has moved from alpha to gamma: handed over in epoch 2, after 1.3 s"
-        );
+        assert_eq!(text, "web has moved from alpha to gamma, after 1.3 s");
         let reported = &tracker.report;
         assert_eq!(
             (reported.outcome, reported.complete),
@@ -439,8 +436,8 @@ mod tests {
         scene.observe(WEB, Observation::Gone { reason });
         assert_eq!(
             seen(&mut tracker, &scene, 700),
-            "web was handed over to gamma in epoch 2, and did not resume there: the \
-             board could not start it (`hearth why web` says where it is)"
+            "web was handed over to gamma, and did not resume there: the board could not start it (`hearth why web` \
+             says where it is)"
         );
 
         // The guest resumed at the destination, and was then stopped.

@@ -61,8 +61,8 @@ impl fmt::Display for MigrationProgress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.step.as_str() {
             "waiting" => return f.write_str("waits for the destination"),
-            "stopped" => return f.write_str("paused, for what is left"),
-            "handing over" => return f.write_str("paused, until the cluster has agreed"),
+            "stopped" => return f.write_str("paused for the final copy"),
+            "handing over" => return f.write_str("paused for the handover"),
             _ => {}
         }
         write!(
@@ -137,7 +137,7 @@ impl fmt::Display for Downtime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "paused for {:.1} ms: {:.1} to stop, {:.1} for what was left, {:.1} to hand over",
+            "paused for {:.1} ms: {:.1} to stop, {:.1} for the final copy, {:.1} to hand over",
             self.ms, self.stop_ms, self.rest_ms, self.hand_over_ms
         )
     }
@@ -193,7 +193,7 @@ mod tests {
         let downtime = Downtime::of(&source, &destination).expect("both tell");
         assert_eq!(
             downtime.to_string(),
-            "paused for 7.1 ms: 0.0 to stop, 5.3 for what was left, 1.7 to hand over"
+            "paused for 7.1 ms: 0.0 to stop, 5.3 for the final copy, 1.7 to hand over"
         );
         assert_eq!(downtime.ms, 7.06);
         assert_eq!(Downtime::of(&source, &reported(Step::Whole)), None);

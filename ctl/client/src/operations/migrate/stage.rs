@@ -185,7 +185,7 @@ pub fn refusal(view: &ClusterView, id: GuestId, to: Option<BoardId>, why: Denied
         Denied::LocalVolume => {
             let holder = pinned_by_volume(&view.state, id).map_or(on, |at| view.board_name(at));
             format!(
-                "a local volume of {name} is on {holder}: it runs there or nowhere. If {holder} is to be switched off, \
+                "a local volume of {name} is on {holder}, so it can run only there. If {holder} is to be switched off, \
                  shut {name} down first (`{}`)",
                 stop_command(&view.state, id)
             )
@@ -240,7 +240,7 @@ fn no_board(view: &ClusterView, id: GuestId, guest: &Guest, to: Option<BoardId>)
         .collect();
     let fits = |(_, verdict): &(BoardId, Verdict)| matches!(verdict, Verdict::Fits { .. });
     if verdicts.iter().any(fits) {
-        return format!("no board could take {name} just now, and one can by now: try again");
+        return format!("no board could take {name} just now, but one can now: try again");
     }
     let board = |board: BoardId| view.board_name(board);
     let reasons = verdicts.iter().map(|(at, verdict)| {
@@ -269,11 +269,11 @@ fn no_board(view: &ClusterView, id: GuestId, guest: &Guest, to: Option<BoardId>)
         let other = board(other);
         text += &format!(". {other} can take it: `hearth migrate {name} --to {other}`");
     } else if verdicts.iter().any(is_full) {
-        text += ". No other guest is displaced for one that moves: move or stop one there first";
+        text += ". A migration never displaces other guests: move or stop one there first";
     } else if class {
         let on = board(guest.owner);
         text += &format!(
-            ". A guest that runs stays within its class; `hearth drain {on}` stops the guests of {on} that cannot move so, and starts them elsewhere"
+            ". Live migration needs a board of the same class; `hearth drain {on}` restarts such guests elsewhere"
         );
     }
     text
@@ -360,7 +360,7 @@ mod tests {
         scene.place(WEB, ALPHA);
         let text = refused(&mut scene, None);
         assert!(
-            text.starts_with("a local volume of web is on alpha: it runs there or nowhere"),
+            text.starts_with("a local volume of web is on alpha, so it can run only there"),
             "{text}"
         );
     }
@@ -371,20 +371,21 @@ mod tests {
         scene.board(BETA).drained = true;
         assert_eq!(
             refused(&mut scene, Some(BETA)),
-            "beta is drained (`hearth undrain` takes that back). gamma can take it: `hearth migrate web --to gamma`"
+            "beta is drained (see `hearth undrain`). gamma can take it: `hearth migrate web --to gamma`"
         );
         let db = scene.create("db", 1_700);
         scene.place(db, GAMMA);
         let text = refused(&mut scene, Some(GAMMA));
         assert!(
             text.starts_with(
-                "gamma has 300 MiB of memory left, and the guest and its images need 400. No other guest"
+                "gamma has 300 MiB of memory left, and the guest and its images need 400 MiB. A migration never"
             ),
             "{text}"
         );
         let text = refused(&mut scene, None);
         assert!(
-            text.starts_with("no board can take web while it runs: beta is drained (`hearth undrain` takes that back); gamma has 300 MiB"),
+            text.starts_with(
+                "no board can take web while it runs: beta is drained (see `hearth undrain`); gamma has 300 MiB"),
             "{text}"
         );
     }
@@ -399,7 +400,7 @@ mod tests {
             "beta is of another class: its counter runs at 54000000 Hz, and the guest's at 0 Hz";
         assert!(text.contains(counter), "{text}");
         assert!(
-            text.contains("gamma is out of the cluster") && text.contains("`hearth drain alpha`"),
+            text.contains("gamma is offline") && text.contains("`hearth drain alpha`"),
             "{text}"
         );
         // It may not start there either.

@@ -79,9 +79,9 @@ pub(crate) fn why(view: &ClusterView, id: GuestId) -> Option<String> {
         ),
         Obstacle::NoBoard(_) => "no board can be its standby".into(),
         Obstacle::Candidate(_) if view.leader.is_none() => {
-            "no leader is there to name a standby".into()
+            "it cannot get a standby while the cluster has no leader".into()
         }
-        Obstacle::Candidate(to) => format!("{} is about to be tried as its standby", name(to)),
+        Obstacle::Candidate(to) => format!("{} is about to become its standby", name(to)),
     })
 }
 
@@ -149,15 +149,16 @@ pub(crate) fn notes(view: &ClusterView, id: GuestId) -> Vec<String> {
         None => return Vec::new(),
         Some(Obstacle::Volumes((_, help))) => vec![help.into()],
         Some(Obstacle::Limit(_)) => vec![format!(
-            "migrate it (`hearth migrate {name}`), or protect another guest of its board no longer"
+            "migrate it (`hearth migrate {name}`), or turn protection off for another guest on its board"
         )],
         Some(Obstacle::NoBoard(own)) => {
             let help = match view.state.replicas(id) {
-                Some(_) => format!("its standby is the board with the other copy of its volumes: bring that in and \
-                 free memory there, or give the copy to another one (`hearth volume move {name} \
-                 --to BOARD`)"),
-                None => "a standby needs a second board of the same class that may run the guest and has memory for \
-                 it: bring one in, or stop or migrate guests there".into(),
+                Some(_) => format!(
+                    "its standby must be the board with the other copy of its volumes. Bring that online and free \
+                     memory there, or move the copy (`hearth volume move {name} --to BOARD`)"),
+                None =>
+                    "a standby needs a second board of the same class that may run the guest and has memory for it: \
+                     add one, or free memory on one by stopping or migrating guests".into(),
             };
             let boards = others(view, own).map(|board| board_obstacle(view, id, board));
             boards.chain([help]).collect()

@@ -98,7 +98,7 @@ impl ProtectionStatus {
         };
         let [lag, rate, delay, cost] = rates.cells();
         notes.push(format!(
-            "checkpoints: {rate}, lag {lag}; answers wait {delay}; that costs {cost}"
+            "checkpoints: {rate}, lag {lag}; output is delayed by {delay}; cost {cost}"
         ));
         if rates.is_too_fast() {
             let (name, waits) = (view.guest_name(id), rates.throttled_percent);
@@ -107,14 +107,15 @@ impl ProtectionStatus {
              {waits:.0} % of the time"
             ));
             notes.push(format!(
-                "a link of the cluster's own would help ([[board.link]] in cluster.toml), or a cap \
-             (`hearth scale {name} --cpu-cap PERCENT`)"
+                "a dedicated cluster link would help ([[board.link]] in cluster.toml), or a cap (`hearth scale {name} \
+                 --cpu-cap PERCENT`)"
             ));
             let allows =
                 obstacles::volume_conflict(&view.state, id, Protection::Snapshot).is_none();
             if self.kind == ProtectionKind::Memory && allows {
-                notes.push(format!("if it may lose some seconds, `hearth protect {name} --snapshot` sends less and \
-                 delays no answer"));
+                notes.push(format!(
+                    "if it may lose a few seconds, `hearth protect {name} --snapshot` sends less and does not delay \
+                     its output"));
             }
         }
         notes

@@ -8,7 +8,7 @@ mod waiting;
 use std::fmt;
 use std::time::Duration;
 
-use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, Span};
 use cluster_proto::placement::Verdict;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::datasets::POOLS_SINCE;
@@ -25,6 +25,8 @@ use crate::{Client, ClusterView, Code, Result, Waited};
 
 pub(crate) use lookup::{board_names, boards_of, is_read_only, names_of};
 pub(crate) use waiting::before_placement;
+
+const MINUTE: Span = Span::millis(60_000);
 
 /// The state of the guest's replicated volumes.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -96,8 +98,8 @@ impl ReplicaSetStatus {
 /// Describes a guest whose replica on `board` has been forced.
 pub(crate) fn only_copy_note(guest: &str, board: &str) -> String {
     format!(
-        "only the copy on {board} counts for {guest} until it has run again: start it before {board} goes away. If \
-         {board} is lost, choose another copy with `hearth volume force`, and then repeat any rollback or restore"
+        "{board} has the only valid copy of {guest} until that runs again, so start it soon. If {board} is lost, \
+         choose another copy with `hearth volume force`, and then repeat any rollback or restore"
     )
 }
 
@@ -107,7 +109,7 @@ impl fmt::Display for ReplicaSetStatus {
         if let Some(board) = &self.forced {
             write!(
                 f,
-                "its volumes are those of {board}, as an operator ordered"
+                "it uses the copy of its volumes on {board}, which an operator has forced"
             )
         } else if current.is_empty() {
             let all: Vec<_> = self.boards.iter().map(|it| it.board.clone()).collect();
@@ -151,9 +153,9 @@ pub struct ResyncStatus {
 impl fmt::Display for ResyncStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (percent, left) = (self.percent, self.seconds_left);
-        write!(f, "{percent} % of that are done")?;
+        write!(f, "resync {percent} % done")?;
         if left > 0 {
-            write!(f, ", and {left} s are left")?;
+            write!(f, ", {left} s left")?;
         }
         Ok(())
     }
@@ -221,8 +223,8 @@ fn unopened(view: &ClusterView, id: GuestId) -> Option<String> {
     let (name, here) = (&guest.spec.name, view.board_name(guest.owner));
     let away = listed(&away, "and");
     Some(format!(
-        "it waits for its disk: nobody knows whether the volumes of {here} or of {away} count. If {away} is gone for \
-         good: `hearth guest stop {name} --wait`, `hearth volume force {name} --board {here}`, `hearth guest start \
+        "it waits for its disk: it is unknown whether {here} or {away} has the newest copy. If {away} is gone for \
+         good, run `hearth guest stop {name} --wait`, `hearth volume force {name} --board {here}`, `hearth guest start \
          {name}`"
     ))
 }
@@ -278,11 +280,10 @@ pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
         ));
     }
     let lagging = Some(view.state.lagging(id)).filter(|it| !it.is_empty())?;
-    let in_sync = names(view, view.state.in_sync(id), |_| true);
     let describe = |board| {
         let other = view.board_name(board);
         match (view.state.obstacle(id, board), is_member(view, board)) {
-            (_, false) => format!("{other}, which is to have it, too, is out of the cluster"),
+            (_, false) => view.verdict_text(board, &Verdict::Out),
             (Some(why), true) => {
                 format!("{other} cannot keep a copy, since {}", obstacle_text(why))
             }
@@ -290,27 +291,30 @@ pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
         }
     };
     let others = lagging.iter().map(describe).collect::<Vec<_>>().join("; ");
-    let next = view.state.vacancy(id).map(|it| {
-        let mut boards = view.state.boards();
-        match it.after.0 / 1_000_000 {
-            _ if !boards.any(|it| view.state.may_volunteer(id, it.0)) => {
-                "; no other board may have one".into()
+    let in_sync = view.state.in_sync(id).len();
+    let mut text = format!("{in_sync} of {} copies: {others}", in_sync + lagging.len());
+    if let Some(vacancy) = view.state.vacancy(id) {
+        let left = vacancy
+            .after
+            .0
+            .saturating_sub(view.absent_for(vacancy.board).0);
+        // Whole minutes, since commands that wait print this sentence again whenever it changes.
+        let outlook: String = match left.div_ceil(MINUTE.0) {
+            _ if !(view.state.boards()).any(|it| view.state.may_volunteer(id, it.0)) => {
+                ". No other board can hold a copy".into()
             }
-            0 => "; a board with free space on its disk takes that over (`hearth volume list`)".into(),
-            seconds => format!(
-                "; {seconds} s after that began, a board with free space on its disk takes its copy over"
-            ),
-        }
-    });
+            0 => ". A new copy will be made once a board has space for it (`hearth volume list`)"
+                .into(),
+            minutes => format!(". A new copy will be made in {minutes} min"),
+        };
+        text += &outlook;
+    }
     let least = view.state.replicas(id)?.rules.min_copies;
-    let waits = (in_sync.len() < least.into())
-        .then(|| format!(". Until then it waits for its disks (min_copies = {least})"));
-    let (next, waits) = (next.unwrap_or_default(), waits.unwrap_or_default());
-    let have = if in_sync.len() == 1 { "has" } else { "have" };
-    let in_sync = listed(&in_sync, "and");
-    Some(format!(
-        "only {in_sync} {have} all of its data: {others}{next}{waits}"
-    ))
+    if in_sync < least.into() {
+        text +=
+            &format!(". Its writes wait until enough copies are in sync (min_copies = {least})");
+    }
+    Some(text)
 }
 
 fn obstacle_text(why: ReplicaObstacle) -> &'static str {
@@ -365,7 +369,7 @@ pub fn wait_in_sync(
                 continue;
             }
         };
-        return Err(Code::Failed.error(format!("{name} does not get the data: {why}")));
+        return Err(Code::Failed.error(format!("the resync to {name} has failed: {why}")));
     }
     Ok(Waited::Cancelled(vec![pending]))
 }
@@ -415,12 +419,12 @@ pub(crate) fn why_waiting(view: &ClusterView, id: GuestId) -> Option<String> {
         }
         return Some(match &names[..] {
             [name] => format!(
-                "it waits for its volume: {board} has no {name}. `hearth volume create {name} --size 8G`, say, makes \
-                 an empty one where it is to be. If the guest had one before, put its disk back instead"
+                "it waits for its volume: {board} has no {name}. If the guest had one before, put its disk back. \
+                 Otherwise create an empty one, such as by `hearth volume create {name} --size 8G`"
             ),
             _ => format!(
-                "it waits for its volumes: {board} lacks one of {} (`hearth volume list`). `hearth volume create \
-                 NAME --size 8G`, say, makes it where it is to be",
+                "it waits for its volumes: {board} lacks one of {} (`hearth volume list`). Create it, such as by \
+                 `hearth volume create NAME --size 8G`",
                 listed(&names, "and")
             ),
         });
@@ -432,7 +436,7 @@ pub(crate) fn why_waiting(view: &ClusterView, id: GuestId) -> Option<String> {
     let refused = view.board_name(guest.owner);
     let (waits, gone, older) = if away.len() == with_data.len() {
         let away = listed(&away, "or");
-        let waits = format!("it waits for {away}: no board that is in has all of its data");
+        let waits = format!("it waits for {away}: no online board has all of its data");
         let older = names(view, known.boards, |board| is_member(view, board));
         // A board that is heard is about to join, and nobody should give up its data.
         let is_joining = with_data.iter().any(|board| view.is_heard(board));
@@ -458,9 +462,8 @@ pub(crate) fn why_waiting(view: &ClusterView, id: GuestId) -> Option<String> {
         );
         (waits, others, Some(refused))
     } else {
-        let waits = format!(
-            "{refused} has another disk than the one with all of its data, or an older state of it"
-        );
+        let waits =
+            format!("the disk of {refused} was swapped or rolled back, and lacks some of its data");
         (waits, "that".into(), others.into_iter().next())
     };
     let force = older.map(|board| {
@@ -482,7 +485,7 @@ pub(crate) fn restore_advice(view: &ClusterView, id: GuestId) -> Option<String> 
     let has_backup = view.state.backup_record(id).succeeded_at != 0;
     has_backup.then(|| {
         format!(
-            "If its disk cannot be put back, `hearth backup restore {}` brings its last backup",
+            "If its disk cannot be put back, `hearth backup restore {}` restores its last backup",
             view.guest_name(id)
         )
     })

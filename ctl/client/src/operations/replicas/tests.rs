@@ -39,7 +39,7 @@ fn who_has_all_data_is_told_and_who_is_missing() {
     assert_eq!(trouble, "");
 
     scene.in_sync(&[ALPHA]);
-    let catches_up = "only alpha has all of its data: beta is resyncing";
+    let catches_up = "1 of 2 copies: beta is resyncing";
     let (why, trouble) = explanations(&mut scene);
     assert!(why.contains(catches_up), "{why}");
     assert_eq!(trouble, catches_up);
@@ -50,19 +50,19 @@ fn who_has_all_data_is_told_and_who_is_missing() {
     assert!(lacks_data(&scene.0, WEB, BETA) && !lacks_data(&scene.0, WEB, ALPHA));
     scene.fence(BETA);
     let trouble = explanations(&mut scene).1;
-    let out = "only alpha has all of its data: beta, which is to have it, too, is out";
+    let out = "1 of 2 copies: beta has not joined the cluster yet";
     assert!(trouble.starts_with(out), "{trouble}");
     assert!(resyncing(&scene.0).is_empty());
 
     // Nobody else has what was written since.
     come_back(&mut scene, BETA);
     scene.fence(ALPHA);
-    let joining = "it waits for alpha: no board that is in has all of its data";
+    let joining = "it waits for alpha: no online board has all of its data";
     assert_eq!(explanations(&mut scene).1, joining);
     scene.0.reports[ALPHA.at()] = None;
     let (why, trouble) = explanations(&mut scene);
-    let waits = "it waits for alpha: no board that is in has all of its data; if alpha is gone for good, `hearth \
-     volume force web --board beta`";
+    let waits = "it waits for alpha: no online board has all of its data; if alpha is gone for good, `hearth volume \
+                 force web --board beta`";
     assert!(why.contains(waits), "{why}");
     assert!(trouble.starts_with(waits), "{trouble}");
     let json = serde_json::to_value(ReplicaSetStatus::of(&scene.0, WEB)).unwrap();
@@ -81,12 +81,12 @@ fn of_three_copies_each_that_lacks_something_is_told() {
     scene.in_sync(&[ALPHA, BETA]);
     let boards = [ALPHA, BETA, GAMMA].into_iter().collect();
     scene.submit(Operation::Relocate { guest: WEB, boards });
-    let two = "only alpha and beta have all of its data: gamma is resyncing";
+    let two = "2 of 3 copies: gamma is resyncing";
     let (why, trouble) = explanations(&mut scene);
     assert_eq!(trouble, two);
     assert!(why.contains("it is started elsewhere"), "{why}");
     scene.fence(BETA);
-    let one = "only alpha has all of its data: beta, which is to have it, too, is out of the cluster; gamma is resyncing";
+    let one = "1 of 3 copies: beta has not joined the cluster yet; gamma is resyncing";
     let trouble = explanations(&mut scene).1;
     assert!(trouble.starts_with(one), "{trouble}");
 }
@@ -135,7 +135,7 @@ fn after_a_power_cut_either_board_will_do() {
     scene.fence(ALPHA);
     let why = explanations(&mut scene).0;
     assert!(
-        why.contains("it waits for alpha or beta: no board that is in has all"),
+        why.contains("it waits for alpha or beta: no online board has all"),
         "{why}"
     );
     come_back(&mut scene, BETA);
@@ -149,7 +149,8 @@ fn a_volume_that_is_missing_is_named_with_what_makes_it() {
     let reason = Reason::NoVolume;
     scene.observe(WEB, Observation::Gone { reason });
     let text = why_waiting(&scene.0, WEB).expect("it waits");
-    let needs = "it waits for its volume: alpha has no data. `hearth volume create data";
+    let needs = "it waits for its volume: alpha has no data. If the guest had one before, put its disk back. Otherwise \
+                 create an empty one, such as by `hearth volume create data";
     assert!(text.starts_with(needs), "{text}");
 }
 
@@ -183,9 +184,9 @@ fn a_full_pool_is_not_blamed_on_the_guest_or_the_disk() {
         why.contains("it left alpha because the pool there was full"),
         "{why}"
     );
-    assert!(why.contains("about to go to beta"), "{why}");
+    assert!(why.contains("about to start on beta"), "{why}");
     assert!(
-        !why.contains("failed") && !why.contains("another disk"),
+        !why.contains("failed") && !why.contains("swapped or rolled back"),
         "{why}"
     );
 }

@@ -115,9 +115,9 @@ fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
         ),
     };
     format!(
-        "it waits for its {which} is not on {} yet. Unless that is being made (`hearth volume list`), `hearth apply` \
-         makes it if its image is there and the guest has not run yet; `hearth volume create {name} --size 8G`, say, \
-         makes an empty one",
+        "it waits for its {which} is not on {} yet. `hearth volume list` shows whether it is being created. If not, \
+         `hearth apply` creates it from its image for a guest that has never run, and `hearth volume create {name} \
+         --size 8G` creates an empty one",
         names(view, lacking)
     )
 }

@@ -151,13 +151,14 @@ pub(crate) fn why_not_moved(
     let why = if unresponsive.has(id) {
         "the balancer does not migrate a guest that seems dead".into()
     } else if view.state.is_protected(id) {
-        "it is to be protected, and is not during a migration: `hearth migrate` moves it".into()
+        "the balancer leaves it alone, since a migration would interrupt its protection: `hearth migrate` moves \
+         it".into()
     } else if !view.state.terms.balances {
-        "guests stay where they are: `hearth balance --on`".into()
+        "automatic balancing is off: `hearth balance --on` turns it on".into()
     } else if !is_settled(view) {
         format!("no guest is migrated now: {HELD_BACK}")
     } else if rest == Cooldown::Active {
-        "its last migration began less than half an hour ago, and is left alone for so long".into()
+        "its last migration began less than half an hour ago, so it is left alone for now".into()
     } else if let Some(SuggestedMigration { guest, to, .. }) = would_move(SHORTAGE_DURATION) {
         format!("if that lasts for a minute, {guest} migrates to {to}{unless}")
     } else if let Some(SuggestedMigration { guest, to, .. }) = would_move(LONG_OVERLOAD) {
@@ -208,11 +209,11 @@ pub(crate) fn why_capped(
     let board = view.board_name(owner);
     Some(match load.cores {
         cores if !others.is_empty() => format!(
-            "{board} has no more for it: of {}, {}",
+            "{board} has no CPU time to spare: of {}, {}",
             words::cores(cores),
             words::listed(&others, "and")
         ),
-        cores => format!("{board} has no more for it than {}", words::cores(cores)),
+        cores => format!("{board} has only {}", words::cores(cores)),
     })
 }
 
@@ -295,7 +296,7 @@ mod tests {
         };
         assert_eq!(
             why(&scene),
-            "guests stay where they are: `hearth balance --on`"
+            "automatic balancing is off: `hearth balance --on` turns it on"
         );
         scene.submit(Operation::Balance { on: true });
         assert_eq!(
@@ -331,7 +332,7 @@ mod tests {
         let half_hour = COOLDOWN.0 / 1_000;
         for (at, end) in [
             (0, "it is left alone for half an hour after that"),
-            (now, "and is left alone for so long"),
+            (now, "so it is left alone for now"),
             (now - half_hour, "job migrates to beta"),
         ] {
             let (mut scene, loads) = scene();
@@ -343,7 +344,10 @@ mod tests {
             assert!(text.ends_with(end), "{text}");
             scene.submit(Operation::Balance { on: false });
             let text = why_not_moved(&scene.0, &loads, GuestSet::EMPTY, WEB).expect("it waits");
-            assert!(text.ends_with("`hearth balance --on`"), "{text}");
+            assert!(
+                text.ends_with("`hearth balance --on` turns it on"),
+                "{text}"
+            );
         }
     }
 
@@ -357,7 +361,7 @@ mod tests {
         scene.submit(Operation::Limit { guest: WEB, limits });
         assert_eq!(
             text(&scene, &loads).as_deref(),
-            Some("alpha has no more for it: of 1 core, job uses 50 %")
+            Some("alpha has no CPU time to spare: of 1 core, job uses 50 %")
         );
         // An idle guest limits no other, unless it has a guaranteed share.
         let mut idle = loads.clone();
@@ -371,7 +375,7 @@ mod tests {
         scene.submit(Operation::Scale { guest, weight, cap });
         assert_eq!(
             text(&scene, &idle).as_deref(),
-            Some("alpha has no more for it: of 1 core, job is promised 60 %")
+            Some("alpha has no CPU time to spare: of 1 core, job is promised 60 %")
         );
         assert_eq!(text(&scene, &loads[1..]), None, "nobody knows");
     }

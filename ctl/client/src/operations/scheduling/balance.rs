@@ -32,8 +32,8 @@ pub fn query(client: &mut Client) -> Result<BalanceStatus> {
 pub fn set_enabled(client: &mut Client, on: bool) -> Result<Done> {
     submit(client, Operation::Balance { on })?;
     Ok(Done::new(match on {
-        true => "guests leave busy boards by themselves from now on",
-        false => "guests stay where they are from now on",
+        true => "automatic balancing is now on",
+        false => "automatic balancing is now off",
     }))
 }
 

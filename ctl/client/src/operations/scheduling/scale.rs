@@ -56,18 +56,16 @@ impl ScaleRequest {
     /// Describes the guest after the change.
     fn summary(&self) -> String {
         let cap = self.cpu_cap.map(|cap| match cap {
-            0 => "has as much of its board as there is".into(),
+            0 => "has no CPU cap".into(),
             cap => format!("has at most {cap} % of a core"),
         });
         let auto = self.auto.map(|auto| match auto {
-            AutoCap::Off => "keeps the cap that it has".into(),
+            AutoCap::Off => "keeps its current cap".into(),
             AutoCap::Between { least, most } => {
-                format!("has what it needs of the cores, from {least} to {most} % of one")
+                format!("has a cap that follows its demand, from {least} to {most} % of a core")
             }
         });
-        let weight = self
-            .weight
-            .map(|weight| format!("counts {weight} beside others"));
+        let weight = self.weight.map(|weight| format!("has weight {weight}"));
         let parts: Vec<_> = cap.into_iter().chain(auto).chain(weight).collect();
         format!("{} {}", self.guest, parts.join(", and "))
     }

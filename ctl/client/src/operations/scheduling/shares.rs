@@ -104,7 +104,7 @@ pub(crate) fn place(
     match best {
         Some((_, Reverse(to))) => Ok(Placement::Move { to, why }),
         None => Err(format!(
-            "no board can give {name} as much: {}. Less may fit, or less for another guest",
+            "no board can guarantee {name} that share: {}. Ask for less, or lower another guest's share",
             reasons.join("; ")
         )),
     }
@@ -190,9 +190,9 @@ mod tests {
         let why = place(&scene.0, WEB, Some(80), None).unwrap_err();
         assert_eq!(
             why,
-            "no board can give web as much: on alpha web would have 50 of its 80 % when all guests are busy; on beta \
-             web would have 50 of its 80 % when all guests are busy; gamma is drained (`hearth undrain` takes that \
-             back). Less may fit, or less for another guest"
+            "no board can guarantee web that share: on alpha web would have 50 of its 80 % when all guests are busy; \
+             on beta web would have 50 of its 80 % when all guests are busy; gamma is drained (see `hearth undrain`). \
+             Ask for less, or lower another guest's share"
         );
         assert_eq!(place(&scene.0, WEB, Some(0), None), Ok(Placement::Here));
     }

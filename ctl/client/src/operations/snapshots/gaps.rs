@@ -97,9 +97,10 @@ fn of_guest(
     };
     let diverged = diverged.iter().map(|(name, board)| {
         format!(
-            "{guest} went on from an older copy, and snapshot {name} on {board} has the flushed writes that it lacks: \
-             read it (`hearth volume export {volume} FILE --snapshot {name} --board {board}`) or return to it (`hearth \
-             guest rollback {guest} {name}`), and then delete it (`hearth guest snapshot {guest} {name} --delete`)"
+            "{guest} continued from an older copy, and snapshot {name} on {board} has the flushed writes that it \
+             lacks: read it (`hearth volume export {volume} FILE --snapshot {name} --board {board}`) or return to it \
+             (`hearth guest rollback {guest} {name}`), and then delete it (`hearth guest snapshot {guest} {name} \
+             --delete`)"
         )
     });
     diverged.chain(boards.iter().filter_map(note)).collect()

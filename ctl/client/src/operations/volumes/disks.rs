@@ -282,12 +282,12 @@ mod tests {
             (
                 create("old", 8),
                 Code::AlreadyExists,
-                "alpha has a volume old of 64.0 MiB already",
+                "alpha has a volume old of 64 MiB already",
             ),
             (
                 create("new", 513),
                 Code::NoSpace,
-                "alpha has no space for 513.0 MiB",
+                "alpha has no space for 513 MiB",
             ),
             (remove("new"), Code::NotFound, "alpha has no volume new"),
         ] {

@@ -274,7 +274,7 @@ mod tests {
             [
                 "whatever web wrote since beta was last in sync is lost",
                 "the copy on alpha is overwritten with that on beta when both boards are in: \
-                 data (16.0 MiB)"
+                 data (16 MiB)"
             ]
         );
         let copies = |there| vec![(ALPHA, CopyState::Replica(7)), (BETA, there)];

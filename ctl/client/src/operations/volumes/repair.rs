@@ -2,6 +2,7 @@
 
 use cluster_proto::ids::BoardId;
 use el2_hyp::volume::Label;
+use hearth_common::plural::counted;
 
 use super::check::CheckRequest;
 use super::disks::{VolumeCopy, no_volume};
@@ -82,7 +83,7 @@ pub fn diagnose<T>(
             "a block of volume {name} cannot be verified, or the disk has failed"
         )),
         1..=MAX_LISTED => {}
-        all => places.push(format!("and {} more places", all - MAX_LISTED)),
+        all => places.push(format!("and {}", counted(all - MAX_LISTED, "more place"))),
     }
     let check = replicated.map_or_else(String::new, |_| {
         format!(

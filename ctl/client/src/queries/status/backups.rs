@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::troubles::rough_duration;
 use super::types::ClusterStatus;
-use crate::ClusterView;
 use crate::base::ids::{TroubleId, identifiers};
 use crate::workflows::backup::REPAIR_ADVICE;
 use crate::workflows::backup::schedule::{is_overdue, is_scheduled};
+use crate::{ActionId, Advice, ClusterView};
 
 identifiers! {
     /// How a tried restore has ended.
@@ -76,7 +76,7 @@ impl LastBackup {
             .filter(|it| self.schedule.is_some() && *it != TrialId::Passed)
     }
 
-    fn overdue_text(&self, guest: &str, now: u64) -> String {
+    fn overdue_text(&self, guest: &str, now: u64, advice: &mut Vec<Advice>) -> String {
         let what = match self.time {
             None => "it has no backup".into(),
             Some(time) if time > now => {
@@ -87,15 +87,12 @@ impl LastBackup {
                 rough_duration((now - time) * 1_000)
             ),
         };
-        let advice = match self.failed {
-            Some(_) => {
-                format!("the last attempt has failed, and `hearth backup run {guest}` shows why")
-            }
-            None => format!(
-                "`hearth backup run {guest}` makes one, and `hearth serve` keeps the schedule"
-            ),
+        let run = ActionId::BackUp.offer(guest, advice);
+        let remedy = match self.failed {
+            Some(_) => format!("the last attempt has failed, and {run} shows why"),
+            None => format!("{run} makes one, and `hearth serve` keeps the schedule"),
         };
-        format!("guest {guest}: {what}: {advice}")
+        format!("guest {guest}: {what}: {remedy}")
     }
 }
 
@@ -125,15 +122,20 @@ impl ClusterStatus {
                 continue;
             };
             if last.overdue {
-                troubles.push((TroubleId::BackupOverdue, last.overdue_text(name, now)));
+                troubles.push((
+                    TroubleId::BackupOverdue,
+                    last.overdue_text(name, now, &mut self.advice),
+                ));
             } else if last.is_failing() {
+                let run = ActionId::BackUp.offer(name, &mut self.advice);
                 self.notes.push(format!(
-                    "the last backup of {name} has failed: `hearth backup run {name}` shows why"
+                    "the last backup of {name} has failed: {run} shows why"
                 ));
             }
             if last.unpassed_trial() == Some(TrialId::Failed) {
+                let retry = ActionId::TryRestore.offer(name, &mut self.advice);
                 let text = format!(
-                    "the trial restore of its backup has failed: `hearth backup try {name}` shows why, and tries again"
+                    "the trial restore of its backup has failed: {retry} shows why, and tries again"
                 );
                 // A guest that gives no sign of having booted can never pass, and must not stay a trouble for that.
                 match policy.is_some_and(|it| it.trial.interval.is_some()) {
@@ -185,7 +187,10 @@ mod tests {
         ] {
             let last = last(Some("03:00"), succeeded_at, failed_at).unwrap();
             assert!(
-                last.overdue && last.overdue_text("db", NOW.into()).contains(expected),
+                last.overdue
+                    && last
+                        .overdue_text("db", NOW.into(), &mut Vec::new())
+                        .contains(expected),
                 "{expected}"
             );
         }

@@ -1,5 +1,6 @@
 //! Derives the cluster's status from a view, without further queries.
 
+use cluster_proto::guest_from_state::guest_definition;
 use cluster_proto::ids::{BoardId, GuestId, Incarnation, StorageId};
 use cluster_proto::placement::{free_mib, missing_spare};
 use cluster_proto::state::types::{Board, Guest, Phase};
@@ -56,6 +57,7 @@ impl ClusterStatus {
             trouble_ids: Vec::new(),
             troubles: Vec::new(),
             notes: Vec::new(),
+            advice: Vec::new(),
             in_the_clear: Vec::new(),
             founded: !view.era.is_blank(),
             leader: view.leader.map(name),
@@ -71,10 +73,12 @@ impl ClusterStatus {
             services: ServiceStatus::all(view, reports),
             groups: GroupStatus::all(sources),
         };
-        for Trouble { id, text } in troubles(&status, view) {
+        let mut advice = Vec::new();
+        for Trouble { id, text } in troubles(&status, view, &mut advice) {
             status.add_trouble(id, text);
         }
-        status.notes = notes(&status);
+        status.notes = notes(&status, &mut advice);
+        status.advice = advice;
         status.notes.extend(unsteady_notes(view));
         status.notes.extend(outage_note(view));
         status
@@ -192,6 +196,8 @@ fn guest_status(
         epoch,
         vcpus: guest.spec.vcpus,
         memory_mib: guest.spec.memory_mib,
+        ram_mib: guest_definition(&view.state, id)
+            .map_or(guest.spec.memory_mib, |it| it.guest.memory.get()),
         priority: guest.spec.priority,
         policy: view.state.guest_policy(id).into(),
         failures: guest.failures,

@@ -212,7 +212,7 @@ fn ask_storage(client: &mut Client, view: &ClusterView) -> Result<Vec<(BoardId, 
 /// Says how far a key rotation is, if one is in progress.
 pub(super) fn key_rotation_note(client: &Client) -> Result<Option<String>> {
     let note = |silent: Vec<String>| match silent.is_empty() {
-        true => "all have the new key: `hearth key done` removes the former one".into(),
+        true => "all boards have the new key: `hearth key done` removes the old one".into(),
         false => format!(
             "{}: no answer under the new key; repack and restart them, one after another",
             silent.join(", ")

@@ -71,14 +71,14 @@ impl ClusterStatus {
         };
         let older = boards_with(EncryptionId::OlderRelease).map(|names| {
             format!(
-                "{names}: an earlier release cannot encrypt, so {EVERYTHING} go there and back in the clear \
+                "{names}: an earlier release cannot encrypt, so {EVERYTHING} travel to and from it in the clear \
                  (`hearth upgrade`)"
             )
         });
         let without_entropy = boards_with(EncryptionId::LacksEntropy).map(|names| {
             let effect = match is_wanted {
                 true => "join a cluster with `encrypt = true`".into(),
-                false => format!("encrypt, so {EVERYTHING} go there and back in the clear"),
+                false => format!("encrypt, so {EVERYTHING} travel to and from it in the clear"),
             };
             format!(
                 "{names}: a board without a source of random numbers cannot {effect}. Give it a random seed in its \

@@ -6,7 +6,7 @@ use cluster_proto::wire::note::Note;
 
 use super::types::Quorum;
 use crate::ClusterView;
-use crate::cluster::words::listed;
+use crate::cluster::words::{listed, names_are};
 
 /// Explains why there is no leader, and which voters must return.
 pub(crate) fn no_leader(view: &ClusterView, quorum: &Quorum) -> String {
@@ -24,16 +24,21 @@ pub(crate) fn no_leader(view: &ClusterView, quorum: &Quorum) -> String {
         .iter()
         .filter(|voter_slot| view.report(voter_slot.1).is_none())
         .map(|voter_slot| view.board_name(voter_slot.1));
-    let missing = missing.collect::<Vec<_>>().join(", ");
-    if missing.is_empty() {
-        return format!(
-            "there is no leader: all {voters} voters are there, and recover by themselves in a moment"
-        );
+    let absent: Vec<_> = missing.collect();
+    let missing = listed(&absent, "and");
+    if absent.is_empty() {
+        return "there is no leader: all voters are online, and are about to elect one".into();
     }
     if present < needed {
+        let who = match (absent.len(), needed - present) {
+            (1, _) => "it returns".into(),
+            (_, 1) => "one of them returns".into(),
+            (all, lacking) if lacking >= all => "they return".into(),
+            (_, lacking) => format!("{lacking} of them return"),
+        };
         return format!(
-            "there is no leader: {present} of {voters} voters answer, and {needed} are needed; nothing is agreed and \
-             nothing fails over until enough are back of {missing}"
+            "no quorum: {} offline. Guests are paused until {who}",
+            names_are(&absent)
         );
     }
     let remember = membership.members().filter(|&(_, board, memory)| {
@@ -42,14 +47,14 @@ pub(crate) fn no_leader(view: &ClusterView, quorum: &Quorum) -> String {
     });
     if remember.count() < *needed {
         return format!(
-            "there is no leader: too few of the voters that answer still have the cluster state; they recover by \
-             themselves when {missing} is there, too (gone for good? `hearth reform --help`)"
+            "there is no leader: too few of the online voters still have the cluster state. Bring {missing} back, or \
+             see `hearth reform --help` if that is impossible"
         );
     }
     format!(
-        "there is no leader: {present} of {voters} voters answer, which is enough if they hear each other; after a \
-         restart they wait {} s for {missing}, which may have a newer cluster state, and for longer if they know that \
-         it has (gone for good? `hearth reform --help`)",
+        "there is no leader: {present} of {voters} voters are online, which is enough if they can reach each other. \
+         After a restart they wait {} s for {missing}, or longer if they know that a newer cluster state is there. If \
+         that is lost for good, see `hearth reform --help`",
         RECOVERY_TIMEOUT.0 / 1_000_000
     )
 }

@@ -116,10 +116,12 @@ impl PathTable {
         let name = |board| view.board_name(board);
         if Self::all(self.0.iter().map(|it| it.2), paths) {
             return vec![match paths {
-                Paths::Link => "boards hear one another by the cluster's own link alone: their network carries \
-                 nothing between them, and guests are out of reach".into(),
-                _ => "boards hear one another by the network alone: the cluster's own link carries nothing; look at \
-                 its switch and cables".into(),
+                Paths::Link =>
+                    "the network between the boards is down, so guests are unreachable. Only the cluster link \
+                     works".into(),
+                _ =>
+                    "the cluster link is down, so the boards use only the network. Check the link's switch and \
+                     cables".into(),
             }];
         }
         let mut boards: Vec<_> = self.0.iter().map(|it| it.1).collect();
@@ -132,20 +134,17 @@ impl PathTable {
         let pairs = pairs.map(|(from, other, _)| {
             let (from, other) = (name(*from), name(*other));
             match paths {
-                Paths::Link => format!("{from} hears {other} by the cluster's own link alone"),
-                _ => format!(
-                    "{from} hears {other} by the network alone, not by the cluster's own link"
-                ),
+                Paths::Link => format!("{from} hears {other} only on the cluster link"),
+                _ => format!("{from} hears {other} only on the network, not on the cluster link"),
             }
         });
         let whole = boards.iter().map(|board| match (paths, name(*board)) {
             (Paths::Link, name) => format!(
-                "{name} is heard by the cluster's own link alone: it is cut off from the network, and nobody outside \
-                 reaches its guests (`hearth drain {name}` moves them)"
+                "{name} is cut off from the network, so its guests are unreachable. `hearth drain {name}` moves them \
+                 over the cluster link"
             ),
             (_, name) => format!(
-                "{name} is heard by the network alone: look at its second NIC and its cable, which are for the \
-                 cluster's own link"
+                "{name} is cut off from the cluster link. Check its second NIC and that cable"
             ),
         });
         whole.chain(pairs).collect()
@@ -165,8 +164,8 @@ pub(crate) fn out_of_reach(view: &ClusterView, board: BoardId) -> Option<String>
     let name = view.board_name(board);
     is_heard_only_by.then(|| {
         format!(
-            "its board, {name}, is cut off from the network: nobody outside reaches it there (`hearth migrate` moves \
-             it by the cluster's own link)"
+            "its board, {name}, is cut off from the network, so the guest is unreachable. `hearth migrate` moves it \
+             over the cluster link"
         )
     })
 }
@@ -207,7 +206,7 @@ mod tests {
         }
         let (faults, _) = faults_with(|_, _| Paths::Network);
         assert!(
-            faults.len() == 1 && faults[0].contains("link carries nothing"),
+            faults.len() == 1 && faults[0].contains("the cluster link is down"),
             "{faults:?}"
         );
         let beta_by = |paths| {
@@ -218,14 +217,13 @@ mod tests {
         };
         let (faults, target) = faults_with(beta_by(Paths::Link));
         assert!(
-            faults.len() == 1
-                && faults[0].starts_with("beta is heard by the cluster's own link alone"),
+            faults.len() == 1 && faults[0].starts_with("beta is cut off from the network"),
             "{faults:?}"
         );
         assert!(target.is_some_and(|it| it.contains("beta, is cut off")));
         let (faults, target) = faults_with(beta_by(Paths::Network));
         assert!(
-            faults.len() == 1 && faults[0].starts_with("beta is heard by the network alone"),
+            faults.len() == 1 && faults[0].starts_with("beta is cut off from the cluster link"),
             "{faults:?}"
         );
         assert_eq!(target, None);
@@ -235,7 +233,7 @@ mod tests {
         });
         assert_eq!(
             faults,
-            ["alpha hears beta by the network alone, not by the cluster's own link"]
+            ["alpha hears beta only on the network, not on the cluster link"]
         );
     }
 }

@@ -45,14 +45,16 @@ impl ClusterStatus {
     /// Adds dead guests as troubles, and those that only seem dead as notes.
     pub(super) fn add_symptoms(&mut self, symptoms: &[(GuestId, SymptomId)]) {
         for &(guest, symptom) in symptoms {
-            let Some(row) = self
-                .guest_mut(guest)
-                .filter(|it| it.phase_id == PhaseId::Running)
-            else {
+            let row = self.guests.iter_mut().find(|it| it.number == guest.0);
+            let Some(row) = row.filter(|it| it.phase_id == PhaseId::Running) else {
                 continue;
             };
             (row.symptom_id, row.symptom) = (Some(symptom), Some(symptom.fact().into()));
-            let text = format!("guest {}: {}", row.name, symptom.explain(&row.name));
+            let text = format!(
+                "guest {}: {}",
+                row.name,
+                symptom.explain(&row.name, &mut self.advice)
+            );
             if symptom.is_certain() {
                 row.trouble_id.get_or_insert(TroubleId::GuestDead);
                 row.trouble.get_or_insert_with(|| symptom.fact().into());
@@ -121,7 +123,7 @@ impl ClusterStatus {
             if damage.repaired > 0 {
                 self.notes.push(format!(
                     "{name} has repaired damage on its disk since it booted ({} in all; `hearth events` lists it): \
-                     replace the disk if that goes on",
+                     replace the disk if it happens again",
                     damage.repaired
                 ));
             }

@@ -64,8 +64,11 @@ pub struct GuestUsage {
     pub cpu_used_percent: Option<f64>,
     /// The time that its vCPUs wait for a core, summed up, in percent.
     pub cpu_waited_percent: Option<f64>,
-    /// The size of its memory.
+    /// What it takes of its board's memory.
     pub memory_mib: u32,
+    /// The size of its own memory, as configured.
+    #[serde(default)]
+    pub ram_mib: u32,
     /// The history of its CPU usage in percent of one core, the newest value last.
     pub course: Vec<u32>,
 }
@@ -113,7 +116,11 @@ impl Top {
         let mut guests: Vec<_> = guests
             .map(|guest| GuestUsage {
                 course: history(guest.board.as_deref(), Some(guest.number), 1),
-                state: guest.state_text().into(),
+                state: match (guest.state(), &guest.board) {
+                    // Scripts compare this value.
+                    (GuestState::Waiting, None) => guest.phase.clone(),
+                    _ => guest.state_text().into(),
+                },
                 state_id: guest.state(),
                 name: guest.name,
                 board: guest.board,
@@ -121,6 +128,7 @@ impl Top {
                 cpu_used_percent: guest.cpu_used_percent,
                 cpu_waited_percent: guest.cpu_waited_percent,
                 memory_mib: guest.memory_mib,
+                ram_mib: guest.ram_mib,
             })
             .collect();
         boards.sort_by(|a, b| busiest_first(a.busy_percent, b.busy_percent));

@@ -5,7 +5,6 @@ use cluster_proto::limits::STEADY;
 
 use super::leaderless::no_leader;
 use super::types::{BoardStatus, ClusterStatus, Quorum};
-use crate::ClusterView;
 use crate::base::ids::{BoardState, TroubleId};
 use crate::cluster::connection::{ClusterTime, QUERIES_SINCE};
 use crate::cluster::words;
@@ -15,6 +14,7 @@ use crate::operations::guests::trouble::Trouble;
 use crate::operations::power;
 use crate::operations::replicas::only_copy_note;
 use crate::operations::services::ServiceStatus;
+use crate::{ActionId, Advice, ClusterView};
 
 /// A smaller difference between two clocks is not worth a note.
 const MAX_CLOCK_SKEW_MS: u64 = 5_000;
@@ -22,7 +22,11 @@ const MAX_CLOCK_SKEW_MS: u64 = 5_000;
 const OUTAGE_NOTE_S: u32 = 24 * 60 * 60;
 
 /// What is wrong with a cluster, the gravest first.
-pub(super) fn troubles(status: &ClusterStatus, view: &ClusterView) -> Vec<Trouble> {
+pub(super) fn troubles(
+    status: &ClusterStatus,
+    view: &ClusterView,
+    advice: &mut Vec<Advice>,
+) -> Vec<Trouble> {
     let shutdown = power::status_line(view).map(|it| TroubleId::ShuttingDown.with(it));
     let mut troubles = Vec::from_iter(shutdown);
     let Quorum {
@@ -34,10 +38,8 @@ pub(super) fn troubles(status: &ClusterStatus, view: &ClusterView) -> Vec<Troubl
     if !status.founded {
         let missing = voters.saturating_sub(present);
         troubles.push(TroubleId::NotFounded.with(match missing {
-            0 => "the cluster is not founded yet: all voters are there, it takes a moment".to_string(),
-            missing => format!(
-                "the cluster is not founded yet: that takes all {voters} voters, and {missing} of them are missing"
-            ),
+            0 => "the cluster is not founded yet: all voters are online, and it is forming".to_string(),
+            _ => format!("the cluster is not founded yet: it needs every voter, and has {present} of {voters}"),
         }));
     } else if status.leader.is_none() {
         troubles.push(TroubleId::NoLeader.with(no_leader(view, &status.quorum)));
@@ -47,16 +49,16 @@ pub(super) fn troubles(status: &ClusterStatus, view: &ClusterView) -> Vec<Troubl
             .map(|voter_slot| view.board_name(voter_slot.1))
             .unwrap_or_default();
         troubles.push(TroubleId::QuorumAtRisk.with(format!(
-            "only {voter} votes: when it is lost, all guests are paused; a witness or a third board changes that \
-             (`hearth witness --help`)"
+            "{voter} is the only voter: if it is lost, all guests are paused. Add a third board or a witness (`hearth \
+             witness --help`)"
         )));
     } else if !survives_one_more_loss && voters > 1 {
         troubles.push(TroubleId::QuorumAtRisk.with(format!(
-            "{present} of {voters} voters are there: the loss of one more stops the cluster from deciding"
+            "{present} of {voters} voters are online: if one more is lost, all guests are paused"
         )));
     }
     for ((id, _), board) in view.state.boards().zip(&status.boards) {
-        troubles.extend(board_troubles(board, status, view.grace_left_s(id)));
+        troubles.extend(board_troubles(board, status, view.grace_left_s(id), advice));
     }
     troubles.extend(
         status
@@ -71,8 +73,10 @@ pub(super) fn troubles(status: &ClusterStatus, view: &ClusterView) -> Vec<Troubl
             .map(|it| TroubleId::PackageMismatch.with(it)),
     );
     if status.disarmed {
-        troubles
-            .push(TroubleId::Disarmed.with("failover is off everywhere: `hearth arm` turns it on"));
+        let arm = Advice::new(ActionId::Arm, None).offer(advice);
+        troubles.push(
+            TroubleId::Disarmed.with(format!("failover is off everywhere: {arm} turns it on")),
+        );
     }
     let services = status.services.iter().filter_map(ServiceStatus::trouble);
     troubles.extend(services.map(|it| TroubleId::ServiceDown.with(it)));
@@ -97,11 +101,12 @@ pub(super) fn troubles(status: &ClusterStatus, view: &ClusterView) -> Vec<Troubl
 
 /// Lists what is worth knowing, but not wrong. A lack of spare capacity is among it, since a guest may be pinned to its
 /// board on purpose.
-pub fn notes(status: &ClusterStatus) -> Vec<String> {
+pub(super) fn notes(status: &ClusterStatus, advice: &mut Vec<Advice>) -> Vec<String> {
     let drained = status.boards.iter().filter(|board| board.drained);
     let drained = drained.map(|board| {
         let name = &board.name;
-        format!("{name} is drained: no guest goes there (`hearth undrain {name}`)")
+        let undrain = ActionId::Undrain.offer(name, advice);
+        format!("{name} is drained, and takes no guests until {undrain}")
     });
     let spare = status.no_spare_for.iter();
     let spare =
@@ -146,7 +151,7 @@ pub(super) fn outage_note(view: &ClusterView) -> Option<String> {
     let mut range = vec![duration(lengths.clone().min()?), duration(lengths.max()?)];
     range.dedup();
     Some(format!(
-        "{} had no quorum for {}, {} ago. No guest can run on a board without one",
+        "{} had no quorum for {}, {} ago. Guests cannot run without a quorum",
         words::listed(&boards, "and"),
         range.join(" to "),
         duration(latest.ago_s)
@@ -163,13 +168,14 @@ pub(crate) fn clock_note(status: &ClusterStatus, view: &ClusterView) -> Option<S
         // A cluster has at most 16 boards, so the index fits.
         let name = view.board_name(BoardId(older as u8));
         return Some(format!(
-            "{name} has an older release: until it is upgraded, what happens gets no time of day"
+            "{name} runs an older release, so events have no timestamps until it is upgraded"
         ));
     }
     let ClusterTime { source, ahead_ms } = status.clock?;
     let Some(source) = source else {
-        return Some("the boards know no time of day: `ntp` in cluster.toml, a witness, or a tool on a machine whose \
-         clock is set tells them".into());
+        return Some(
+            "the boards do not know the time of day. Set `ntp` in cluster.toml, add a witness, or run this tool on a \
+             machine whose clock is set".into());
     };
     if ahead_ms.unsigned_abs() > MAX_CLOCK_SKEW_MS {
         let (by, way) = (
@@ -177,7 +183,7 @@ pub(crate) fn clock_note(status: &ClusterStatus, view: &ClusterView) -> Option<S
             direction(ahead_ms > 0),
         );
         return Some(format!(
-            "the cluster's clock is {by} {way} this machine's; it has its time from {}",
+            "the cluster's clock is {by} {way} this machine's, and was set by {}",
             words::time_source(source)
         ));
     }
@@ -185,8 +191,8 @@ pub(crate) fn clock_note(status: &ClusterStatus, view: &ClusterView) -> Option<S
     let ahead = newest.saturating_sub(view.unix_ms);
     (ahead > MAX_CLOCK_SKEW_MS).then(|| {
         format!(
-            "a clock that was {} ahead has dated events: time never goes back there, so new ones have that date \
-             until it has come",
+            "earlier events were dated by a clock that was {} ahead. New events get that timestamp until real time \
+             catches up",
             rough_duration(ahead)
         )
     })
@@ -211,41 +217,44 @@ fn board_troubles(
     board: &BoardStatus,
     status: &ClusterStatus,
     grace_left_s: Option<u32>,
+    advice: &mut Vec<Advice>,
 ) -> Vec<Trouble> {
     let name = &board.name;
     let mut troubles = Vec::new();
     let gone = board.life.is_none() && !board.answers;
     if let Some(seconds) = grace_left_s.filter(|_| gone) {
+        let drain = ActionId::Drain.offer(name, advice);
         troubles.push(TroubleId::BoardSilent.with(format!(
-            "{name} is still silent after a network outage, and has {seconds} s left to return (`rejoin_grace`). \
-             If it is dead, `hearth drain {name}` ends that wait"
+            "{name} is still silent after a network outage, and has {seconds} s left to return (`rejoin_grace`). If it \
+             is dead, {drain} ends that wait"
         )));
     } else if gone {
         let role = if board.witness { "witness" } else { "board" };
         troubles.push(TroubleId::BoardSilent.with(format!(
-            "nobody hears {role} {name}: it is off or cut off, or was packed with another key"
+            "{role} {name} is offline. Check its power and network, and that it was packed with this cluster's key"
         )));
     } else if board.rebooted {
         troubles.push(
             TroubleId::BoardJoining.with(format!("{name} has rebooted and has not rejoined yet")),
         );
     } else if status.founded && board.state == BoardState::Out && status.leader.is_some() {
-        troubles
-            .push(TroubleId::BoardJoining.with(format!("{name} is there and has not joined yet")));
+        troubles.push(
+            TroubleId::BoardJoining.with(format!("{name} is online, but has not joined yet")),
+        );
     }
     if board.leaseless_ms > 0 && !board.witness && status.founded {
         let effect = match board.guests.is_empty() {
-            true => "it can run no guest",
+            true => "it cannot run guests",
             false => "its guests are paused",
         };
         troubles.push(TroubleId::NoLease.with(format!(
-            "{name} has had no lease for {} ms: {effect}",
-            board.leaseless_ms
+            "{name} has no lease, because it cannot reach a quorum: {effect}"
         )));
     }
     if board.disarmed {
+        let arm = ActionId::Arm.offer(name, advice);
         troubles.push(TroubleId::Disarmed.with(format!(
-            "{name} is disarmed: nobody takes its guests over if it is lost (`hearth arm {name}`)"
+            "{name} is disarmed: its guests will not fail over. {arm} turns failover on"
         )));
     }
     troubles
@@ -272,15 +281,16 @@ pub(crate) fn package_mismatches(view: &ClusterView) -> Vec<String> {
     }
     if newest.is_some() {
         return vec![format!(
-            "{}: still packed from an older configuration than others. `hearth upgrade` repacks them, one after \
-             another: who votes, and `failover_timeout`, follow when all have the same",
+            "{}: still packed from an older configuration than others. Run `hearth upgrade`: changes to the voters and \
+             to `failover_timeout` take effect once all boards are repacked",
             differ.join(", ")
         )];
     }
     let source = view.board_name(view.source);
     let describe = |name| {
         format!(
-            "{name} was packed from another configuration than {source}: pack and start both from the same"
+            "{name} was packed from another configuration than {source}. Repack both from the same one, and restart \
+             them"
         )
     };
     differ.into_iter().map(describe).collect()

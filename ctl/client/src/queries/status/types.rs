@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::backups::LastBackup;
 use super::links::Links;
+use crate::Advice;
 use crate::base::ids::{
     BoardState, DesiredState, EncryptionId, GuestState, ManagerId, PhaseId, ReasonId, TroubleId,
 };
@@ -42,6 +43,9 @@ pub struct ClusterStatus {
     pub trouble_ids: Vec<TroubleId>,
     /// What is worth knowing, but not wrong.
     pub notes: Vec<String>,
+    /// The remedies in `troubles` and `notes` that one command carries out.
+    #[serde(default)]
+    pub advice: Vec<Advice>,
     /// What crosses the network unencrypted, and because of which boards. With `encrypt = true` these are troubles.
     #[serde(default)]
     pub in_the_clear: Vec<String>,
@@ -218,8 +222,11 @@ pub struct GuestStatus {
     pub epoch: u64,
     /// The number of its vCPUs.
     pub vcpus: u16,
-    /// The size of its memory.
+    /// What it takes of its board's memory: `ram_mib`, its firmware's flash, and its ephemeral disks' overlays.
     pub memory_mib: u32,
+    /// The size of its own memory, as configured.
+    #[serde(default)]
+    pub ram_mib: u32,
     /// Its placement priority; a higher one wins.
     pub priority: u8,
     /// The number of its recent failures.
@@ -308,7 +315,7 @@ impl GuestStatus {
     pub fn state_text(&self) -> &str {
         match self.state() {
             _ if self.is_paused() => "paused",
-            GuestState::Waiting | GuestState::Unknown => &self.phase,
+            GuestState::Unknown => &self.phase,
             other => other.as_str(),
         }
     }
@@ -328,7 +335,7 @@ impl GuestStatus {
         let full = self.full_disks.iter();
         let full = full.map(|disk| format!("{}: `hearth why {}`", disk.trouble(), self.name));
         let next = self.changes_at_next_start;
-        let next = next.then(|| "was reconfigured, for when it starts next".to_string());
+        let next = next.then(|| "has changes that take effect at its next start".to_string());
         let all: Vec<_> = self
             .trouble
             .iter()

@@ -5,7 +5,7 @@ mod services;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::placement::{self, Choice, Verdict};
-use cluster_proto::state::types::{EventKind, Phase, Reason, Wanted};
+use cluster_proto::state::types::{EventKind, Origin, Phase, Reason, Wanted};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -25,10 +25,12 @@ use crate::operations::scheduling::advice;
 use crate::operations::services::ServiceReports;
 use crate::operations::snapshots::gaps;
 use crate::queries::status::out_of_reach;
-use crate::{Client, ClusterView, Result};
+use crate::{ActionId, Advice, Client, ClusterView, Result};
 use notes::{migration_notes, notes};
 
 pub use services::Namesakes;
+
+const RETIRING: &str = "its group no longer needs it";
 
 /// The explanation of whatever has a name.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -93,6 +95,9 @@ pub struct GuestExplanation {
     pub no_spare_for: Option<String>,
     /// Further findings, with advice.
     pub notes: Vec<String>,
+    /// The remedies in `summary` and `notes` that one command carries out.
+    #[serde(default)]
+    pub advice: Vec<Advice>,
     /// The counters of its NICs, if its board reports them.
     pub cards: Vec<NicStats>,
     /// The state of the guest's replicated volumes.
@@ -169,7 +174,8 @@ pub fn query(client: &mut Client, name: &str) -> Result<Explanation> {
     let loads = load::ask_all(client, &view)?;
     let symptoms = health::ask(client, &view)?;
     if let Some((_, symptom)) = symptoms.iter().find(|it| it.0 == id) {
-        explanation.notes.insert(0, symptom.explain(name));
+        let note = symptom.explain(name, &mut explanation.advice);
+        explanation.notes.insert(0, note);
     }
     let unresponsive = health::unresponsive(&symptoms);
     explanation
@@ -213,8 +219,7 @@ pub fn query(client: &mut Client, name: &str) -> Result<Explanation> {
         .extend(gaps::Listings::ask(client, &view, pools)?.notes(&view, id));
     let renewing = replicas::ask_resyncs(client, &view, owner)?;
     let renewing = renewing.iter().filter(|it| it.0 == id);
-    (explanation.notes)
-        .extend(renewing.map(|it| format!("the other copy of its volumes: {}", it.1)));
+    (explanation.notes).extend(renewing.map(|it| it.1.to_string()));
     let protection = ProtectionStatus::ask(client, &view, id)?;
     let lacks = protection.lacks.iter();
     explanation
@@ -245,20 +250,27 @@ fn explain_with_spare(
     let board = |board: BoardId| view.board_name(board);
     let guest = |guest: GuestId| view.guest_name(guest);
     let name = guest(id);
-    let reason = match view.is_retiring(id) {
-        true => "its group no longer needs it",
-        false => words::guest_reason(view.state.guest(id)?),
+    let entry = view.state.guest(id)?;
+    let (reason, cause) = match entry.origin {
+        _ if view.is_retiring(id) => (RETIRING, RETIRING),
+        Origin::Arrived { .. } => (
+            words::guest_reason(entry),
+            words::migration_cause(entry.cause()),
+        ),
+        _ => (words::guest_reason(entry), words::cause(entry.cause())),
     };
+    let mut offered = Vec::new();
     let summary = match (why.wanted, why.phase, why.owner) {
-        (Wanted::Stopped, Phase::Unowned, _)
-            if matches!(why.reason, Reason::PoweredOff | Reason::ShutDown) =>
-        {
-            format!("{name} is stopped, because {reason}: `hearth guest start {name}`")
-        }
         (Wanted::Stopped, Phase::Unowned, _) => {
-            format!("{name} is stopped, as an operator wants it: `hearth guest start {name}`")
+            let start = ActionId::Start.offer(&name, &mut offered);
+            match why.reason {
+                Reason::PoweredOff | Reason::ShutDown => {
+                    format!("{name} is stopped, because {cause}. {start} starts it")
+                }
+                _ => format!("{name} is stopped. {start} starts it"),
+            }
         }
-        (_, Phase::Unowned, _) => format!("{name} should run and does not"),
+        (_, Phase::Unowned, _) => format!("{name} is waiting to start"),
         _ if let Some(wait) = view.failover_wait(id) => format!("{name} is {wait}"),
         (_, phase, owner) => {
             let on = owner.map_or_else(|| "nowhere".into(), board);
@@ -267,14 +279,14 @@ fn explain_with_spare(
             let strain = view.state.outfits[id.at()].strain.as_ref();
             let strain = strain.filter(|_| is_balanced);
             match strain.and_then(|strain| advice::strain_text(view, id, strain)) {
-                Some(strain) => format!("{name} is {phase} on {on}: {reason}; {strain}"),
-                None if view.has_failed_over(id) => format!(
-                    "{name} is {phase} on {on}, from its standby, since its board was lost: {reason}"
-                ),
+                Some(strain) => format!("{name} is {phase} on {on}: {cause}; {strain}"),
+                None if view.has_failed_over(id) => {
+                    format!("{name} is {phase} on {on}, after a failover to its standby: {cause}")
+                }
                 None if why.reason == Reason::Drained && view.state.is_live(id) => {
                     format!("{name} is {phase} on {on}: its former board was drained")
                 }
-                None => format!("{name} is {phase} on {on}: {reason}"),
+                None => format!("{name} is {phase} on {on}: {cause}"),
             }
         }
     };
@@ -291,7 +303,7 @@ fn explain_with_spare(
         let mut text = match verdict {
             Verdict::NoReplica(_) if is_unknown => "has no copy of the guest's volumes".into(),
             Verdict::NoReplica(_) if let Some(why) = replicas::unverified(view, id, at) => why,
-            _ => words::verdict(verdict, &board, &guest),
+            _ => view.verdict_phrase(at, verdict),
         };
         if fits && view.grace_left_s(at).is_some() {
             text += ", but has not returned from a network outage yet";
@@ -340,26 +352,26 @@ fn explain_with_spare(
         boards: judged.collect(),
         no_spare_for: why.no_spare_for.map(board),
         notes: Vec::new(),
+        advice: Vec::new(),
         cards: Vec::new(),
         replicas: ReplicaSetStatus::of(view, id),
         protection: ProtectionStatus::of(view, id),
         policy: view.state.guest_policy(id).into(),
     };
-    explanation.notes = notes(&explanation, view, id, why.owner);
+    explanation.notes = notes(&explanation, view, id, why.owner, &mut offered);
     explanation.notes.splice(..0, stopping::progress(view, id));
     let unreached = why.owner.and_then(|owner| out_of_reach(view, owner));
     explanation.notes.extend(unreached);
-    let moves = view
-        .state
-        .guest(id)
-        .map(|guest| migration_notes(view, guest));
-    explanation.notes.extend(moves.into_iter().flatten());
+    explanation
+        .notes
+        .extend(migration_notes(view, entry, &mut offered));
     if view.is_asleep(id) {
+        let wake = ActionId::Wake.offer(&explanation.guest, &mut offered);
         explanation.notes.push(format!(
-            "it has put itself to sleep: who speaks with it wakes it, and so does `hearth guest wake {}`",
-            explanation.guest
+            "it has suspended itself. Network traffic or console input wakes it, as does {wake}"
         ));
     }
+    explanation.advice = offered;
     Some(explanation)
 }
 

@@ -5,7 +5,6 @@ use cluster_proto::placement::{self, Verdict};
 use cluster_proto::state::types::{EventKind, Guest, Reason};
 
 use super::GuestExplanation;
-use crate::ClusterView;
 use crate::base::ids::{DesiredState, PhaseId};
 use crate::cluster::words;
 use crate::operations::boards::storage::FREE_SPACE_ADVICE;
@@ -17,6 +16,7 @@ use crate::operations::power::order;
 use crate::operations::replicas::{self, ReplicaSetStatus};
 use crate::operations::scheduling::shares::shortfall;
 use crate::queries::status::{blocked_return, quorum};
+use crate::{ActionId, Advice, ClusterView};
 
 /// A note if a full pool has caused the guest's last change of boards.
 fn left_full_pool(view: &ClusterView, id: GuestId) -> Option<String> {
@@ -36,6 +36,7 @@ pub(super) fn notes(
     view: &ClusterView,
     id: GuestId,
     owner: Option<BoardId>,
+    advice: &mut Vec<Advice>,
 ) -> Vec<String> {
     let mut notes = Vec::from_iter(lost_images::trouble(&view.state, id));
     let should_start = explanation.wanted == DesiredState::Running && owner.is_none();
@@ -45,7 +46,7 @@ pub(super) fn notes(
     let name = &explanation.guest;
     if let Some(holder) = placement::pinned_by_volume(&view.state, id) {
         notes.push(format!(
-            "a local volume of {name} is on {}: it runs there or nowhere, and does not fail over",
+            "a local volume of {name} is on {}, so it can run only there, and does not fail over",
             view.board_name(holder)
         ));
         if !view.is_heard(holder) {
@@ -61,17 +62,20 @@ pub(super) fn notes(
     notes.extend(checks::notes(view, id));
     if explanation.failures > 0 {
         notes.push(format!(
-            "it failed {} recently; it is tried again after a pause that grows with each failure, up to 20 s",
-match explanation.failures { 1 => "once".into(), count => format!("{count} times") }
+            "it failed {} recently. The delay before each retry grows, up to 20 s",
+            match explanation.failures {
+                1 => "once".into(),
+                count => format!("{count} times"),
+            }
         ));
     }
     let waits_for_volumes = view.leader.is_some() && replicas::before_placement(view, id).is_some();
     if should_start && !waits_for_volumes && !(is_held && explanation.would_go.is_some()) {
         notes.push(match (&explanation.would_go, &explanation.would_displace) {
             _ if view.leader.is_none() => {
-                "there is no leader, and only a leader places guests: `hearth status`".into()
+                "it cannot start while the cluster has no leader. See `hearth status`".into()
             }
-            (Some(to), None) => format!("it is about to go to {to}"),
+            (Some(to), None) => format!("it is about to start on {to}"),
             (Some(to), Some(other)) => format!("it waits for {other} to leave {to}"),
             // Commands that wait show this note without the boards' verdicts.
             (None, _) => format!(
@@ -82,8 +86,7 @@ match explanation.failures { 1 => "once".into(), count => format!("{count} times
     }
     if view.leader.is_none() {
         notes.push(
-            "there is no leader: this is how it was when there was one, and may be out of date"
-                .into(),
+            "there is no leader, so this is the last known state, and may be out of date".into(),
         );
     }
     notes.extend(blocked_return(view));
@@ -96,26 +99,24 @@ match explanation.failures { 1 => "once".into(), count => format!("{count} times
         let name = view.board_name(owner);
         let votes = view.state.seats.storage_id(owner).is_some();
         notes.push(if votes && !quorum(view).survives_one_more_loss {
-            format!("if {name} is lost, too few voters are left for a failover: `hearth status`")
+            format!("if {name} is lost, too few voters are left for a failover. See `hearth status`")
         } else if let Some(outlook) = explanation.protection.outlook() {
             format!("if {name} is lost, {outlook}")
         } else if elsewhere && !view.state.is_copied(id, owner) {
             format!(
-                "if {name} is lost, it cannot be started elsewhere yet: an image of it is there only, and another \
-                 board is to fetch a copy"
+                "if {name} is lost, it cannot be started elsewhere yet: one of its images has not been copied to \
+                 another board"
             )
         } else if elsewhere && has_one_copy(view, id) {
             format!("if {name} is lost, it waits for that board: no other one has all of its data yet")
         } else if elsewhere {
             format!("if {name} is lost, it is started elsewhere")
         } else {
-            format!("if {name} is lost, no other board can run it as things are")
+            format!("if {name} is lost, no other board can currently run it")
         });
-        let board = view.state.board(owner);
-        if view.state.disarmed || board.is_some_and(|board| board.disarmed) {
-            notes.push(format!(
-                "failover from {name} is off: `hearth arm` turns it on"
-            ));
+        if view.is_disarmed(owner) {
+            let arm = view.how_to_arm(owner).offer(advice);
+            notes.push(format!("failover from {name} is off: {arm} turns it on"));
         }
     }
     let copies = explanation
@@ -135,8 +136,8 @@ match explanation.failures { 1 => "once".into(), count => format!("{count} times
     }
     if view.state.is_to_stay(id) {
         notes.push(format!(
-            "it stays on its board when that is short of cores (`stay` in its configuration): `hearth migrate \
-             {name}` moves it"
+            "it stays on its board even if that is overloaded (`stay` in its configuration). `hearth migrate {name}` \
+             moves it"
         ));
     }
     let guest = view.state.guest(id);
@@ -146,7 +147,8 @@ match explanation.failures { 1 => "once".into(), count => format!("{count} times
     {
         let cap = guest.share.cap;
         notes.push(format!(
-            "{short}: `hearth scale {name} --cpu-cap {cap}` moves it to a board where it has them, if there is one"
+            "{short}: `hearth scale {name} --cpu-cap {cap}` moves it to a board that can guarantee its cap, if there \
+             is one"
         ));
     }
     if let Some(board) = &explanation.no_spare_for {
@@ -158,20 +160,25 @@ match explanation.failures { 1 => "once".into(), count => format!("{count} times
 }
 
 /// Notes on a migration that is in flight or was aborted.
-pub(super) fn migration_notes(view: &ClusterView, guest: &Guest) -> Vec<String> {
+pub(super) fn migration_notes(
+    view: &ClusterView,
+    guest: &Guest,
+    advice: &mut Vec<Advice>,
+) -> Vec<String> {
     let mut notes = Vec::new();
     let name = &guest.spec.name;
     if let Some(order) = &guest.moving {
+        let cancel = ActionId::CancelMigration.offer(name, advice);
         notes.push(format!(
-            "it is migrating to {}: {} (`hearth migrate {name} --cancel` cancels that)",
+            "it is migrating to {}: {}. {cancel} cancels that",
             view.board_name(order.to),
-            words::migration_reason(order.reason)
+            words::migration_cause(order.reason)
         ));
     }
     if let Some(why) = stage::abort_reason(guest) {
         let which = match guest.stays {
             1 => "its last migration was aborted".to_string(),
-            times => format!("its last {times} migrations were aborted, the newest one"),
+            times => format!("its last {times} migrations were aborted, most recently"),
         };
         notes.push(format!("{which}: {}", words::abort_reason(why)));
     }
@@ -184,7 +191,7 @@ fn auto_cap_note(view: &ClusterView, id: GuestId) -> Option<String> {
     let guest = view.state.guest(id)?;
     let (least, most, cap) = (limits.least, limits.most, guest.share.cap);
     Some(format!(
-        "its cap follows its need from {least} to {most} %, and is {cap} %"
+        "its CPU cap is {cap} %, and follows its demand between {least} and {most} %"
     ))
 }
 
@@ -206,7 +213,7 @@ fn shared_cores_note(view: &ClusterView, id: GuestId, owner: BoardId) -> Option<
     };
     let on = view.board_name(owner);
     Some(format!(
-        "it shares cores, and is slower for it: {on} {}; {help}",
+        "its vCPUs share cores, which slows it down: {on} {}; {help}",
         words::shared_cores(vcpus, cores)
     ))
 }

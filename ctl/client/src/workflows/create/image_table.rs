@@ -232,9 +232,11 @@ impl TableBuilder<'_> {
             .filter(|it| ImageSource::is_url(it))
             .count();
         if urls != usize::from(sha256.is_some()) {
-            return Err(Code::InvalidRequest.error(
-                "one of --image and --iso can be a URL; --sha256 is needed then, and only then",
-            ));
+            return Err(Code::InvalidRequest.error(match urls {
+                0 => "--sha256 is only for a URL. Leave it out",
+                1 => "a URL needs a checksum. Add --sha256 DIGEST",
+                _ => "only one of --image and --iso can be a URL. Download the other first",
+            }));
         }
         let mut root =
             Table::from_iter([("name", "root".into()), ("volume", format!("{name}-root"))]);

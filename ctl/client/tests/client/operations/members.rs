@@ -89,9 +89,8 @@ fn plans_name_the_volumes_that_go_with_members() {
         delete.preview(),
         remove.preview(),
     ] {
-        let names_it = |it: &String| {
-            it.starts_with("volume web-1-root-") && it.contains("(1024.0 KiB) is deleted")
-        };
+        let names_it =
+            |it: &String| it.starts_with("volume web-1-root-") && it.contains("(1 MiB) is deleted");
         assert!(preview.destroys.iter().any(names_it), "{preview:?}");
     }
 

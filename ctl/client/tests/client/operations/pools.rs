@@ -101,7 +101,7 @@ fn a_full_pool_is_a_note_until_a_guest_waits() {
         "on alpha are extents",
         "beta has extents, and cannot be converted",
         "gamma is 81 % full",
-        "20.0 MiB on gamma are unverified",
+        "20 MiB on gamma are unverified",
     ] {
         assert!(
             status.notes.iter().any(|it| it.contains(note)),

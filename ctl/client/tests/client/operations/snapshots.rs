@@ -286,7 +286,7 @@ fn status_says_when_only_one_copy_counts() {
     assert!(
         notes
             .iter()
-            .any(|it| it.starts_with("only the copy on alpha counts for db")),
+            .any(|it| it.starts_with("alpha has the only valid copy of db")),
         "{notes:?}"
     );
 }

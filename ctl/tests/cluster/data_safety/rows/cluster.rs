@@ -17,7 +17,7 @@ pub const ROWS: &[Row] = &[
         steps: &[
             Copy("cluster.key", "moved.key"),
             Lose("cluster.key"),
-            Refused("apply --yes --restart", 3, "is not there"),
+            Refused("apply --yes --restart", 3, "is missing"),
             Edit("patience", "key = 'moved.key'\npatience"),
             SAME,
         ],
@@ -103,7 +103,7 @@ pub const ROWS: &[Row] = &[
         covers: "cluster, cluster.name",
         steps: &[
             Edit("[cluster]\nname = 'home'", "[cluster]\nname = 'away'"),
-            Refused("apply --yes --restart", 3, "nobody of cluster away answers"),
+            Refused("apply --yes --restart", 3, "no board of cluster away answers"),
         ],
         changes: &[],
     },

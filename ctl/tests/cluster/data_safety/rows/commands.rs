@@ -25,7 +25,7 @@ pub const ROWS: &[Row] = &[
             Interrupted("guest create late.toml"),
             Run("guest create late.toml", "is created"),
             Refused("guest create late.toml", 3, "there is a guest copy already"),
-            Refused("apply --restart", 3, "guest copy gives it up; it is kept (4096.0 KiB on alpha)"),
+            Refused("apply --restart", 3, "guest copy gives it up; it is kept (4 MiB on alpha)"),
         ],
         changes: &["alpha/store: 'seed', 4 MiB", "copy: runs, store"],
     },
@@ -79,7 +79,7 @@ pub const ROWS: &[Row] = &[
         steps: &[
             Scripted,
             Refused("guest restore files --from db.hearth --force --yes", 3,
-                    "`memory` is 16.0 MiB in the file and 32.0 MiB now"),
+                    "`memory` is 16 MiB in the file and 32 MiB now"),
             Edit("memory = 16", "memory = 16\nentropy = false"),
             Asks("apply", 0, "when it starts next"),
             Refused("guest restore db --from db.hearth --force --yes", 3,
@@ -103,7 +103,7 @@ pub const ROWS: &[Row] = &[
         steps: &[
             Scripted,
             Asks("guest restore db --from db.hearth --force", 3,
-                 "what it holds now (4096.0 KiB) is kept on alpha as data-before-1"),
+                 "what it holds now (4 MiB) is kept on alpha as data-before-1"),
             Run("guest start db --wait", "runs"),
             SAME,
         ],

@@ -49,7 +49,7 @@ impl Survey<'_> {
         boards.iter().filter(is_silent).collect()
     }
 
-    /// For a plan: "8.0 MiB on alpha and beta".
+    /// For a plan: "8 MiB on alpha and beta".
     pub fn size_and_boards(&self, boards: BoardSet, name: &Label) -> String {
         let sizes = boards.iter().filter_map(|it| self.size_on(it, name));
         let size = sizes.max().map(|it| format!("{} ", Size(it)));

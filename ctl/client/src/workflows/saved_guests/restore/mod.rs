@@ -319,7 +319,7 @@ fn restore(client: &mut Client, start: &Start<'_>, losses: &[Loss]) -> Result<Op
     let (board, seconds) = (client.board_name(board), started.elapsed().as_secs_f64());
     Ok(Some(Restored {
         done: format!(
-            "{guest} has resumed on {board} from {}: {} in {seconds:.1} s, epoch {epoch}",
+            "{guest} has resumed on {board} from {}: {} in {seconds:.1} s",
             path.display(),
             Size(contents.bytes)
         ),

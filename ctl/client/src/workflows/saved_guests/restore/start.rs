@@ -241,7 +241,7 @@ mod tests {
         let explained = crate::queries::why::explain(&scene.0, WEB).expect("a guest");
         assert_eq!(
             explained.in_short().split(';').next(),
-            Some("web is starting on gamma: an operator had it go on from a file")
+            Some("web is starting on gamma: an operator restored it from a file")
         );
         assert_eq!(
             scene.0.board_name(scene.0.state.guest(WEB).unwrap().owner),

@@ -1,0 +1,94 @@
+//! Advice that one command carries out. A sentence quotes it as that command, and the page shows it as a button.
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::base::ids::identifiers;
+
+identifiers! {
+    /// What an [`Advice`] does to its subject.
+    ActionId {
+        /// Starts a guest.
+        Start = "start",
+        /// Wakes a suspended guest.
+        Wake = "wake",
+        /// Stops a guest at once, and boots it again.
+        Restart = "restart",
+        /// Cancels a guest's migration.
+        CancelMigration = "cancel_migration",
+        /// Backs a guest up.
+        BackUp = "back_up",
+        /// Tries to restore a guest's newest backup.
+        TryRestore = "try_restore",
+        /// Drains a board.
+        Drain = "drain",
+        /// Lets guests return to a drained board.
+        Undrain = "undrain",
+        /// Turns failover on, for a board or for the whole cluster.
+        Arm = "arm",
+    }
+}
+
+/// A remedy that one of an answer's sentences proposes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Advice {
+    /// What to do.
+    pub action: ActionId,
+    /// The name of the guest or board; `null` for the whole cluster.
+    pub subject: Option<String>,
+    /// The command that does it. The sentence has this in backquotes.
+    pub command: String,
+}
+
+impl Advice {
+    /// The advice to do `action` to the guest or board with that name.
+    pub fn new(action: ActionId, subject: Option<&str>) -> Self {
+        let words = match action {
+            ActionId::Start => "guest start",
+            ActionId::Wake => "guest wake",
+            ActionId::Restart => "guest restart",
+            ActionId::CancelMigration => "migrate --cancel",
+            ActionId::BackUp => "backup run",
+            ActionId::TryRestore => "backup try",
+            ActionId::Drain => "drain",
+            ActionId::Undrain => "undrain",
+            ActionId::Arm => "arm",
+            ActionId::Unknown => "why",
+        };
+        Self {
+            action,
+            subject: subject.map(String::from),
+            command: Vec::from_iter(["hearth", words].into_iter().chain(subject)).join(" "),
+        }
+    }
+
+    /// Adds this to an answer's advice, and returns the text with which a sentence quotes it.
+    pub(crate) fn offer(self, offered: &mut Vec<Self>) -> String {
+        let quoted = self.to_string();
+        if !offered.contains(&self) {
+            offered.push(self);
+        }
+        quoted
+    }
+
+    /// Whether `sentence` proposes this.
+    pub fn is_quoted_in(&self, sentence: &str) -> bool {
+        sentence.contains(&self.to_string())
+    }
+}
+
+impl ActionId {
+    /// Offers this action on the guest or board with that name; see [`Advice::offer`].
+    pub(crate) fn offer(self, subject: &str, offered: &mut Vec<Advice>) -> String {
+        Advice::new(self, Some(subject)).offer(offered)
+    }
+}
+
+impl fmt::Display for Advice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "`{}`", self.command)
+    }
+}

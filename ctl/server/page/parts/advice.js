@@ -1,0 +1,41 @@
+// Buttons that carry out what a sentence of the cluster advises.
+import { perform } from "../actions.js";
+import { path } from "../api.js";
+import { html } from "../html.js";
+import { isOperator, operatesCluster } from "../store.js";
+import { Action, Sentence } from "./basics.js";
+
+/**
+ * A button's label, who may press it, and the request that it makes.
+ * @param {Api<"Advice">} advice
+ * @returns {[string, () => boolean, Parameters<typeof perform>] | undefined}
+ */
+function remedy({ action, subject }) {
+  const [guest, board] = [path`/guests/${subject ?? ""}`, path`/boards/${subject ?? ""}`];
+  /** @type {Record<Api<"ActionId">, ReturnType<typeof remedy>>} */
+  const remedies = {
+    start: [`Start ${subject}`, isOperator, ["POST", `${guest}/start`]],
+    wake: [`Wake ${subject}`, isOperator, ["POST", `${guest}/wake`]],
+    restart: [`Force restart ${subject}`, isOperator, ["POST", `${guest}/restart`]],
+    cancel_migration: [`Keep ${subject} here`, isOperator, ["DELETE", `${guest}/migration`]],
+    back_up: [`Back up ${subject}`, isOperator, ["POST", `${guest}/backups`]],
+    try_restore: [`Try a restore of ${subject}`, isOperator, ["POST", `${guest}/backups/trial`]],
+    drain: [`Drain ${subject}`, operatesCluster, ["POST", `${board}/drain`]],
+    undrain: [`Undrain ${subject}`, operatesCluster, ["POST", `${board}/undrain`]],
+    arm: [`Turn failover on for ${subject ?? "all"}`, operatesCluster, ["POST", "/cluster/arm", { board: subject }]],
+    unknown: undefined,
+  };
+  return remedies[action];
+}
+
+/**
+ * A sentence, with a button for each piece of `advice` that it quotes.
+ * @param {{ text: string, advice?: Api<"Advice">[] }} props
+ */
+export function Advised({ text, advice = [] }) {
+  const buttons = advice.filter((it) => text.includes(`\`${it.command}\``)).map((it) => {
+    const [label, isAllowed, request] = remedy(it) ?? [];
+    return request && isAllowed?.() && html` <${Action} kind="small" onClick=${() => perform(...request)}>${label}<//>`;
+  });
+  return html`<${Sentence} text=${text} />${buttons}`;
+}
