@@ -40,7 +40,8 @@
 //!
 //! # Layers
 //!
-//! Each is a folder, and uses only those above it in this table. The public modules are all at the crate's root.
+//! Each is a folder, and uses only those above it in this table, except that a wait for a guest asks [`why`] what holds
+//! it up. The public modules are all at the crate's root.
 //!
 //! | layer | modules |
 //! |---|---|

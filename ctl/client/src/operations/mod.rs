@@ -1,5 +1,6 @@
 //! What can be read from and done to one kind of thing: a board, a guest, a volume, a service.
 
+pub mod backup_schedule;
 pub mod boards;
 pub(crate) mod disk_images;
 pub mod events;

@@ -2,12 +2,14 @@
 
 use std::fmt;
 
-use cluster_proto::state::types::GuestSpec;
+use cluster_proto::guest_from_state::guest_definition;
+use cluster_proto::ids::GuestId;
 use el2_hyp::volume::Label;
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::ClusterView;
 use crate::cluster::words::listed;
 
 /// Something that an operation destroys or rolls back.
@@ -124,12 +126,13 @@ impl Loss {
     }
 
     /// The loss of a running guest's memory.
-    pub(crate) fn memory(guest: &GuestSpec) -> Self {
-        let text = format!(
-            "guest {} is stopped, and its memory is lost ({} MiB)",
-            guest.name, guest.memory_mib
-        );
-        Self::new(LossKind::Memory, &guest.name, text)
+    pub(crate) fn memory(view: &ClusterView, guest: GuestId) -> Self {
+        let (name, definition) = (view.guest_name(guest), guest_definition(&view.state, guest));
+        let size = definition.map_or(String::new(), |it| {
+            format!(" ({} MiB)", it.guest.memory.get())
+        });
+        let text = format!("guest {name} is stopped, and its memory is lost{size}");
+        Self::new(LossKind::Memory, &name, text)
     }
 
     pub(crate) fn on(self, board: &str) -> Self {

@@ -100,3 +100,12 @@ impl Done {
         )
     }
 }
+
+/// Returns "what now -> wanted" if the two differ.
+pub(crate) fn difference<T: PartialEq + std::fmt::Display>(
+    what: &str,
+    now: T,
+    wanted: T,
+) -> Option<String> {
+    (now != wanted).then(|| format!("{what} {now} -> {wanted}"))
+}

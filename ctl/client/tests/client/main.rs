@@ -2,6 +2,7 @@
 
 mod answers;
 mod fake;
+mod layers;
 mod operations;
 mod plans;
 mod shutdown;

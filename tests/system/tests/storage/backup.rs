@@ -105,7 +105,7 @@ fn a_backup_gives_way_to_its_guest_and_a_damaged_one_is_repaired() {
 
     cluster.with_restic(
         "for pack in $(find $RESTIC_REPOSITORY/data -type f -size +1M); do chmod u+w $pack; \
-         printf rotten | dd of=$pack bs=1 seek=20 conv=notrunc; done",
+         printf rotten | dd of=$pack bs=1 seek=500000 conv=notrunc; done",
     );
     assert_eq!(cluster.run(&["backup", "verify"]).status.code(), Some(1));
     let status = cluster.run(&["status"]).stdout;

@@ -7,6 +7,8 @@ pub mod drain;
 pub mod failover;
 pub mod health;
 pub mod key;
+pub(crate) mod links;
 pub(crate) mod load;
 pub mod log;
+pub(crate) mod quorum;
 pub mod storage;

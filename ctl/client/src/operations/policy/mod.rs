@@ -13,9 +13,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use toml_edit::Table;
 
+use crate::plan::difference;
 use crate::plan::executor::stale_plan;
-use crate::workflows::apply::difference;
-use crate::workflows::create::image_table::set;
 use crate::{ClusterView, Result};
 
 pub use change::{SetPolicyRequest, plan_set_policy};
@@ -234,6 +233,11 @@ pub(crate) fn delay_note(view: &ClusterView, id: GuestId) -> Option<String> {
             time_text(delay_ms)
         )
     })
+}
+
+/// Gives a table a key, if there is a value for it.
+pub(crate) fn set(table: &mut Table, key: &str, optional: Option<impl Into<toml_edit::Value>>) {
+    table.extend(optional.map(|it| (key, toml_edit::value(it))));
 }
 
 #[cfg(test)]

@@ -13,8 +13,9 @@ use serde::{Deserialize, Serialize};
 use crate::ClusterView;
 use crate::base::ids::identifiers;
 use crate::cluster::words;
+use crate::operations::boards::links::Links;
+use crate::operations::boards::quorum::quorum;
 use crate::operations::events::happened_at;
-use crate::queries::status::{Links, quorum};
 
 identifiers! {
     /// Why the balancer moves no guest.

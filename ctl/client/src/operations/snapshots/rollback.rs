@@ -233,8 +233,7 @@ impl Rollback {
             client.clock.format(self.snapshot.time.saturating_mul(1000)),
             self.keep_as
         );
-        let running = view.state.guest(*guest).filter(|_| view.is_owned(*guest));
-        let mut losses = Vec::from_iter(running.map(|it| Loss::memory(&it.spec)));
+        let mut losses = Vec::from_iter(view.is_owned(*guest).then(|| Loss::memory(view, *guest)));
         losses.push(Loss {
             snapshots: vec![(&self.snapshot).into()],
             ..Loss::new(LossKind::Rollback, name, text).of(&volumes)

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::troubles::rough_duration;
 use super::types::ClusterStatus;
 use crate::base::ids::{TroubleId, identifiers};
-use crate::workflows::backup::REPAIR_ADVICE;
-use crate::workflows::backup::schedule::{is_overdue, is_scheduled};
+use crate::operations::backup_schedule::REPAIR_ADVICE;
+use crate::operations::backup_schedule::{is_overdue, is_scheduled};
 use crate::{ActionId, Advice, ClusterView};
 
 identifiers! {

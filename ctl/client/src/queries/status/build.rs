@@ -5,9 +5,9 @@ use cluster_proto::ids::{BoardId, GuestId, Incarnation, StorageId};
 use cluster_proto::placement::{free_mib, missing_spare};
 use cluster_proto::state::types::{Board, Guest, Phase};
 
-use super::links::Links;
 use super::troubles::{notes, outage_note, troubles, unsteady_notes};
-use super::types::{BoardStatus, ClusterStatus, GuestStatus, Quorum};
+use super::types::{BoardStatus, ClusterStatus, GuestStatus};
+use super::{Links, quorum};
 use crate::ClusterView;
 use crate::base::ids::{BoardState, DesiredState, ManagerId, ReasonId};
 use crate::cluster::words;
@@ -89,40 +89,6 @@ fn newest_term(view: &ClusterView) -> u64 {
     let reports = view.reports.iter().flatten();
     let terms = reports.map(|report| report.status.term.0);
     terms.max().unwrap_or(0)
-}
-
-/// Counts the voters, and those that are present.
-pub(crate) fn quorum(view: &ClusterView) -> Quorum {
-    let membership = &view.state.seats;
-    let voters = membership.iter().count();
-    let heard = |board: BoardId| match view.leader.and_then(|leader| view.report(leader)) {
-        Some(reported) => {
-            view.leader == Some(board)
-                || reported
-                    .echoes
-                    .iter()
-                    .any(|it| it.board == board && it.heard)
-        }
-        // A leader that is out of this tool's reach may still lead the others.
-        None if view.leader.is_some() => view.is_heard(board),
-        None => view.report(board).is_some(),
-    };
-    let blank = view.era.is_blank();
-    // Before the cluster has formed, no voter slot is assigned.
-    let is_assigned = |memory: StorageId| blank || memory != StorageId(0);
-    let present = membership
-        .iter()
-        .filter(|(_, board, memory)| is_assigned(*memory) && heard(*board))
-        .count();
-    // A vacant voter slot does not count towards the majority.
-    let taken = if blank { voters } else { membership.taken() };
-    let needed = taken / 2 + 1;
-    Quorum {
-        voters,
-        present,
-        needed,
-        survives_one_more_loss: present > needed,
-    }
 }
 
 fn board_status(view: &ClusterView, id: BoardId, board: &Board) -> BoardStatus {

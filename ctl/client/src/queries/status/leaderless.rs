@@ -4,7 +4,7 @@ use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::limits::RECOVERY_TIMEOUT;
 use cluster_proto::wire::note::Note;
 
-use super::types::Quorum;
+use super::Quorum;
 use crate::ClusterView;
 use crate::cluster::words::{listed, names_are};
 

@@ -9,7 +9,6 @@ mod build;
 mod details;
 pub(crate) mod encryption;
 mod leaderless;
-mod links;
 mod reports;
 mod top;
 pub(crate) mod troubles;
@@ -17,15 +16,16 @@ mod types;
 
 use crate::{Client, ClusterView, Result};
 
+pub use crate::operations::boards::links::Links;
+pub(crate) use crate::operations::boards::links::out_of_reach;
+pub use crate::operations::boards::quorum::Quorum;
+pub(crate) use crate::operations::boards::quorum::quorum;
 pub use backups::{LastBackup, TrialId};
 pub use board_loss::{BoardLoss, FailoverOutcome, GuestFailover};
-pub(crate) use build::quorum;
 pub use details::StatusDetails;
 pub(crate) use leaderless::blocked_return;
-pub use links::Links;
-pub(crate) use links::out_of_reach;
 pub use top::{BoardUsage, GuestUsage, Top, top};
-pub use types::{BoardStatus, ClusterStatus, GuestList, GuestStatus, Quorum};
+pub use types::{BoardStatus, ClusterStatus, GuestList, GuestStatus};
 
 /// Returns the status of the cluster.
 ///

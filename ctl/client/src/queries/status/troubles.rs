@@ -4,7 +4,7 @@ use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::limits::STEADY;
 
 use super::leaderless::no_leader;
-use super::types::{BoardStatus, ClusterStatus, Quorum};
+use super::{BoardStatus, ClusterStatus, Quorum};
 use crate::base::ids::{BoardState, TroubleId};
 use crate::cluster::connection::{ClusterTime, QUERIES_SINCE};
 use crate::cluster::words;

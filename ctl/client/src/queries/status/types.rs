@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::backups::LastBackup;
-use super::links::Links;
+use super::{Links, Quorum};
 use crate::Advice;
 use crate::base::ids::{
     BoardState, DesiredState, EncryptionId, GuestState, ManagerId, PhaseId, ReasonId, TroubleId,
@@ -115,19 +115,6 @@ impl ClusterStatus {
     pub(super) fn guest_mut(&mut self, guest: GuestId) -> Option<&mut GuestStatus> {
         self.guests.iter_mut().find(|row| row.number == guest.0)
     }
-}
-
-/// The number of voters, and how many are present.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Quorum {
-    /// The number of voter slots.
-    pub voters: usize,
-    /// Voters that the leader hears, itself among them; without a leader, those that answer this tool.
-    pub present: usize,
-    /// The size of a majority.
-    pub needed: usize,
-    /// Whether a majority would be left after the loss of one more voter.
-    pub survives_one_more_loss: bool,
 }
 
 /// A board or witness.

@@ -10,11 +10,12 @@ use super::machine::{Machine, rule_differences};
 use super::managers::{adoption, may_take};
 use super::policies::{grace_change, policy_change};
 use super::services::{self, KeptGuests};
-use super::step::{Change, Step, difference};
+use super::step::{Change, Step};
 use crate::cluster::connection::SUCCESSOR_SUFFIX;
 use crate::cluster::standalone::{find_guest, is_standalone};
 use crate::operations::power::order::start_order;
 use crate::operations::protection::volume_conflict;
+use crate::plan::difference;
 
 /// What the configuration asks for.
 pub struct Goal<'a> {

@@ -9,8 +9,9 @@ use hearth_pack::{FullClusterState, options_text, protect};
 use super::machine::{Machine, rule_differences};
 use super::managers::adoption;
 use super::policies::policy_change;
-use super::step::{Change, Step, difference};
+use super::step::{Change, Step};
 use crate::operations::groups::endangered_by_size;
+use crate::plan::difference;
 use crate::{Code, Result};
 
 /// What has to happen to groups.

@@ -8,10 +8,10 @@ use cluster_proto::state::types::{
 };
 use hearth_pack::{FullClusterState, MachineKeys, address_text, written};
 
-use super::step::difference;
 use crate::cluster::standalone::find_guest;
 use crate::operations::firmware::{is_seed, seed_of};
 use crate::operations::power::order;
+use crate::plan::difference;
 use crate::{Code, Result};
 
 /// A guest in the cluster's state, or in the one that the configuration would begin with.

@@ -46,7 +46,6 @@ pub use managers::Unmanaged;
 pub(crate) use one_guest::GuestChanges;
 pub use replace_board::{ReplaceBoardRequest, plan_replace_board};
 pub use step::ObjectKind;
-pub(crate) use step::difference;
 pub use types::{Applied, ApplyRequest, PlannedChange};
 
 /// Comparing two copies of a volume reads both in full, so an execution that follows its planning within this time

@@ -4,8 +4,9 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::GuestPolicy;
 use hearth_pack::FullClusterState;
 
-use super::step::{Change, ObjectKind, Step, difference};
+use super::step::{Change, ObjectKind, Step};
 use crate::operations::policy::{differences, time_text};
+use crate::plan::difference;
 
 /// Gives `guest` the `wanted` policy. For a template, `name` is its group's.
 pub fn policy_change(

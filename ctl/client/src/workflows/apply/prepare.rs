@@ -225,7 +225,7 @@ impl<'a> Prepared<'a> {
             .state
             .guests()
             .filter(|it| stopped.contains(&it.0) && is_to_run(&self.view, it.0));
-        losses.extend(running.map(|it| Loss::memory(&it.2.spec)));
+        losses.extend(running.map(|it| Loss::memory(&self.view, it.0)));
         losses
     }
 

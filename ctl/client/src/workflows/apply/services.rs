@@ -9,8 +9,9 @@ use hearth_pack::parse::port_text;
 use hearth_pack::{FullClusterState, check_text};
 
 use super::managers::{adoption, may_take};
-use super::step::{Change, Step, difference};
+use super::step::{Change, Step};
 use crate::cluster::standalone::find_guest;
+use crate::plan::difference;
 
 /// The configuration's names for the guests of the cluster that it keeps.
 pub type KeptGuests = HashMap<GuestId, String>;

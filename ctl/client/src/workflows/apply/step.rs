@@ -116,15 +116,6 @@ identifiers! {
     }
 }
 
-/// Returns "what now -> wanted" if the two differ.
-pub fn difference<T: PartialEq + std::fmt::Display>(
-    what: &str,
-    now: T,
-    wanted: T,
-) -> Option<String> {
-    (now != wanted).then(|| format!("{what} {now} -> {wanted}"))
-}
-
 pub fn not_configured(name: &str) -> Error {
     Code::InvalidRequest.error(format!("{name} is not in the configuration"))
 }

@@ -23,7 +23,6 @@ mod restore;
 mod retention;
 mod run;
 mod salvage;
-pub mod schedule;
 mod scratch;
 mod site;
 mod snapshot;
@@ -34,13 +33,13 @@ mod trial;
 mod verify;
 mod volume_reader;
 
+pub use crate::operations::backup_schedule as schedule;
 pub use catalog::{Backup, Selection};
 pub use jiff::tz::TimeZone;
 pub use prune::{PruneRequest, Pruned, check_may_prune, plan_prune};
 pub use record::{record_damage, record_removal};
 pub use repair::{RepairPlan, Repaired, plan_repair};
 pub use repository::GuestBackup;
-pub(crate) use restic::REPAIR_ADVICE;
 pub(crate) use restore::Arrival;
 pub use restore::{
     FileFormat, RestoreRequest, RestoreSiteRequest, RestoreToFilesRequest, Restored, RestoredGuest,

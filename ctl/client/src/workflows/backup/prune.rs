@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::{Backup, Catalog};
 use super::record::{awaits_repair, record_removal};
-use super::restic::{REPAIR_ADVICE, Restic};
+use super::restic::Restic;
 use super::retention::kept;
 use super::store::Store;
+use crate::operations::backup_schedule::REPAIR_ADVICE;
 use crate::plan::executor::{Effects, Request, authorize, impl_plan};
 use crate::plan::planned::Planned;
 use crate::{Client, Code, Loss, LossKind, Result, SnapshotName};

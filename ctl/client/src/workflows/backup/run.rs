@@ -7,13 +7,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::repository::{GuestBackup, Repository};
-use super::restic::REPAIR_ADVICE;
+use super::schedule::is_backed_up;
 use super::schedule::is_scheduled;
 use super::scratch::exclude_others;
-use super::site::is_backed_up;
 use super::store::{not_configured, policy_of};
 use super::{record, trial};
 use crate::cluster::connection::require_services;
+use crate::operations::backup_schedule::REPAIR_ADVICE;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::planned::Planned;
 use crate::{Client, Code, Error, Result};

@@ -11,11 +11,11 @@ use cluster_proto::manifest::{
     MAX_MANIFEST_BYTES, ManifestView, Summary, Workload,
 };
 use cluster_proto::state::types::{
-    Backends, DeviceSpec, Digest, Manager, ServiceSpec, VolumeOptionList, Wanted,
+    Backends, DeviceSpec, Digest, ServiceSpec, VolumeOptionList, Wanted,
 };
 use hearth_pack::FullClusterState;
 
-use crate::cluster::standalone::is_standalone;
+use super::schedule::is_backed_up;
 use crate::operations::replicas::boards_of;
 use crate::operations::volumes::disks::hosts;
 use crate::{Client, ClusterView, Code, Error, Result};
@@ -33,11 +33,6 @@ pub struct Site {
     pub after: Vec<GuestSet>,
     pub groups: Vec<Group>,
     pub services: Vec<ServiceSpec>,
-}
-
-/// True for the guests that get backups of their own. A group makes its members anew.
-pub fn is_backed_up(state: &FullClusterState, id: GuestId) -> bool {
-    is_standalone(state, id) && state.manager(id) != Manager::Trial
 }
 
 /// The numbers of the images that a guest starts from.

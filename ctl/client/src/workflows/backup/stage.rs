@@ -17,9 +17,10 @@ use serde::Deserialize;
 use super::catalog::{Backup, COMPLETE_TAG, Catalog};
 use super::contents::{CONTENTS_FILE, Contents, SEGMENT_BYTES, SEGMENTS_PER_FOLDER, StoredVolume};
 use super::damage::is_damaged;
-use super::restic::{REPAIR_ADVICE, Restic};
+use super::restic::Restic;
 use super::scratch::{Scratch, scratch_error};
 use super::stored::Stored;
+use crate::operations::backup_schedule::REPAIR_ADVICE;
 use crate::{Code, Error, Result};
 
 /// New data is handed to restic whenever there is this much.

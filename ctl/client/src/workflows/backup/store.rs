@@ -8,9 +8,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Backup, Catalog, Selection};
-use super::restic::{REPAIR_ADVICE, Restic};
+use super::restic::Restic;
 use super::stored::Stored;
 use crate::cluster::words::listed;
+use crate::operations::backup_schedule::REPAIR_ADVICE;
 use crate::{Client, Code, Done, Environment, Error, Result, WithCode as _};
 
 /// The 64-bit numbers in a password that `init` makes.

@@ -14,9 +14,10 @@ use hearth_pack::{DiskImage, FoundImage};
 
 use super::catalog::Backup;
 use super::contents::{Contents, SEGMENT_BYTES, StoredVolume, image_path, segment_digest};
-use super::restic::{REPAIR_ADVICE, Restic, Running};
+use super::restic::{Restic, Running};
 use super::scratch::{Scratch, scratch_error};
 use super::site::Site;
+use crate::operations::backup_schedule::REPAIR_ADVICE;
 use crate::{Code, Environment, Error, Result};
 
 /// The segments that are read ahead of a board.

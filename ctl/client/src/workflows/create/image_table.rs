@@ -10,9 +10,10 @@ use el2_hyp::volume::Label;
 use hearth_pack::{DEFAULT_FIRMWARE_MEMORY_MIB, ImageSource, Uuid, cloud, written};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use toml_edit::{Array, ArrayOfTables, Table, Value, value};
+use toml_edit::{Array, ArrayOfTables, Table, value};
 
 use crate::operations::policy::Policy;
+use crate::operations::policy::set;
 use crate::operations::volumes::disks::{Disk, hosts, optional_board};
 use crate::{Client, ClusterView, Code, Error, Result, Wait, WithCode as _};
 
@@ -314,11 +315,6 @@ impl TableBuilder<'_> {
             .display()
             .to_string())
     }
-}
-
-/// Gives a table a key, if there is a value for it.
-pub fn set(table: &mut Table, key: &str, optional: Option<impl Into<Value>>) {
-    table.extend(optional.map(|it| (key, value(it))));
 }
 
 fn size_text(mib: u32) -> String {

@@ -21,10 +21,10 @@ use super::template::{
     CloudInit, DiskTemplate, GuestTemplate, Image, NicTemplate, PowerOffPolicy, Protect, VirtioBus,
 };
 use crate::operations::lock;
+use crate::operations::policy::set;
 use crate::operations::replicas::names_of;
 use crate::operations::volumes::disks::{disks, volume_name};
 use crate::plan::executor::refusal;
-use crate::workflows::create::image_table::set;
 use crate::{Client, ClusterView, Code, Error, Result, WithCode as _};
 
 /// The tables of `cluster.toml` that a guest's own depends on.

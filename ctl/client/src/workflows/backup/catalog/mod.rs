@@ -9,8 +9,9 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::restic::{REPAIR_ADVICE, Restic};
+use super::restic::Restic;
 use crate::cluster::words::listed;
+use crate::operations::backup_schedule::REPAIR_ADVICE;
 use crate::{Code, Environment, Result};
 
 /// The tag of all snapshots that Hearth makes. It leaves others alone.

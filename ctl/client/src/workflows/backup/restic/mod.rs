@@ -18,6 +18,7 @@ use hearth_pack::backup::RepositoryConfig;
 use rustix::process::{Pid, Signal, kill_process};
 
 use self::locks::LockWatch;
+use crate::operations::backup_schedule::REPAIR_ADVICE;
 use crate::{Code, Environment, Error, Progress, Result};
 
 /// restic is a process of this machine, so all waits here go by this machine's clock.
@@ -47,8 +48,6 @@ const IGNORED_VARIABLES: [&str; 7] = [
     "RESTIC_REPOSITORY",
     "RESTIC_REPOSITORY_FILE",
 ];
-/// What follows every error about a damaged repository.
-pub const REPAIR_ADVICE: &str = "`hearth backup repair` repairs the repository, and backs up again";
 
 /// One repository.
 #[derive(Clone)]

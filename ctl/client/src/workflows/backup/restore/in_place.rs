@@ -147,8 +147,7 @@ impl InPlace {
             VolumeSize::list(&sizes),
             self.keep_as
         );
-        let running = view.state.guest(*guest).filter(|_| view.is_owned(*guest));
-        let memory = running.map(|it| Loss::memory(&it.spec));
+        let memory = view.is_owned(*guest).then(|| Loss::memory(view, *guest));
         memory
             .into_iter()
             .chain([Loss::new(LossKind::Rollback, name, text).of(&sizes)])

@@ -26,8 +26,8 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::{Selection, record_time};
 use super::record;
+use super::schedule::is_backed_up;
 use super::scratch::exclude_others;
-use super::site::is_backed_up;
 use super::store::Store;
 use super::stored::Stored;
 use crate::ClusterView;

@@ -159,17 +159,14 @@ impl NewGuest {
     }
 
     pub fn losses(&self) -> Vec<Loss> {
-        let present = self
-            .replaces
-            .and_then(|id| Some((id, self.view.state.guest(id)?)));
-        let Some((id, guest)) = present else {
+        let Some(id) = self.replaces else {
             return Vec::new();
         };
         let name = self.name();
         let text = format!(
             "the present guest {name} is deleted, and the backup's takes its place; the volumes that it has are kept"
         );
-        let memory = self.view.is_owned(id).then(|| Loss::memory(&guest.spec));
+        let memory = self.view.is_owned(id).then(|| Loss::memory(&self.view, id));
         memory
             .into_iter()
             .chain([Loss::new(LossKind::Guest, name, text)])

@@ -236,7 +236,7 @@ fn memory_loss(view: &ClusterView, id: GuestId, force: bool) -> Result<Option<Lo
         return Ok(None);
     }
     if force {
-        return Ok(Some(Loss::memory(&guest.spec)));
+        return Ok(Some(Loss::memory(view, id)));
     }
     let state = match guest.phase {
         Phase::Unowned => "waiting to run",

@@ -4,17 +4,20 @@
 //! can take turns. All times are in seconds since 1970.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::state::types::{BackupRecord, TrialOutcome};
+use cluster_proto::state::types::{BackupRecord, Manager, TrialOutcome};
 use hearth_pack::FullClusterState;
 use hearth_pack::backup::{BackupConfig, BackupPolicy, Schedule};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use super::site::is_backed_up;
+use crate::cluster::standalone::is_standalone;
 
+/// What follows every error about a damaged repository.
+pub(crate) const REPAIR_ADVICE: &str =
+    "`hearth backup repair` repairs the repository, and backs up again";
 const HOUR_S: u64 = 3_600;
 /// A recorded time that is further ahead comes from a wrong clock, and counts as none.
-pub(super) const CLOCK_TOLERANCE_S: u64 = HOUR_S;
+pub(crate) const CLOCK_TOLERANCE_S: u64 = HOUR_S;
 /// A failed backup is tried again after this long, or at its next time if that comes first.
 const RETRY_S: u64 = HOUR_S;
 /// The same for a trial that has failed or was skipped.
@@ -29,6 +32,11 @@ pub struct Due {
     pub backups: Vec<String>,
     /// Those whose restore is to be tried.
     pub trials: Vec<String>,
+}
+
+/// True for the guests that get backups of their own. A group makes its members anew.
+pub(crate) fn is_backed_up(state: &FullClusterState, id: GuestId) -> bool {
+    is_standalone(state, id) && state.manager(id) != Manager::Trial
 }
 
 /// True if a guest is backed up without being named. The copy that a move has left is not, since its old data would
@@ -117,7 +125,7 @@ fn period_start(schedule: Schedule, now: u64, zone: &TimeZone) -> Option<u64> {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
 
     pub fn berlin() -> TimeZone {
