@@ -108,7 +108,7 @@ await withPage(loginLink, async (page) => {
   await section("Overview");
   await order("off gamma");
   await sees("Offline", board("gamma"));
-  await sees("Check its power and its cable");
+  await sees("Check its power and network");
   await page.locator(".shelf [data-guest=files]").waitFor();
   await inspect(page, "overview-broken");
   await page.locator("[data-guest=files]").click();

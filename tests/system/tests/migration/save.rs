@@ -293,12 +293,12 @@ fn what_does_not_fit_is_refused_and_the_guest_stays_as_it_is() {
     assert_eq!(before, events(), "nothing was ordered");
     // What makes another class, of which there is no board: the model of the processor, and CTR_EL0.
     for (at, differs) in [
-        (27, "has a different processor model"),
-        (35, "has other features"),
+        (27, "it has a different processor model"),
+        (35, "its processor has other features"),
     ] {
         change(&cluster, HEAD_BYTES + at, true);
         let said = ends(&cluster, &restore, 3);
-        let class = format!("is of another class: its processor {differs}");
+        let class = format!("is of another class: {differs}");
         assert!(said.contains(&class), "{said}");
         change(&cluster, HEAD_BYTES + at, true);
     }
