@@ -104,7 +104,7 @@ fn devices_are_packed_as_written() {
     let text = packed.to_string();
     for line in [
         "starts on beta\n",
-        "initrd (5000 bytes), up to 6 MiB written, serial web-initrd\n",
+        "initrd (4.9 KiB), up to 6 MiB written, serial web-initrd\n",
         "disk: volume web-data, serial web-web-data\n",
         "serial web-root, read-only\n",
         "NIC: 02:45:9e:db:4a:a1\n",

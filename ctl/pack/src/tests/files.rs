@@ -50,7 +50,7 @@ fn a_package_has_what_is_in_the_files() {
 
     let text = packed.to_string();
     assert!(
-        text.contains("vmlinuz (arm64 Image out of gzip, 4096 bytes)"),
+        text.contains("vmlinuz (arm64 Image out of gzip, 4 KiB)"),
         "{text}"
     );
     let json = serde_json::to_value(&packed).unwrap();
