@@ -13,6 +13,7 @@
 mod overview;
 
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -47,6 +48,8 @@ pub struct Monitor {
     /// When a board last answered, by the boards' clock and by the time of day.
     contact: Mutex<(Option<Duration>, i64)>,
     published: watch::Sender<Arc<Published>>,
+    /// How often the cluster has answered whether anything has changed.
+    polls: AtomicU64,
 }
 
 /// What an overview is made from.
@@ -64,6 +67,7 @@ impl Monitor {
         };
         Self {
             published: watch::Sender::new(Arc::new(Published::new(overview.clone()))),
+            polls: AtomicU64::new(0),
             contact: Mutex::new((None, now_ms())),
             inputs: Mutex::new(Inputs {
                 view: None,
@@ -90,6 +94,15 @@ impl Monitor {
     /// The newest view; `None` while the cluster is out of reach.
     pub fn view(&self) -> Option<Arc<ClusterView>> {
         lock(&self.inputs).view.clone()
+    }
+
+    /// Waits until the overview shows what the cluster has decided by now, the cluster is out of reach, or `gives_up`.
+    pub fn catch_up(&self, gives_up: impl Fn() -> bool) {
+        // The poll in flight may have been answered already.
+        let wanted = self.polls.load(Ordering::Acquire) + 2;
+        while self.polls.load(Ordering::Acquire) < wanted && self.view().is_some() && !gives_up() {
+            std::thread::sleep(TICK / 8);
+        }
     }
 
     /// Changes an input, and publishes the overview if that differs then. A view alone is not published, since only
@@ -174,6 +187,7 @@ impl Watcher {
             if view.is_some() {
                 monitor.update(|inputs| inputs.view = view);
             }
+            monitor.polls.fetch_add(1, Ordering::Release);
             Ok(())
         };
         self.repeat(step, |error| monitor.report_outage(error.message));

@@ -160,6 +160,10 @@ pub fn run(app: &Arc<App>, start: Start, work: Work) {
     let (id, who, cancel) = (start.id, start.who.clone(), start.cancel.clone());
     let outcome = catch_unwind(AssertUnwindSafe(|| perform(app, start, work)));
     let outcome = outcome.unwrap_or_else(|_| Err(ApiError::internal("the task has panicked")));
+    // Whoever sees the task end must find its effect in the status.
+    if outcome.is_ok() {
+        app.monitor.catch_up(|| app.tasks.is_shutting_down());
+    }
     let finished = app
         .tasks
         .finish(id, |task| conclude(app, task, outcome, &cancel));

@@ -96,6 +96,18 @@ fn a_plan_for_a_guest_is_not_applied_to_its_successor() {
 }
 
 #[test]
+fn the_status_shows_the_effect_of_a_task_that_has_ended() {
+    let site = Site::start();
+    let admin = site.admin();
+    for _ in 0..3 {
+        admin.confirms("POST /guests/web/stop", json!({}));
+        assert_eq!(admin.get("/guests/web")["phase_id"], "unowned");
+        admin.does("POST /guests/web/start", json!({}));
+        assert_eq!(admin.get("/guests/web")["phase_id"], "running");
+    }
+}
+
+#[test]
 fn a_repeated_request_is_carried_out_once() {
     let mut site = Site::start();
     let send = |user: &User<'_>, snapshot: &str| {
