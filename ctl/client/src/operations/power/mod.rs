@@ -119,7 +119,8 @@ impl Request for ClusterShutdownRequest {
         let wake_after_s = wake_after_s.transpose()?;
         let view = client.view()?;
         match require_services(&view, "shutdowns of the whole cluster") {
-            // A battery does not wait for a board that is down. The others may have heard its release, and refuse if not.
+            // A battery does not wait for a board that is down. The others may have heard its release, and refuse
+            // if not.
             Err(error) if error.code == Code::Unreachable => {}
             checked => checked?,
         }
