@@ -1,46 +1,22 @@
 //! The metrics of damage on boards' disks.
 
-use super::text::{MetricKind, Page};
-use crate::operations::boards::damage::BoardDamage;
-use crate::queries::status::ClusterStatus;
+use super::tables::Metric;
+use crate::queries::status::BoardStatus;
 
-/// A metric's kind, name, help and value.
-type Metric = (
-    MetricKind,
-    &'static str,
-    &'static str,
-    fn(&BoardDamage) -> u64,
-);
-
-const METRICS: [Metric; 3] = [
+pub const METRICS: [Metric<BoardStatus>; 3] = [
     (
-        MetricKind::Counter,
         "hearth_board_damage_found_total",
         "Damaged blocks, table copies and journals that the board has found on its disk.",
-        |it| it.found,
+        |it| Some(it.damage.as_ref()?.found as f64),
     ),
     (
-        MetricKind::Counter,
         "hearth_board_damage_repaired_total",
         "The part of that damage which was repaired.",
-        |it| it.repaired,
+        |it| Some(it.damage.as_ref()?.repaired as f64),
     ),
     (
-        MetricKind::Gauge,
         "hearth_board_damage_unrepaired",
         "The part of that damage which is still there.",
-        |it| it.unrepaired,
+        |it| Some(it.damage.as_ref()?.unrepaired as f64),
     ),
 ];
-
-/// Adds them to the page, for the boards that report damage.
-pub fn add(page: &mut Page, status: &ClusterStatus) {
-    for (kind, name, help, value) in METRICS {
-        page.begin(kind, name, help);
-        for board in &status.boards {
-            if let Some(damage) = &board.damage {
-                page.add(&[("board", &board.name)], value(damage) as f64);
-            }
-        }
-    }
-}

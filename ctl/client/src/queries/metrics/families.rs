@@ -6,7 +6,8 @@
 use cluster_proto::service::load::Counts;
 use el2_hyp::switch::counters::LOSSES;
 
-use super::text::{MetricKind, Page};
+use super::tables::Metric;
+use super::text::Page;
 use crate::base::ids::BoardState;
 use crate::queries::status::{BoardStatus, ClusterStatus, GuestStatus};
 
@@ -56,10 +57,6 @@ const GUEST_STATES: [&str; 6] = [
     "suspended",
 ];
 
-fn flag_value(yes: bool) -> f64 {
-    f64::from(u8::from(yes))
-}
-
 /// Converts a count to a sample, which loses its last digits above 2^53.
 fn count_value(count: u64) -> f64 {
     count as f64
@@ -78,9 +75,9 @@ pub fn page(status: &ClusterStatus, counted: &[CounterSet]) -> Page {
     boards(&mut page, status);
     guests(&mut page, status);
     super::health::add(&mut page, status);
-    super::protection::add(&mut page, status);
-    super::backups::add(&mut page, status);
-    super::damage::add(&mut page, status);
+    page.add_for_guests(status, &super::protection::METRICS);
+    page.add_for_guests(status, &super::backups::METRICS);
+    page.add_for_boards(status, &super::damage::METRICS);
     super::storage::add(&mut page, status);
     super::services::add(&mut page, status);
     counts(&mut page, counted);
@@ -89,35 +86,22 @@ pub fn page(status: &ClusterStatus, counted: &[CounterSet]) -> Page {
 
 fn cluster(page: &mut Page, status: &ClusterStatus) {
     let name = [("cluster", status.cluster.as_str())];
-    page.begin(
-        MetricKind::Gauge,
+    page.family(
         "hearth_cluster_well",
         "Whether nothing is wrong, as hearth status says.",
     );
-    page.add(&name, flag_value(status.well));
-    page.begin(
-        MetricKind::Gauge,
-        "hearth_cluster_voters_present",
-        "Voters that are there.",
-    );
+    page.add(&name, status.well.into());
+    page.family("hearth_cluster_voters_present", "Voters that are there.");
     page.add(&name, status.quorum.present as f64);
-    page.begin(
-        MetricKind::Gauge,
+    page.family(
         "hearth_cluster_voters_needed",
         "Voters that must be there for anything to be agreed.",
     );
     page.add(&name, status.quorum.needed as f64);
 }
 
-/// A board gauge's name, help and value.
-type BoardGauge = (&'static str, &'static str, fn(&BoardStatus) -> Option<f64>);
-
-/// A guest gauge's name, help and value.
-type GuestGauge = (&'static str, &'static str, fn(&GuestStatus) -> Option<f64>);
-
 fn boards(page: &mut Page, status: &ClusterStatus) {
-    page.begin(
-        MetricKind::Gauge,
+    page.family(
         "hearth_board_state",
         "Whether the board is in that state; it can be in several.",
     );
@@ -132,18 +116,18 @@ fn boards(page: &mut Page, status: &ClusterStatus) {
         for state in BOARD_STATES {
             page.add(
                 &[("board", &board.name), ("state", state)],
-                flag_value(is(state)),
+                is(state).into(),
             );
         }
     }
-    let gauges: [BoardGauge; 6] = [
+    let gauges: [Metric<BoardStatus>; 6] = [
         ("hearth_board_up", "Whether the board answers.", |board| {
-            Some(flag_value(board.answers))
+            Some(board.answers.into())
         }),
         (
             "hearth_board_leader",
             "Whether the board leads the cluster.",
-            |board| Some(flag_value(board.leads)),
+            |board| Some(board.leads.into()),
         ),
         ("hearth_board_cores", "Cores of the board.", |board| {
             of_hardware(board, board.cores.into())
@@ -164,14 +148,7 @@ fn boards(page: &mut Page, status: &ClusterStatus) {
             |board| of_hardware(board, f64::from(board.memory_free_mib) * MIB),
         ),
     ];
-    for (name, help, value) in gauges {
-        page.begin(MetricKind::Gauge, name, help);
-        for board in &status.boards {
-            if let Some(value) = value(board) {
-                page.add(&[("board", &board.name)], value);
-            }
-        }
-    }
+    page.add_for_boards(status, &gauges);
 }
 
 /// Keeps a hardware figure only for a board that answers and is not a witness.
@@ -180,21 +157,18 @@ fn of_hardware(board: &BoardStatus, value: f64) -> Option<f64> {
 }
 
 fn guests(page: &mut Page, status: &ClusterStatus) {
-    page.begin(
-        MetricKind::Gauge,
+    page.family(
         "hearth_guest_state",
         "Whether the guest is in that state; it is in one.",
     );
     for guest in &status.guests {
         let own = guest.state().as_str();
         for state in GUEST_STATES {
-            page.add(
-                &[("guest", &guest.name), ("state", state)],
-                flag_value(state == own),
-            );
+            let labels = [("guest", &*guest.name), ("state", state)];
+            page.add(&labels, (state == own).into());
         }
     }
-    let gauges: [GuestGauge; 5] = [
+    let gauges: [Metric<GuestStatus>; 5] = [
         (
             "hearth_guest_vcpus",
             "Virtual processors of the guest.",
@@ -221,14 +195,7 @@ fn guests(page: &mut Page, status: &ClusterStatus) {
             |guest| Some(guest.failures.into()),
         ),
     ];
-    for (name, help, value) in gauges {
-        page.begin(MetricKind::Gauge, name, help);
-        for guest in &status.guests {
-            if let Some(value) = value(guest) {
-                page.add(&[("guest", &guest.name)], value);
-            }
-        }
-    }
+    page.add_for_guests(status, &gauges);
 }
 
 /// A counter: its names for boards and for guests, its help, and its value.
@@ -299,17 +266,16 @@ const COUNTERS: [Counter; 10] = [
 
 fn counts(page: &mut Page, counted: &[CounterSet]) {
     for (of_board, of_guest, help, value) in COUNTERS {
-        page.begin(MetricKind::Counter, of_board, help);
+        page.family(of_board, help);
         for it in counted.iter().filter(|it| it.guest.is_none()) {
             page.add(&[("board", &it.board)], value(&it.counts));
         }
-        page.begin(MetricKind::Counter, of_guest, help);
+        page.family(of_guest, help);
         for (it, guest) in of_guests(counted) {
             page.add(&[("board", &it.board), ("guest", guest)], value(&it.counts));
         }
     }
-    page.begin(
-        MetricKind::Counter,
+    page.family(
         "hearth_guest_cpu_wait_seconds_total",
         "Time that the guest's processors waited for a core while others ran, added up.",
     );
@@ -318,21 +284,13 @@ fn counts(page: &mut Page, counted: &[CounterSet]) {
         page.add(&[("board", &it.board), ("guest", guest)], waited);
     }
     let dropped = "Frames that were dropped, from it or on their way to it.";
-    page.begin(
-        MetricKind::Counter,
-        "hearth_board_network_dropped_frames_total",
-        dropped,
-    );
+    page.family("hearth_board_network_dropped_frames_total", dropped);
     for it in counted.iter().filter(|it| it.guest.is_none()) {
         for (reason, frames) in reasons(&it.counts) {
             page.add(&[("board", &it.board), ("reason", reason)], frames);
         }
     }
-    page.begin(
-        MetricKind::Counter,
-        "hearth_guest_network_dropped_frames_total",
-        dropped,
-    );
+    page.family("hearth_guest_network_dropped_frames_total", dropped);
     for (it, guest) in of_guests(counted) {
         for (reason, frames) in reasons(&it.counts) {
             let labels = [("board", &*it.board), ("guest", guest), ("reason", reason)];

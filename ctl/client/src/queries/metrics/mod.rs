@@ -1,4 +1,4 @@
-//! The cluster's metrics. `families` and its neighbours define them, and `text` has Prometheus' format.
+//! The cluster's metrics. `families` and its neighbours define them, mostly as `tables`. `text` has Prometheus' format.
 
 mod backups;
 mod damage;
@@ -9,6 +9,7 @@ mod monitoring_tests;
 mod protection;
 mod services;
 mod storage;
+mod tables;
 mod text;
 
 use cluster_proto::ids::{BoardId, GuestId};
@@ -31,21 +32,11 @@ pub fn query(client: &mut Client) -> Result<Metrics> {
     let (status, view) = status::query_with_view(client)?;
     let mut counted = Vec::new();
     for board in load::reporting_boards(&view) {
-        let name = client.board_name(board);
-        let counts = ask_counts(client, board, None)?;
-        counted.extend(counts.map(|counts| CounterSet {
-            board: name.clone(),
-            guest: None,
-            counts,
-        }));
-        let guests: Vec<_> = view.state.owned_by(board).map(|it| it.0).collect();
-        for guest in guests {
-            let counts = ask_counts(client, board, Some(guest))?;
-            let of = view.state.guest(guest);
-            let guest = of.map(|it| it.spec.name.to_string());
-            counted.extend(counts.map(|counts| CounterSet {
-                board: name.clone(),
-                guest,
+        let guests = view.state.owned_by(board).map(|it| Some(it.0));
+        for guest in [None].into_iter().chain(guests) {
+            counted.extend(ask_counts(client, board, guest)?.map(|counts| CounterSet {
+                board: client.board_name(board),
+                guest: guest.map(|it| view.guest_name(it)),
                 counts,
             }));
         }
@@ -59,13 +50,10 @@ fn ask_counts(
     board: BoardId,
     guest: Option<GuestId>,
 ) -> Result<Option<Counts>> {
-    let reported = client.query(
-        board,
-        &ServiceMessage::AskCounts { guest },
-        |message| match message {
-            ServiceMessage::Counts { guest: of, counts } if of == guest => Some(whole(counts).ok()),
-            _ => None,
-        },
-    );
+    let question = ServiceMessage::AskCounts { guest };
+    let reported = client.query(board, &question, |message| match message {
+        ServiceMessage::Counts { guest: of, counts } if of == guest => Some(whole(counts).ok()),
+        _ => None,
+    });
     Ok(reported?.flatten())
 }

@@ -1,67 +1,64 @@
 //! The metrics of protected guests.
 
-use super::text::{MetricKind, Page};
-use crate::operations::protection::ProtectionStatus;
-use crate::queries::status::ClusterStatus;
+use super::tables::Metric;
+use crate::queries::status::GuestStatus;
 
-/// A gauge's name, help and value.
-type Gauge = (
-    &'static str,
-    &'static str,
-    fn(&ProtectionStatus) -> Option<f64>,
-);
-
-const GAUGES: [Gauge; 8] = [
+pub const METRICS: [Metric<GuestStatus>; 8] = [
     (
         "hearth_guest_protection_wanted",
         "Whether the guest is to be protected.",
-        |it| Some(u8::from(it.is_wanted()).into()),
+        |it| Some(it.protection.is_wanted().into()),
     ),
     (
         "hearth_guest_protection_ready",
         "Whether the guest can resume on its standby.",
-        |it| Some(u8::from(it.ready).into()),
+        |it| Some(it.protection.ready.into()),
     ),
     (
         "hearth_guest_checkpoint_lag_seconds",
         "Age of the newest checkpoint that is safe.",
-        |it| Some(it.measured.checkpoints.as_ref()?.lag_ms / 1e3),
+        |it| Some(it.protection.measured.checkpoints.as_ref()?.lag_ms / 1e3),
     ),
     (
         "hearth_guest_checkpoint_delay_seconds",
         "How long output waits for its checkpoint.",
-        |it| Some(it.measured.checkpoints.as_ref()?.delay_ms / 1e3),
+        |it| Some(it.protection.measured.checkpoints.as_ref()?.delay_ms / 1e3),
     ),
     (
         "hearth_guest_checkpoints_per_second",
         "Checkpoints that become safe.",
-        |it| Some(it.measured.checkpoints.as_ref()?.per_second),
+        |it| Some(it.protection.measured.checkpoints.as_ref()?.per_second),
     ),
     (
         "hearth_guest_checkpoint_bytes_per_second",
         "What goes to the standby.",
-        |it| Some(it.measured.checkpoints.as_ref()?.bytes_per_second),
+        |it| {
+            Some(
+                it.protection
+                    .measured
+                    .checkpoints
+                    .as_ref()?
+                    .bytes_per_second,
+            )
+        },
     ),
     (
         "hearth_guest_checkpoint_cpu_ratio",
         "What checkpoints take of the cores: 1 is one core.",
-        |it| Some(it.measured.checkpoints.as_ref()?.cpu_percent / 100.0),
+        |it| Some(it.protection.measured.checkpoints.as_ref()?.cpu_percent / 100.0),
     ),
     (
         "hearth_guest_checkpoint_throttled_ratio",
         "How much of the time the guest waits for the link to its standby.",
-        |it| Some(it.measured.checkpoints.as_ref()?.throttled_percent / 100.0),
+        |it| {
+            Some(
+                it.protection
+                    .measured
+                    .checkpoints
+                    .as_ref()?
+                    .throttled_percent
+                    / 100.0,
+            )
+        },
     ),
 ];
-
-/// Adds them to the page.
-pub fn add(page: &mut Page, status: &ClusterStatus) {
-    for (name, help, value) in GAUGES {
-        page.begin(MetricKind::Gauge, name, help);
-        for guest in &status.guests {
-            if let Some(value) = value(&guest.protection) {
-                page.add(&[("guest", &guest.name)], value);
-            }
-        }
-    }
-}

@@ -23,13 +23,13 @@ use crate::operations::services::{ServiceReports, ServiceStatus};
 impl ClusterStatus {
     /// The status of the cluster with that name, as far as the view shows it.
     pub fn of(cluster: &str, view: &ClusterView) -> Self {
-        let reports = &ServiceReports::default();
+        let (reports, loads) = (&ServiceReports::default(), &[]);
         Self::from_sources(
             cluster,
             &Sources {
                 view,
                 reports,
-                loads: &[],
+                loads,
             },
         )
     }

@@ -167,11 +167,8 @@ impl StatusDetails {
         status.add_to_guests(&self.resyncs, |row, it| row.volumes_renewing = Some(it));
         status.add_to_guests(&self.checkpoints, |row, it| row.protection.measured = it);
         for row in status.guests.iter_mut().filter(|it| it.board.is_some()) {
-            row.agent_addresses = self
-                .agent_addresses
-                .get(&row.name)
-                .cloned()
-                .unwrap_or_default();
+            let claimed = self.agent_addresses.get(&row.name);
+            row.agent_addresses = claimed.cloned().unwrap_or_default();
         }
         status.notes.extend_from_slice(&self.notes);
         status

@@ -20,11 +20,8 @@ pub(crate) fn no_leader(view: &ClusterView, quorum: &Quorum) -> String {
         ..
     } = quorum;
     let membership = &view.state.seats;
-    let missing = membership
-        .iter()
-        .filter(|voter_slot| view.report(voter_slot.1).is_none())
-        .map(|voter_slot| view.board_name(voter_slot.1));
-    let absent: Vec<_> = missing.collect();
+    let missing = membership.iter().filter(|it| view.report(it.1).is_none());
+    let absent = Vec::from_iter(missing.map(|it| view.board_name(it.1)));
     let missing = listed(&absent, "and");
     if absent.is_empty() {
         return "there is no leader: all voters are online, and are about to elect one".into();

@@ -44,10 +44,8 @@ pub(super) fn troubles(
     } else if status.leader.is_none() {
         troubles.push(TroubleId::NoLeader.with(no_leader(view, &status.quorum)));
     } else if voters == 1 && status.boards.len() > 1 {
-        let voter_slot = view.state.seats.iter().next();
-        let voter = voter_slot
-            .map(|voter_slot| view.board_name(voter_slot.1))
-            .unwrap_or_default();
+        let voter = view.state.seats.iter().next();
+        let voter = voter.map(|it| view.board_name(it.1)).unwrap_or_default();
         troubles.push(TroubleId::QuorumAtRisk.with(format!(
             "{voter} is the only voter: if it is lost, all guests are paused. Add a third board or a witness (`hearth \
              witness --help`)"
@@ -60,15 +58,10 @@ pub(super) fn troubles(
     for ((id, _), board) in view.state.boards().zip(&status.boards) {
         troubles.extend(board_troubles(board, status, view.grace_left_s(id), advice));
     }
+    let (faults, mismatches) = (status.links.faults.iter(), package_mismatches(view));
+    troubles.extend(faults.map(|it| TroubleId::LinkFault.with(it)));
     troubles.extend(
-        status
-            .links
-            .faults
-            .iter()
-            .map(|it| TroubleId::LinkFault.with(it)),
-    );
-    troubles.extend(
-        package_mismatches(view)
+        mismatches
             .iter()
             .map(|it| TroubleId::PackageMismatch.with(it)),
     );
@@ -178,10 +171,8 @@ pub(crate) fn clock_note(status: &ClusterStatus, view: &ClusterView) -> Option<S
              machine whose clock is set".into());
     };
     if ahead_ms.unsigned_abs() > MAX_CLOCK_SKEW_MS {
-        let (by, way) = (
-            rough_duration(ahead_ms.unsigned_abs()),
-            direction(ahead_ms > 0),
-        );
+        let by = rough_duration(ahead_ms.unsigned_abs());
+        let way = if ahead_ms > 0 { "ahead of" } else { "behind" };
         return Some(format!(
             "the cluster's clock is {by} {way} this machine's, and was set by {}",
             words::time_source(source)
@@ -196,10 +187,6 @@ pub(crate) fn clock_note(status: &ClusterStatus, view: &ClusterView) -> Option<S
             rough_duration(ahead)
         )
     })
-}
-
-fn direction(is_ahead: bool) -> &'static str {
-    if is_ahead { "ahead of" } else { "behind" }
 }
 
 /// Formats milliseconds in the largest unit that suits them.
@@ -221,41 +208,41 @@ fn board_troubles(
 ) -> Vec<Trouble> {
     let name = &board.name;
     let mut troubles = Vec::new();
+    let mut add = |id: TroubleId, text: String| troubles.push(id.with(text));
     let gone = board.life.is_none() && !board.answers;
     if let Some(seconds) = grace_left_s.filter(|_| gone) {
         let drain = ActionId::Drain.offer(name, advice);
-        troubles.push(TroubleId::BoardSilent.with(format!(
+        let text = format!(
             "{name} is still silent after a network outage, and has {seconds} s left to return (`rejoin_grace`). If it \
              is dead, {drain} ends that wait"
-        )));
+        );
+        add(TroubleId::BoardSilent, text);
     } else if gone {
         let role = if board.witness { "witness" } else { "board" };
-        troubles.push(TroubleId::BoardSilent.with(format!(
+        let text = format!(
             "{role} {name} is offline. Check its power and network, and that it was packed with this cluster's key"
-        )));
+        );
+        add(TroubleId::BoardSilent, text);
     } else if board.rebooted {
-        troubles.push(
-            TroubleId::BoardJoining.with(format!("{name} has rebooted and has not rejoined yet")),
-        );
+        let text = format!("{name} has rebooted and has not rejoined yet");
+        add(TroubleId::BoardJoining, text);
     } else if status.founded && board.state == BoardState::Out && status.leader.is_some() {
-        troubles.push(
-            TroubleId::BoardJoining.with(format!("{name} is online, but has not joined yet")),
-        );
+        let text = format!("{name} is online, but has not joined yet");
+        add(TroubleId::BoardJoining, text);
     }
     if board.leaseless_ms > 0 && !board.witness && status.founded {
         let effect = match board.guests.is_empty() {
             true => "it cannot run guests",
             false => "its guests are paused",
         };
-        troubles.push(TroubleId::NoLease.with(format!(
-            "{name} has no lease, because it cannot reach a quorum: {effect}"
-        )));
+        let text = format!("{name} has no lease, because it cannot reach a quorum: {effect}");
+        add(TroubleId::NoLease, text);
     }
     if board.disarmed {
         let arm = ActionId::Arm.offer(name, advice);
-        troubles.push(TroubleId::Disarmed.with(format!(
-            "{name} is disarmed: its guests will not fail over. {arm} turns failover on"
-        )));
+        let text =
+            format!("{name} is disarmed: its guests will not fail over. {arm} turns failover on");
+        add(TroubleId::Disarmed, text);
     }
     troubles
 }

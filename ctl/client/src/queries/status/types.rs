@@ -309,37 +309,24 @@ impl GuestStatus {
 
     /// Summarises its troubles, migrations and special settings in one line.
     pub fn note(&self) -> String {
-        let moves = self.moves_to.iter();
-        let moves = moves
-            .map(|to| progress::with_progress(format!("migrating to {to}"), &self.move_progress));
-        let stays = self.stays_because.iter();
-        let stays = stays.map(|why| format!("its last migration was aborted: {why}"));
-        let silent = self.silent_s.iter();
-        let silent = silent.map(|seconds| {
-            let why = format!("`hearth why {}`", self.name);
-            format!("has run for {seconds} s without a sign of life: {why}")
-        });
+        let why = format!("`hearth why {}`", self.name);
+        let mut all = Vec::from_iter(self.trouble.clone());
+        all.extend(self.volumes_renewing.iter().map(ResyncStatus::to_string));
+        if self.symptom != self.trouble {
+            all.extend(self.symptom.clone());
+        }
+        let silent = self.silent_s;
+        all.extend(silent.map(|it| format!("has run for {it} s without a sign of life: {why}")));
         let full = self.full_disks.iter();
-        let full = full.map(|disk| format!("{}: `hearth why {}`", disk.trouble(), self.name));
-        let next = self.changes_at_next_start;
-        let next = next.then(|| "has changes that take effect at its next start".to_string());
-        let all: Vec<_> = self
-            .trouble
-            .iter()
-            .cloned()
-            .chain(self.volumes_renewing.iter().map(ResyncStatus::to_string))
-            .chain(
-                self.symptom
-                    .clone()
-                    .filter(|_| self.symptom != self.trouble),
-            )
-            .chain(silent)
-            .chain(full)
-            .chain(moves)
-            .chain(stays)
-            .chain(next)
-            .chain(self.share())
-            .collect();
+        all.extend(full.map(|disk| format!("{}: {why}", disk.trouble())));
+        let moves = self.moves_to.iter().map(|to| format!("migrating to {to}"));
+        all.extend(moves.map(|it| progress::with_progress(it, &self.move_progress)));
+        let stays = self.stays_because.iter();
+        all.extend(stays.map(|why| format!("its last migration was aborted: {why}")));
+        if self.changes_at_next_start {
+            all.push("has changes that take effect at its next start".into());
+        }
+        all.extend(self.share());
         all.join("; ")
     }
 

@@ -161,71 +161,49 @@ pub fn query(client: &mut Client, name: &str) -> Result<Explanation> {
     if let Some((_, claims)) = claimed_addresses(client, &view, [id])?.pop() {
         explanation.agent_addresses = claims;
     }
-    explanation
-        .notes
-        .extend(services::guest_notes(&view, &reports, id));
+    let notes = &mut explanation.notes;
+    notes.extend(services::guest_notes(&view, &reports, id));
     explanation.cards = nics::ask(client, &view, id)?;
-    let notes = explanation.cards.iter().flat_map(NicStats::notes);
-    explanation.notes.extend(notes);
+    notes.extend(explanation.cards.iter().flat_map(NicStats::notes));
     for (board, why) in unstarted::ask(client, &view, id)? {
-        let note = format!("{board} could not start it: {why}");
-        explanation.notes.push(note);
+        notes.push(format!("{board} could not start it: {why}"));
     }
     let loads = load::ask_all(client, &view)?;
     let symptoms = health::ask(client, &view)?;
     if let Some((_, symptom)) = symptoms.iter().find(|it| it.0 == id) {
-        let note = symptom.explain(name, &mut explanation.advice);
-        explanation.notes.insert(0, note);
+        notes.insert(0, symptom.explain(name, &mut explanation.advice));
     }
     let unresponsive = health::unresponsive(&symptoms);
-    explanation
-        .notes
-        .extend(advice::why_not_moved(&view, &loads, unresponsive, id));
-    explanation
-        .notes
-        .extend(advice::why_capped(&view, &loads, id));
+    notes.extend(advice::why_not_moved(&view, &loads, unresponsive, id));
+    notes.extend(advice::why_capped(&view, &loads, id));
     let owner = view.state.guest(id).map(|guest| guest.owner);
     let silent = silent::ask(client, &view, owner)?;
     if let Some((_, seconds)) = silent.iter().find(|it| it.0 == id) {
-        let notes = silent::notes(&view, id, *seconds);
-        explanation.notes.extend(notes);
+        notes.extend(silent::notes(&view, id, *seconds));
     }
-    explanation
-        .notes
-        .splice(..0, boot_failure::notes(client, &view, id)?);
+    notes.splice(..0, boot_failure::notes(client, &view, id)?);
     let full = overlays::ask(client, &view, owner)?;
     let full = full.iter().filter(|it| it.0 == id);
-    explanation.notes.extend(full.flat_map(|it| it.1.notes()));
-    explanation
-        .notes
-        .extend(damage::of_guest(client, &view, id)?);
+    notes.extend(full.flat_map(|it| it.1.notes()));
+    notes.extend(damage::of_guest(client, &view, id)?);
     if let Some(set) = view.state.replicas(id).filter(|it| it.forced) {
-        let board = view.board_name(set.first);
-        explanation
-            .notes
-            .push(replicas::only_copy_note(name, &board));
+        notes.push(replicas::only_copy_note(name, &view.board_name(set.first)));
     }
     let mut pools = BoardSet(0);
     for board in replicas::boards_of(&view.state, id).iter() {
         if let Some(storage) = storage::ask(client, &view, board)? {
             pools.set(board, storage.format == FormatId::Pool);
-            explanation
-                .notes
-                .extend(storage.guest_notes(&view.board_name(board), name));
+            notes.extend(storage.guest_notes(&view.board_name(board), name));
         }
     }
-    explanation
-        .notes
-        .extend(gaps::Listings::ask(client, &view, pools)?.notes(&view, id));
+    notes.extend(gaps::Listings::ask(client, &view, pools)?.notes(&view, id));
     let renewing = replicas::ask_resyncs(client, &view, owner)?;
     let renewing = renewing.iter().filter(|it| it.0 == id);
-    (explanation.notes).extend(renewing.map(|it| it.1.to_string()));
+    notes.extend(renewing.map(|it| it.1.to_string()));
     let protection = ProtectionStatus::ask(client, &view, id)?;
     let lacks = protection.lacks.iter();
-    explanation
-        .notes
-        .extend(lacks.map(|why| format!("it is not protected yet: {why}")));
-    explanation.notes.extend(protection.notes(&view, id));
+    notes.extend(lacks.map(|why| format!("it is not protected yet: {why}")));
+    notes.extend(protection.notes(&view, id));
     explanation.protection = protection;
     Ok(Explanation::Guest(Box::new(explanation)))
 }
@@ -310,14 +288,13 @@ fn explain_with_spare(
         } else if fits && view.unsteady_boards().has(at) {
             text += ", but keeps dropping out, and is chosen last";
         }
-        if let (true, Some((vcpus, cores))) = (fits, placement::shares_cores(&view.state, id, at)) {
+        if fits && let Some((vcpus, cores)) = placement::shares_cores(&view.state, id, at) {
             text += &format!(", but slower: {}", words::shared_cores(vcpus, cores));
         }
-        if let (true, Phase::Running, Verdict::Class(other)) = (
-            fits,
-            why.phase,
-            placement::verdict_live(&view.state, id, at),
-        ) {
+        if fits
+            && why.phase == Phase::Running
+            && let Verdict::Class(other) = placement::verdict_live(&view.state, id, at)
+        {
             let other = words::difference(&other);
             text += &format!(", but only by a restart, not by live migration: {other}");
         }
@@ -358,20 +335,17 @@ fn explain_with_spare(
         protection: ProtectionStatus::of(view, id),
         policy: view.state.guest_policy(id).into(),
     };
-    explanation.notes = notes(&explanation, view, id, why.owner, &mut offered);
-    explanation.notes.splice(..0, stopping::progress(view, id));
-    let unreached = why.owner.and_then(|owner| out_of_reach(view, owner));
-    explanation.notes.extend(unreached);
-    explanation
-        .notes
-        .extend(migration_notes(view, entry, &mut offered));
+    let mut notes = notes(&explanation, view, id, why.owner, &mut offered);
+    notes.splice(..0, stopping::progress(view, id));
+    notes.extend(why.owner.and_then(|owner| out_of_reach(view, owner)));
+    notes.extend(migration_notes(view, entry, &mut offered));
     if view.is_asleep(id) {
         let wake = ActionId::Wake.offer(&explanation.guest, &mut offered);
-        explanation.notes.push(format!(
+        notes.push(format!(
             "it has suspended itself. Network traffic or console input wakes it, as does {wake}"
         ));
     }
-    explanation.advice = offered;
+    (explanation.notes, explanation.advice) = (notes, offered);
     Some(explanation)
 }
 

@@ -78,10 +78,9 @@ pub(super) fn notes(
             (Some(to), None) => format!("it is about to start on {to}"),
             (Some(to), Some(other)) => format!("it waits for {other} to leave {to}"),
             // Commands that wait show this note without the boards' verdicts.
-            (None, _) => format!(
-                "no board can run it: `hearth why {}` lists each one's reason",
-                explanation.guest
-            ),
+            (None, _) => {
+                format!("no board can run it: `hearth why {name}` lists each one's reason")
+            }
         });
     }
     if view.leader.is_none() {

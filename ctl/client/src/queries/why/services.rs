@@ -83,25 +83,18 @@ pub(crate) fn guest_notes(
         notes.push(words::managed_by(ManagerId::from(state.manager(id))));
     }
     for service in ServiceStatus::all(view, reports) {
-        let backend = service.backends.iter().find(|it| it.guest == name);
-        notes.extend(backend.map(|it| {
-            format!(
-                "as a back end of service {} it is {}",
-                service.name,
-                it.state_text()
-            )
-        }));
+        if let Some(backend) = service.backends.iter().find(|it| it.guest == name) {
+            let (service, state) = (&service.name, backend.state_text());
+            notes.push(format!("as a back end of service {service} it is {state}"));
+        }
     }
     if let Some(board) = view.owner(id) {
-        let peers = view
-            .in_name_order(unwanted_neighbours(state, id, board))
-            .into_iter();
-        notes.extend(peers.map(|it| {
-            format!(
-                "it shares its board with {}, though it prefers not to",
-                view.guest_name(it)
-            )
-        }));
+        for peer in view.in_name_order(unwanted_neighbours(state, id, board)) {
+            let peer = view.guest_name(peer);
+            notes.push(format!(
+                "it shares its board with {peer}, though it prefers not to"
+            ));
+        }
     }
     notes
 }
