@@ -34,17 +34,14 @@ fn query(
     tool: u64,
     seconds: u8,
 ) -> Result<Option<RunningImage>> {
-    client.query(
-        board,
-        &ServiceMessage::AskImage { tool, seconds },
-        |reply| match reply {
-            ServiceMessage::Image { id, tool } => Some(RunningImage {
-                id,
-                claimant: (tool != 0).then_some(tool),
-            }),
-            _ => None,
-        },
-    )
+    let question = ServiceMessage::AskImage { tool, seconds };
+    client.query(board, &question, |reply| match reply {
+        ServiceMessage::Image { id, tool } => Some(RunningImage {
+            id,
+            claimant: (tool != 0).then_some(tool),
+        }),
+        _ => None,
+    })
 }
 
 pub fn already_claimed() -> Error {
@@ -69,11 +66,8 @@ impl UpgradeClaim {
 
     /// Takes the claim, or renews it when that is due. Fails if another client has it.
     pub fn renew(&mut self, client: &mut Client) -> Result<()> {
-        if self
-            .renewed
-            .as_ref()
-            .is_some_and(|it| it.elapsed() < RENEW_INTERVAL)
-        {
+        let is_recent = |it: &Stopwatch| it.elapsed() < RENEW_INTERVAL;
+        if self.renewed.as_ref().is_some_and(is_recent) {
             return Ok(());
         }
         if !self.send(client, CLAIM_S)? {

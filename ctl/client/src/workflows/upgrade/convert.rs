@@ -10,11 +10,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Upgraded;
-use super::claim::{UpgradeClaim, already_claimed, running_image};
+use super::claim::{already_claimed, running_image};
 use super::downtime::Downtime;
 use super::outdated::{OutdatedBoard, check_accepted, check_restartable, predict_downtime};
 use super::readiness::silent_text;
-use super::rollout::{End, Rollout, has_rejoined, unchanged};
+use super::rollout::{End, RollingRestart, Rollout, has_rejoined, unchanged};
 use super::sd_card::card_state;
 use crate::Planned;
 use crate::operations::volumes::catalog::disk_report;
@@ -24,7 +24,7 @@ use crate::operations::volumes::convert::{
 use crate::operations::volumes::disks::{board_ids, hosts, no_disk};
 use crate::operations::volumes::task::{BoardJob, require_release};
 use crate::operations::volumes::trouble::{task_error, unresponsive};
-use crate::plan::executor::{self, Effects, Request, refusal, stale_plan};
+use crate::plan::executor::{self, refusal, stale_plan};
 use crate::{Client, ClusterView, Code, Plan, Preview, Result, Waited};
 
 /// How long a drained board may stay busy, and how often it is asked meanwhile.
@@ -95,16 +95,15 @@ impl Plan for ConvertPlan {
     type Output = Converted;
 
     fn preview(&self) -> Preview {
-        let steps = self.report.boards.iter().map(|it| match &it.not_convertible {
-            Some(why) => format!("{} stays as it is: {why}", it.name),
-            None => format!(
-                "{} is drained, restarts with a pool that takes up to {} of its free space, and takes guests again",
-                it.name, Size(it.needs_bytes)
-            ),
-        });
         let mut preview = Preview::default();
-        for (step, board) in steps.zip(&self.report.boards) {
-            preview.steps.push(step);
+        for board in &self.report.boards {
+            preview.steps.push(match &board.not_convertible {
+                Some(why) => format!("{} stays as it is: {why}", board.name),
+                None => format!(
+                    "{} is drained, restarts with a pool that takes up to {} of its free space, and takes guests again",
+                    board.name, Size(board.needs_bytes)
+                ),
+            });
             board.downtime.iter().for_each(|it| it.add_to(&mut preview));
         }
         preview.steps.push(IRREVERSIBLE.into());
@@ -112,78 +111,53 @@ impl Plan for ConvertPlan {
     }
 
     fn execute(self, client: &mut Client) -> Result<Converted> {
-        executor::execute(client, Planned::lossless(self))
+        let announced = self.report.boards.iter().flat_map(|it| &it.downtime);
+        let accepted = &Vec::from_iter(announced.cloned());
+        let restart = RollingRestart {
+            check: &|client| self.check(client, accepted),
+            run: &|client, survey| survey.run(client, accepted),
+        };
+        executor::execute(client, Planned::lossless(restart))
     }
 }
 
 impl ConvertPlan {
-    /// The downtime that the plan has announced.
-    fn accepted(&self) -> Vec<Downtime> {
-        self.report
-            .boards
-            .iter()
-            .flat_map(|it| it.downtime.clone())
-            .collect()
-    }
-}
-
-impl Request for ConvertPlan {
-    type Found = Survey;
-    type Output = Converted;
-
-    fn check(&self, client: &mut Client) -> Result<(Effects, Survey)> {
+    fn check(&self, client: &mut Client, accepted: &[Downtime]) -> Result<Survey> {
         let survey = survey(client, &self.request)?;
-        let is_planned = |name| {
-            self.report
-                .boards
-                .iter()
-                .any(|it| &it.name == name && it.not_convertible.is_none())
-        };
+        let planned = self.report.boards.iter();
+        let planned = planned.filter(|it| it.not_convertible.is_none());
+        let is_planned = |name| planned.clone().any(|it| &it.name == name);
         if let Some(board) = survey.restarts.iter().find(|it| !is_planned(&it.name)) {
             return Err(stale_plan(format!("{} is converted", board.name)));
         }
-        check_accepted(&survey.restarts, &self.accepted())?;
-        Ok((Effects::default(), survey))
+        check_accepted(&survey.restarts, accepted).map(|()| survey)
     }
+}
 
-    /// The rollout stops before its first board, and reports that.
-    fn cancelled(&self, client: &mut Client, found: Self::Found) -> Result<Self::Output> {
-        self.run(client, found, &Effects::default())
-    }
-
-    fn run(&self, client: &mut Client, survey: Survey, _: &Effects) -> Result<Converted> {
-        let Survey {
-            mut report,
-            restarts,
-        } = survey;
+impl Survey {
+    fn run(self, client: &mut Client, accepted: &[Downtime]) -> Result<Converted> {
+        let mut report = self.report;
         if report.complete {
             return Ok(report);
         }
-        let mut rollout = Rollout {
-            client,
-            claim: UpgradeClaim::new()?,
-            accepted: self.accepted(),
-        };
-        let end = rollout.run(&restarts, &mut report.converted, &|rollout, board| {
+        let done = &mut report.converted;
+        let end = Rollout::run(client, accepted, &self.restarts, done, &|rollout, board| {
             rollout.while_drained(board, |rollout| convert(rollout, board))
-        });
-        rollout.claim.release(rollout.client);
+        })?;
         report.done = match &report.converted[..] {
             [] => "no conversion has finished".into(),
             names => format!("converted: {}", names.join(", ")),
         };
-        match end? {
+        match end {
             End::Done => report.complete = report.converted.len() == report.boards.len(),
             End::Stopped(why) => {
                 report.done = format!("{why}. The conversion stops here; {}", report.done)
             }
         }
-        for board in report
-            .boards
-            .iter()
-            .filter(|it| it.not_convertible.is_some())
-        {
-            report.done += &format!("; {} stays as it is", board.name);
+        for board in &report.boards {
+            if board.not_convertible.is_some() {
+                report.done += &format!("; {} stays as it is", board.name);
+            }
         }
         Ok(report)
     }
@@ -246,10 +220,8 @@ fn report_of(client: &mut Client, view: &ClusterView, board: BoardId) -> Result<
 
 /// A conversion ends the way back to an earlier release, so all boards that answer must be past that.
 fn check_images(client: &mut Client, view: &ClusterView) -> Result<()> {
-    for board in hosts(view)
-        .into_iter()
-        .filter(|it| view.report(*it).is_some())
-    {
+    let answers = |it: &BoardId| view.report(*it).is_some();
+    for board in hosts(view).into_iter().filter(answers) {
         require_release(client, view, board)?;
         if running_image(client, board)?.is_some_and(|it| it.claimant.is_some()) {
             return Err(already_claimed());
@@ -266,7 +238,7 @@ fn check_images(client: &mut Client, view: &ClusterView) -> Result<()> {
     Ok(())
 }
 
-pub(crate) struct Survey {
+struct Survey {
     report: Converted,
     /// The boards that can be converted.
     restarts: Vec<OutdatedBoard>,
@@ -275,25 +247,24 @@ pub(crate) struct Survey {
 fn survey(client: &mut Client, request: &ConvertRequest) -> Result<Survey> {
     client.check_board_numbers()?;
     let (view, named) = (client.view()?, board_ids(client, &request.boards)?);
-    let hosts = hosts(&view);
+    let mut hosts = hosts(&view);
     if let Some(witness) = named.iter().find(|it| !hosts.contains(it)) {
         return Err(no_disk(&view, *witness));
     }
     check_images(client, &view)?;
     let (mut boards, mut restarts, mut refused) = (Vec::new(), Vec::new(), None);
-    for board in hosts
-        .into_iter()
-        .filter(|it| named.is_empty() || named.contains(it))
-    {
+    hosts.retain(|it| named.is_empty() || named.contains(it));
+    for board in hosts {
+        let mut disk = ExtentDisk {
+            name: view.board_name(board),
+            needs_bytes: 0,
+            not_convertible: None,
+            downtime: Vec::new(),
+        };
         if view.report(board).is_none() {
-            let why = silent_text(&view, board);
-            refused.get_or_insert(refusal(Code::Unreachable, &why));
-            boards.push(ExtentDisk {
-                name: view.board_name(board),
-                needs_bytes: 0,
-                not_convertible: Some(why),
-                downtime: Vec::new(),
-            });
+            let why = disk.not_convertible.insert(silent_text(&view, board));
+            refused.get_or_insert(refusal(Code::Unreachable, why));
+            boards.push(disk);
             continue;
         }
         let report = report_of(client, &view, board)?;
@@ -302,12 +273,7 @@ fn survey(client: &mut Client, request: &ConvertRequest) -> Result<Survey> {
             DiskFormat::None if !named.is_empty() => return Err(no_disk(&view, board)),
             DiskFormat::None | DiskFormat::Pool => continue,
         }
-        let mut disk = ExtentDisk {
-            name: view.board_name(board),
-            needs_bytes: report.convert_needs_bytes,
-            not_convertible: None,
-            downtime: Vec::new(),
-        };
+        disk.needs_bytes = report.convert_needs_bytes;
         match report.convert_obstacle {
             None | Some(ConvertObstacle::Failed) => {
                 let mut restart = OutdatedBoard::to_restart(&view, board);
@@ -315,13 +281,10 @@ fn survey(client: &mut Client, request: &ConvertRequest) -> Result<Survey> {
                 restarts.push(restart);
             }
             Some(obstacle) => {
-                let why = disk
-                    .not_convertible
-                    .insert(obstacle_reason(obstacle, disk.needs_bytes));
-                refused.get_or_insert(refusal(
-                    obstacle_code(obstacle),
-                    format!("{} cannot be converted: {why}", disk.name),
-                ));
+                let why = obstacle_reason(obstacle, disk.needs_bytes);
+                let text = format!("{} cannot be converted: {why}", disk.name);
+                refused.get_or_insert(refusal(obstacle_code(obstacle), text));
+                disk.not_convertible = Some(why);
             }
         }
         boards.push(disk);
@@ -336,12 +299,10 @@ fn survey(client: &mut Client, request: &ConvertRequest) -> Result<Survey> {
     for (disk, restart) in convertible.zip(&restarts) {
         disk.downtime.clone_from(&restart.downtime);
     }
-    let done = if complete {
-        "there is no disk with extents to convert"
-    } else {
-        "nothing was changed"
-    }
-    .into();
+    let done = match complete {
+        true => "there is no disk with extents to convert".into(),
+        false => "nothing was changed".into(),
+    };
     Ok(Survey {
         report: Converted {
             done,
@@ -363,10 +324,8 @@ fn convert(rollout: &mut Rollout<'_>, board: &OutdatedBoard) -> Result<End> {
     let view = client.view()?;
     let before = view.state.board(id).map(|it| it.incarnation);
     let timeout = restart_timeout(&report_of(client, &view, id)?);
-    let (job, deadline) = (
-        BoardJob::new(id, JobTask::Convert {})?,
-        client.deadline(BUSY_TIMEOUT),
-    );
+    let job = BoardJob::new(id, JobTask::Convert {})?;
+    let deadline = client.deadline(BUSY_TIMEOUT);
     loop {
         if client.is_cancelled() {
             return Ok(unchanged(board));
@@ -383,32 +342,19 @@ fn convert(rollout: &mut Rollout<'_>, board: &OutdatedBoard) -> Result<End> {
         }
     }
     client.step(format!("{name}: restarts and converts its disk"));
-    let waited = rollout.wait(Some(timeout), |view| {
-        Vec::from_iter(
-            (!has_rejoined(view, id, before)).then(|| format!("{name} is not in the cluster yet")),
-        )
-    })?;
-    match waited {
-        Waited::Complete => {}
-        Waited::Cancelled(_) => {
-            return Ok(End::Stopped(format!(
-                "interrupted: {name} finishes by itself"
-            )));
+    let waited = rollout.wait_until_back(timeout, name, |view| has_rejoined(view, id, before))?;
+    Ok(End::Stopped(match waited {
+        Waited::Cancelled(_) => format!("interrupted: {name} finishes by itself"),
+        Waited::TimedOut(_) => format!("{name} is not back yet: look at its console"),
+        Waited::Complete => {
+            let view = rollout.client.view()?;
+            let report = report_of(rollout.client, &view, id)?;
+            if report.format == DiskFormat::Pool {
+                rollout.client.step(format!("{name}: has a pool"));
+                return Ok(End::Done);
+            }
+            let why = obstacle_text(&report).unwrap_or("look at its log, and try again".into());
+            format!("{name} came back without a pool: {why}")
         }
-        Waited::TimedOut(_) => {
-            return Ok(End::Stopped(format!(
-                "{name} is not back yet: look at its console"
-            )));
-        }
-    }
-    let view = rollout.client.view()?;
-    let report = report_of(rollout.client, &view, id)?;
-    if report.format != DiskFormat::Pool {
-        let why = obstacle_text(&report).unwrap_or_else(|| "look at its log, and try again".into());
-        return Ok(End::Stopped(format!(
-            "{name} came back without a pool: {why}"
-        )));
-    }
-    rollout.client.step(format!("{name}: has a pool"));
-    Ok(End::Done)
+    }))
 }

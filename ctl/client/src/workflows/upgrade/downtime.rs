@@ -81,10 +81,9 @@ pub(super) fn predict(
             let text = format!("all guests pause {until}: there is no quorum without it");
             add(DowntimeKind::ClusterPause, None, text);
         } else {
-            let why = if keeps_journal {
-                "it reports no disk for its votes"
-            } else {
-                "a new configuration makes it forget its votes"
+            let why = match keeps_journal {
+                true => "it reports no disk for its votes",
+                false => "a new configuration makes it forget its votes",
             };
             let text = format!(
                 "all guests pause {until}, and then reboot as after a power cut: there is no quorum without it, and \
@@ -177,11 +176,8 @@ fn why_stuck(view: &ClusterView, state: &FullClusterState, id: GuestId, board: B
         false => "unless it is among those for which the other boards have capacity".into(),
     };
     let priority = |id| state.guest(id).map(|it| it.spec.priority);
-    match state
-        .owned_guests()
-        .iter()
-        .any(|it| priority(it) < priority(id))
-    {
+    let mut owned = state.owned_guests().iter();
+    match owned.any(|it| priority(it) < priority(id)) {
         true => why + "; it may displace a guest of lower priority meanwhile",
         false => why,
     }

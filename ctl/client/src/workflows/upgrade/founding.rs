@@ -18,18 +18,16 @@ use crate::{ClusterView, Code, Result};
 /// Refuses to pack a sole voter while the cluster has further boards that the configuration lacks. If it did not hear
 /// them after its restart, it would found a second cluster beside them.
 pub(super) fn check_voters(state: &FullClusterState, wanted: &FullClusterState) -> Result<()> {
-    let removed = state
-        .boards()
-        .find(|(id, board)| board.votes && wanted.board(*id).is_none());
-    match removed.filter(|_| has_sole_voter(wanted)) {
-        Some((_, board)) => {
+    let mut voters = state.boards().filter(|it| it.1.votes);
+    match voters.find(|it| wanted.board(it.0).is_none()) {
+        Some((_, board)) if has_sole_voter(wanted) => {
+            let name = &board.name;
             let why = format!(
-                "{} still votes, but the configuration lacks it. Run `hearth apply` first",
-                board.name
+                "{name} still votes, but the configuration lacks it. Run `hearth apply` first"
             );
             Err(refusal(Code::Conflict, why))
         }
-        None => Ok(()),
+        _ => Ok(()),
     }
 }
 
@@ -48,11 +46,8 @@ pub(super) fn check_founding(
     let Some(reset) = all.find(|it| it.kind == DowntimeKind::ClusterReset) else {
         return Ok(());
     };
-    let mut lost = Vec::from_iter(
-        unmanaged(state, configuration)
-            .iter()
-            .map(ToString::to_string),
-    );
+    let unmanaged = unmanaged(state, configuration);
+    let mut lost = Vec::from_iter(unmanaged.iter().map(ToString::to_string));
     lost.extend(unapplied_removals(state, wanted));
     lost.extend(moved_volumes(state, wanted));
     let lost = lost.join(", ");

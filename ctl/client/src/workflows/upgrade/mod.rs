@@ -26,11 +26,11 @@ use crate::Planned;
 use crate::operations::load::load_configuration;
 use crate::operations::lock;
 use crate::operations::volumes::disks::optional_board;
-use crate::plan::executor::{self, Effects, Request, refusal, stale_plan};
+use crate::plan::executor::{self, refusal, stale_plan};
 use crate::{Client, ClusterView, Code, Preview, Result, WithCode as _};
-use claim::{UpgradeClaim, already_claimed, running_image};
+use claim::{already_claimed, running_image};
 use outdated::{UpgradeGoal, check_accepted, check_restartable, predict_downtime};
-use rollout::{End, NewImage, Rollout, loader_for};
+use rollout::{End, NewImage, RollingRestart, Rollout, loader_for};
 use sd_card::check_package;
 
 pub use convert::{ConvertPlan, ConvertRequest, Converted, ExtentDisk, plan_convert};
@@ -129,89 +129,67 @@ impl UpgradePlan {
     /// # Errors
     /// Those of [`plan_upgrade`], the plan is out of date, another upgrade is in flight, or a board refuses its image.
     pub fn execute(self, client: &mut Client, host: &dyn UpgradeHost) -> Result<Upgraded> {
-        executor::execute(client, Planned::lossless(Upgrade { plan: self, host }))
+        let announced = self.report.boards.iter().flat_map(|it| &it.downtime);
+        let accepted = &Vec::from_iter(announced.cloned());
+        let restart = RollingRestart {
+            check: &|client| self.check(client, host, accepted),
+            run: &|client, found| self.run(client, host, found, accepted),
+        };
+        executor::execute(client, Planned::lossless(restart))
     }
 
-    /// The downtime that the plan has announced.
-    fn accepted(&self) -> Vec<Downtime> {
-        self.report
-            .boards
-            .iter()
-            .flat_map(|it| it.downtime.clone())
-            .collect()
-    }
-}
-
-struct Upgrade<'a> {
-    plan: UpgradePlan,
-    host: &'a dyn UpgradeHost,
-}
-
-impl Request for Upgrade<'_> {
-    type Found = (Outdated, Upgraded);
-    type Output = Upgraded;
-
-    fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
-        let (plan, host) = (&self.plan, self.host);
-        let found = Outdated::find(client, &plan.request, host)?;
-        let UpgradePlan {
-            configuration,
-            report,
-            ..
-        } = found.plan(&plan.request, host);
-        if report.complete {
-            return Ok((Effects::default(), (found, report)));
+    fn check(
+        &self,
+        client: &mut Client,
+        host: &dyn UpgradeHost,
+        accepted: &[Downtime],
+    ) -> Result<Outdated> {
+        let found = Outdated::find(client, &self.request, host)?;
+        let now = found.plan(&self.request, host);
+        if now.report.complete {
+            return Ok(found);
         }
         if found.is_claimed {
             return Err(already_claimed());
         }
         found.check(client, host)?;
-        if configuration != plan.configuration || report.image != plan.report.image {
+        if now.configuration != self.configuration || now.report.image != self.report.image {
             return Err(stale_plan("the image or the configuration has changed"));
         }
-        for board in &report.boards {
-            if !plan.report.boards.iter().any(|it| it.name == board.name) {
+        for board in &found.boards {
+            if !self.report.boards.iter().any(|it| it.name == board.name) {
                 return Err(stale_plan(board));
             }
             loader_for(client, board, host)?;
         }
-        check_accepted(&report.boards, &plan.accepted())?;
-        Ok((Effects::default(), (found, report)))
-    }
-
-    /// The rollout stops before its first board, and reports that.
-    fn cancelled(&self, client: &mut Client, found: Self::Found) -> Result<Self::Output> {
-        self.run(client, found, &Effects::default())
+        check_accepted(&found.boards, accepted).map(|()| found)
     }
 
     fn run(
         &self,
         client: &mut Client,
-        (found, mut report): Self::Found,
-        _: &Effects,
+        host: &dyn UpgradeHost,
+        found: Outdated,
+        accepted: &[Downtime],
     ) -> Result<Upgraded> {
+        let mut report = found.plan(&self.request, host).report;
         if report.complete {
             return Ok(report);
         }
         let new = NewImage {
-            host: self.host,
+            host,
             package: found.package,
-            trial_timeout: Duration::from_secs(self.plan.request.trial_timeout_s),
+            trial_timeout: Duration::from_secs(self.request.trial_timeout_s),
         };
-        let mut rollout = Rollout {
-            client,
-            claim: UpgradeClaim::new()?,
-            accepted: self.plan.accepted(),
-        };
-        let end = rollout.run(&report.boards, &mut report.upgraded, &|it, board| {
+        let done = &mut report.upgraded;
+        let end = Rollout::run(client, accepted, &found.boards, done, &|it, board| {
             it.upgrade(&new, board)
-        });
-        rollout.claim.release(rollout.client);
+        })?;
         report.done = match &report.upgraded[..] {
             [] => "no board has the new image".into(),
             names => format!("upgraded: {}", names.join(", ")),
         };
-        match end? {
+        match end {
             End::Done => {
                 report.complete = found.silent.is_empty();
                 report.next.extend(convert::offer(client));
@@ -277,29 +255,20 @@ impl Outdated {
         let only = optional_board(client, request.board.as_deref())?;
         let (mut boards, mut next, mut is_claimed) = (Vec::new(), Vec::new(), false);
         let mut silent = Vec::new();
-        for (board, _) in view
-            .state
-            .boards()
-            .filter(|it| only.is_none_or(|only| only == it.0))
-        {
+        let is_meant = |board: &_| only.is_none_or(|only| only == *board);
+        for board in view.state.boards().map(|it| it.0).filter(is_meant) {
             let running = running_image(client, board)?;
             is_claimed |= running.is_some_and(|it| it.claimant.is_some());
             match goal.compare(&view, board, running.map(|it| it.id)) {
-                Some(OutdatedBoard {
-                    name,
-                    witness: true,
-                    ..
-                }) if host.external_loader().is_none() => next.push(format!(
-                    "{name}: restart the witness from the configuration (`hearth witness \
-                     {name}`), or from a package of it"
+                Some(it) if it.witness && host.external_loader().is_none() => next.push(format!(
+                    "{0}: restart the witness from the configuration (`hearth witness {0}`), or from a package of it",
+                    it.name
                 )),
                 Some(_) if view.report(board).is_none() => {
                     // One that has left the configuration needs no upgrade.
-                    silent.extend(
-                        wanted
-                            .board(board)
-                            .map(|_| readiness::silent_text(&view, board)),
-                    )
+                    if wanted.board(board).is_some() {
+                        silent.push(readiness::silent_text(&view, board));
+                    }
                 }
                 outdated => boards.extend(outdated),
             }
@@ -331,13 +300,10 @@ impl Outdated {
             _ => check_restartable(&self.view, &self.boards),
         };
         // Another upgrade explains a missing board, so nobody should set out to repair it.
-        restartable.map_err(|error| {
-            if self.is_claimed {
-                already_claimed()
-            } else {
-                error
-            }
-        })?;
+        if restartable.is_err() && self.is_claimed {
+            return Err(already_claimed());
+        }
+        restartable?;
         if !host.speaks(self.needed_version) {
             let why = "this image is too old to join the cluster, which uses features of a later release, such as \
                        `failover_delay` or `check`; use a later one";
@@ -359,12 +325,8 @@ impl Outdated {
             ([], None) => "all boards have this image and this configuration".into(),
             (boards, _) => {
                 let Preview { steps, destroys } = preview(boards);
-                steps
-                    .iter()
-                    .chain(&destroys)
-                    .map(|it| format!("  {it}\n"))
-                    .collect::<String>()
-                    + "nothing was changed"
+                let lines = steps.iter().chain(&destroys).map(|it| format!("  {it}\n"));
+                lines.collect::<String>() + "nothing was changed"
             }
         };
         let report = Upgraded {

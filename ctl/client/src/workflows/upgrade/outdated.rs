@@ -144,9 +144,8 @@ impl UpgradeGoal {
             Some(image) if image != self.image => why.push(UpgradeReason::OtherImage),
             Some(_) => {}
         }
-        if view
-            .report(board)
-            .is_some_and(|it| it.status.manifest != self.package)
+        let package = view.report(board).map(|it| it.status.manifest);
+        if package.is_some_and(|it| it != self.package)
             || has_other_setting(view, board, self.encrypt)
         {
             why.push(UpgradeReason::OtherConfiguration);
@@ -168,9 +167,7 @@ impl UpgradeGoal {
             why_ids: why,
             downtime: Vec::new(),
             limit_s: self.limit_s,
-            keeps_journal: view
-                .report(board)
-                .is_some_and(|it| it.status.manifest == self.package),
+            keeps_journal: package == Some(self.package),
         })
     }
 }
@@ -181,12 +178,12 @@ pub fn check_restartable(view: &ClusterView, boards: &[OutdatedBoard]) -> Result
         return Ok(());
     }
     let state = expected_state(view, boards);
-    boards
-        .iter()
-        .try_for_each(|it| match blocker(view, &state, it.id()) {
-            Some(Blocker::Lasting(why)) => Err(refusal(Code::Conflict, why)),
-            _ => Ok(()),
-        })
+    for board in boards {
+        if let Some(Blocker::Lasting(why)) = blocker(view, &state, board.id()) {
+            return Err(refusal(Code::Conflict, why));
+        }
+    }
+    Ok(())
 }
 
 /// A board that an interrupted upgrade has left drained takes guests again before the next one is drained.

@@ -60,11 +60,9 @@ pub(super) fn blocker(
     if view.report(board).is_none() {
         return Some(Blocker::Lasting(silent_text(view, board)));
     }
-    quorum_blocker(view, board).or_else(|| {
-        state
-            .guests()
-            .find_map(|it| guest_blocker(view, state, it.0, board))
-    })
+    let mut guests = state.guests();
+    quorum_blocker(view, board)
+        .or_else(|| guests.find_map(|it| guest_blocker(view, state, it.0, board)))
 }
 
 fn guest_blocker(
@@ -201,11 +199,8 @@ pub(super) fn unrecovered(before: &ClusterView, now: &ClusterView, board: BoardI
     if has_lease(before, board) && !has_lease(now, board) {
         pending.push(format!("{name} has no lease yet"));
     }
-    pending.extend(
-        now.state
-            .guests()
-            .filter_map(|it| unrecovered_guest(before, now, it.0)),
-    );
+    let guests = now.state.guests();
+    pending.extend(guests.filter_map(|it| unrecovered_guest(before, now, it.0)));
     pending
 }
 

@@ -21,6 +21,7 @@ use crate::operations::boards::failover::{ArmRequest, set_armed};
 use crate::operations::guests::{health, stopping};
 use crate::operations::protection::obstacles;
 use crate::operations::replicas::resyncing;
+use crate::plan::executor::{Effects, Request};
 use crate::{Client, ClusterView, Code, Error, Result, Waited};
 
 /// How long the cluster may take to recover after a board has come back.
@@ -34,12 +35,36 @@ const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(420);
 /// The advice if a restart would cause downtime that the operator has not accepted.
 const NEW_PLAN: &str = "Repeat the command for a plan that includes this";
 
+/// An upgrade or a conversion, for the executor. Its plan names downtime, and no losses.
+pub struct RollingRestart<'a, Found, Output> {
+    pub check: &'a dyn Fn(&mut Client) -> Result<Found>,
+    pub run: &'a dyn Fn(&mut Client, Found) -> Result<Output>,
+}
+
+impl<Found, Output> Request for RollingRestart<'_, Found, Output> {
+    type Found = Found;
+    type Output = Output;
+
+    fn check(&self, client: &mut Client) -> Result<(Effects, Found)> {
+        Ok((Effects::default(), (self.check)(client)?))
+    }
+
+    fn run(&self, client: &mut Client, found: Found, _: &Effects) -> Result<Output> {
+        (self.run)(client, found)
+    }
+
+    /// The rollout stops before its first board, and reports that.
+    fn cancelled(&self, client: &mut Client, found: Found) -> Result<Output> {
+        (self.run)(client, found)
+    }
+}
+
 /// A rolling restart in flight.
 pub struct Rollout<'a> {
     pub client: &'a mut Client,
-    pub claim: UpgradeClaim,
+    claim: UpgradeClaim,
     /// The downtime that the plan has named.
-    pub accepted: Vec<Downtime>,
+    accepted: &'a [Downtime],
 }
 
 /// What an upgrade gives each board.
@@ -75,19 +100,38 @@ pub fn loader_for<'a>(
     })
 }
 
+/// Takes one board through its restart.
+type Restart<'a> = &'a dyn Fn(&mut Rollout<'_>, &OutdatedBoard) -> Result<End>;
+
 impl Rollout<'_> {
     /// Calls `restart` for each board when it is ready, and adds the names of those that succeed to `done`.
     pub fn run(
+        client: &mut Client,
+        accepted: &[Downtime],
+        boards: &[OutdatedBoard],
+        done: &mut Vec<String>,
+        restart: Restart<'_>,
+    ) -> Result<End> {
+        let mut rollout = Rollout {
+            client,
+            claim: UpgradeClaim::new()?,
+            accepted,
+        };
+        let end = rollout.restart_all(boards, done, restart);
+        rollout.claim.release(rollout.client);
+        end
+    }
+
+    fn restart_all(
         &mut self,
         boards: &[OutdatedBoard],
         done: &mut Vec<String>,
-        restart: &dyn Fn(&mut Self, &OutdatedBoard) -> Result<End>,
+        restart: Restart<'_>,
     ) -> Result<End> {
         self.claim.renew(self.client)?;
-        let (mut remaining, accepted) = (boards.to_vec(), self.accepted.clone());
+        let (mut remaining, accepted) = (boards.to_vec(), self.accepted);
         while !remaining.is_empty() {
-            let waits_for =
-                |view: &ClusterView| Vec::from_iter(next(view, &remaining, &accepted).1);
+            let waits_for = |view: &ClusterView| Vec::from_iter(next(view, &remaining, accepted).1);
             if let End::Stopped(why) = self.settle("no board can restart", waits_for)? {
                 return Ok(End::Stopped(why));
             }
@@ -95,7 +139,7 @@ impl Rollout<'_> {
                 return Ok(End::Stopped("interrupted".into()));
             }
             let before = self.client.view()?;
-            let (at, None) = next(&before, &remaining, &accepted) else {
+            let (at, None) = next(&before, &remaining, accepted) else {
                 // A witness restarts so quickly that the others may notice it only now.
                 continue;
             };
@@ -240,13 +284,8 @@ impl Rollout<'_> {
                 view.guest_name(guest)
             ));
             if view.state.forced_shutdown(guest).is_some() {
-                submit(
-                    self.client,
-                    Operation::Want {
-                        guest,
-                        wanted: Wanted::Running,
-                    },
-                )?;
+                let wanted = Wanted::Running;
+                submit(self.client, Operation::Want { guest, wanted })?;
             }
         }
         Ok(())
@@ -254,7 +293,7 @@ impl Rollout<'_> {
 
     /// Waits until a drained board is empty. Guests that cannot leave are shut down last, to keep their downtime short.
     fn evacuate(&mut self, board: &OutdatedBoard, evicted: &mut Vec<GuestId>) -> Result<End> {
-        let (id, accepted) = (board.id(), self.accepted.clone());
+        let (id, accepted) = (board.id(), self.accepted);
         let unaccepted = |view: &ClusterView| {
             let mut names = stranded(view, id).into_iter().map(|it| view.guest_name(it));
             let restarts = accepted
@@ -326,14 +365,9 @@ impl Rollout<'_> {
             started => started?,
         }
         let digest = new.package;
-        let waited = self.wait(Some(new.trial_timeout), |view| {
-            let is_back = match cannot_join {
-                true => view
-                    .report(id)
-                    .is_some_and(|it| it.status.manifest == digest),
-                false => has_rejoined(view, id, before),
-            };
-            Vec::from_iter((!is_back).then(|| format!("{name} is not in the cluster yet")))
+        let waited = self.wait_until_back(new.trial_timeout, name, |view| match cannot_join {
+            true => view.report(id).map(|it| it.status.manifest) == Some(digest),
+            false => has_rejoined(view, id, before),
         })?;
         let why = match waited {
             Waited::Complete => {
@@ -366,8 +400,20 @@ impl Rollout<'_> {
         }))
     }
 
+    /// Waits for the board `name` to come back from its restart.
+    pub fn wait_until_back(
+        &mut self,
+        timeout: Duration,
+        name: &str,
+        is_back: impl Fn(&ClusterView) -> bool,
+    ) -> Result<Waited> {
+        self.wait(Some(timeout), |view| {
+            Vec::from_iter((!is_back(view)).then(|| format!("{name} is not in the cluster yet")))
+        })
+    }
+
     /// Waits until nothing is `pending`, and renews the claim meanwhile.
-    pub fn wait(
+    fn wait(
         &mut self,
         timeout: Option<Duration>,
         pending: impl Fn(&ClusterView) -> Vec<String>,
@@ -405,26 +451,19 @@ fn next(
         if board.holds_up_founding(view) {
             return None;
         }
-        blocker(view, &state, board.id())
-            .map(Blocker::into_text)
-            .or_else(|| {
-                let all = downtime::predict(view, &state, board);
-                let unplanned = all.iter().find(|it| !it.is_among(accepted))?;
-                Some(format!(
-                    "if {} restarts now, {}. {NEW_PLAN}",
-                    board.name, unplanned.text
-                ))
-            })
+        if let Some(blocker) = blocker(view, &state, board.id()) {
+            return Some(blocker.into_text());
+        }
+        let (name, all) = (&board.name, downtime::predict(view, &state, board));
+        let text = &all.iter().find(|it| !it.is_among(accepted))?.text;
+        Some(format!("if {name} restarts now, {text}. {NEW_PLAN}"))
     };
-    let ranked = remaining
-        .iter()
-        .map(obstacle)
-        .enumerate()
-        .min_by_key(|(at, obstacle)| {
-            let id = remaining[*at].id();
-            let is_drained = view.state.board(id).is_some_and(|it| it.drained);
-            (obstacle.is_some(), view.leader == Some(id), !is_drained)
-        });
+    let obstacles = remaining.iter().map(obstacle).enumerate();
+    let ranked = obstacles.min_by_key(|(at, obstacle)| {
+        let id = remaining[*at].id();
+        let is_drained = view.state.board(id).is_some_and(|it| it.drained);
+        (obstacle.is_some(), view.leader == Some(id), !is_drained)
+    });
     ranked.unwrap_or_default()
 }
 

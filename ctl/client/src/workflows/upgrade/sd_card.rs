@@ -57,14 +57,11 @@ impl SealedImage {
         step: CardStep,
     ) -> Result<Option<CardState>> {
         let Self { digest, seal } = self;
-        client.query(
-            board.id(),
-            &ServiceMessage::Card { step, digest, seal },
-            |reply| match reply {
-                ServiceMessage::CardIs { state } => Some(state),
-                _ => None,
-            },
-        )
+        let request = ServiceMessage::Card { step, digest, seal };
+        client.query(board.id(), &request, |reply| match reply {
+            ServiceMessage::CardIs { state } => Some(state),
+            _ => None,
+        })
     }
 }
 
