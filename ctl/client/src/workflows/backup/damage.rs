@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 
 use super::catalog::{Backup, Catalog};
+use super::restic::is_damaged;
 use super::restic::{Restic, is_id};
 use super::salvage::Salvage;
 use super::scratch::Scratch;
@@ -218,14 +219,6 @@ fn undo_interrupted_salvage(restic: &Restic) -> Result<()> {
     }
 }
 
-/// Tells damage from other failures, which are passed on.
-pub fn is_damaged<T>(result: Result<T>) -> Result<bool> {
-    match result {
-        Err(error) if error.code == Code::Damaged => Ok(true),
-        result => result.map(|_| false),
-    }
-}
-
 /// True if the index lacks something of a backup.
 pub fn lacks_data(restic: &Restic, backup: &Backup) -> Result<bool> {
     is_damaged(restic.run(&["stats", "--mode", "raw-data", "--no-lock", &backup.id]))
@@ -249,11 +242,9 @@ fn damaged_files(restic: &Restic, kind: Kind, complaints: &str) -> Result<Vec<St
     let words = complaints.split(|it: char| !it.is_ascii_hexdigit());
     let named = BTreeSet::from_iter(words.filter_map(|it| it.get(..SHORT_ID_DIGITS)));
     let mut damaged = Vec::new();
-    for id in all
-        .into_iter()
-        .filter(|it| named.contains(&it[..SHORT_ID_DIGITS]))
-    {
+    for id in all {
         let is_sound = match folder(restic).map(|it| it.join(kind.path(&id))) {
+            _ if !named.contains(&id[..SHORT_ID_DIGITS]) => true,
             Some(path) => {
                 has_digest(&path, &id).map_err(|error| Error::file("read", &path, error))?
             }

@@ -80,11 +80,10 @@ impl Job {
             boards
         };
         let mut volumes: Vec<Source> = Vec::new();
-        for volume in view
-            .state
-            .volumes_of(guest.guest)
-            .filter(|it| it.kind != VolumeKind::Ephemeral)
-        {
+        for volume in view.state.volumes_of(guest.guest) {
+            if volume.kind == VolumeKind::Ephemeral {
+                continue;
+            }
             let label = volume_name(&volume.name)?;
             if volumes.iter().any(|it| it.volume.name == *volume.name) {
                 continue;
@@ -93,13 +92,9 @@ impl Job {
                 let disk =
                     disk(client, view, volume.board)?.ok_or_else(|| no_disk(view, volume.board))?;
                 let info = disk.volume(&label).ok_or_else(|| no_volume(&label))?;
-                let mut source = Source::new(
-                    &label,
-                    info.bytes,
-                    info.thin,
-                    Dataset::Volume,
-                    vec![volume.board],
-                );
+                let boards = vec![volume.board];
+                let mut source =
+                    Source::new(&label, info.bytes, info.thin, Dataset::Volume, boards);
                 source.volume.shared = true;
                 volumes.push(source);
                 continue;
@@ -147,22 +142,16 @@ impl Job {
         backup: Backup,
     ) -> Result<Option<Self>> {
         let site = Site::of(client, view)?;
-        let (manifest, volumes) = (
-            site.encode(&client.outline.cluster)?,
-            templates(client, view, &site)?,
-        );
+        let manifest = site.encode(&client.outline.cluster)?;
+        let volumes = templates(client, view, &site)?;
         let mut identity = manifest.clone().into_bytes();
         let policies = policies(view, &site);
         for (guest, policy) in &policies {
             identity.extend(guest.bytes().chain(policy.to_toml().bytes()));
         }
         identity.extend(configuration_files(client).into_iter().flat_map(|it| it.1));
-        identity.extend(
-            volumes
-                .iter()
-                .flat_map(|it| it.volume.template_id)
-                .flat_map(u64::to_le_bytes),
-        );
+        let template_ids = volumes.iter().flat_map(|it| it.volume.template_id);
+        identity.extend(template_ids.flat_map(u64::to_le_bytes));
         Ok((!site.guests.is_empty()).then(|| Self {
             backup: Backup {
                 source: content_id(&hearth_pack::digest(&identity).0),
@@ -206,11 +195,9 @@ impl Job {
                 download_to(client, &view, &image.digest.0, (&file, path))
             })?;
         }
+        let subject = self.backup.guest.as_deref().unwrap_or("templates");
         let mut pace = Pace {
-            meter: client.meter(format!(
-                "reading {}",
-                self.backup.guest.as_deref().unwrap_or("templates")
-            )),
+            meter: client.meter(format!("reading {subject}")),
             read_bytes: 0,
             total_bytes: readers.iter().map(VolumeReader::pending_bytes).sum(),
             pause_percent: self.pause_percent,
@@ -219,12 +206,11 @@ impl Job {
             reader.read(client, &mut stage, &mut pace)?;
         }
         drop(pace.meter);
+        let images = self.images.iter();
         let contents = Contents {
             format: FORMAT,
             volumes: readers.into_iter().map(|it| it.stored).collect(),
-            images: self
-                .images
-                .iter()
+            images: images
                 .map(|it| (it.0.clone(), it.1.length.into()))
                 .collect(),
             manifest: self.manifest.clone(),

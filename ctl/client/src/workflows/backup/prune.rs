@@ -123,15 +123,12 @@ impl Store {
                 |it: &Backup| it.repository == pass.repository && it.number >= pass.number;
             pass.time + ABANDONED_AFTER_S < now || catalog.of(pass.guest.as_deref()).any(is_later)
         };
-        let unwanted = Vec::from_iter(
-            removed
-                .iter()
-                .chain(catalog.partial.iter().filter(is_abandoned)),
-        );
+        let abandoned = catalog.partial.iter().filter(is_abandoned);
+        let unwanted = removed.iter().chain(abandoned);
         for config in self.repositories()? {
             let restic = self.restic(&config.location)?;
             let here = unwanted
-                .iter()
+                .clone()
                 .filter(|it| it.repository == config.location);
             let ids: Vec<_> = here.map(|it| it.id.as_str()).collect();
             self.environment
@@ -175,14 +172,8 @@ impl Store {
                 Some(policy) => kept(&times, backups[0].keep.unwrap_or(policy.keep), now, &zone),
                 None => continue,
             };
-            expired.extend(
-                backups
-                    .into_iter()
-                    .zip(stays)
-                    .rev()
-                    .filter(|it| !it.1)
-                    .map(|it| it.0.clone()),
-            );
+            let going = backups.into_iter().zip(stays).rev().filter(|it| !it.1);
+            expired.extend(going.map(|it| it.0.clone()));
         }
         Ok(expired)
     }
@@ -191,16 +182,13 @@ impl Store {
     pub(super) fn loss(&self, backup: &Backup, condition: &str) -> Loss {
         let time = self.environment.clock.format(backup.time * 1000);
         let text = format!("{backup} ({time}) is removed{condition}");
+        let guest = backup.guest.as_deref().unwrap_or_default();
         Loss {
             snapshots: vec![SnapshotName {
                 name: backup.id.clone(),
                 id: backup.source,
             }],
-            ..Loss::new(
-                LossKind::Backup,
-                backup.guest.as_deref().unwrap_or_default(),
-                text,
-            )
+            ..Loss::new(LossKind::Backup, guest, text)
         }
     }
 }

@@ -9,16 +9,17 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::Backup;
-use super::damage::{Damage, is_damaged, lacks_data};
+use super::damage::{Damage, lacks_data};
 use super::prune::forget;
 use super::record::{self, record_damage, record_removal};
 use super::repository::GuestBackup;
+use super::restic::is_damaged;
 use super::run::{BackedUp, BackupRequest, SITE, back_up, targets};
 use super::scratch::exclude_others;
 use super::store::Store;
 use crate::Planned;
 use crate::plan::executor::{self, Effects, Request};
-use crate::{Client, Loss, Plan, Preview, Result};
+use crate::{Client, Plan, Preview, Result};
 
 /// What is damaged, and what a repair may cost.
 pub struct RepairPlan {
@@ -26,7 +27,7 @@ pub struct RepairPlan {
     /// The IDs of the damaged backups that a new one takes the place of.
     replaced: Vec<String>,
     steps: Vec<String>,
-    destroys: Vec<Loss>,
+    destroys: Vec<String>,
 }
 
 /// What a repair has done.
@@ -74,25 +75,18 @@ pub fn plan_repair(client: &mut Client) -> Result<RepairPlan> {
         };
         plan.steps.push(damage.describe()?);
         for backup in &damage.backups {
-            match is_continued(backup) {
-                true => {
-                    plan.replaced.push(backup.id.clone());
-                    let condition = ", unless the new backups bring back all that it lacks";
-                    plan.destroys.push(store.loss(backup, condition));
-                }
-                false => {
-                    let text = format!(
-                        "{backup} in cluster {} is damaged, and no new backup takes its place. It stays, but restic \
-                         restores what is left of it only before the repair: `{} restore {} --target FOLDER`",
-                        backup.cluster,
-                        damage.restic.command_line(),
-                        backup.id
-                    );
-                    plan.destroys.push(Loss {
-                        text,
-                        ..store.loss(backup, "")
-                    });
-                }
+            if is_continued(backup) {
+                plan.replaced.push(backup.id.clone());
+                let condition = ", unless the new backups bring back all that it lacks";
+                plan.destroys.push(store.loss(backup, condition).text);
+            } else {
+                plan.destroys.push(format!(
+                    "{backup} in cluster {} is damaged, and no new backup takes its place. It stays, but restic \
+                     restores what is left of it only before the repair: `{} restore {} --target FOLDER`",
+                    backup.cluster,
+                    damage.restic.command_line(),
+                    backup.id
+                ));
             }
         }
         plan.damage.push(damage);
@@ -108,7 +102,7 @@ impl Plan for RepairPlan {
     fn preview(&self) -> Preview {
         Preview {
             steps: self.steps.clone(),
-            destroys: self.destroys.iter().map(Loss::to_string).collect(),
+            destroys: self.destroys.clone(),
         }
     }
 
@@ -163,12 +157,11 @@ impl Request for RepairPlan {
                 .map(|it| it.id.as_str());
             forget(&damage.restic, &Vec::from_iter(ids))?;
             answer.removed.extend(removed);
-            match kept.is_empty() {
-                true => answer.problems.extend(remaining_damage(damage)?),
-                false => answer
-                    .problems
-                    .extend(kept.iter().map(|it| kept_text(client, damage, it))),
+            if kept.is_empty() {
+                answer.problems.extend(remaining_damage(damage)?);
             }
+            let kept = kept.iter().map(|it| kept_text(client, damage, it));
+            answer.problems.extend(kept);
         }
         record_removal(client, &answer.removed)?;
         if answer.problems.is_empty() {

@@ -64,42 +64,32 @@ impl Repository {
         let before = snapshot::wait_until_steady(client, name)?;
         // A renamed guest has the snapshot of a backup under its former name.
         let is_base = |it: &&Backup| it.guest.is_some() && !before.holders(it.source).is_empty();
-        let base = self
-            .catalog
-            .complete
-            .iter()
-            .filter(is_base)
-            .max_by_key(|it| it.time);
+        let bases = self.catalog.complete.iter().filter(is_base);
+        let base = bases.max_by_key(|it| it.time);
         let record = before.view.state.backup_record(before.guest);
+        let all = || self.catalog.of(Some(name));
         // A restore sets the record, so that counts before a snapshot of what the guest was until then.
-        let recorded = self
-            .catalog
-            .of(Some(name))
-            .rfind(|it| it.is_recorded_as(record.succeeded_at));
+        let recorded = all().rfind(|it| it.is_recorded_as(record.succeeded_at));
         // Its last backup may have been lost, and any since its first attempt is its own.
         let is_own =
             |it: &&Backup| (record.since..record.succeeded_at).contains(&record_time(it.time));
         let previous = recorded
             .or(base.filter(|it| it.guest.as_deref() == Some(name)))
-            .or_else(|| self.catalog.of(Some(name)).rfind(is_own));
+            .or_else(|| all().rfind(is_own));
         snapshot::delete_others(client, name, base.map(|it| it.source));
         let taken = snapshot::take(client, name)?;
         // Damage that a verification has found since the run began would not count against this backup.
         if record::knows_of_damage(&client.view()?) {
             self.restic.doubt();
         }
+        let policy = client.outline.backup.guests.get(name);
         let backup = Backup {
             time: taken.time,
             frozen: taken.freeze == Some(FreezeOutcome::Frozen),
             held: before.view.state.is_held(before.guest),
             moves: move_count(&before.view, name),
             source: taken.id,
-            keep: client
-                .outline
-                .backup
-                .guests
-                .get(name)
-                .and_then(|it| Some(it.as_ref()?.keep)),
+            keep: policy.and_then(|it| Some(it.as_ref()?.keep)),
             ..self.next(client, Some(name), previous)
         };
         let parent = base.or(previous).filter(|_| !is_full);
@@ -108,21 +98,17 @@ impl Repository {
         // Only the snapshot of the newest backup stays, for the next one to be compared with.
         let newest = made.as_ref().ok().map(|it| &it.backup).or(base);
         snapshot::delete_others(client, name, newest.map(|it| it.source));
-        let Made {
-            backup,
-            read_bytes,
-            added_bytes,
-        } = made?;
+        let made = made?;
         record::update(client, name, |it| {
-            (it.succeeded_at, it.failed_at) = (record_time(backup.time), 0);
+            (it.succeeded_at, it.failed_at) = (record_time(made.backup.time), 0);
         })?;
         Ok(GuestBackup {
             guest: name.into(),
-            number: backup.number,
-            time: backup.time,
-            data_bytes: backup.data_bytes,
-            read_bytes,
-            added_bytes,
+            number: made.backup.number,
+            time: made.backup.time,
+            data_bytes: made.backup.data_bytes,
+            read_bytes: made.read_bytes,
+            added_bytes: made.added_bytes,
             freeze: taken.freeze,
         })
     }
@@ -131,10 +117,8 @@ impl Repository {
     pub fn back_up_site(&self, client: &mut Client, is_full: bool) -> Result<()> {
         let (view, last) = (client.view()?, self.catalog.of(None).next_back());
         // A cluster that was founded anew may be half restored, and must not pass for the old one.
-        let has_history = view
-            .state
-            .guests()
-            .any(|it| view.state.backup_record(it.0).since != 0);
+        let mut guests = view.state.guests();
+        let has_history = guests.any(|it| view.state.backup_record(it.0).since != 0);
         let previous = last.filter(|it| has_history && it.key_tag == client.key().cluster);
         let backup = self.next(client, None, previous);
         match Job::for_site(client, &view, backup)? {
@@ -148,11 +132,8 @@ impl Repository {
 
     /// The next backup of a guest or the site. It continues the series of `previous`, or begins one.
     fn next(&self, client: &Client, guest: Option<&str>, previous: Option<&Backup>) -> Backup {
-        let number = self
-            .catalog
-            .of(guest)
-            .next_back()
-            .map_or(1, |it| it.number.saturating_add(1));
+        let last = self.catalog.of(guest).next_back();
+        let number = last.map_or(1, |it| it.number.saturating_add(1));
         Backup {
             guest: guest.map(String::from),
             number,
@@ -181,12 +162,9 @@ impl Repository {
         };
         // Reading everything would get past neither a board's damaged block nor a damaged pack that restic reuses,
         // so those have had another code until here.
-        made.map_err(|it| {
-            if it.code == Code::DiskFailed {
-                it.with_code(Code::Damaged)
-            } else {
-                it
-            }
+        made.map_err(|error| match error.code {
+            Code::DiskFailed => error.with_code(Code::Damaged),
+            _ => error,
         })
     }
 }

@@ -81,14 +81,9 @@ pub(super) fn back_up(
     trial::remove_trials(client);
     let mut repositories = Repositories::default();
     // The site comes first, so that a run which is cut short leaves no guest out of it.
-    let first = client
-        .outline
-        .backup
-        .repositories()
-        .first()
-        .copied()
-        .cloned();
-    let site = repositories.with(client, &first.ok_or_else(not_configured)?, |client, it| {
+    let configured = client.outline.backup.repositories();
+    let first = (*configured.first().ok_or_else(not_configured)?).clone();
+    let site = repositories.with(client, &first, |client, it| {
         it.back_up_site(client, is_full(None))
     });
     let (mut guests, mut failed) = (Vec::new(), BTreeMap::new());
@@ -122,9 +117,8 @@ pub(super) fn back_up(
         return Err(Code::Cancelled.error("cancelled: backups that were complete are kept"));
     }
     // If nothing has worked, its error would only repeat the guests'.
-    if let Some(error) = site
-        .err()
-        .filter(|_| !guests.is_empty() || failed.is_empty())
+    if let Err(error) = site
+        && (!guests.is_empty() || failed.is_empty())
     {
         failed.insert(SITE.into(), error);
     }

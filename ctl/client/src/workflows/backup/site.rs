@@ -21,6 +21,7 @@ use crate::operations::volumes::disks::hosts;
 use crate::{Client, ClusterView, Code, Error, Result};
 
 /// What a cluster runs. Guests, groups and boards refer to each other by their positions here.
+#[derive(Default)]
 pub struct Site {
     pub boards: Vec<Board>,
     /// Their checksums are not recorded: the digests do that job.
@@ -56,12 +57,7 @@ impl Site {
             .collect();
         let mut site = Self {
             boards: boards(client, view)?,
-            images: Vec::new(),
-            guests: Vec::new(),
-            volume_options: Vec::new(),
-            after: Vec::new(),
-            groups: Vec::new(),
-            services: Vec::new(),
+            ..Self::default()
         };
         for &id in &ids {
             // Only the boards know the devices of a guest that came with their packages.
@@ -71,19 +67,13 @@ impl Site {
             site.add_guest(&state, id)?;
         }
         // The lists are no longer than the cluster state's tables.
-        let position = |id| {
-            ids.iter()
-                .position(|it| *it == id)
-                .map(|at| GuestId(at as u16))
-        };
+        let position = |id| Some(GuestId(ids.iter().position(|it| *it == id)? as u16));
         let dependencies = |id: &GuestId| state.dependencies(*id).iter().filter_map(position);
         site.after = ids.iter().map(|it| dependencies(it).collect()).collect();
         for (_, group) in &groups {
+            let (spec, template) = (group.spec.clone(), position(group.template));
             site.groups
-                .extend(position(group.template).map(|template| Group {
-                    spec: group.spec.clone(),
-                    template,
-                }));
+                .extend(template.map(|template| Group { spec, template }));
         }
         for (_, service) in view.state.services() {
             let backends = match service.spec.backends {
@@ -241,10 +231,10 @@ fn packaged_devices(
     guest: GuestId,
 ) -> Result<Option<DeviceSpec>> {
     let mut has_answer = false;
-    for board in hosts(view)
-        .into_iter()
-        .filter(|it| view.report(*it).is_some())
-    {
+    for board in hosts(view) {
+        if view.report(board).is_none() {
+            continue;
+        }
         match client.ask_device_spec(board, guest)? {
             Some(Some(devices)) => return Ok(Some(devices)),
             answer => has_answer |= answer.is_some(),

@@ -1,5 +1,6 @@
 //! The snapshots that backups are read from. Each guest keeps that of its newest backup.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_proto::ids::BoardSet;
@@ -68,13 +69,8 @@ pub fn take(client: &mut Client, name: &str) -> Result<Taken> {
     }
     let current = guest.current(None)?;
     guest.check_snapshot_count(current.primary)?;
-    let taken = take::take(
-        client,
-        &guest,
-        current,
-        &guest.unused_name(BACKUP_PREFIX),
-        false,
-    )?;
+    let name = guest.unused_name(BACKUP_PREFIX);
+    let taken = take::take(client, &guest, current, &name, false)?;
     Ok(Taken {
         id: taken.id,
         time,
@@ -87,26 +83,17 @@ pub fn take(client: &mut Client, name: &str) -> Result<Taken> {
 pub fn delete_others(client: &mut Client, name: &str, keep: Option<u64>) {
     let deleted = client.uncancellable(|client| {
         let guest = wait_until_steady(client, name)?;
-        let snapshots = guest
-            .snapshots()
-            .filter(|it| it.name.starts_with(BACKUP_PREFIX));
-        let mut ids: Vec<_> = snapshots
-            .map(|it| it.id)
-            .filter(|it| Some(*it) != keep)
-            .collect();
-        ids.sort_unstable();
-        ids.dedup();
+        let snapshots = guest.snapshots();
+        let others =
+            snapshots.filter(|it| it.name.starts_with(BACKUP_PREFIX) && Some(it.id) != keep);
+        let ids = BTreeSet::from_iter(others.map(|it| it.id));
         ids.into_iter().try_for_each(|id| {
             let has_it = |board| guest.on(board).any(|it| it.snapshot(id).is_some());
             let holders = guest.boards.iter().filter(|it| has_it(*it)).collect();
             let boards = guest.view.owner(guest.guest).map_or(holders, BoardSet::of);
             let volumes = guest.wire_names();
-            change_catalogs(
-                client,
-                &guest.view,
-                boards,
-                &JobTask::DeleteSnapshot { volumes, id },
-            )
+            let task = JobTask::DeleteSnapshot { volumes, id };
+            change_catalogs(client, &guest.view, boards, &task)
         })
     });
     if let Err(why) = deleted {

@@ -16,8 +16,7 @@ use serde::Deserialize;
 
 use super::catalog::{Backup, COMPLETE_TAG, Catalog};
 use super::contents::{CONTENTS_FILE, Contents, SEGMENT_BYTES, SEGMENTS_PER_FOLDER, StoredVolume};
-use super::damage::is_damaged;
-use super::restic::Restic;
+use super::restic::{Restic, is_damaged};
 use super::scratch::{Scratch, scratch_error};
 use super::stored::Stored;
 use crate::operations::backup_schedule::REPAIR_ADVICE;
@@ -258,16 +257,9 @@ impl<'a> Stage<'a> {
         let mut arguments = self.backup.arguments();
         let parent = self.parent.as_ref().map(|id| format!("--parent={id}"));
         arguments.push(parent.unwrap_or("--force".into()));
-        let fixed = ["backup", ".", "--json", "--quiet", "--ignore-inode"];
-        let arguments = Vec::from_iter(
-            fixed
-                .into_iter()
-                .chain(arguments.iter().map(String::as_str)),
-        );
-        let output = self
-            .restic
-            .run_in(Some(self.scratch.path()), &arguments)
-            .output?;
+        let mut all = vec!["backup", ".", "--json", "--quiet", "--ignore-inode"];
+        all.extend(arguments.iter().map(String::as_str));
+        let output = self.restic.run_in(Some(self.scratch.path()), &all).output?;
         let summary = Summary::find(&output);
         let summary = summary.ok_or_else(|| incomplete("restic gave no summary".into()))?;
         self.passes.push(summary.snapshot_id.clone());
@@ -295,11 +287,10 @@ impl Drop for Stage<'_> {
         if self.passes.is_empty() {
             return;
         }
-        let ids = self.passes.iter().map(String::as_str);
+        let mut arguments = vec!["forget"];
+        arguments.extend(self.passes.iter().map(String::as_str));
         // They are never listed, so it does no harm if they stay until the next pruning.
-        let _ = self
-            .restic
-            .run_once(None, &Vec::from_iter(["forget"].into_iter().chain(ids)));
+        let _ = self.restic.run_once(None, &arguments);
     }
 }
 

@@ -146,10 +146,8 @@ impl Store {
 
     /// The repository at that location.
     pub(super) fn restic(&self, location: &str) -> Result<Restic> {
-        let config = self
-            .repositories()?
-            .into_iter()
-            .find(|it| it.location == location);
+        let all = self.repositories()?;
+        let config = all.into_iter().find(|it| it.location == location);
         Restic::open(config.ok_or_else(not_configured)?, &self.environment)
     }
 
@@ -170,23 +168,19 @@ impl Store {
         selection: &Selection,
     ) -> Result<(Stored, Option<String>)> {
         // Other guests' repositories matter only if its own has no such backup.
-        let own = self
-            .config
-            .policy(guest)
-            .filter(|_| self.config.repositories().len() > 1);
-        let own = own
-            .map(|it| self.catalog_of(&[&it.repository]))
-            .transpose()?;
+        let has_several = self.config.repositories().len() > 1;
+        let own = match self.config.policy(guest) {
+            Some(policy) if has_several => Some(self.catalog_of(&[&policy.repository])?),
+            _ => None,
+        };
         let own = own.filter(|it| it.select(Some(guest), selection).is_ok());
         let catalog = own.map_or_else(|| self.catalog(), Ok)?;
         let backup = catalog.select_for(guest, succeeded_at, selection)?;
         catalog.refuse_outdated(&backup, succeeded_at, selection)?;
         catalog.check_is_newest(&backup, selection, &self.environment)?;
-        let is_missing = u64::from(succeeded_at) > backup.time
-            && !catalog
-                .complete
-                .iter()
-                .any(|it| it.is_recorded_as(succeeded_at));
+        let is_recorded = |it: &Backup| it.is_recorded_as(succeeded_at);
+        let is_missing =
+            u64::from(succeeded_at) > backup.time && !catalog.complete.iter().any(is_recorded);
         let missing = is_missing.then(|| {
             let time = self.environment.clock.format(u64::from(succeeded_at) * 1000);
             format!("the cluster remembers a newer backup of {guest} ({time}), which the repository lacks")

@@ -49,12 +49,12 @@ impl Stored {
 
     /// Describes it for a plan.
     pub fn describe(&self) -> String {
-        let time = self
-            .restic
-            .environment
-            .clock
-            .format(self.backup.time * 1000);
-        format!("{} ({time})", self.backup)
+        let clock = &self.restic.environment.clock;
+        format!(
+            "{} ({})",
+            self.backup,
+            clock.format(self.backup.time * 1000)
+        )
     }
 
     /// True if a guest whose record at the cluster says `succeeded_at` continues this backup's series.
@@ -64,11 +64,8 @@ impl Stored {
 
     /// The position of its guest in [`Self::site`].
     pub fn position(&self) -> Result<usize> {
-        let position = self
-            .backup
-            .guest
-            .as_deref()
-            .and_then(|it| self.site.position(it));
+        let guest = self.backup.guest.as_deref();
+        let position = guest.and_then(|it| self.site.position(it));
         position.ok_or_else(|| damaged(&self.backup, "its manifest lacks the guest"))
     }
 
@@ -112,12 +109,8 @@ impl Stored {
 
     /// Writes an image to an empty file, which is at `path`.
     pub fn write_image(&self, sha256: &str, file: File, path: &Path) -> Result<FoundImage> {
-        let arguments = [
-            "dump",
-            "--no-lock",
-            &self.backup.id,
-            &format!("/{}", image_path(sha256)),
-        ];
+        let name = format!("/{}", image_path(sha256));
+        let arguments = ["dump", "--no-lock", &self.backup.id, &name];
         let found = self.restic.run_into(None, &arguments, file).and_then(|()| {
             let found = FoundImage::plain(path).map_err(|why| why.into_failure(path))?;
             match found.image.digest.to_string() == sha256 {
@@ -157,15 +150,8 @@ impl VolumeSource {
 
     /// Starts to read its segments that are not all zeros, in order.
     pub fn segments(&self) -> Segments {
-        let Self {
-            restic,
-            backup,
-            volume,
-        } = self.clone();
         Segments {
-            restic,
-            backup,
-            volume,
+            source: self.clone(),
             stream: None,
             next: 0,
         }
@@ -174,9 +160,7 @@ impl VolumeSource {
 
 /// The segments of one volume.
 pub struct Segments {
-    restic: Restic,
-    backup: Backup,
-    volume: StoredVolume,
+    source: VolumeSource,
     stream: Option<Stream>,
     /// The segments before this one have been returned.
     next: u32,
@@ -192,43 +176,45 @@ impl Segments {
     /// The next segment's number and bytes; `None` after the last one.
     pub fn next(&mut self) -> Result<Option<(u32, Vec<u8>)>> {
         let next = self.receive();
-        self.restic.note_damage(next)
+        self.source.restic.note_damage(next)
     }
 
     fn receive(&mut self) -> Result<Option<(u32, Vec<u8>)>> {
-        let Some((&number, digest)) = self.volume.segments.range(self.next..).next() else {
+        let VolumeSource {
+            restic,
+            backup,
+            volume,
+        } = &self.source;
+        let Some((&number, digest)) = volume.segments.range(self.next..).next() else {
             self.stream = None;
             return Ok(None);
         };
         let stream = self.stream.take().map_or_else(|| self.start(), Ok)?;
         let received = loop {
             match stream.files.recv_timeout(CANCEL_CHECK_INTERVAL) {
-                _ if self.restic.environment.is_cancelled() => {
+                _ if restic.environment.is_cancelled() => {
                     return Err(Code::Cancelled.error("cancelled"));
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 received => break received,
             }
         };
-        let place = format!("segment {number} of volume {}", self.volume.name);
+        let place = format!("segment {number} of volume {}", volume.name);
         let Ok(Ok(bytes)) = received else {
-            self.restic.finish(stream.running)?;
-            return Err(damaged(&self.backup, format!("{place} is missing")));
+            restic.finish(stream.running)?;
+            return Err(damaged(backup, format!("{place} is missing")));
         };
-        if bytes.len() as u64 != self.volume.segment_bytes(number)
-            || segment_digest(&bytes) != *digest
-        {
-            return Err(damaged(&self.backup, format!("{place} has other contents")));
+        if bytes.len() as u64 != volume.segment_bytes(number) || segment_digest(&bytes) != *digest {
+            return Err(damaged(backup, format!("{place} has other contents")));
         }
         (self.stream, self.next) = (Some(stream), number + 1);
         Ok(Some((number, bytes)))
     }
 
     fn start(&self) -> Result<Stream> {
-        let folder = format!("/{}", self.volume.folder());
-        let (running, output) =
-            self.restic
-                .stream(&["dump", "--no-lock", &self.backup.id, &folder])?;
+        let folder = format!("/{}", self.source.volume.folder());
+        let arguments = ["dump", "--no-lock", &self.source.backup.id, &folder];
+        let (running, output) = self.source.restic.stream(&arguments)?;
         let (sender, files) = sync_channel(READ_AHEAD_SEGMENTS);
         thread::spawn(move || {
             if let Err(error) = unpack(output, &sender) {
@@ -280,17 +266,15 @@ impl SegmentImage {
 
 impl ReadAt for SegmentImage {
     fn read_at(&mut self, mut bytes: &mut [u8], mut from: u64) -> io::Result<()> {
-        if from.saturating_add(bytes.len() as u64) > self.segments.volume.bytes {
+        if from.saturating_add(bytes.len() as u64) > self.segments.source.volume.bytes {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         while !bytes.is_empty() {
-            let (number, at) = (
-                (from / SEGMENT_BYTES) as u32,
-                (from % SEGMENT_BYTES) as usize,
-            );
+            let number = (from / SEGMENT_BYTES) as u32;
+            let at = (from % SEGMENT_BYTES) as usize;
             let part;
             (part, bytes) = bytes.split_at_mut(bytes.len().min(SEGMENT_BYTES as usize - at));
-            if self.segments.volume.segments.contains_key(&number) {
+            if self.segments.source.volume.segments.contains_key(&number) {
                 let segment = self.seek(number).map_err(io::Error::other)?;
                 part.copy_from_slice(&segment[at..][..part.len()]);
             } else {

@@ -35,7 +35,7 @@ use crate::operations::volumes::{Disk, VolumeInfo, volume_name};
 use crate::plan::executor::{self, Effects, Request};
 use crate::plan::planned::Planned;
 use crate::queries::why;
-use crate::{Client, ClusterView, Code, Error, Plan, Preview, Result};
+use crate::{Client, ClusterView, Code, Plan, Preview, Result};
 
 /// What a pool must have left for a thin trial's writes, and at most for those of other guests, in bytes.
 const MARGIN_BYTES: u64 = 1 << 30;
@@ -98,30 +98,27 @@ impl Plan for Planned<TrialRequest> {
 }
 
 impl Request for TrialRequest {
-    type Found = TrialPolicy;
+    /// Its settings, and the time of the guest's last good backup.
+    type Found = (TrialPolicy, u32);
     type Output = Tried;
 
-    fn check(&self, client: &mut Client) -> Result<(Effects, TrialPolicy)> {
+    fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
         let policy = policy_of(&client.outline.backup, &self.guest)?
             .trial
             .clone();
         let view = client.view()?;
         view.guest_named(&self.guest)?;
         require_services(&view, "backups")?;
-        Ok((Effects::default(), policy))
+        let succeeded_at = record::succeeded_at(&view, &self.guest);
+        Ok((Effects::default(), (policy, succeeded_at)))
     }
 
-    fn run(&self, client: &mut Client, policy: TrialPolicy, _: &Effects) -> Result<Tried> {
-        let (guest, view) = (self.guest.clone(), client.view()?);
+    fn run(&self, client: &mut Client, found: Self::Found, _: &Effects) -> Result<Tried> {
+        let (guest, (policy, succeeded_at)) = (self.guest.clone(), found);
         let _exclusive = exclude_others(client)?;
         remove_trials(client);
-        let stored = Store::of(client)
-            .find(
-                &guest,
-                record::succeeded_at(&view, &guest),
-                &Selection::default(),
-            )
-            .map(|it| it.0);
+        let found = Store::of(client).find(&guest, succeeded_at, &Selection::default());
+        let stored = found.map(|it| it.0);
         let number = stored.as_ref().ok().map(|it| it.backup.number);
         let mut is_damaged = stored.as_ref().is_err_and(|it| it.code == Code::Damaged);
         let outcome = stored.and_then(|stored| {
@@ -191,14 +188,10 @@ fn attempt(
     trial.import_all(client, stored, &mut Imported::default())?;
     let view = client.view()?;
     // A stopped guest holds no memory, so another may have taken it meanwhile.
-    if !hosts(&view)
-        .into_iter()
-        .any(|it| matches!(verdict(&view.state, guest, it), Verdict::Fits { .. }))
-    {
-        return Ok((
-            TrialResult::Skipped,
-            "its board can no longer spare the memory".into(),
-        ));
+    let fits = |it| matches!(verdict(&view.state, guest, it), Verdict::Fits { .. });
+    if !hosts(&view).into_iter().any(fits) {
+        let why = "its board can no longer spare the memory";
+        return Ok((TrialResult::Skipped, why.into()));
     }
     want(client, trial.name(), Wanted::Running)?;
     client.step(format!("booting {}", trial.name()));
@@ -242,20 +235,10 @@ fn place(client: &mut Client, stored: &Stored) -> Result<Result<NewGuest>> {
         _ => format!("trial{it}-{stem}"),
     });
     let is_free = |name: &String| {
-        let volumes = boards
-            .disks
-            .iter()
-            .flat_map(|it| &it.1.volumes)
-            .map(|it| it.name.as_str());
-        let mut volumes = volumes.chain(
-            boards
-                .view
-                .state
-                .volumes
-                .iter()
-                .flatten()
-                .map(|it| it.name.as_str()),
-        );
+        let present = boards.disks.iter().flat_map(|it| &it.1.volumes);
+        let expected = boards.view.state.volumes.iter().flatten();
+        let names = present.map(|it| it.name.as_str());
+        let mut volumes = names.chain(expected.map(|it| it.name.as_str()));
         boards.view.guest_named(name).is_err()
             && !volumes.any(|it| it.starts_with(&format!("{name}-")))
     };
@@ -291,17 +274,15 @@ fn place_on(
     mut capacity: Capacity,
 ) -> Result<NewGuest> {
     blueprint.guest.allowed = 1 << board.0;
-    blueprint
-        .volumes
-        .iter_mut()
-        .for_each(|it| it.is_thin = is_thin);
+    for volume in &mut blueprint.volumes {
+        volume.is_thin = is_thin;
+    }
     for (_, disk) in &mut capacity.disks {
-        let margin = if is_thin {
-            MARGIN_BYTES
-        } else {
-            possible_growth(disk)
+        let margin = match is_thin {
+            true => MARGIN_BYTES,
+            false => possible_growth(disk).min(MARGIN_BYTES),
         };
-        disk.free_bytes = disk.free_bytes.saturating_sub(margin.min(MARGIN_BYTES));
+        disk.free_bytes = disk.free_bytes.saturating_sub(margin);
     }
     let trial = NewGuest::check(client, blueprint, None, &mut capacity)?;
     let view = &capacity.view;
@@ -339,11 +320,9 @@ fn watch(
     policy: &TrialPolicy,
 ) -> Result<(TrialResult, String)> {
     let (deadline, line) = (client.deadline(policy.timeout), &policy.line);
-    let explain = |client: &mut Client| {
-        Ok::<_, Error>(why::explain(&client.view()?, guest).map(|it| it.in_short()))
-    };
     if !wait_running(client, guest, Some(policy.timeout))? {
-        let why = explain(client)?.unwrap_or_default();
+        let explanation = why::explain(&client.view()?, guest);
+        let why = explanation.map(|it| it.in_short()).unwrap_or_default();
         return Ok((TrialResult::Failed, format!("it did not start: {why}")));
     }
     client.step(format!(
@@ -389,12 +368,10 @@ pub fn remove_trials(client: &mut Client) {
         let Ok(view) = client.view() else {
             return;
         };
-        for (guest, ..) in view
-            .state
-            .guests()
-            .filter(|it| view.state.manager(it.0) == Manager::Trial)
-        {
-            if let Err(why) = remove_trial(client, &view, guest) {
+        for (guest, ..) in view.state.guests() {
+            if view.state.manager(guest) == Manager::Trial
+                && let Err(why) = remove_trial(client, &view, guest)
+            {
                 let name = view.guest_name(guest);
                 client.note(format!(
                     "{why}; the next backup or trial removes what is left of {name}"
@@ -407,15 +384,12 @@ pub fn remove_trials(client: &mut Client) {
 fn remove_trial(client: &mut Client, view: &ClusterView, guest: GuestId) -> Result<()> {
     stop(client, &view.guest_name(guest))?;
     // If its board is away it has to stay, and the next trial of the same guest needs its addresses.
-    let addresses = NicAddresses::new();
-    submit(
-        client,
-        Operation::SetAddresses {
-            guest,
-            addresses,
-            replaces: None,
-        },
-    )?;
+    let operation = Operation::SetAddresses {
+        guest,
+        addresses: NicAddresses::new(),
+        replaces: None,
+    };
+    submit(client, operation)?;
     for (name, board) in local_volumes(view, guest) {
         remove_when_released(client, view, &name, board)?;
     }

@@ -1,7 +1,6 @@
 //! Reads the segments of a volume that have changed, from whichever copy answers and is sound.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::jobs::ExportMode;
@@ -64,14 +63,12 @@ impl<'a> VolumeReader<'a> {
         base: Option<(u64, Vec<BoardId>)>,
     ) -> Result<()> {
         let template_id = self.stored.template_id;
-        if let Some(parent) = self
-            .parent
-            .filter(|it| template_id.is_some() && it.template_id == template_id)
+        if let Some(parent) = self.parent
+            && template_id.is_some()
+            && parent.template_id == template_id
         {
-            return parent
-                .segments
-                .iter()
-                .try_for_each(|it| self.keep(stage, *it.0, it.1.clone()));
+            let mut segments = parent.segments.iter();
+            return segments.try_for_each(|it| self.keep(stage, *it.0, it.1.clone()));
         }
         let usable = base.zip(self.parent).filter(|it| !it.0.1.is_empty());
         let Some(((base, mut boards), parent)) = usable else {
@@ -122,13 +119,9 @@ impl<'a> VolumeReader<'a> {
             let bytes: u64 = (first..end).map(|it| self.stored.segment_bytes(it)).sum();
             buffer.resize(bytes as usize, 0);
             let (started, mut boards) = (client.stopwatch(), self.boards.clone());
-            self.read_window(
-                client,
-                &mut boards,
-                u64::from(first) * SEGMENT_BYTES,
-                &mut buffer,
-            )?;
-            let resume = client.deadline(pace.pause_after(started.elapsed()));
+            let offset = u64::from(first) * SEGMENT_BYTES;
+            self.read_window(client, &mut boards, offset, &mut buffer)?;
+            let resume = client.deadline(started.elapsed() * pace.pause_percent / 100);
             self.boards = boards;
             pace.read_bytes += bytes;
             pace.meter.show_part(pace.read_bytes, pace.total_bytes);
@@ -166,14 +159,11 @@ impl<'a> VolumeReader<'a> {
             return Ok(());
         }
         let digest = segment_digest(segment);
-        let path = self.stored.path(number, &digest);
-        let is_in_parent = self
-            .parent
-            .is_some_and(|it| it.segments.get(&number) == Some(&digest));
-        match is_in_parent && stage.has_first_parent() {
-            true => stage.reuse(&path, segment.len() as u64)?,
-            false => stage.add(&path, segment)?,
+        let in_parent = self.parent.and_then(|it| it.segments.get(&number));
+        if in_parent == Some(&digest) && stage.has_first_parent() {
+            return self.keep(stage, number, digest);
         }
+        stage.add(&self.stored.path(number, &digest), segment)?;
         self.stored.segments.insert(number, digest);
         Ok(())
     }
@@ -194,13 +184,8 @@ impl<'a> VolumeReader<'a> {
         base: Option<u64>,
         boards: &mut [BoardId],
     ) -> Result<BTreeSet<u32>> {
-        let ranges = self.on_any_copy(
-            client,
-            boards,
-            base,
-            ExportMode::Ranges,
-            |client, download| download.run(client, None),
-        )?;
+        let list = |client: &mut Client, from: &Download<'_>| from.run(client, None);
+        let ranges = self.on_any_copy(client, boards, base, ExportMode::Ranges, list)?;
         let segments = ranges.iter().flat_map(|it| {
             let end = (it.offset + it.bytes).div_ceil(SEGMENT_BYTES);
             // The ranges lie within the volume, whose segments' numbers fit.
@@ -251,11 +236,5 @@ impl<'a> VolumeReader<'a> {
             }
             boards.rotate_left(1);
         }
-    }
-}
-
-impl Pace {
-    fn pause_after(&self, reading: Duration) -> Duration {
-        reading * self.pause_percent / 100
     }
 }

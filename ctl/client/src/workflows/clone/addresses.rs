@@ -42,10 +42,7 @@ pub fn replace(
         nic.rules.macs.clear();
         if let Some(settings) = &mut nic.address {
             let new = allocator.next(settings, nic.rules.vlan)?;
-            if kernel
-                .as_ref()
-                .is_some_and(|it| it.address == settings.address)
-            {
+            if kernel.as_ref().map(|it| it.address) == Some(settings.address) {
                 same_as_nic = Some(new);
             }
             settings.address = new.octets();
@@ -58,9 +55,8 @@ pub fn replace(
             &format!("ip={}", Ipv4Addr::from(old.address)),
             &format!("ip={new}"),
         );
-        guest.command_line = CommandLine::new(&line)
-            .map_err(|why| why.to_string())
-            .code(Code::InvalidRequest)?;
+        guest.command_line =
+            CommandLine::new(&line).map_err(|why| Code::InvalidRequest.error(why.to_string()))?;
     }
     match wanted.get(allocator.given.len()) {
         Some(surplus) => Err(Code::InvalidRequest.error(format!(
@@ -86,21 +82,16 @@ impl Allocator<'_> {
         let new = match self.wanted.get(self.given.len()) {
             Some(&wanted) => self.check(old, vlan, wanted).map(|()| wanted)?,
             None => {
-                let (start, hosts) = (
-                    u32::from_be_bytes(old.address),
-                    u32::MAX.checked_shr(old.prefix.into()).unwrap_or(0),
-                );
+                let first = Ipv4Addr::from(old.address);
+                let start = first.to_bits();
+                let hosts = u32::MAX.checked_shr(old.prefix.into()).unwrap_or(0);
+                let why = format!("the subnet of {first} has no free address");
                 (1..=hosts)
                     .map(|step| Ipv4Addr::from(start & !hosts | start.wrapping_add(step) & hosts))
                     .find(|it| {
                         !old.dns.contains(&it.octets()) && self.check(old, vlan, *it).is_ok()
                     })
-                    .ok_or_else(|| {
-                        Code::NoSpace.error(format!(
-                            "the subnet of {} has no free address",
-                            Ipv4Addr::from(start)
-                        ))
-                    })?
+                    .ok_or(Code::NoSpace.error(why))?
             }
         };
         self.given.push(new);

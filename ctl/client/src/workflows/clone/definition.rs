@@ -44,46 +44,24 @@ impl CloneDefinition {
             disks,
             ..
         } = definition_of(client, original)?;
-        let volumes = original
-            .volumes
-            .iter()
-            .map(|it| clone_name(it, (&original.name, &original.volumes), name.as_str()));
-        let mut volumes = volumes.collect::<Result<Vec<_>>>()?;
-        if guest.machine.has_firmware() {
-            guest.machine.uuid = Uuid::random().code(Code::Failed)?.0;
-            name_variables(&original.volumes, &mut volumes);
-        }
+        let volumes = new_identity(&mut guest, &original.volumes, &name)?;
+        detach(&mut guest, &name, &original.volumes, &volumes)?;
         let mut images = Vec::new();
         let mut number = |digest| {
             images.push(digest);
             // A guest has a kernel, an initrd and a few disks.
             ImageNumber(images.len() as u16 - 1)
         };
-        guest.name = manifest_name(&name)?;
         guest.kernel = number(kernel);
         guest.initrd = initrd.map(&mut number);
         for (disk, digest) in guest.disks.iter_mut().zip(disks) {
-            match (&mut disk.backing, digest) {
-                (Backing::Ephemeral { image, .. }, Some(digest)) => *image = number(digest),
-                (Backing::Local { volume, .. } | Backing::Replicated { volume, .. }, _) => {
-                    if let Some(index) = original
-                        .volumes
-                        .iter()
-                        .position(|it| it.as_str() == volume.as_str())
-                    {
-                        *volume = manifest_name(&volumes[index])?;
-                    }
-                }
-                _ => {}
+            if let (Backing::Ephemeral { image, .. }, Some(digest)) = (&mut disk.backing, digest) {
+                *image = number(digest);
             }
         }
-        // Its volumes are on the original's boards, so it cannot be kept apart from it. Nor does it need a standby.
-        (guest.apart, guest.prefer_apart, guest.protect) = (0, 0, Protection::None);
+        let allowed = view.state.guest(original.guest).map(|it| it.spec.allowed);
         // A cluster has at most 16 boards.
-        guest.allowed = view
-            .state
-            .guest(original.guest)
-            .map_or(0, |it| it.spec.allowed.0 as u16);
+        guest.allowed = allowed.map_or(0, |it| it.0 as u16);
         guest.board = original.boards.iter().next().map(|it| BoardNumber(it.0));
         Ok(Self {
             ips: addresses::replace(client, view, &mut guest, &request.addresses)?,
@@ -122,17 +100,12 @@ fn definition_of(client: &mut Client, original: &GuestVolumes) -> Result<GuestDe
     let (id, mut state) = (original.guest, original.view.state.clone());
     if state.device_spec(id).is_none() {
         // Only the boards know the devices of a guest that came with their packages.
-        let unknown = || {
-            Code::Unreachable.error(format!(
-                "no board reports the devices of {}: try again",
-                original.name
-            ))
-        };
-        state.outfits[id.at()].gear = Some(
-            client
-                .device_spec(original.view.source, id)?
-                .ok_or_else(unknown)?,
+        let why = format!(
+            "no board reports the devices of {}: try again",
+            original.name
         );
+        let devices = client.device_spec(original.view.source, id)?;
+        state.outfits[id.at()].gear = Some(devices.ok_or_else(|| Code::Unreachable.error(why))?);
     }
     guest_definition(&state, id).map_err(|why| {
         Code::Conflict.error(format!(
@@ -142,12 +115,34 @@ fn definition_of(client: &mut Client, original: &GuestVolumes) -> Result<GuestDe
     })
 }
 
+/// Draws a new UUID for a guest with firmware, and returns the names that its `volumes` get under its new `name`.
+pub fn new_identity(guest: &mut Guest, volumes: &[Label], name: &Label) -> Result<Vec<Label>> {
+    let rename = |it| clone_name(it, (guest.name.as_str(), volumes), name.as_str());
+    let mut names = volumes.iter().map(rename).collect::<Result<Vec<_>>>()?;
+    if guest.machine.has_firmware() {
+        guest.machine.uuid = Uuid::random().code(Code::Failed)?.0;
+        name_variables(volumes, &mut names);
+    }
+    Ok(names)
+}
+
+/// Renames a guest and its volumes, so that it can exist beside its original.
+pub fn detach(guest: &mut Guest, name: &Label, old: &[Label], new: &[Label]) -> Result<()> {
+    guest.name = manifest_name(name)?;
+    for disk in &mut guest.disks {
+        if let Backing::Local { volume } | Backing::Replicated { volume, .. } = &mut disk.backing
+            && let Some(at) = old.iter().position(|it| it.as_str() == volume.as_str())
+        {
+            *volume = manifest_name(&new[at])?;
+        }
+    }
+    // It is nobody's peer, may have its volumes on the original's boards, and needs no standby.
+    (guest.apart, guest.prefer_apart, guest.protect) = (0, 0, Protection::None);
+    Ok(())
+}
+
 /// For a clone `test` of `nas`, both `nas-data` and `data` become `test-data`, unless `nas` has both.
-pub fn clone_name(
-    volume: &Label,
-    (original, volumes): (&str, &[Label]),
-    clone: &str,
-) -> Result<Label> {
+fn clone_name(volume: &Label, (original, volumes): (&str, &[Label]), clone: &str) -> Result<Label> {
     let stem = volume.as_str().strip_prefix(&format!("{original}-"));
     let stem = stem.filter(|stem| volumes.iter().all(|it| it.as_str() != *stem));
     let name = format!("{clone}-{}", stem.unwrap_or(volume.as_str()));
@@ -157,21 +152,16 @@ pub fn clone_name(
 }
 
 /// Names the UEFI variables, which come last, as a configuration would, so that `apply` can take the clone over.
-pub fn name_variables(originals: &[Label], clones: &mut [Label]) {
+fn name_variables(originals: &[Label], clones: &mut [Label]) {
     let derived = |volume: &Label| Label::new(variables_name(volume.as_str())?.as_str());
-    let namesake = originals
-        .iter()
-        .position(|it| derived(it).as_ref() == originals.last());
-    if let Some((name, last)) = namesake
-        .and_then(|at| derived(&clones[at]))
-        .zip(clones.last_mut())
+    let is_namesake = |it| derived(it).as_ref() == originals.last();
+    if let Some(at) = originals.iter().position(is_namesake)
+        && let Some((name, last)) = derived(&clones[at]).zip(clones.last_mut())
     {
         *last = name;
     }
 }
 
-pub fn manifest_name(name: &Label) -> Result<Name> {
-    Name::new(name.as_str())
-        .map_err(|why| why.to_string())
-        .code(Code::InvalidRequest)
+fn manifest_name(name: &Label) -> Result<Name> {
+    Name::new(name.as_str()).map_err(|why| Code::InvalidRequest.error(why.to_string()))
 }

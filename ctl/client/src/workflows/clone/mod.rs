@@ -88,48 +88,34 @@ impl Request for CloneRequest {
     }
 
     fn run(&self, client: &mut Client, found: Prepared, _: &Effects) -> Result<Cloned> {
-        let Prepared {
-            original,
-            definition,
-            volumes,
-        } = found;
-        let freeze = match &volumes {
+        let (original, definition) = (found.original, found.definition);
+        let freeze = match &found.volumes {
             Some(volumes) => volumes.create(client, &original, self.no_freeze)?,
             None => None,
         };
-        let guest = definition
-            .submit(&mut |it| submit(client, it))
-            .inspect_err(|error| {
-                // After a timeout the guest may exist.
-                if let Some(volumes) = volumes.filter(|_| error.code != Code::Timeout) {
-                    volumes.remove(client, &original);
-                }
-            })?;
+        let submitted = definition.submit(&mut |it| submit(client, it));
+        let guest = submitted.inspect_err(|error| {
+            // After a timeout the guest may exist.
+            if let Some(volumes) = found.volumes.filter(|_| error.code != Code::Timeout) {
+                volumes.remove(client, &original);
+            }
+        })?;
         for ip in definition.ips.iter().skip(self.addresses.len()) {
             client.note(format!("nothing in the cluster has {ip}; if another machine does, choose one with --address"));
         }
         if !self.stopped {
-            submit(
-                client,
-                Operation::Want {
-                    guest,
-                    wanted: Wanted::Running,
-                },
-            )?;
+            let wanted = Wanted::Running;
+            submit(client, Operation::Want { guest, wanted })?;
         }
         let done = format!(
             "guest {} is a clone of {} (number {guest})",
             self.name, self.guest
         );
+        let nics = &definition.guest.nics;
         Ok(Cloned {
             created: Created::after_waiting(client, done, guest, !self.stopped, self.wait)?,
             volumes: definition.volumes.iter().map(ToString::to_string).collect(),
-            macs: definition
-                .guest
-                .nics
-                .iter()
-                .map(|it| it.mac.to_string())
-                .collect(),
+            macs: nics.iter().map(|it| it.mac.to_string()).collect(),
             ips: definition.ips,
             freeze,
         })

@@ -92,11 +92,8 @@ impl VolumeClones {
             )));
         }
         let mut created = Vec::new();
-        let mut volumes = original
-            .volumes
-            .iter()
-            .zip(original.on(primary))
-            .zip(&self.names);
+        let sources = original.volumes.iter().zip(original.on(primary));
+        let mut volumes = sources.zip(&self.names);
         let result = volumes.try_for_each(|((source, info), name)| {
             let origin = info.snapshot(id).map(|_| Origin::Snapshot {
                 volume: wire_name(source),

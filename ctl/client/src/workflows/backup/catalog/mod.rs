@@ -2,6 +2,7 @@
 
 mod moved;
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use hearth_pack::backup::Retention;
@@ -64,6 +65,10 @@ impl Backup {
         record_time(self.time) == succeeded_at
     }
 
+    fn timestamp(&self) -> Timestamp {
+        Timestamp::from_second(self.time.cast_signed()).unwrap_or_default()
+    }
+
     /// The arguments that give restic's snapshot these properties.
     pub(super) fn arguments(&self) -> Vec<String> {
         let subject = self.guest.as_ref().map(|it| format!("guest={it}"));
@@ -91,11 +96,10 @@ impl Backup {
         if self.moves > 0 {
             tags += &format!(",moves={}", self.moves);
         }
-        let time = Timestamp::from_second(self.time.cast_signed()).unwrap_or_default();
         vec![
             format!("--host={}", self.cluster),
             format!("--tag={tags}"),
-            format!("--time={}", time.strftime("%F %T")),
+            format!("--time={}", self.timestamp().strftime("%F %T")),
         ]
     }
 }
@@ -151,17 +155,12 @@ impl Snapshot {
         if !is_own || !is_id || guest.is_some() == self.has("site") {
             return None;
         }
+        let time: Timestamp = self.time.parse().ok()?;
         Some(Backup {
             guest: guest.map(String::from),
             number: self.value("number")?.parse().ok()?,
             series: self.value("series")?.parse().ok()?,
-            time: self
-                .time
-                .parse::<Timestamp>()
-                .ok()?
-                .as_second()
-                .try_into()
-                .ok()?,
+            time: u64::try_from(time.as_second()).ok()?,
             data_bytes: self.value("bytes")?.parse().ok()?,
             frozen: self.has("frozen"),
             held: self.has("held"),
@@ -281,10 +280,9 @@ impl Catalog {
 
     /// The names of the clusters that have backups here.
     pub fn clusters(&self) -> Vec<String> {
-        let mut names: Vec<_> = self.complete.iter().map(|it| it.cluster.clone()).collect();
-        names.sort();
-        names.dedup();
-        names
+        Vec::from_iter(BTreeSet::from_iter(
+            self.complete.iter().map(|it| it.cluster.clone()),
+        ))
     }
 
     /// The backups of a guest, or with `None` those of the site, oldest first.
@@ -309,11 +307,10 @@ impl Catalog {
         let found = newest.into_iter().max_by_key(|it| it.time);
         found
             .cloned()
-            .ok_or_else(|| match self.unreadable_warning() {
-                Some(warning) => {
-                    Code::Damaged.error(format!("{}: {warning}", self.no_backup(guest)))
-                }
-                None => self.no_backup(guest),
+            .ok_or_else(|| self.no_backup(guest))
+            .map_err(|error| match self.unreadable_warning() {
+                Some(warning) => Code::Damaged.error(format!("{error}: {warning}")),
+                None => error,
             })
     }
 
@@ -326,20 +323,16 @@ impl Catalog {
         selection: &Selection,
     ) -> Result<Backup> {
         let chosen = self.select(Some(guest), selection)?;
-        let mut all = self
-            .of(Some(guest))
-            .filter(|it| it.repository == chosen.repository);
-        let recorded = all.rfind(|it| it.is_recorded_as(succeeded_at));
+        let all = || {
+            self.of(Some(guest))
+                .filter(|it| it.repository == chosen.repository)
+        };
+        let recorded = all().rfind(|it| it.is_recorded_as(succeeded_at));
         let Some(recorded) = recorded.filter(|_| *selection == Selection::default()) else {
             return Ok(chosen);
         };
-        let is_its_own =
-            |it: &&Backup| (it.series, &it.repository) == (recorded.series, &recorded.repository);
-        Ok(self
-            .of(Some(guest))
-            .rfind(is_its_own)
-            .unwrap_or(recorded)
-            .clone())
+        let newest = all().rfind(|it| it.series == recorded.series);
+        Ok(newest.unwrap_or(recorded).clone())
     }
 
     fn no_backup(&self, guest: Option<&str>) -> crate::Error {
@@ -366,10 +359,11 @@ impl Catalog {
 
     /// A warning if `chosen` hides the backups of an earlier guest or site of the same name.
     pub fn earlier_series(&self, chosen: &Backup, environment: &Environment) -> Option<String> {
-        let same = |it: &&Backup| it.repository == chosen.repository;
-        let mut all = self.of(chosen.guest.as_deref()).filter(same);
-        let earlier = all.rfind(|it| it.series < chosen.series)?;
-        let moment = |time: u64| Timestamp::from_second(time.cast_signed()).unwrap_or_default();
+        let all = || {
+            self.of(chosen.guest.as_deref())
+                .filter(|it| it.repository == chosen.repository)
+        };
+        let earlier = all().rfind(|it| it.series < chosen.series)?;
         Some(match &chosen.guest {
             Some(name) => format!(
                 "an earlier guest {name} has backups until {}; --number {} chooses those",
@@ -379,12 +373,7 @@ impl Catalog {
             // A site's backup comes first in a run, and is made only after a change.
             None => format!(
                 "an earlier site has backups; unless it was restored here already, --before {} chooses them",
-                moment(
-                    self.of(None)
-                        .filter(same)
-                        .find(|it| it.number > earlier.number)?
-                        .time
-                )
+                all().find(|it| it.number > earlier.number)?.timestamp()
             ),
         })
     }

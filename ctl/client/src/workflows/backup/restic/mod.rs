@@ -164,12 +164,9 @@ impl Restic {
     /// The IDs of the repository's files of one kind, such as `packs`.
     pub fn list(&self, kind: &str) -> Result<Vec<String>> {
         let output = self.run_once(None, &["list", kind, "--no-lock"]).output?;
-        let ids = String::from_utf8_lossy(&output);
-        Ok(ids
-            .lines()
-            .filter(|it| is_id(it))
-            .map(String::from)
-            .collect())
+        let text = String::from_utf8_lossy(&output);
+        let ids = text.lines().filter(|it| is_id(it));
+        Ok(ids.map(String::from).collect())
     }
 
     /// Like [`Self::run`], in a working directory.
@@ -395,6 +392,14 @@ fn summarize(text: &str) -> Option<String> {
     (!lines.is_empty()).then(|| lines.join("; "))
 }
 
+/// Tells damage from other failures, which are passed on.
+pub fn is_damaged<T>(result: Result<T>) -> Result<bool> {
+    match result {
+        Err(error) if error.code == Code::Damaged => Ok(true),
+        result => result.map(|_| false),
+    }
+}
+
 /// Whether a text is the whole ID of one of restic's files.
 pub fn is_id(text: &str) -> bool {
     text.len() == ID_DIGITS && text.bytes().all(|it| it.is_ascii_hexdigit())
@@ -430,16 +435,12 @@ fn read_variables(path: &Path) -> Result<Vec<(String, String)>> {
     let text = hearth_common::source::read(path).map_err(|why| Error::file("read", path, why))?;
     let lines = (1..).zip(text.lines().map(str::trim));
     let settings = lines.filter(|it| !it.1.is_empty() && !it.1.starts_with('#'));
-    settings
-        .map(|(number, line)| {
-            parse_variable(line).ok_or_else(|| {
-                let path = path.display();
-                Code::File.error(format!(
-                    "line {number} of {path} is not of the form NAME=value"
-                ))
-            })
-        })
-        .collect()
+    let parse = |(number, line)| {
+        let path = path.display();
+        let why = format!("line {number} of {path} is not of the form NAME=value");
+        parse_variable(line).ok_or_else(|| Code::File.error(why))
+    };
+    settings.map(parse).collect()
 }
 
 fn parse_variable(line: &str) -> Option<(String, String)> {

@@ -41,12 +41,11 @@ impl Arrival {
         }
         let mut leftovers = Leftovers::find(&blueprint, capacity);
         leftovers.add_identical(client, &stored, &blueprint, capacity)?;
+        let guest = NewGuest::check(client, blueprint, None, capacity)?;
         Ok(Self(GuestRestore {
             leftovers,
-            how: How::Anew(Box::new(NewGuest::check(
-                client, blueprint, None, capacity,
-            )?)),
-            stored,
+            how: How::Anew(Box::new(guest)),
+            stored: stored.into(),
         }))
     }
 

@@ -8,7 +8,7 @@ use cluster_proto::state::types::{
     GuestPolicy, Manager, Operation, Protection, VolumeKind, VolumeOptionList, VolumeOptions,
 };
 use el2_hyp::volume::Label;
-use hearth_pack::{FullClusterState, Uuid};
+use hearth_pack::FullClusterState;
 
 use crate::cluster::submit::rehearse;
 use crate::operations::policy::require_support;
@@ -18,7 +18,7 @@ use crate::workflows::backup::contents::StoredVolume;
 use crate::workflows::backup::site::images_of;
 use crate::workflows::backup::stored::{Stored, VolumeSource};
 use crate::workflows::clone::addresses::{self, random_mac};
-use crate::workflows::clone::definition::{clone_name, manifest_name, name_variables};
+use crate::workflows::clone::definition::{detach, new_identity};
 use crate::workflows::create::entry::{GuestEntry, Purpose, assume_image};
 use crate::{Client, ClusterView, Code, Result, WithCode as _};
 
@@ -91,17 +91,16 @@ impl Blueprint {
             let mut options = guest.disks.iter().zip(&site.volume_options[position]);
             let options = options.find(|it| volume_of(&it.0.backing) == Some(name));
             if volumes.iter().all(|it| it.stored.name != name) {
+                let source = stored.source(volume);
+                let template = options.and_then(|it| it.1.template.as_deref());
+                let mut stored = volume.clone();
+                stored.shared |= is_shared_now(&guest, name, view);
                 volumes.push(PlannedVolume {
                     name: volume.label(),
                     is_thin: volume.thin,
-                    stored: StoredVolume {
-                        shared: volume.shared || is_shared_now(&guest, name, view),
-                        ..volume.clone()
-                    },
-                    source: stored.source(volume),
-                    template: options
-                        .and_then(|it| it.1.template.as_deref())
-                        .map(String::from),
+                    stored,
+                    source,
+                    template: template.map(String::from),
                 });
             }
         }
@@ -154,21 +153,13 @@ impl Blueprint {
         wanted: &[Ipv4Addr],
     ) -> Result<()> {
         let old: Vec<_> = self.volumes.iter().map(|it| it.name.clone()).collect();
-        let new = old
-            .iter()
-            .map(|it| clone_name(it, (self.name(), &old), name.as_str()));
-        let mut new = new.collect::<Result<Vec<_>>>()?;
-        if self.guest.machine.has_firmware() {
-            self.guest.machine.uuid = Uuid::random().code(Code::Failed)?.0;
-            name_variables(&old, &mut new);
-        }
+        let new = new_identity(&mut self.guest, &old, name)?;
         self.set_names(name, new)?;
         let given = addresses::replace(client, view, &mut self.guest, wanted)?;
-        self.changes.extend(
-            given
-                .iter()
-                .map(|it| format!("{name} gets the address {it}")),
-        );
+        let changes = given
+            .iter()
+            .map(|it| format!("{name} gets the address {it}"));
+        self.changes.extend(changes);
         Ok(())
     }
 
@@ -193,27 +184,12 @@ impl Blueprint {
     }
 
     fn set_names(&mut self, name: &Label, volumes: Vec<Label>) -> Result<()> {
-        (self.guest.name, self.described_home) = (manifest_name(name)?, None);
-        for disk in &mut self.guest.disks {
-            if let Backing::Local { volume } | Backing::Replicated { volume, .. } =
-                &mut disk.backing
-                && let Some(at) = self
-                    .volumes
-                    .iter()
-                    .position(|it| it.name.as_str() == volume.as_str())
-            {
-                *volume = manifest_name(&volumes[at])?;
-            }
-        }
+        let old: Vec<_> = self.volumes.iter().map(|it| it.name.clone()).collect();
+        detach(&mut self.guest, name, &old, &volumes)?;
+        self.described_home = None;
         for (volume, name) in self.volumes.iter_mut().zip(volumes) {
             (volume.name, volume.stored.shared) = (name, false);
         }
-        // It is nobody's peer, and needs no standby.
-        (
-            self.guest.apart,
-            self.guest.prefer_apart,
-            self.guest.protect,
-        ) = (0, 0, Protection::None);
         Ok(())
     }
 
@@ -264,13 +240,10 @@ impl Blueprint {
                 ..VolumeOptions::default()
             }
         };
+        let has_options = |it: &PlannedVolume| it.is_thin || it.template.is_some();
         let volume_options = match purpose {
             Purpose::Template => self.options.clone(),
-            _ if self
-                .volumes
-                .iter()
-                .any(|it| it.is_thin || it.template.is_some()) =>
-            {
+            _ if self.volumes.iter().any(has_options) => {
                 self.guest.disks.iter().map(options).collect()
             }
             _ => VolumeOptionList::new(),
@@ -279,10 +252,9 @@ impl Blueprint {
             guest: &self.guest,
             images: self.images.iter().map(|it| it.digest.0).collect(),
             replica_boards: self.replica_boards,
-            manager: if purpose == Purpose::Template {
-                Manager::File
-            } else {
-                self.manager
+            manager: match purpose {
+                Purpose::Template => Manager::File,
+                _ => self.manager,
             },
             volume_options,
             policy: self.policy.clone(),
@@ -293,16 +265,10 @@ impl Blueprint {
 
 /// True if the guest only reads that volume, and another guest has it.
 fn is_shared_now(guest: &Guest, volume: &str, view: &ClusterView) -> bool {
-    let mut disks = guest
-        .disks
-        .iter()
-        .filter(|it| volume_of(&it.backing) == Some(volume));
-    let mut users = view
-        .state
-        .volumes
-        .iter()
-        .flatten()
-        .filter(|it| it.name == volume && it.kind == VolumeKind::Local);
+    let disks = guest.disks.iter();
+    let mut disks = disks.filter(|it| volume_of(&it.backing) == Some(volume));
+    let all = view.state.volumes.iter().flatten();
+    let mut users = all.filter(|it| it.name == volume && it.kind == VolumeKind::Local);
     disks.all(|it| it.read_only) && users.any(|it| view.guest_name(it.guest) != guest.name.as_str())
 }
 

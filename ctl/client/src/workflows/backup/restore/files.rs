@@ -68,33 +68,22 @@ impl Store {
     pub fn restore_to_files(&self, request: &RestoreToFilesRequest) -> Result<WrittenFiles> {
         let (stored, warning) = self.find(&request.guest, 0, &request.backup)?;
         self.environment.notes(warning);
-        let is_named_qcow2 = request.to.extension().is_some_and(|it| it == "qcow2");
-        let format = request.format.unwrap_or(if is_named_qcow2 {
-            FileFormat::Qcow2
-        } else {
-            FileFormat::Raw
+        let format = request.format.unwrap_or(match request.to.extension() {
+            Some(extension) if extension == "qcow2" => FileFormat::Qcow2,
+            _ => FileFormat::Raw,
         });
         let volumes = destinations(&stored, request, format)?;
         let mut others = Vec::new();
         if request.to.is_dir() && request.volume.is_none() {
-            others.extend(
-                stored
-                    .contents
-                    .images
-                    .keys()
-                    .map(|it| (it.as_str(), request.to.join(it))),
-            );
-            others.extend(CONFIGURATION_FILES.map(|it| (it, request.to.join(it))));
+            let images = stored.contents.images.keys().map(String::as_str);
+            let names = images.chain(CONFIGURATION_FILES);
+            others.extend(names.map(|it| (it, request.to.join(it))));
         }
-        let files: Vec<_> = volumes
-            .iter()
-            .map(|it| &it.1)
-            .chain(others.iter().map(|it| &it.1))
-            .cloned()
-            .collect();
-        files
-            .iter()
-            .try_for_each(|it| replaced_file(it, request.overwrite).map(drop))?;
+        let mut files = Vec::from_iter(volumes.iter().map(|it| it.1.clone()));
+        files.extend(others.iter().map(|it| it.1.clone()));
+        for file in &files {
+            replaced_file(file, request.overwrite)?;
+        }
         for (volume, path) in volumes {
             write_volume(&stored, volume, &path, format)?;
         }
@@ -129,22 +118,16 @@ fn destinations<'a>(
         )));
     }
     if request.to.is_dir() {
-        let extension = if format == FileFormat::Raw {
-            "img"
-        } else {
-            "qcow2"
+        let extension = match format {
+            FileFormat::Raw => "img",
+            FileFormat::Qcow2 => "qcow2",
         };
-        return Ok(chosen
-            .into_iter()
-            .map(|it| (it, request.to.join(format!("{}.{extension}", it.name))))
-            .collect());
+        let path = |name| request.to.join(format!("{name}.{extension}"));
+        return Ok(chosen.into_iter().map(|it| (it, path(&it.name))).collect());
     }
     // The UEFI variables come last, and are no disk that anybody means.
-    if request.volume.is_none()
-        && stored.site.guests[stored.position()?]
-            .machine
-            .has_firmware()
-    {
+    let guests = &stored.site.guests;
+    if request.volume.is_none() && guests[stored.position()?].machine.has_firmware() {
         chosen.pop();
     }
     match chosen[..] {
@@ -241,14 +224,11 @@ fn copy_file(stored: &Stored, name: &str, path: &Path) -> Result<()> {
             .map_err(|error| Error::file("write", path, error))?;
         stored.write_image(name, file, temporary)?;
     } else {
-        match stored
-            .restic
-            .run(&["dump", "--no-lock", &stored.backup.id, &format!("/{name}")])
-        {
+        let restic = &stored.restic;
+        match restic.run(&["dump", "--no-lock", &stored.backup.id, &format!("/{name}")]) {
             Err(error) if error.code == Code::Cancelled => return Err(error),
             Err(error) => {
-                stored
-                    .restic
+                restic
                     .environment
                     .note(format!("{name} is left out: {error}"));
                 return Ok(());

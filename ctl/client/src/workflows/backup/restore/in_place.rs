@@ -7,13 +7,13 @@ use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::state::types::{Operation, Wanted};
 use el2_hyp::volume::Label;
 
-use super::blueprint::{Blueprint, PlannedVolume};
+use super::blueprint::Blueprint;
 use super::placement::Capacity;
 use super::transfer::{Displaced, Imported, Transfer};
 use super::{resume, stop};
 use crate::cluster::submit::submit;
 use crate::operations::lock;
-use crate::operations::snapshots::copies::{CurrentCopies, GuestVolumes};
+use crate::operations::snapshots::copies::GuestVolumes;
 use crate::operations::snapshots::take::{check_not_started, take};
 use crate::operations::volumes::cleanup::clean_up;
 use crate::operations::volumes::disks::disk_of;
@@ -31,7 +31,7 @@ pub struct InPlace {
     /// The snapshot that keeps the present state.
     keep_as: Label,
     /// What the plan says of shared volumes.
-    pub remarks: Vec<String>,
+    remarks: Vec<String>,
 }
 
 impl InPlace {
@@ -49,11 +49,8 @@ impl InPlace {
             && addresses
                 .zip(lock::addresses(state, guest.guest))
                 .all(|it| it.0 == it.1);
-        let own: Vec<_> = blueprint
-            .volumes
-            .iter()
-            .filter(|it| !it.stored.shared)
-            .collect();
+        let volumes = blueprint.volumes.iter();
+        let (shared, own): (Vec<_>, Vec<_>) = volumes.partition(|it| it.stored.shared);
         if !is_same_machine
             || own.is_empty()
             || !own.iter().all(|it| guest.volumes.contains(&it.name))
@@ -88,10 +85,8 @@ impl InPlace {
             if present.bytes < volume.stored.bytes {
                 return Ok(None);
             }
-            let mut planned = PlannedVolume {
-                is_thin: present.thin,
-                ..volume.clone()
-            };
+            let mut planned = volume.clone();
+            planned.is_thin = present.thin;
             planned.stored.bytes = present.bytes;
             let cost = capacity.fit(|capacity| {
                 let disk = disk_of(&capacity.disks, board).unwrap_or(guest.disk(board)?);
@@ -114,17 +109,23 @@ impl InPlace {
             board,
             volumes,
             keep_as,
-            remarks: blueprint
-                .volumes
-                .iter()
-                .filter(|it| it.stored.shared)
-                .map(PlannedVolume::shared_text)
-                .collect(),
+            remarks: shared.iter().map(|it| it.shared_text()).collect(),
         }))
     }
 
     pub fn name(&self) -> &str {
         &self.guest.name
+    }
+
+    pub fn steps(&self, backup: &str) -> Vec<String> {
+        let name = self.name();
+        let then = if self.starts() {
+            "boots again"
+        } else {
+            "stays stopped"
+        };
+        let step = format!("{name} returns to {backup}, keeps its configuration, and {then}");
+        [&[step], &self.remarks[..]].concat()
     }
 
     /// True if the guest is meant to run.
@@ -134,24 +135,17 @@ impl InPlace {
     }
 
     pub fn losses(&self) -> Vec<Loss> {
-        let GuestVolumes {
-            view, guest, name, ..
-        } = &self.guest;
-        let sizes: Vec<_> = self
-            .volumes
-            .iter()
-            .map(|it| VolumeSize::new(&it.volume.name, Some(it.bytes)))
-            .collect();
+        let (view, guest, name) = (&self.guest.view, self.guest.guest, self.name());
+        let size = |it: &Transfer| VolumeSize::new(&it.volume.name, Some(it.bytes));
+        let sizes = Vec::from_iter(self.volumes.iter().map(size));
         let text = format!(
             "what {name} has written to {} since the backup is rolled back, and kept as snapshot {}",
             VolumeSize::list(&sizes),
             self.keep_as
         );
-        let memory = view.is_owned(*guest).then(|| Loss::memory(view, *guest));
-        memory
-            .into_iter()
-            .chain([Loss::new(LossKind::Rollback, name, text).of(&sizes)])
-            .collect()
+        let mut losses = Vec::from_iter(view.is_owned(guest).then(|| Loss::memory(view, guest)));
+        losses.push(Loss::new(LossKind::Rollback, name, text).of(&sizes));
+        losses
     }
 
     /// Restores the volumes, and leaves the guest stopped. Returns what keeps its former state.
@@ -182,7 +176,7 @@ impl InPlace {
     /// Makes the board's copy the one that counts, and takes the snapshot there.
     fn keep_present_state(&self, client: &mut Client) -> Result<()> {
         let guest = GuestVolumes::query(client, self.name())?;
-        let current = guest.current(None)?;
+        let mut current = guest.current(None)?;
         let is_current = current.targets.has(self.board)
             || guest.view.state.in_sync(guest.guest).has(self.board);
         if guest.view.is_owned(guest.guest) || !is_current {
@@ -193,29 +187,14 @@ impl InPlace {
         guest.check_forceable(current)?;
         let board = self.board;
         if guest.view.state.replicas(guest.guest).is_some() {
-            submit(
-                client,
-                Operation::Force {
-                    guest: guest.guest,
-                    board,
-                },
-            )?;
+            let guest = guest.guest;
+            submit(client, Operation::Force { guest, board })?;
         }
-        let targets = match current.targets.has(board) {
-            true => current.targets,
-            false => BoardSet::of(board),
-        };
-        take(
-            client,
-            &guest,
-            CurrentCopies {
-                primary: board,
-                targets,
-                ..current
-            },
-            &self.keep_as,
-            true,
-        )?;
+        current.primary = board;
+        if !current.targets.has(board) {
+            current.targets = BoardSet::of(board);
+        }
+        take(client, &guest, current, &self.keep_as, true)?;
         check_not_started(client, &guest)
     }
 

@@ -24,17 +24,11 @@ impl Leftovers {
     /// Finds those of a guest's volumes, and adds their space to `capacity`.
     pub fn find(blueprint: &Blueprint, capacity: &mut Capacity) -> Self {
         let first_name = |it: &Label| Disk::default().unused_name(it, STAGING_SUFFIX, &[]);
-        let names: Vec<_> = blueprint
-            .volumes
-            .iter()
-            .map(|it| first_name(&it.name))
-            .collect();
+        let mut names = Vec::from_iter(blueprint.volumes.iter().map(|it| first_name(&it.name)));
+        names.retain(|it| expected_boards(&capacity.view.state, it.as_str()).is_empty());
         let mut found = Vec::new();
         for (board, disk) in &mut capacity.disks {
-            for name in names
-                .iter()
-                .filter(|it| expected_boards(&capacity.view.state, it.as_str()).is_empty())
-            {
+            for name in &names {
                 let is_it = |it: &mut VolumeInfo| {
                     it.name == name.as_str() && !it.used && it.snapshots.is_empty()
                 };
@@ -59,11 +53,8 @@ impl Leftovers {
         for planned in &blueprint.volumes {
             let name = &planned.name;
             let in_use = expected_boards(&capacity.view.state, name.as_str());
-            for (board, disk) in capacity
-                .disks
-                .iter_mut()
-                .filter(|it| !in_use.contains(&it.0))
-            {
+            let disks = capacity.disks.iter_mut();
+            for (board, disk) in disks.filter(|it| !in_use.contains(&it.0)) {
                 let is_candidate = |it: &VolumeInfo| {
                     (it.name.as_str(), it.bytes) == (name.as_str(), planned.stored.bytes)
                         && !it.used

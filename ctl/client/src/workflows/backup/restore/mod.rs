@@ -19,6 +19,7 @@ mod templates;
 pub(super) mod transfer;
 
 use std::net::Ipv4Addr;
+use std::rc::Rc;
 
 use cluster_proto::state::types::{Operation, Wanted};
 use schemars::JsonSchema;
@@ -30,14 +31,13 @@ use super::schedule::is_backed_up;
 use super::scratch::exclude_others;
 use super::store::Store;
 use super::stored::Stored;
-use crate::ClusterView;
 use crate::cluster::connection::require_services;
 use crate::cluster::submit::submit;
 use crate::operations::guests::lifecycle::{RUN_TIMEOUT, wait_running, wait_stopped};
 use crate::operations::volumes::volume_name;
-use crate::plan::executor::{Effects, Request, impl_plan};
+use crate::plan::executor::{self, Effects, Request};
 use crate::plan::planned::Planned;
-use crate::{Client, Code, Loss, Result, Waited};
+use crate::{Client, Code, Loss, Plan, Preview, Result, Waited};
 use blueprint::Blueprint;
 use in_place::InPlace;
 use leftovers::Leftovers;
@@ -99,7 +99,8 @@ pub struct RestoredGuest {
     pub pending: bool,
 }
 
-/// Plans a restore.
+/// Plans a restore. This changes nothing, with one exception: if the backup is too damaged to be opened, that is
+/// [recorded](record::record_damage) in the cluster. Executing the plan does the same.
 ///
 /// # Errors
 /// There is no such backup, a name or address is taken, or the boards have no space.
@@ -107,7 +108,7 @@ pub fn plan_restore(
     client: &mut Client,
     request: &RestoreRequest,
 ) -> Result<Planned<RestoreRequest>> {
-    let (effects, restore) = request.check(client)?;
+    let (effects, restore) = OpenedBackup::open(client, request)?.check(client)?;
     let backup = &restore.stored.backup;
     Ok(effects.into_plan(RestoreRequest {
         // A backup that is made meanwhile is not the one that was shown.
@@ -119,24 +120,78 @@ pub fn plan_restore(
     }))
 }
 
-impl_plan!(Planned<RestoreRequest> => Restored);
+impl Plan for Planned<RestoreRequest> {
+    type Output = Restored;
 
-impl Request for RestoreRequest {
+    fn preview(&self) -> Preview {
+        self.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Restored> {
+        let _exclusive = exclude_others(client)?;
+        let opened = OpenedBackup::open(client, &self.request)?;
+        executor::execute(client, self.map_request(|_| opened))
+    }
+}
+
+/// A request, and the backup that it means.
+struct OpenedBackup {
+    request: RestoreRequest,
+    stored: Rc<Stored>,
+    warning: Option<String>,
+}
+
+impl OpenedBackup {
+    /// This is no part of the check, since it records damage: the cluster must not go on calling that backup good.
+    fn open(client: &mut Client, request: &RestoreRequest) -> Result<Self> {
+        let store = Store::of(client).made_by(request.from_cluster.as_deref());
+        let succeeded_at = record::succeeded_at(&client.view()?, &request.guest);
+        let found = store.find(&request.guest, succeeded_at, &request.backup);
+        if found.as_ref().is_err_and(|it| it.code == Code::Damaged) {
+            record::record_damage(client);
+        }
+        found.map(|(stored, warning)| Self {
+            request: request.clone(),
+            stored: stored.into(),
+            warning,
+        })
+    }
+}
+
+impl Request for OpenedBackup {
     type Found = GuestRestore;
     type Output = Restored;
 
     fn check(&self, client: &mut Client) -> Result<(Effects, GuestRestore)> {
-        let (restore, warning, view) = prepare(client, self)?;
-        let effects = Effects::steps(restore.steps().into_iter().chain(warning));
+        let capacity = &mut Capacity::query(client)?;
+        // The checks rehearse their changes on that of `capacity`.
+        let view = capacity.view.clone();
+        require_services(&view, "backups")?;
+        arrival::refuse_earlier_stay(&view, &self.request, &self.stored)?;
+        let (stored, addresses) = (self.stored.clone(), &self.request.addresses);
+        let restore = match &self.request.name {
+            None if !addresses.is_empty() => {
+                let why = "only a guest with another name gets other addresses";
+                return Err(Code::InvalidRequest.error(why));
+            }
+            None => GuestRestore::in_its_place(client, stored, capacity)?,
+            Some(name) => {
+                let mut blueprint = Blueprint::of(&stored, stored.position()?, &view)?;
+                blueprint.rename(client, &view, &volume_name(name)?, addresses)?;
+                let guest = NewGuest::check(client, blueprint, None, capacity)?;
+                GuestRestore {
+                    leftovers: Leftovers::default(),
+                    how: How::Beside(Box::new(guest)),
+                    stored,
+                }
+            }
+        };
+        let effects = Effects::steps(restore.steps().into_iter().chain(self.warning.clone()));
         Ok((effects.losing_in(&view, restore.losses()), restore))
     }
 
-    fn before_execution(&self, client: &mut Client) -> Result<impl Sized + use<>> {
-        exclude_others(client)
-    }
-
     fn run(&self, client: &mut Client, restore: GuestRestore, _: &Effects) -> Result<Restored> {
-        let mut guest = restore.run(client, !self.stopped)?;
+        let mut guest = restore.run(client, !self.request.stopped)?;
         guest.wait(client)?;
         Ok(Restored {
             guests: vec![guest],
@@ -145,52 +200,9 @@ impl Request for RestoreRequest {
     }
 }
 
-fn prepare(
-    client: &mut Client,
-    request: &RestoreRequest,
-) -> Result<(GuestRestore, Option<String>, ClusterView)> {
-    let store = Store::of(client).made_by(request.from_cluster.as_deref());
-    let succeeded_at = record::succeeded_at(&client.view()?, &request.guest);
-    let found = store.find(&request.guest, succeeded_at, &request.backup);
-    if found.as_ref().is_err_and(|it| it.code == Code::Damaged) {
-        record::record_damage(client);
-    }
-    let (stored, warning) = found?;
-    let capacity = &mut Capacity::query(client)?;
-    // The checks rehearse their changes on that of `capacity`.
-    let view = capacity.view.clone();
-    require_services(&view, "backups")?;
-    arrival::refuse_earlier_stay(&capacity.view, request, &stored)?;
-    let restore = match &request.name {
-        None if !request.addresses.is_empty() => {
-            return Err(
-                Code::InvalidRequest.error("only a guest with another name gets other addresses")
-            );
-        }
-        None => GuestRestore::in_its_place(client, stored, capacity)?,
-        Some(name) => {
-            let mut blueprint = Blueprint::of(&stored, stored.position()?, &capacity.view)?;
-            blueprint.rename(
-                client,
-                &capacity.view,
-                &volume_name(name)?,
-                &request.addresses,
-            )?;
-            GuestRestore {
-                leftovers: Leftovers::default(),
-                how: How::Beside(Box::new(NewGuest::check(
-                    client, blueprint, None, capacity,
-                )?)),
-                stored,
-            }
-        }
-    };
-    Ok((restore, warning, view))
-}
-
 /// A restore of one guest that has passed all checks.
-pub(crate) struct GuestRestore {
-    stored: Stored,
+struct GuestRestore {
+    stored: Rc<Stored>,
     how: How,
     leftovers: Leftovers,
 }
@@ -203,7 +215,11 @@ enum How {
 }
 
 impl GuestRestore {
-    fn in_its_place(client: &mut Client, stored: Stored, capacity: &mut Capacity) -> Result<Self> {
+    fn in_its_place(
+        client: &mut Client,
+        stored: Rc<Stored>,
+        capacity: &mut Capacity,
+    ) -> Result<Self> {
         let blueprint = Blueprint::of(&stored, stored.position()?, &capacity.view)?;
         let present = capacity.view.guest_named(blueprint.name()).ok();
         if present.is_some_and(|it| !is_backed_up(&capacity.view.state, it)) {
@@ -216,9 +232,7 @@ impl GuestRestore {
         let in_place = present.map(|_| InPlace::check(client, &blueprint, capacity));
         let how = match in_place.transpose()?.flatten() {
             Some(in_place) => How::InPlace(Box::new(in_place)),
-            None => How::Anew(Box::new(NewGuest::check(
-                client, blueprint, present, capacity,
-            )?)),
+            None => How::Anew(NewGuest::check(client, blueprint, present, capacity)?.into()),
         };
         Ok(Self {
             stored,
@@ -230,18 +244,7 @@ impl GuestRestore {
     fn steps(&self) -> Vec<String> {
         let backup = self.stored.describe();
         match &self.how {
-            How::InPlace(it) => [format!(
-                "{} returns to {backup}, keeps its configuration, and {}",
-                it.name(),
-                if it.starts() {
-                    "boots again"
-                } else {
-                    "stays stopped"
-                }
-            )]
-            .into_iter()
-            .chain(it.remarks.clone())
-            .collect(),
+            How::InPlace(it) => it.steps(&backup),
             How::Anew(it) | How::Beside(it) => it.steps(&backup),
         }
     }

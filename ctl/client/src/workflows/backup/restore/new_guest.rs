@@ -57,10 +57,9 @@ impl NewGuest {
             let described = view.state.outfits[guest.at()].described_home;
             blueprint.described_home = described.or(pinned_by_volume(&view.state, guest));
             let state = &mut capacity.view.state;
-            state.guests[guest.at()]
-                .guest
-                .iter_mut()
-                .for_each(|it| it.phase = Phase::Unowned);
+            if let Some(present) = &mut state.guests[guest.at()].guest {
+                present.phase = Phase::Unowned;
+            }
             rehearse(state, Operation::DeleteGuest { guest })?;
         }
         let state = &capacity.view.state;
@@ -71,18 +70,18 @@ impl NewGuest {
         let boards = capacity.fit(|it| it.choose(&mut blueprint))?;
         blueprint.set_boards(&boards);
         let transfers = transfers(&blueprint, &boards, capacity)?;
-        let is_sent =
-            |volume: &&PlannedVolume| transfers.iter().any(|it| it.volume.name == volume.name);
-        let present = blueprint
-            .volumes
-            .iter()
-            .filter(|it| !is_sent(it))
-            .map(PlannedVolume::shared_text);
-        blueprint.changes.extend(Vec::from_iter(present));
         for volume in &mut blueprint.volumes {
-            // Boards would wait for a template that they lack.
-            let is_shared = |it: &Transfer| matches!(&it.base, Some(Origin::Template { name }) if Some(name.as_str()) == volume.template.as_deref());
             let mut its = transfers.iter().filter(|it| it.volume.name == volume.name);
+            if its.clone().next().is_none() {
+                blueprint.changes.push(volume.shared_text());
+            }
+            // Boards would wait for a template that they lack.
+            let is_shared = |it: &Transfer| match &it.base {
+                Some(Origin::Template { name }) => {
+                    Some(name.as_str()) == volume.template.as_deref()
+                }
+                _ => false,
+            };
             if !its.any(is_shared) {
                 volume.template = None;
             }
@@ -127,15 +126,10 @@ impl NewGuest {
 
     pub fn steps(&self, backup: &str) -> Vec<String> {
         let mut steps = vec![format!("guest {} is created from {backup}", self.name())];
-        for Transfer {
-            volume,
-            boards,
-            displaces,
-            base,
-            ..
-        } in &self.transfers
-        {
-            let shares = match base {
+        for transfer in &self.transfers {
+            let boards = listed(&name_list(&self.view, &transfer.boards), "and");
+            let mut step = format!("volume {} is restored on {boards}", transfer.volume.name);
+            step += &match &transfer.base {
                 Some(Origin::Template { name }) => {
                     format!(", and shares what it can with template {name}")
                 }
@@ -144,15 +138,10 @@ impl NewGuest {
                 }
                 _ => String::new(),
             };
-            let boards = listed(&name_list(&self.view, boards), "and");
-            let kept = displaces
-                .as_ref()
-                .map(|it| format!("; the volume of that name is kept as {}", it.kept_as));
-            steps.push(format!(
-                "volume {} is restored on {boards}{shares}{}",
-                volume.name,
-                kept.unwrap_or_default()
-            ));
+            if let Some(displaced) = &transfer.displaces {
+                step += &format!("; the volume of that name is kept as {}", displaced.kept_as);
+            }
+            steps.push(step);
         }
         steps.extend(self.blueprint.changes.clone());
         steps
@@ -167,10 +156,11 @@ impl NewGuest {
             "the present guest {name} is deleted, and the backup's takes its place; the volumes that it has are kept"
         );
         let memory = self.view.is_owned(id).then(|| Loss::memory(&self.view, id));
-        memory
-            .into_iter()
-            .chain([Loss::new(LossKind::Guest, name, text)])
-            .collect()
+        Vec::from_iter(
+            memory
+                .into_iter()
+                .chain([Loss::new(LossKind::Guest, name, text)]),
+        )
     }
 
     /// Creates the guest, which is stopped. Returns the volumes that were moved aside.
@@ -221,17 +211,11 @@ impl NewGuest {
             submit(client, Operation::DeleteGuest { guest })?;
         }
         let mut kept = Vec::new();
-        for Transfer {
-            volume,
-            boards,
-            displaces,
-            ..
-        } in &self.transfers
-        {
-            if let Some(displaced) = displaces {
-                boards
-                    .iter()
-                    .try_for_each(|it| displaced.exchange(client, &self.view, &volume.name, *it))?;
+        for transfer in &self.transfers {
+            if let Some(displaced) = &transfer.displaces {
+                for board in &transfer.boards {
+                    displaced.exchange(client, &self.view, &transfer.volume.name, *board)?;
+                }
                 kept.push(format!("volume {}", displaced.kept_as));
             }
         }
@@ -279,38 +263,20 @@ impl NewGuest {
         if !after.is_empty() {
             submit(client, Operation::StartAfter { guest, after })?;
         }
-        let before = &self.view;
-        let dependents = self
-            .replaces
-            .iter()
-            .flat_map(|it| before.state.dependents(*it).iter());
-        for dependent in dependents.filter_map(|it| named(&before.guest_name(it))) {
-            let after = now
-                .state
-                .dependencies(dependent)
-                .iter()
-                .chain([guest])
-                .collect();
-            submit(
-                client,
-                Operation::StartAfter {
-                    guest: dependent,
-                    after,
-                },
-            )?;
+        let dependents = self.replaces.map(|it| self.view.state.dependents(it));
+        let names = dependents.unwrap_or_default().iter();
+        let joined = GuestSet::of(guest);
+        for guest in names.filter_map(|it| named(&self.view.guest_name(it))) {
+            let after = now.state.dependencies(guest) | joined;
+            submit(client, Operation::StartAfter { guest, after })?;
         }
         Ok(())
     }
 
     /// Lets the guest keep its Ethernet addresses when the configuration names it.
     fn pin_addresses(&self, client: &mut Client) -> Result<()> {
-        let addresses: Vec<_> = self
-            .blueprint
-            .guest
-            .nics
-            .iter()
-            .map(|it| it.mac.octets())
-            .collect();
+        let nics = &self.blueprint.guest.nics;
+        let addresses = Vec::from_iter(nics.iter().map(|it| it.mac.octets()));
         if addresses.is_empty() || self.blueprint.manager == Manager::Trial {
             return Ok(());
         }
@@ -341,10 +307,8 @@ fn transfers(
                 );
                 return Err(refusal(Code::Conflict, why));
             }
-            let (is_taken, cost) = (
-                disk.volume(&volume.name).is_some(),
-                capacity.bases.cost(volume, board)?,
-            );
+            let is_taken = disk.volume(&volume.name).is_some();
+            let cost = capacity.bases.cost(volume, board)?;
             let is_alike =
                 |it: &&mut Transfer| (it.displaces.is_some(), &it.base) == (is_taken, &cost.base);
             match transfers[first..].iter_mut().find(is_alike) {
@@ -376,17 +340,19 @@ fn settle_home(blueprint: &mut Blueprint, boards: &[BoardId], capacity: &Capacit
     let (view, name) = (&capacity.view, blueprint.name().to_owned());
     let (there, here) = (view.board_name(home), view.board_name(boards[0]));
     let disk = disk_of(&capacity.disks, home);
-    let left = blueprint
-        .volumes
-        .iter()
-        .filter(|it| !it.stored.shared && disk.is_some_and(|disk| disk.volume(&it.name).is_some()));
-    let left = Vec::from_iter(left.map(|it| {
-        format!(
-            "{there} keeps its volume {0}, which {name} no longer uses; `hearth volume remove {0} --board {there}` removes it",
-            it.name
-        )
-    }));
-    blueprint.changes.extend(left);
+    for PlannedVolume {
+        name: volume,
+        stored,
+        ..
+    } in &blueprint.volumes
+    {
+        if !stored.shared && disk.is_some_and(|it| it.volume(volume).is_some()) {
+            blueprint.changes.push(format!(
+                "{there} keeps its volume {volume}, which {name} no longer uses; `hearth volume remove {volume} \
+                 --board {there}` removes it"
+            ));
+        }
+    }
     if require_support(view).is_err() {
         blueprint.described_home = None;
         blueprint.changes.push(format!(

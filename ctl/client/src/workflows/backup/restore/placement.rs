@@ -37,10 +37,8 @@ impl PlannedVolume {
 
     /// False for a shared read-only volume that the board has already.
     pub fn is_needed_on(&self, disk: &Disk) -> bool {
-        !(self.stored.shared
-            && disk
-                .volume(&self.name)
-                .is_some_and(|it| it.bytes == self.stored.bytes))
+        let size = disk.volume(&self.name).map(|it| it.bytes);
+        !self.stored.shared || size != Some(self.stored.bytes)
     }
 }
 
@@ -112,21 +110,16 @@ impl Capacity {
         if blueprint.volumes.is_empty() {
             return Ok(Vec::new());
         }
-        let (name, allowed) = (
-            blueprint.name().to_owned(),
-            BoardSet(blueprint.guest.allowed.into()),
-        );
+        let name = blueprint.name().to_owned();
+        let allowed = BoardSet(blueprint.guest.allowed.into());
         let needed = |(board, disk): &(BoardId, Disk)| -> Result<u64> {
             let volumes = blueprint.volumes.iter().filter(|it| it.is_needed_on(disk));
             volumes
                 .map(|it| Ok(self.bases.cost(it, *board)?.bytes))
                 .sum()
         };
-        let pools: Vec<_> = self
-            .disks
-            .iter()
-            .filter(|it| allowed.is_empty() || allowed.has(it.0))
-            .collect();
+        let is_allowed = |it: &&(BoardId, Disk)| allowed.is_empty() || allowed.has(it.0);
+        let pools = Vec::from_iter(self.disks.iter().filter(is_allowed));
         let Some(largest) = pools.iter().max_by_key(|it| it.1.free_bytes) else {
             return Err(Code::Unreachable.error(format!(
                 "no board that may run {name} answers and has a pool: see `hearth volume list`"
@@ -146,10 +139,8 @@ impl Capacity {
             )));
         }
         fitting.sort_by_key(|(board, disk, bytes)| {
-            let has_namesake = blueprint
-                .volumes
-                .iter()
-                .any(|it| disk.volume(&it.name).is_some());
+            let mut volumes = blueprint.volumes.iter();
+            let has_namesake = volumes.any(|it| disk.volume(&it.name).is_some());
             let is_home = blueprint.guest.board.is_some_and(|it| it.0 == board.0);
             let has_memory = self.free_mib(*board) >= blueprint.guest.memory.get();
             // Where its name is taken, the old volume is moved aside. Elsewhere that would stay, to be mistaken for it.

@@ -102,11 +102,9 @@ impl Bases {
         let merit = |base: &Base| {
             let is_related = volume.template.is_some() && base.template == volume.template;
             let is_its_template = is_related && matches!(base.origin, Origin::Template { .. });
-            let equal = base
-                .source
-                .as_ref()
-                .map_or(0, |it| equal_bytes(&volume.stored, &it.volume));
-            let held = base.source.as_ref().map_or(0, |it| it.volume.data_bytes());
+            let known = base.source.as_ref().map(|it| &it.volume);
+            let equal = known.map_or(0, |it| equal_bytes(&volume.stored, it));
+            let held = known.map_or(0, StoredVolume::data_bytes);
             let is_similar = equal > 0 && equal * 100 >= held * MIN_EQUAL_PERCENT;
             let is_usable = is_its_template || volume.is_thin && (is_related || is_similar);
             is_usable.then_some((is_its_template, equal))

@@ -56,10 +56,8 @@ pub fn plan_restore_site(
     backups.plan_volumes(client, &mut plan, &mut estimated)?;
     // Something has not fitted, perhaps only because those before it were estimated too high.
     if estimated.bases.is_exact {
-        (plan, capacity.bases) = (
-            Planned::lossless(request.clone()),
-            estimated.bases.restart(capacity.bases.all),
-        );
+        plan = Planned::lossless(request.clone());
+        capacity.bases = estimated.bases.restart(capacity.bases.all);
         backups.plan_volumes(client, &mut plan, &mut capacity)?;
     } else {
         capacity = estimated;
@@ -71,20 +69,18 @@ pub fn plan_restore_site(
             ));
         }
     }
-    let state = &capacity.view.state;
-    let groups = site
-        .groups
-        .iter()
-        .filter(|it| state.group_named(&it.spec.name).is_none());
-    plan.steps
-        .extend(groups.map(|it| format!("group {} is created, with new members", it.spec.name)));
-    let services = site
-        .services
-        .iter()
-        .filter(|it| state.service_named(&it.name).is_none());
-    plan.steps
-        .extend(services.map(|it| format!("service {} is created", it.name)));
-    plan.steps.extend(
+    let (state, steps) = (&capacity.view.state, &mut plan.steps);
+    for name in site.groups.iter().map(|it| &it.spec.name) {
+        if state.group_named(name).is_none() {
+            steps.push(format!("group {name} is created, with new members"));
+        }
+    }
+    for name in site.services.iter().map(|it| &it.name) {
+        if state.service_named(name).is_none() {
+            steps.push(format!("service {name} is created"));
+        }
+    }
+    steps.extend(
         backups
             .catalog
             .earlier_series(&backups.stored.backup, client),
@@ -114,23 +110,9 @@ impl Request for RestoreSiteRequest {
         approved: &Effects,
     ) -> Result<Restored> {
         let (site, mut answer) = (&backups.stored.site, Restored::default());
-        let mut attempt = |client: &mut Client, what: &str, result: Result<bool>| {
-            if client.is_cancelled() {
-                return Err(
-                    Code::Cancelled.error("cancelled: repeating the command restores the rest")
-                );
-            }
-            Ok(result.unwrap_or_else(|error| {
-                answer.failed.push(format!("{what}: {error}"));
-                false
-            }))
-        };
         for template in &backups.stored.contents.volumes {
-            let what = format!("template {}", template.name);
             let restored = templates::restore(client, &backups.stored, template);
-            if attempt(client, &what, restored)? {
-                answer.others.push(what);
-            }
+            answer.add(client, format!("template {}", template.name), restored)?;
         }
         let mut capacity = Capacity::query(client)?;
         templates::describe(&backups.stored, &mut capacity);
@@ -139,38 +121,42 @@ impl Request for RestoreSiteRequest {
             let restored = Capacity::query(client).and_then(|mut capacity| {
                 capacity.bases = bases.clone();
                 let restore = backups.check_guest(client, name, &mut capacity)?;
-                if let Some(restore) = &restore {
+                if let Some(restore) = restore {
                     authorize(client, &approved.losses, &restore.losses())?;
                     answer.guests.push(restore.run(client, !self.stopped)?);
                 }
                 bases.all = capacity.bases.all;
-                Ok(restore.is_some())
+                // It is listed among the guests, and not among the others.
+                Ok(false)
             });
-            attempt(client, &format!("guest {name}"), restored)?;
+            answer.add(client, format!("guest {name}"), restored)?;
         }
         for (at, group) in site.groups.iter().enumerate() {
-            let (what, created) = (
-                format!("group {}", group.spec.name),
-                backups.restore_group(client, at),
-            );
-            if attempt(client, &what, created)? {
-                answer.others.push(what);
-            }
+            let created = backups.restore_group(client, at);
+            answer.add(client, format!("group {}", group.spec.name), created)?;
         }
         for service in &site.services {
-            let (what, created) = (
-                format!("service {}", service.name),
-                restore_service(client, site, service),
-            );
-            if attempt(client, &what, created)? {
-                answer.others.push(what);
-            }
+            let created = restore_service(client, site, service);
+            answer.add(client, format!("service {}", service.name), created)?;
         }
-        answer
-            .guests
-            .iter_mut()
-            .try_for_each(|it| it.wait(client))?;
+        for guest in &mut answer.guests {
+            guest.wait(client)?;
+        }
         Ok(answer)
+    }
+}
+
+impl Restored {
+    /// Notes whether `what` was restored, or why it failed. Only a cancellation holds up the rest.
+    fn add(&mut self, client: &Client, what: String, restored: Result<bool>) -> Result<()> {
+        if client.is_cancelled() {
+            return Err(Code::Cancelled.error("cancelled: repeating the command restores the rest"));
+        }
+        match restored {
+            Ok(is_new) => self.others.extend(is_new.then_some(what)),
+            Err(error) => self.failed.push(format!("{what}: {error}")),
+        }
+        Ok(())
     }
 }
 
@@ -211,26 +197,21 @@ impl SiteBackups {
         plan: &mut Planned<RestoreSiteRequest>,
         capacity: &mut Capacity,
     ) -> Result<()> {
+        let steps = &mut plan.steps;
         templates::describe(&self.stored, capacity);
         for template in &self.stored.contents.volumes {
-            plan.steps
-                .extend(templates::plan(&self.stored, template, capacity)?);
+            steps.extend(templates::plan(&self.stored, template, capacity)?);
         }
         for name in self.guests() {
             match self.check_guest(client, name, capacity) {
-                Ok(None) => plan
-                    .steps
-                    .push(format!("{name} is here already, and is left alone")),
+                Ok(None) => steps.push(format!("{name} is here already, and is left alone")),
                 Ok(Some(restore)) => {
-                    plan.steps.extend(restore.steps());
-                    plan.steps
-                        .extend(self.catalog.earlier_series(&restore.stored.backup, client));
+                    steps.extend(restore.steps());
+                    steps.extend(self.catalog.earlier_series(&restore.stored.backup, client));
                     plan.destroys.extend(restore.losses());
                 }
                 Err(error) if error.code == Code::Cancelled => return Err(error),
-                Err(error) => plan
-                    .steps
-                    .push(format!("{name} cannot be restored: {error}")),
+                Err(error) => steps.push(format!("{name} cannot be restored: {error}")),
             }
         }
         Ok(())
@@ -243,35 +224,24 @@ impl SiteBackups {
             self.store.config.guests.get(name) == Some(&None)
                 && self.catalog.of(Some(name)).next().is_none()
         };
-        site.in_start_order()
-            .into_iter()
-            .map(|at| site.guests[at].name.as_str())
-            .filter(|it| !is_excluded(it))
-            .chain(
-                self.outside()
-                    .filter(|it| it.time >= self.stored.backup.time)
-                    .filter_map(|it| it.guest.as_deref()),
-            )
-            .collect()
+        let order = site.in_start_order().into_iter();
+        let mut names = Vec::from_iter(order.map(|at| site.guests[at].name.as_str()));
+        names.retain(|it| !is_excluded(it));
+        let newer = self
+            .outside()
+            .filter(|it| it.time >= self.stored.backup.time);
+        names.extend(newer.filter_map(|it| it.guest.as_deref()));
+        names
     }
 
     /// The newest backups of the guests that the site does not list. They were deleted before its backup, or are newer.
     fn outside(&self) -> impl Iterator<Item = &Backup> {
-        let is_chosen = |it: &&Backup| {
-            self.catalog
-                .select(it.guest.as_deref(), &self.selection)
-                .is_ok_and(|chosen| chosen == **it)
-        };
-        let is_outside = |it: &&Backup| {
-            it.guest
-                .as_deref()
-                .is_some_and(|name| self.stored.site.position(name).is_none())
-        };
-        self.catalog
-            .complete
-            .iter()
-            .filter(is_outside)
-            .filter(is_chosen)
+        self.catalog.complete.iter().filter(|backup| {
+            let guest = backup.guest.as_deref();
+            let chosen = || self.catalog.select(guest, &self.selection);
+            guest.is_some_and(|name| self.stored.site.position(name).is_none())
+                && chosen().is_ok_and(|it| it == **backup)
+        })
     }
 
     /// Returns `None` for a guest that needs no restore.
@@ -297,8 +267,8 @@ impl SiteBackups {
         }
         self.catalog
             .refuse_outdated(&backup, succeeded_at, &self.selection)?;
-        GuestRestore::in_its_place(client, self.store.open(&self.catalog, backup)?, capacity)
-            .map(Some)
+        let stored = self.store.open(&self.catalog, backup)?;
+        GuestRestore::in_its_place(client, stored.into(), capacity).map(Some)
     }
 
     /// Lets later guests share the volumes of one that an interrupted restore has brought, as they would have.
@@ -369,13 +339,8 @@ impl SiteBackups {
             manager: Manager::Command,
             ..group.spec.clone()
         };
-        let created = submit(
-            client,
-            Operation::CreateGroup {
-                spec,
-                template: Template::Adopt { guest },
-            },
-        );
+        let template = Template::Adopt { guest };
+        let created = submit(client, Operation::CreateGroup { spec, template });
         if created.is_err() {
             // If this fails too, the next `apply` removes it.
             let _ = submit(client, Operation::DeleteGuest { guest });

@@ -40,28 +40,24 @@ fn place(
     capacity: &mut Capacity,
 ) -> Result<TemplatePlaces> {
     let (source, name) = (stored.source(template), template.label());
-    let lacking = capacity
-        .disks
+    let disks = capacity.disks.iter();
+    let lacking = Vec::from_iter(disks.filter(|it| it.1.template(&name).is_none()));
+    capacity.bases.is_exact |= lacking
         .iter()
-        .filter(|it| it.1.template(&name).is_none());
-    let lacking = Vec::from_iter(lacking.map(|it| (it.0, it.1.free_bytes)));
-    let is_tight = lacking.iter().any(|it| it.1 < template.data_bytes());
-    capacity.bases.is_exact |= is_tight;
+        .any(|it| it.1.free_bytes < template.data_bytes());
     let bytes = match lacking.is_empty() {
         true => 0,
         false => capacity.bases.data_bytes(&source)?,
     };
-    let boards = |fits| {
-        Vec::from_iter(
-            lacking
-                .iter()
-                .filter(|it| (bytes <= it.1) == fits)
-                .map(|it| it.0),
-        )
-    };
-    let full = name_list(&capacity.view, &boards(false));
+    let (mut boards, mut full) = (Vec::new(), Vec::new());
+    for (board, disk) in lacking {
+        match bytes <= disk.free_bytes {
+            true => boards.push(*board),
+            false => full.push(capacity.view.board_name(*board)),
+        }
+    }
     Ok(TemplatePlaces {
-        boards: boards(true),
+        boards,
         bytes,
         shortage: (!full.is_empty())
             .then(|| format!("its {} do not fit on {}", Size(bytes), listed(&full, "and"))),
@@ -76,11 +72,9 @@ pub fn plan(
 ) -> Result<Vec<String>> {
     let (name, places) = (&template.name, place(stored, template, capacity)?);
     for (board, disk) in &mut capacity.disks {
-        disk.free_bytes -= if places.boards.contains(board) {
-            places.bytes
-        } else {
-            0
-        };
+        if places.boards.contains(board) {
+            disk.free_bytes -= places.bytes;
+        }
     }
     for board in &places.boards {
         capacity.add_template(*board, name, template.bytes, Some(stored.source(template)));
@@ -101,16 +95,14 @@ pub fn restore(client: &mut Client, stored: &Stored, template: &StoredVolume) ->
         boards, shortage, ..
     } = place(stored, template, capacity)?;
     if !boards.is_empty() {
+        let name = template.label();
         let (image, time) = (stored.disk_image(template)?, stored.backup.time);
         let task = Task::Import {
             image,
             target: ImportTarget::Template { time },
         };
-        Job::new(&template.label(), mib(template.bytes)?, task).run(
-            client,
-            &capacity.view,
-            &boards,
-        )?;
+        let job = Job::new(&name, mib(template.bytes)?, task);
+        job.run(client, &capacity.view, &boards)?;
     }
     shortage.map_or(Ok(!boards.is_empty()), |why| Err(Code::NoSpace.error(why)))
 }

@@ -80,25 +80,17 @@ impl Imported {
         stored: &Stored,
         transfer: &Transfer,
     ) -> Result<()> {
-        let Transfer {
-            volume,
-            bytes,
-            boards,
-            displaces,
-            base,
-        } = transfer;
-        let name = displaces.as_ref().map_or(&volume.name, |it| &it.staged_as);
+        let Transfer { volume, boards, .. } = transfer;
+        let displaces = transfer.displaces.as_ref();
+        let name = displaces.map_or(&volume.name, |it| &it.staged_as);
         // Hours may have passed since the plan, and what somebody has given that name meanwhile is not ours to remove.
         let view = client.view()?;
         for (_, disk) in disks(client, &view, boards)? {
             disk.check_creatable(name, 0)?;
         }
-        let (mut image, mib, is_thin) = (
-            stored.disk_image(&volume.stored)?,
-            mib(*bytes)?,
-            volume.is_thin,
-        );
-        let result = match base {
+        let mut image = stored.disk_image(&volume.stored)?;
+        let (mib, is_thin) = (mib(transfer.bytes)?, volume.is_thin);
+        let result = match &transfer.base {
             None => {
                 Job::new(name, mib, Task::from_image(image, is_thin)).run(client, &view, boards)
             }
@@ -112,10 +104,7 @@ impl Imported {
             .run(client, &view, boards)
             .map(drop),
         };
-        if !result
-            .as_ref()
-            .is_err_and(|it| it.code == Code::AlreadyExists)
-        {
+        if !matches!(&result, Err(error) if error.code == Code::AlreadyExists) {
             self.0.extend(boards.iter().map(|it| (name.clone(), *it)));
         }
         result
