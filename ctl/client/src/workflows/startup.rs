@@ -61,12 +61,13 @@ fn lost(view: &ClusterView) -> BTreeSet<Digest> {
 /// True if all boards have joined since they booted. Until then, a resumed cluster's state is that of its last run.
 fn have_joined(cluster: &str, view: &ClusterView) -> bool {
     let mut hosts = view.state.boards().filter(|it| !it.1.witness);
-    view.leader.is_some()
-        && hosts.all(|it| it.1.tenure.0 != 0)
-        && !ClusterStatus::of(cluster, view)
+    let has_rebooted = || {
+        ClusterStatus::of(cluster, view)
             .boards
             .iter()
             .any(|it| it.rebooted)
+    };
+    view.leader.is_some() && hosts.all(|it| it.1.tenure.0 != 0) && !has_rebooted()
 }
 
 /// What a starting cluster still waits for.

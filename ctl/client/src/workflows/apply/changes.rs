@@ -34,20 +34,15 @@ pub fn changes(
     device_specs: &dyn Fn(GuestId) -> Option<DeviceSpec>,
 ) -> Vec<Change> {
     let left = now.boards().filter(|it| goal.state.board(it.0).is_none());
-    let left = left.map(|(board, it)| Change {
-        step: Step::Dismiss { board },
-        name: it.name.to_string(),
-        text: match it.witness {
+    let left = left.map(|(board, it)| {
+        let text = match it.witness {
             true => format!("witness {} is removed", it.name),
             false => format!("board {} is removed, once its guests have left it", it.name),
-        },
+        };
+        Step::Dismiss { board }.on(&it.name, text)
     });
     // A board whose name passes to another is removed first, to free the name.
-    let is_replaced = |gone: &Change| {
-        goal.state
-            .boards()
-            .any(|it| it.1.name == gone.name.as_str())
-    };
+    let is_replaced = |gone: &Change| goal.state.boards().any(|it| it.1.name == *gone.name);
     let (mut all, left): (Vec<_>, Vec<_>) = left.partition(is_replaced);
     all.extend(new_boards(now, goal.state));
     let mut kept = KeptGuests::new();
@@ -56,33 +51,23 @@ pub fn changes(
     let mut guests: Vec<_> = goal.state.guests().zip(&goal.guests).collect();
     guests.sort_by_cached_key(|((id, ..), _)| order.iter().position(|it| it == id));
     for ((id, _, wanted), (former, device_spec)) in guests {
-        let names = [Some(wanted.spec.name.as_str()), former.as_deref()];
-        let known = names
-            .into_iter()
-            .flatten()
-            .find_map(|name| find_guest(now, name));
+        let name = wanted.spec.name.as_str();
+        let known = find_guest(now, name).or_else(|| find_guest(now, former.as_deref()?));
         let Some((guest, has)) = known else {
-            all.push(Change {
-                step: Step::Create,
-                name: wanted.spec.name.to_string(),
-                text: format!("guest {} is new", wanted.spec.name),
-            });
+            all.push(Step::Create.on(name, format!("guest {name} is new")));
             continue;
         };
-        kept.insert(guest, wanted.spec.name.to_string());
+        kept.insert(guest, name.into());
         if !may_take(goal.manager, now.manager(guest)) {
             continue;
         }
-        let device_spec_now = now
-            .device_spec(guest)
-            .cloned()
-            .or_else(|| device_specs(guest));
-        let device_spec_now = device_spec_now.unwrap_or_else(|| device_spec.clone());
+        let recorded = now.device_spec(guest).cloned();
+        let recorded = recorded.or_else(|| device_specs(guest));
         let present = Machine {
             state: now,
             id: guest,
             spec: &has.spec,
-            device_spec: &device_spec_now,
+            device_spec: recorded.as_ref().unwrap_or(device_spec),
         };
         let configured = Machine {
             state: goal.state,
@@ -91,21 +76,16 @@ pub fn changes(
             device_spec,
         };
         all.extend(live_change(&present, &configured, goal.manager));
-        all.extend(policy_change(
-            now,
-            guest,
-            &wanted.spec.name,
-            goal.state.guest_policy(id),
-        ));
+        all.extend(policy_change(now, guest, name, goal.state.guest_policy(id)));
         let kind = goal.state.protection_state(id).wanted;
-        let mut protection = protection_change(now, guest, &wanted.spec.name, kind);
+        let mut protection = protection_change(now, guest, name, kind);
         // If the guest's current volumes rule the protection out, it is set after they have changed.
         let allows = |id| volume_conflict(now, id, kind).is_none();
         all.extend(
             protection.take_if(|_| allows(guest) && now.successor(guest).is_none_or(allows)),
         );
         let rules = goal.state.replicas(id).map(|it| it.rules);
-        all.extend(rules.and_then(|rules| rules_change(now, guest, &wanted.spec.name, rules)));
+        all.extend(rules.and_then(|rules| rules_change(now, guest, name, rules)));
         all.extend(restart_change(&present, &configured));
         all.extend(protection);
     }
@@ -126,16 +106,11 @@ pub fn changes(
     all.extend(gone);
     all.extend(left);
     all.extend(grace_change(now, goal.state));
-    let timeout = difference(
-        "failover_timeout",
-        now.terms.lease_ms,
-        goal.state.terms.lease_ms,
-    );
-    all.extend(timeout.map(|timeout| Change {
-        step: Step::Pack,
-        name: "cluster".into(),
-        text: format!("{timeout} ms, once all boards are repacked"),
-    }));
+    let (old, new) = (now.terms.lease_ms, goal.state.terms.lease_ms);
+    if let Some(timeout) = difference("failover_timeout", old, new) {
+        let text = format!("{timeout} ms, once all boards are repacked");
+        all.push(Step::Pack.on("cluster", text));
+    }
     all
 }
 
@@ -154,11 +129,7 @@ fn removed_guests(now: &FullClusterState, kept: &KeptGuests, new: Option<&str>) 
             .filter(|it| it.1.spec.manager != Manager::File);
         let served = others.filter(|it| now.backends(it.0).has(guest));
         text.extend(served.map(|it| format!("; service {} loses this back end", it.1.spec.name)));
-        Change {
-            step: Step::Delete { guest },
-            name: name.into(),
-            text,
-        }
+        Step::Delete { guest }.on(name, text)
     };
     let gone = now.guests().filter(|it| is_gone(it.0));
     gone.map(|it| change(it.0, &it.2.spec.name)).collect()
@@ -167,21 +138,14 @@ fn removed_guests(now: &FullClusterState, kept: &KeptGuests, new: Option<&str>) 
 fn new_boards(now: &FullClusterState, goal: &FullClusterState) -> Vec<Change> {
     let mut all = Vec::new();
     for (board, wanted) in goal.boards() {
-        let name = &wanted.name;
-        let role = if wanted.witness { "witness" } else { "board" };
+        let (name, witness) = (&wanted.name, wanted.witness);
+        let role = if witness { "witness" } else { "board" };
         let text = match now.board(board) {
             None => format!("{role} {name} is new"),
             Some(known) if known.name != *name => format!("{role} {} is called {name}", known.name),
             Some(_) => continue,
         };
-        all.push(Change {
-            step: Step::Admit {
-                board,
-                witness: wanted.witness,
-            },
-            name: name.to_string(),
-            text,
-        });
+        all.push(Step::Admit { board, witness }.on(name, text));
     }
     all
 }
@@ -194,11 +158,7 @@ fn protection_change(
 ) -> Option<Change> {
     let has = now.protection_state(guest).wanted;
     let differences = difference("protect", protect::name(has), protect::name(wanted))?;
-    Some(Change {
-        step: Step::Protect { guest, wanted },
-        name: name.into(),
-        text: format!("guest {name}: {differences}"),
-    })
+    Some(Step::Protect { guest, wanted }.on(name, format!("guest {name}: {differences}")))
 }
 
 fn rules_change(
@@ -208,11 +168,8 @@ fn rules_change(
     rules: ReplicaRules,
 ) -> Option<Change> {
     let differences = rule_differences(now.replicas(guest)?.rules, rules);
-    (!differences.is_empty()).then(|| Change {
-        step: Step::SetRules { guest, rules },
-        name: name.into(),
-        text: format!("guest {name}: its volumes' {}", differences.join("; ")),
-    })
+    let text = format!("guest {name}: its volumes' {}", differences.join("; "));
+    (!differences.is_empty()).then(|| Step::SetRules { guest, rules }.on(name, text))
 }
 
 fn live_change(
@@ -234,25 +191,19 @@ fn live_change(
     if new.wanted != old.wanted && new.wanted != present.state.guest(guest)?.wanted {
         differences.push(format!("is to be {}", state(new.wanted)));
     }
-    (!differences.is_empty()).then(|| Change {
-        step: Step::Revise { guest },
-        name: new.name.to_string(),
-        text: format!("guest {}: {}", old.name, differences.join("; ")),
-    })
+    let text = format!("guest {}: {}", old.name, differences.join("; "));
+    (!differences.is_empty()).then(|| Step::Revise { guest }.on(&new.name, text))
 }
 
 fn restart_change(present: &Machine<'_>, wanted: &Machine<'_>) -> Option<Change> {
     let (now, guest) = (present.state, present.id);
     let home = |board| now.current_home(guest, board);
     let differences = present.device_differences(wanted, &home);
-    let name = wanted.spec.name.to_string();
+    let name = &wanted.spec.name;
     let pending = now.successor(guest);
     if differences.is_empty() {
-        return pending.map(|by| Change {
-            step: Step::DropPending { guest, by },
-            text: format!("guest {name}: stays as it is, also when it starts next"),
-            name,
-        });
+        let text = format!("guest {name}: stays as it is, also when it starts next");
+        return pending.map(|by| Step::DropPending { guest, by }.on(name, text));
     }
     let same = |by: &GuestId| {
         let successor = now
@@ -260,14 +211,9 @@ fn restart_change(present: &Machine<'_>, wanted: &Machine<'_>) -> Option<Change>
             .and_then(|device_spec| Machine::of(now, *by, device_spec));
         successor.is_some_and(|successor| successor.device_differences(wanted, &home).is_empty())
     };
-    Some(Change {
-        step: Step::Replace {
-            guest,
-            by: pending.filter(same),
-        },
-        text: format!("guest {name}: {}", differences.join("; ")),
-        name,
-    })
+    let by = pending.filter(same);
+    let text = format!("guest {name}: {}", differences.join("; "));
+    Some(Step::Replace { guest, by }.on(name, text))
 }
 
 #[cfg(test)]

@@ -39,15 +39,14 @@ pub fn check_data(view: &ClusterView, wanted: &FullClusterState, found: &[Change
         let Step::Replace { guest, .. } = step else {
             continue;
         };
-        let home =
-            find_guest(wanted, name).and_then(|it| moved_home(&view.state, *guest, wanted, it.0));
+        let id = find_guest(wanted, name).map(|it| it.0);
+        let home = id.and_then(|id| moved_home(&view.state, *guest, wanted, id));
         if let Some(home) = home.map(|it| view.board_name(it)) {
             return Err(Code::Conflict.error(format!(
                 "the volumes of guest {name} are on {home}: give it `board = \"{home}\"` \
                  before its disks change. Nothing was changed"
             )));
         }
-        let id = find_guest(wanted, name).map(|it| it.0);
         let names = id.map(|it| names_of(wanted, it)).unwrap_or_default();
         let mut replicated = view.state.replicated(*guest);
         let Some(kept) = replicated.find(|it| names.iter().any(|name| name.as_str() == it.name))
@@ -167,15 +166,12 @@ pub fn check_removed_boards(view: &ClusterView, found: &[Change]) -> Result<()> 
                     "`hearth migrate {guest}` takes it along, and `hearth guest delete {guest}` gives it up"
                 ),
             };
-            let why = format!(
+            let mut why = format!(
                 "{name} still has the volume {} of guest {guest}. With {name} in the configuration, {advice}",
                 volume.name
             );
-            let sentences = [Some(why), view.arm_advice(board)];
-            return Err(refusal(
-                Code::Conflict,
-                Vec::from_iter(sentences.into_iter().flatten()).join(". "),
-            ));
+            why.extend(view.arm_advice(board).map(|it| format!(". {it}")));
+            return Err(refusal(Code::Conflict, why));
         }
     }
     Ok(())

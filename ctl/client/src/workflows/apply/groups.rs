@@ -111,9 +111,8 @@ pub fn endangered(now: &FullClusterState, goal: &FullClusterState, changes: &[Ch
 
 /// A change whose text is the group's name followed by `rest`.
 fn change(step: Step, group: &Group, rest: &str) -> Change {
-    let name = group.spec.name.to_string();
-    let text = format!("group {name}{rest}");
-    Change { step, name, text }
+    let name = &group.spec.name;
+    step.on(name, format!("group {name}{rest}"))
 }
 
 /// The group of that name.
@@ -159,11 +158,9 @@ fn template_differences(
 }
 
 fn device_spec(state: &FullClusterState, id: GuestId) -> DeviceSpec {
-    let volumes = state.volumes.iter().flatten().filter(|it| it.guest == id);
-    state
-        .device_spec(id)
-        .cloned()
-        .unwrap_or_else(|| default_device_spec(volumes))
+    let default =
+        || default_device_spec(state.volumes.iter().flatten().filter(|it| it.guest == id));
+    state.device_spec(id).cloned().unwrap_or_else(default)
 }
 
 /// The operation that changes `group`, or creates one. `template` is a guest that was made to become its template.

@@ -17,30 +17,18 @@ fn replacements(client: &Client, now: &FullClusterState, plan: &pack::Plan) -> V
         |it: &&FoundImage| now.names_image(&it.image.digest.0) && !is_held(now, &it.image.digest.0);
     let stored = pins::lost_images(client, now).into_iter();
     let others = stored.filter(|stored| plan.images.iter().all(|it| it.image != stored.image));
-    plan.images
-        .iter()
-        .filter(is_lost)
-        .cloned()
-        .chain(others)
-        .collect()
+    let own = plan.images.iter().filter(is_lost);
+    own.cloned().chain(others).collect()
 }
 
 /// An upload for each lost image.
 pub fn lost(client: &Client, now: &FullClusterState, plan: &pack::Plan) -> Vec<Change> {
     let change = |found: FoundImage| {
-        let name = found.path.display().to_string();
-        Change {
-            step: Step::Upload {
-                digest: found.image.digest.0,
-            },
-            text: format!("image {name} is on no board, and is uploaded again"),
-            name,
-        }
+        let (name, digest) = (found.path.display().to_string(), found.image.digest.0);
+        let text = format!("image {name} is on no board, and is uploaded again");
+        Step::Upload { digest }.on(&name, text)
     };
-    replacements(client, now, plan)
-        .into_iter()
-        .map(change)
-        .collect()
+    Vec::from_iter(replacements(client, now, plan).into_iter().map(change))
 }
 
 /// Uploads an image, if it is still lost.
@@ -65,17 +53,9 @@ pub fn upload_lost(client: &mut Client) -> Result<()> {
 pub fn unpackaged(before: &FullClusterState, now: &FullClusterState) -> Option<String> {
     const ADVICE: &str = "the uploaded images are only in the boards' memory: `hearth upgrade` makes \
         them survive a power cut";
-    let is_packaged = |image: &Image| {
-        image
-            .holders()
-            .iter()
-            .any(|board| image.memory_mib(board) == 0)
-    };
-    let mut uploaded = now
-        .images
-        .iter()
-        .filter(|it| !it.holders().is_empty() && !is_held(before, &it.digest));
-    uploaded
-        .any(|it| !is_packaged(it) && !is_archived(now, &it.digest))
-        .then(|| ADVICE.into())
+    let is_packaged = |image: &Image| image.holders().iter().any(|it| image.memory_mib(it) == 0);
+    let is_uploaded = |it: &Image| !it.holders().is_empty() && !is_held(before, &it.digest);
+    let is_at_risk =
+        |it: &Image| is_uploaded(it) && !is_packaged(it) && !is_archived(now, &it.digest);
+    now.images.iter().any(is_at_risk).then(|| ADVICE.into())
 }

@@ -54,6 +54,7 @@ impl<'a> Machine<'a> {
             names.join(", ") + if has_new { " and new ones" } else { "" }
         };
         let prefer_apart = |it: &Self| it.state.prefer_apart(it.id);
+        let on_poweroff = |it: &Self| it.keys().on_poweroff;
         let stay = |it: &Self| it.state.is_to_stay(it.id);
         let after = |it: &Self| match it.state.dependencies(it.id) {
             GuestSet::EMPTY => "none".into(),
@@ -67,11 +68,7 @@ impl<'a> Machine<'a> {
                 .then(|| format!("may run on: {} -> {}", boards(old), boards(new))),
             difference("after", after(self), after(wanted)),
             difference("stay", stay(self), stay(wanted)),
-            difference(
-                "on_poweroff",
-                self.keys().on_poweroff,
-                wanted.keys().on_poweroff,
-            ),
+            difference("on_poweroff", on_poweroff(self), on_poweroff(wanted)),
         ];
         differences.into_iter().flatten().collect()
     }
@@ -83,22 +80,15 @@ impl<'a> Machine<'a> {
         let template = |it: &VolumeOptions| it.template.as_deref().unwrap_or("none").to_string();
         let mut all = Vec::new();
         for (volume, new) in self.state.volumes_of(self.id).zip(options) {
-            let old = self
-                .state
-                .volume_options(volume)
-                .cloned()
-                .unwrap_or_default();
+            let old = options_of(self.state, volume);
             let differences = [
                 difference("template", template(&old), template(&new)),
                 difference("thin", old.is_thin, new.is_thin),
                 difference("size in MiB", old.size_mib, new.size_mib),
             ];
-            all.extend(
-                differences
-                    .into_iter()
-                    .flatten()
-                    .map(|it| format!("for new copies of {}, {it}", volume.name)),
-            );
+            for difference in differences.into_iter().flatten() {
+                all.push(format!("for new copies of {}, {difference}", volume.name));
+            }
         }
         all
     }
@@ -110,48 +100,34 @@ impl<'a> Machine<'a> {
         home: &dyn Fn(BoardId) -> BoardId,
     ) -> Vec<String> {
         let (old, new) = (self.spec, wanted.spec);
-        let (old_device_spec, device_spec) = (self.device_spec, wanted.device_spec);
+        let (had, has) = (self.device_spec, wanted.device_spec);
         let mib = |it: &Self| {
-            format!(
-                "{} MiB",
-                it.spec
-                    .memory_mib
-                    .saturating_sub(it.state.machine_options(it.id).flash_mib())
-            )
+            let flash_mib = it.state.machine_options(it.id).flash_mib();
+            format!("{} MiB", it.spec.memory_mib.saturating_sub(flash_mib))
         };
         let (old_keys, keys) = (self.keys(), wanted.keys());
         let seed = |it: &Self| seed_of(it.state, it.id);
         let another = |differs: bool, what: &str| differs.then(|| what.to_string());
         let nics = self.macs() != wanted.macs();
-        let rules = old_device_spec.rules != device_spec.rules;
-        let disks = self.volumes(home) != wanted.volumes(home)
-            || old_device_spec.disks != device_spec.disks;
+        let disks = self.volumes(home) != wanted.volumes(home) || had.disks != has.disks;
         // A guest's network and its mounts may depend on these, so the plan names them.
-        let serials = |device_spec: &DeviceSpec| {
-            device_spec
-                .disks
-                .iter()
-                .map(|it| it.serial.to_string())
-                .filter(|it| ![SEED_SERIAL, VARIABLES_SERIAL].contains(&it.as_str()))
-                .collect()
+        let serials = |devices: &DeviceSpec| {
+            let all = devices.disks.iter().map(|it| it.serial.to_string());
+            Vec::from_iter(all.filter(|it| ![SEED_SERIAL, VARIABLES_SERIAL].contains(&it.as_str())))
         };
         let macs = replaced("address", self.macs(), wanted.macs());
-        let serials = replaced("serial", serials(old_device_spec), serials(device_spec));
+        let serials = replaced("serial", serials(had), serials(has));
+        let kernel = another(old.kernel != new.kernel, &format!("another {}", keys.boot));
+        let uuids = old_keys.uuid.zip(keys.uuid);
+        let uuid = uuids.and_then(|(old, new)| difference("uuid", old, new));
         let differences = [
             difference("memory", mib(self), mib(wanted)),
             difference("vCPUs", old.vcpus, new.vcpus),
-            difference("starts from", old_keys.boot, keys.boot).or(another(
-                old.kernel != new.kernel,
-                &format!("another {}", keys.boot),
-            )),
+            difference("starts from", old_keys.boot, keys.boot).or(kernel),
             difference("acpi", old_keys.acpi, keys.acpi),
             difference("virtio", old_keys.virtio, keys.virtio),
             difference("agent", old_keys.agent, keys.agent),
-            old_keys
-                .uuid
-                .zip(keys.uuid)
-                .and_then(|(old, new)| difference("uuid", old, new))
-                .map(|it| it + " (to cloud-init a new instance, with new ssh host keys)"),
+            uuid.map(|it| it + " (to cloud-init a new instance, with new ssh host keys)"),
             another(
                 seed(self) != seed(wanted),
                 "other `cloud` settings (cloud-init applies most only once for each `uuid`)",
@@ -159,14 +135,10 @@ impl<'a> Machine<'a> {
             another(old.initrd != new.initrd, "another initrd"),
             another(old.command_line != new.command_line, "another command line"),
             another(nics, &format!("other NICs{macs}")),
-            another(rules && !nics, "other rules for its NICs"),
+            another(had.rules != has.rules && !nics, "other rules for its NICs"),
             another(disks, &format!("other disks{serials}")),
-            difference(
-                "virtio console",
-                old_device_spec.virtio_console,
-                device_spec.virtio_console,
-            ),
-            difference("entropy", old_device_spec.entropy, device_spec.entropy),
+            difference("virtio console", had.virtio_console, has.virtio_console),
+            difference("entropy", had.entropy, has.entropy),
         ];
         let addresses =
             (0..MAX_NICS).map(|nic| difference("address", self.address(nic), wanted.address(nic)));
@@ -221,18 +193,19 @@ pub fn configured_options(
     goal: &FullClusterState,
     slot: GuestId,
 ) -> Option<VolumeOptionList> {
-    let present = |volume| now.volume_options(volume).cloned().unwrap_or_default();
-    let configured = |volume: &Volume| {
-        let same = goal.volumes_of(slot).find(|it| it.name == volume.name)?;
-        Some(goal.volume_options(same).cloned().unwrap_or_default())
+    let configured = |volume: &Volume| match goal.volumes_of(slot).find(|it| it.name == volume.name)
+    {
+        Some(same) => options_of(goal, same),
+        None => options_of(now, volume),
     };
-    let options = || {
-        now.volumes_of(guest)
-            .map(|it| configured(it).unwrap_or_else(|| present(it)))
-    };
-    options()
-        .ne(now.volumes_of(guest).map(present))
-        .then(|| options().collect())
+    let differs = now
+        .volumes_of(guest)
+        .any(|it| configured(it) != options_of(now, it));
+    differs.then(|| now.volumes_of(guest).map(configured).collect())
+}
+
+fn options_of(state: &FullClusterState, volume: &Volume) -> VolumeOptions {
+    state.volume_options(volume).cloned().unwrap_or_default()
 }
 
 /// The guests of `now` that the guest called `name` in `goal` starts after.
@@ -247,32 +220,21 @@ pub fn configured_dependencies(
     let after = find_guest(goal, name).map_or(GuestSet::EMPTY, |it| goal.dependencies(it.0));
     let others = after.iter().filter_map(|it| goal.guest(it));
     let find = |other: &str| {
-        let found = find_guest(now, other).map(|it| it.0);
-        found.ok_or_else(|| {
-            Code::NotFound.error(format!(
-                "it starts after {other}, which the cluster does not have"
-            ))
-        })
+        let why = format!("it starts after {other}, which the cluster does not have");
+        Ok(find_guest(now, other).ok_or(Code::NotFound.error(why))?.0)
     };
     others.map(|it| find(&it.spec.name)).collect()
 }
 
 /// How two replication policies differ.
 pub fn rule_differences(old: ReplicaRules, new: ReplicaRules) -> Vec<String> {
-    let seconds = |value: u32| format!("{value}s");
+    let timeout = |it: ReplicaRules| format!("{}s", it.patience_s);
+    let replace_after = |it: ReplicaRules| format!("{}s", it.replace_after_s);
     let differences = [
         difference("copies", old.copies, new.copies),
         difference("min_copies", old.min_copies, new.min_copies),
-        difference(
-            "replica_timeout",
-            seconds(old.patience_s.into()),
-            seconds(new.patience_s.into()),
-        ),
-        difference(
-            "replace_after",
-            seconds(old.replace_after_s),
-            seconds(new.replace_after_s),
-        ),
+        difference("replica_timeout", timeout(old), timeout(new)),
+        difference("replace_after", replace_after(old), replace_after(new)),
     ];
     differences.into_iter().flatten().collect()
 }

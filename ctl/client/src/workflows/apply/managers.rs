@@ -30,13 +30,8 @@ impl fmt::Display for Unmanaged {
             ManagerId::Kubernetes => "managed",
             _ => "made",
         };
-        write!(
-            f,
-            "{} {} ({verb} by {})",
-            self.kind,
-            self.name,
-            maker(self.manager)
-        )
+        let maker = maker(self.manager);
+        write!(f, "{} {} ({verb} by {maker})", self.kind, self.name)
     }
 }
 
@@ -78,17 +73,10 @@ pub fn unmanaged(now: &FullClusterState, plan: &pack::Plan) -> Vec<Unmanaged> {
         }
     };
     for (id, _, guest) in now.guests().filter(|it| is_standalone(now, it.0)) {
-        let mut names = plan
-            .guests
-            .iter()
-            .flat_map(|it| it.former.iter().chain([&it.guest.name]));
-        let is_named = names.any(|it| it.as_str() == guest.spec.name);
-        list(
-            ObjectKind::Guest,
-            &guest.spec.name,
-            now.manager(id),
-            is_named,
-        );
+        let (name, guests) = (&guest.spec.name, plan.guests.iter());
+        let mut names = guests.flat_map(|it| it.former.iter().chain([&it.guest.name]));
+        let is_named = names.any(|it| it.as_str() == *name);
+        list(ObjectKind::Guest, name, now.manager(id), is_named);
     }
     for spec in now.groups().map(|it| &it.1.spec) {
         let is_named = plan.groups.iter().any(|it| it.spec.name == spec.name);

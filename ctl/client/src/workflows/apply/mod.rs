@@ -102,13 +102,9 @@ impl Plan for ApplyPlan {
     type Output = Applied;
 
     fn preview(&self) -> Preview {
+        let changes = &self.report.changes;
         Preview {
-            steps: self
-                .report
-                .changes
-                .iter()
-                .map(ToString::to_string)
-                .collect(),
+            steps: changes.iter().map(ToString::to_string).collect(),
             destroys: self.destroys.iter().map(Loss::to_string).collect(),
         }
     }
@@ -117,14 +113,9 @@ impl Plan for ApplyPlan {
         if client.unix_ms().abs_diff(self.planned_unix_ms) > COMPARISON_LIFETIME_MS {
             self.compared.clear();
         }
-        let destroys = self.destroys.clone();
-        executor::execute(
-            client,
-            Planned {
-                destroys,
-                ..Planned::lossless(&self)
-            },
-        )
+        let mut plan = Planned::lossless(&self);
+        plan.destroys.clone_from(&self.destroys);
+        executor::execute(client, plan)
     }
 }
 
@@ -138,12 +129,9 @@ impl<'a> Request for &'a ApplyPlan {
         if prepared.digest() != self.configuration {
             return Err(stale_plan("the configuration has changed"));
         }
-        let is_planned = |change: &PlannedChange| {
-            self.report
-                .changes
-                .iter()
-                .any(|it| it.change == change.change)
-        };
+        let planned = &self.report.changes;
+        let is_planned =
+            |change: &PlannedChange| planned.iter().any(|it| it.change == change.change);
         if let Some(change) = prepared.report.changes.iter().find(|it| !is_planned(it)) {
             return Err(stale_plan(change));
         }

@@ -20,26 +20,21 @@ pub fn policy_change(
         true => ObjectKind::Group,
         false => ObjectKind::Guest,
     };
-    (!differences.is_empty()).then(|| Change {
-        step: Step::SetPolicy {
+    let text = format!("{kind} {name}: {}", differences.join("; "));
+    let policy = wanted.clone();
+    (!differences.is_empty()).then(|| {
+        Step::SetPolicy {
             kind,
             guest,
-            policy: wanted.clone(),
-        },
-        name: name.into(),
-        text: format!("{kind} {name}: {}", differences.join("; ")),
+            policy,
+        }
+        .on(name, text)
     })
 }
 
 pub fn grace_change(now: &FullClusterState, goal: &FullClusterState) -> Option<Change> {
     let grace_ms = goal.rejoin_grace_ms;
-    Some(Change {
-        step: Step::SetRejoinGrace { grace_ms },
-        name: "cluster".into(),
-        text: difference(
-            "rejoin_grace",
-            time_text(now.rejoin_grace_ms),
-            time_text(grace_ms),
-        )?,
-    })
+    let (old, new) = (time_text(now.rejoin_grace_ms), time_text(grace_ms));
+    let text = difference("rejoin_grace", old, new)?;
+    Some(Step::SetRejoinGrace { grace_ms }.on("cluster", text))
 }

@@ -88,13 +88,10 @@ impl<'a> Prepared<'a> {
         }
         let mut volumes = match replaced {
             Some(board) => only_replacement(&view, board, &mut changes),
-            None => survey(
-                client,
-                &view,
-                &configured(&view, &plan, &wanted, Manager::File),
-                Scope::Cluster,
-                compared,
-            )?,
+            None => {
+                let configured = configured(&view, &plan, &wanted, Manager::File);
+                survey(client, &view, &configured, Scope::Cluster, compared)?
+            }
         };
         if !request.restart {
             postpone_restarts(&view, &mut volumes, &mut changes);
@@ -113,11 +110,8 @@ impl<'a> Prepared<'a> {
             changes.splice(..0, images::lost(client, &view.state, &plan));
             volumes.templates = templates::lacking_for_groups(client, &wanted)?;
             for (_, group) in wanted.groups() {
-                if let Some(loss) = scaling_loss(
-                    &view.state,
-                    &group.spec,
-                    wanted.member_rules(group.template).is_some(),
-                ) {
+                let has_volumes = wanted.member_rules(group.template).is_some();
+                if let Some(loss) = scaling_loss(&view.state, &group.spec, has_volumes) {
                     volumes.add_loss(loss, false);
                 }
             }
@@ -156,26 +150,15 @@ impl<'a> Prepared<'a> {
     }
 
     fn check(&self, client: &mut Client) -> Result<()> {
-        let Self {
-            view,
-            wanted,
-            changes,
-            ..
-        } = self;
+        let (view, wanted, changes) = (&self.view, &self.wanted, &self.changes);
         check_releases(client, view)?;
         check_capacity(view, wanted, changes, self.request.restart)?;
         check_data(view, wanted, changes)?;
         check_removed_boards(view, changes)?;
         for group in &self.plan.groups {
-            let is_new = |it: &Change| {
-                *it.name == *group.spec.name
-                    && matches!(
-                        it.step,
-                        Step::SetGroup {
-                            new_template: true,
-                            ..
-                        }
-                    )
+            let is_new = |it: &Change| match it.step {
+                Step::SetGroup { new_template, .. } => new_template && *it.name == *group.spec.name,
+                _ => false,
             };
             if changes.iter().any(is_new) {
                 templates::check_for_group(client, &group.spec.name, &group.template.new_volumes)?;
@@ -200,12 +183,7 @@ impl<'a> Prepared<'a> {
     /// What running the changes destroys.
     pub fn losses(&self) -> Vec<Loss> {
         let mut losses = self.volumes.losses.clone();
-        let mut stopped: Vec<_> = self
-            .volumes
-            .small
-            .iter()
-            .filter_map(|it| it.stops())
-            .collect();
+        let mut stopped = Vec::from_iter(self.volumes.small.iter().filter_map(|it| it.stops()));
         for Change { step, name, text } in &self.changes {
             let mut remove = |kind| losses.push(Loss::new(kind, name, text.clone()));
             match *step {
@@ -220,21 +198,16 @@ impl<'a> Prepared<'a> {
                 _ => {}
             }
         }
-        let running = self
-            .view
-            .state
-            .guests()
-            .filter(|it| stopped.contains(&it.0) && is_to_run(&self.view, it.0));
+        let guests = self.view.state.guests();
+        let running = guests.filter(|it| stopped.contains(&it.0) && is_to_run(&self.view, it.0));
         losses.extend(running.map(|it| Loss::memory(&self.view, it.0)));
         losses
     }
 
     /// True if the configuration, which calls the guest `name`, newly wants it stopped.
     fn stops(&self, guest: GuestId, name: &str) -> bool {
-        self.view
-            .state
-            .guest(guest)
-            .is_some_and(|it| it.spec.wanted == Wanted::Running)
+        let present = self.view.state.guest(guest);
+        present.is_some_and(|it| it.spec.wanted == Wanted::Running)
             && find_guest(&self.wanted, name).is_some_and(|it| it.1.spec.wanted == Wanted::Stopped)
     }
 
@@ -252,12 +225,7 @@ impl<'a> Prepared<'a> {
         place_replicas(client, &self.volumes.founding)?;
         // Volumes come first, because the steps start the guests that need them.
         create_missing(client, std::mem::take(&mut self.volumes.new))?;
-        let ApplyRequest {
-            restart,
-            timeout_s,
-            wait,
-        } = *self.request;
-        let edition = self.report.edition;
+        let (request, edition) = (self.request, self.report.edition);
         submit(client, Operation::Follow { edition })?;
         let mut executor = Executor {
             client,
@@ -265,20 +233,19 @@ impl<'a> Prepared<'a> {
             wanted: &self.wanted,
             manager: Manager::File,
             edition,
-            restart,
+            restart: request.restart,
             changes: &self.changes,
             placements: &self.volumes.placements,
-            timeout: Duration::from_secs(timeout_s),
+            timeout: Duration::from_secs(request.timeout_s),
         };
         executor.run(&self.volumes.small)?;
-        let healthy = if wait {
-            executor.confirm_checks(&self.view.state)
-        } else {
-            Ok(())
+        let healthy = match request.wait {
+            true => executor.confirm_checks(&self.view.state),
+            false => Ok(()),
         };
         (self.report.applied, self.report.done) = (true, self.summary());
         let (next, after) = (&mut self.report.next, client.view()?);
-        next.extend(manual_steps(&self.changes, &path, restart));
+        next.extend(manual_steps(&self.changes, &path, request.restart));
         next.extend(misplaced(&after));
         next.extend(images::unpackaged(&self.view.state, &after.state));
         if self.changes.iter().any(|it| it.step.concerns_packages()) {
@@ -290,13 +257,11 @@ impl<'a> Prepared<'a> {
 
     /// Describes the cluster once all changes are made.
     fn summary(&self) -> String {
-        let Applied {
-            changes,
-            edition,
-            next,
-            ..
-        } = &self.report;
-        let except = if next.is_empty() { "" } else { ", except:" };
+        let (changes, edition) = (&self.report.changes, self.report.edition);
+        let except = match self.report.next.is_empty() {
+            true => "",
+            false => ", except:",
+        };
         if changes.is_empty() {
             format!("the cluster matches its configuration{except}")
         } else if let Some(board) = self.replaced {
@@ -320,14 +285,9 @@ fn postpone_restarts(view: &ClusterView, volumes: &mut Provision, changes: &mut 
     });
     volumes.notes.extend(growing.map(|it| it.advice()));
     for Change { name, .. } in changes.extract_if(.., |it| matches!(it.step, Step::Roll { .. })) {
-        let has_volumes = view
-            .group_named(&name)
-            .is_ok_and(|it| view.state.member_rules(it.1.template).is_some());
-        let cost = if has_volumes {
-            ", and deletes their volumes"
-        } else {
-            ""
-        };
+        let group = groups::named(&view.state, &name);
+        let rules = group.and_then(|it| view.state.member_rules(it.template));
+        let cost = rules.map_or("", |_| ", and deletes their volumes");
         volumes.notes.push(format!(
             "group {name} has outdated members: `hearth apply --restart` \
              replaces them, one at a time{cost}"
@@ -359,14 +319,10 @@ pub(super) fn configured(
 /// Drops the changes that do not follow from replacing `board`, and notes that they are left.
 fn only_replacement(view: &ClusterView, board: BoardId, found: &mut Vec<Change>) -> Provision {
     let name = view.board_name(board);
-    let names_it = |id: GuestId| {
-        view.state
-            .guest(id)
-            .is_some_and(|it| it.spec.allowed.has(board))
-    };
+    let allowed = |id: GuestId| view.state.guest(id).map(|it| it.spec.allowed);
     let unrelated = found.extract_if(.., |change| match change.step {
         Step::Admit { .. } | Step::Dismiss { .. } => change.name != name,
-        Step::Revise { guest } => !names_it(guest),
+        Step::Revise { guest } => !allowed(guest).is_some_and(|it| it.has(board)),
         _ => true,
     });
     let notes = unrelated.map(|it| format!("left to `hearth apply`: {}", it.text));

@@ -44,14 +44,13 @@ pub fn rehearsed(
         };
         require_services(view, what).map_err(super::checks::advise_two_steps)?;
     }
-    let state = view.state.clone();
-    Rehearsal {
-        state,
+    let rehearsal = Rehearsal {
+        state: view.state.clone(),
         plan,
         wanted,
         restart,
-    }
-    .schedule(found)
+    };
+    rehearsal.schedule(found)
 }
 
 /// The cluster as it would be after some steps.
@@ -116,21 +115,17 @@ impl Rehearsal<'_> {
                 Ok(())
             }
             Step::Replace { guest, .. } => self.replace(guest, name),
-            Step::DropPending { by: guest, .. } | Step::Delete { guest } => {
-                self.stop(guest);
-                self.submit(Operation::DeleteGuest { guest })
-            }
+            Step::DropPending { by: guest, .. } | Step::Delete { guest } => self.delete(guest),
             Step::SetGroup {
                 group,
                 new_template,
             } => self.set_group(name, group, new_template),
             Step::Roll { group } => {
                 let outdated = self.state.group(group).map(|it| it.outdated);
-                for guest in outdated.into_iter().flat_map(|it| it.iter()) {
-                    self.stop(guest);
-                    self.submit(Operation::DeleteGuest { guest })?;
-                }
-                Ok(())
+                outdated
+                    .unwrap_or_default()
+                    .iter()
+                    .try_for_each(|it| self.delete(it))
             }
             Step::DeleteGroup { group } => self.delete_group(group),
             Step::SetService => self.set_service(name),
@@ -148,6 +143,11 @@ impl Rehearsal<'_> {
 
     fn submit(&mut self, operation: Operation) -> Result<()> {
         rehearse(&mut self.state, operation).map(drop)
+    }
+
+    fn delete(&mut self, guest: GuestId) -> Result<()> {
+        self.stop(guest);
+        self.submit(Operation::DeleteGuest { guest })
     }
 
     /// Stands in for the board that would stop a guest.
@@ -206,19 +206,14 @@ impl Rehearsal<'_> {
         }
         let template =
             new_template.then(|| rehearse_guest(&mut self.state, &files, Purpose::Template));
-        self.submit(groups::operation(
-            &wanted.spec,
-            group,
-            template.transpose()?,
-        )?)
+        let template = template.transpose()?;
+        self.submit(groups::operation(&wanted.spec, group, template)?)
     }
 
     fn delete_group(&mut self, group: GroupId) -> Result<()> {
-        let user = self
-            .state
-            .services()
-            .find(|it| it.1.spec.backends == Backends::Group { group });
-        if let Some(name) = user.map(|it| &it.1.spec.name) {
+        let specs = self.state.services().map(|it| &it.1.spec);
+        let users = specs.filter(|it| it.backends == Backends::Group { group });
+        if let Some(name) = users.map(|it| &it.name).next() {
             return Err(Code::Conflict.error(format!(
                 "service {name} uses it. Keep the group in the file, or run `hearth service \
                  delete {name}` first"
@@ -226,8 +221,8 @@ impl Rehearsal<'_> {
         }
         let members = self.state.group(group).map(|it| it.members);
         members
-            .into_iter()
-            .flat_map(|it| it.iter())
+            .unwrap_or_default()
+            .iter()
             .for_each(|it| self.stop(it));
         self.submit(Operation::DeleteGroup { group })
     }
@@ -235,13 +230,9 @@ impl Rehearsal<'_> {
     fn set_service(&mut self, name: &str) -> Result<()> {
         let spec = services::named(self.wanted, name).ok_or_else(|| not_configured(name))?;
         self.check_address(&Claim::service(name, spec.address.into(), spec.vlan))?;
-        let others = || {
-            self.state
-                .services()
-                .map(|it| &it.1.spec)
-                .filter(|it| it.name != name)
-        };
-        for other in others().filter(|it| it.is_at(spec.address, spec.vlan)) {
+        let all = self.state.services().map(|it| &it.1.spec);
+        let others = Vec::from_iter(all.filter(|it| it.name != name));
+        for other in others.iter().filter(|it| it.is_at(spec.address, spec.vlan)) {
             if let Some(port) = spec.ports.iter().find(|it| has_port(&other.ports, it)) {
                 let (other, port) = (&other.name, port.port);
                 return Err(Code::AlreadyExists.error(format!(
@@ -250,7 +241,7 @@ impl Rehearsal<'_> {
                 )));
             }
         }
-        if others().count() == SERVICES {
+        if others.len() == SERVICES {
             return Err(Code::NoSpace.error(format!(
                 "a cluster has at most {SERVICES} services, and `hearth service list` lists them"
             )));

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::checks::check_removed_boards;
 use super::prepare::Prepared;
-use super::step::{Change, Step};
+use super::step::Step;
 use super::types::{Applied, ApplyRequest};
 use crate::operations::lock;
 use crate::plan::executor::{self, Effects, Request, authorize, impl_plan};
@@ -45,11 +45,7 @@ impl Request for ReplaceBoardRequest {
             "{} gets a new number, and its old hardware is removed from the cluster",
             self.board
         );
-        let removal = Change {
-            step: Step::Dismiss { board },
-            name: self.board.clone(),
-            text: step.clone(),
-        };
+        let removal = Step::Dismiss { board }.on(&self.board, step.clone());
         check_removed_boards(&view, &[removal])?;
         Ok((Effects::step(step), (view, board)))
     }
@@ -69,11 +65,9 @@ impl Request for ReplaceBoardRequest {
             let request = ApplyRequest::default();
             let prepared = Prepared::new(client, &request, Some(board), &[])?;
             authorize(client, &approved.losses, &prepared.losses())?;
-            prepared
-                .report
-                .changes
-                .iter()
-                .for_each(|it| client.step(format!("  {it}")));
+            for change in &prepared.report.changes {
+                client.step(format!("  {change}"));
+            }
             prepared.run(client)
         });
         // The lock is written again before the first change, so an untouched lock means that nothing has changed.

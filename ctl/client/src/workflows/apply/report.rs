@@ -21,51 +21,46 @@ pub fn lines(
     found: &[Change],
     restart: bool,
 ) -> Vec<PlannedChange> {
-    let line = |name: &str, change, waits: bool| PlannedChange {
-        kind: ObjectKind::Volume,
-        name: name.into(),
-        change,
-        at_next_start: waits && !restart,
+    let mut lines = Vec::new();
+    let mut add = |kind, name: &str, change, waits: bool| {
+        lines.push(PlannedChange {
+            kind,
+            name: name.into(),
+            change,
+            at_next_start: waits && !restart,
+        });
     };
-    let templates = volumes.templates.iter().map(|(name, boards)| {
-        line(
-            name,
-            format!("template {name}: copied to {}", board_names(view, *boards)),
-            false,
-        )
-    });
-    let placed = volumes.founding.iter().map(|it| PlannedChange {
-        kind: ObjectKind::Guest,
-        ..line(&it.name, it.describe(view), false)
-    });
-    let new = templates.chain(placed).chain(
-        volumes
-            .new
-            .iter()
-            .map(|it| line(it.name(), it.describe(view), false)),
-    );
-    let grown = volumes.small.iter().map(|it| {
+    for (name, boards) in &volumes.templates {
+        let text = format!("template {name}: copied to {}", board_names(view, *boards));
+        add(ObjectKind::Volume, name, text, false);
+    }
+    for it in &volumes.founding {
+        add(ObjectKind::Guest, &it.name, it.describe(view), false);
+    }
+    for it in &volumes.new {
+        add(ObjectKind::Volume, it.name(), it.describe(view), false);
+    }
+    for it in &volumes.small {
         let (name, from, to) = (it.name.as_str(), Size(it.from), Size(it.to));
-        let stopped = it.stops().filter(|guest| is_to_run(view, *guest));
-        let stopped =
-            stopped.map(|it| format!("; guest {} is stopped meanwhile", view.guest_name(it)));
-        let stopped = stopped.unwrap_or_default();
-        line(
-            name,
-            format!("volume {name}: grows from {from} to {to}{stopped}"),
-            false,
-        )
-    });
-    let effects = volumes.effects.iter();
-    let effects = effects.map(|it| line(&it.name, it.text.clone(), it.at_next_start));
-    let changes = found.iter().map(|it| {
-        let waits = matches!(it.step, Step::Replace { .. });
-        PlannedChange {
-            kind: it.step.kind(),
-            ..line(&it.name, it.text.clone(), waits)
+        let mut text = format!("volume {name}: grows from {from} to {to}");
+        if let Some(guest) = it.stops().filter(|guest| is_to_run(view, *guest)) {
+            text += &format!("; guest {} is stopped meanwhile", view.guest_name(guest));
         }
-    });
-    new.chain(grown).chain(effects).chain(changes).collect()
+        add(ObjectKind::Volume, name, text, false);
+    }
+    for it in &volumes.effects {
+        add(
+            ObjectKind::Volume,
+            &it.name,
+            it.text.clone(),
+            it.at_next_start,
+        );
+    }
+    for it in found {
+        let waits = matches!(it.step, Step::Replace { .. });
+        add(it.step.kind(), &it.name, it.text.clone(), waits);
+    }
+    lines
 }
 
 /// The names of the boards whose status satisfies `predicate`, if there are any.

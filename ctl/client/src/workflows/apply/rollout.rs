@@ -23,15 +23,12 @@ impl Executor<'_> {
         let wanted = groups::named(self.wanted, name).ok_or_else(|| not_configured(name))?;
         let template = new_template.then(|| self.create(wanted.template, Purpose::Template));
         let template = template.transpose()?;
-        let done = submit(
-            self.client,
-            groups::operation(&wanted.spec, group, template)?,
-        );
+        let done = self.submit(groups::operation(&wanted.spec, group, template)?);
         if let (Err(_), Some(guest)) = (&done, template) {
             // If this fails, too, the next `apply` removes it.
-            let _ = submit(self.client, Operation::DeleteGuest { guest });
+            let _ = self.submit(Operation::DeleteGuest { guest });
         }
-        done.map(drop)
+        done
     }
 
     pub(super) fn roll(&mut self, name: &str, group: GroupId) -> Result<()> {
@@ -54,12 +51,8 @@ impl Executor<'_> {
 
     /// Follows a rolling replacement for as long as it makes progress within each timeout.
     fn follow(&mut self, group: GroupId) -> Result<Waited> {
-        let mut before = self
-            .client
-            .view()?
-            .state
-            .group(group)
-            .map(|it| it.replacing);
+        let view = self.client.view()?;
+        let mut before = view.state.group(group).map(|it| it.replacing);
         loop {
             let waited = follow_roll(self.client, group, Some(self.timeout))?;
             let Waited::TimedOut(_) = waited else {
@@ -128,15 +121,12 @@ impl Executor<'_> {
         if failures.is_empty() {
             return Ok(());
         }
-        let code = if self.client.is_cancelled() {
-            Code::Cancelled
-        } else {
-            Code::Timeout
+        let code = match self.client.is_cancelled() {
+            true => Code::Cancelled,
+            false => Code::Timeout,
         };
-        Err(code.error(format!(
-            "the configuration is applied, but {}",
-            failures.join("\n")
-        )))
+        let failures = failures.join("\n");
+        Err(code.error(format!("the configuration is applied, but {failures}")))
     }
 
     /// The services in which a guest is healthy, and should be again after a restart because they do not change.

@@ -21,8 +21,8 @@ use crate::operations::guests::stopping;
 use crate::operations::volumes::drop_replica::DroppedReplica;
 use crate::operations::volumes::provision::{Growth, grow_to_size};
 use crate::operations::volumes::relocate::NewReplica;
-use crate::workflows::create::entry::Purpose;
-use crate::workflows::create::images::upload_and_create;
+use crate::workflows::create::entry::{GuestEntry, Purpose};
+use crate::workflows::create::images::upload_images;
 use crate::{Client, ClusterView, Code, Error, Result, Wait, Waited};
 
 const RESUMABLE: &str = "what was changed stays so, and `hearth apply` does the rest";
@@ -56,6 +56,10 @@ impl Executor<'_> {
         Ok(())
     }
 
+    pub(super) fn submit(&mut self, operation: Operation) -> Result<()> {
+        submit(self.client, operation).map(drop)
+    }
+
     fn check_cancelled(&self) -> Result<()> {
         match self.client.is_cancelled() {
             true => Err(Code::Cancelled.error(format!("interrupted; {RESUMABLE}"))),
@@ -65,15 +69,12 @@ impl Executor<'_> {
 
     fn run_step(&mut self, Change { step, name, .. }: &Change) -> Result<()> {
         match *step {
-            Step::Admit { board, witness } => {
-                let admit = Operation::Admit {
-                    board,
-                    name: name.as_str().try_into().unwrap_or_default(),
-                    witness,
-                    edition: self.edition,
-                };
-                submit(self.client, admit).map(|_| ())
-            }
+            Step::Admit { board, witness } => self.submit(Operation::Admit {
+                board,
+                name: name.as_str().try_into().unwrap_or_default(),
+                witness,
+                edition: self.edition,
+            }),
             Step::Dismiss { board } => self.dismiss(board, name),
             Step::Upload { digest } => images::upload(self.client, self.plan, &digest),
             Step::Create => {
@@ -82,23 +83,19 @@ impl Executor<'_> {
                 self.revise_spec(guest, name)
             }
             Step::Revise { guest } => self.revise(guest, name),
-            Step::Protect { guest, wanted } => {
-                submit(self.client, Operation::Protect { guest, wanted }).map(|_| ())
-            }
+            Step::Protect { guest, wanted } => self.submit(Operation::Protect { guest, wanted }),
             Step::SetRules { guest, rules } => self.set_rules(guest, rules),
             Step::SetPolicy {
                 guest, ref policy, ..
             } => {
                 let policy = policy.clone();
-                submit(self.client, Operation::SetPolicy { guest, policy }).map(drop)
+                self.submit(Operation::SetPolicy { guest, policy })
             }
             Step::SetRejoinGrace { grace_ms } => {
-                submit(self.client, Operation::SetRejoinGrace { grace_ms }).map(drop)
+                self.submit(Operation::SetRejoinGrace { grace_ms })
             }
             Step::Replace { guest, by } => self.replace(guest, by, name),
-            Step::DropPending { by, .. } => {
-                submit(self.client, Operation::DeleteGuest { guest: by }).map(|_| ())
-            }
+            Step::DropPending { by, .. } => self.submit(Operation::DeleteGuest { guest: by }),
             Step::Delete { guest } => self.delete(guest, name),
             Step::SetGroup {
                 group,
@@ -111,7 +108,7 @@ impl Executor<'_> {
                 if self.client.view()?.state.service_named(name) != Some(service) {
                     return Err(slot_changed("service", name));
                 }
-                submit(self.client, Operation::DeleteService { service }).map(drop)
+                self.submit(Operation::DeleteService { service })
             }
             Step::Pack => Ok(()),
         }
@@ -145,9 +142,8 @@ impl Executor<'_> {
 
     /// The position of a guest in the configuration.
     fn configured_slot(&self, name: &str) -> Result<GuestId> {
-        Ok(find_guest(self.wanted, name)
-            .ok_or_else(|| not_configured(name))?
-            .0)
+        let found = find_guest(self.wanted, name).map(|it| it.0);
+        found.ok_or_else(|| not_configured(name))
     }
 
     /// Creates the guest or template at that position of the configuration.
@@ -156,16 +152,14 @@ impl Executor<'_> {
         let files = files
             .ok_or_else(|| Code::InvalidRequest.error(format!("guest {slot} has no files")))?;
         let view = self.client.view()?;
-        let boards = self.placements.get(files.guest.name.as_str()).copied();
-        let policy = self.wanted.guest_policy(slot).clone();
-        upload_and_create(
-            self.client,
-            &view,
-            &files,
-            policy,
-            (purpose, self.manager),
-            boards,
-        )
+        let entry = GuestEntry {
+            replica_boards: self.placements.get(files.guest.name.as_str()).copied(),
+            manager: self.manager,
+            policy: self.wanted.guest_policy(slot).clone(),
+            ..GuestEntry::of(&files)
+        };
+        upload_images(self.client, &view, &entry.spec()?, &files.all())?;
+        entry.submit(&mut |it| submit(self.client, it), purpose)
     }
 
     /// Changes the replication rules. Volumes that are in use gain or lose a third copy as with `hearth volume copies`.
@@ -174,11 +168,8 @@ impl Executor<'_> {
         let used = view.state.replicas(guest).filter(|it| it.generation != 0);
         match used.map(|it| it.rules.copies.cmp(&rules.copies)) {
             Some(Ordering::Less) => {
-                NewReplica::third(self.client, &view, guest, None)?.add(
-                    self.client,
-                    &view,
-                    Wait::Unlimited,
-                )?;
+                let third = NewReplica::third(self.client, &view, guest, None)?;
+                third.add(self.client, &view, Wait::Unlimited)?;
             }
             Some(Ordering::Greater) => {
                 let dropped = DroppedReplica::check(self.client, &view, guest, None)?;
@@ -187,7 +178,7 @@ impl Executor<'_> {
             }
             _ => {}
         }
-        submit(self.client, Operation::SetRules { guest, rules }).map(|_| ())
+        self.submit(Operation::SetRules { guest, rules })
     }
 
     fn revise(&mut self, guest: GuestId, name: &str) -> Result<()> {
@@ -231,8 +222,7 @@ impl Executor<'_> {
         let (slot, configured) =
             find_guest(self.wanted, name).ok_or_else(|| not_configured(name))?;
         let stay = self.wanted.is_to_stay(slot);
-        let revise = Operation::revise(guest, configured.spec.clone(), stay);
-        submit(self.client, revise).map(|_| ())
+        self.submit(Operation::revise(guest, configured.spec.clone(), stay))
     }
 
     fn replace(&mut self, guest: GuestId, by: Option<GuestId>, name: &str) -> Result<()> {
@@ -257,11 +247,7 @@ impl Executor<'_> {
     fn successor(&mut self, of: GuestId, name: &str) -> Result<GuestId> {
         let next = successor_name(name);
         let view = self.client.view()?;
-        let left = view
-            .state
-            .guests()
-            .find(|it| it.2.spec.name == next.as_str());
-        if let Some((guest, _, _)) = left {
+        if let Some((guest, ..)) = view.state.guests().find(|it| it.2.spec.name == *next) {
             submit(self.client, Operation::DeleteGuest { guest })?;
         }
         self.create(self.configured_slot(name)?, Purpose::Successor(of))
@@ -300,21 +286,20 @@ impl Executor<'_> {
         }
         self.check_cancelled()?;
         self.stop(guest, name)?;
-        submit(self.client, Operation::DeleteGuest { guest }).map(|_| ())
+        self.submit(Operation::DeleteGuest { guest })
     }
 
     fn dismiss(&mut self, board: BoardId, name: &str) -> Result<()> {
-        let drain = Operation::Drain {
+        let (on, downtime) = (true, None);
+        self.submit(Operation::Drain {
             board,
-            on: true,
-            downtime: None,
-        };
-        submit(self.client, drain)?;
+            on,
+            downtime,
+        })?;
         self.wait(|_, view| Ok(shutdown_blockers(view, board)))?;
         self.allow_replacement(board, name)?;
-        submit(self.client, Operation::Dismiss { board })
-            .map_err(|error| error.map_message(|why| format!("{name} is not removed: {why}")))?;
-        Ok(())
+        self.submit(Operation::Dismiss { board })
+            .map_err(|error| error.map_message(|why| format!("{name} is not removed: {why}")))
     }
 
     /// Lets the guests that only `board` may run also run on the board that takes over its name. The cluster would
@@ -324,16 +309,11 @@ impl Executor<'_> {
             return Ok(());
         };
         let state = self.client.view()?.state;
-        for (id, _, guest) in state
-            .guests()
-            .filter(|it| it.2.spec.allowed == BoardSet::of(board))
-        {
+        let only_there = BoardSet::of(board);
+        for (id, _, guest) in state.guests().filter(|it| it.2.spec.allowed == only_there) {
             let mut spec = guest.spec.clone();
             spec.allowed.set(replacement, true);
-            submit(
-                self.client,
-                Operation::revise(id, spec, state.is_to_stay(id)),
-            )?;
+            self.submit(Operation::revise(id, spec, state.is_to_stay(id)))?;
         }
         Ok(())
     }

@@ -21,14 +21,10 @@ pub fn removed(now: &FullClusterState, goal: &FullClusterState) -> Vec<Change> {
     let gone = now.services().filter(|(_, it)| {
         it.spec.manager == Manager::File && goal.service_named(&it.spec.name).is_none()
     });
-    gone.map(|(service, it)| Change {
-        step: Step::DeleteService { service },
-        name: it.spec.name.to_string(),
-        text: format!(
-            "service {} ({}) is removed; its connections break",
-            it.spec.name,
-            address(&it.spec)
-        ),
+    gone.map(|(service, it)| {
+        let (name, address) = (&it.spec.name, address(&it.spec));
+        let text = format!("service {name} ({address}) is removed; its connections break");
+        Step::DeleteService { service }.on(name, text)
     })
     .collect()
 }
@@ -46,28 +42,21 @@ pub fn changed(now: &FullClusterState, goal: &FullClusterState, kept: &KeptGuest
             Some(old) if !may_take(Manager::File, old.manager) => return None,
             Some(old) => {
                 let moved = difference("address", address(old), address(new));
+                let check = |it: &ServiceSpec| check_text(&it.check);
                 let differences = [
                     adoption(Manager::File, old.manager),
                     moved.map(|it| format!("{it} (its connections break)")),
                     difference("ports", ports(old), ports(new)),
                     difference("to", backends(now, old, kept), to),
                     difference("sticky", old.sticky, new.sticky),
-                    difference(
-                        "health check",
-                        check_text(&old.check),
-                        check_text(&new.check),
-                    ),
+                    difference("health check", check(old), check(new)),
                 ];
                 let differences: Vec<_> = differences.into_iter().flatten().collect();
                 (!differences.is_empty())
                     .then(|| format!("service {name}: {}", differences.join("; ")))?
             }
         };
-        Some(Change {
-            step: Step::SetService,
-            name: name.to_string(),
-            text,
-        })
+        Some(Step::SetService.on(name, text))
     };
     goal.services()
         .filter_map(|it| change(&it.1.spec))
@@ -80,20 +69,14 @@ pub fn named<'a>(state: &'a FullClusterState, name: &str) -> Option<&'a ServiceS
 }
 
 fn address(spec: &ServiceSpec) -> String {
-    let vlan = spec.vlan.map(|it| format!(" in VLAN {it}"));
-    format!(
-        "{}{}",
-        Ipv4Addr::from(spec.address),
-        vlan.unwrap_or_default()
-    )
+    let vlan = spec
+        .vlan
+        .map_or(String::new(), |it| format!(" in VLAN {it}"));
+    format!("{}{vlan}", Ipv4Addr::from(spec.address))
 }
 
 fn ports(spec: &ServiceSpec) -> String {
-    spec.ports
-        .iter()
-        .map(port_text)
-        .collect::<Vec<_>>()
-        .join(", ")
+    Vec::from_iter(spec.ports.iter().map(port_text)).join(", ")
 }
 
 /// A service's back ends in words, sorted. Guests have their new names, so that renaming one changes no service.

@@ -36,30 +36,24 @@ pub fn watch(
         if let Some(progress) = stopping::progress(view, guest) {
             return Ok(vec![progress]);
         }
-        if let State::Failing(why) = &state {
-            let reported = unstarted::ask(client, view, guest)?;
-            let reported = reported
-                .first()
-                .map(|(board, why)| format!(" ({board}: {why})"));
-            let why = format!("{why}{}", reported.unwrap_or_default());
-            return Err(start_failure(name, &why));
-        }
-        if let State::Unplaceable(why) = &state {
-            if unplaced_since
-                .get_or_insert_with(|| client.stopwatch())
-                .elapsed()
-                > PLACEMENT_TIMEOUT
-            {
-                return Err(start_failure(name, why));
-            }
-        } else {
-            unplaced_since = None;
-        }
         let how = match state {
-            State::Starting | State::Failing(_) => String::new(),
-            State::Unplaceable(why) => format!(": {why}"),
+            State::Failing(mut why) => {
+                if let Some((board, reported)) = unstarted::ask(client, view, guest)?.first() {
+                    why += &format!(" ({board}: {reported})");
+                }
+                return Err(start_failure(name, &why));
+            }
+            State::Unplaceable(why) => {
+                let since = unplaced_since.get_or_insert_with(|| client.stopwatch());
+                return match since.elapsed() > PLACEMENT_TIMEOUT {
+                    true => Err(start_failure(name, &why)),
+                    false => Ok(vec![format!("{name} restarts: {why}")]),
+                };
+            }
+            State::Starting => String::new(),
             State::Fetching(image) => format!(": {}", fetching(client, view, guest, &image)?),
         };
+        unplaced_since = None;
         Ok(vec![format!("{name} restarts{how}")])
     }
 }

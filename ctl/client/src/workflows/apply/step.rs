@@ -85,6 +85,16 @@ impl Step {
     pub fn concerns_packages(&self) -> bool {
         matches!(self, Self::Admit { .. } | Self::Dismiss { .. } | Self::Pack)
     }
+
+    /// The change that consists of this step for the object `name`.
+    pub fn on(self, name: &str, text: String) -> Change {
+        let name = name.into();
+        Change {
+            step: self,
+            name,
+            text,
+        }
+    }
 }
 
 /// A step, with its object and its description.

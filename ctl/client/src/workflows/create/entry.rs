@@ -4,7 +4,7 @@ use cluster_proto::guest_from_manifest::{
     default_device_spec, device_spec_of, guest_spec, guest_volume, replica_rules,
 };
 use cluster_proto::ids::{BoardSet, GuestId};
-use cluster_proto::manifest::{Guest, Image, ImageNumber, MachineOptions, Nic, addresses_of};
+use cluster_proto::manifest::{Guest, Image, ImageNumber, MachineOptions, addresses_of};
 use cluster_proto::state::types::{
     self, Digest, GuestPolicy, GuestSpec, Manager, Name, Operation, Protection, ReplicaRules,
     Volume, VolumeOptionList, Wanted,
@@ -45,29 +45,20 @@ pub enum Purpose {
 
 /// Checks that nobody else has the addresses of a guest's NICs.
 pub fn check_addresses(taken: &AddressMap, guest: &Guest) -> Result<(), String> {
-    let claim = |nic: &Nic| {
-        Some(Claim::guest(
-            guest.name.as_str(),
-            nic.address.as_ref()?,
-            nic.rules.vlan,
-        ))
-    };
-    guest
-        .nics
-        .iter()
-        .filter_map(claim)
-        .try_for_each(|it| taken.check(&it))
+    for nic in &guest.nics {
+        if let Some(address) = &nic.address {
+            taken.check(&Claim::guest(guest.name.as_str(), address, nic.rules.vlan))?;
+        }
+    }
+    Ok(())
 }
 
 /// Checks that a new guest's name is not one that a group gives its members.
 pub fn check_name(state: &FullClusterState, name: &str) -> Result<(), String> {
-    match state
-        .groups()
-        .find(|it| is_member_name(&it.1.spec.name, name))
-    {
-        Some((_, group)) => Err(format!(
-            "the name {name} belongs to group {}: choose another",
-            group.spec.name
+    let mut groups = state.groups().map(|it| &it.1.spec.name);
+    match groups.find(|it| is_member_name(it, name)) {
+        Some(group) => Err(format!(
+            "the name {name} belongs to group {group}: choose another"
         )),
         None => Ok(()),
     }
@@ -137,7 +128,7 @@ impl<'a> GuestEntry<'a> {
         self.images.get(usize::from(number.0)).copied()
     }
 
-    fn spec(&self) -> Result<GuestSpec> {
+    pub fn spec(&self) -> Result<GuestSpec> {
         let spec = guest_spec(self.guest, &|number| self.digest(number));
         spec.ok_or_else(|| Code::InvalidRequest.error("an image of the guest is missing"))
     }
@@ -157,11 +148,6 @@ impl<'a> GuestEntry<'a> {
         }
         // Volumes can be added only while the guest has no owner.
         spec.wanted = Wanted::Stopped;
-        // A successor inherits protection, policy and `prefer_apart`, and may have the same addresses.
-        let replaces = match purpose {
-            Purpose::Successor(of) => Some(of),
-            _ => None,
-        };
         // A controller that is killed here must find a whole guest under that name, or none.
         let is_staged = self.manager == Manager::Kubernetes;
         let is_revised = self.guest.stay || self.replica_boards.is_some() || is_staged;
@@ -172,75 +158,78 @@ impl<'a> GuestEntry<'a> {
         // The cluster puts replicas on allowed boards, so at first no others are allowed.
         spec.allowed = self.replica_boards.unwrap_or(spec.allowed);
         let guest = GuestId(submit(Operation::create_guest(spec, self.guest.machine))?);
+        let mut finish = || {
+            self.equip(submit, guest, purpose)?;
+            if let Some(spec) = revised.clone() {
+                submit(Operation::revise(guest, spec, self.guest.stay))?;
+            }
+            if purpose == Purpose::Running {
+                let wanted = Wanted::Running;
+                submit(Operation::Want { guest, wanted })?;
+            }
+            Ok(guest)
+        };
+        finish().inspect_err(|_| {
+            // This may fail for the same reason; the first error is the one to report.
+            let _ = submit(Operation::DeleteGuest { guest });
+        })
+    }
+
+    /// Gives a guest that was just created its volumes, devices and settings.
+    fn equip(
+        &self,
+        submit: &mut dyn FnMut(Operation) -> Result<u16>,
+        guest: GuestId,
+        purpose: Purpose,
+    ) -> Result<()> {
+        // A successor inherits protection, policy and `prefer_apart`, and may have the same addresses.
+        let replaces = match purpose {
+            Purpose::Successor(of) => Some(of),
+            _ => None,
+        };
         let digest = |number| self.digest(number);
         let disks = self.guest.disks.iter();
         let volumes = disks.map(|disk| guest_volume(self.guest, disk, guest, &digest));
         let volumes: Option<Vec<Volume>> = volumes.collect();
-        let device_spec = device_spec_of(self.guest);
-        let mut made = volumes
-            .ok_or_else(|| Code::InvalidRequest.error("an image of a disk is missing"))
-            .and_then(|volumes| {
-                let special = device_spec != default_device_spec(&volumes);
-                volumes.into_iter().try_for_each(|volume| {
-                    submit(Operation::CreateVolume { volume }).map(|_| ())
-                })?;
-                // Boards of older releases do not know the following commands, so each is sent only when needed.
-                if special {
-                    submit(Operation::Equip {
-                        guest,
-                        gear: device_spec,
-                    })?;
-                }
-                if let Some(rules) =
-                    replica_rules(self.guest).filter(|it| *it != ReplicaRules::DEFAULT)
-                {
-                    submit(Operation::SetRules { guest, rules })?;
-                }
-                if !self.volume_options.is_empty() {
-                    let options = self.volume_options.clone();
-                    submit(Operation::SetVolumeOptions { guest, options })?;
-                }
-                let wanted = self.guest.protect;
-                if wanted != Protection::None && replaces.is_none() {
-                    submit(Operation::Protect { guest, wanted })?;
-                }
-                let (addresses, set) = (addresses_of(&self.guest.nics), self.guest.prefer_apart);
-                if !addresses.is_empty() {
-                    submit(Operation::SetAddresses {
-                        guest,
-                        addresses,
-                        replaces,
-                    })?;
-                }
-                if set != 0 && replaces.is_none() {
-                    submit(Operation::PreferApart { guest, set })?;
-                }
-                if self.policy != GuestPolicy::NONE && replaces.is_none() {
-                    let policy = self.policy.clone();
-                    submit(Operation::SetPolicy { guest, policy })?;
-                }
-                if self.manager != Manager::File {
-                    submit(Operation::SetManager {
-                        guest,
-                        manager: self.manager,
-                    })?;
-                }
-                match revised {
-                    Some(spec) => {
-                        submit(Operation::revise(guest, spec, self.guest.stay)).map(|_| ())
-                    }
-                    None => Ok(()),
-                }
-            });
-        if made.is_ok() && purpose == Purpose::Running {
-            let wanted = Wanted::Running;
-            made = submit(Operation::Want { guest, wanted }).map(|_| ());
+        let volumes =
+            volumes.ok_or_else(|| Code::InvalidRequest.error("an image of a disk is missing"))?;
+        let (gear, default_gear) = (device_spec_of(self.guest), default_device_spec(&volumes));
+        for volume in volumes {
+            submit(Operation::CreateVolume { volume })?;
         }
-        if let Err(error) = made {
-            // This may fail for the same reason; the first error is the one to report.
-            let _ = submit(Operation::DeleteGuest { guest });
-            return Err(error);
+        // Boards of older releases do not know the following commands, so each is sent only when needed.
+        if gear != default_gear {
+            submit(Operation::Equip { guest, gear })?;
         }
-        Ok(guest)
+        if let Some(rules) = replica_rules(self.guest).filter(|it| *it != ReplicaRules::DEFAULT) {
+            submit(Operation::SetRules { guest, rules })?;
+        }
+        if !self.volume_options.is_empty() {
+            let options = self.volume_options.clone();
+            submit(Operation::SetVolumeOptions { guest, options })?;
+        }
+        let (wanted, manager) = (self.guest.protect, self.manager);
+        if wanted != Protection::None && replaces.is_none() {
+            submit(Operation::Protect { guest, wanted })?;
+        }
+        let (addresses, set) = (addresses_of(&self.guest.nics), self.guest.prefer_apart);
+        if !addresses.is_empty() {
+            submit(Operation::SetAddresses {
+                guest,
+                addresses,
+                replaces,
+            })?;
+        }
+        if set != 0 && replaces.is_none() {
+            submit(Operation::PreferApart { guest, set })?;
+        }
+        if self.policy != GuestPolicy::NONE && replaces.is_none() {
+            let policy = self.policy.clone();
+            submit(Operation::SetPolicy { guest, policy })?;
+        }
+        if manager != Manager::File {
+            submit(Operation::SetManager { guest, manager })?;
+        }
+        Ok(())
     }
 }

@@ -90,10 +90,8 @@ pub fn plan_from_image_with_policy(
 /// Waits for a cluster that is starting, since the defaults depend on its boards. Those that are lost are not awaited.
 fn wait_for_boards(client: &mut Client) -> Result<()> {
     let waited = wait_until(client, Some(JOIN_TIMEOUT), &mut |view| {
-        let out = view
-            .state
-            .boards()
-            .filter(|it| !it.1.witness && it.1.tenure.0 == 0);
+        let boards = view.state.boards();
+        let out = boards.filter(|it| !it.1.witness && it.1.tenure.0 == 0);
         let expected = out.filter(|it| it.1.fenced_at.0 == 0 || view.report(it.0).is_some());
         let leader = view.leader.is_none().then(|| "waits for a leader".into());
         expected
@@ -131,12 +129,7 @@ impl Request for ImageGuestWithPolicy {
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Prepared)> {
         let prepared = Prepared::new(client, self)?;
-        let Prepared {
-            view,
-            text,
-            volumes,
-            ..
-        } = &prepared;
+        let (view, text, volumes) = (&prepared.view, &prepared.text, &prepared.volumes);
         let mut steps = vec![format!("guest {} is new:", self.guest.name)];
         // The random values are drawn again when the plan is executed.
         let is_shown =
@@ -144,10 +137,8 @@ impl Request for ImageGuestWithPolicy {
         steps.extend(text.lines().filter(is_shown).map(|it| format!("  {it}")));
         steps.extend(volumes.new.iter().map(|it| it.describe(view)));
         steps.extend(prepared.delay_step.clone());
-        Ok((
-            Effects::steps(steps).losing_in(view, volumes.losses.clone()),
-            prepared,
-        ))
+        let effects = Effects::steps(steps).losing_in(view, volumes.losses.clone());
+        Ok((effects, prepared))
     }
 
     fn run(
@@ -156,13 +147,7 @@ impl Request for ImageGuestWithPolicy {
         mut prepared: Prepared,
         approved: &Effects,
     ) -> Result<CreatedFromImage> {
-        let ImageGuestRequest {
-            name,
-            save,
-            stopped,
-            wait,
-            ..
-        } = &self.guest;
+        let (request, name) = (&self.guest, &self.guest.name);
         DefaultDelay::confirm(&approved.steps, prepared.delay_step.as_deref())?;
         client.notes(&prepared.volumes.notes);
         let mut begun = Vec::new();
@@ -170,15 +155,15 @@ impl Request for ImageGuestWithPolicy {
             .create(client, &mut begun)
             .inspect_err(|_| remove_unused(client, &begun))?;
         client
-            .uncancellable(|client| prepared.finish(client, guest, *save))
+            .uncancellable(|client| prepared.finish(client, guest, request.save))
             .map_err(|error| {
                 error.map_message(|why| format!("guest {name} is created, but {why}"))
             })?;
         let done = format!("guest {name} is created (number {guest})");
         Ok(CreatedFromImage {
-            created: Created::after_waiting(client, done, guest, !stopped, *wait)?,
+            created: Created::after_waiting(client, done, guest, !request.stopped, request.wait)?,
             table: prepared.text,
-            saved: *save,
+            saved: request.save,
         })
     }
 }
@@ -222,13 +207,11 @@ impl Prepared {
         }
         .build()?;
         let extended = with_guest(Source::read(&path)?, &table)?;
-        let alone = with_guest(
-            Source {
-                path: path.with_file_name("the new guest"),
-                text: String::new(),
-            },
-            &table,
-        )?;
+        let empty = Source {
+            path: path.with_file_name("the new guest"),
+            text: String::new(),
+        };
+        let alone = with_guest(empty, &table)?;
         let (files, policy, notes) = load_guest(client, alone.clone())?;
         check_guest(client, &view, &files.guest, &policy)?;
         refuse_existing(&view, &disks, &files)?;
@@ -281,22 +264,16 @@ impl Prepared {
             };
             let created = create_missing(client, vec![missing]);
             // If the name was taken meanwhile, the volume is somebody else's.
-            if !created
-                .as_ref()
-                .is_err_and(|it| matches!(it.code, Code::AlreadyExists | Code::Busy))
-            {
+            if !matches!(&created, Err(it) if matches!(it.code, Code::AlreadyExists | Code::Busy)) {
                 begun.push(volume);
             }
             created?;
         }
         let view = client.view()?;
         upload_images(client, &view, &spec_of(files)?, &files.all())?;
+        let placements = &self.volumes.placements;
         let entry = GuestEntry {
-            replica_boards: self
-                .volumes
-                .placements
-                .get(files.guest.name.as_str())
-                .copied(),
+            replica_boards: placements.get(files.guest.name.as_str()).copied(),
             manager: Manager::Command,
             policy: self.policy.clone(),
             ..GuestEntry::of(files)
@@ -306,32 +283,23 @@ impl Prepared {
 
     /// Starts the guest as `apply` would, and records it beside or in the configuration.
     fn finish(&self, client: &mut Client, guest: GuestId, save: bool) -> Result<()> {
-        submit(
-            client,
-            Operation::revise(guest, spec_of(&self.files)?, false),
-        )?;
+        let spec = spec_of(&self.files)?;
+        submit(client, Operation::revise(guest, spec, false))?;
         let (view, path) = (client.view()?, client.config().path.clone());
         pins::record(client, &view)?;
         if save {
             // The file may have been edited while the volumes were filled.
             configuration::write(&with_guest(Source::read(&path)?, &self.table)?)?;
-            submit(
-                client,
-                Operation::SetManager {
-                    guest,
-                    manager: Manager::File,
-                },
-            )?;
+            let manager = Manager::File;
+            submit(client, Operation::SetManager { guest, manager })?;
             // Otherwise a configuration that is pulled would remove this guest.
             if view.state.configuration().is_some() {
                 crate::workflows::kept_config::keep(client);
             }
         }
         let (name, path) = (&self.files.guest.name, path.display());
-        let is_durable = view
-            .state
-            .images_of(guest)
-            .all(|it| is_archived(&view.state, it));
+        let mut images = view.state.images_of(guest);
+        let is_durable = images.all(|it| is_archived(&view.state, it));
         client.note(match save {
             true if is_durable => format!("{name} is added to {path}"),
             false if is_durable => format!("{name} is not in {path} (--save adds a new guest)"),
@@ -367,16 +335,12 @@ fn refuse_existing(
                 ),
             ));
         }
-        let holders = disks
-            .iter()
-            .filter(|it| it.1.volume(&name).is_some())
-            .map(|it| it.0);
-        let boards: BoardSet = holders
-            .chain(expected_boards(&view.state, name.as_str()))
-            .collect();
-        taken.extend(
-            (!boards.is_empty()).then(|| format!("{name} (on {})", board_names(view, boards))),
-        );
+        let holders = disks.iter().filter(|it| it.1.volume(&name).is_some());
+        let expected = expected_boards(&view.state, name.as_str());
+        let boards: BoardSet = holders.map(|it| it.0).chain(expected).collect();
+        if !boards.is_empty() {
+            taken.push(format!("{name} (on {})", board_names(view, boards)));
+        }
     }
     match taken.is_empty() {
         true => Ok(()),

@@ -5,7 +5,7 @@ use std::path::{self, Path, PathBuf};
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::placement::free_mib;
-use cluster_proto::state::types::FLASH_MEMORY_MIB;
+use cluster_proto::state::types::{Board, FLASH_MEMORY_MIB};
 use el2_hyp::volume::Label;
 use hearth_pack::{DEFAULT_FIRMWARE_MEMORY_MIB, ImageSource, Uuid, cloud, written};
 use schemars::JsonSchema;
@@ -102,15 +102,7 @@ impl TableBuilder<'_> {
         set(&mut guest, "protect", request.protect.as_ref());
         guest.extend(self.policy.table());
         set(&mut guest, "wanted", request.stopped.then_some("stopped"));
-        set(
-            &mut guest,
-            "firmware",
-            request
-                .firmware
-                .as_ref()
-                .map(|it| self.path_text(it))
-                .transpose()?,
-        );
+        self.set_path(&mut guest, "firmware", &request.firmware)?;
         set(&mut nic, "address", request.address.as_ref());
         // It is a new machine, with new ssh host keys, even if a deleted guest had its name.
         let uuid = Uuid::random().code(Code::Failed)?;
@@ -129,12 +121,9 @@ impl TableBuilder<'_> {
 
     /// The boards that can get new volumes.
     fn usable(&self) -> impl Iterator<Item = &(BoardId, Disk)> {
-        self.disks.iter().filter(|it| {
-            self.view
-                .state
-                .board(it.0)
-                .is_some_and(|it| !it.drained && it.tenure.0 != 0)
-        })
+        let is_usable = |it: &Board| !it.drained && it.tenure.0 != 0;
+        let all = self.disks.iter();
+        all.filter(move |it| self.view.state.board(it.0).is_some_and(is_usable))
     }
 
     /// A board that is away counts, so that its absence leads to a refusal and not to a single copy.
@@ -147,10 +136,8 @@ impl TableBuilder<'_> {
     }
 
     fn home(&self, memory_mib: u32) -> Result<BoardId> {
-        let (named, all) = (
-            optional_board(self.client, self.request.board.as_deref())?,
-            hosts(self.view),
-        );
+        let named = optional_board(self.client, self.request.board.as_deref())?;
+        let all = hosts(self.view);
         let needed = memory_mib.saturating_add(FLASH_MEMORY_MIB + IMAGES_MIB);
         let free = |board| free_mib(&self.view.state, board);
         // The second copy goes to the next board unless that one answers and a better one is found.
@@ -158,10 +145,8 @@ impl TableBuilder<'_> {
             let next = all.iter().find(|it| **it > board).or(all.first());
             self.usable().any(|it| Some(&it.0) == next)
         };
-        let candidates = self
-            .usable()
-            .map(|it| it.0)
-            .filter(|it| named.is_none_or(|named| named == *it));
+        let usable = self.usable().map(|it| it.0);
+        let candidates = usable.filter(|it| named.is_none_or(|named| named == *it));
         let Some(home) =
             candidates.min_by_key(|it| Reverse((free(*it) >= needed, has_partner(*it), free(*it))))
         else {
@@ -189,50 +174,21 @@ impl TableBuilder<'_> {
         for entry in &request.ssh_keys {
             keys.extend(cloud::public_keys(entry, Path::new("")).code(Code::InvalidRequest)?);
         }
-        set(
-            &mut table,
-            "user",
-            request
-                .user
-                .as_deref()
-                .or((!keys.is_empty()).then_some(cloud::DEFAULT_USER)),
-        );
-        for (key, list) in [("ssh_keys", &keys), ("packages", &request.packages)] {
-            set(
-                &mut table,
-                key,
-                (!list.is_empty()).then(|| Array::from_iter(list)),
-            );
-        }
-        set(
-            &mut table,
-            "user_data",
-            request
-                .user_data
-                .as_ref()
-                .map(|it| self.path_text(it))
-                .transpose()?,
-        );
+        let default_user = (!keys.is_empty()).then_some(cloud::DEFAULT_USER);
+        set(&mut table, "user", request.user.as_deref().or(default_user));
+        set(&mut table, "ssh_keys", list(&keys));
+        set(&mut table, "packages", list(&request.packages));
+        self.set_path(&mut table, "user_data", &request.user_data)?;
         Ok((!table.is_empty()).then_some(table))
     }
 
     fn disk_tables(&self) -> Result<ArrayOfTables> {
-        let ImageGuestRequest {
-            name,
-            image,
-            template,
-            iso,
-            sha256,
-            size_mib,
-            copies,
-            ..
-        } = self.request;
-        let urls = image
-            .iter()
-            .chain(iso)
-            .filter(|it| ImageSource::is_url(it))
-            .count();
-        if urls != usize::from(sha256.is_some()) {
+        let request = self.request;
+        let (name, image, template) = (&request.name, &request.image, &request.template);
+        let iso = &request.iso;
+        let locations = image.iter().chain(iso);
+        let urls = locations.filter(|it| ImageSource::is_url(it)).count();
+        if urls != usize::from(request.sha256.is_some()) {
             return Err(Code::InvalidRequest.error(match urls {
                 0 => "--sha256 is only for a URL. Leave it out",
                 1 => "a URL needs a checksum. Add --sha256 DIGEST",
@@ -254,19 +210,12 @@ impl TableBuilder<'_> {
             }
         }
         let is_empty = image.is_none() && template.is_none();
-        set(
-            &mut root,
-            "size",
-            size_mib
-                .or(is_empty.then_some(DEFAULT_EMPTY_MIB))
-                .map(size_text),
-        );
-        set(
-            &mut root,
-            "thin",
-            self.usable().all(|it| it.1.has_pool()).then_some(true),
-        );
-        root["copies"] = value(copies.map_or(self.default_copies() as i64, i64::from));
+        let size_mib = request.size_mib.or(is_empty.then_some(DEFAULT_EMPTY_MIB));
+        set(&mut root, "size", size_mib.map(size_text));
+        let has_pools = self.usable().all(|it| it.1.has_pool());
+        set(&mut root, "thin", has_pools.then_some(true));
+        let default_copies = self.default_copies() as i64;
+        root["copies"] = value(request.copies.map_or(default_copies, i64::from));
         let mut tables = ArrayOfTables::from_iter([root]);
         if let Some(location) = iso {
             let mut table = Table::from_iter([("name", "iso")]);
@@ -293,6 +242,13 @@ impl TableBuilder<'_> {
         Ok(())
     }
 
+    fn set_path(&self, table: &mut Table, key: &str, file: &Option<PathBuf>) -> Result<()> {
+        if let Some(file) = file {
+            table[key] = value(self.path_text(file)?);
+        }
+        Ok(())
+    }
+
     /// The path of an existing file: relative if it is in the configuration's folder, and otherwise absolute.
     fn path_text(&self, file: &Path) -> Result<String> {
         if !file.exists() {
@@ -305,16 +261,16 @@ impl TableBuilder<'_> {
         }
         let absolute =
             |it: &Path| path::absolute(it).map_err(|error| Error::file("find", it, error));
-        let (file, folder) = (
-            absolute(file)?,
-            absolute(&self.client.config().path)?.with_file_name(""),
-        );
-        Ok(file
-            .strip_prefix(folder)
-            .unwrap_or(&file)
-            .display()
-            .to_string())
+        let file = absolute(file)?;
+        let folder = absolute(&self.client.config().path)?.with_file_name("");
+        let shortest = file.strip_prefix(folder).unwrap_or(&file);
+        Ok(shortest.display().to_string())
     }
+}
+
+/// The value of a key that is left out if it lists nothing.
+pub fn list(items: &[impl ToString]) -> Option<Array> {
+    (!items.is_empty()).then(|| items.iter().map(ToString::to_string).collect())
 }
 
 fn size_text(mib: u32) -> String {

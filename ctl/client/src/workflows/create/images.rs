@@ -2,39 +2,18 @@
 
 use std::time::Duration;
 
-use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::manifest::Image;
 use cluster_proto::placement::free_mib;
-use cluster_proto::state::types::{self, GuestPolicy, GuestSpec, Manager};
-use hearth_pack::{FoundImage, GuestFiles};
+use cluster_proto::state::types::{self, GuestSpec};
+use hearth_pack::FoundImage;
 
-use super::entry::{GuestEntry, Purpose, spec_of};
-use crate::cluster::submit::submit;
 use crate::cluster::upload::upload;
 use crate::cluster::wait::POLL_INTERVAL;
 use crate::{Client, ClusterView, Code, Result};
 
 /// How long it may take until the cluster state records an upload.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Uploads a guest's images, and adds it to the cluster state.
-pub fn upload_and_create(
-    client: &mut Client,
-    view: &ClusterView,
-    files: &GuestFiles,
-    policy: GuestPolicy,
-    (purpose, manager): (Purpose, Manager),
-    replica_boards: Option<BoardSet>,
-) -> Result<GuestId> {
-    upload_images(client, view, &spec_of(files)?, &files.all())?;
-    let entry = GuestEntry {
-        replica_boards,
-        manager,
-        policy,
-        ..GuestEntry::of(files)
-    };
-    entry.submit(&mut |it| submit(client, it), purpose)
-}
 
 /// Uploads images of a guest to a board that may run it, and waits until the cluster state records them.
 pub fn upload_images(
@@ -57,11 +36,8 @@ pub fn upload_images(
 /// Uploads an image that the cluster has lost, if a guest still needs it.
 pub fn upload_again(client: &mut Client, found: &FoundImage) -> Result<()> {
     let view = client.view()?;
-    let needs = |id| {
-        view.state
-            .images_of(id)
-            .any(|it| *it == found.image.digest.0)
-    };
+    let digest = &found.image.digest.0;
+    let needs = |id| view.state.images_of(id).any(|it| it == digest);
     let Some((.., guest)) = view.state.guests().find(|it| needs(it.0)) else {
         return Ok(());
     };

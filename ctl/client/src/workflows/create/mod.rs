@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::manifest::Guest;
-use cluster_proto::state::types::{GuestPolicy, Manager, Phase};
+use cluster_proto::state::types::{GuestPolicy, Phase};
 use hearth_common::source::Source;
 use hearth_pack::{AddressMap, GuestFiles};
 use schemars::JsonSchema;
@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use toml_edit::DocumentMut;
 
 use crate::cluster::connection::require_services;
+use crate::cluster::submit::submit;
 use crate::cluster::wait::POLL_INTERVAL;
 use crate::operations::guests::lifecycle::wait_running;
 use crate::operations::load::load_guest;
@@ -33,8 +34,10 @@ use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::plan::planned::Planned;
 use crate::queries::why::{self, GuestExplanation};
 use crate::{Client, ClusterView, Code, Result, Wait};
-use entry::{Purpose, check_addresses, check_new_name, newer_keys, rehearse_guest, spec_of};
-use images::{upload_and_create, upload_target};
+use entry::{
+    GuestEntry, Purpose, check_addresses, check_new_name, newer_keys, rehearse_guest, spec_of,
+};
+use images::{upload_images, upload_target};
 
 pub use from_image::{
     CreatedFromImage, ImageGuestWithPolicy, plan_from_image, plan_from_image_with_policy,
@@ -99,10 +102,8 @@ impl Request for CreateGuestRequest {
         steps.extend(volumes.effects.iter().map(|it| it.text.clone()));
         steps.push(format!("guest {} is new", prepared.files.guest.name));
         steps.extend(prepared.delay_step.clone());
-        Ok((
-            Effects::steps(steps).losing_in(view, volumes.losses.clone()),
-            prepared,
-        ))
+        let effects = Effects::steps(steps).losing_in(view, volumes.losses.clone());
+        Ok((effects, prepared))
     }
 
     fn run(&self, client: &mut Client, found: Prepared, approved: &Effects) -> Result<Created> {
@@ -117,30 +118,27 @@ impl Request for CreateGuestRequest {
         DefaultDelay::confirm(&approved.steps, delay_step.as_deref())?;
         client.notes(notes);
         client.notes(delay_step);
-        volumes
-            .effects
-            .iter()
-            .for_each(|it| client.step(format!("  {}", it.text)));
+        for effect in &volumes.effects {
+            client.step(format!("  {}", effect.text));
+        }
         client.notes(volumes.notes);
         client.notes(volumes.small.iter().map(Growth::advice));
         files.keep_boot_images(&client.config().path)?;
         // The volumes come first, so that a cancelled request leaves no guest and can be repeated.
         create_missing(client, volumes.new)?;
         let starts = files.guest.starts && !self.stopped;
-        let purpose = if starts {
-            Purpose::Running
-        } else {
-            Purpose::Stopped
+        let purpose = match starts {
+            true => Purpose::Running,
+            false => Purpose::Stopped,
         };
         let name = files.guest.name.as_str();
-        let guest = upload_and_create(
-            client,
-            &view,
-            &files,
+        let entry = GuestEntry {
+            replica_boards: volumes.placements.get(name).copied(),
             policy,
-            (purpose, Manager::File),
-            volumes.placements.get(name).copied(),
-        )?;
+            ..GuestEntry::of(&files)
+        };
+        upload_images(client, &view, &entry.spec()?, &files.all())?;
+        let guest = entry.submit(&mut |it| submit(client, it), purpose)?;
         let done = format!("guest {name} is created (number {guest})");
         Created::after_waiting(client, done, guest, starts, self.wait)
     }

@@ -64,10 +64,8 @@ fn bundle(client: &Client) -> Result<Bundle> {
         .map_err(|why| Error::file("read", &source.path, why))?;
     let mut files = BTreeMap::new();
     references::for_each(&mut document, |position, role, value| {
-        let (path, guest) = (
-            value.as_str().unwrap_or_default(),
-            plan.machines().nth(position),
-        );
+        let path = value.as_str().unwrap_or_default();
+        let guest = plan.machines().nth(position);
         let number = guest.and_then(|it| match role {
             Role::Kernel => Some(it.guest.kernel),
             Role::Initrd => it.guest.initrd,

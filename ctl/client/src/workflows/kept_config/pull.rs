@@ -55,12 +55,8 @@ pub fn pull(request: &PullRequest, environment: Environment) -> Result<Pulled> {
     let folder = request.to.parent().unwrap_or(Path::new(""));
     let (text, places) = relocate(&bundle, &request.to)?;
     let mut texts = vec![(request.to.clone(), text.as_str())];
-    texts.extend(
-        bundle
-            .lock
-            .as_deref()
-            .map(|it| (hearth_pack::lock_path(&request.to), it)),
-    );
+    let lock_path = hearth_pack::lock_path(&request.to);
+    texts.extend(bundle.lock.as_deref().map(|it| (lock_path.clone(), it)));
     let mut images = Vec::new();
     for (written, file) in &bundle.files {
         match (file, places.get(written).map(|it| folder.join(it))) {
@@ -74,7 +70,7 @@ pub fn pull(request: &PullRequest, environment: Environment) -> Result<Pulled> {
         .map(|it| (&it.0, hearth_pack::digest(it.1.as_bytes()).to_string()));
     for (path, sha256) in digests.chain(images.iter().map(|it| (&it.1, it.2.clone()))) {
         // `apply` may have added to the lock of an earlier pull.
-        let is_lock_of_pulled = *path == hearth_pack::lock_path(&request.to) && request.to.exists();
+        let is_lock_of_pulled = *path == lock_path && request.to.exists();
         if path.exists() && !is_lock_of_pulled && !has_digest(path, &sha256) {
             return Err(Code::AlreadyExists.error(format!(
                 "{} exists, and differs from the cluster's: pull into an empty folder, with --to. Nothing was written",
@@ -116,24 +112,16 @@ fn fetch_bundle(request: &PullRequest, environment: &Environment) -> Result<Bund
              each backup has a copy (`hearth backup restore GUEST --to FOLDER`)",
         )
     })?;
-    let holders = view
-        .state
-        .images
-        .iter()
-        .find(|it| it.digest == *digest)
-        .map(|it| it.holders());
-    let bytes = download(client, &view, digest).map_err(|error| {
-        match holders.filter(|it| !it.is_empty()) {
-            _ if error.code != Code::NotFound => error,
-            Some(holders) => error.map_message(|_| {
-                format!(
-                    "the configuration is on {}: give that address with --from",
-                    board_names(&view, holders)
-                )
-            }),
-            None => error.map_message(|_| {
-                "the boards have lost the configuration; each backup has a copy".into()
-            }),
+    let image = view.state.images.iter().find(|it| it.digest == *digest);
+    let holders = image.map(|it| it.holders()).filter(|it| !it.is_empty());
+    let bytes = download(client, &view, digest).map_err(|error| match holders {
+        _ if error.code != Code::NotFound => error,
+        Some(holders) => Code::NotFound.error(format!(
+            "the configuration is on {}: give that address with --from",
+            board_names(&view, holders)
+        )),
+        None => {
+            Code::NotFound.error("the boards have lost the configuration; each backup has a copy")
         }
     })?;
     let bundle = serde_json::from_slice(&bytes)
@@ -213,14 +201,10 @@ fn relocate(bundle: &Bundle, path: &Path) -> Result<(String, BTreeMap<String, Pa
             (*value.decor_mut(), has_changed) = (decor, true);
         }
     });
-    Ok((
-        if has_changed {
-            document.to_string()
-        } else {
-            bundle.configuration.clone()
-        },
-        places,
-    ))
+    match has_changed {
+        true => Ok((document.to_string(), places)),
+        false => Ok((bundle.configuration.clone(), places)),
+    }
 }
 
 /// A path as it is if it stays inside the folder and names nothing hidden. Another keeps only its file's name, from
@@ -248,14 +232,9 @@ fn fetch_image(client: &mut Client, sha256: &str, path: &Path) -> Result<()> {
         return Ok(());
     }
     let view = client.view()?;
-    let image = view
-        .state
-        .images
-        .iter()
-        .find(|it| Digest(it.digest).to_string() == sha256);
-    let digest = image
-        .ok_or_else(|| Code::NotFound.error("no board has it"))?
-        .digest;
+    let mut digests = view.state.images.iter().map(|it| it.digest);
+    let digest = digests.find(|it| Digest(*it).to_string() == sha256);
+    let digest = digest.ok_or_else(|| Code::NotFound.error("no board has it"))?;
     create_folder(path)?;
     let mut partial = PartialFile::create(path, Access::Default)?;
     download_to(client, &view, &digest, partial.file()?)?;

@@ -95,10 +95,9 @@ impl Observer {
         thorough: bool,
     ) -> Result<BTreeSet<String>> {
         let attached = view.state.volumes.iter().flatten().count();
-        if let Some((_, unused)) = self
-            .listed
-            .as_ref()
-            .filter(|it| !thorough && it.0 == attached)
+        if !thorough
+            && let Some((count, unused)) = &self.listed
+            && *count == attached
         {
             return Ok(unused.clone());
         }

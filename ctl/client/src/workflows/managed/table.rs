@@ -15,7 +15,7 @@ use el2_hyp::volume::Label;
 use hearth_common::source::Source;
 use hearth_pack::{ImageSource, cloud, written};
 use tempfile::NamedTempFile;
-use toml_edit::{Array, ArrayOfTables, DocumentMut, Table, value};
+use toml_edit::{ArrayOfTables, DocumentMut, Table, value};
 
 use super::template::{
     CloudInit, DiskTemplate, GuestTemplate, Image, NicTemplate, PowerOffPolicy, Protect, VirtioBus,
@@ -25,6 +25,7 @@ use crate::operations::policy::set;
 use crate::operations::replicas::names_of;
 use crate::operations::volumes::disks::{disks, volume_name};
 use crate::plan::executor::refusal;
+use crate::workflows::create::image_table::list;
 use crate::{Client, ClusterView, Code, Error, Result, WithCode as _};
 
 /// The tables of `cluster.toml` that a guest's own depends on.
@@ -198,10 +199,6 @@ fn cloud_table(cloud: &CloudInit, user_data: Option<&Path>) -> Result<Table> {
     let path = user_data.map(|it| it.display().to_string());
     set(&mut table, "user_data", path);
     Ok(table)
-}
-
-fn list(items: &[impl ToString]) -> Option<Array> {
-    (!items.is_empty()).then(|| items.iter().map(ToString::to_string).collect())
 }
 
 fn temporary_file(text: &str) -> Result<NamedTempFile> {

@@ -165,12 +165,8 @@ impl Sections {
     /// Reads the next section into `buffer`. Returns false at the end.
     pub fn next(&mut self, buffer: &mut Vec<u8>) -> Result<bool, String> {
         buffer.resize(HEAD_BYTES, 0);
-        if self
-            .0
-            .read(&mut buffer[..1])
-            .map_err(|error| read_error(&error))?
-            == 0
-        {
+        let first = self.0.read(&mut buffer[..1]);
+        if first.map_err(|error| read_error(&error))? == 0 {
             return Ok(false);
         }
         let mut rest = |to: &mut [u8]| self.0.read_exact(to).map_err(|error| read_error(&error));

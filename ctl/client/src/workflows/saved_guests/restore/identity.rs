@@ -16,7 +16,7 @@ use crate::plan::executor::refusal;
 use crate::plan::loss::{Loss, LossKind};
 use crate::workflows::create::images::upload_images;
 use crate::workflows::saved_guests::file::Contents;
-use crate::{Client, ClusterView, Code, Result};
+use crate::{Client, ClusterView, Code, Error, Result};
 
 /// What a guest takes from the file, besides its memory and its volumes.
 pub struct Identity {
@@ -64,10 +64,8 @@ impl Identity {
     pub fn losses(&self, view: &ClusterView, id: GuestId) -> Result<Vec<Loss>> {
         let (state, name) = (&view.state, view.guest_name(id));
         let newest = state.successor(id).unwrap_or(id);
-        let (mut losses, parts) = (
-            address_losses(view, id, &self.addresses)?,
-            self.boot_differences(view, newest),
-        );
+        let mut losses = address_losses(view, id, &self.addresses)?;
+        let parts = self.boot_differences(view, newest);
         let Some(boot) = self.boot.as_ref().filter(|_| !parts.is_empty()) else {
             return Ok(losses);
         };
@@ -83,19 +81,10 @@ impl Identity {
         }
         let parts = listed(&parts, "and");
         if state.group_of(id).is_some() {
-            return Err(refusal(
-                Code::Conflict,
-                format!(
-                    "{name} is a group's member, and cannot take the saved guest's {parts}: restore the file to a \
-                 [[guest]] with the group's keys"
-                ),
-            ));
+            return Err(member_cannot_take(&name, &parts));
         }
-        losses.push(Loss::new(
-            LossKind::Firmware,
-            &name,
-            format!("guest {name} takes the {parts} that it was saved with"),
-        ));
+        let text = format!("guest {name} takes the {parts} that it was saved with");
+        losses.push(Loss::new(LossKind::Firmware, &name, text));
         Ok(losses)
     }
 }
@@ -129,15 +118,17 @@ fn address_losses(view: &ClusterView, id: GuestId, saved: &[[u8; 6]]) -> Result<
     };
     let losses: Vec<_> = changed.map(loss).collect();
     if !losses.is_empty() && state.group_of(id).is_some() {
-        return Err(refusal(
-            Code::Conflict,
-            format!(
-                "{name} is a group's member, and cannot take the saved guest's Ethernet \
-                 addresses: restore the file to a [[guest]] with the group's keys"
-            ),
-        ));
+        return Err(member_cannot_take(&name, "Ethernet addresses"));
     }
     Ok(losses)
+}
+
+fn member_cannot_take(name: &str, what: &str) -> Error {
+    let why = format!(
+        "{name} is a group's member, and cannot take the saved guest's {what}: restore the file to a [[guest]] with \
+         the group's keys"
+    );
+    refusal(Code::Conflict, why)
 }
 
 /// Gives a stopped guest this identity, by replacing it with a guest that differs in nothing else.
@@ -148,12 +139,8 @@ pub fn set(client: &mut Client, guest: GuestId, wanted: &Identity) -> Result<()>
     };
     // Even the images that it has already may be lost, after a power cut.
     if let Some(boot) = &wanted.boot {
-        upload_images(
-            client,
-            &view,
-            &present.spec,
-            &Vec::from_iter(&boot.images()),
-        )?;
+        let images = boot.images();
+        upload_images(client, &view, &present.spec, &Vec::from_iter(&images))?;
     }
     if wanted.is_of(&view, guest) {
         return Ok(());
@@ -163,10 +150,8 @@ pub fn set(client: &mut Client, guest: GuestId, wanted: &Identity) -> Result<()>
     if let Ok(leftover) = view.guest_named(&name) {
         submit(client, Operation::DeleteGuest { guest: leftover })?;
     }
-    (spec.mac, spec.wanted) = (
-        wanted.addresses.first().copied().unwrap_or_default(),
-        Wanted::Stopped,
-    );
+    spec.mac = wanted.addresses.first().copied().unwrap_or_default();
+    spec.wanted = Wanted::Stopped;
     let mut machine = view.state.machine_options(guest);
     if let Some(boot) = &wanted.boot {
         (spec.kernel, machine.uuid) = (digest(&boot.firmware).0, boot.machine.uuid);

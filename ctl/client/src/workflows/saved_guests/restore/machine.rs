@@ -20,12 +20,9 @@ pub fn destination(
     to: Option<BoardId>,
 ) -> Result<Option<BoardId>> {
     // Machine 4 came with the same release as services.
-    let is_too_old = |board| {
-        machine >= Version::V4
-            && view
-                .report(board)
-                .is_some_and(|it| it.status.speaks < SERVICES_SINCE)
-    };
+    let speaks = |board| view.report(board).map(|it| it.status.speaks);
+    let is_too_old =
+        |board| machine >= Version::V4 && speaks(board).is_some_and(|it| it < SERVICES_SINCE);
     let candidates = to.map_or_else(|| hosts(view), |to| vec![to]);
     let Some(&old) = candidates.iter().find(|it| is_too_old(**it)) else {
         return Ok(to);

@@ -74,12 +74,8 @@ pub fn check_matches(
     let mut differences = basic_differences(&view.state, newest, &guest.spec, contents);
     // Without a device spec, these checks are left to the board that gets the file.
     if let Some(devices) = &devices {
-        differences.extend(device_differences(
-            &guest.spec,
-            view.state.machine_options(newest),
-            devices,
-            contents,
-        ));
+        let machine = view.state.machine_options(newest);
+        differences.extend(device_differences(&guest.spec, machine, devices, contents));
         differences.extend(disk_differences(&view.state, newest, devices, contents));
     }
     if !differences.is_empty() {
@@ -93,10 +89,8 @@ pub fn check_matches(
         )));
     }
     let mut disks = contents.devices.disks.clone();
-    for (saved, present) in disks
-        .iter_mut()
-        .zip(devices.iter().flat_map(|it| &it.disks))
-    {
+    let present = devices.iter().flat_map(|it| &it.disks);
+    for (saved, present) in disks.iter_mut().zip(present) {
         saved.serial = Serial::new(&present.serial);
     }
     Ok(disks)
@@ -118,17 +112,18 @@ fn basic_differences(
         differs.then(|| format!("it was started from another {what}"))
     };
     let list = |names: Vec<String>| format!("[{}]", names.join(", "));
-    let saved = contents.volumes.iter().map(|it| it.name.clone());
-    let present = names_of(state, id).into_iter().map(|it| it.to_string());
+    let saved = list(contents.volumes.iter().map(|it| it.name.clone()).collect());
+    let present = list(
+        names_of(state, id)
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
+    );
     let differences = [
         difference("`vcpus`", contents.header.vcpus.into(), spec.vcpus),
         image(0, &spec.kernel, "kernel").filter(|_| contents.boot.is_none()),
         image(1, &spec.initrd, "initrd"),
-        difference(
-            "the list of volumes",
-            list(saved.collect()),
-            list(present.collect()),
-        ),
+        difference("the list of volumes", saved, present),
     ];
     differences.into_iter().flatten().collect()
 }
@@ -137,54 +132,30 @@ fn basic_differences(
 fn device_differences(
     spec: &GuestSpec,
     machine: MachineOptions,
-    device_spec: &DeviceSpec,
+    devices: &DeviceSpec,
     contents: &Contents,
 ) -> Vec<String> {
-    let (header, devices) = (&contents.header, &contents.devices);
-    let overlays: u32 = device_spec
-        .disks
-        .iter()
-        .filter_map(|it| it.overlay_mib)
-        .sum();
-    let memory = u64::from(
-        spec.memory_mib
-            .saturating_sub(overlays + machine.flash_mib()),
-    ) << 20;
-    let nics = usize::from(spec.mac != [0; 6]) + device_spec.cards.len();
+    let (header, saved) = (&contents.header, &contents.devices);
+    let overlays: u32 = devices.disks.iter().filter_map(|it| it.overlay_mib).sum();
+    let memory_mib = spec
+        .memory_mib
+        .saturating_sub(overlays + machine.flash_mib());
+    let [ram, memory] = [header.ram, u64::from(memory_mib) << 20].map(|it| Size(it).to_string());
+    let nics = usize::from(spec.mac != [0; 6]) + devices.cards.len();
+    let (profile, disks) = (&header.profile, devices.disks.len());
     let has = |device| header.slots.contains(&device);
+    let (has_firmware, has_console) = (machine.has_firmware(), devices.virtio_console);
+    let has_acpi = machine.boot == BootMethod::UefiAcpi;
+    let has_pci = machine.bus == VirtioBus::Pci;
     let differences = [
-        difference(
-            "`memory`",
-            Size(header.ram).to_string(),
-            Size(memory).to_string(),
-        ),
-        difference("the number of NICs", devices.addresses.len(), nics),
-        difference(
-            "the number of disks",
-            devices.disks.len(),
-            device_spec.disks.len(),
-        ),
-        difference(
-            "`virtio_console`",
-            has(DeviceId::Console),
-            device_spec.virtio_console,
-        ),
-        difference("`entropy`", has(DeviceId::Entropy), device_spec.entropy),
-        difference(
-            "starting by firmware",
-            header.profile.has_firmware,
-            machine.has_firmware(),
-        ),
-        difference(
-            "`acpi`",
-            header.profile.has_acpi,
-            machine.boot == BootMethod::UefiAcpi,
-        ),
-        difference(
-            "`virtio = \"pci\"`",
-            header.profile.has_pci,
-            machine.bus == VirtioBus::Pci,
-        ),
+        difference("`memory`", ram, memory),
+        difference("the number of NICs", saved.addresses.len(), nics),
+        difference("the number of disks", saved.disks.len(), disks),
+        difference("`virtio_console`", has(DeviceId::Console), has_console),
+        difference("`entropy`", has(DeviceId::Entropy), devices.entropy),
+        difference("starting by firmware", profile.has_firmware, has_firmware),
+        difference("`acpi`", profile.has_acpi, has_acpi),
+        difference("`virtio = \"pci\"`", profile.has_pci, has_pci),
         difference("`agent`", has(DeviceId::AgentPort), machine.has_agent_port),
     ];
     differences.into_iter().flatten().collect()
@@ -200,29 +171,19 @@ fn disk_differences(
     let disks = &contents.devices.disks;
     let mut differences = Vec::new();
     let volumes = state.volumes.iter().flatten().filter(|it| it.guest == id);
-    for (at, ((saved, present), volume)) in disks
-        .iter()
-        .zip(&device_spec.disks)
-        .zip(volumes)
-        .enumerate()
-    {
+    let pairs = disks.iter().zip(&device_spec.disks);
+    for (at, ((saved, present), volume)) in pairs.zip(volumes).enumerate() {
         let disk = format!("disk {}", present.serial);
-        differences.push(difference(
-            &format!("`read_only` of {disk}"),
-            saved.read_only,
-            present.read_only,
-        ));
+        let key = format!("`read_only` of {disk}");
+        differences.push(difference(&key, saved.read_only, present.read_only));
         if contents.images.get(FIRST_DISK_DIGEST + at) != Some(&volume.image)
             && !(is_seed(state, volume) && saved.serial == Serial::new(&present.serial))
         {
             differences.push(Some(format!("{disk} was made from another image")));
         } else if volume.kind == VolumeKind::Ephemeral {
             let mib = saved.sectors.div_ceil(UNIT_SECTORS);
-            differences.push(difference(
-                &format!("`size` of {disk}"),
-                mib,
-                volume.size_mib.into(),
-            ));
+            let key = format!("`size` of {disk}");
+            differences.push(difference(&key, mib, volume.size_mib.into()));
         }
     }
     differences.into_iter().flatten().collect()
@@ -251,6 +212,19 @@ pub fn check_placeable(
     }
 }
 
+/// What keeps the saved guest from the board `to`, or from each one.
+pub fn verdicts(
+    view: &ClusterView,
+    id: GuestId,
+    class: &Class,
+    to: Option<BoardId>,
+) -> Vec<(BoardId, Verdict)> {
+    let mut asked = hosts(view);
+    asked.retain(|it| to.is_none_or(|to| to == *it));
+    let judge = |it| (it, verdict_in_class(&view.state, id, class, it));
+    asked.into_iter().map(judge).collect()
+}
+
 /// Explains why the cluster refuses to restore guest `id`, which was saved on a board of `class`.
 pub fn refusal(
     view: &ClusterView,
@@ -266,15 +240,8 @@ pub fn refusal(
              and its memory is lost"
         ),
         Denied::NoBoard => {
-            let asked = view
-                .state
-                .boards()
-                .filter(|(board, entry)| !entry.witness && to.is_none_or(|to| to == *board));
-            let verdicts = asked.map(|(board, _)| {
-                let verdict = verdict_in_class(&view.state, id, &class, board);
-                verdict_text(view, id, board, &verdict)
-            });
-            let verdicts: Vec<_> = verdicts.collect();
+            let verdicts = verdicts(view, id, &class, to).into_iter();
+            let verdicts = Vec::from_iter(verdicts.map(|it| verdict_text(view, id, it.0, &it.1)));
             format!(
                 "no board can take {name} as it was saved: {}",
                 verdicts.join("; ")

@@ -133,10 +133,8 @@ impl Plan for RestorePlan {
             _ => Arc::new(inspect(&request.file)?),
         };
         let contents = &*contents;
-        executor::execute(
-            client,
-            self.planned.map_request(|_| Resume { request, contents }),
-        )
+        let plan = self.planned.map_request(|_| Resume { request, contents });
+        executor::execute(client, plan)
     }
 }
 
@@ -200,29 +198,21 @@ fn prepare<'a>(
     let disks = check_matches(client, view, id, contents, &request.file)?;
     let identity = Identity::saved(contents).losses(view, id)?;
     let volumes = VolumeRestore::check(client, view, id, contents, &request.file, to)?;
-    check_placeable(view, id, class(&contents.header), to)?;
+    let class = class(&contents.header);
+    check_placeable(view, id, class, to)?;
     let mut losses = Vec::from_iter(memory_loss(view, id, request.force)?);
     losses.extend(identity);
     losses.extend(volumes.iter().flat_map(|it| it.losses(view)));
     let to = volumes.map(|it| it.board).or(to);
-    let to = machine::destination(
-        view,
+    let start = Start {
         id,
-        contents.header.machine,
-        &class(&contents.header),
-        to,
-    )?;
-    Ok((
-        Start {
-            id,
-            guest: &request.guest,
-            to,
-            path: &request.file,
-            contents,
-            disks,
-        },
-        losses,
-    ))
+        guest: &request.guest,
+        to: machine::destination(view, id, contents.header.machine, &class, to)?,
+        path: &request.file,
+        contents,
+        disks,
+    };
+    Ok((start, losses))
 }
 
 /// What stopping the guest would cost; `None` if it is stopped. Without `force` it has to be.
@@ -254,25 +244,14 @@ fn stop(client: &mut Client, guest: GuestId, force: bool, planned: &[Loss]) -> R
         return Ok(Waited::Complete);
     };
     authorize(client, planned, &[loss])?;
-    submit(
-        client,
-        Operation::Want {
-            guest,
-            wanted: Wanted::Stopped,
-        },
-    )?;
+    let wanted = Wanted::Stopped;
+    submit(client, Operation::Want { guest, wanted })?;
     wait_stopped(client, guest)
 }
 
 /// Restores a stopped guest at the cost of `losses`. Returns `None` if that was cancelled, and the guest is stopped.
 fn restore(client: &mut Client, start: &Start<'_>, losses: &[Loss]) -> Result<Option<Restored>> {
-    let Start {
-        id,
-        guest,
-        path,
-        contents,
-        ..
-    } = *start;
+    let (id, guest, path, contents) = (start.id, start.guest, start.path, start.contents);
     let (started, view) = (client.stopwatch(), client.view()?);
     let saved = Identity::saved(contents);
     let own = saved.replaced(client, &view, id)?;
@@ -282,10 +261,7 @@ fn restore(client: &mut Client, start: &Start<'_>, losses: &[Loss]) -> Result<Op
         authorize(client, losses, &volumes.losses(&view))?;
         volumes.run(client, &view, path)?;
     }
-    let kept = volumes
-        .as_ref()
-        .map(VolumeRestore::kept)
-        .unwrap_or_default();
+    let kept = volumes.as_ref().map_or(Vec::new(), VolumeRestore::kept);
     if !kept.is_empty() {
         // This is reported now, in case the process is killed before it finishes.
         client.note(format!(
@@ -295,19 +271,12 @@ fn restore(client: &mut Client, start: &Start<'_>, losses: &[Loss]) -> Result<Op
     }
     let resumed = identity::set(client, id, &saved).and_then(|()| start.run(client));
     let Ok(Some(Resumed { board, epoch })) = resumed else {
-        undo(
-            client,
-            start,
-            &view,
-            &own,
-            volumes.filter(|_| !kept.is_empty()),
-        );
+        let exchanged = volumes.filter(|_| !kept.is_empty());
+        undo(client, start, &view, &own, exchanged);
         return resumed.map(|_| None);
     };
-    if losses
-        .iter()
-        .any(|it| matches!(it.kind, LossKind::MacAddress | LossKind::Firmware))
-    {
+    let is_identity = |it: &Loss| matches!(it.kind, LossKind::MacAddress | LossKind::Firmware);
+    if losses.iter().any(is_identity) {
         identity::pin(client, id)?;
     }
     if view.state.nic_addresses(id).iter().any(Option::is_some) {
@@ -340,23 +309,15 @@ fn undo(
     own: &Identity,
     volumes: Option<VolumeRestore>,
 ) {
-    let Start {
-        id,
-        guest,
-        contents,
-        ..
-    } = *start;
-    if volumes.is_none() && Identity::saved(contents).is_of(before, id) {
+    let (id, guest) = (start.id, start.guest);
+    if volumes.is_none() && Identity::saved(start.contents).is_of(before, id) {
         return;
     }
     client.cancel_token().reset();
     let undone = wait_stopped(client, id).and_then(|waited| {
         let view = client.view()?;
-        let mut since = view
-            .state
-            .events
-            .iter()
-            .filter(|it| it.index > before.state.index);
+        let events = view.state.events.iter();
+        let mut since = events.filter(|it| it.index > before.state.index);
         // A guest that has run may have written data that exists nowhere else.
         if waited != Waited::Complete
             || since.any(|it| (it.what, it.guest) == (EventKind::Ran, Some(id)))

@@ -11,7 +11,7 @@ use el2_hyp::volume::table::UNIT_SECTORS;
 use hearth_pack::secret;
 
 use super::matching::{self, class};
-use super::stream::{self, Record, SendError};
+use super::stream::{self, SendError};
 use crate::cluster::submit::{refusal_code, share_cores, submit};
 use crate::cluster::words;
 use crate::operations::guests::lifecycle::{RUN_TIMEOUT, wait_stopped};
@@ -90,13 +90,7 @@ impl Start<'_> {
         stream: StreamId,
         disks: &[SavedDisk],
     ) -> Result<(), StartError> {
-        let record = Record {
-            guest: self.guest,
-            path: self.path,
-            bytes: self.contents.bytes,
-            disks,
-        };
-        match stream::send(client, board, stream, &record) {
+        match stream::send(client, board, stream, self, disks) {
             Ok(()) => wait_running(client, self.id, stream),
             // The stream ends when the guest starts, and its last ack may be lost.
             Err(SendError::Unresponsive) if has_started(client, stream) => Ok(()),

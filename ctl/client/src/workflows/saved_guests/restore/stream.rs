@@ -1,11 +1,10 @@
 //! Sends a saved guest's record over a bulk stream to the board that restores it.
 
-use std::path::Path;
-
 use cluster_proto::bulk::frame::StreamId;
 use cluster_proto::bulk::{ReceiverStatus, Refusal, Source};
 use cluster_proto::ids::{BoardId, Span};
 
+use super::start::Start;
 use crate::cluster::bulk::Outgoing;
 use crate::workflows::saved_guests::file::Sections;
 use crate::workflows::saved_guests::file::devices::{SavedDisk, adapt};
@@ -13,14 +12,6 @@ use crate::{Client, Code, Error, Result};
 
 /// How long the board may be silent.
 const TIMEOUT: Span = Span::millis(8_000);
-
-/// The record of a saved guest, at the start of its file.
-pub struct Record<'a> {
-    pub guest: &'a str,
-    pub path: &'a Path,
-    pub bytes: u64,
-    pub disks: &'a [SavedDisk],
-}
 
 /// Why a board does not have the whole record.
 pub enum SendError {
@@ -36,24 +27,23 @@ impl From<Error> for SendError {
     }
 }
 
-/// Sends a record, and returns once `board` has all of it.
+/// Sends the record at the start of a file with these `disks`, and returns once `board` has all of it.
 pub fn send(
     client: &mut Client,
     board: BoardId,
     stream: StreamId,
-    record: &Record<'_>,
+    start: &Start<'_>,
+    disks: &[SavedDisk],
 ) -> Result<(), SendError> {
     let mut source = RecordSource {
-        sections: Sections::open(record.path, record.bytes)?,
-        disks: record.disks,
+        sections: Sections::open(start.path, start.contents.bytes)?,
+        disks,
         section: Vec::new(),
         consumed: 0,
         is_finished: false,
     };
-    let (mut stream, meter) = (
-        Outgoing::new(client, board, stream),
-        client.meter(record.guest),
-    );
+    let mut stream = Outgoing::new(client, board, stream);
+    let meter = client.meter(start.guest);
     let mut total = 0;
     while !client.is_cancelled() {
         let sent = stream.send(client, &mut source)??;
@@ -61,10 +51,9 @@ pub fn send(
         if source.is_finished {
             stream.sender.finish();
         }
-        let mut wait = if sent.chunks > 0 {
-            Span(0)
-        } else {
-            stream.idle_time(client)
+        let mut wait = match sent.chunks {
+            0 => stream.idle_time(client),
+            _ => Span(0),
         };
         while Outgoing::receive(client, [&mut stream], wait)? {
             wait = Span(0);
@@ -75,7 +64,7 @@ pub fn send(
             ReceiverStatus::Going if stream.sender.is_silent(client.now(), TIMEOUT) => {
                 return Err(SendError::Unresponsive);
             }
-            ReceiverStatus::Going => meter.show_part(total, record.bytes),
+            ReceiverStatus::Going => meter.show_part(total, start.contents.bytes),
         }
     }
     Err(SendError::Cancelled)

@@ -3,16 +3,16 @@
 use std::path::Path;
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::placement::{Verdict, verdict_in_class};
+use cluster_proto::placement::Verdict;
 use cluster_proto::state::types::Operation;
 use el2_hyp::volume::Label;
 use hearth_pack::{DiskImage, Size};
 
-use super::matching::class;
+use super::matching::{class, verdicts};
 use crate::cluster::submit::submit;
 use crate::operations::replicas::{names_of, verdict_text};
 use crate::operations::volumes::cleanup::clean_up;
-use crate::operations::volumes::disks::{CopyState, copy_state, disk, hosts, mib, no_disk};
+use crate::operations::volumes::disks::{CopyState, copy_state, disk, mib, no_disk};
 use crate::operations::volumes::import::summarize;
 use crate::operations::volumes::job::{Job, Task, run_when_released};
 use crate::plan::loss::{Loss, LossKind, VolumeSize};
@@ -61,26 +61,17 @@ impl VolumeRestore {
         if stored.is_empty() {
             return Ok(None);
         }
-        let candidates = hosts(view)
-            .into_iter()
-            .filter(|it| to.is_none_or(|to| to == *it));
-        let mut verdicts: Vec<_> = candidates
-            .map(|it| (it, verdict_in_class(&view.state, guest, &class, it)))
-            .collect();
+        let mut verdicts = verdicts(view, guest, &class, to);
         // Until the volumes have been used, the copy on their first board is the one that counts.
-        verdicts.sort_by_key(|it| {
-            view.state
-                .replicas(guest)
-                .is_none_or(|set| set.first != it.0)
-        });
-        let Some(&(board, _)) = verdicts
-            .iter()
-            .find(|it| matches!(it.1, Verdict::Fits { .. }))
-        else {
-            let why: Vec<_> = verdicts
-                .iter()
-                .map(|it| verdict_text(view, guest, it.0, &it.1))
-                .collect();
+        let first = view.state.replicas(guest).map(|it| it.first);
+        verdicts.sort_by_key(|it| Some(it.0) != first);
+        let fits = |it: &&(_, Verdict)| matches!(it.1, Verdict::Fits { .. });
+        let Some(&(board, _)) = verdicts.iter().find(fits) else {
+            let why = Vec::from_iter(
+                verdicts
+                    .iter()
+                    .map(|it| verdict_text(view, guest, it.0, &it.1)),
+            );
             return Err(Code::Refused.error(format!(
                 "no board can take {} as it was saved: {}",
                 view.guest_name(guest),
@@ -104,27 +95,20 @@ impl VolumeRestore {
                 staged_as: disk.unused_name(&name, "restoring", &taken),
                 kept_as: disk.unused_name(&name, "before", &taken),
             });
-            taken.extend(
-                current
-                    .iter()
-                    .flat_map(|it| [it.staged_as.clone(), it.kept_as.clone()]),
-            );
-            let is_configured_thin = view
-                .state
-                .volumes_of(guest)
-                .any(|it| it.name == name.as_str() && view.state.is_thin(it));
+            if let Some(it) = &current {
+                taken.extend([it.staged_as.clone(), it.kept_as.clone()]);
+            }
+            let mut configured = view.state.volumes_of(guest);
+            let is_configured_thin =
+                configured.any(|it| it.name == name.as_str() && view.state.is_thin(it));
             let is_thin = disk
                 .volume(&name)
                 .map_or(disk.has_pool() && is_configured_thin, |it| it.thin);
-            needed += match is_thin && !fits_whole {
-                true => {
-                    summarize(
-                        client,
-                        &mut DiskImage::within(path, stored.from, stored.bytes)?,
-                    )?
-                    .data_bytes
-                }
-                false => bytes,
+            needed += if is_thin && !fits_whole {
+                let mut image = DiskImage::within(path, stored.from, stored.bytes)?;
+                summarize(client, &mut image)?.data_bytes
+            } else {
+                bytes
             };
             volumes.push(RestoredVolume {
                 name,
@@ -157,11 +141,8 @@ impl VolumeRestore {
                  ({}) is kept on {board} as {kept_as}",
                 Size(*bytes)
             );
-            losses.push(
-                Loss::new(LossKind::Rollback, &guest, text)
-                    .on(&board)
-                    .of(&[VolumeSize::new(name, Some(*bytes))]),
-            );
+            let loss = Loss::new(LossKind::Rollback, &guest, text).on(&board);
+            losses.push(loss.of(&[VolumeSize::new(name, Some(*bytes))]));
         }
         losses
     }
@@ -176,18 +157,12 @@ impl VolumeRestore {
         let (guest, board) = (self.guest, self.board);
         let mut created = Vec::new();
         let filled = self.volumes.iter().try_for_each(|volume| {
-            let name = volume
-                .current
-                .as_ref()
-                .map_or(&volume.name, |it| &it.staged_as);
+            let current = volume.current.as_ref();
+            let name = current.map_or(&volume.name, |it| &it.staged_as);
             let image = DiskImage::within(path, volume.stored.from, volume.stored.bytes)?;
             created.push(name.clone());
-            Job::new(
-                name,
-                mib(volume.bytes)?,
-                Task::from_image(image, volume.is_thin),
-            )
-            .run(client, view, &[board])
+            let task = Task::from_image(image, volume.is_thin);
+            Job::new(name, mib(volume.bytes)?, task).run(client, view, &[board])
         });
         let operation = match view.state.replicas(guest) {
             Some(_) => Operation::Force { guest, board },
@@ -218,18 +193,10 @@ impl VolumeRestore {
 
     /// Reverses [`run`](Self::run) for a guest that is stopped and has not run since.
     pub fn undo(&self, client: &mut Client, view: &ClusterView) -> Result<()> {
-        for (
-            name,
-            CurrentVolume {
-                staged_as, kept_as, ..
-            },
-        ) in self.replaced()
-        {
-            client.uncancellable(|client| {
-                run_when_released(client, view, self.board, || {
-                    exchange(name, kept_as, staged_as)
-                })
-            })?;
+        for (name, current) in self.replaced() {
+            let staged_as = &current.staged_as;
+            let job = || exchange(name, &current.kept_as, staged_as);
+            client.uncancellable(|client| run_when_released(client, view, self.board, job))?;
             clean_up(client, view, std::slice::from_ref(staged_as), self.board);
         }
         Ok(())
@@ -237,15 +204,11 @@ impl VolumeRestore {
 }
 
 fn exchange<'a>(name: &'a Label, replacement: &Label, keep_as: &Label) -> Job<'a> {
-    let (replacement, keep_as) = (replacement.clone(), keep_as.clone());
-    Job::new(
-        name,
-        0,
-        Task::Exchange {
-            replacement,
-            keep_as,
-        },
-    )
+    let task = Task::Exchange {
+        replacement: replacement.clone(),
+        keep_as: keep_as.clone(),
+    };
+    Job::new(name, 0, task)
 }
 
 /// Checks that `board` has the current data of a guest's replicated volumes, if they hold any. Only that board's copy
@@ -265,11 +228,8 @@ fn check_current_data(
     let mut counts = set
         .on(board)
         .is_none_or(|it| own == CopyState::Replica(it.name));
-    for other in set
-        .boards
-        .iter()
-        .filter(|it| *it != board && set.in_sync.is_empty())
-    {
+    let others = set.boards.without(board).iter();
+    for other in others.filter(|_| set.in_sync.is_empty()) {
         counts &= match copy_state(client, view, other, &names)? {
             CopyState::Missing => true,
             CopyState::New => own != CopyState::Missing,

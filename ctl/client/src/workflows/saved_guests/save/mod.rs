@@ -78,15 +78,9 @@ impl Request for SaveRequest {
     fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
         let view = client.view()?;
         let (board, stream) = new_stream(&view, &self.guest)?;
-        let effects = Effects::step(format!(
-            "{} is saved to {}",
-            self.guest,
-            self.file.display()
-        ));
-        Ok((
-            effects.losing(replaced_file(&self.file, self.overwrite)?),
-            (view, board, stream),
-        ))
+        let step = format!("{} is saved to {}", self.guest, self.file.display());
+        let effects = Effects::step(step).losing(replaced_file(&self.file, self.overwrite)?);
+        Ok((effects, (view, board, stream)))
     }
 
     fn cancelled(&self, _: &mut Client, _: Self::Found) -> Result<Self::Output> {
@@ -99,30 +93,18 @@ impl Request for SaveRequest {
         found: Self::Found,
         approved: &Effects,
     ) -> Result<Cancellable<SaveReport>> {
-        with_repair(
-            client,
-            self,
-            (found, approved),
-            |client, (view, board, stream)| {
-                let boot = BootImages::download(client, &view, stream.guest)?;
-                // The file holds all of the guest's secrets.
-                let file = PartialFile::create(&self.file, Access::Owner)?;
-                let snapshot = SaveSnapshot::request(client, &view, board, stream)?;
-                let mut save = Save {
-                    request: self,
-                    view: &view,
-                    board,
-                    stream,
-                    snapshot,
-                    boot,
-                };
-                let saved = save.write(client, file);
-                if let Some(snapshot) = save.snapshot {
-                    snapshot.remove(client, &view);
-                }
-                diagnose(client, board, &names_of(&view.state, stream.guest), saved)
-            },
-        )
+        with_repair(client, self, (found, approved), |client, found| {
+            let (view, board, stream) = &found;
+            let boot = BootImages::download(client, view, stream.guest)?;
+            // The file holds all of the guest's secrets.
+            let file = PartialFile::create(&self.file, Access::Owner)?;
+            let mut snapshot = SaveSnapshot::request(client, view, *board, *stream)?;
+            let saved = self.write(client, &found, &mut snapshot, boot, file);
+            if let Some(snapshot) = snapshot {
+                snapshot.remove(client, view);
+            }
+            diagnose(client, *board, &names_of(&view.state, stream.guest), saved)
+        })
     }
 }
 
@@ -130,48 +112,28 @@ fn cancelled(guest: &str) -> Cancellable<SaveReport> {
     Cancellable::cancelled(format!("{guest} keeps running, and no file was written"))
 }
 
-/// One attempt to save a guest.
-struct Save<'a> {
-    request: &'a SaveRequest,
-    view: &'a ClusterView,
-    board: BoardId,
-    stream: StreamId,
-    snapshot: Option<SaveSnapshot>,
-    boot: Option<BootImages>,
-}
-
-impl Save<'_> {
+impl SaveRequest {
+    /// Makes one attempt to save the guest.
     fn write(
-        &mut self,
+        &self,
         client: &mut Client,
+        &(ref view, board, stream): &(ClusterView, BoardId, StreamId),
+        snapshot: &mut Option<SaveSnapshot>,
+        boot: Option<BootImages>,
         mut file: PartialFile,
     ) -> Result<Cancellable<SaveReport>> {
-        let (guest, started) = (&self.request.guest, client.stopwatch());
-        let mut keep_alive = |client: &mut Client| {
-            self.snapshot
-                .as_mut()
-                .map_or(Ok(()), |it| it.keep_alive(client))
-        };
-        let received = stream::receive(
-            client,
-            self.board,
-            self.stream,
-            guest,
-            &mut file,
-            &mut keep_alive,
-        )?;
+        let (guest, started) = (&self.guest, client.stopwatch());
+        let mut keep_alive =
+            |client: &mut Client| snapshot.as_mut().map_or(Ok(()), |it| it.keep_alive(client));
+        let received = stream::receive(client, board, stream, guest, &mut file, &mut keep_alive)?;
         let Some(Received { bytes, summary }) = received else {
             return Ok(cancelled(guest));
         };
-        let boot = self
-            .boot
-            .as_ref()
-            .map(file::boot::encode)
-            .unwrap_or_default();
+        let boot = boot.as_ref().map(file::boot::encode).unwrap_or_default();
         file.write(&boot)?;
         let (mut volumes, mut sizes) = (Vec::new(), Size(bytes).to_string());
-        if let Some(snapshot) = &self.snapshot {
-            snapshot.append_to(client, self.view, &mut file, bytes + boot.len() as u64)?;
+        if let Some(snapshot) = snapshot {
+            snapshot.append_to(client, view, &mut file, bytes + boot.len() as u64)?;
             volumes = snapshot.names();
             sizes += &format!(
                 ", and {} of {},",
@@ -186,10 +148,10 @@ impl Save<'_> {
             done: format!(
                 "{guest} is saved to {}: {sizes} in {seconds:.1} s; it was paused for \
                  {downtime_ms:.1} ms, and keeps running",
-                self.request.file.display()
+                self.file.display()
             ),
             guest: guest.clone(),
-            file: self.request.file.clone(),
+            file: self.file.clone(),
             bytes,
             volumes,
             downtime_ms,

@@ -146,13 +146,9 @@ impl Transfer<'_> {
             .requested_at
             .is_none_or(|at| now.since(at.max(self.heard_at)) > REQUEST_INTERVAL);
         let StreamId { guest, epoch, id } = self.stream;
+        let request = ServiceMessage::Save { guest, epoch, id };
         // Nothing is sent until the client has a session with the board.
-        if is_due
-            && self.client.send(
-                self.incoming.board,
-                &ServiceMessage::Save { guest, epoch, id },
-            )?
-        {
+        if is_due && self.client.send(self.incoming.board, &request)? {
             self.requested_at = Some(now);
         }
         Ok(())
@@ -180,11 +176,8 @@ impl Transfer<'_> {
                 self.heard_at = self.client.now();
                 if why != SaveRefusal::Busy || self.heard_at.since(self.started_at) >= BUSY_TIMEOUT
                 {
-                    return Err(refusal_error(
-                        why,
-                        self.guest,
-                        &self.client.board_name(self.incoming.board),
-                    ));
+                    let board = self.client.board_name(from);
+                    return Err(refusal_error(why, self.guest, &board));
                 }
             }
         }

@@ -74,24 +74,16 @@ impl SaveSnapshot {
 
     fn job(&self, mib: u32) -> Job<'_> {
         let volumes = self.volumes.iter().map(|it| it.0.clone()).collect();
-        Job::new(
-            &self.name,
-            mib,
-            Task::SnapshotOnSave {
-                id: self.id,
-                volumes,
-            },
-        )
+        let id = self.id;
+        Job::new(&self.name, mib, Task::SnapshotOnSave { id, volumes })
     }
 
     /// Repeats the request when that is due, so that the board does not abort the job.
     pub fn keep_alive(&mut self, client: &mut Client) -> Result<()> {
         if self.last_sent.elapsed() > KEEPALIVE_INTERVAL {
             self.last_sent = client.stopwatch();
-            client.send(
-                self.board,
-                &job_message(&self.job(0).request()?, &mut [0; MAX_REQUEST]),
-            )?;
+            let request = self.job(0).request()?;
+            client.send(self.board, &job_message(&request, &mut [0; MAX_REQUEST]))?;
         }
         Ok(())
     }
@@ -118,18 +110,9 @@ impl SaveSnapshot {
             path,
             offset: first_byte(record_bytes),
         };
-        read_volume(
-            client,
-            &self.name,
-            VolumeCopy { board, bytes },
-            Task::Read,
-            to,
-        )?;
-        let volumes: Vec<_> = self
-            .volumes
-            .iter()
-            .map(|it| (it.0.as_str(), it.1))
-            .collect();
+        let copy = VolumeCopy { board, bytes };
+        read_volume(client, &self.name, copy, Task::Read, to)?;
+        let volumes = Vec::from_iter(self.volumes.iter().map(|it| (it.0.as_str(), it.1)));
         seal(file, record_bytes, &volumes).map_err(|error| Error::file("write", path, error))
     }
 
