@@ -26,6 +26,9 @@ pub(crate) trait Request {
         approved: &Effects,
     ) -> Result<Self::Output>;
 
+    /// Writes into a new plan's request those findings that its execution has to keep to.
+    fn pin(&mut self, _: &Client, _: &Self::Found) {}
+
     /// Does what is too slow or too exclusive for planning. The result is kept until the execution ends.
     fn before_execution(&self, _: &mut Client) -> Result<impl Sized + use<Self>> {
         Ok(())
@@ -99,8 +102,10 @@ impl Effects {
 }
 
 /// Checks a request, and returns its plan.
-pub(crate) fn plan<R: Request>(client: &mut Client, request: R) -> Result<Planned<R>> {
-    Ok(request.check(client)?.0.into_plan(request))
+pub(crate) fn plan<R: Request>(client: &mut Client, mut request: R) -> Result<Planned<R>> {
+    let (effects, found) = request.check(client)?;
+    request.pin(client, &found);
+    Ok(effects.into_plan(request))
 }
 
 /// Checks a plan's request again, and runs it if the plan covers all that would now be lost.
@@ -180,15 +185,21 @@ pub(crate) use impl_plan;
 
 /// Fails if the execution has been cancelled, or the `planned` losses do not cover all `actual` ones.
 pub(crate) fn authorize(client: &Environment, planned: &[Loss], actual: &[Loss]) -> Result<()> {
-    if client.is_cancelled() {
-        return Err(refusal(Code::Cancelled, "cancelled"));
-    }
+    refuse_if_cancelled(client)?;
     match actual
         .iter()
         .find(|loss| !planned.iter().any(|it| it.covers(loss)))
     {
         Some(loss) => Err(stale_plan(loss)),
         None => Ok(()),
+    }
+}
+
+/// Fails if the execution has been cancelled. Only for one that has changed nothing yet.
+pub(crate) fn refuse_if_cancelled(client: &Environment) -> Result<()> {
+    match client.is_cancelled() {
+        true => Err(refusal(Code::Cancelled, "cancelled")),
+        false => Ok(()),
     }
 }
 

@@ -17,7 +17,7 @@ use crate::cluster::words;
 use crate::operations::guests::stopping;
 use crate::operations::migrate::progress::{self, MigrationProgress};
 use crate::operations::protection::obstacles;
-use crate::plan::executor::{Effects, Request, impl_plan};
+use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::{Client, ClusterView, Code, Done, Result, Wait, Waited};
 
 /// Moves all guests off a board, and keeps others away.
@@ -49,13 +49,11 @@ struct Drain {
 /// # Errors
 /// There is no such board, or no board answers.
 pub fn plan_drain(client: &mut Client, request: &DrainRequest) -> Result<DrainPlan> {
-    let mut drain = Drain {
+    let drain = Drain {
         request: request.clone(),
         ends_grace: None,
     };
-    let (effects, (_, ends_grace)) = drain.check(client)?;
-    drain.ends_grace = Some(ends_grace);
-    Ok(DrainPlan(effects.into_plan(drain)))
+    executor::plan(client, drain).map(DrainPlan)
 }
 
 /// Says what becomes of the guests of a silent board when its rejoin grace is ended.
@@ -110,6 +108,10 @@ impl Request for Drain {
             Effects::steps(steps).losing_in(&view, losses),
             (board, ends_grace),
         ))
+    }
+
+    fn pin(&mut self, _: &Client, (_, ends_grace): &Self::Found) {
+        self.ends_grace = Some(*ends_grace);
     }
 
     fn run(

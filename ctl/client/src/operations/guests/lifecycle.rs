@@ -16,7 +16,7 @@ use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_until;
 use crate::cluster::words::listed;
 use crate::operations::replicas::{board_names, boards_of, names_of};
-use crate::plan::executor::{Effects, Request, impl_plan, stale_plan};
+use crate::plan::executor::{self, Effects, Request, impl_plan, stale_plan};
 use crate::queries::why;
 use crate::{Client, ClusterView, Code, Done, Result, Wait, Waited};
 
@@ -66,14 +66,11 @@ struct Power {
 /// # Errors
 /// There is no such guest, its group is deleting it, or no board answers.
 pub fn plan_power(client: &mut Client, request: &PowerRequest) -> Result<PowerPlan> {
-    let mut power = Power {
+    let power = Power {
         request: request.clone(),
         planned_while_starting: None,
     };
-    let (effects, (view, guest)) = power.check(client)?;
-    let is_starting = !view.is_owned(guest) && !is_stopped(&view, guest);
-    power.planned_while_starting = is_starting.then(|| client.unix_ms());
-    Ok(PowerPlan(effects.into_plan(power)))
+    executor::plan(client, power).map(PowerPlan)
 }
 
 impl_plan!(PowerPlan => Done);
@@ -83,15 +80,8 @@ impl Request for Power {
     type Output = Done;
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
-        let (
-            view,
-            PowerRequest {
-                guest: name,
-                action,
-                ..
-            },
-        ) = (client.view()?, &self.request);
-        let guest = find_for(&view, name, *action)?;
+        let (view, name, action) = (client.view()?, &self.request.guest, self.request.action);
+        let guest = find_for(&view, name, action)?;
         let verb = match action {
             PowerAction::Start => {
                 return Ok((Effects::step(format!("start {name}")), (view, guest)));
@@ -109,6 +99,11 @@ impl Request for Power {
             Effects::step(format!("{verb} {name}")).losing_in(&view, loss),
             (view, guest),
         ))
+    }
+
+    fn pin(&mut self, client: &Client, (view, guest): &Self::Found) {
+        let is_starting = !view.is_owned(*guest) && !is_stopped(view, *guest);
+        self.planned_while_starting = is_starting.then(|| client.unix_ms());
     }
 
     fn run(&self, client: &mut Client, (view, guest): Self::Found, _: &Effects) -> Result<Done> {
@@ -174,13 +169,11 @@ struct DeleteGuest {
 /// # Errors
 /// There is no such guest, it is a running member of a group, or no board answers.
 pub fn plan_delete(client: &mut Client, name: &str) -> Result<DeleteGuestPlan> {
-    let mut deletion = DeleteGuest {
+    let deletion = DeleteGuest {
         name: name.into(),
         was_stopped: false,
     };
-    let (effects, (view, guest)) = deletion.check(client)?;
-    deletion.was_stopped = is_stopped(&view, guest);
-    Ok(DeleteGuestPlan(effects.into_plan(deletion)))
+    executor::plan(client, deletion).map(DeleteGuestPlan)
 }
 
 impl_plan!(DeleteGuestPlan => Done);
@@ -206,6 +199,10 @@ impl Request for DeleteGuest {
             effects.losing_in(&view, [Loss::new(LossKind::Guest, name, text)]),
             (view, guest),
         ))
+    }
+
+    fn pin(&mut self, _: &Client, (view, guest): &Self::Found) {
+        self.was_stopped = is_stopped(view, *guest);
     }
 
     fn run(&self, client: &mut Client, (view, guest): Self::Found, _: &Effects) -> Result<Done> {

@@ -8,8 +8,8 @@ use super::{duration_text, order, return_text};
 use crate::ClusterView;
 use crate::Loss;
 use crate::LossKind;
-use crate::cluster::words;
 use crate::operations::guests::lost_images::is_archived;
+use crate::operations::replicas::board_names;
 use crate::plan::executor::Effects;
 
 pub(super) fn of(view: &ClusterView, force_after_s: u16, wake_after_s: Option<u32>) -> Effects {
@@ -57,11 +57,6 @@ pub(super) fn boards(view: &ClusterView) -> (BoardSet, BoardSet) {
     let all: BoardSet = boards.map(|it| it.0).collect();
     let heard = all.iter().filter(|it| view.is_heard(*it)).collect();
     (heard, all - heard)
-}
-
-fn board_names(view: &ClusterView, boards: BoardSet) -> String {
-    let names: Vec<_> = boards.iter().map(|it| view.board_name(it)).collect();
-    words::listed(&names, "and")
 }
 
 /// What is only in the boards' memory.

@@ -19,7 +19,7 @@ use crate::cluster::submit::submit;
 use crate::operations::guests::lifecycle::{RUN_TIMEOUT, wait_running, wait_stopped};
 use crate::operations::replicas::only_copy_note;
 use crate::operations::volumes::{SnapshotInfo, VolumeInfo, volume_name};
-use crate::plan::executor::{Effects, Request, impl_plan, recheck, refusal};
+use crate::plan::executor::{self, Effects, Request, impl_plan, recheck, refusal};
 use crate::plan::planned::Planned;
 use crate::{Client, Code, Loss, LossKind, Result, VolumeSize, Waited};
 
@@ -66,12 +66,7 @@ pub fn plan_rollback(
     client: &mut Client,
     request: &RollbackRequest,
 ) -> Result<Planned<RollbackRequest>> {
-    let (effects, rollback) = request.check(client)?;
-    Ok(effects.into_plan(RollbackRequest {
-        // This also keeps the plan from being executed twice.
-        keep_as: Some(rollback.keep_as.to_string()),
-        ..request.clone()
-    }))
+    executor::plan(client, request.clone())
 }
 
 /// Describes what a rollback to the snapshot `id` does not undo.
@@ -97,12 +92,8 @@ impl Request for RollbackRequest {
     type Output = RolledBack;
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Rollback)> {
-        let (
-            rollback,
-            Self {
-                guest, snapshot, ..
-            },
-        ) = (Rollback::check(client, self)?, self);
+        let (guest, snapshot) = (&self.guest, &self.snapshot);
+        let rollback = Rollback::check(client, self)?;
         let mut steps = vec![format!("{guest} returns to snapshot {snapshot}")];
         let volumes = rollback.guest.on(rollback.current.primary);
         steps.extend(volumes.filter_map(|it| change_since(it, rollback.snapshot.id)));
@@ -113,6 +104,11 @@ impl Request for RollbackRequest {
             Effects::steps(steps).losing_in(&rollback.guest.view, rollback.losses(client)),
             rollback,
         ))
+    }
+
+    /// A fixed name also keeps the plan from being executed twice.
+    fn pin(&mut self, _: &Client, rollback: &Rollback) {
+        self.keep_as = Some(rollback.keep_as.to_string());
     }
 
     fn run(&self, client: &mut Client, before: Rollback, approved: &Effects) -> Result<RolledBack> {

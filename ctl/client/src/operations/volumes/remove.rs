@@ -16,7 +16,7 @@ use super::disks::{
 use super::import::{summarize, thin_bytes};
 use super::job::{Job, Task};
 use crate::cluster::words::listed;
-use crate::plan::executor::{self, Effects, Request, authorize, impl_plan};
+use crate::plan::executor::{self, Effects, Request, authorize, impl_plan, refuse_if_cancelled};
 use crate::plan::loss::Loss;
 use crate::plan::planned::Planned;
 use crate::{Client, ClusterView, Code, Result};
@@ -63,7 +63,8 @@ impl Request for RemoveRequest {
     type Output = VolumeChanged;
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Removal)> {
-        let removal = self.prepare(client)?;
+        let (name, named) = (volume_name(&self.name)?, board_ids(client, &self.boards)?);
+        let removal = Removal::check(client, name, &named)?;
         let step = format!("volume {} is removed", self.name);
         Ok((Effects::step(step).losing(removal.losses()), removal))
     }
@@ -72,13 +73,6 @@ impl Request for RemoveRequest {
         removal.run(client)?;
         client.notes(removal.absent_note(&self.boards));
         Ok(removal.answer(None))
-    }
-}
-
-impl RemoveRequest {
-    fn prepare(&self, client: &mut Client) -> Result<Removal> {
-        let (name, named) = (volume_name(&self.name)?, board_ids(client, &self.boards)?);
-        Removal::check(client, name, &named)
     }
 }
 
@@ -299,6 +293,7 @@ impl Removal {
         if expected(&client.view()?) != expected(&self.view) {
             return Err(Code::StalePlan.error("a guest has the volume by now"));
         }
+        refuse_if_cancelled(client)?;
         Job::new(&self.name, 0, Task::Remove).run(client, &self.view, &boards_of(&self.copies))
     }
 
