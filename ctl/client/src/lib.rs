@@ -40,8 +40,7 @@
 //!
 //! # Layers
 //!
-//! Each is a folder, and uses only those above it in this table, except that a wait for a guest asks [`why`] what holds
-//! it up. The public modules are all at the crate's root.
+//! Each is a folder, and uses only those above it in this table. The public modules are all at the crate's root.
 //!
 //! | layer | modules |
 //! |---|---|
@@ -52,7 +51,8 @@
 //! | … on guests | [`guests`], [`migrate`], [`scheduling`], [`protection`], [`policy`], [`guest_agent`] |
 //! | … on data | [`volumes`], [`replicas`], [`snapshots`], [`templates`] |
 //! | … on load balancing | [`services`], [`groups`] |
-//! | `queries` | [`status`], [`why`], [`metrics`], [`inventory`] |
+//! | … on any of these | [`why`] |
+//! | `queries` | [`status`], [`metrics`], [`inventory`] |
 //! | `workflows` for a guest | [`create`], [`clone`], [`save`], [`restore`] |
 //! | … for the cluster | [`startup`], [`apply`], [`upgrade`], [`backup`], [`kept_config`], [`managed`] |
 
@@ -101,13 +101,13 @@ pub use operations::services;
 pub use operations::snapshots;
 pub use operations::templates;
 pub use operations::volumes;
+pub use operations::why;
 pub use plan::loss::{Loss, LossKind, SnapshotName, VolumeFingerprint, VolumeSize};
 pub use plan::planned::{Cancellable, Planned};
 pub use plan::{Done, Plan, Preview};
 pub use queries::inventory;
 pub use queries::metrics;
 pub use queries::status;
-pub use queries::why;
 pub use workflows::apply;
 pub use workflows::backup;
 pub use workflows::clone;

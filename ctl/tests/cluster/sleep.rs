@@ -15,7 +15,7 @@ fn a_guest_that_sleeps_is_shown_so_and_woken() {
         (&false.into(), &"running".into())
     );
     let wake = ["guest", "wake", "web"];
-    assert_eq!(boards.says(0, &wake), "web does not sleep\n");
+    assert_eq!(boards.says(0, &wake), "web is not suspended\n");
     let number = web["number"].as_u64().unwrap();
     boards.sleeps(GuestId(number as u16));
     let status = boards.well();
@@ -36,7 +36,7 @@ fn a_guest_that_sleeps_is_shown_so_and_woken() {
     assert!(why.contains("it has suspended itself"), "{why}");
     let woken = boards.says(0, &wake);
     assert!(woken.starts_with("web wakes, on "), "{woken}");
-    assert_eq!(boards.says(0, &wake), "web does not sleep\n");
+    assert_eq!(boards.says(0, &wake), "web is not suspended\n");
     boards.says(0, &["guest", "stop", "web", "--wait"]);
     let refused = boards.says(3, &wake);
     assert!(refused.contains("web does not run"), "{refused}");

@@ -107,7 +107,7 @@ impl ClusterConfig {
         let secret = secret::read(&key_file)?.ok_or_else(|| {
             Code::File.error(format!(
                 "the cluster's key {} is missing. If the boards were packed on another machine, copy it from there, or \
-                 give its path with --key. For a new cluster, `hearth pack` creates it",
+                 give its path with --key. For a new cluster, `hearth up`, `flash` or `pack` creates it",
                 key_file.display()
             ))
         })?;

@@ -288,6 +288,16 @@ pub(crate) fn names_are(names: &[String]) -> String {
     format!("{} {verb}", listed(names, "and"))
 }
 
+/// Formats seconds in the largest unit that divides them.
+pub(crate) fn duration_text(seconds: impl Into<u32>) -> String {
+    let seconds = seconds.into();
+    match seconds {
+        3_600.. if seconds.is_multiple_of(3_600) => format!("{} h", seconds / 3_600),
+        60.. if seconds.is_multiple_of(60) => format!("{} min", seconds / 60),
+        _ => format!("{seconds} s"),
+    }
+}
+
 /// Joins names as in "a, b and c", with `word` as the conjunction.
 pub fn listed(names: &[String], word: &str) -> String {
     match names {
@@ -403,8 +413,8 @@ pub fn denied(why: Denied) -> &'static str {
             "no complete copy of its data would be left. `hearth why` shows where the copies are"
         }
         Denied::Unaccounted => {
-            "a voter is offline, and may have a newer cluster state. Switch it on, or name it with --lost if it will \
-             stay off until the reform is done"
+            "a voter is offline, and may have a newer cluster state. Switch it on. Name it with --lost only if it will \
+             never return with that state"
         }
     }
 }

@@ -21,3 +21,4 @@ pub mod services;
 pub mod snapshots;
 pub mod templates;
 pub mod volumes;
+pub mod why;

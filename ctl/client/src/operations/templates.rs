@@ -290,7 +290,7 @@ impl Request for AddTemplateRequest {
         let step = match boards.is_empty() {
             true => format!("all pools have template {name} already"),
             false => format!(
-                "template {name} ({}) is sent to {}",
+                "send template {name} ({}) to {}",
                 Size(upload.bytes),
                 board_names(&upload.pools.view, boards)
             ),
@@ -425,7 +425,7 @@ impl Request for DeleteTemplateRequest {
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Pools)> {
         let (name, pools) = (volume_name(&self.name)?, Pools::query(client)?);
-        let effects = Effects::step(format!("template {name} is deleted"));
+        let effects = Effects::step(format!("delete template {name}"));
         Ok((effects.losing(pools.losses(&self.name)?), pools))
     }
 

@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use cluster_proto::guest_from_state::guest_definition;
 use cluster_proto::ids::GuestId;
 use el2_hyp::volume::Label;
 use hearth_pack::Size;
@@ -127,11 +126,8 @@ impl Loss {
 
     /// The loss of a running guest's memory.
     pub(crate) fn memory(view: &ClusterView, guest: GuestId) -> Self {
-        let (name, definition) = (view.guest_name(guest), guest_definition(&view.state, guest));
-        let size = definition.map_or(String::new(), |it| {
-            format!(" ({} MiB)", it.guest.memory.get())
-        });
-        let text = format!("guest {name} is stopped, and its memory is lost{size}");
+        let (name, mib) = (view.guest_name(guest), view.ram_mib(guest));
+        let text = format!("guest {name} will be stopped, and its memory is lost ({mib} MiB)");
         Self::new(LossKind::Memory, &name, text)
     }
 

@@ -3,4 +3,3 @@
 pub mod inventory;
 pub mod metrics;
 pub mod status;
-pub mod why;

@@ -11,8 +11,6 @@ const LAYERS: [&str; 6] = [
     "queries",
     "workflows",
 ];
-/// These wait for a guest, and ask `why` what holds it up.
-const EXCEPTIONS: [&str; 2] = ["lifecycle.rs uses queries", "shutdown.rs uses queries"];
 
 fn find_upward_imports(folder: &Path, higher: &[&str], found: &mut Vec<String>) {
     for path in fs::read_dir(folder).unwrap().map(|it| it.unwrap().path()) {
@@ -39,6 +37,5 @@ fn no_layer_uses_a_higher_one() {
     for (at, layer) in LAYERS.iter().enumerate() {
         find_upward_imports(&source.join(layer), &LAYERS[at + 1..], &mut found);
     }
-    found.sort();
-    assert_eq!(found, EXCEPTIONS);
+    assert!(found.is_empty(), "{found:?}");
 }

@@ -350,7 +350,7 @@ mod tests {
                 troubles.contains(&format!("about to start on {steady}")),
                 "{troubles}"
             );
-            let why = crate::queries::why::explain(&scene.0, WEB).unwrap();
+            let why = crate::operations::why::explain(&scene.0, WEB).unwrap();
             assert_eq!(why.would_go.as_deref(), Some(steady));
         }
     }

@@ -457,8 +457,8 @@ impl Client {
 
     fn nobody_answers(&self) -> Error {
         Code::Unreachable.error(format!(
-            "no board of cluster {} answers (tried {}). Are the boards on (`hearth up` starts those of a lab), is this \
-             machine on their network, and were they packed with this key?",
+            "no board of cluster {} answers (tried {}). Are the boards on, is this machine on their network, and were \
+             they packed with this key? `hearth up` starts a lab, and `hearth lab restart BOARD` a board that was killed",
             self.outline.cluster,
             self.asked()
         ))

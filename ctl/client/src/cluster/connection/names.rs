@@ -70,6 +70,10 @@ impl ClusterView {
                 "{name} is a group, not a guest: `hearth group {name}` lists its members"
             ));
         }
+        if self.state.boards().any(|it| it.1.name == name) {
+            let why = format!("{name} is a board, not a guest: `hearth status` shows how it is");
+            return Code::NotFound.error(why);
+        }
         let names: Vec<_> = self
             .visible_guests()
             .map(|it| it.1.spec.name.as_str())

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use cluster_proto::client::{Question, gather};
+use cluster_proto::guest_from_state::guest_definition;
 use cluster_proto::ids::{BoardId, BoardSet, Era, GuestId, GuestSet};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::progress::Progress;
@@ -139,6 +140,12 @@ impl ClusterView {
             || !is_complete
             || later.any(|it| it.what == EventKind::Created && it.name == name)
             || is_owned(self) && !is_owned(earlier)
+    }
+
+    /// The memory that a guest sees, without its flash and overlays. It is 0 if there is no such guest.
+    pub(crate) fn ram_mib(&self, guest: GuestId) -> u32 {
+        let total = self.state.guest(guest).map_or(0, |it| it.spec.memory_mib);
+        guest_definition(&self.state, guest).map_or(total, |it| it.guest.memory.get())
     }
 
     /// Whether a guest's group is about to delete it.

@@ -8,9 +8,6 @@ use cluster_proto::state::types::{Guest, Membership, Operation, Phase};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Loss;
-use crate::LossKind;
-use crate::Planned;
 use crate::cluster::submit::{share_cores, submit};
 use crate::cluster::wait::wait_until;
 use crate::cluster::words;
@@ -18,7 +15,7 @@ use crate::operations::guests::stopping;
 use crate::operations::migrate::progress::{self, MigrationProgress};
 use crate::operations::protection::obstacles;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
-use crate::{Client, ClusterView, Code, Done, Result, Wait, Waited};
+use crate::{Client, ClusterView, Code, Done, Loss, LossKind, Planned, Result, Wait, Waited};
 
 /// Moves all guests off a board, and keeps others away.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

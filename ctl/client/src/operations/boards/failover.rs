@@ -5,12 +5,9 @@ use cluster_proto::state::types::Operation;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Loss;
-use crate::LossKind;
-use crate::Planned;
 use crate::cluster::submit::{accepted, submit};
 use crate::plan::executor::{self, Effects, Request, impl_plan};
-use crate::{Client, Code, Done, Result};
+use crate::{Client, Code, Done, Loss, LossKind, Planned, Result};
 
 /// Turns failover on or off.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

@@ -3,11 +3,8 @@
 use hearth_pack::secret;
 use sha2::{Digest as _, Sha256};
 
-use crate::Loss;
-use crate::LossKind;
-use crate::Planned;
 use crate::plan::executor::{Effects, Request, impl_plan, stale_plan};
-use crate::{Client, ClusterConfig, Code, Done, Result};
+use crate::{Client, ClusterConfig, Code, Done, Loss, LossKind, Planned, Result};
 
 /// Writes a new key file, and keeps the former key beside it.
 ///

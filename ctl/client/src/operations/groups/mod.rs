@@ -14,12 +14,11 @@ use cluster_proto::state::types::Operation;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Planned;
 use crate::operations::guests::addresses::LearnedAddressTable;
 use crate::plan::batch::Batch;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::loss::Loss;
-use crate::{Client, ClusterView, Done, Result, Wait, Waited};
+use crate::{Client, ClusterView, Done, Planned, Result, Wait, Waited};
 
 pub(crate) use follow::follow_roll;
 pub(crate) use losses::{endangered_by_size, member_losses, scaling_loss};
@@ -157,7 +156,7 @@ fn execute_and_wait(client: &mut Client, batch: Batch, name: &str, wait: Wait) -
     };
     let goal = match client.view()?.state.group_named(name) {
         Some(_) => format!("all members of {name} are ready"),
-        None => format!("{name} and its members are gone"),
+        None => format!("group {name} and its members are gone"),
     };
     Ok(Done::with_goal(&done, &goal, waited))
 }

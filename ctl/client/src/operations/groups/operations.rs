@@ -12,14 +12,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::status::services_of;
-use crate::Loss;
-use crate::LossKind;
 use crate::cluster::connection::{parse_name, require_services, template_name};
 use crate::cluster::submit::rehearse;
 use crate::cluster::words;
 use crate::operations::guests::addresses::LearnedAddressTable;
 use crate::plan::batch::Batch;
-use crate::{ClusterView, Code, Result, Wait, WithCode as _};
+use crate::{ClusterView, Code, Loss, LossKind, Result, Wait, WithCode as _};
 
 /// The bounds of a group's size.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]

@@ -131,7 +131,7 @@ mod tests {
     use crate::testing::{ALPHA, Scene, WEB};
 
     fn why(scene: &Scene) -> String {
-        crate::queries::why::explain(&scene.0, WEB)
+        crate::operations::why::explain(&scene.0, WEB)
             .unwrap()
             .notes
             .join("\n")

@@ -9,16 +9,13 @@ use cluster_proto::state::types::{Operation, Phase, Wanted};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Loss;
-use crate::LossKind;
-use crate::Planned;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_until;
 use crate::cluster::words::listed;
 use crate::operations::replicas::{board_names, boards_of, names_of};
+use crate::operations::why;
 use crate::plan::executor::{self, Effects, Request, impl_plan, stale_plan};
-use crate::queries::why;
-use crate::{Client, ClusterView, Code, Done, Result, Wait, Waited};
+use crate::{Client, ClusterView, Code, Done, Loss, LossKind, Planned, Result, Wait, Waited};
 
 /// How long a guest may take to stop or to start.
 pub(crate) const RUN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -111,16 +108,16 @@ impl Request for Power {
         let epoch = view.state.epoch(guest);
         let want = |wanted| Operation::Want { guest, wanted };
         let (operation, intent, goal, result) = match action {
-            PowerAction::Start => (want(Wanted::Running), "is to run", Phase::Running, "runs"),
+            PowerAction::Start => (want(Wanted::Running), "will start", Phase::Running, "runs"),
             PowerAction::Stop => (
                 want(Wanted::Stopped),
-                "is to stop",
+                "will stop",
                 Phase::Unowned,
                 "is stopped",
             ),
             PowerAction::Restart => (
                 Operation::Restart { guest },
-                "is to restart",
+                "will restart",
                 Phase::Running,
                 "runs",
             ),
@@ -129,7 +126,18 @@ impl Request for Power {
         client.notes(warnings_for(&view, guest, action));
         client.notes(absent_board_warning(&view, guest, action));
         if !wait.waits() {
-            return Ok(Done::new(format!("{name} {intent}")));
+            let is_so_already = match action {
+                PowerAction::Start => view
+                    .state
+                    .guest(guest)
+                    .is_some_and(|it| (it.wanted, it.phase) == (Wanted::Running, goal)),
+                PowerAction::Stop => is_stopped(&view, guest),
+                PowerAction::Restart => false,
+            };
+            return Ok(Done::new(match is_so_already {
+                true => format!("{name} {result} already"),
+                false => format!("{name} {intent}"),
+            }));
         }
         let waited = wait_until(client, wait.timeout(), &mut |view| {
             let Some(now) = view.state.guest(guest) else {
@@ -148,7 +156,7 @@ impl Request for Power {
         Ok(Done::after(
             waited,
             format!("{name} {result}"),
-            format!("{name} {intent}; the cluster keeps trying, but it is not so yet:"),
+            format!("{name} {intent} as soon as it can; the cluster keeps trying:"),
         ))
     }
 }
@@ -259,7 +267,7 @@ pub fn wake(client: &mut Client, name: &str) -> Result<Done> {
         )));
     };
     if !view.is_asleep(guest) {
-        return Ok(Done::new(format!("{name} does not sleep")));
+        return Ok(Done::new(format!("{name} is not suspended")));
     }
     let awake = client.query(
         board,

@@ -11,17 +11,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::lifecycle::{PowerAction, find_for, is_stopped, warnings_for};
-use super::stopping::{duration_text, progress};
-use crate::Loss;
-use crate::LossKind;
-use crate::Planned;
+use super::stopping::progress;
 use crate::cluster::connection::require_services;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_asking;
-use crate::cluster::words;
+use crate::cluster::words::{self, duration_text};
+use crate::operations::why;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
-use crate::queries::why;
-use crate::{Client, ClusterView, Code, Done, Result, Wait};
+use crate::{Client, ClusterView, Code, Done, Loss, LossKind, Planned, Result, Wait};
 
 /// How long a request without force stays in effect, unless the client waits longer. It covers a slow shutdown, and
 /// ends soon enough that the operator still remembers it.

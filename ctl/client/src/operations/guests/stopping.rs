@@ -8,6 +8,7 @@ use cluster_proto::state::types::{Operation, PowerOffAction, ShutdownMode, Wante
 use hearth_pack::FullClusterState;
 
 use crate::ClusterView;
+use crate::cluster::words::duration_text;
 
 /// Describes a guest's shutdown, if its button is being pressed.
 pub(crate) fn progress(view: &ClusterView, guest: GuestId) -> Option<String> {
@@ -58,11 +59,4 @@ pub(crate) fn longest_grace(view: &ClusterView) -> Duration {
         .guests()
         .filter_map(|it| view.state.forced_shutdown(it.0));
     Duration::from_secs(forced.map(|it| it.timeout_s).max().unwrap_or(0).into())
-}
-
-pub(super) fn duration_text(seconds: u16) -> String {
-    match seconds {
-        60.. if seconds.is_multiple_of(60) => format!("{} min", seconds / 60),
-        _ => format!("{seconds} s"),
-    }
 }

@@ -17,12 +17,12 @@ use cluster_proto::state::types::{Operation, ShutdownStage};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Planned;
 use crate::cluster::connection::require_services;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_for;
+use crate::cluster::words::duration_text;
 use crate::plan::executor::{Effects, Request, impl_plan};
-use crate::{Client, ClusterView, Code, Done, Result, Wait};
+use crate::{Client, ClusterView, Code, Done, Planned, Result, Wait};
 use watch::Watch;
 
 /// What a wait allows for flushing and halting, beyond the guests' time.
@@ -86,7 +86,7 @@ pub fn plan_shutdown(
 }
 
 fn out_of_range(what: &str, least: u32, most: impl Into<u32>) -> crate::Error {
-    let most = duration_text(most.into());
+    let most = duration_text(most);
     Code::InvalidRequest.error(format!("{what} must be between {least} s and {most}"))
 }
 
@@ -207,13 +207,5 @@ fn return_text(wake_after_s: Option<u32>) -> String {
             duration_text(seconds)
         ),
         None => "starts again when its boards' power is switched off and on".into(),
-    }
-}
-
-fn duration_text(seconds: u32) -> String {
-    match seconds {
-        3_600.. if seconds.is_multiple_of(3_600) => format!("{} h", seconds / 3_600),
-        60.. if seconds.is_multiple_of(60) => format!("{} min", seconds / 60),
-        _ => format!("{seconds} s"),
     }
 }

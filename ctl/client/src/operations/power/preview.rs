@@ -4,13 +4,12 @@ use cluster_proto::ids::{BoardId, BoardSet, GuestSet};
 use cluster_proto::state::types::Digest;
 use hearth_pack::FullClusterState;
 
-use super::{duration_text, order, return_text};
-use crate::ClusterView;
-use crate::Loss;
-use crate::LossKind;
+use super::{order, return_text};
+use crate::cluster::words::duration_text;
 use crate::operations::guests::lost_images::is_archived;
 use crate::operations::replicas::board_names;
 use crate::plan::executor::Effects;
+use crate::{ClusterView, Loss, LossKind};
 
 pub(super) fn of(view: &ClusterView, force_after_s: u16, wake_after_s: Option<u32>) -> Effects {
     let state = &view.state;
@@ -18,7 +17,7 @@ pub(super) fn of(view: &ClusterView, force_after_s: u16, wake_after_s: Option<u3
         format!(
             "shut down {}, and pull the plug of any that still runs after {}",
             order::names(state, wave),
-            duration_text(force_after_s.into())
+            duration_text(force_after_s)
         )
     }));
     let (heard, absent) = boards(view);

@@ -14,12 +14,11 @@ use cluster_proto::state::types::{Operation, Protection, Wanted};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Planned;
 use crate::base::ids::ProtectionKind;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::POLL_INTERVAL;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
-use crate::{Client, ClusterView, Code, Done, Result, Wait};
+use crate::{Client, ClusterView, Code, Done, Planned, Result, Wait};
 
 pub use checkpoints::{CheckpointRates, CheckpointStats};
 pub use obstacles::ObstacleId;

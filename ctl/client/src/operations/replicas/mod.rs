@@ -109,7 +109,7 @@ impl fmt::Display for ReplicaSetStatus {
         if let Some(board) = &self.forced {
             write!(
                 f,
-                "it uses the copy of its volumes on {board}, which an operator has forced"
+                "the copy of its volumes on {board} has been chosen as the valid one"
             )
         } else if current.is_empty() {
             let all: Vec<_> = self.boards.iter().map(|it| it.board.clone()).collect();
@@ -293,7 +293,7 @@ pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
     let others = lagging.iter().map(describe).collect::<Vec<_>>().join("; ");
     let in_sync = view.state.in_sync(id).len();
     let mut text = format!("{in_sync} of {} copies: {others}", in_sync + lagging.len());
-    if let Some(vacancy) = view.state.vacancy(id) {
+    if let Some(vacancy) = view.state.vacancy(id).filter(|_| view.leader.is_some()) {
         let left = vacancy
             .after
             .0
@@ -303,7 +303,8 @@ pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
             _ if !(view.state.boards()).any(|it| view.state.may_volunteer(id, it.0)) => {
                 ". No other board can hold a copy".into()
             }
-            0 => ". A new copy will be made once a board has space for it (`hearth volume list`)"
+            0 => ". A new copy will be made once a board has space for it, and no unused volume of the same name \
+                  (`hearth volume list`)"
                 .into(),
             minutes => format!(". A new copy will be made in {minutes} min"),
         };

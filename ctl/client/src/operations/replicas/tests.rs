@@ -4,8 +4,8 @@ use cluster_proto::ids::{Incarnation, Tenure};
 use cluster_proto::state::types::{Observation, Operation};
 
 use super::*;
+use crate::operations::why;
 use crate::queries::status::ClusterStatus;
-use crate::queries::why;
 use crate::testing::{ALPHA, BETA, GAMMA, Scene, WEB};
 
 /// What `hearth why` says of `web`, and what `hearth status` finds wrong with it.

@@ -129,8 +129,8 @@ mod tests {
     use cluster_proto::wire::note::Note;
 
     use super::*;
+    use crate::operations::why;
     use crate::queries::status::ClusterStatus;
-    use crate::queries::why;
     use crate::testing::{ALPHA, BETA, Scene, WEB};
 
     /// A guest with new replicated volumes and no owner, of which alpha and beta report this.

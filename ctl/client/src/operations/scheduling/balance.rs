@@ -4,13 +4,12 @@ use cluster_proto::state::types::Operation;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Planned;
 use crate::cluster::submit::submit;
 use crate::operations::boards::load;
 use crate::operations::guests::health;
 use crate::operations::migrate::{self, Migration, MigrationReport};
 use crate::plan::executor::{self, Effects, Request, impl_plan};
-use crate::{Client, Done, Result, Wait};
+use crate::{Client, Done, Planned, Result, Wait};
 
 pub use super::advice::{BalanceStatus, HoldReason, SuggestedMigration};
 

@@ -7,12 +7,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::shares::{Placement, check_use, place};
-use crate::ClusterView;
-use crate::Planned;
 use crate::cluster::submit::submit;
 use crate::operations::migrate::{self, Migration, MigrationReport};
 use crate::plan::executor::{self, Effects, Request, impl_plan};
-use crate::{Client, Code, Done, Result, Wait, WithCode as _};
+use crate::{Client, ClusterView, Code, Done, Planned, Result, Wait, WithCode as _};
 
 /// Whether a guest's cap follows its demand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -57,7 +57,7 @@ pub fn check_use(guest: &Guest, percent: u16) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "{name} has vCPUs for {most} % of a core, and cannot use more"
+        "{name} can use at most {most} % of a core: 100 % for each of its vCPUs"
     ))
 }
 

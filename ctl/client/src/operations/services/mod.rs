@@ -11,15 +11,12 @@ use hearth_pack::AddressMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Loss;
-use crate::LossKind;
-use crate::Planned;
 use crate::cluster::wait::wait_asking;
 use crate::cluster::words::listed;
 use crate::operations::guests::addresses::LearnedAddressTable;
 use crate::plan::batch::Batch;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
-use crate::{Client, ClusterView, Code, Done, Result, Waited};
+use crate::{Client, ClusterView, Code, Done, Loss, LossKind, Planned, Result, Waited};
 
 pub use operations::ServiceRequest;
 pub(crate) use operations::plan_create_by;

@@ -43,7 +43,7 @@ impl Request for DeleteSnapshotRequest {
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Deletion)> {
         let deletion = Deletion::check(client, self)?;
-        let step = format!("snapshot {} of {} is deleted", self.snapshot, self.guest);
+        let step = format!("delete snapshot {} of {}", self.snapshot, self.guest);
         Ok((
             Effects::step(step).losing(deletion.losses(client)),
             deletion,

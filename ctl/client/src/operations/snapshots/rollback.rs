@@ -94,11 +94,11 @@ impl Request for RollbackRequest {
     fn check(&self, client: &mut Client) -> Result<(Effects, Rollback)> {
         let (guest, snapshot) = (&self.guest, &self.snapshot);
         let rollback = Rollback::check(client, self)?;
-        let mut steps = vec![format!("{guest} returns to snapshot {snapshot}")];
+        let mut steps = vec![format!("roll {guest} back to snapshot {snapshot}")];
         let volumes = rollback.guest.on(rollback.current.primary);
         steps.extend(volumes.filter_map(|it| change_since(it, rollback.snapshot.id)));
         if rollback.is_wanted_running() && !self.stopped {
-            steps.push(format!("{guest} boots again afterwards"));
+            steps.push(format!("boot {guest} again afterwards"));
         }
         Ok((
             Effects::steps(steps).losing_in(&rollback.guest.view, rollback.losses(client)),

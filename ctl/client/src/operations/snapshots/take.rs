@@ -87,7 +87,7 @@ impl Request for TakeSnapshotRequest {
     type Output = SnapshotChanged;
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Prepared)> {
-        let step = format!("snapshot {} of {} is taken", self.snapshot, self.guest);
+        let step = format!("take snapshot {} of {}", self.snapshot, self.guest);
         Ok((Effects::step(step), prepare(client, self)?))
     }
 

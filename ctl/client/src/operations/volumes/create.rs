@@ -97,7 +97,7 @@ impl Request for CreateVolumeRequest {
         let (name, size) = (&creation.spec.name, Size(creation.spec.bytes));
         let boards = listed(&name_list(&creation.view, &creation.boards), "and");
         Ok((
-            Effects::step(format!("volume {name} ({size}) is created on {boards}")),
+            Effects::step(format!("create volume {name} ({size}) on {boards}")),
             creation,
         ))
     }
@@ -182,10 +182,13 @@ fn boards_with_space(
     disks.retain(|(_, disk)| disk.volume(name).is_some() || spec.check_on(disk).is_ok());
     if disks.len() < copies {
         return Err(obstacle.unwrap_or_else(|| {
+            let boards = match disks.len() {
+                0 => "no board has".into(),
+                1 => "only one board has".into(),
+                count => format!("only {count} boards have"),
+            };
             Code::NoSpace.error(format!(
-                "only {} of the boards have space for it: \
-                 `hearth volume list` shows how much each has",
-                disks.len()
+                "{boards} space for it: `hearth volume list` shows how much each has"
             ))
         }));
     }
@@ -402,7 +405,7 @@ fn missing_on(
     }
     Err(match &name_list(view, expected)[..] {
         [] => Code::InvalidRequest.error(format!(
-            "say on which boards: `--board {}`; for a guest with `copies = 2` on two of them",
+            "no guest needs a volume {name} yet, so choose its boards: add `--board {}`, or `--copies 2` for two copies",
             disks.first().map_or("BOARD", |it| &it.1.board)
         )),
         [one] => Code::AlreadyExists.error(format!(

@@ -80,7 +80,7 @@ impl Request for DiffRequest {
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Diff)> {
         let (diff, Self { name, from, to, .. }) = (Diff::check(client, self)?, self);
-        let step = format!("the snapshots {from} and {to} of volume {name} are compared");
+        let step = format!("compare the snapshots {from} and {to} of volume {name}");
         Ok((Effects::step(step).losing(diff.losses.clone()), diff))
     }
 

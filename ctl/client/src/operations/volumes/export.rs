@@ -82,7 +82,7 @@ impl Request for ExportRequest {
         let export = Export::check(client, self)?;
         let size = Size(export.copies[0].bytes);
         let step = format!(
-            "volume {} ({size}) is written to {}",
+            "write volume {} ({size}) to {}",
             self.name,
             self.file.display()
         );

@@ -43,7 +43,7 @@ impl Request for ForceRequest {
     fn check(&self, client: &mut Client) -> Result<(Effects, Forced)> {
         let (forced, Self { guest, board }) = (prepare(client, self)?, self);
         let step = match forced.losses.iter().any(|it| it.kind == LossKind::Rollback) {
-            true => format!("{guest} is rolled back to the copy on {board}"),
+            true => format!("roll {guest} back to the copy on {board}"),
             false => format!("{board} has all data of {guest}, as far as the cluster knows"),
         };
         Ok((

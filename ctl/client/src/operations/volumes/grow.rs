@@ -73,7 +73,7 @@ impl Request for GrowRequest {
         let size = Size(u64::from(mib) << 20);
         let boards = listed(&name_list(&view, &targets.boards), "and");
         Ok((
-            Effects::step(format!("volume {name} grows to {size} on {boards}")),
+            Effects::step(format!("grow volume {name} to {size} on {boards}")),
             (view, targets),
         ))
     }

@@ -269,8 +269,8 @@ impl Disk {
                 "{board} is still creating the volume {name}: if that command has ended, try again in a few seconds"
             ))),
             Some(it) if it.used => Err(Code::Conflict.error(format!(
-                "the volume {name} of {board} belongs to a guest: run `hearth apply` without \
-                 that guest or disk first, or `hearth guest delete` for a clone"
+                "the volume {name} of {board} belongs to a guest. First remove that guest or disk from cluster.toml \
+                 and run `hearth apply`, or use `hearth guest delete` if a command made the guest"
             ))),
             Some(it) => Ok(it),
         }

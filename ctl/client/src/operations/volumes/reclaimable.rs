@@ -58,7 +58,7 @@ pub fn largest(view: &ClusterView, board: BoardId, disk: &Disk) -> Option<String
     let lines = items.iter().take(MAX_LISTED).map(|it| {
         let size = it.bytes.map(|it| format!(" ({})", Size(it)));
         format!(
-            "{}{}, by `{}`",
+            "{}{} with `{}`",
             it.what,
             size.unwrap_or_default(),
             it.command
@@ -67,7 +67,7 @@ pub fn largest(view: &ClusterView, board: BoardId, disk: &Disk) -> Option<String
     let lines = Vec::from_iter(lines);
     (!lines.is_empty()).then(|| {
         format!(
-            "the most space on {} can be had from {}",
+            "to free the most space on {}, remove {}",
             disk.board,
             lines.join("; ")
         )
@@ -144,7 +144,7 @@ fn of_volume(view: &ClusterView, board: BoardId, volume: &VolumeInfo) -> Option<
         bytes: volume.snapshot_bytes,
         what: match kept.count() {
             0 => format!("snapshot {oldest} of {name}"),
-            others => format!("the {} snapshots of {name}, the oldest first", others + 1),
+            others => format!("the oldest of the {} snapshots of {name}", others + 1),
         },
         command: format!(
             "hearth guest snapshot {} {oldest} --delete",

@@ -71,14 +71,13 @@ impl Request for MoveRequest {
             .iter()
             .map(|it| format!("`hearth volume remove {it} --board {old}`"))
             .collect();
-        let is = if complete == Some(true) {
-            "is"
+        let verb = if complete == Some(true) {
+            "has moved"
         } else {
-            "will be"
+            "is moving"
         };
         let done = format!(
-            "the copy of {} that was on {old} {is} on {new}. What is on {old} is unused \
-             now: {} frees its space",
+            "the copy of {} {verb} from {old} to {new}. What is on {old} is unused now: {} frees its space",
             listed(&names, "and"),
             listed(&commands, "and")
         );

@@ -65,7 +65,7 @@ impl Request for RemoveRequest {
     fn check(&self, client: &mut Client) -> Result<(Effects, Removal)> {
         let (name, named) = (volume_name(&self.name)?, board_ids(client, &self.boards)?);
         let removal = Removal::check(client, name, &named)?;
-        let step = format!("volume {} is removed", self.name);
+        let step = format!("remove volume {}", self.name);
         Ok((Effects::step(step).losing(removal.losses()), removal))
     }
 
@@ -95,11 +95,7 @@ impl Request for ImportRequest {
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Removal)> {
         let removal = self.prepare(client)?;
-        let step = format!(
-            "volume {} is filled from {}",
-            self.name,
-            self.image.display()
-        );
+        let step = format!("fill volume {} from {}", self.name, self.image.display());
         Ok((Effects::step(step).losing(removal.losses()), removal))
     }
 

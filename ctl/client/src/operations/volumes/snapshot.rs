@@ -57,10 +57,7 @@ impl Request for SnapshotRequest {
     fn check(&self, client: &mut Client) -> Result<(Effects, Snapshot)> {
         let snapshot = Snapshot::check(client, self)?;
         let size = Size(snapshot.copies[0].bytes);
-        let step = format!(
-            "volume {} ({size}) is copied to {}",
-            self.name, self.snapshot
-        );
+        let step = format!("copy volume {} ({size}) to {}", self.name, self.snapshot);
         Ok((Effects::step(step), snapshot))
     }
 

@@ -1,6 +1,5 @@
 //! Derives the cluster's status from a view, without further queries.
 
-use cluster_proto::guest_from_state::guest_definition;
 use cluster_proto::ids::{BoardId, GuestId, Incarnation, StorageId};
 use cluster_proto::placement::{free_mib, missing_spare};
 use cluster_proto::state::types::{Board, Guest, Phase};
@@ -23,15 +22,12 @@ use crate::operations::services::{ServiceReports, ServiceStatus};
 impl ClusterStatus {
     /// The status of the cluster with that name, as far as the view shows it.
     pub fn of(cluster: &str, view: &ClusterView) -> Self {
-        let (reports, loads) = (&ServiceReports::default(), &[]);
-        Self::from_sources(
-            cluster,
-            &Sources {
-                view,
-                reports,
-                loads,
-            },
-        )
+        let sources = Sources {
+            view,
+            reports: &ServiceReports::default(),
+            loads: &[],
+        };
+        Self::from_sources(cluster, &sources)
     }
 
     /// The same, with what boards report about addresses, services and groups.
@@ -162,8 +158,7 @@ fn guest_status(
         epoch,
         vcpus: guest.spec.vcpus,
         memory_mib: guest.spec.memory_mib,
-        ram_mib: guest_definition(&view.state, id)
-            .map_or(guest.spec.memory_mib, |it| it.guest.memory.get()),
+        ram_mib: view.ram_mib(id),
         priority: guest.spec.priority,
         policy: view.state.guest_policy(id).into(),
         failures: guest.failures,

@@ -2,11 +2,11 @@
 
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::limits::RECOVERY_TIMEOUT;
-use cluster_proto::wire::note::Note;
 
 use super::Quorum;
 use crate::ClusterView;
 use crate::cluster::words::{listed, names_are};
+use crate::operations::boards::quorum::blocked_return;
 
 /// Explains why there is no leader, and which voters must return.
 pub(crate) fn no_leader(view: &ClusterView, quorum: &Quorum) -> String {
@@ -56,41 +56,11 @@ pub(crate) fn no_leader(view: &ClusterView, quorum: &Quorum) -> String {
     )
 }
 
-/// Explains why the board with the newest cluster state does not re-form the cluster by itself, if it reports a reason.
-pub(crate) fn blocked_return(view: &ClusterView) -> Option<String> {
-    let (newest, unheard, newer) = view.state.board_set().iter().find_map(|board| {
-        view.report(board)?
-            .notes
-            .iter()
-            .find_map(|note| match *note {
-                Note::ReturnBlocked { unheard, newer } => Some((board, unheard, newer)),
-                _ => None,
-            })
-    })?;
-    let name = |board: BoardId| view.board_name(board);
-    let names = |boards: BoardSet| listed(&boards.iter().map(name).collect::<Vec<_>>(), "and");
-    let newest = name(newest);
-    let reform = format!("`hearth reform {newest}` continues from the state on {newest}");
-    Some(match newer.is_empty() {
-        true => format!(
-            "too few voters still have the cluster state, and {newest} waits to hear {0}, where a newer one may be. \
-             Switch on or reconnect {0}; if no other part of the cluster runs, {reform}",
-            names(unheard)
-        ),
-        false => format!(
-            "the cluster state on {newest} is older than the package of {}, so the cluster may have continued \
-             without {newest}. Reconnect any boards that are cut off; if no other part of the cluster runs, {reform}, \
-             and `hearth apply` brings that up to date",
-            names(newer)
-        ),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::operations::why;
     use crate::queries::status::types::ClusterStatus;
-    use crate::queries::why;
     use crate::testing::{BETA, GAMMA, Scene, WEB};
 
     /// What `status` says first when alpha has this note. `why` has to say the same.

@@ -17,13 +17,11 @@ mod types;
 use crate::{Client, ClusterView, Result};
 
 pub use crate::operations::boards::links::Links;
-pub(crate) use crate::operations::boards::links::out_of_reach;
 pub use crate::operations::boards::quorum::Quorum;
 pub(crate) use crate::operations::boards::quorum::quorum;
 pub use backups::{LastBackup, TrialId};
 pub use board_loss::{BoardLoss, FailoverOutcome, GuestFailover};
 pub use details::StatusDetails;
-pub(crate) use leaderless::blocked_return;
 pub use top::{BoardUsage, GuestUsage, Top, top};
 pub use types::{BoardStatus, ClusterStatus, GuestList, GuestStatus};
 

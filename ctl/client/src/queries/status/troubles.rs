@@ -58,13 +58,10 @@ pub(super) fn troubles(
     for ((id, _), board) in view.state.boards().zip(&status.boards) {
         troubles.extend(board_troubles(board, status, view.grace_left_s(id), advice));
     }
-    let (faults, mismatches) = (status.links.faults.iter(), package_mismatches(view));
+    let faults = status.links.faults.iter();
     troubles.extend(faults.map(|it| TroubleId::LinkFault.with(it)));
-    troubles.extend(
-        mismatches
-            .iter()
-            .map(|it| TroubleId::PackageMismatch.with(it)),
-    );
+    let mismatches = package_mismatches(view).into_iter();
+    troubles.extend(mismatches.map(|it| TroubleId::PackageMismatch.with(it)));
     if status.disarmed {
         let arm = Advice::new(ActionId::Arm, None).offer(advice);
         troubles.push(

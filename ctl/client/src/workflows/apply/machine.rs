@@ -100,7 +100,7 @@ impl<'a> Machine<'a> {
         home: &dyn Fn(BoardId) -> BoardId,
     ) -> Vec<String> {
         let (old, new) = (self.spec, wanted.spec);
-        let (had, has) = (self.device_spec, wanted.device_spec);
+        let (old_devices, devices) = (self.device_spec, wanted.device_spec);
         let mib = |it: &Self| {
             let flash_mib = it.state.machine_options(it.id).flash_mib();
             format!("{} MiB", it.spec.memory_mib.saturating_sub(flash_mib))
@@ -109,14 +109,15 @@ impl<'a> Machine<'a> {
         let seed = |it: &Self| seed_of(it.state, it.id);
         let another = |differs: bool, what: &str| differs.then(|| what.to_string());
         let nics = self.macs() != wanted.macs();
-        let disks = self.volumes(home) != wanted.volumes(home) || had.disks != has.disks;
+        let disks =
+            self.volumes(home) != wanted.volumes(home) || old_devices.disks != devices.disks;
         // A guest's network and its mounts may depend on these, so the plan names them.
-        let serials = |devices: &DeviceSpec| {
-            let all = devices.disks.iter().map(|it| it.serial.to_string());
+        let serials = |spec: &DeviceSpec| {
+            let all = spec.disks.iter().map(|it| it.serial.to_string());
             Vec::from_iter(all.filter(|it| ![SEED_SERIAL, VARIABLES_SERIAL].contains(&it.as_str())))
         };
         let macs = replaced("address", self.macs(), wanted.macs());
-        let serials = replaced("serial", serials(had), serials(has));
+        let serials = replaced("serial", serials(old_devices), serials(devices));
         let kernel = another(old.kernel != new.kernel, &format!("another {}", keys.boot));
         let uuids = old_keys.uuid.zip(keys.uuid);
         let uuid = uuids.and_then(|(old, new)| difference("uuid", old, new));
@@ -135,10 +136,17 @@ impl<'a> Machine<'a> {
             another(old.initrd != new.initrd, "another initrd"),
             another(old.command_line != new.command_line, "another command line"),
             another(nics, &format!("other NICs{macs}")),
-            another(had.rules != has.rules && !nics, "other rules for its NICs"),
+            another(
+                old_devices.rules != devices.rules && !nics,
+                "other rules for its NICs",
+            ),
             another(disks, &format!("other disks{serials}")),
-            difference("virtio console", had.virtio_console, has.virtio_console),
-            difference("entropy", had.entropy, has.entropy),
+            difference(
+                "virtio console",
+                old_devices.virtio_console,
+                devices.virtio_console,
+            ),
+            difference("entropy", old_devices.entropy, devices.entropy),
         ];
         let addresses =
             (0..MAX_NICS).map(|nic| difference("address", self.address(nic), wanted.address(nic)));

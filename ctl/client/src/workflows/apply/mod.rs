@@ -31,14 +31,13 @@ use hearth_common::source::Source;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Planned;
 use crate::operations::load::check_configuration;
 use crate::operations::lock;
 use crate::operations::volumes::provision::Compared;
 use crate::plan::executor::{self, Effects, Request, stale_plan};
 use crate::plan::loss::Loss;
 use crate::workflows::kept_config;
-use crate::{Client, Code, Plan, Preview, Result, WithCode as _};
+use crate::{Client, Code, Plan, Planned, Preview, Result, WithCode as _};
 use prepare::Prepared;
 
 pub(crate) use images::upload_lost;

@@ -290,11 +290,10 @@ impl Executor<'_> {
     }
 
     fn dismiss(&mut self, board: BoardId, name: &str) -> Result<()> {
-        let (on, downtime) = (true, None);
         self.submit(Operation::Drain {
             board,
-            on,
-            downtime,
+            on: true,
+            downtime: None,
         })?;
         self.wait(|_, view| Ok(shutdown_blockers(view, board)))?;
         self.allow_replacement(board, name)?;

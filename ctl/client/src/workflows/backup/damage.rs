@@ -10,8 +10,7 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 
 use super::catalog::{Backup, Catalog};
-use super::restic::is_damaged;
-use super::restic::{Restic, is_id};
+use super::restic::{Restic, is_damaged, is_id};
 use super::salvage::Salvage;
 use super::scratch::Scratch;
 use crate::cluster::words::listed;
@@ -242,9 +241,9 @@ fn damaged_files(restic: &Restic, kind: Kind, complaints: &str) -> Result<Vec<St
     let words = complaints.split(|it: char| !it.is_ascii_hexdigit());
     let named = BTreeSet::from_iter(words.filter_map(|it| it.get(..SHORT_ID_DIGITS)));
     let mut damaged = Vec::new();
-    for id in all {
+    let is_named = |id: &String| named.contains(&id[..SHORT_ID_DIGITS]);
+    for id in all.into_iter().filter(is_named) {
         let is_sound = match folder(restic).map(|it| it.join(kind.path(&id))) {
-            _ if !named.contains(&id[..SHORT_ID_DIGITS]) => true,
             Some(path) => {
                 has_digest(&path, &id).map_err(|error| Error::file("read", &path, error))?
             }

@@ -17,9 +17,8 @@ use super::restic::is_damaged;
 use super::run::{BackedUp, BackupRequest, SITE, back_up, targets};
 use super::scratch::exclude_others;
 use super::store::Store;
-use crate::Planned;
 use crate::plan::executor::{self, Effects, Request};
-use crate::{Client, Plan, Preview, Result};
+use crate::{Client, Plan, Planned, Preview, Result};
 
 /// What is damaged, and what a repair may cost.
 pub struct RepairPlan {

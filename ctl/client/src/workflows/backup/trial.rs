@@ -32,9 +32,9 @@ use crate::operations::volumes::catalog::disk_report;
 use crate::operations::volumes::cleanup::remove_when_released;
 use crate::operations::volumes::disks::{disk, hosts};
 use crate::operations::volumes::{Disk, VolumeInfo, volume_name};
+use crate::operations::why;
 use crate::plan::executor::{self, Effects, Request};
 use crate::plan::planned::Planned;
-use crate::queries::why;
 use crate::{Client, ClusterView, Code, Plan, Preview, Result};
 
 /// What a pool must have left for a thin trial's writes, and at most for those of other guests, in bytes.

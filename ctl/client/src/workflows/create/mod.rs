@@ -30,9 +30,9 @@ use crate::operations::policy::{self, DefaultDelay};
 use crate::operations::volumes::provision::{
     Configured, Growth, Provision, Scope, create_missing, survey,
 };
+use crate::operations::why::{self, GuestExplanation};
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::plan::planned::Planned;
-use crate::queries::why::{self, GuestExplanation};
 use crate::{Client, ClusterView, Code, Result, Wait};
 use entry::{
     GuestEntry, Purpose, check_addresses, check_new_name, newer_keys, rehearse_guest, spec_of,

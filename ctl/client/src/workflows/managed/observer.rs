@@ -20,8 +20,8 @@ use crate::operations::guests::lost_images;
 use crate::operations::replicas::{boards_of, names_of};
 use crate::operations::services::{BackendState, BackendStatus, ServiceStatus};
 use crate::operations::volumes::disks::marked_disks;
+use crate::operations::why;
 use crate::queries::status::{BoardStatus, ClusterStatus, GuestStatus, StatusDetails};
-use crate::queries::why;
 use crate::{Client, ClusterView, Code, Result};
 
 /// Events from before an observer began are passed on if they are younger than this.

@@ -16,7 +16,6 @@ use super::outdated::{OutdatedBoard, check_accepted, check_restartable, predict_
 use super::readiness::silent_text;
 use super::rollout::{End, RollingRestart, Rollout, has_rejoined, unchanged};
 use super::sd_card::card_state;
-use crate::Planned;
 use crate::operations::volumes::catalog::disk_report;
 use crate::operations::volumes::convert::{
     IRREVERSIBLE, obstacle_code, obstacle_reason, obstacle_text,
@@ -25,7 +24,7 @@ use crate::operations::volumes::disks::{board_ids, hosts, no_disk};
 use crate::operations::volumes::task::{BoardJob, require_release};
 use crate::operations::volumes::trouble::{task_error, unresponsive};
 use crate::plan::executor::{self, refusal, stale_plan};
-use crate::{Client, ClusterView, Code, Plan, Preview, Result, Waited};
+use crate::{Client, ClusterView, Code, Plan, Planned, Preview, Result, Waited};
 
 /// How long a drained board may stay busy, and how often it is asked meanwhile.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -343,7 +342,7 @@ fn convert(rollout: &mut Rollout<'_>, board: &OutdatedBoard) -> Result<End> {
     }
     client.step(format!("{name}: restarts and converts its disk"));
     let waited = rollout.wait_until_back(timeout, name, |view| has_rejoined(view, id, before))?;
-    Ok(End::Stopped(match waited {
+    let why = match waited {
         Waited::Cancelled(_) => format!("interrupted: {name} finishes by itself"),
         Waited::TimedOut(_) => format!("{name} is not back yet: look at its console"),
         Waited::Complete => {
@@ -356,5 +355,6 @@ fn convert(rollout: &mut Rollout<'_>, board: &OutdatedBoard) -> Result<End> {
             let why = obstacle_text(&report).unwrap_or("look at its log, and try again".into());
             format!("{name} came back without a pool: {why}")
         }
-    }))
+    };
+    Ok(End::Stopped(why))
 }

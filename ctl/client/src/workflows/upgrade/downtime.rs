@@ -102,7 +102,7 @@ pub(super) fn predict(
             let mut text = format!(
                 "guest {} loses its memory ({} MiB) and is off {until}: {}",
                 guest.name,
-                guest.memory_mib,
+                view.ram_mib(id),
                 why_stuck(view, state, id, board)
             );
             if matches!(eviction(state, id), Operation::Restart { .. }) {
@@ -112,7 +112,8 @@ pub(super) fn predict(
         } else if is_here && !can_migrate(state, id, board) && resync_targets(view, id).is_empty() {
             let text = format!(
                 "guest {} loses its memory ({} MiB) and reboots on another board, since it cannot migrate live",
-                guest.name, guest.memory_mib
+                guest.name,
+                view.ram_mib(id)
             );
             add(DowntimeKind::ColdMigration, Some(id), text);
         }

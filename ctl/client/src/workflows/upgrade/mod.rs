@@ -22,12 +22,11 @@ use hearth_pack as pack;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Planned;
 use crate::operations::load::load_configuration;
 use crate::operations::lock;
 use crate::operations::volumes::disks::optional_board;
 use crate::plan::executor::{self, refusal, stale_plan};
-use crate::{Client, ClusterView, Code, Preview, Result, WithCode as _};
+use crate::{Client, ClusterView, Code, Planned, Preview, Result, WithCode as _};
 use claim::{already_claimed, running_image};
 use outdated::{UpgradeGoal, check_accepted, check_restartable, predict_downtime};
 use rollout::{End, NewImage, RollingRestart, Rollout, loader_for};

@@ -63,7 +63,7 @@ pub fn read(client: &mut Client, guest: &str) -> Result<ConsoleOutput> {
                     )));
                 }
                 return Err(Code::Busy.error(format!(
-                    "{board} does not send the console's output: the guest may just be leaving; try again"
+                    "{board} does not send the console's output: the guest may be starting or stopping, so try again"
                 )));
             }
         }

@@ -164,7 +164,7 @@ impl Request for OpenedBackup {
 
     fn check(&self, client: &mut Client) -> Result<(Effects, GuestRestore)> {
         let capacity = &mut Capacity::query(client)?;
-        // The checks rehearse their changes on that of `capacity`.
+        // The checks rehearse their changes on `capacity.view`, so this is a copy.
         let view = capacity.view.clone();
         require_services(&view, "backups")?;
         arrival::refuse_earlier_stay(&view, &self.request, &self.stored)?;

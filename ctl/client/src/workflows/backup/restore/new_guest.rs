@@ -265,10 +265,15 @@ impl NewGuest {
         }
         let dependents = self.replaces.map(|it| self.view.state.dependents(it));
         let names = dependents.unwrap_or_default().iter();
-        let joined = GuestSet::of(guest);
-        for guest in names.filter_map(|it| named(&self.view.guest_name(it))) {
-            let after = now.state.dependencies(guest) | joined;
-            submit(client, Operation::StartAfter { guest, after })?;
+        for dependent in names.filter_map(|it| named(&self.view.guest_name(it))) {
+            let after = now.state.dependencies(dependent) | GuestSet::of(guest);
+            submit(
+                client,
+                Operation::StartAfter {
+                    guest: dependent,
+                    after,
+                },
+            )?;
         }
         Ok(())
     }

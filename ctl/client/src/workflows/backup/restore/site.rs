@@ -147,14 +147,19 @@ impl Request for RestoreSiteRequest {
 }
 
 impl Restored {
-    /// Notes whether `what` was restored, or why it failed. Only a cancellation holds up the rest.
-    fn add(&mut self, client: &Client, what: String, restored: Result<bool>) -> Result<()> {
+    /// Lists `what` in `others` if the result is true, or notes why it failed. Only a cancellation holds up the rest.
+    fn add(&mut self, client: &mut Client, what: String, restored: Result<bool>) -> Result<()> {
         if client.is_cancelled() {
             return Err(Code::Cancelled.error("cancelled: repeating the command restores the rest"));
         }
         match restored {
             Ok(is_new) => self.others.extend(is_new.then_some(what)),
-            Err(error) => self.failed.push(format!("{what}: {error}")),
+            Err(error) => {
+                if error.code == Code::Damaged {
+                    record::record_damage(client);
+                }
+                self.failed.push(format!("{what}: {error}"));
+            }
         }
         Ok(())
     }

@@ -232,7 +232,7 @@ mod tests {
             class: Class::NONE,
             to: None,
         });
-        let explained = crate::queries::why::explain(&scene.0, WEB).expect("a guest");
+        let explained = crate::operations::why::explain(&scene.0, WEB).expect("a guest");
         assert_eq!(
             explained.in_short().split(';').next(),
             Some("web is starting on gamma: an operator restored it from a file")

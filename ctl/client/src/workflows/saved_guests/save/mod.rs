@@ -78,7 +78,7 @@ impl Request for SaveRequest {
     fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
         let view = client.view()?;
         let (board, stream) = new_stream(&view, &self.guest)?;
-        let step = format!("{} is saved to {}", self.guest, self.file.display());
+        let step = format!("save {} to {}", self.guest, self.file.display());
         let effects = Effects::step(step).losing(replaced_file(&self.file, self.overwrite)?);
         Ok((effects, (view, board, stream)))
     }
@@ -117,11 +117,12 @@ impl SaveRequest {
     fn write(
         &self,
         client: &mut Client,
-        &(ref view, board, stream): &(ClusterView, BoardId, StreamId),
+        found: &(ClusterView, BoardId, StreamId),
         snapshot: &mut Option<SaveSnapshot>,
         boot: Option<BootImages>,
         mut file: PartialFile,
     ) -> Result<Cancellable<SaveReport>> {
+        let (view, board, stream) = (&found.0, found.1, found.2);
         let (guest, started) = (&self.guest, client.stopwatch());
         let mut keep_alive =
             |client: &mut Client| snapshot.as_mut().map_or(Ok(()), |it| it.keep_alive(client));

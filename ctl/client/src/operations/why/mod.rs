@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::clock::rfc3339;
 use crate::base::ids::{DesiredState, FormatId, ManagerId, PhaseId, ReasonId, VerdictId};
 use crate::cluster::words;
+use crate::operations::boards::links::out_of_reach;
 use crate::operations::boards::{damage, load, storage};
 use crate::operations::events::happened_at;
 use crate::operations::guest_agent::{ClaimedAddress, claimed_addresses};
@@ -24,12 +25,12 @@ use crate::operations::replicas::{self, ReplicaSetStatus};
 use crate::operations::scheduling::advice;
 use crate::operations::services::ServiceReports;
 use crate::operations::snapshots::gaps;
-use crate::queries::status::out_of_reach;
 use crate::{ActionId, Advice, Client, ClusterView, Result};
 use notes::{migration_notes, notes};
 
 pub use services::Namesakes;
 
+const NO_BOARD: &str = "no board can run it";
 const RETIRING: &str = "its group no longer needs it";
 
 /// The explanation of whatever has a name.
@@ -113,6 +114,13 @@ impl GuestExplanation {
     /// The summary and the first note.
     pub fn in_short(&self) -> String {
         match self.notes.first() {
+            // This comes without the boards' verdicts.
+            Some(note) if note == NO_BOARD => {
+                format!(
+                    "{}; {note}: `hearth why {}` lists each one's reason",
+                    self.summary, self.guest
+                )
+            }
             Some(note) => format!("{}; {note}", self.summary),
             None => self.summary.clone(),
         }
@@ -250,6 +258,9 @@ fn explain_with_spare(
         }
         (_, Phase::Unowned, _) => format!("{name} is waiting to start"),
         _ if let Some(wait) = view.failover_wait(id) => format!("{name} is {wait}"),
+        (_, _, Some(owner)) if view.leader.is_none() && !view.is_heard(owner) => {
+            format!("{name} was last seen on {}, which is offline", board(owner))
+        }
         (_, phase, owner) => {
             let on = owner.map_or_else(|| "nowhere".into(), board);
             let phase = words::phase(phase);

@@ -5,8 +5,10 @@ use cluster_proto::placement::{self, Verdict};
 use cluster_proto::state::types::{EventKind, Guest, Reason};
 
 use super::GuestExplanation;
+use super::NO_BOARD;
 use crate::base::ids::{DesiredState, PhaseId};
 use crate::cluster::words;
+use crate::operations::boards::quorum::{blocked_return, quorum};
 use crate::operations::boards::storage::FREE_SPACE_ADVICE;
 use crate::operations::guests::{checks, lost_images};
 use crate::operations::migrate::stage;
@@ -15,7 +17,6 @@ use crate::operations::power;
 use crate::operations::power::order;
 use crate::operations::replicas::{self, ReplicaSetStatus};
 use crate::operations::scheduling::shares::shortfall;
-use crate::queries::status::{blocked_return, quorum};
 use crate::{ActionId, Advice, ClusterView};
 
 /// A note if a full pool has caused the guest's last change of boards.
@@ -77,10 +78,7 @@ pub(super) fn notes(
             }
             (Some(to), None) => format!("it is about to start on {to}"),
             (Some(to), Some(other)) => format!("it waits for {other} to leave {to}"),
-            // Commands that wait show this note without the boards' verdicts.
-            (None, _) => {
-                format!("no board can run it: `hearth why {name}` lists each one's reason")
-            }
+            (None, _) => NO_BOARD.into(),
         });
     }
     if view.leader.is_none() {
@@ -232,7 +230,7 @@ mod tests {
         let mut scene = Scene::new();
         scene.fence(ALPHA);
         scene.0.leader = None;
-        let why = crate::queries::why::explain(&scene.0, WEB).unwrap();
+        let why = crate::operations::why::explain(&scene.0, WEB).unwrap();
         assert!(why.board.is_none() && why.sentences().contains("may be out of date"));
     }
 
@@ -244,7 +242,7 @@ mod tests {
         for board in [BETA, GAMMA] {
             scene.board(board).drained = true;
         }
-        let short = crate::queries::why::explain(&scene.0, WEB)
+        let short = crate::operations::why::explain(&scene.0, WEB)
             .unwrap()
             .in_short();
         assert!(
