@@ -77,7 +77,12 @@ impl App {
     pub fn record(&self, who: &Principal, guest: Option<&str>, board: Option<&str>, text: String) {
         self.log(&text);
         let time = self.connector.environment().unix_ms();
-        if let Err(error) = self.events.add_action(&who.name, guest, board, text, time) {
+        self.log_failure(self.events.add_action(&who.name, guest, board, text, time));
+    }
+
+    /// Logs the error of something that nobody waits for.
+    pub fn log_failure(&self, result: Result<()>) {
+        if let Err(error) = result {
             self.log(&error.message);
         }
     }

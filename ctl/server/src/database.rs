@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use hearth_client::{Code, Error, Result};
-use rusqlite::types::Type;
+use rusqlite::types::{FromSql, Type};
 use rusqlite::{Connection, ErrorCode, Params, Row};
 use serde::de::DeserializeOwned;
 
@@ -76,6 +76,11 @@ impl Database {
         read: impl FnMut(&Row<'_>) -> rusqlite::Result<T>,
     ) -> Result<Vec<T>> {
         self.with(|it| it.prepare_cached(sql)?.query_map(params, read)?.collect())
+    }
+
+    /// The one value of a query that has at most one row.
+    pub fn value<T: FromSql>(&self, sql: &str, params: impl Params) -> Result<Option<T>> {
+        Ok(self.rows(sql, params, |row| row.get(0))?.pop())
     }
 }
 

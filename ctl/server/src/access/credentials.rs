@@ -128,10 +128,8 @@ impl Credentials {
     /// # Errors
     /// There is no such token.
     pub fn revoke(&self, name: &str) -> Result<()> {
-        match self
-            .0
-            .execute("DELETE FROM credentials WHERE name = ?", [name])?
-        {
+        let sql = "DELETE FROM credentials WHERE name = ?";
+        match self.0.execute(sql, [name])? {
             0 if name != LOCAL_USER => Err(Code::NotFound.error(format!(
                 "there is no token {name}: `hearth token list` shows all"
             ))),
@@ -144,12 +142,7 @@ impl Credentials {
     /// # Errors
     /// The database cannot be written.
     pub fn login_link(&self, url: &str) -> Result<String> {
-        let who = Principal {
-            id: LOCAL_USER.into(),
-            name: LOCAL_USER.into(),
-            role: Role::Admin,
-            guests: Vec::new(),
-        };
+        let who = Principal::built_in(LOCAL_USER);
         let secret = self.insert(LINK, &who, Some(after(LINK_LIFETIME)))?;
         // Browsers send a fragment to nobody, so it ends up in no proxy's log.
         Ok(format!("{url}/#login={secret}"))
@@ -206,18 +199,10 @@ impl Credentials {
     fn insert(&self, kind: &str, who: &Principal, expires: Option<i64>) -> Result<String> {
         let secret = format!("{PREFIX}{}", hex(&random::<32>()?));
         let (role, guests) = (to_json(&who.role), to_json(&who.guests));
+        let (hash, now) = (hash(&secret), now_ms());
         self.0.execute(
             "INSERT INTO credentials VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
-            params![
-                hash(&secret),
-                kind,
-                who.id,
-                who.name,
-                role,
-                guests,
-                now_ms(),
-                expires
-            ],
+            params![hash, kind, who.id, who.name, role, guests, now, expires],
         )?;
         Ok(secret)
     }

@@ -70,6 +70,16 @@ pub struct Principal {
 }
 
 impl Principal {
+    /// An admin that has no token, and that `name` identifies.
+    pub fn built_in(name: &str) -> Self {
+        Self {
+            id: name.into(),
+            name: name.into(),
+            role: Role::Admin,
+            guests: Vec::new(),
+        }
+    }
+
     pub fn is_admin(&self) -> bool {
         self.role == Role::Admin
     }
@@ -103,9 +113,8 @@ impl Principal {
     pub fn censor(&self, mut error: ApiError) -> ApiError {
         let starts = ["there is no guest ", "there is no backup of "];
         if self.is_scoped() && starts.iter().any(|it| error.trouble.starts_with(it)) {
-            error
-                .trouble
-                .truncate(error.trouble.find(';').unwrap_or(error.trouble.len()));
+            let end = error.trouble.find(';').unwrap_or(error.trouble.len());
+            error.trouble.truncate(end);
         }
         error
     }

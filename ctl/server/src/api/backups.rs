@@ -3,7 +3,6 @@
 use std::net::Ipv4Addr;
 
 use axum::body::Body;
-use axum::http::StatusCode;
 use axum::response::Response;
 use hearth_client::backup::{
     BackedUp, BackupList, BackupRequest, RestoreRequest, Restored, Selection, Store, TrialRequest,
@@ -17,8 +16,10 @@ use tokio::time::timeout;
 use crate::access::Access::{Cluster, Guest};
 use crate::access::Role::{Admin, Operator, Viewer};
 use crate::error::ApiResult;
-use crate::http::{Call, Content, NoQuery, Route, blocking, json_response, schema_of};
-use crate::limits::{LISTING_TIMEOUT, QUERY_QUEUE_TIMEOUT};
+use crate::http::{
+    Call, Content, NoQuery, Route, blocking, json_response, route, schema_of, wait_for_slot,
+};
+use crate::limits::LISTING_TIMEOUT;
 use crate::tasks::Job;
 
 /// Asks for a backup of one guest.
@@ -62,19 +63,19 @@ struct RestoreBeside {
 
 pub fn routes() -> Vec<Route> {
     vec![
-        Route::new("list_backups", "GET /guests/{guest}/backups", Guest(Viewer), list)
+        route("list_backups", "GET /guests/{guest}/backups").custom(Guest(Viewer), list)
             .summary("List a guest's backups")
             .description("It reads the repositories, so it also works for a deleted guest, and without the boards.")
             .returning(Content::Json(schema_of::<BackupList>)),
-        Route::task("back_up_guest", "POST /guests/{guest}/backups", Guest(Operator), back_up)
+        route("back_up_guest", "POST /guests/{guest}/backups").task(Guest(Operator), back_up)
             .summary("Back up {guest}"),
-        Route::task("try_restore", "POST /guests/{guest}/backups/trial", Guest(Operator), try_restore)
+        route("try_restore", "POST /guests/{guest}/backups/trial").task(Guest(Operator), try_restore)
             .summary("Try a restore of {guest}")
             .description("The task is `incomplete` if the backup does not boot, or the trial is skipped."),
-        Route::task("restore_backup", "POST /guests/{guest}/backups/restore", Guest(Operator), restore_in_place)
+        route("restore_backup", "POST /guests/{guest}/backups/restore").task(Guest(Operator), restore_in_place)
             .summary("Restore {guest} from a backup")
             .description("It takes an admin if the guest has to be created again, as after it was deleted."),
-        Route::task("restore_backup_as", "POST /guests/{guest}/backups/restore-as", Cluster(Admin), restore_beside)
+        route("restore_backup_as", "POST /guests/{guest}/backups/restore-as").task(Cluster(Admin), restore_beside)
             .summary("Restore a backup of {guest} as {name}"),
     ]
 }
@@ -82,13 +83,7 @@ pub fn routes() -> Vec<Route> {
 /// A repository that hangs takes none of the slots of requests that ask the boards.
 async fn list(call: Call, _: Body) -> ApiResult<Response> {
     call.query::<NoQuery>()?;
-    let slot = timeout(
-        QUERY_QUEUE_TIMEOUT,
-        call.app.listing_slots.clone().acquire_owned(),
-    )
-    .await;
-    let slot =
-        slot.map_err(|_| Code::Busy.error("too many requests wait for the repository: try again"))?;
+    let slot = wait_for_slot(&call.app.listing_slots, "the repository").await?;
     let (connector, ending) = (&call.app.connector, CancelOnDrop::default());
     let store = Store {
         config: connector.outline(|it| it.backup.clone()),
@@ -107,7 +102,7 @@ async fn list(call: Call, _: Body) -> ApiResult<Response> {
             "the repository has not answered in time: try `hearth backup list` on the server",
         )
     })??;
-    Ok(json_response(StatusCode::OK, &list))
+    Ok(json_response(&list))
 }
 
 /// Ends restic when its request has timed out or was broken off.

@@ -13,7 +13,7 @@ use crate::access::Access::Cluster;
 use crate::access::Role::{Operator, Viewer};
 use crate::error::ApiResult;
 use crate::host::LabAction;
-use crate::http::Route;
+use crate::http::{Route, route};
 use crate::tasks::Job;
 
 #[derive(Deserialize, JsonSchema)]
@@ -48,69 +48,48 @@ struct Rebalance {
 
 pub fn routes() -> Vec<Route> {
     let arming = |id, address, armed: bool| {
-        Route::task(id, address, Cluster(Operator), arm).fixing("armed", armed)
+        route(id, address)
+            .task(Cluster(Operator), arm)
+            .fixing("armed", armed)
     };
     let lab = |id, address, action: &str| {
-        let route = Route::task(id, address, Cluster(Operator), act_in_lab);
-        route.fixing("action", action).without_lock()
+        route(id, address)
+            .task(Cluster(Operator), act_in_lab)
+            .fixing("action", action)
+            .without_lock()
     };
     vec![
         // A board's log has its own messages, and nothing that its guests print.
-        Route::asking(
-            "board_log",
-            "GET /boards/{board}/log",
-            Cluster(Viewer),
-            |call, client| Ok(log::read(client, call.name("board"))?),
-        )
-        .summary("Get what a board has logged since it booted"),
-        Route::task(
-            "drain_board",
-            "POST /boards/{board}/drain",
-            Cluster(Operator),
-            |job, request| {
-                let plan = plan_drain(&mut job.client, &request)?;
-                job.run(plan)
-            },
-        )
-        .summary("Drain {board}")
-        .waiting(LONG_WAIT),
-        Route::task(
-            "undrain_board",
-            "POST /boards/{board}/undrain",
-            Cluster(Operator),
-            |job, OneBoard { board }| {
+        route("board_log", "GET /boards/{board}/log")
+            .asking(Cluster(Viewer), |call, client| {
+                Ok(log::read(client, call.name("board"))?)
+            })
+            .summary("Get what a board has logged since it booted"),
+        route("drain_board", "POST /boards/{board}/drain")
+            .planned(Cluster(Operator), plan_drain)
+            .summary("Drain {board}")
+            .waiting(LONG_WAIT),
+        route("undrain_board", "POST /boards/{board}/undrain")
+            .task(Cluster(Operator), |job, OneBoard { board }| {
                 job.approve_step(format!("let guests run on {board} again"))?;
                 Ok(undrain(&mut job.client, &board)?)
-            },
-        )
-        .summary("Undrain {board}"),
+            })
+            .summary("Undrain {board}"),
         arming("arm", "POST /cluster/arm", true).summary("Turn failover on"),
         arming("disarm", "POST /cluster/disarm", false).summary("Turn failover off"),
-        Route::asking(
-            "get_balance",
-            "GET /cluster/balance",
-            Cluster(Viewer),
-            |_, client| Ok(balance::query(client)?),
-        )
-        .summary("Show automatic balancing, and the migration that would help most"),
-        Route::task(
-            "set_balance",
-            "PUT /cluster/balance",
-            Cluster(Operator),
-            |job, Balancing { on }| {
+        route("get_balance", "GET /cluster/balance")
+            .asking(Cluster(Viewer), |_, client| Ok(balance::query(client)?))
+            .summary("Show automatic balancing, and the migration that would help most"),
+        route("set_balance", "PUT /cluster/balance")
+            .task(Cluster(Operator), |job, Balancing { on }| {
                 job.approve_step(format!("turn balancing {}", if on { "on" } else { "off" }))?;
                 Ok(balance::set_enabled(&mut job.client, on)?)
-            },
-        )
-        .summary("Turn automatic balancing on or off"),
-        Route::task(
-            "rebalance",
-            "POST /cluster/balance",
-            Cluster(Operator),
-            rebalance,
-        )
-        .summary("Balance the load now")
-        .waiting(LONG_WAIT),
+            })
+            .summary("Turn automatic balancing on or off"),
+        route("rebalance", "POST /cluster/balance")
+            .task(Cluster(Operator), rebalance)
+            .summary("Balance the load now")
+            .waiting(LONG_WAIT),
         lab("lab_kill", "POST /lab/{board}/kill", "kill").summary("Pull the plug of {board}"),
         lab("lab_restart", "POST /lab/{board}/restart", "restart").summary("Start {board} again"),
         lab("lab_cut", "POST /lab/{board}/cut", "cut").summary("Cut the cable of {board}"),

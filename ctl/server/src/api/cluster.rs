@@ -11,7 +11,7 @@ use serde::Deserialize;
 use crate::access::Access::Cluster;
 use crate::access::Role::Admin;
 use crate::error::ApiResult;
-use crate::http::Route;
+use crate::http::{Route, route};
 use crate::images::ImageDigest;
 use crate::tasks::Job;
 
@@ -47,64 +47,43 @@ struct FinishRotation {
 
 pub fn routes() -> Vec<Route> {
     let routes = [
-        Route::task("apply", "POST /cluster/apply", Cluster(Admin), apply)
+        route("apply", "POST /cluster/apply")
+            .task(Cluster(Admin), apply)
             .summary("Apply the server's cluster.toml")
             .without_lock(),
-        Route::task("upgrade", "POST /cluster/upgrade", Cluster(Admin), upgrade)
+        route("upgrade", "POST /cluster/upgrade")
+            .task(Cluster(Admin), upgrade)
             .summary("Upgrade the boards"),
-        Route::task(
-            "convert_disks",
-            "POST /cluster/convert",
-            Cluster(Admin),
-            convert,
-        )
-        .summary("Convert the boards' disks to pools"),
-        Route::task(
-            "reform",
-            "POST /cluster/reform",
-            Cluster(Admin),
-            |job, request| {
+        route("convert_disks", "POST /cluster/convert")
+            .task(Cluster(Admin), convert)
+            .summary("Convert the boards' disks to pools"),
+        route("reform", "POST /cluster/reform")
+            .task(Cluster(Admin), |job, request| {
                 let plan = plan_reform(&mut job.client, &request)?;
                 job.require_review();
                 job.run(plan)
-            },
-        )
-        .summary("Re-form the cluster around {board}"),
-        Route::task(
-            "replace_board",
-            "POST /boards/{board}/replace",
-            Cluster(Admin),
-            |job, request| {
+            })
+            .summary("Re-form the cluster around {board}"),
+        route("replace_board", "POST /boards/{board}/replace")
+            .task(Cluster(Admin), |job, request| {
                 prepare_lock(job)?;
                 let plan = plan_replace_board(&mut job.client, &request)?;
                 job.require_review();
                 job.run(plan)
-            },
-        )
-        .summary("Give the name {board} to new hardware")
-        .without_lock(),
-        Route::task(
-            "renew_key",
-            "POST /cluster/key/renew",
-            Cluster(Admin),
-            renew_key,
-        )
-        .summary("Make a new cluster key"),
-        Route::task(
-            "finish_key",
-            "POST /cluster/key/done",
-            Cluster(Admin),
-            |job, FinishRotation { force }| {
+            })
+            .summary("Give the name {board} to new hardware")
+            .without_lock(),
+        route("renew_key", "POST /cluster/key/renew")
+            .task(Cluster(Admin), renew_key)
+            .summary("Make a new cluster key"),
+        route("finish_key", "POST /cluster/key/done")
+            .task(Cluster(Admin), |job, FinishRotation { force }| {
                 let plan = key::plan_finish(&job.client, force)?;
                 job.run(plan)
-            },
-        )
-        .summary("Remove the former cluster key"),
+            })
+            .summary("Remove the former cluster key"),
     ];
-    routes
-        .into_iter()
-        .map(|it| it.description(REVIEWED))
-        .collect()
+    routes.map(|it| it.description(REVIEWED)).into()
 }
 
 /// Rebuilds a lost `cluster.lock`, as the command does, and then checks the boards' numbers like any other task.
@@ -129,10 +108,8 @@ fn apply(job: &mut Job, request: ApplyRequest) -> ApiResult<Applied> {
 }
 
 fn upgrade(job: &mut Job, upgrade: Upgrade) -> ApiResult<Upgraded> {
-    let host = job
-        .app
-        .host
-        .upgrade_host(job.optional_image(upgrade.image.as_ref())?.as_deref())?;
+    let image = job.optional_image(upgrade.image.as_ref())?;
+    let host = job.app.host.upgrade_host(image.as_deref())?;
     let request = UpgradeRequest {
         board: upgrade.board,
         all: upgrade.all,

@@ -15,7 +15,7 @@ use crate::access::Role::Operator;
 use crate::consoles::{self, Attachment, ConsoleMessage, Output};
 use crate::encoding::to_json;
 use crate::error::{ApiError, ApiResult};
-use crate::http::{Call, Content, NoQuery, Route, blocking, schema_of};
+use crate::http::{Call, Content, NoQuery, Route, blocking, route, schema_of};
 use crate::limits::{MAX_INPUT_BYTES, RECHECK_INTERVAL, SEND_TIMEOUT};
 
 /// The subprotocol that a browser offers beside its token, and that the server chooses.
@@ -30,22 +30,16 @@ browser offers the subprotocols `hearth` and `bearer.TOKEN` instead of an Author
 
 pub fn routes() -> Vec<Route> {
     vec![
-        Route::new(
-            "console",
-            "GET /guests/{guest}/console",
-            Guest(Operator),
-            open,
-        )
-        .summary("Attach to a guest's console by WebSocket")
-        .description(DESCRIPTION)
-        .returning(Content::WebSocket(schema_of::<ConsoleMessage>)),
-        Route::asking(
-            "console_output",
-            "GET /guests/{guest}/output",
-            Guest(Operator),
-            |call, client| Ok(console::read(client, call.name("guest"))?),
-        )
-        .summary("Get the console output that a guest's board has kept"),
+        route("console", "GET /guests/{guest}/console")
+            .custom(Guest(Operator), open)
+            .summary("Attach to a guest's console by WebSocket")
+            .description(DESCRIPTION)
+            .returning(Content::WebSocket(schema_of::<ConsoleMessage>)),
+        route("console_output", "GET /guests/{guest}/output")
+            .asking(Guest(Operator), |call, client| {
+                Ok(console::read(client, call.name("guest"))?)
+            })
+            .summary("Get the console output that a guest's board has kept"),
     ]
 }
 

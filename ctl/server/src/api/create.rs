@@ -12,14 +12,16 @@ use hearth_client::create::{
 use hearth_client::policy::Policy;
 use hearth_client::submit::submit;
 use hearth_client::{Plan as _, Wait, volumes};
+use hearth_pack::cloud::is_inline_key;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use super::SHORT_WAIT;
 use crate::access::Access::Cluster;
 use crate::access::Role::{Admin, Operator};
 use crate::error::{ApiError, ApiResult};
-use crate::http::Route;
+use crate::http::{Route, route};
 use crate::images::ImageDigest;
 use crate::tasks::Job;
 
@@ -144,30 +146,18 @@ struct Disk {
 
 pub fn routes() -> Vec<Route> {
     vec![
-        Route::task(
-            "create_guest",
-            "POST /guests",
-            Cluster(Operator),
-            from_image,
-        )
-        .summary("Create guest {name}")
-        .waiting(SHORT_WAIT),
-        Route::task(
-            "create_kernel_guest",
-            "POST /kernel-guests",
-            Cluster(Operator),
-            from_kernel,
-        )
-        .summary("Create guest {name} from a kernel")
-        .waiting(SHORT_WAIT),
-        Route::task(
-            "clone_guest",
-            "POST /guests/{guest}/clone",
-            Cluster(Operator),
-            clone,
-        )
-        .summary("Clone {guest} as {name}")
-        .waiting(SHORT_WAIT),
+        route("create_guest", "POST /guests")
+            .task(Cluster(Operator), from_image)
+            .summary("Create guest {name}")
+            .waiting(SHORT_WAIT),
+        route("create_kernel_guest", "POST /kernel-guests")
+            .task(Cluster(Operator), from_kernel)
+            .summary("Create guest {name} from a kernel")
+            .waiting(SHORT_WAIT),
+        route("clone_guest", "POST /guests/{guest}/clone")
+            .task(Cluster(Operator), clone)
+            .summary("Clone {guest} as {name}")
+            .waiting(SHORT_WAIT),
     ]
 }
 
@@ -176,11 +166,7 @@ fn from_image(job: &mut Job, new: NewGuest) -> ApiResult<CreatedFromImage> {
         job.who.require(Admin, "changing cluster.toml")?;
     }
     // The client library would take anything else for the path of a file.
-    if !new
-        .ssh_keys
-        .iter()
-        .all(|it| hearth_pack::cloud::is_inline_key(it))
-    {
+    if !new.ssh_keys.iter().all(|it| is_inline_key(it)) {
         return Err(ApiError::invalid(
             "an ssh key is the text of a .pub file, like \"ssh-ed25519 AAAA...\"",
         ));
@@ -273,27 +259,18 @@ fn require_new_volumes(job: &mut Job, disks: &[Disk]) -> ApiResult<()> {
         return Ok(());
     }
     let (view, list) = (job.client.view()?, volumes::list(&mut job.client)?);
-    if view
-        .state
-        .boards()
-        .any(|(id, board)| !board.witness && view.report(id).is_none())
-    {
-        return job
-            .who
-            .require(Admin, "naming a volume while a board does not answer");
+    let (state, who) = (&view.state, &job.who);
+    let mut boards = state.boards();
+    if boards.any(|(id, board)| !board.witness && view.report(id).is_none()) {
+        return who.require(Admin, "naming a volume while a board does not answer");
     }
-    let attached = view
-        .state
-        .guests()
-        .flat_map(|it| view.state.volumes_of(it.0));
+    let attached = state.guests().flat_map(|it| state.volumes_of(it.0));
     let on_disks = list.boards.iter().flat_map(|it| &it.volumes);
     let mut existing = attached
         .map(|it| it.name.as_str())
         .chain(on_disks.map(|it| it.name.as_str()));
     match existing.find(|name| wanted.contains(name)) {
-        Some(name) => job
-            .who
-            .require(Admin, &format!("attaching the existing volume {name}")),
+        Some(name) => who.require(Admin, &format!("attaching the existing volume {name}")),
         None => Ok(()),
     }
 }
@@ -302,7 +279,7 @@ fn require_new_volumes(job: &mut Job, disks: &[Disk]) -> ApiResult<()> {
 fn guest_table(job: &Job, new: &NewKernelGuest) -> ApiResult<String> {
     let mut disks = Vec::new();
     for disk in &new.disks {
-        disks.push(without_nulls(serde_json::json!({
+        disks.push(without_nulls(json!({
             "image": job.optional_image(disk.image.as_ref())?,
             "volume": disk.volume,
             "template": disk.template,
@@ -312,11 +289,8 @@ fn guest_table(job: &Job, new: &NewKernelGuest) -> ApiResult<String> {
             "read_only": disk.read_only,
         })));
     }
-    let nics = new
-        .nics
-        .iter()
-        .map(|it| without_nulls(serde_json::json!(it)));
-    let guest = without_nulls(serde_json::json!({
+    let nics = new.nics.iter().map(|it| without_nulls(json!(it)));
+    let guest = without_nulls(json!({
         "name": new.name,
         "kernel": job.image_path(&new.kernel)?,
         "initrd": job.optional_image(new.initrd.as_ref())?,
@@ -330,7 +304,7 @@ fn guest_table(job: &Job, new: &NewKernelGuest) -> ApiResult<String> {
         "nic": nics.collect::<Vec<_>>(),
         "disk": disks,
     }));
-    let text = toml::to_string(&serde_json::json!({ "guest": [guest] }))
+    let text = toml::to_string(&json!({ "guest": [guest] }))
         .map_err(|error| ApiError::invalid(format!("the guest cannot be described: {error}")))?;
     // The guest's own keys must come before the tables of its NICs and disks.
     let (heading, rest) = text.split_once('\n').unwrap_or_default();
@@ -338,7 +312,7 @@ fn guest_table(job: &Job, new: &NewKernelGuest) -> ApiResult<String> {
 }
 
 /// TOML has no null.
-fn without_nulls(mut table: serde_json::Value) -> serde_json::Value {
+fn without_nulls(mut table: Value) -> Value {
     if let Some(keys) = table.as_object_mut() {
         keys.retain(|_, value| !value.is_null());
     }

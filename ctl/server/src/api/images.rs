@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use axum::body::{Body, Bytes};
-use axum::http::{StatusCode, header};
+use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
 use hearth_client::templates::{self, AddTemplateRequest, TemplateChanged};
@@ -20,7 +20,7 @@ use crate::access::Access::{Cluster, Own};
 use crate::access::Role::{Admin, Operator, Viewer};
 use crate::error::{ApiError, ApiResult};
 use crate::http::{
-    Call, Content, NoQuery, Route, blocking, json_response, schema_of, typed_response,
+    Call, Content, NoQuery, Route, blocking, json_response, route, schema_of, typed_response,
 };
 use crate::images::{Image, ImageDigest, Upload};
 use crate::limits::{MAX_IMAGE_BYTES, MAX_UPLOADS, READ_TIMEOUT};
@@ -89,64 +89,39 @@ struct NewTemplate {
 
 pub fn routes() -> Vec<Route> {
     vec![
-        Route::local(
-            "list_images",
-            "GET /images",
-            Own(Operator),
-            |call, NoQuery {}| {
+        route("list_images", "GET /images")
+            .local(Own(Operator), |call, NoQuery {}| {
                 let images = call.app.images.list(&call.who)?;
                 Ok(ImageList { images })
-            },
-        )
-        .summary("List the token's images; for an admin, everybody's"),
-        Route::new("upload_image", "POST /images", Cluster(Operator), upload)
+            })
+            .summary("List the token's images; for an admin, everybody's"),
+        route("upload_image", "POST /images")
+            .custom(Cluster(Operator), upload)
             .summary("Upload a disk image, an ISO, a kernel or a saved guest")
             .with_query::<UploadQuery>()
             .taking(Content::Other(BINARY))
             .returning(Content::Json(schema_of::<Image>)),
-        Route::new(
-            "download_image",
-            "GET /images/{digest}",
-            Own(Operator),
-            download,
-        )
-        .summary("Download an image")
-        .returning(Content::Other(BINARY)),
-        Route::task(
-            "delete_image",
-            "DELETE /images/{digest}",
-            Own(Operator),
-            delete,
-        )
-        .summary("Delete an image from the server")
-        .without_lock(),
-        Route::task("fetch_image", "POST /downloads", Cluster(Admin), fetch)
+        route("download_image", "GET /images/{digest}")
+            .custom(Own(Operator), download)
+            .summary("Download an image")
+            .returning(Content::Other(BINARY)),
+        route("delete_image", "DELETE /images/{digest}")
+            .task(Own(Operator), delete)
+            .summary("Delete an image from the server")
+            .without_lock(),
+        route("fetch_image", "POST /downloads")
+            .task(Cluster(Admin), fetch)
             .summary("Download an image to the server")
             .without_lock(),
-        Route::asking(
-            "list_templates",
-            "GET /templates",
-            Cluster(Viewer),
-            |_, client| Ok(templates::list(client)?),
-        )
-        .summary("List the templates on the boards"),
-        Route::task(
-            "add_template",
-            "POST /templates",
-            Cluster(Operator),
-            add_template,
-        )
-        .summary("Add template {name}"),
-        Route::task(
-            "delete_template",
-            "DELETE /templates/{name}",
-            Cluster(Operator),
-            |job, request| {
-                let plan = templates::plan_delete(&mut job.client, &request)?;
-                job.run(plan)
-            },
-        )
-        .summary("Delete template {name}"),
+        route("list_templates", "GET /templates")
+            .asking(Cluster(Viewer), |_, client| Ok(templates::list(client)?))
+            .summary("List the templates on the boards"),
+        route("add_template", "POST /templates")
+            .task(Cluster(Operator), add_template)
+            .summary("Add template {name}"),
+        route("delete_template", "DELETE /templates/{name}")
+            .planned(Cluster(Operator), templates::plan_delete)
+            .summary("Delete template {name}"),
     ]
 }
 
@@ -169,16 +144,12 @@ async fn upload(call: Call, body: Body) -> ApiResult<Response> {
             upload.write(&piece)?;
         }
         let image = upload.finish(who, query.digest.as_ref())?;
-        app.audit(
-            who,
-            None,
-            None,
-            &format!("uploaded {} ({})", image.name, Size(image.bytes)),
-        );
+        let text = format!("uploaded {} ({})", image.name, Size(image.bytes));
+        app.audit(who, None, None, &text);
         Ok(image)
     });
     let (read, written) = tokio::join!(pump(body, sender), writer);
-    Ok(json_response(StatusCode::OK, &read.and(written)?))
+    Ok(json_response(&read.and(written)?))
 }
 
 async fn pump(body: Body, sender: mpsc::Sender<Option<Bytes>>) -> ApiResult<()> {

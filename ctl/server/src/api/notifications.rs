@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::Access::Cluster;
 use crate::access::Role::Viewer;
-use crate::http::Route;
+use crate::http::{Route, route};
 use crate::limits::MAX_PAGE;
 use crate::notify::{Delivery, TargetStatus};
 
@@ -30,9 +30,7 @@ struct NotificationList {
 }
 
 pub fn routes() -> Vec<Route> {
-    let list = Route::local(
-        "list_notifications",
-        "GET /notifications",
+    let list = route("list_notifications", "GET /notifications").local(
         Cluster(Viewer),
         |call, query: DeliveryQuery| {
             let limit = query.limit.unwrap_or(DEFAULT_PAGE).min(MAX_PAGE);

@@ -11,7 +11,7 @@ use super::{LONG_WAIT, SHORT_WAIT};
 use crate::access::Access::Cluster;
 use crate::access::Role::{Operator, Viewer};
 use crate::error::ApiResult;
-use crate::http::{NoQuery, Route};
+use crate::http::{NoQuery, Route, route};
 use crate::tasks::Job;
 
 #[derive(Deserialize, JsonSchema)]
@@ -22,81 +22,42 @@ struct OneService {
 
 pub fn routes() -> Vec<Route> {
     vec![
-        Route::local(
-            "list_services",
-            "GET /services",
-            Cluster(Viewer),
-            |call, NoQuery {}| {
-                let services = call
-                    .app
-                    .monitor
-                    .latest()
-                    .overview
-                    .current_status()?
-                    .services
-                    .clone();
+        route("list_services", "GET /services")
+            .local(Cluster(Viewer), |call, NoQuery {}| {
+                let latest = call.app.monitor.latest();
+                let services = latest.overview.current_status()?.services.clone();
                 Ok(ServiceList { services })
-            },
-        )
-        .summary("List the services"),
-        Route::task(
-            "create_service",
-            "POST /services",
-            Cluster(Operator),
-            |job, request| {
+            })
+            .summary("List the services"),
+        route("create_service", "POST /services")
+            .task(Cluster(Operator), |job, request| {
                 require_several_boards(job)?;
                 let plan = services::plan_create(&mut job.client, &request)?;
                 job.run(plan)
-            },
-        )
-        .summary("Set up service {name}")
-        .waiting(SHORT_WAIT),
-        Route::task(
-            "delete_service",
-            "DELETE /services/{name}",
-            Cluster(Operator),
-            |job, OneService { name }| {
+            })
+            .summary("Set up service {name}")
+            .waiting(SHORT_WAIT),
+        route("delete_service", "DELETE /services/{name}")
+            .task(Cluster(Operator), |job, OneService { name }| {
                 let plan = services::plan_delete(&mut job.client, &name)?;
                 job.run(plan)
-            },
-        )
-        .summary("Delete service {name}"),
-        Route::local(
-            "list_groups",
-            "GET /groups",
-            Cluster(Viewer),
-            |call, NoQuery {}| {
-                let groups = call
-                    .app
-                    .monitor
-                    .latest()
-                    .overview
-                    .current_status()?
-                    .groups
-                    .clone();
+            })
+            .summary("Delete service {name}"),
+        route("list_groups", "GET /groups")
+            .local(Cluster(Viewer), |call, NoQuery {}| {
+                let latest = call.app.monitor.latest();
+                let groups = latest.overview.current_status()?.groups.clone();
                 Ok(GroupList { groups })
-            },
-        )
-        .summary("List the groups"),
-        Route::task(
-            "set_group",
-            "PUT /groups/{name}",
-            Cluster(Operator),
-            set_group,
-        )
-        .summary("Create or change group {name}")
-        .waiting(LONG_WAIT),
-        Route::task(
-            "delete_group",
-            "DELETE /groups/{name}",
-            Cluster(Operator),
-            |job, request| {
-                let plan = groups::plan_delete(&mut job.client, &request)?;
-                job.run(plan)
-            },
-        )
-        .summary("Delete group {name}")
-        .waiting(LONG_WAIT),
+            })
+            .summary("List the groups"),
+        route("set_group", "PUT /groups/{name}")
+            .task(Cluster(Operator), set_group)
+            .summary("Create or change group {name}")
+            .waiting(LONG_WAIT),
+        route("delete_group", "DELETE /groups/{name}")
+            .planned(Cluster(Operator), groups::plan_delete)
+            .summary("Delete group {name}")
+            .waiting(LONG_WAIT),
     ]
 }
 
@@ -107,17 +68,12 @@ fn set_group(job: &mut Job, request: GroupRequest) -> ApiResult<Done> {
     let mut preview = plan.preview();
     // The command does not ask before members without volumes end, but here stopping any guest needs a confirmation.
     let groups = groups::list(&mut job.client, None)?.groups;
-    let running = groups
-        .iter()
-        .find(|it| it.name == request.name)
-        .map_or(0, |it| it.running);
-    let kept = request
-        .size
-        .map_or(running, |it| running.min(it.max.into()));
-    let ended = if request.restart {
-        running
-    } else {
-        running - kept
+    let group = groups.iter().find(|it| it.name == request.name);
+    let running = group.map_or(0, |it| it.running);
+    let ended = match request.size {
+        _ if request.restart => running,
+        Some(size) => running.saturating_sub(size.max.into()),
+        None => 0,
     };
     if ended > 0 {
         preview.destroys.push(format!(

@@ -17,8 +17,11 @@ use crate::app::App;
 use crate::encoding::to_json;
 use crate::error::ApiResult;
 use crate::http::{
-    Call, Content, NoQuery, Route, blocking, json_response, schema_of, typed_response,
+    Call, Content, NoQuery, Route, blocking, json_response, route, schema_of, typed_response,
 };
+
+const SIGN_IN: &str =
+    "The page does this so as not to keep the token. Programs send their token directly.";
 
 static DOCUMENT: LazyLock<String> = LazyLock::new(|| to_json(&crate::openapi()));
 
@@ -41,39 +44,32 @@ struct Session {
 
 pub fn routes() -> Vec<Route> {
     vec![
-        Route::public("openapi", "GET /openapi.json", |_, _, _| {
-            Box::pin(blocking(|| {
-                Ok(typed_response("application/json", DOCUMENT.as_str()))
-            }))
-        })
-        .summary("Get this document")
-        .returning(Content::Json(schema_of::<Value>)),
-        Route::public("sign_in", "POST /session", |app, parts, body| {
-            Box::pin(sign_in(app, parts, body))
-        })
-        .summary("Exchange a token or a link's code for a session")
-        .description(
-            "The page does this so as not to keep the token. Programs send their token directly.",
-        )
-        .taking(Content::Json(schema_of::<SignIn>))
-        .returning(Content::Json(schema_of::<Session>)),
-        Route::local("whoami", "GET /session", Own(Viewer), |call, NoQuery {}| {
-            Ok(call.who.clone())
-        })
-        .summary("Show the token's name, role and guests"),
-        Route::new(
-            "sign_out",
-            "DELETE /session",
-            Own(Viewer),
-            |call: Call, _| {
+        route("openapi", "GET /openapi.json")
+            .public(|_, _, _| {
+                Box::pin(blocking(|| {
+                    Ok(typed_response("application/json", DOCUMENT.as_str()))
+                }))
+            })
+            .summary("Get this document")
+            .returning(Content::Json(schema_of::<Value>)),
+        route("sign_in", "POST /session")
+            .public(|app, parts, body| Box::pin(sign_in(app, parts, body)))
+            .summary("Exchange a token or a link's code for a session")
+            .description(SIGN_IN)
+            .taking(Content::Json(schema_of::<SignIn>))
+            .returning(Content::Json(schema_of::<Session>)),
+        route("whoami", "GET /session")
+            .local(Own(Viewer), |call, NoQuery {}| Ok(call.who.clone()))
+            .summary("Show the token's name, role and guests"),
+        route("sign_out", "DELETE /session")
+            .custom(Own(Viewer), |call: Call, _| {
                 blocking(move || {
                     call.query::<NoQuery>()?;
                     call.app.credentials.sign_out(&call.secret)?;
                     Ok(StatusCode::NO_CONTENT.into_response())
                 })
-            },
-        )
-        .summary("End a session; a token stays valid"),
+            })
+            .summary("End a session; a token stays valid"),
     ]
 }
 
@@ -84,7 +80,7 @@ async fn sign_in(app: Arc<App>, parts: Parts, body: Body) -> ApiResult<Response>
         let found = app.credentials.sign_in(token.trim())?;
         let (session, user) = found.ok_or_else(|| app.refuse_login(&parts))?;
         app.audit(&user, None, None, "signed in");
-        Ok(json_response(StatusCode::OK, &Session { session, user }))
+        Ok(json_response(&Session { session, user }))
     })
     .await
 }

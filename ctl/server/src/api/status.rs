@@ -1,7 +1,7 @@
 //! The state of the cluster, its history and its metrics.
 
 use hearth_client::status::{self, ClusterStatus, GuestList, GuestStatus};
-use hearth_client::{inventory, metrics, why};
+use hearth_client::{Client, Code, inventory, metrics, why};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ use crate::access::Role::Viewer;
 use crate::clock::now_s;
 use crate::error::{ApiError, ApiResult};
 use crate::history::{Event, EventFilter, LoadCurve, Subject};
-use crate::http::{Call, Content, NoQuery, Route, schema_of, typed_response};
+use crate::http::{Call, Content, NoQuery, Route, route, schema_of, typed_response};
 use crate::monitor::Overview;
 
 const JSON: &str = "application/json";
@@ -33,124 +33,77 @@ struct LoadQuery {
 
 pub fn routes() -> Vec<Route> {
     vec![
-        Route::new(
-            "status",
-            "GET /status",
-            Own(Viewer),
-            async |call: Call, _| {
+        route("status", "GET /status")
+            .custom(Own(Viewer), async |call: Call, _| {
                 call.query::<NoQuery>()?;
                 let latest = call.app.monitor.latest();
                 latest.overview.current_status()?;
                 Ok(typed_response(JSON, latest.status_for(&call.who)))
-            },
-        )
-        .summary("Get the cluster's status")
-        .description("It fails with 503 while the cluster is out of reach.")
-        .returning(Content::Json(schema_of::<ClusterStatus>)),
-        Route::new(
-            "overview",
-            "GET /overview",
-            Own(Viewer),
-            async |call: Call, _| {
+            })
+            .summary("Get the cluster's status")
+            .description("It fails with 503 while the cluster is out of reach.")
+            .returning(Content::Json(schema_of::<ClusterStatus>)),
+        route("overview", "GET /overview")
+            .custom(Own(Viewer), async |call: Call, _| {
                 call.query::<NoQuery>()?;
-                Ok(typed_response(
-                    JSON,
-                    call.app.monitor.latest().overview_for(&call.who),
-                ))
-            },
-        )
-        .summary("Get the last known status, and what the loss of each board would cost")
-        .returning(Content::Json(schema_of::<Overview>)),
-        Route::local(
-            "list_guests",
-            "GET /guests",
-            Own(Viewer),
-            |call, NoQuery {}| {
                 let latest = call.app.monitor.latest();
-                let guests = latest.overview.current_status()?.guests.iter();
-                let guests = guests
-                    .filter(|it| call.who.has_guest(&it.name))
-                    .cloned()
-                    .collect();
+                Ok(typed_response(JSON, latest.overview_for(&call.who)))
+            })
+            .summary("Get the last known status, and what the loss of each board would cost")
+            .returning(Content::Json(schema_of::<Overview>)),
+        route("list_guests", "GET /guests")
+            .local(Own(Viewer), |call, NoQuery {}| {
+                let latest = call.app.monitor.latest();
+                let mut guests = latest.overview.current_status()?.guests.clone();
+                guests.retain(|it| call.who.has_guest(&it.name));
                 Ok(GuestList { guests })
-            },
-        )
-        .summary("List the guests"),
-        Route::local(
-            "get_guest",
-            "GET /guests/{guest}",
-            Guest(Viewer),
-            |call, NoQuery {}| named_guest(call),
-        )
-        .summary("Get a guest's status"),
-        Route::asking(
-            "explain_guest",
-            "GET /guests/{guest}/why",
-            Guest(Viewer),
-            explain_guest,
-        )
-        .summary("Explain where a guest is, and what keeps it from each board"),
-        Route::asking(
-            "explain",
-            "GET /why/{name}",
-            Cluster(Viewer),
-            |call, client| Ok(why::query(client, call.name("name"))?),
-        )
-        .summary("Explain a guest, a service or a group"),
-        Route::local(
-            "guest_load",
-            "GET /guests/{guest}/load",
-            Guest(Viewer),
-            |call, query| curve(call, Subject::Guest(call.name("guest")), &query),
-        )
-        .summary("Get a guest's CPU load over time"),
-        Route::local(
-            "board_load",
-            "GET /boards/{board}/load",
-            Cluster(Viewer),
-            |call, query| curve(call, Subject::Board(call.name("board")), &query),
-        )
-        .summary("Get a board's CPU load over time"),
-        Route::local(
-            "list_events",
-            "GET /events",
-            Own(Viewer),
-            |call, filter: EventFilter| {
+            })
+            .summary("List the guests"),
+        route("get_guest", "GET /guests/{guest}")
+            .local(Guest(Viewer), |call, NoQuery {}| named_guest(call))
+            .summary("Get a guest's status"),
+        route("explain_guest", "GET /guests/{guest}/why")
+            .asking(Guest(Viewer), explain_guest)
+            .summary("Explain where a guest is, and what keeps it from each board"),
+        route("explain", "GET /why/{name}")
+            .asking(Cluster(Viewer), |call, client| {
+                Ok(why::query(client, call.name("name"))?)
+            })
+            .summary("Explain a guest, a service or a group"),
+        route("guest_load", "GET /guests/{guest}/load")
+            .local(Guest(Viewer), |call, query| {
+                curve(call, Subject::Guest(call.name("guest")), &query)
+            })
+            .summary("Get a guest's CPU load over time"),
+        route("board_load", "GET /boards/{board}/load")
+            .local(Cluster(Viewer), |call, query| {
+                curve(call, Subject::Board(call.name("board")), &query)
+            })
+            .summary("Get a board's CPU load over time"),
+        route("list_events", "GET /events")
+            .local(Own(Viewer), |call, filter: EventFilter| {
                 let events = call.app.events.list(&filter, &call.who.guests)?;
                 Ok(Events { events })
-            },
-        )
-        .summary("List the cluster's events, and who has changed what"),
-        Route::asking("top", "GET /top", Cluster(Viewer), |_, client| {
-            Ok(status::top(client)?)
-        })
-        .summary("List boards and guests by their load"),
-        Route::local(
-            "inventory",
-            "GET /inventory",
-            Cluster(Viewer),
-            |call, NoQuery {}| {
-                Ok(inventory::of(
-                    call.app.monitor.latest().overview.current_status()?,
-                ))
-            },
-        )
-        .summary("Get an inventory for Ansible"),
-        Route::new(
-            "metrics",
-            "GET /metrics",
-            Cluster(Viewer),
-            |call: Call, _| {
+            })
+            .summary("List the cluster's events, and who has changed what"),
+        route("top", "GET /top")
+            .asking(Cluster(Viewer), |_, client| Ok(status::top(client)?))
+            .summary("List boards and guests by their load"),
+        route("inventory", "GET /inventory")
+            .local(Cluster(Viewer), |call, NoQuery {}| {
+                let latest = call.app.monitor.latest();
+                Ok(inventory::of(latest.overview.current_status()?))
+            })
+            .summary("Get an inventory for Ansible"),
+        route("metrics", "GET /metrics")
+            .custom(Cluster(Viewer), |call: Call, _| {
                 call.ask(|_, client| {
-                    Ok(typed_response(
-                        PROMETHEUS,
-                        metrics::query(client)?.to_string(),
-                    ))
+                    let text = metrics::query(client)?.to_string();
+                    Ok(typed_response(PROMETHEUS, text))
                 })
-            },
-        )
-        .summary("Get the metrics for Prometheus")
-        .returning(Content::Other("text/plain")),
+            })
+            .summary("Get the metrics for Prometheus")
+            .returning(Content::Other("text/plain")),
     ]
 }
 
@@ -167,17 +120,14 @@ pub fn no_guest(name: &str) -> ApiError {
     ApiError::not_found(format!("there is no guest {name}"))
 }
 
-fn explain_guest(
-    call: &Call,
-    client: &mut hearth_client::Client,
-) -> ApiResult<why::GuestExplanation> {
+fn explain_guest(call: &Call, client: &mut Client) -> ApiResult<why::GuestExplanation> {
     let name = call.name("guest");
     match why::query(client, name) {
         Ok(why::Explanation::Guest(mut explanation)) => {
             explanation.same_name = explanation.same_name.filter(|_| !call.who.is_scoped());
             Ok(*explanation)
         }
-        Err(error) if error.code != hearth_client::Code::NotFound => Err(error.into()),
+        Err(error) if error.code != Code::NotFound => Err(error.into()),
         _ => Err(no_guest(name)),
     }
 }

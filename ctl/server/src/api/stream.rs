@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::sync::mpsc;
@@ -16,7 +16,7 @@ use crate::access::Role::Viewer;
 use crate::encoding::to_json;
 use crate::error::{ApiError, ApiResult};
 use crate::history::EventFilter;
-use crate::http::{Call, Content, Route, blocking, typed_response};
+use crate::http::{Call, Content, Route, blocking, route, typed_response};
 use crate::limits::{MAX_STREAMS, MAX_STREAMS_PER_TOKEN, RECHECK_INTERVAL, SEND_TIMEOUT};
 use crate::quota::Slot;
 
@@ -30,9 +30,10 @@ Task whenever it changes. A `ping` comes every two seconds. A client that sends 
 that it has missed. The stream ends when its token does.";
 
 /// One kind of message.
-#[derive(Clone, Copy, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Default, PartialEq, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 enum Topic {
+    #[default]
     All,
     Overview,
     Events,
@@ -43,17 +44,14 @@ enum Topic {
 #[serde(deny_unknown_fields)]
 struct StreamQuery {
     /// Which messages to send; all by default.
-    #[serde(default = "all_topics")]
+    #[serde(default)]
     only: Topic,
-}
-
-fn all_topics() -> Topic {
-    Topic::All
 }
 
 pub fn routes() -> Vec<Route> {
     vec![
-        Route::new("stream", "GET /stream", Own(Viewer), open)
+        route("stream", "GET /stream")
+            .custom(Own(Viewer), open)
             .summary("Follow the overview, events and tasks")
             .description(DESCRIPTION)
             .with_query::<StreamQuery>()
@@ -97,13 +95,9 @@ async fn open(call: Call, _: Body) -> ApiResult<Response> {
             .poll_recv(context)
             .map(|it| it.map(Ok::<_, Infallible>))
     });
-    let mut response = typed_response(MEDIA_TYPE, Body::from_stream(chunks));
+    let response = typed_response(MEDIA_TYPE, Body::from_stream(chunks));
     // Otherwise nginx holds the messages back.
-    let unbuffered = axum::http::HeaderValue::from_static("no");
-    response
-        .headers_mut()
-        .insert("x-accel-buffering", unbuffered);
-    Ok(response)
+    Ok(([("x-accel-buffering", "no")], response).into_response())
 }
 
 /// Its methods return `None` when the stream is to end.

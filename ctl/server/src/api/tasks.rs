@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
+use hearth_client::{Client, Plan, Result};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -16,7 +17,9 @@ use crate::access::Access::{self, Own};
 use crate::access::Principal;
 use crate::access::Role::{Operator, Viewer};
 use crate::error::{ApiError, ApiResult};
-use crate::http::{API_PREFIX, Call, Content, Route, blocking, json_response, schema_of};
+use crate::http::{
+    API_PREFIX, Address, Call, Content, Route, blocking, json_response, route, schema_of,
+};
 use crate::limits::{MAX_KEY_BYTES, MAX_NAME_BYTES, MAX_RESPONSE_WAIT_S};
 use crate::tasks::{self, Job, NewTask, Task, TaskState, Tasks, Work};
 
@@ -60,27 +63,27 @@ struct TaskList {
 
 pub fn routes() -> Vec<Route> {
     vec![
-        Route::local("list_tasks", "GET /tasks", Own(Viewer), |call, query: ListQuery| {
+        route("list_tasks", "GET /tasks").local(Own(Viewer), |call, query: ListQuery| {
             let limit = query.limit.unwrap_or(DEFAULT_PAGE);
             let tasks = call.app.tasks.list(&call.who, query.before, limit)?;
             Ok(TaskList { tasks })
         })
         .summary("List the token's tasks; for an admin, everybody's"),
-        Route::new("get_task", "GET /tasks/{task}", Own(Viewer), async |call: Call, _| {
+        route("get_task", "GET /tasks/{task}").custom(Own(Viewer), async |call: Call, _| {
             let (id, WaitQuery { timeout }) = (task_id(&call)?, call.query()?);
             let task = settled(Arc::new(call), id, timeout.unwrap_or(0)).await?;
-            Ok(json_response(StatusCode::OK, &task))
+            Ok(json_response(&task))
         })
         .summary("Get a task, whatever its state")
         .with_query::<WaitQuery>()
         .returning(Content::Json(schema_of::<Task>)),
-        Route::new("confirm_task", "POST /tasks/{task}/confirm", Own(Operator), |call, _| {
+        route("confirm_task", "POST /tasks/{task}/confirm").custom(Own(Operator), |call, _| {
             decide(call, "confirmed", Tasks::confirm)
         })
         .summary("Carry out the plan of a task that awaits confirmation")
         .with_query::<WaitQuery>()
         .returning(Content::Task(schema_of::<Value>)),
-        Route::new("cancel_task", "POST /tasks/{task}/cancel", Own(Operator), |call, _| {
+        route("cancel_task", "POST /tasks/{task}/cancel").custom(Own(Operator), |call, _| {
             decide(call, "cancelled", Tasks::cancel)
         })
         .summary("Cancel a task")
@@ -90,14 +93,13 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
-impl Route {
+impl Address {
     /// A route that starts a task. The request `R` is the body, with the names in the path added as further keys.
     pub fn task<R, A>(
-        id: &'static str,
-        address: &'static str,
+        self,
         access: Access,
-        work: fn(&mut Job, R) -> ApiResult<A>,
-    ) -> Self
+        work: impl Fn(&mut Job, R) -> ApiResult<A> + Copy + Send + Sync + 'static,
+    ) -> Route
     where
         R: DeserializeOwned + JsonSchema + Send + 'static,
         A: Serialize + JsonSchema + 'static,
@@ -108,17 +110,27 @@ impl Route {
                 Ok(serde_json::json!(work(job, request)?))
             }))
         };
-        Self::starting(id, address, access, Arc::new(prepare))
+        self.starting(access, Arc::new(prepare))
             .taking(Content::Json(schema_of::<R>))
             .returning(Content::Task(schema_of::<A>))
     }
 
-    /// The part of [`task`](Self::task) that is compiled only once.
-    fn starting(id: &'static str, address: &'static str, access: Access, prepare: Prepare) -> Self {
-        Self::new(id, address, access, move |call, body| {
-            start(call, body, prepare.clone())
+    /// A task that only plans its request with the client library, and runs that plan.
+    pub fn planned<R, P>(self, access: Access, plan: fn(&mut Client, &R) -> Result<P>) -> Route
+    where
+        R: DeserializeOwned + JsonSchema + Send + 'static,
+        P: Plan<Output: Serialize + JsonSchema> + 'static,
+    {
+        self.task(access, move |job, request| {
+            let plan = plan(&mut job.client, &request)?;
+            job.run(plan)
         })
-        .with_query::<StartQuery>()
+    }
+
+    /// The part of [`task`](Self::task) that is compiled only once.
+    fn starting(self, access: Access, prepare: Prepare) -> Route {
+        self.custom(access, move |call, body| start(call, body, prepare.clone()))
+            .with_query::<StartQuery>()
     }
 }
 
@@ -238,5 +250,5 @@ fn respond(task: Task) -> ApiResult<Response> {
         _ => StatusCode::ACCEPTED,
     };
     let location = [(header::LOCATION, format!("{API_PREFIX}/tasks/{}", task.id))];
-    Ok((location, json_response(status, &task)).into_response())
+    Ok((status, location, json_response(&task)).into_response())
 }

@@ -15,7 +15,7 @@ use super::images::Produced;
 use crate::access::Access::{Cluster, Guest, Own};
 use crate::access::Role::{Admin, Operator, Viewer};
 use crate::error::{ApiError, ApiResult};
-use crate::http::Route;
+use crate::http::{Route, route};
 use crate::images::{Image, ImageDigest};
 use crate::tasks::Job;
 
@@ -99,125 +99,71 @@ struct Differences {
 
 pub fn routes() -> Vec<Route> {
     vec![
-        Route::asking(
-            "list_volumes",
-            "GET /volumes",
-            Cluster(Viewer),
-            |_, client| Ok(volumes::list(client)?),
-        )
-        .summary("List the boards' disks and volumes"),
-        Route::asking(
-            "list_guest_volumes",
-            "GET /guests/{guest}/volumes",
-            Guest(Viewer),
-            |call, client| Ok(volumes::list_of_guest(client, call.name("guest"))?),
-        )
-        .summary("List the copies of a guest's volumes"),
-        Route::task("create_volume", "POST /volumes", Cluster(Operator), create)
+        route("list_volumes", "GET /volumes")
+            .asking(Cluster(Viewer), |_, client| Ok(volumes::list(client)?))
+            .summary("List the boards' disks and volumes"),
+        route("list_guest_volumes", "GET /guests/{guest}/volumes")
+            .asking(Guest(Viewer), |call, client| {
+                Ok(volumes::list_of_guest(client, call.name("guest"))?)
+            })
+            .summary("List the copies of a guest's volumes"),
+        route("create_volume", "POST /volumes")
+            .task(Cluster(Operator), create)
             .summary("Create volume {name}"),
-        Route::task(
-            "remove_volume",
-            "DELETE /volumes/{name}",
-            Cluster(Admin),
-            |job, request| {
-                let plan = volumes::plan_remove(&mut job.client, &request)?;
-                job.run(plan)
-            },
-        )
-        .summary("Remove volume {name}"),
-        Route::task(
-            "import_volume",
-            "POST /volumes/{name}/import",
-            Cluster(Admin),
-            import,
-        )
-        .summary("Replace the contents of volume {name}"),
-        Route::task(
-            "export_volume",
-            "POST /volumes/{name}/export",
-            Own(Operator),
-            export,
-        )
-        .summary("Export volume {name} to an image"),
-        Route::task(
-            "diff_volume",
-            "POST /volumes/{name}/diff",
-            Own(Operator),
-            diff,
-        )
-        .summary("Compare two snapshots of volume {name}"),
-        Route::task(
-            "check_volume",
-            "POST /volumes/{name}/check",
-            Own(Operator),
-            check,
-        )
-        .summary("Check volume {name}"),
-        Route::task(
-            "grow_volume",
-            "POST /volumes/{name}/grow",
-            Own(Operator),
-            |job, request: GrowRequest| {
+        route("remove_volume", "DELETE /volumes/{name}")
+            .planned(Cluster(Admin), volumes::plan_remove)
+            .summary("Remove volume {name}"),
+        route("import_volume", "POST /volumes/{name}/import")
+            .task(Cluster(Admin), import)
+            .summary("Replace the contents of volume {name}"),
+        route("export_volume", "POST /volumes/{name}/export")
+            .task(Own(Operator), export)
+            .summary("Export volume {name} to an image"),
+        route("diff_volume", "POST /volumes/{name}/diff")
+            .task(Own(Operator), diff)
+            .summary("Compare two snapshots of volume {name}"),
+        route("check_volume", "POST /volumes/{name}/check")
+            .task(Own(Operator), check)
+            .summary("Check volume {name}"),
+        route("grow_volume", "POST /volumes/{name}/grow")
+            .task(Own(Operator), |job, request: GrowRequest| {
                 require_own(job, &request.name, &request.boards)?;
                 let plan = volumes::plan_grow(&mut job.client, &request)?;
                 run_on_own(job, plan, &request.name)
-            },
-        )
-        .summary("Grow volume {name}"),
-        Route::task(
-            "copy_volume",
-            "POST /volumes/{name}/snapshot",
-            Cluster(Operator),
-            |job, request: SnapshotRequest| {
+            })
+            .summary("Grow volume {name}"),
+        route("copy_volume", "POST /volumes/{name}/snapshot")
+            .task(Cluster(Operator), |job, request: SnapshotRequest| {
                 require_own(job, &request.name, &request.boards)?;
                 let plan = volumes::plan_snapshot(&mut job.client, &request)?;
                 run_on_own(job, plan, &request.name)
-            },
-        )
-        .summary("Copy volume {name} to the new volume {snapshot}"),
-        Route::task(
-            "set_copies",
-            "POST /volumes/{name}/copies",
-            Own(Operator),
-            |job, request: CopiesRequest| {
+            })
+            .summary("Copy volume {name} to the new volume {snapshot}"),
+        route("set_copies", "POST /volumes/{name}/copies")
+            .task(Own(Operator), |job, request: CopiesRequest| {
                 require_own(job, &request.name, &[])?;
                 let plan = volumes::plan_copies(&mut job.client, &request)?;
                 run_on_own(job, plan, &request.name)
-            },
-        )
-        .summary("Change the number of copies of volume {name}"),
-        Route::task(
-            "move_copy",
-            "POST /guests/{guest}/volumes/move",
-            Guest(Operator),
-            |job, request| {
+            })
+            .summary("Change the number of copies of volume {name}"),
+        route("move_copy", "POST /guests/{guest}/volumes/move")
+            .task(Guest(Operator), |job, request| {
                 let plan = volumes::plan_move(&mut job.client, &request)?;
                 job.run_sparing_strangers(plan)
-            },
-        )
-        .summary("Move a copy of the volumes of {guest}")
-        .waiting(Wait::Unlimited),
-        Route::task(
-            "force_copy",
-            "POST /guests/{guest}/volumes/force",
-            Cluster(Admin),
-            |job, request| {
-                let plan = volumes::plan_force(&mut job.client, &request)?;
-                job.run(plan)
-            },
-        )
-        .summary("Continue {guest} from the copy on {board}"),
+            })
+            .summary("Move a copy of the volumes of {guest}")
+            .waiting(Wait::Unlimited),
+        route("force_copy", "POST /guests/{guest}/volumes/force")
+            .planned(Cluster(Admin), volumes::plan_force)
+            .summary("Continue {guest} from the copy on {board}"),
     ]
 }
 
 impl Job {
     /// Like [`run`](Self::run), for a plan that may overwrite an unused volume which happens to have the right name.
-    pub fn run_sparing_strangers<R>(
-        &mut self,
-        plan: Planned<R>,
-    ) -> ApiResult<<Planned<R> as Plan>::Output>
+    pub fn run_sparing_strangers<R, A>(&mut self, plan: Planned<R>) -> ApiResult<A>
     where
-        Planned<R>: Plan,
+        Planned<R>: Plan<Output = A>,
     {
         require_no_stranger(self, &plan)?;
         self.run(plan)
@@ -225,23 +171,17 @@ impl Job {
 }
 
 fn require_no_stranger<R>(job: &Job, plan: &Planned<R>) -> ApiResult<()> {
-    match plan.destroys.iter().find(|it| it.kind == LossKind::Volume) {
-        Some(loss) => job.who.require(
-            Admin,
-            &format!("overwriting the unused volume {}", loss.subject),
-        ),
-        None => Ok(()),
-    }
+    let Some(loss) = plan.destroys.iter().find(|it| it.kind == LossKind::Volume) else {
+        return Ok(());
+    };
+    let what = format!("overwriting the unused volume {}", loss.subject);
+    job.who.require(Admin, &what)
 }
 
 /// Runs a plan for one volume. Its owner is checked again, since the name may have passed on while the plan waited.
-fn run_on_own<R>(
-    job: &mut Job,
-    plan: Planned<R>,
-    volume: &str,
-) -> ApiResult<<Planned<R> as Plan>::Output>
+fn run_on_own<R, A>(job: &mut Job, plan: Planned<R>, volume: &str) -> ApiResult<A>
 where
-    Planned<R>: Plan,
+    Planned<R>: Plan<Output = A>,
 {
     require_no_stranger(job, &plan)?;
     job.approve(plan.preview())?;
@@ -299,11 +239,8 @@ fn import(job: &mut Job, request: Import) -> ApiResult<VolumeChanged> {
     };
     // The command only warns, but a program reads no warnings.
     let source = ImageSource::file(&request.image, request.raw);
-    if let Some(note) = job
-        .client
-        .open_image(&source, None)?
-        .note()
-        .filter(|_| !request.raw)
+    if let Some(note) = job.client.open_image(&source, None)?.note()
+        && !request.raw
     {
         let why = note.replace(", and is stored as it is", "");
         return Err(ApiError::invalid(format!(
@@ -316,12 +253,10 @@ fn import(job: &mut Job, request: Import) -> ApiResult<VolumeChanged> {
 
 fn export(job: &mut Job, request: Export) -> ApiResult<Produced<Exported>> {
     require_own(job, &request.name, &request.boards)?;
-    let suffix = request.snapshot.as_ref().map(|it| format!("-{it}"));
-    let staged = job.stage(&format!(
-        "{}{}.img",
-        request.name,
-        suffix.unwrap_or_default()
-    ))?;
+    let staged = job.stage(&match &request.snapshot {
+        Some(snapshot) => format!("{}-{snapshot}.img", request.name),
+        None => format!("{}.img", request.name),
+    })?;
     let request = ExportRequest {
         name: request.name,
         snapshot: request.snapshot,
@@ -355,11 +290,8 @@ fn diff(job: &mut Job, request: Diff) -> ApiResult<Differences> {
     };
     let plan = volumes::plan_diff(&mut job.client, &request)?;
     let difference = run_on_own(job, plan, &request.name)?;
-    let image = staged.map(|it| job.keep(it));
-    Ok(Differences {
-        difference,
-        image: image.transpose()?,
-    })
+    let image = staged.map(|it| job.keep(it)).transpose()?;
+    Ok(Differences { difference, image })
 }
 
 fn check(job: &mut Job, request: CheckRequest) -> ApiResult<CheckReport> {

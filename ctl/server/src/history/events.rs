@@ -85,10 +85,8 @@ impl EventLog {
         );
         self.append(|connection| {
             for record in records {
-                let (index, time) = (
-                    record.index.cast_signed(),
-                    record.unix_ms.map(u64::cast_signed),
-                );
+                let index = record.index.cast_signed();
+                let time = record.unix_ms.map(u64::cast_signed);
                 let json = record.reason_id.map(|_| to_json(record));
                 let known = params![index, record.text, time, SAME_TIME_MS, era, json];
                 if !connection.prepare_cached(&sql)?.exists(known)? {
@@ -135,18 +133,14 @@ impl EventLog {
 
     /// The matching events, the oldest first. Unless `guests` is empty, only theirs are looked at.
     pub fn list(&self, filter: &EventFilter, guests: &[String]) -> Result<Vec<Event>> {
+        let order = filter.after.map_or("DESC", |_| "ASC");
         let sql = format!(
             "SELECT id, time, author, record FROM events
              WHERE id > :after AND id < :before AND time BETWEEN :since AND :until
                AND (:guest IS NULL OR guest = :guest) AND (:board IS NULL OR board = :board)
                AND (:search IS NULL OR instr(lower(text), lower(:search)))
                AND (:guests = '[]' OR guest IN (SELECT value FROM json_each(:guests)))
-             ORDER BY id {} LIMIT :limit",
-            if filter.after.is_some() {
-                "ASC"
-            } else {
-                "DESC"
-            }
+             ORDER BY id {order} LIMIT :limit"
         );
         let params = named_params! {
             ":after": filter.after.unwrap_or(0),

@@ -1,6 +1,6 @@
 //! The CPU load of boards and guests: the last minutes in memory, and a week of one-minute averages on disk.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use hearth_client::Result;
@@ -58,7 +58,7 @@ struct Sample {
 
 #[derive(Default)]
 struct Recent {
-    samples: HashMap<String, VecDeque<Sample>>,
+    samples: HashMap<String, Vec<Sample>>,
     /// The minute of the newest samples, which is not on disk yet.
     minute: u32,
 }
@@ -82,11 +82,8 @@ impl LoadHistory {
         let boards =
             boards.filter_map(|it| Some((Subject::Board(&it.name), it.busy_percent?, 0.0)));
         let guests = status.guests.iter().filter_map(|it| {
-            Some((
-                Subject::Guest(&it.name),
-                it.cpu_used_percent?,
-                it.cpu_waited_percent?,
-            ))
+            let subject = Subject::Guest(&it.name);
+            Some((subject, it.cpu_used_percent?, it.cpu_waited_percent?))
         });
         self.add(boards.chain(guests), unix_s)
     }
@@ -110,7 +107,7 @@ impl LoadHistory {
         });
         for (subject, used, waited) in loads {
             let samples = recent.samples.entry(subject.key()).or_default();
-            samples.push_back(Sample {
+            samples.push(Sample {
                 unix_s,
                 used: tenths(used),
                 waited: tenths(waited),
@@ -120,7 +117,7 @@ impl LoadHistory {
     }
 
     /// Writes one minute's averages, and drops those that are a week older.
-    fn store(&self, minute: u32, samples: &HashMap<String, VecDeque<Sample>>) -> Result<()> {
+    fn store(&self, minute: u32, samples: &HashMap<String, Vec<Sample>>) -> Result<()> {
         self.database.with(|connection| {
             let transaction = connection.transaction()?;
             for (subject, samples) in samples {
@@ -142,24 +139,18 @@ impl LoadHistory {
     /// The load of the last `seconds`, up to a week.
     pub fn curve(&self, subject: Subject<'_>, seconds: u32, now_s: u32) -> Result<LoadCurve> {
         let (key, seconds) = (subject.key(), seconds.clamp(MINUTE_S, LOAD_RETENTION_S));
-        let (step_s, end) = match seconds <= RECENT_S {
+        let is_recent = seconds <= RECENT_S;
+        let coarse_step_s = seconds.div_ceil(MAX_POINTS).next_multiple_of(MINUTE_S);
+        let (step_s, end) = match is_recent {
             true => (RECENT_STEP_S, now_s.next_multiple_of(RECENT_STEP_S)),
-            false => (
-                seconds.div_ceil(MAX_POINTS).next_multiple_of(MINUTE_S),
-                now_s - now_s % MINUTE_S,
-            ),
+            false => (coarse_step_s, now_s - now_s % MINUTE_S),
         };
         let start = end.saturating_sub(seconds.next_multiple_of(step_s));
-        let samples = match seconds <= RECENT_S {
-            true => Vec::from_iter(
-                lock(&self.recent)
-                    .samples
-                    .get(&key)
-                    .into_iter()
-                    .flatten()
-                    .copied(),
-            ),
-            false => self.stored(&key, start / MINUTE_S..end / MINUTE_S)?,
+        let samples = if is_recent {
+            let recent = lock(&self.recent);
+            recent.samples.get(&key).cloned().unwrap_or_default()
+        } else {
+            self.stored(&key, start / MINUTE_S..end / MINUTE_S)?
         };
         let point = |from: u32| {
             let index = |time| samples.partition_point(|it| it.unix_s < time);

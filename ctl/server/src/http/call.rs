@@ -166,9 +166,5 @@ pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> ApiResult<T> + Send + 'static,
 ) -> ApiResult<T> {
     let joined = tokio::task::spawn_blocking(work).await;
-    joined.unwrap_or_else(|error| {
-        Err(ApiError::internal(format!(
-            "the request has failed: {error}"
-        )))
-    })
+    joined.map_err(|error| ApiError::internal(format!("the request has failed: {error}")))?
 }

@@ -136,11 +136,8 @@ impl Guard {
         }
         // With a URL of that name, a proxy may have changed the scheme, and only the URL itself counts.
         let direct = format!("{}://{host}", self.scheme());
-        let is_direct = self.has_tls
-            || !self
-                .hosts
-                .iter()
-                .any(|it| host_name(&host) == Some(it.clone()));
+        let is_named = host_name(&host).is_some_and(|it| self.hosts.contains(&it));
+        let is_direct = self.has_tls || !is_named;
         let is_own = |origin: &HeaderValue| {
             (is_direct && *origin == direct) || self.origins.iter().any(|it| origin == it)
         };
@@ -149,11 +146,8 @@ impl Guard {
                 "the request comes from another site's page",
             ));
         }
-        let forwarded = self
-            .proxies
-            .contains(&endpoints.remote)
-            .then(|| forwarded_for(headers));
-        Ok(Peer(forwarded.flatten().unwrap_or(endpoints.remote)))
+        let forwarded = forwarded_for(headers).filter(|_| self.proxies.contains(&endpoints.remote));
+        Ok(Peer(forwarded.unwrap_or(endpoints.remote)))
     }
 
     /// The port does not matter, since an ssh tunnel may have changed it.
@@ -188,10 +182,8 @@ fn parse_url(url: &str) -> Option<(String, String)> {
         "http" => ":80",
         _ => return None,
     };
-    let origin = format!(
-        "{scheme}://{}",
-        authority.strip_suffix(default_port).unwrap_or(authority)
-    );
+    let origin = authority.strip_suffix(default_port).unwrap_or(authority);
+    let origin = format!("{scheme}://{origin}");
     let is_bare = uri.path() == "/" && uri.query().is_none();
     Some((origin, host_name(authority).filter(|_| is_bare)?))
 }

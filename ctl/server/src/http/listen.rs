@@ -205,10 +205,8 @@ impl Acceptor {
             Ok(slot) => slot,
             Err(error) => return timeout(REFUSAL_TIMEOUT, refuse(stream, &error)).await?,
         };
-        let (guard, router) = (
-            self.guard.clone(),
-            TowerToHyperService::new(self.router.clone()),
-        );
+        let guard = self.guard.clone();
+        let router = TowerToHyperService::new(self.router.clone());
         let service = service_fn(move |request| {
             let (guard, router) = (guard.clone(), router.clone());
             async move { guard.pass(endpoints, request, |it| router.call(it)).await }

@@ -30,7 +30,7 @@ use crate::limits::LOGIN_WINDOW;
 pub use call::{Call, blocking};
 pub use guard::Peer;
 pub use listen::{Listen, Listener, TlsFiles};
-pub use route::{Content, NoQuery, Route, schema_of};
+pub use route::{Address, Content, NoQuery, Route, route, schema_of, wait_for_slot};
 
 /// What the paths of all routes begin with.
 pub const API_PREFIX: &str = "/api/v1";
@@ -61,23 +61,18 @@ pub fn router(app: &Arc<App>, routes: Vec<Route>) -> Router {
         .method_not_allowed_fallback(|| async { no_method })
 }
 
-pub fn json_response(status: StatusCode, value: &impl Serialize) -> Response {
-    let mut response = typed_response("application/json", to_json(value) + "\n");
-    *response.status_mut() = status;
-    response
+pub fn json_response(value: &impl Serialize) -> Response {
+    typed_response("application/json", to_json(value) + "\n")
 }
 
 pub fn typed_response(content_type: &'static str, body: impl Into<Body>) -> Response {
-    let mut response = Response::new(body.into());
-    let value = HeaderValue::from_static(content_type);
-    response.headers_mut().insert(header::CONTENT_TYPE, value);
-    response
+    ([(header::CONTENT_TYPE, content_type)], body.into()).into_response()
 }
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let mut response = json_response(status, &self);
+        let mut response = (status, json_response(&self)).into_response();
         let headers = response.headers_mut();
         if status == StatusCode::UNAUTHORIZED {
             headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));

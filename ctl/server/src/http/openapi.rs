@@ -113,10 +113,7 @@ impl Schemas {
                 .and_then(|it| it.remove("description"));
             parameters.push(json!({ "name": name, "in": "query", "description": description, "schema": schema }));
         }
-        if matches!(
-            (route.request, route.response),
-            (Content::Json(_), Content::Task(_))
-        ) {
+        if let (Content::Json(_), Content::Task(_)) = (route.request, route.response) {
             parameters.push(json!({
                 "name": "Idempotency-Key",
                 "in": "header",

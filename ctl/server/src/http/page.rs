@@ -74,11 +74,8 @@ impl File {
             StatusCode::NOT_MODIFIED.into_response()
         } else if encodings.is_some_and(|it| it.contains("gzip")) {
             let encoding = [(header::CONTENT_ENCODING, "gzip")];
-            (
-                encoding,
-                typed_response(self.media_type(), compressed.clone()),
-            )
-                .into_response()
+            let response = typed_response(self.media_type(), compressed.clone());
+            (encoding, response).into_response()
         } else {
             typed_response(self.media_type(), self.text)
         };

@@ -1,19 +1,21 @@
 //! One route: its path, who may use it, its types and its handler.
 //!
-//! The constructors take the schemas from the handler's signature, so the OpenAPI document cannot disagree with it.
+//! [`route`] names one, and a method of [`Address`] gives it its handler. That takes the schemas from the handler's
+//! signature, so the OpenAPI document cannot disagree with it.
 
 use std::pin::Pin;
 use std::sync::Arc;
 
 use axum::body::Body;
+use axum::http::Method;
 use axum::http::request::Parts;
-use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use hearth_client::{Client, Code};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::{Call, blocking, json_response};
@@ -78,38 +80,41 @@ pub struct Route {
     pub handler: Handler,
 }
 
-impl Route {
-    /// A route that makes its own response. `address` is like `"GET /status"`.
-    pub fn new<F: Future<Output = ApiResult<Response>> + Send + 'static>(
-        id: &'static str,
-        address: &'static str,
+/// A route that has no handler yet.
+pub struct Address {
+    id: &'static str,
+    method: Method,
+    path: &'static str,
+}
+
+/// Begins a route. `address` is like `"GET /status"`.
+pub fn route(id: &'static str, address: &'static str) -> Address {
+    let (method, path) = address.split_once(' ').expect("a method and a path");
+    let method = method.parse().expect("a method");
+    Address { id, method, path }
+}
+
+impl Address {
+    /// A route that makes its own response.
+    pub fn custom<F: Future<Output = ApiResult<Response>> + Send + 'static>(
+        self,
         access: Access,
         handler: impl Fn(Call, Body) -> F + Send + Sync + 'static,
-    ) -> Self {
+    ) -> Route {
         let boxed = move |call, body| -> Reply { Box::pin(handler(call, body)) };
-        Self::with_handler(id, address, access, Handler::Authorized(Box::new(boxed)))
+        self.with_handler(access, Handler::Authorized(Box::new(boxed)))
     }
 
     /// A route that needs no token.
-    pub fn public(
-        id: &'static str,
-        address: &'static str,
-        handler: fn(Arc<App>, Parts, Body) -> Reply,
-    ) -> Self {
-        Self::with_handler(id, address, Access::Public, Handler::Public(handler))
+    pub fn public(self, handler: fn(Arc<App>, Parts, Body) -> Reply) -> Route {
+        self.with_handler(Access::Public, Handler::Public(handler))
     }
 
-    fn with_handler(
-        id: &'static str,
-        address: &'static str,
-        access: Access,
-        handler: Handler,
-    ) -> Self {
-        let (method, path) = address.split_once(' ').expect("a method and a path");
-        Self {
-            id,
-            method: method.parse().expect("a method"),
-            path,
+    fn with_handler(self, access: Access, handler: Handler) -> Route {
+        Route {
+            id: self.id,
+            method: self.method,
+            path: self.path,
             access,
             summary: "",
             description: "",
@@ -124,58 +129,45 @@ impl Route {
     }
 
     /// A route that answers from what the server has.
-    pub fn local<Q, A>(
-        id: &'static str,
-        address: &'static str,
-        access: Access,
-        answer: fn(&Call, Q) -> ApiResult<A>,
-    ) -> Self
+    pub fn local<Q, A>(self, access: Access, answer: fn(&Call, Q) -> ApiResult<A>) -> Route
     where
         Q: DeserializeOwned + JsonSchema + 'static,
         A: Serialize + JsonSchema + 'static,
     {
         let handler = move |call: Call, _| {
-            blocking(move || {
-                Ok(json_response(
-                    StatusCode::OK,
-                    &answer(&call, call.query()?)?,
-                ))
-            })
+            blocking(move || Ok(json_response(&answer(&call, call.query()?)?)))
         };
-        Self::new(id, address, access, handler)
+        self.custom(access, handler)
             .with_query::<Q>()
             .returning(Content::Json(schema_of::<A>))
     }
 
     /// A route that asks the boards, and changes nothing.
-    pub fn asking<A: Serialize + JsonSchema + 'static>(
-        id: &'static str,
-        address: &'static str,
-        access: Access,
-        answer: fn(&Call, &mut Client) -> ApiResult<A>,
-    ) -> Self {
+    pub fn asking<A>(self, access: Access, answer: fn(&Call, &mut Client) -> ApiResult<A>) -> Route
+    where
+        A: Serialize + JsonSchema + 'static,
+    {
         let handler = move |call: Call, _| {
-            call.ask(move |call, client| Ok(json_response(StatusCode::OK, &answer(call, client)?)))
+            call.ask(move |call, client| Ok(json_response(&answer(call, client)?)))
         };
-        Self::new(id, address, access, handler).returning(Content::Json(schema_of::<A>))
+        self.custom(access, handler)
+            .returning(Content::Json(schema_of::<A>))
     }
+}
 
+impl Route {
     pub fn summary(self, summary: &'static str) -> Self {
         Self { summary, ..self }
     }
 
-    pub fn description(self, description: &'static str) -> Self {
-        Self {
-            description,
-            ..self
-        }
+    pub fn description(mut self, description: &'static str) -> Self {
+        self.description = description;
+        self
     }
 
-    pub fn with_query<Q: JsonSchema>(self) -> Self {
-        Self {
-            query: Q::json_schema,
-            ..self
-        }
+    pub fn with_query<Q: JsonSchema>(mut self) -> Self {
+        self.query = Q::json_schema;
+        self
     }
 
     pub fn taking(self, request: Content) -> Self {
@@ -200,11 +192,9 @@ impl Route {
     }
 
     /// For a task that sends nothing to a particular board, or rebuilds a missing `cluster.lock` itself.
-    pub fn without_lock(self) -> Self {
-        Self {
-            needs_lock: false,
-            ..self
-        }
+    pub fn without_lock(mut self) -> Self {
+        self.needs_lock = false;
+        self
     }
 
     /// The names of the parameters in its path.
@@ -226,17 +216,18 @@ impl Call {
         if latest.overview.unreachable.is_some() {
             latest.overview.current_status()?;
         }
-        let slot = timeout(
-            QUERY_QUEUE_TIMEOUT,
-            self.app.query_slots.clone().acquire_owned(),
-        )
-        .await;
-        let slot =
-            slot.map_err(|_| Code::Busy.error("too many requests wait for the boards: try again"))?;
+        let slot = wait_for_slot(&self.app.query_slots, "the boards").await?;
         blocking(move || {
             let _slot = slot;
             work(&self, &mut self.app.connector.client()?).map_err(|it| self.who.censor(it))
         })
         .await
     }
+}
+
+/// Waits for a turn to ask `whom`, which lasts until the result is dropped.
+pub async fn wait_for_slot(slots: &Arc<Semaphore>, whom: &str) -> ApiResult<impl Send + use<>> {
+    let slot = timeout(QUERY_QUEUE_TIMEOUT, slots.clone().acquire_owned()).await;
+    let busy = |_| Code::Busy.error(format!("too many requests wait for {whom}: try again"));
+    Ok(slot.map_err(busy)?)
 }

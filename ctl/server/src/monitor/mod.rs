@@ -212,7 +212,7 @@ impl Watcher {
             }
             monitor.update(|inputs| inputs.details = inputs.view.is_some().then(|| details.into()));
             if let Ok(status) = monitor.latest().overview.current_status() {
-                self.log_failure(load.record(status, now_s()));
+                self.app.log_failure(load.record(status, now_s()));
             }
             Ok(())
         };
@@ -248,13 +248,11 @@ impl Watcher {
     }
 
     fn supervise(&self) {
-        let App {
-            monitor, connector, ..
-        } = &*self.app;
+        let (monitor, connector) = (&self.app.monitor, &self.app.connector);
         let environment = connector.environment();
         let (started, mut rotation) = (environment.clock.monotonic(), Timer::default());
         while !self.stop.is_cancelled() {
-            self.log_failure(connector.reload());
+            self.app.log_failure(connector.reload());
             if rotation.is_due(environment, SLOW_INTERVAL) {
                 connector.choose_key_again();
             }
@@ -270,12 +268,6 @@ impl Watcher {
                 monitor.update(|inputs| inputs.overview.lab = lab);
             }
             std::thread::sleep(CHECK_INTERVAL);
-        }
-    }
-
-    fn log_failure(&self, result: Result<()>) {
-        if let Err(error) = result {
-            self.app.log(&error.message);
         }
     }
 }

@@ -77,12 +77,8 @@ impl Finding {
 
     pub fn trial_failed(guest: &str) -> Self {
         let text = format!("a backup of {guest} could not be restored, or did not boot");
-        Self::of_guest(
-            Kind::TrialFailed,
-            guest,
-            "has failed its trial restore",
-            text,
-        )
+        let title = "has failed its trial restore";
+        Self::of_guest(Kind::TrialFailed, guest, title, text)
     }
 
     pub fn trial_skipped(guest: &str) -> Self {
@@ -90,22 +86,22 @@ impl Finding {
         Self::of_guest(Kind::TrialFailed, guest, "has had no trial restore", text).about("skipped")
     }
 
-    /// The failure of the schedule's task with that title and number, which the status does not show.
-    pub fn chore_failed(title: &str, task: u32) -> Self {
-        let text = format!("task {task} ({title}) has failed");
-        Self::new(
-            Kind::ScheduleFailed,
-            title,
-            "a task of the backup schedule has failed",
-            text,
-        )
+    /// The failure of the schedule's task with that name and number, which the status does not show.
+    pub fn chore_failed(name: &str, task: u32) -> Self {
+        let title = "a task of the backup schedule has failed";
+        let text = format!("task {task} ({name}) has failed");
+        Self::new(Kind::ScheduleFailed, name, title, text)
     }
 
-    pub fn because(self, reason: &str) -> Self {
-        Self {
-            reason: Some(reason.into()),
-            ..self
-        }
+    pub fn because(mut self, reason: &str) -> Self {
+        self.reason = Some(reason.into());
+        self
+    }
+
+    /// Has it count as an occurrence even right after another.
+    fn counted(mut self) -> Self {
+        self.is_counted = true;
+        self
     }
 
     /// Tells it from others of the same board or guest.
@@ -130,29 +126,24 @@ pub fn in_status(status: &ClusterStatus) -> Vec<Finding> {
         .filter_map(|(id, text)| of_trouble(status, *id, text))
         .collect();
     all.extend(status.boards.iter().flat_map(of_board));
-    for guest in status.guests.iter().filter(|it| it.failures >= CRASHES) {
-        let text = format!(
-            "{} has failed {} times in a row",
-            guest.name, guest.failures
-        );
-        all.push(crashing(&guest.name, text));
-    }
+    all.extend(status.guests.iter().filter_map(failing_repeatedly));
     all.extend(status.guests.iter().flat_map(of_backups));
     all.extend(status.guests.iter().filter_map(unresponsive));
     all.retain(|it| !is_of_trial(it, status));
     all
 }
 
+fn failing_repeatedly(GuestStatus { name, failures, .. }: &GuestStatus) -> Option<Finding> {
+    let text = format!("{name} has failed {failures} times in a row");
+    (*failures >= CRASHES).then(|| crashing(name, text))
+}
+
 /// A symptom that is only a guess. A certain one is among the troubles.
 fn unresponsive(guest: &GuestStatus) -> Option<Finding> {
     guest.symptom_id.filter(|it| !it.is_certain())?;
-    let text = format!("guest {}: {}", guest.name, guest.symptom.as_ref()?);
-    Some(Finding::of_guest(
-        Kind::GuestUnresponsive,
-        &guest.name,
-        "seems to hang",
-        text,
-    ))
+    let (kind, name) = (Kind::GuestUnresponsive, &guest.name);
+    let text = format!("guest {name}: {}", guest.symptom.as_ref()?);
+    Some(Finding::of_guest(kind, name, "seems to hang", text))
 }
 
 fn of_backups(guest: &GuestStatus) -> Vec<Finding> {
@@ -171,11 +162,12 @@ fn of_backups(guest: &GuestStatus) -> Vec<Finding> {
 
 /// Whatever befalls the guest of a trial restore is reported as that trial's outcome.
 fn is_of_trial(finding: &Finding, status: &ClusterStatus) -> bool {
-    let mut trials = status
-        .guests
-        .iter()
-        .filter(|it| it.manager == ManagerId::Trial);
-    trials.any(|it| Some(&it.name) == finding.guest.as_ref())
+    guest_named(status, finding.guest.as_deref()).is_some_and(|it| it.manager == ManagerId::Trial)
+}
+
+/// The status' row for the guest that a finding names, if it names one.
+pub fn guest_named<'a>(status: &'a ClusterStatus, name: Option<&str>) -> Option<&'a GuestStatus> {
+    status.guests.iter().find(|it| Some(&*it.name) == name)
 }
 
 fn shutting_down(text: &str) -> Finding {
@@ -188,18 +180,12 @@ fn crashing(guest: &str, text: String) -> Finding {
 
 /// Only the sentence says whom a trouble concerns.
 fn of_trouble(status: &ClusterStatus, id: TroubleId, text: &str) -> Option<Finding> {
-    if let Some((guest, _)) = text
-        .strip_prefix("guest ")
-        .and_then(|it| it.split_once(':'))
-    {
-        let mut backups = status
-            .guests
-            .iter()
-            .filter(|it| it.name == guest)
-            .flat_map(|it| &it.last_backup);
+    let after_guest = text.strip_prefix("guest ");
+    if let Some((guest, _)) = after_guest.and_then(|it| it.split_once(':')) {
+        let backup = guest_named(status, Some(guest)).and_then(|it| it.last_backup.as_ref());
         let (kind, title) = match id {
             // The guest's row has it.
-            TroubleId::TrialFailed if backups.any(|it| it.unpassed_trial().is_some()) => {
+            TroubleId::TrialFailed if backup.is_some_and(|it| it.unpassed_trial().is_some()) => {
                 return None;
             }
             TroubleId::Unplaceable
@@ -257,47 +243,41 @@ fn of_trouble(status: &ClusterStatus, id: TroubleId, text: &str) -> Option<Findi
 
 fn of_board(board: &BoardStatus) -> Vec<Finding> {
     let name = &board.name;
+    let finding = |kind, title, text| Finding::of_board(kind, name, title, text);
     let mut all = Vec::new();
     for alert in &board.alerts {
         let (kind, title) = match alert.failure {
             true => (Kind::BoardFailure, "reports a failure"),
             false => (Kind::BoardWarning, "reports a fault"),
         };
-        all.push(Finding::of_board(kind, name, title, alert.to_string()).about(&alert.kind));
+        all.push(finding(kind, title, alert.to_string()).about(&alert.kind));
     }
     if let Some(pool) = board.storage.as_ref().filter(|it| it.nearly_full) {
         let (percent, free) = (pool.full_percent(), Size(pool.free_bytes));
         let text = format!("the pool of {name} is {percent} % full, with {free} left");
-        all.push(Finding::of_board(
+        all.push(finding(
             Kind::PoolFull,
-            name,
             "is running out of disk space",
             text,
         ));
     }
-    let is_slowed_by = |cause| board.slowed_by_ids.contains(&cause);
-    let is_hot =
-        |celsius: &f64| *celsius >= HOT_CELSIUS || is_slowed_by(Throttle::TemperatureLimit);
+    let is_at_limit = board.slowed_by_ids.contains(&Throttle::TemperatureLimit);
+    let is_hot = |celsius: &f64| *celsius >= HOT_CELSIUS || is_at_limit;
     if let Some(celsius) = board.temperature_c.filter(is_hot) {
         let text = format!(
             "{name} is at {celsius:.0} degrees Celsius, and slows its cores down to stay below its limit"
         );
-        all.push(Finding::of_board(Kind::Hot, name, "is hot", text));
+        all.push(finding(Kind::Hot, "is hot", text));
     }
     // A dip is over before anybody asks, but the firmware remembers it until the board reboots.
-    if is_slowed_by(Throttle::UnderVoltage)
-        || board
-            .slowed_earlier_by_ids
-            .contains(&Throttle::UnderVoltage)
-    {
+    let mut causes = board
+        .slowed_by_ids
+        .iter()
+        .chain(&board.slowed_earlier_by_ids);
+    if causes.any(|it| *it == Throttle::UnderVoltage) {
         let text =
             format!("the supply voltage of {name} has been too low since it booted, at least once");
-        all.push(Finding::of_board(
-            Kind::Underpowered,
-            name,
-            "is underpowered",
-            text,
-        ));
+        all.push(finding(Kind::Underpowered, "is underpowered", text));
     }
     all
 }
@@ -310,17 +290,15 @@ pub fn in_event(event: &EventRecord, status: &ClusterStatus) -> Option<Finding> 
         reason,
         ReasonId::Silent | ReasonId::Leaseless | ReasonId::Rebooted
     );
+    let is_crash = matches!(
+        reason,
+        ReasonId::Crashed | ReasonId::Hung | ReasonId::StartFailed
+    );
+    let is_drained = |name| status.boards.iter().any(|it| it.name == name && it.drained);
     let failed_over =
         |guest, text| Finding::of_guest(Kind::GuestFailedOver, guest, "has failed over", text);
     Some(match (event.what.as_str(), board, guest) {
-        ("fenced", Some(board), _) if is_loss => {
-            if status
-                .boards
-                .iter()
-                .any(|it| it.name == board && it.drained)
-            {
-                return None;
-            }
+        ("fenced", Some(board), _) if is_loss && !is_drained(board) => {
             let text = format!("{board} was fenced: {}", event.reason);
             Finding::of_board(Kind::BoardLost, board, "was lost", text).with_grace(AT_ONCE)
         }
@@ -332,37 +310,22 @@ pub fn in_event(event: &EventRecord, status: &ClusterStatus) -> Option<Finding> 
             board: board.filter(|_| !is_loss).map(String::from),
             ..failed_over(guest, format!("{guest} has resumed from its standby"))
         },
-        ("left", _, Some(guest))
-            if matches!(
-                reason,
-                ReasonId::Crashed | ReasonId::Hung | ReasonId::StartFailed
-            ) =>
-        {
+        ("left", _, Some(guest)) if is_crash => {
             let text = format!("{guest} keeps failing; the last time, {}", event.reason);
-            Finding {
-                is_counted: true,
-                ..crashing(guest, text).with_grace(Duration::MAX)
-            }
+            crashing(guest, text).with_grace(Duration::MAX).counted()
         }
         ("checkfailed", _, Some(guest)) => {
             Finding::of_guest(Kind::CheckFailing, guest, "fails its check", &event.text)
         }
         ("clusterstopping", ..) => shutting_down(&event.text),
-        ("founded", ..) if reason == ReasonId::Rebooted => Finding::new(
-            Kind::ClusterRestarted,
-            "",
-            "the cluster has restarted",
-            &event.text,
-        ),
-        ("damaged", Some(board), _) if event.reason == "repaired" => Finding {
-            is_counted: true,
-            ..Finding::of_board(
-                Kind::DamageRepaired,
-                board,
-                "has repaired damage on its disk",
-                &event.text,
-            )
-        },
+        ("founded", ..) if reason == ReasonId::Rebooted => {
+            let title = "the cluster has restarted";
+            Finding::new(Kind::ClusterRestarted, "", title, &event.text)
+        }
+        ("damaged", Some(board), _) if event.reason == "repaired" => {
+            let title = "has repaired damage on its disk";
+            Finding::of_board(Kind::DamageRepaired, board, title, &event.text).counted()
+        }
         _ => return None,
     })
     .filter(|it| !is_of_trial(it, status))

@@ -57,20 +57,14 @@ impl Notification {
             Some(lab) => format!("{} (lab {lab})", self.cluster),
             None => self.cluster.clone(),
         };
-        format!(
-            "{}: {}",
-            one_line(&origin, MAX_CLUSTER_BYTES),
-            self.message.title
-        )
+        let origin = one_line(&origin, MAX_CLUSTER_BYTES);
+        format!("{origin}: {}", self.message.title)
     }
 
     fn dated_text(&self) -> String {
         let time = timestamp(self.unix_ms).to_zoned_datetime(TimeZone::system());
-        format!(
-            "{}\n\n{}",
-            self.message.text,
-            time.strftime("%Y-%m-%d %H:%M:%S %Z")
-        )
+        let time = time.strftime("%Y-%m-%d %H:%M:%S %Z");
+        format!("{}\n\n{time}", self.message.text)
     }
 
     pub fn request(&self, format: WebhookFormat) -> Request {
@@ -84,10 +78,8 @@ impl Notification {
                     .replace('&', "&amp;")
                     .replace('<', "&lt;")
                     .replace('>', "&gt;");
-                (
-                    json(),
-                    json!({ "text": text, "mrkdwn": false, "unfurl_links": false }).to_string(),
-                )
+                let body = json!({ "text": text, "mrkdwn": false, "unfurl_links": false });
+                (json(), body.to_string())
             }
             WebhookFormat::Ntfy => {
                 let (priority, tag) = match self.message.severity {
@@ -129,15 +121,11 @@ fn header_text(text: &str, separator: &str) -> String {
     if text.bytes().all(|it| (b' '..=b'~').contains(&it)) && !text.contains("=?") {
         return text.into();
     }
-    let mut words: Vec<String> = Vec::new();
-    for character in text.chars() {
-        match words.last_mut() {
-            Some(word) if word.len() + character.len_utf8() <= WORD_BYTES => word.push(character),
-            _ => words.push(character.into()),
-        }
+    let (mut words, mut rest) = (Vec::new(), text);
+    while !rest.is_empty() {
+        let (word, after) = rest.split_at(rest.floor_char_boundary(WORD_BYTES));
+        words.push(format!("=?UTF-8?B?{}?=", STANDARD.encode(word)));
+        rest = after;
     }
-    let words = words
-        .iter()
-        .map(|it| format!("=?UTF-8?B?{}?=", STANDARD.encode(it)));
-    words.collect::<Vec<_>>().join(separator)
+    words.join(separator)
 }

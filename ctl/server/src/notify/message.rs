@@ -7,7 +7,7 @@ use hearth_client::status::ClusterStatus;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::findings::Finding;
+use super::findings::{Finding, guest_named};
 use super::kind::{Kind, Severity};
 
 const MAX_TITLE_BYTES: usize = 200;
@@ -45,12 +45,9 @@ pub struct Item<'a> {
 
 impl Item<'_> {
     fn line(&self, status: Option<&ClusterStatus>) -> String {
-        let Finding {
-            kind, text, guest, ..
-        } = self.finding;
-        if *kind == Kind::GuestFailedOver {
-            let row =
-                status.and_then(|it| it.guests.iter().find(|it| Some(&it.name) == guest.as_ref()));
+        let (finding, text) = (self.finding, &self.finding.text);
+        if finding.kind == Kind::GuestFailedOver {
+            let row = status.and_then(|it| guest_named(it, finding.guest.as_deref()));
             return match row.map(|it| (it.phase_id, &it.board)) {
                 Some((PhaseId::Running, Some(board))) => format!("{text}, and now runs on {board}"),
                 Some((PhaseId::Starting, Some(board))) => {
@@ -71,16 +68,10 @@ impl Item<'_> {
     }
 
     fn advice(&self) -> String {
-        let Finding {
-            kind, board, guest, ..
-        } = self.finding;
-        let advice = kind
-            .advice()
-            .replace("{board}", board.as_deref().unwrap_or("the board"));
-        format!(
-            "What to do: {}",
-            advice.replace("{guest}", guest.as_deref().unwrap_or("GUEST"))
-        )
+        let board = self.finding.board.as_deref().unwrap_or("the board");
+        let guest = self.finding.guest.as_deref().unwrap_or("GUEST");
+        let advice = self.finding.kind.advice().replace("{board}", board);
+        format!("What to do: {}", advice.replace("{guest}", guest))
     }
 }
 
@@ -151,19 +142,13 @@ impl Message {
         Self::new(kind, &title, &lines).concerning(over, status)
     }
 
-    fn concerning(self, items: &[Item<'_>], status: Option<&ClusterStatus>) -> Self {
-        Self {
-            well: status.map(|it| it.well),
-            boards: items
-                .iter()
-                .filter_map(|it| it.finding.board.clone())
-                .collect(),
-            guests: items
-                .iter()
-                .filter_map(|it| it.finding.guest.clone())
-                .collect(),
-            ..self
+    fn concerning(mut self, items: &[Item<'_>], status: Option<&ClusterStatus>) -> Self {
+        self.well = status.map(|it| it.well);
+        for item in items {
+            self.boards.extend(item.finding.board.clone());
+            self.guests.extend(item.finding.guest.clone());
         }
+        self
     }
 }
 
@@ -190,8 +175,8 @@ pub fn one_line(text: &str, max_bytes: usize) -> String {
         " ",
     );
     if line.len() > max_bytes {
-        let end = (0..=max_bytes - '…'.len_utf8()).rfind(|it| line.is_char_boundary(*it));
-        line.replace_range(end.unwrap_or(0).., "…");
+        let end = line.floor_char_boundary(max_bytes - '…'.len_utf8());
+        line.replace_range(end.., "…");
     }
     line
 }

@@ -74,12 +74,8 @@ pub fn test_notifications(outline: &Outline, only: Option<&str>) -> Result<Vec<T
     let text =
         "This is a test. While `hearth serve` runs, the cluster's trouble is reported here.".into();
     let message = Message::new(Kind::Test, "notifications work", &[text]);
-    let notification = Notification::new(
-        outline.cluster.to_string(),
-        None,
-        now_ms().cast_unsigned(),
-        message,
-    );
+    let now = now_ms().cast_unsigned();
+    let notification = Notification::new(outline.cluster.to_string(), None, now, message);
     let test = |target: &NotifyTarget| TestedTarget {
         name: target.name.clone(),
         kind: target.channel.kind(),

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use hearth_client::Result;
-use rusqlite::params;
+use rusqlite::{Row, params};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -75,10 +75,8 @@ impl Outbox {
 
     /// What was stored last. State that cannot be read counts as none, so that what is wrong is reported once more.
     pub fn progress(&self) -> Result<Option<Progress>> {
-        let stored = self.0.rows("SELECT progress FROM progress", [], |row| {
-            Ok(json_column(row, 0).ok())
-        })?;
-        Ok(stored.into_iter().flatten().next())
+        let stored: Option<String> = self.0.value("SELECT progress FROM progress", [])?;
+        Ok(stored.and_then(|it| serde_json::from_str(&it).ok()))
     }
 
     /// Queues `notifications` for each target, and stores `progress`, both or neither.
@@ -121,38 +119,29 @@ impl Outbox {
     pub fn next(&self, target: &str) -> Result<Option<(i64, Notification)>> {
         let sql = "SELECT id, notification FROM deliveries WHERE target = ? AND state = 'waiting'
                    ORDER BY refusals, id LIMIT 1";
-        Ok(self
-            .0
-            .rows(sql, [target], |row| Ok((row.get(0)?, json_column(row, 1)?)))?
-            .pop())
+        let read = |row: &Row<'_>| Ok((row.get(0)?, json_column(row, 1)?));
+        Ok(self.0.rows(sql, [target], read)?.pop())
     }
 
     /// The number of the last notification that was queued for `target`.
     pub fn newest(&self, target: &str) -> Result<Option<i64>> {
         let sql = "SELECT id FROM deliveries WHERE target = ? ORDER BY id DESC LIMIT 1";
-        Ok(self.0.rows(sql, [target], |row| row.get(0))?.pop())
+        self.0.value(sql, [target])
     }
 
     pub fn record_attempt(&self, id: i64, failure: Option<&Undelivered>) -> Result<()> {
         let sql =
             "UPDATE deliveries SET attempts = attempts + 1, refusals = refusals + ?3, trouble = ?2,
                        state = iif(?2 IS NULL, 'delivered', state) WHERE id = ?1";
-        let (trouble, is_refusal) = (
-            failure.map(|it| &it.trouble),
-            failure.is_some_and(|it| it.is_about_message),
-        );
-        self.0
-            .execute(sql, params![id, trouble, is_refusal])
-            .map(drop)
+        let trouble = failure.map(|it| &it.trouble);
+        let is_refusal = failure.is_some_and(|it| it.is_about_message);
+        self.0.execute(sql, params![id, trouble, is_refusal])?;
+        Ok(())
     }
 
     pub fn waiting(&self, target: &str) -> Result<u32> {
         let sql = "SELECT count(*) FROM deliveries WHERE target = ? AND state = 'waiting'";
-        Ok(self
-            .0
-            .rows(sql, [target], |row| row.get(0))?
-            .pop()
-            .unwrap_or(0))
+        Ok(self.0.value(sql, [target])?.unwrap_or(0))
     }
 
     /// The newest deliveries whose number is below `before`, the newest first.

@@ -91,6 +91,10 @@ impl Entry {
         self.absent_for.is_zero()
     }
 
+    fn is_unmentioned_failover(&self) -> bool {
+        self.stage == Stage::Explained && self.finding.kind.is_momentary()
+    }
+
     fn item(&self) -> Item<'_> {
         Item {
             finding: &self.finding,
@@ -133,7 +137,7 @@ impl Reporter {
             Duration::ZERO
         };
 
-        let (has_news, is_well_again) = (self.has_news(), self.is_well_again(status));
+        let (has_news, is_well_again) = (self.news().next().is_some(), self.is_well_again(status));
         if !has_news && !is_well_again && self.at(Stage::Over).next().is_none() {
             self.gathering = Duration::ZERO;
             return Vec::new();
@@ -181,28 +185,20 @@ impl Reporter {
         seen: Observation<'a>,
     ) -> (Option<&'a ClusterStatus>, Vec<Finding>) {
         match seen {
-            Observation::Unreachable(why) => (
-                None,
-                vec![Finding::new(
-                    Kind::Unreachable,
-                    "",
-                    "the cluster cannot be reached",
-                    why,
-                )],
-            ),
+            Observation::Unreachable(why) => {
+                let title = "the cluster cannot be reached";
+                (None, vec![Finding::new(Kind::Unreachable, "", title, why)])
+            }
             Observation::Cluster(status, events, of_tasks) => {
                 self.watched = WARM_UP.min(self.watched + elapsed);
                 let news = events
                     .iter()
                     .filter(|it| it.seen.is_some() || self.watched == WARM_UP);
-                let happened = news.filter_map(|it| findings::in_event(it, status));
-                (
-                    Some(status),
-                    happened
-                        .chain(of_tasks.iter().cloned())
-                        .chain(findings::in_status(status))
-                        .collect(),
-                )
+                let mut found =
+                    Vec::from_iter(news.filter_map(|it| findings::in_event(it, status)));
+                found.extend_from_slice(of_tasks);
+                found.extend(findings::in_status(status));
+                (Some(status), found)
             }
         }
     }
@@ -211,15 +207,10 @@ impl Reporter {
     fn age(&mut self, elapsed: Duration, status: Option<&ClusterStatus>, found: &[Finding]) {
         let keys: Vec<_> = found.iter().map(Finding::key).collect();
         for (key, entry) in &mut self.entries {
-            let Finding {
-                board, needs_board, ..
-            } = &entry.finding;
+            let board = entry.finding.board.as_ref();
             let is_hidden = status.is_none_or(|status| {
-                *needs_board
-                    && status
-                        .boards
-                        .iter()
-                        .any(|it| Some(&it.name) == board.as_ref() && !it.answers)
+                let mut silent = status.boards.iter().filter(|it| !it.answers);
+                entry.finding.needs_board && silent.any(|it| Some(&it.name) == board)
             });
             if keys.contains(key) {
                 entry.present_for += elapsed;
@@ -285,22 +276,15 @@ impl Reporter {
         entry.stage == Stage::Due && !self.held_back.contains_key(&entry.finding.kind)
     }
 
-    fn has_news(&self) -> bool {
-        self.entries.values().any(|it| self.is_news(it))
+    fn news(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.values().filter(|it| self.is_news(it))
     }
 
     fn is_well_again(&self, status: Option<&ClusterStatus>) -> bool {
-        let mut open = self
-            .entries
-            .values()
-            .filter(|it| it.stage == Stage::Reported || self.is_news(it));
+        let mut open = self.at(Stage::Reported).chain(self.news());
         self.owes_all_clear
             && status.is_some_and(|it| it.well)
             && !open.any(|it| it.finding.kind.is_unwell())
-    }
-
-    fn is_unmentioned_failover(entry: &Entry) -> bool {
-        entry.stage == Stage::Explained && entry.finding.kind.is_momentary()
     }
 
     fn report_ends(
@@ -315,7 +299,7 @@ impl Reporter {
         let failovers = self
             .entries
             .values()
-            .filter(|it| Self::is_unmentioned_failover(it));
+            .filter(|it| it.is_unmentioned_failover());
         let failovers: Vec<_> = failovers.map(Entry::item).collect();
         let message = Message::of_recovery(&over, &failovers, status, is_well_again);
         self.owes_all_clear &= !is_well_again;
@@ -325,16 +309,13 @@ impl Reporter {
             }
             let is_done =
                 entry.stage == Stage::Over || is_well_again && entry.stage == Stage::Explained;
-            !is_done && !Self::is_unmentioned_failover(entry)
+            !is_done && !entry.is_unmentioned_failover()
         });
         Some(message)
     }
 
     fn report_news(&mut self, status: Option<&ClusterStatus>) -> Option<Message> {
-        let is_widespread = self
-            .entries
-            .values()
-            .any(|it| self.is_news(it) && it.finding.kind.is_widespread());
+        let is_widespread = self.news().any(|it| it.finding.kind.is_widespread());
         let is_effect = |it: &Entry| {
             let is_open =
                 it.stage == Stage::InGrace && it.is_present() && it.finding.kind.is_unwell();
@@ -342,7 +323,7 @@ impl Reporter {
             is_widespread && is_open && (Kind::GuestDown..=Kind::NotWell).contains(&it.finding.kind)
         };
         let is_told =
-            |it: &Entry| self.is_news(it) || is_effect(it) || Self::is_unmentioned_failover(it);
+            |it: &Entry| self.is_news(it) || is_effect(it) || it.is_unmentioned_failover();
         let mut told: Vec<_> = self.entries.iter().filter(|it| is_told(it.1)).collect();
         told.sort_by_key(|(_, it)| (!self.is_news(it), it.finding.kind));
         let items: Vec<_> = told.iter().map(|it| it.1.item()).collect();

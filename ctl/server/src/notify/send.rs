@@ -66,19 +66,14 @@ pub fn fetch(endpoint: &Endpoint, request: &Request, timeout: Duration) -> Resul
     let answer =
         NamedTempFile::new().map_err(|error| format!("cannot create a temporary file: {error}"))?;
     let mut curl = Command::new("curl");
-    curl.args([
-        "--disable",
-        "--silent",
-        "--globoff",
-        "--proto",
-        "=http,https",
-    ])
-    .arg("--output")
-    .arg(answer.path())
-    .args(["--max-filesize", &MAX_ANSWER_BYTES.to_string()])
-    .args(["--write-out", "%{http_code}", "--config", "-"])
-    // This ends curl even if the server is killed first.
-    .args(["--max-time", &(timeout.as_secs() + 1).to_string()]);
+    curl.args(["--disable", "--silent", "--globoff"])
+        .args(["--proto", "=http,https"])
+        .arg("--output")
+        .arg(answer.path())
+        .args(["--max-filesize", &MAX_ANSWER_BYTES.to_string()])
+        .args(["--write-out", "%{http_code}", "--config", "-"])
+        // This ends curl even if the server is killed first.
+        .args(["--max-time", &(timeout.as_secs() + 1).to_string()]);
     let ended = run(&mut curl, &curl_options(endpoint, request)?, timeout, false)
         .map_err(|error| format!("curl does not start ({error}): install it"))?;
     let check = format!("check the URL in {}", endpoint.url_file.display());
@@ -117,10 +112,7 @@ pub fn fetch(endpoint: &Endpoint, request: &Request, timeout: Duration) -> Resul
 /// Finds the refusals that services send with the status of a success. No part of the body is repeated in an error,
 /// since it may quote the URL.
 fn check_answer(answer: &File, check: &str) -> Result<(), Undelivered> {
-    let mut body = Vec::new();
-    answer
-        .take(MAX_ANSWER_BYTES)
-        .read_to_end(&mut body)
+    let body = read_start(answer, MAX_ANSWER_BYTES)
         .map_err(|error| format!("cannot read its answer: {error}"))?;
     let is_not_ok = |json: Value| json.get("ok").and_then(Value::as_bool) == Some(false);
     match body.trim_ascii() {
@@ -151,12 +143,6 @@ fn curl_options(endpoint: &Endpoint, request: &Request) -> Result<String, String
             "{path} holds no URL: it must begin with https:// or http://"
         ));
     }
-    let token = endpoint
-        .token_file
-        .as_deref()
-        .map(|it| read_secret("token_file", it))
-        .transpose()?;
-    let authorization = token.map(|it| format!("Authorization: Bearer {it}"));
     let mut options = String::new();
     let mut add = |option: &str, value: &str| {
         let value = value
@@ -170,22 +156,21 @@ fn curl_options(endpoint: &Endpoint, request: &Request) -> Result<String, String
     add("user-agent", "hearth");
     // Some receivers never answer curl's request for permission to send a long body.
     add("header", "Expect:");
-    request
-        .headers
-        .iter()
-        .chain(&authorization)
-        .for_each(|it| add("header", it));
+    request.headers.iter().for_each(|it| add("header", it));
+    if let Some(path) = &endpoint.token_file {
+        let token = read_secret("token_file", path)?;
+        add("header", &format!("Authorization: Bearer {token}"));
+    }
     request.body.iter().for_each(|it| add("data-raw", it));
     Ok(options)
 }
 
 /// The one word in a file. It is read for each request, so a change needs no restart.
 fn read_secret(key: &str, path: &Path) -> Result<String, String> {
-    let mut bytes = Vec::new();
-    let read = File::open(path)
-        .and_then(|it| it.take(MAX_SECRET_BYTES as u64 + 1).read_to_end(&mut bytes));
+    let read = File::open(path).and_then(|it| read_start(&it, MAX_SECRET_BYTES as u64 + 1));
     // The path is not repeated: it may be the secret itself, written there by mistake.
-    read.map_err(|error| format!("cannot read the file that `{key}` names: {error}"))?;
+    let bytes =
+        read.map_err(|error| format!("cannot read the file that `{key}` names: {error}"))?;
     let word = bytes.trim_ascii();
     if word.is_empty() || bytes.len() > MAX_SECRET_BYTES || !word.iter().all(u8::is_ascii_graphic) {
         return Err(format!(
@@ -249,13 +234,14 @@ fn run(
             }
         }
     };
-    let mut bytes = Vec::new();
     output.rewind()?;
-    output
-        .take(MAX_OUTPUT_BYTES as u64)
-        .read_to_end(&mut bytes)?;
-    Ok(Some((
-        exit,
-        one_line(String::from_utf8_lossy(&bytes).trim(), MAX_OUTPUT_BYTES),
-    )))
+    let bytes = read_start(&output, MAX_OUTPUT_BYTES as u64)?;
+    let line = one_line(String::from_utf8_lossy(&bytes).trim(), MAX_OUTPUT_BYTES);
+    Ok(Some((exit, line)))
+}
+
+fn read_start(file: &File, max_bytes: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    file.take(max_bytes).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }

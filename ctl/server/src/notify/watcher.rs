@@ -35,14 +35,11 @@ pub fn start(app: &Arc<App>, stop: &CancelToken) -> io::Result<()> {
         let (mut last, mut logged) = (clock.monotonic(), None);
         while !stop.is_cancelled() {
             let now = clock.monotonic();
-            let trouble = watcher
-                .step(now.saturating_sub(last).min(MAX_STEP))
-                .err()
-                .map(|it| it.message);
-            trouble
-                .iter()
-                .filter(|_| trouble != logged)
-                .for_each(|it| watcher.app.log(it));
+            let stepped = watcher.step(now.saturating_sub(last).min(MAX_STEP));
+            let trouble = stepped.err().map(|it| it.message);
+            if let Some(line) = trouble.as_ref().filter(|_| trouble != logged) {
+                watcher.app.log(line);
+            }
             (last, logged) = (now, trouble);
             std::thread::sleep(TICK);
         }
@@ -96,12 +93,7 @@ impl Watcher {
     }
 
     fn observe(&mut self, elapsed: Duration, targets: &[&NotifyTarget]) -> Result<()> {
-        let App {
-            monitor,
-            events,
-            outbox,
-            ..
-        } = &*self.app;
+        let (events, outbox) = (&self.app.events, &self.app.outbox);
         let newest = *events.subscribe().borrow();
         let progress = match &mut self.progress {
             Some(progress) => progress,
@@ -114,7 +106,7 @@ impl Watcher {
                 },
             }),
         };
-        let (latest, mut records) = (monitor.latest(), Vec::new());
+        let (latest, mut records) = (self.app.monitor.latest(), Vec::new());
         let overview = &latest.overview;
         let of_tasks;
         let observation = match (&overview.unreachable, &overview.status) {
@@ -141,14 +133,8 @@ impl Watcher {
             return Ok(());
         }
         let lab = self.app.connector.environment().network_name();
-        let date = |it| {
-            Notification::new(
-                overview.cluster.clone(),
-                lab.clone(),
-                now_ms().cast_unsigned(),
-                it,
-            )
-        };
+        let now = now_ms().cast_unsigned();
+        let date = |it| Notification::new(overview.cluster.clone(), lab.clone(), now, it);
         let notifications: Vec<_> = messages.into_iter().map(date).collect();
         for notification in &notifications {
             self.app

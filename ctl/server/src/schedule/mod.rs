@@ -11,7 +11,7 @@ use hearth_client::backup::{PruneRequest, TimeZone, TrialRequest, plan_prune};
 use hearth_client::{CancelToken, Code};
 use serde_json::{Value, json};
 
-use crate::access::{Principal, Role};
+use crate::access::Principal;
 use crate::api::backups::{BackUp, back_up, try_restore};
 use crate::app::App;
 use crate::error::ApiResult;
@@ -61,23 +61,14 @@ fn next(app: &App, agenda: &mut Agenda) -> Option<Chore> {
         .filter(|it| it.leader.is_some() && !it.state.is_shutting_down())?;
     let environment = app.connector.environment();
     let config = app.connector.outline(|it| it.backup.clone());
-    let due = due(
-        &view.state,
-        &config,
-        environment.unix_ms() / 1_000,
-        &TimeZone::system(),
-    );
+    let now_s = environment.unix_ms() / 1_000;
+    let due = due(&view.state, &config, now_s, &TimeZone::system());
     agenda.next(due, environment.clock.monotonic())
 }
 
 /// Runs a chore, and returns its task once that has ended.
 fn run(app: &Arc<App>, chore: &Chore) -> ApiResult<Task> {
-    let who = Principal {
-        id: NAME.into(),
-        name: NAME.into(),
-        role: Role::Admin,
-        guests: Vec::new(),
-    };
+    let who = Principal::built_in(NAME);
     let (operation, title, guest) = match chore {
         Chore::Backup(guest) => ("back_up_guest", format!("Back up {guest}"), Some(guest)),
         Chore::Trial(guest) => (
@@ -132,14 +123,10 @@ fn report(app: &App, chore: &Chore, task: &Task) {
             _ => Finding::chore_failed(&task.title, task.id).because(&error.trouble),
         },
         (Chore::Backup(_), TaskState::Incomplete, _) => {
-            let mut errors = result["failed"]
-                .as_object()
-                .into_iter()
-                .flat_map(|it| it.values());
-            let why = errors
-                .find_map(|it| it["trouble"].as_str())
-                .unwrap_or_default();
-            Finding::chore_failed("Back up the site's configuration", task.id).because(why)
+            let mut errors = result["failed"].as_object().into_iter().flatten();
+            let why = errors.find_map(|(_, error)| error["trouble"].as_str());
+            Finding::chore_failed("Back up the site's configuration", task.id)
+                .because(why.unwrap_or_default())
         }
         // The reason may quote the guest's console, which a viewer must not read.
         (Chore::Trial(guest), TaskState::Incomplete, _) if result["result"] == "failed" => {
