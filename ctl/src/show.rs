@@ -7,13 +7,15 @@ use std::path::PathBuf;
 use cluster_proto::ids::BoardId;
 use cluster_proto::manifest::Protection;
 use cluster_proto::manifest::{Board, ConsoleMode, Digest};
-use cluster_proto::package::{Fault, GuestView, ImageView, Package};
+use cluster_proto::package::{GuestView, ImageView, Package};
 use cluster_proto::timing::LEASE_MS_MIN;
 use cluster_proto::wire::auth::cluster_tag;
 use hearth_common::report::{EXIT_CODES, Failure};
 use hearth_pack::protect;
 use hearth_pack::{Balancing, Devices, Size, crc32c, digest};
 use serde::Serialize;
+
+use crate::render::write_lines;
 
 /// Inspect and verify a boot package.
 #[derive(clap::Args)]
@@ -93,11 +95,8 @@ pub fn run(arguments: &Arguments) -> Result<Contents, Failure> {
     let path = &arguments.package;
     let archive = std::fs::read(path).map_err(|error| Failure::file("read", path, error))?;
     contents(path.clone(), &archive).map_err(|wrong| {
-        Failure::Trouble(format!(
-            "{} is damaged:\n  {}",
-            path.display(),
-            wrong.join("\n  ")
-        ))
+        let wrong = wrong.join("\n  ");
+        Failure::Trouble(format!("{} is damaged:\n  {wrong}", path.display()))
     })
 }
 
@@ -166,23 +165,14 @@ fn show_board(board: Board, link: bool) -> ShownBoard {
 }
 
 /// What has been found of images: guests share them, and large ones take their time.
-#[derive(Default)]
-struct Checked(HashMap<Digest, Result<(), String>>);
+type Checked = HashMap<Digest, Result<(), String>>;
 
-impl Checked {
-    /// Checks an image's checksum, and its digest, too, which a board leaves alone.
-    fn check(&mut self, image: &ImageView<'_>) -> Result<(), String> {
-        let wrong = |fault: Fault| fault.to_string();
-        let check = || {
-            image.check(crc32c).map_err(wrong)?;
-            if digest(image.bytes) == image.image.digest {
-                Ok(())
-            } else {
-                Err("has another digest".to_string())
-            }
-        };
-        let found = self.0.entry(image.image.digest).or_insert_with(check);
-        found.clone()
+/// Checks an image's checksum, and its digest, too, which a board leaves alone.
+fn check(image: &ImageView<'_>) -> Result<(), String> {
+    image.check(crc32c).map_err(|fault| fault.to_string())?;
+    match digest(image.bytes) == image.image.digest {
+        true => Ok(()),
+        false => Err("has another digest".into()),
     }
 }
 
@@ -195,8 +185,12 @@ fn show(
     let guest = &view.guest;
     for image in view.images() {
         let entry = image.entry();
-        let sound = checked.check(image);
-        sound.map_err(|wrong| format!("guest {}: {entry}: {wrong}", guest.name))?;
+        let sound = checked
+            .entry(image.image.digest)
+            .or_insert_with(|| check(image));
+        sound
+            .clone()
+            .map_err(|wrong| format!("guest {}: {entry}: {wrong}", guest.name))?;
     }
     let image = |image: &ImageView<'_>| ShownImage {
         entry: image.entry().to_string(),
@@ -250,6 +244,13 @@ impl fmt::Display for ShownBoard {
     }
 }
 
+impl fmt::Display for ShownImage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let size = Size(self.bytes.into());
+        write!(f, "{} ({size}, CRC-32C {})", self.entry, self.crc32c)
+    }
+}
+
 impl fmt::Display for Contents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
@@ -273,17 +274,10 @@ impl fmt::Display for Contents {
         if self.patience != LEASE_MS_MIN {
             writeln!(f, "failover timeout {} ms", self.patience)?;
         }
-        for board in &self.boards {
-            writeln!(f, "{board}")?;
-        }
+        write_lines(f, "", &self.boards)?;
         for guest in &self.guests {
-            let ShownGuest {
-                name,
-                vcpus,
-                memory_mib,
-                priority,
-                ..
-            } = guest;
+            let (name, vcpus) = (&guest.name, guest.vcpus);
+            let (memory_mib, priority) = (guest.memory_mib, guest.priority);
             let (kind, starts) = match self.balancing.is_template(name) {
                 true => ("template", String::new()),
                 false => ("guest", format!(", starts on {}", guest.board)),
@@ -304,22 +298,8 @@ impl fmt::Display for Contents {
                 writeln!(f, "  prefer_apart: {}", guest.prefer_apart)?;
             }
             writeln!(f, "  command line: {}", guest.command_line)?;
-            let image = |f: &mut fmt::Formatter<'_>, what, image: &ShownImage| {
-                let ShownImage {
-                    entry,
-                    bytes,
-                    crc32c,
-                } = image;
-                writeln!(
-                    f,
-                    "  {what}: {entry} ({}, CRC-32C {crc32c})",
-                    Size(u64::from(*bytes))
-                )
-            };
-            image(f, guest.devices.boot(), &guest.kernel)?;
-            if let Some(initrd) = &guest.initrd {
-                image(f, "initrd", initrd)?;
-            }
+            writeln!(f, "  {}: {}", guest.devices.boot(), guest.kernel)?;
+            write_lines(f, "  initrd: ", &guest.initrd)?;
             write!(f, "{}", guest.devices)?;
         }
         self.balancing.fmt(f)

@@ -54,14 +54,9 @@ impl fmt::Display for Symbolized {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for line in &self.lines {
             writeln!(f, "{}", line.text)?;
-            for Frame {
-                function,
-                file,
-                line,
-            } in &line.frames
-            {
-                write!(f, "        {function}")?;
-                match (file, line) {
+            for frame in &line.frames {
+                write!(f, "        {}", frame.function)?;
+                match (&frame.file, frame.line) {
                     (Some(file), Some(line)) => writeln!(f, " at {file}:{line}")?,
                     (Some(file), None) => writeln!(f, " at {file}")?,
                     (None, _) => writeln!(f)?,

@@ -9,8 +9,7 @@ use hearth_common::report::EXIT_CODES;
 use super::applied;
 use super::confirm::{Prompt, confirmed};
 use super::execute::run_plan;
-use super::output::Output;
-use super::target::Target;
+use super::{Output, Target};
 
 const ABOUT: &str = "\
 Shows what differs, asks, and changes it: the failover timeout, boards and witnesses that are new or removed, and \
@@ -91,12 +90,8 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
 }
 
 pub fn replace_board(name: &str, target: &Target) -> Result<Output> {
-    with_lock(target, |client| {
-        run_plan(
-            client,
-            Planned::lossless(ReplaceBoardRequest { board: name.into() }),
-        )
-    })
+    let plan = Planned::lossless(ReplaceBoardRequest { board: name.into() });
+    with_lock(target, |client| run_plan(client, plan))
 }
 
 /// Runs `apply` after rebuilding a lost `cluster.lock`, without which the boards' numbers may be refused.

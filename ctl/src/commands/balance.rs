@@ -45,7 +45,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
             .change(|client| Ok(Output::done(&balance::set_enabled(client, arguments.on)?)));
     }
     if !arguments.now {
-        return Ok(Output::of(&balance::query(&mut target.connect()?)?));
+        return target.query(balance::query);
     }
     let wait = arguments.wait.resolve(Wait::Unlimited);
     target.change(|client| {

@@ -4,12 +4,11 @@ use std::net::SocketAddrV4;
 use std::path::PathBuf;
 
 use hearth_client::kept_config::{PullRequest, pull};
-use hearth_client::{Environment, Result, parse_address};
+use hearth_client::{Result, parse_address};
 use hearth_common::report::EXIT_CODES;
 
-use super::target::environment_for;
-use super::{Output, cancel_on_interrupt, cancel_token};
-use crate::render;
+use super::target::interactive_environment;
+use super::{Output, cancel_on_interrupt};
 
 /// Get a lost configuration back from its cluster.
 #[derive(clap::Args)]
@@ -63,11 +62,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
             to.clone()
         },
     };
-    let environment = Environment {
-        progress: render::progress::to_stderr(),
-        cancel: cancel_token(),
-        ..environment_for(lab.clone())
-    };
+    let environment = interactive_environment(lab.clone());
     cancel_on_interrupt()?;
     let pulled = pull(&request, environment)?;
     Ok(Output::of(&pulled).failed_if(!pulled.missing.is_empty()))

@@ -68,10 +68,8 @@ fn relay(
     keyboard(sender.clone(), escape);
     let mut leaving: Option<Deadline> = None;
     while !interrupt.wait(Duration::ZERO) {
-        if leaving
-            .as_ref()
-            .is_some_and(|it| console.pending_input() == 0 || it.has_passed())
-        {
+        let is_flushed = |it: &Deadline| console.pending_input() == 0 || it.has_passed();
+        if leaving.as_ref().is_some_and(is_flushed) {
             break;
         }
         if console.is_input_full() {
@@ -88,11 +86,8 @@ fn relay(
             eprint!("\r\n[{notice}]\r\n");
         }
         let mut out = stdout();
-        if out
-            .write_all(&update.output)
-            .and_then(|()| out.flush())
-            .is_err()
-        {
+        let written = out.write_all(&update.output).and_then(|()| out.flush());
+        if written.is_err() {
             break;
         }
     }

@@ -18,10 +18,8 @@ use hearth_pack as pack;
 use super::applied;
 use super::confirm::{Prompt, confirmed, show};
 use super::execute::run_plan;
-use super::output::Output;
 use super::policy::PolicyOptions;
-use super::target::Target;
-use super::waiting::{WaitOptions, cancel_on_interrupt};
+use super::{Output, Target, WaitOptions, cancel_on_interrupt};
 
 const ABOUT: &str = "\
 With --image or --iso the guest is called NAME, and boots that disk by UEFI:
@@ -162,12 +160,9 @@ impl ImageOptions {
 impl Arguments {
     fn image_request(&self) -> Result<ImageGuestRequest> {
         let uefi = &self.uefi;
+        let name = self.file.as_ref().map(|it| it.display().to_string());
         Ok(ImageGuestRequest {
-            name: self
-                .file
-                .as_ref()
-                .map(|it| it.display().to_string())
-                .unwrap_or_default(),
+            name: name.unwrap_or_default(),
             image: uefi.image.clone(),
             template: None,
             iso: uefi.iso.clone(),
@@ -223,14 +218,9 @@ impl Arguments {
         } else if self.nic {
             line("nic", "[{}]".into());
         }
-        let disks = self
-            .disks
-            .iter()
-            .map(|disk| format!("{{ image = {} }}", quoted(disk)));
-        line(
-            "disk",
-            format!("[{}]", disks.collect::<Vec<_>>().join(", ")),
-        );
+        let table = |disk: &String| format!("{{ image = {} }}", quoted(disk));
+        let disks: Vec<_> = self.disks.iter().map(table).collect();
+        line("disk", format!("[{}]", disks.join(", ")));
         let path = PathBuf::from("the command line");
         Ok(Source { path, text })
     }

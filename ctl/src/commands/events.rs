@@ -41,14 +41,10 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
     let local = LocalTime::now();
     let since = arguments.since.as_ref().map(|it| it.resolve(&local));
     if !arguments.follow {
-        let until = arguments
-            .until
-            .as_ref()
-            .map(|it| it.resolve_end(&local, since));
-        return Ok(Output::of(&events::list(
-            &mut client,
-            Period { since, until },
-        )?));
+        let until = arguments.until.as_ref();
+        let until = until.map(|it| it.resolve_end(&local, since));
+        let events = events::list(&mut client, Period { since, until })?;
+        return Ok(Output::of(&events));
     }
     cancel_on_interrupt()?;
     let mut stream = EventStream::since(since);

@@ -8,6 +8,7 @@ use hearth_client::{Client, Plan as _, Result, Wait};
 use hearth_common::report::EXIT_CODES;
 use hearth_pack::parse::{self, GroupSize, Ipv4Range};
 
+use super::execute::declined;
 use super::{Output, Prompt, Target, WaitOptions, confirmed, execute};
 
 const ABOUT: &str = "\
@@ -85,24 +86,15 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         Some(name) if !arguments.only_lists() => {
             target.change(|client| change(client, name, arguments))
         }
-        name => {
-            let client = &mut target.connect()?;
+        name => target.query(|client| {
             // `list` is the verb of other commands, unless a group has that name.
             let is_verb = name == Some("list") && client.view()?.group_named("list").is_err();
-            Ok(Output::of(&groups::list(
-                client,
-                name.filter(|_| !is_verb),
-            )?))
-        }
+            groups::list(client, name.filter(|_| !is_verb))
+        }),
     }
 }
 
 fn change(client: &mut Client, name: &str, arguments: &Arguments) -> Result<Output> {
-    let default = if arguments.restart {
-        Wait::Unlimited
-    } else {
-        Wait::No
-    };
     let request = GroupRequest {
         name: name.into(),
         size: arguments
@@ -112,12 +104,12 @@ fn change(client: &mut Client, name: &str, arguments: &Arguments) -> Result<Outp
         addresses: arguments.addresses.map(|it| it.to_string()),
         from: arguments.from.clone(),
         restart: arguments.restart,
-        wait: arguments.wait.resolve(default),
+        wait: arguments.wait.resolve_unlimited_if(arguments.restart),
     };
     let plan = groups::plan_change(client, &request)?;
     let losses = plan.preview().destroys;
     if !losses.is_empty() && !confirmed(&losses, CHANGE, arguments.yes)? {
-        return Ok(Output::message("nothing was changed"));
+        return Ok(declined());
     }
     Ok(Output::done(&execute(client, plan, request.wait)?))
 }
@@ -129,7 +121,7 @@ fn delete(client: &mut Client, name: &str, arguments: &Arguments) -> Result<Outp
     };
     let plan = groups::plan_delete(client, &request)?;
     if !confirmed(&plan.preview().destroys, DELETE, arguments.yes)? {
-        return Ok(Output::message("nothing was changed"));
+        return Ok(declined());
     }
     Ok(Output::done(&execute(client, plan, request.wait)?))
 }

@@ -5,7 +5,6 @@ use hearth_client::guests::lifecycle::{self, PowerAction, PowerRequest};
 use hearth_client::guests::shutdown::{ShutdownRequest, plan_shutdown};
 use hearth_client::{Plan as _, Result, Wait, managed, status};
 use hearth_common::report::EXIT_CODES;
-use hearth_common::units::Unit;
 
 use super::{Output, Target, WaitOptions, console, execute};
 use super::{clone, create, policy, restore, save, snapshot, ssh};
@@ -91,7 +90,7 @@ struct PowerButton {
     /// The guest.
     guest: String,
     /// Pull its plug if it still runs after this long (90, or 2m), or at once if it has no power button.
-    #[arg(long, value_name = "SECONDS", value_parser = |it: &str| Unit::SECONDS.parse_option::<u64>(it))]
+    #[arg(long, value_name = "SECONDS", value_parser = super::waiting::seconds)]
     force_after: Option<u64>,
     #[command(flatten)]
     wait: WaitOptions,
@@ -110,11 +109,10 @@ struct OneGuest {
 /// Runs a subcommand.
 pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
     match &arguments.command {
-        Command::List(list) => Ok(Output::of(&status::guests(&mut list.target.connect()?)?)),
+        Command::List(list) => list.target.query(status::guests),
         Command::Start(options) => power(options, PowerAction::Start),
-        Command::Shutdown(options) | Command::Reboot(options) => {
-            press_button(options, matches!(arguments.command, Command::Reboot(_)))
-        }
+        Command::Shutdown(options) => press_button(options, false),
+        Command::Reboot(options) => press_button(options, true),
         Command::Stop(options) => power(options, PowerAction::Stop),
         Command::Restart(options) => power(options, PowerAction::Restart),
         Command::Wake(OneGuest { guest, target }) => {

@@ -75,14 +75,10 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
             };
             Ok(Output::of(&run_plan(client, Planned::lossless(request))?))
         }),
-        Command::List { target } => Ok(Output::of(&templates::list(&mut target.connect()?)?)),
+        Command::List { target } => target.query(templates::list),
         Command::Delete { name, yes, target } => target.change(|client| {
-            let plan = templates::plan_delete(
-                client,
-                &DeleteTemplateRequest {
-                    name: name.to_string(),
-                },
-            )?;
+            let name = name.to_string();
+            let plan = templates::plan_delete(client, &DeleteTemplateRequest { name })?;
             confirm_and_run(client, plan, "Delete it?", *yes, Output::of)
         }),
     }

@@ -1,14 +1,12 @@
 //! `hearth migrate`.
 
 use cluster_proto::limits::{DOWNTIME_MS_MAX, DOWNTIME_MS_MIN};
-use hearth_client::migrate::{MigrateRequest, plan_migrate};
-use hearth_client::{Code, Result, Wait};
+use hearth_client::migrate::{MigrateRequest, cancel, plan_migrate};
+use hearth_client::{Code, Result};
 use hearth_common::report::EXIT_CODES;
 
 use super::execute::{accepts_losses, run_plan};
-use super::output::Output;
-use super::target::Target;
-use super::waiting::WaitOptions;
+use super::{Output, Target, WaitOptions};
 
 const ABOUT: &str = "\
 The guest keeps running while its memory and its disks' changes are copied, pauses for a moment, and resumes on the \
@@ -66,21 +64,13 @@ pub(super) fn downtime() -> clap::builder::RangedI64ValueParser<u16> {
 pub fn run(arguments: &Arguments) -> Result<Output> {
     arguments.target.change(|client| {
         if arguments.cancel {
-            return Ok(Output::done(&hearth_client::migrate::cancel(
-                client,
-                &arguments.guest,
-            )?));
+            return Ok(Output::done(&cancel(client, &arguments.guest)?));
         }
-        let default = if arguments.follow {
-            Wait::Unlimited
-        } else {
-            Wait::No
-        };
         let request = MigrateRequest {
             guest: arguments.guest.clone(),
             to: arguments.to.clone(),
             downtime_ms: arguments.downtime,
-            wait: arguments.wait.resolve(default),
+            wait: arguments.wait.resolve_unlimited_if(arguments.follow),
         };
         let plan = plan_migrate(client, &request)?;
         if !accepts_losses(&plan, "Overwrite it?", arguments.yes)? {

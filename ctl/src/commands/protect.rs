@@ -44,12 +44,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         Arguments { on: true, .. } => ProtectionKind::Memory,
         Arguments { snapshot: true, .. } => ProtectionKind::Snapshot,
         Arguments { off: true, .. } => ProtectionKind::None,
-        _ => {
-            return Ok(Output::of(&protection::query(
-                &mut target.connect()?,
-                guest,
-            )?));
-        }
+        _ => return target.query(|client| protection::query(client, guest)),
     };
     let request = ProtectRequest {
         guest: guest.clone(),

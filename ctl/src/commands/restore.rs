@@ -7,8 +7,7 @@ use hearth_client::{LossKind, Result};
 use hearth_common::report::EXIT_CODES;
 
 use super::execute::{accepts_losses, declined, run_plan, unless_cancelled};
-use super::output::Output;
-use super::target::Target;
+use super::{Output, Target};
 use crate::always_waits::AlwaysWaits;
 
 const ABOUT: &str = "\
@@ -61,11 +60,8 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
     arguments.target.change(|client| {
         let plan = plan_restore(client, &request)?;
         // With --force the user has already agreed to lose the guest's memory.
-        let asks = plan
-            .planned
-            .destroys
-            .iter()
-            .any(|it| it.kind != LossKind::Memory);
+        let losses = &plan.planned.destroys;
+        let asks = losses.iter().any(|it| it.kind != LossKind::Memory);
         if asks && !accepts_losses(&plan, "Restore it?", arguments.yes)? {
             return Ok(declined());
         }

@@ -7,8 +7,7 @@ use hearth_client::save::{SaveRequest, plan_save};
 use hearth_common::report::EXIT_CODES;
 
 use super::execute::{run_plan, unless_cancelled};
-use super::output::Output;
-use super::target::Target;
+use super::{Output, Target};
 use crate::always_waits::AlwaysWaits;
 
 const ABOUT: &str = "\
@@ -43,14 +42,10 @@ pub struct Arguments {
 }
 
 pub fn run(arguments: &Arguments) -> Result<Output> {
-    let guest = arguments.guest.clone();
-    let file = arguments
-        .to
-        .clone()
-        .unwrap_or_else(|| format!("{guest}.hearth").into());
+    let default_file = || format!("{}.hearth", arguments.guest).into();
     let request = SaveRequest {
-        guest,
-        file,
+        guest: arguments.guest.clone(),
+        file: arguments.to.clone().unwrap_or_else(default_file),
         overwrite: arguments.force,
     };
     arguments.target.change(|client| {

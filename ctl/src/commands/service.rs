@@ -93,10 +93,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
     target.require_several_boards("service")?;
     match &arguments.command {
         Command::Create(options) => target.change(|client| create(client, options)),
-        Command::List { name, .. } => Ok(Output::of(&services::list(
-            &mut target.connect()?,
-            name.as_deref(),
-        )?)),
+        Command::List { name, .. } => target.query(|it| services::list(it, name.as_deref())),
         Command::Delete { name, .. } => target.change(|client| {
             let plan = services::plan_delete(client, name)?;
             Ok(Output::done(&plan.execute(client)?))

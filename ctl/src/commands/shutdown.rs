@@ -5,8 +5,10 @@ use std::fmt;
 use hearth_client::power::{self, ClusterShutdownReport, ClusterShutdownRequest};
 use hearth_client::{Plan as _, Result, Wait};
 use hearth_common::report::EXIT_CODES;
-use hearth_common::units::Unit;
 
+use super::confirm::lines;
+use super::execute::declined;
+use super::waiting::seconds;
 use super::{Output, Prompt, Target, WaitOptions, confirmed, execute};
 use crate::render::Render;
 
@@ -47,10 +49,6 @@ pub struct Arguments {
     target: Target,
 }
 
-fn seconds(text: &str) -> Result<u64, String> {
-    Unit::SECONDS.parse_option(text)
-}
-
 /// Shuts the cluster down, or cancels that.
 pub fn run(arguments: &Arguments) -> Result<Output> {
     let target = &arguments.target;
@@ -64,10 +62,8 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
     };
     target.change_urgently(|client| {
         let plan = power::plan_shutdown(client, &request)?;
-        let preview = plan.preview();
-        let lines = [preview.steps, preview.destroys].concat();
-        if !confirmed(&lines, PROMPT, arguments.yes)? {
-            return Ok(Output::message("nothing was changed"));
+        if !confirmed(&lines(plan.preview()), PROMPT, arguments.yes)? {
+            return Ok(declined());
         }
         let report = execute(client, plan, request.wait)?;
         Ok(Output::of(&report).failed_if(report.done.complete == Some(false)))

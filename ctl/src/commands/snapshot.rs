@@ -45,10 +45,7 @@ impl Snapshot {
     pub fn run(&self) -> Result<Output> {
         let guest = self.guest.clone();
         let Some(snapshot) = self.name.as_ref().map(Label::to_string) else {
-            return Ok(Output::of(&snapshots::list(
-                &mut self.target.connect()?,
-                &guest,
-            )?));
+            return self.target.query(|client| snapshots::list(client, &guest));
         };
         self.target.change(|client| {
             if self.delete {

@@ -14,10 +14,11 @@ use hearth_client::{
 use hearth_common::wire::Wire;
 use hearth_pack::Outline;
 use lab_clock::{Instant, instant};
+use serde::Serialize;
 
 use super::{Output, cancel_token};
-use crate::render;
 use crate::render::time::LocalTime;
+use crate::render::{self, Render};
 
 /// The options of every command that talks to a cluster.
 #[derive(clap::Args, Clone, Debug)]
@@ -64,12 +65,15 @@ impl Target {
 
     fn connect_with(&self, config: ClusterConfig) -> Result<Client> {
         let lab = self.lab_of(&config.outline).code(Code::InvalidRequest)?;
-        let environment = Environment {
-            progress: render::progress::to_stderr(),
-            cancel: cancel_token(),
-            ..environment_for(lab)
-        };
-        Client::connect(config, environment)
+        Client::connect(config, interactive_environment(lab))
+    }
+
+    /// Runs a command that only asks the cluster.
+    pub fn query<T: Render + Serialize>(
+        &self,
+        ask: impl FnOnce(&mut Client) -> Result<T>,
+    ) -> Result<Output> {
+        Ok(Output::of(&ask(&mut self.connect()?)?))
     }
 
     /// Runs a command that changes the cluster. Its answer names the lab, if the cluster is in one.
@@ -153,6 +157,15 @@ pub fn environment_for(lab: Option<String>) -> Environment {
         clock: Arc::new(ProcessClock(Instant::now())),
         transport,
         ..Environment::default()
+    }
+}
+
+/// The same with progress on standard error, and with the token that Ctrl-C cancels.
+pub fn interactive_environment(lab: Option<String>) -> Environment {
+    Environment {
+        progress: render::progress::to_stderr(),
+        cancel: cancel_token(),
+        ..environment_for(lab)
     }
 }
 

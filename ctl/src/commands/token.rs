@@ -118,7 +118,8 @@ impl Render for TokenList {
         }
         let local = LocalTime::now();
         let time = |unix_ms: i64| local.show(unix_ms.try_into().unwrap_or(0));
-        let rows = self.tokens.iter().map(|token| {
+        let mut rows = table::headed("token | role | guests | created | expires");
+        for token in &self.tokens {
             let guests = match token.guests.is_empty() {
                 true => "all".into(),
                 false => token.guests.join(","),
@@ -128,16 +129,10 @@ impl Render for TokenList {
                 Some(at) => time(at),
                 None => "never".into(),
             };
-            row![
-                token.name,
-                token.role,
-                guests,
-                time(token.created_unix_ms),
-                expires
-            ]
-        });
-        let heading = row!["token", "role", "guests", "created", "expires"];
-        table::write(f, &Vec::from_iter([heading].into_iter().chain(rows)))
+            let created = time(token.created_unix_ms);
+            rows.push(row![token.name, token.role, guests, created, expires]);
+        }
+        table::write(f, &rows)
     }
 }
 

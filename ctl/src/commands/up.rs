@@ -11,10 +11,8 @@ use hearth_lab as lab;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::output::Output;
 use super::quick::{self, Choice};
-use super::target::Target;
-use super::waiting::{WaitOptions, cancel_on_interrupt};
+use super::{Output, Target, WaitOptions, cancel_on_interrupt};
 use crate::render::Render;
 
 const ABOUT: &str = "\
@@ -63,12 +61,6 @@ pub fn up(arguments: &Up) -> Result<Output> {
             path.display()
         ))
     })?;
-    let target = |lab| Target {
-        cluster: cluster.clone(),
-        key: None,
-        lab,
-        at: Vec::new(),
-    };
     let started = lab::up(arguments.name.as_deref(), &arguments.lab, &path)?;
     let mut state: Value = serde_json::from_str(&started.json()).unwrap_or_default();
     let forwards = serde_json::from_value(state["forwards"].take()).unwrap_or_default();
@@ -77,10 +69,13 @@ pub fn up(arguments: &Up) -> Result<Output> {
         return Ok(Output::message("the lab is down"));
     };
     cancel_on_interrupt()?;
-    let target = target(Some(name.clone()));
-    let known = target.config()?;
-    let addressed = known.addresses.iter().any(Option::is_some);
-    if !addressed {
+    let target = Target {
+        cluster,
+        key: None,
+        lab: Some(name.clone()),
+        at: Vec::new(),
+    };
+    if target.config()?.addresses.iter().all(Option::is_none) {
         return Ok(Output::message(format!(
             "lab {name} is up; its board has no address, so its status is unknown"
         )));
@@ -207,19 +202,15 @@ impl Render for Started {
                 _ => writeln!(f, "  {listen} leads to {to}")?,
             }
         }
-        let Some(RunningGuest {
-            name: guest,
-            board,
-            protected,
-        }) = self.guests.first()
-        else {
+        let Some(first) = self.guests.first() else {
             return Ok(());
         };
+        let (guest, board) = (&first.name, &first.board);
         let lab = match self.alone {
             true => String::new(),
             false => format!(" --name {}", self.lab),
         };
-        let then = if *protected {
+        let then = if first.protected {
             "keeps running"
         } else {
             "restarts"
@@ -235,16 +226,10 @@ impl Render for Started {
 
 /// Ends a lab.
 pub fn down(arguments: &Down) -> Result<Output> {
-    let named = arguments.target.lab.clone();
-    let named = match named {
-        Some(name) => Some(name),
-        None => {
-            let known = arguments.target.config()?;
-            arguments
-                .target
-                .lab_of(&known.outline)
-                .code(Code::InvalidRequest)?
-        }
+    let target = &arguments.target;
+    let named = match &target.lab {
+        Some(name) => Some(name.clone()),
+        None => (target.lab_of(&target.config()?.outline)).code(Code::InvalidRequest)?,
     };
     let name = named.ok_or_else(|| {
         Code::NotFound.error("no lab with these boards is up; `hearth lab list` shows all")

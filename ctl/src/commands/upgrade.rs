@@ -13,10 +13,8 @@ use hearth_lab as lab;
 use hearth_pack as pack;
 
 use super::confirm::{Prompt, confirmed, lines};
-use super::output::Output;
-use super::target::Target;
 use super::volume::convert;
-use super::waiting::cancel_on_interrupt;
+use super::{Output, Target, cancel_on_interrupt};
 use crate::always_waits::AlwaysWaits;
 use crate::flash::{self, Firmware};
 use crate::image::BoardImage;

@@ -24,7 +24,8 @@ pub struct WaitOptions {
     timeout: Option<u64>,
 }
 
-fn seconds(text: &str) -> Result<u64, String> {
+/// Parses an option such as 90 or 5m.
+pub fn seconds(text: &str) -> Result<u64, String> {
     Unit::SECONDS.parse_option(text)
 }
 
@@ -32,6 +33,11 @@ impl WaitOptions {
     /// How to wait, if any of the options was given.
     pub fn given(&self) -> Option<Wait> {
         (self.wait || self.no_wait || self.timeout.is_some()).then(|| self.resolve(Wait::No))
+    }
+
+    /// How to wait for a command that by default waits only if another option says so.
+    pub fn resolve_unlimited_if(&self, waits: bool) -> Wait {
+        self.resolve(if waits { Wait::Unlimited } else { Wait::No })
     }
 
     /// How to wait, given what the command does without any of the options.

@@ -16,7 +16,6 @@ pub struct Arguments {
 }
 
 /// Explains a guest, service or group.
-pub fn run(arguments: &Arguments) -> Result<Output> {
-    let mut client = arguments.target.connect()?;
-    Ok(Output::of(&why::query(&mut client, &arguments.name)?))
+pub fn run(Arguments { name, target }: &Arguments) -> Result<Output> {
+    target.query(|client| why::query(client, name))
 }

@@ -59,6 +59,8 @@ impl SdCard {
             used_bytes,
         };
         let [first, second] = layout.boot;
+        let mut remarks = packed.remarks();
+        remarks.extend(firmware.map(String::from));
         Self {
             cluster: packed.cluster.clone(),
             board: packed.board.clone(),
@@ -70,11 +72,7 @@ impl SdCard {
                 partition("upgrades", second, 0),
                 partition("volumes", layout.volumes, 0),
             ],
-            remarks: [
-                packed.remarks(),
-                firmware.map(String::from).into_iter().collect(),
-            ]
-            .concat(),
+            remarks,
         }
     }
 }
@@ -98,14 +96,8 @@ impl fmt::Display for Flashed {
 
 impl fmt::Display for SdCard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            cluster,
-            board,
-            path,
-            bytes,
-            ..
-        } = self;
-        let (path, size) = (path.display(), Size(*bytes));
+        let (cluster, board) = (&self.cluster, &self.board);
+        let (path, size) = (self.path.display(), Size(self.bytes));
         writeln!(
             f,
             "{path} is an SD card image of {size} for board {board} of cluster {cluster}:"

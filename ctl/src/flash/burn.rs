@@ -43,33 +43,18 @@ pub fn burn(
     card.write_all_at(&nothing, TABLE.start).map_err(write)?;
     card.sync_data().map_err(write)?;
 
-    let total = ranges.iter().map(|range| range.end - range.start).sum();
-    let mut bytes = vec![0; CHUNK];
-    for_each_chunk(ranges, |range, done| {
-        if !on_progress("writing", done, total) {
-            return Err(WriteError::Cancelled);
-        }
-        let bytes = read(image, &range, &mut bytes)?;
-        if range.start == TABLE.start {
-            bytes[..nothing.len()].fill(0);
-        }
-        card.write_all_at(bytes, range.start).map_err(write)?;
+    for_each_chunk(image, ranges, "writing", on_progress, |at, bytes| {
+        card.write_all_at(bytes, at).map_err(write)?;
         card.sync_data().map_err(write)
     })?;
 
     drop_cache(card)?;
     let mut back = vec![0; CHUNK];
-    for_each_chunk(ranges, |range, done| {
-        if !on_progress("checking", done, total) {
-            return Err(WriteError::Cancelled);
-        }
-        let bytes = read(image, &range, &mut bytes)?;
-        if range.start == TABLE.start {
-            bytes[..nothing.len()].fill(0);
-        }
-        compare(card, range.start, bytes, &mut back)
+    for_each_chunk(image, ranges, "checking", on_progress, |at, bytes| {
+        compare(card, at, bytes, &mut back)
     })?;
 
+    let mut bytes = nothing;
     let table = read(image, &TABLE, &mut bytes)?;
     let written = card
         .write_all_at(table, TABLE.start)
@@ -88,16 +73,27 @@ fn drop_cache(card: &File) -> Result<(), WriteError> {
     forgotten.map_err(|error| WriteError::System("reading", error.into()))
 }
 
-/// Calls `each` with ranges of at most [`CHUNK`], and how many bytes came before.
+/// Calls `each` with the offset and the bytes of every [`CHUNK`] of these ranges, with zeros for the partition table.
 fn for_each_chunk(
+    image: &File,
     ranges: &[Range<u64>],
-    mut each: impl FnMut(Range<u64>, u64) -> Result<(), WriteError>,
+    activity: &'static str,
+    on_progress: &mut OnProgress<'_>,
+    mut each: impl FnMut(u64, &[u8]) -> Result<(), WriteError>,
 ) -> Result<(), WriteError> {
-    let mut done = 0;
+    let total = ranges.iter().map(|range| range.end - range.start).sum();
+    let (mut buffer, mut done) = (vec![0; CHUNK], 0);
     for range in ranges {
         for start in range.clone().step_by(CHUNK) {
+            if !on_progress(activity, done, total) {
+                return Err(WriteError::Cancelled);
+            }
             let end = range.end.min(start + CHUNK as u64);
-            each(start..end, done)?;
+            let bytes = read(image, &(start..end), &mut buffer)?;
+            if start == TABLE.start {
+                bytes[..SECTOR_BYTES as usize].fill(0);
+            }
+            each(start, bytes)?;
             done += end - start;
         }
     }
@@ -119,11 +115,7 @@ fn compare(card: &File, at: u64, bytes: &[u8], back: &mut [u8]) -> Result<(), Wr
     let back = &mut back[..bytes.len()];
     let read = card.read_exact_at(back, at);
     read.map_err(|error| WriteError::System("reading", error))?;
-    match bytes
-        .iter()
-        .zip(&*back)
-        .position(|(one, other)| one != other)
-    {
+    match std::iter::zip(bytes, &*back).position(|(one, other)| one != other) {
         Some(extent) => Err(WriteError::Mismatch(at + extent as u64)),
         None => Ok(()),
     }

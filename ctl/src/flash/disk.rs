@@ -132,14 +132,9 @@ impl System<'_> {
             ));
         }
         let swaps = fs::read_to_string(self.0.join("proc/swaps")).unwrap_or_default();
-        let swap = swaps
-            .lines()
-            .skip(1)
-            .filter_map(|line| line.split_whitespace().next());
-        if let Some(swap) = swap
-            .into_iter()
-            .find(|swap| users.iter().any(|user| user.is_called(swap)))
-        {
+        let lines = swaps.lines().skip(1);
+        let mut swaps = lines.filter_map(|line| line.split_whitespace().next());
+        if let Some(swap) = swaps.find(|swap| users.iter().any(|user| user.is_called(swap))) {
             return Err(format!(
                 "the system swaps to it: `swapoff {swap}` first, if it is the right disk"
             ));

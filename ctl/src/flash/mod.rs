@@ -94,24 +94,26 @@ Examples:
 /// # Errors
 /// Mistakes in the configuration, no place for the card, or one that may not be overwritten.
 pub fn run(arguments: &Arguments) -> Result<Flashed, Error> {
-    let cards = if arguments.all {
-        all_boards(arguments)?
-    } else {
-        vec![(arguments.board.clone(), output(arguments)?)]
-    };
+    let bytes = arguments.size.unwrap_or(IMAGE_BYTES);
+    let image_at = |path: &Path| Target::image(path, bytes, arguments.force);
     // What can be refused is, before anything is made.
-    let targets = cards.into_iter().map(|(board, path)| {
-        let target = match &arguments.to {
-            Some(disk) => Target::disk(disk, arguments.fixed, arguments.yes)?,
-            None => Target::image(
-                &path,
-                arguments.size.unwrap_or(IMAGE_BYTES),
-                arguments.force,
-            )?,
-        };
-        Ok((board, target))
-    });
-    let targets: Vec<_> = targets.collect::<Result<_, Error>>()?;
+    let mut targets = Vec::new();
+    match (&arguments.to, &arguments.output) {
+        (Some(disk), _) => {
+            let disk = Target::disk(disk, arguments.fixed, arguments.yes)?;
+            targets.push((arguments.board.clone(), disk));
+        }
+        (_, Some(folder)) if arguments.all => {
+            let boards = all_boards(&arguments.cluster)?;
+            fs::create_dir_all(folder).map_err(|error| Error::file("make", folder, error))?;
+            for board in boards {
+                let image = image_at(&folder.join(format!("{board}.img")))?;
+                targets.push((Some(board), image));
+            }
+        }
+        (_, Some(file)) => targets.push((arguments.board.clone(), image_at(file)?)),
+        (None, None) => return Err(Code::InvalidRequest.error("give -o or --to")),
+    }
     let image = BoardImage::find(arguments.image.as_deref())?;
     let format = match arguments.format {
         format if DiskFormat::Pool.is_read_by(&image.bytes) => format,
@@ -130,30 +132,13 @@ pub fn run(arguments: &Arguments) -> Result<Flashed, Error> {
     Ok(Flashed::new(cards.collect::<Result<_, _>>()?))
 }
 
-/// The image to make, or the disk.
-fn output(arguments: &Arguments) -> Result<PathBuf, Error> {
-    let given = arguments.output.as_ref().or(arguments.to.as_ref());
-    given
-        .cloned()
-        .ok_or_else(|| Code::InvalidRequest.error("give -o or --to"))
-}
-
-/// The boards of the configuration, each with its image's path.
-fn all_boards(arguments: &Arguments) -> Result<Vec<(Option<String>, PathBuf)>, Error> {
-    let folder = output(arguments)?;
-    let source = Source::read(&arguments.cluster)?;
+/// The names of the configuration's boards, without its witnesses.
+fn all_boards(configuration: &Path) -> Result<Vec<String>, Error> {
+    let source = Source::read(configuration)?;
     let outline =
         pack::outline(&source).map_err(|problems| Error::configuration(source, problems))?;
-    fs::create_dir_all(&folder).map_err(|error| Error::file("make", &folder, error))?;
     let boards = outline.used().filter(|board| !board.witness);
-    Ok(boards
-        .map(|board| {
-            (
-                Some(board.name.to_string()),
-                folder.join(format!("{}.img", board.name)),
-            )
-        })
-        .collect())
+    Ok(boards.map(|board| board.name.to_string()).collect())
 }
 
 /// Writes what `board` boots to `file`, as a partition of `sectors` has it: the firmware's files, the image and the
@@ -234,13 +219,8 @@ fn make(
     let path = target.fill(&scratch, board, |file| {
         contents.write(file, &layout, format)
     })?;
-    Ok(SdCard::new(
-        path,
-        &packed,
-        &layout,
-        content,
-        firmware.remark(),
-    ))
+    let remark = firmware.remark();
+    Ok(SdCard::new(path, &packed, &layout, content, remark))
 }
 
 /// Gives a key that `sudo hearth flash` has just made to whom the configuration belongs: he is to use it without

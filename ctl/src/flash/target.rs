@@ -45,8 +45,8 @@ fn folder_of(path: &Path) -> PathBuf {
     Path::new(".").join(path.parent().unwrap_or(Path::new("")))
 }
 
-fn path_error(path: &Path, why: impl std::fmt::Display) -> Error {
-    Code::File.error(format!("{}: {why}", path.display()))
+fn path_error(code: Code, path: &Path, why: &str) -> Error {
+    code.error(format!("{}: {why}", path.display()))
 }
 
 impl Target {
@@ -55,29 +55,25 @@ impl Target {
     /// # Errors
     /// Something is there.
     pub fn image(path: &Path, bytes: u64, replace: bool) -> Result<Self, Error> {
-        if !folder_of(path).is_dir() {
-            return Err(path_error(path, "there is no such folder: make it first")
-                .with_code(Code::NotFound));
-        }
-        match fs::metadata(path) {
-            Ok(it) if it.is_dir() => Err(path_error(
-                path,
+        let (code, why) = match fs::metadata(path) {
+            _ if !folder_of(path).is_dir() => {
+                (Code::NotFound, "there is no such folder: make it first")
+            }
+            Ok(it) if it.is_dir() => (
+                Code::File,
                 "it is a folder: give the image a name, or --all for all boards' images in that folder",
-            )),
-            Ok(it) if !it.is_file() => Err(path_error(
-                path,
-                "-o makes image files; --to writes to a disk",
-            )),
-            Ok(_) if !replace => Err(path_error(
-                path,
+            ),
+            Ok(it) if !it.is_file() => (Code::File, "-o makes image files; --to writes to a disk"),
+            Ok(_) if !replace => (
+                Code::AlreadyExists,
                 "it exists; --force replaces it, and volumes in it are lost",
-            )
-            .with_code(Code::AlreadyExists)),
-            _ => Ok(Self::Image {
-                path: path.to_path_buf(),
-                bytes,
-            }),
-        }
+            ),
+            _ => {
+                let path = path.to_path_buf();
+                return Ok(Self::Image { path, bytes });
+            }
+        };
+        Err(path_error(code, path, why))
     }
 
     /// The card in a disk.
@@ -87,16 +83,14 @@ impl Target {
     pub fn disk(path: &Path, takes_fixed: bool, yes: bool) -> Result<Self, Error> {
         let found = fs::metadata(path).map_err(|error| Error::file("find", path, error))?;
         if !found.file_type().is_block_device() {
-            return Err(path_error(
-                path,
-                "it is no disk (`lsblk` lists them); -o makes an image file",
-            ));
+            let why = "it is no disk (`lsblk` lists them); -o makes an image file";
+            return Err(path_error(Code::File, path, why));
         }
         let number = format!("{}:{}", major(found.rdev()), minor(found.rdev()));
         let system = System(Path::new("/"));
         let disk = system
             .card(&number, takes_fixed)
-            .map_err(|why| path_error(path, why))?;
+            .map_err(|why| path_error(Code::File, path, &why))?;
         // With this flag the system refuses a disk that it uses itself, in whatever way, and does not begin to.
         let mut options = OpenOptions::new();
         let opened = options
@@ -107,19 +101,16 @@ impl Target {
         let file = opened.map_err(|error| match error.kind() {
             ErrorKind::PermissionDenied => {
                 let own = std::env::current_exe().unwrap_or_else(|_| "hearth".into());
-                path_error(
-                    path,
-                    format!(
-                        "only root may write to it: type `sudo {} flash` and the rest as before",
-                        own.display()
-                    ),
-                )
+                let why = format!(
+                    "only root may write to it: type `sudo {} flash` and the rest as before",
+                    own.display()
+                );
+                path_error(Code::File, path, &why)
             }
-            ErrorKind::ResourceBusy => path_error(
-                path,
-                "the system uses it: stop what does, if it is the right disk",
-            )
-            .with_code(Code::Conflict),
+            ErrorKind::ResourceBusy => {
+                let why = "the system uses it: stop what does, if it is the right disk";
+                path_error(Code::Conflict, path, why)
+            }
             _ => Error::file("open", path, error),
         })?;
         let path = path.to_path_buf();
@@ -147,14 +138,11 @@ impl Target {
                 Size(least),
                 least >> 20
             )),
-            Self::Disk { path, disk, .. } => path_error(
-                path,
-                format!(
-                    "this SD card ({disk}) is too small: take one with at least {}",
-                    Size(least)
-                ),
-            )
-            .with_code(Code::NoSpace),
+            Self::Disk { path, disk, .. } => Code::NoSpace.error(format!(
+                "{}: this SD card ({disk}) is too small: take one with at least {}",
+                path.display(),
+                Size(least)
+            )),
         }
     }
 
@@ -209,11 +197,12 @@ impl Target {
                     false => ask(&path, &disk, board)?,
                 }
                 write_sd_card(&image, &ranges, &file).map_err(|why| {
-                    path_error(&path, describe(&why)).with_code(match why {
+                    let code = match why {
                         WriteError::Cancelled => Code::Cancelled,
                         WriteError::System(..) => Code::File,
                         WriteError::Mismatch(_) => Code::Damaged,
-                    })
+                    };
+                    path_error(code, &path, &describe(&why))
                 })?;
                 Ok(path)
             }
@@ -224,20 +213,15 @@ impl Target {
 /// Shows what will be lost, and waits for a yes.
 fn ask(path: &Path, disk: &Disk, board: &str) -> Result<(), Error> {
     if !stdin().is_terminal() {
-        return Err(path_error(
-            path,
-            format!("nobody is there to be asked whether {disk} may be overwritten: --yes says so"),
-        )
-        .with_code(Code::ConfirmationRequired));
+        let why =
+            format!("nobody is there to be asked whether {disk} may be overwritten: --yes says so");
+        return Err(path_error(Code::ConfirmationRequired, path, &why));
     }
-    if is_yes(&question(path, disk, board), &mut stdin().lock()) {
-        Ok(())
-    } else {
-        Err(
-            path_error(path, "it was left as it is, since you did not say yes")
-                .with_code(Code::Cancelled),
-        )
+    if !is_yes(&question(path, disk, board), &mut stdin().lock()) {
+        let why = "it was left as it is, since you did not say yes";
+        return Err(path_error(Code::Cancelled, path, why));
     }
+    Ok(())
 }
 
 fn question(path: &Path, disk: &Disk, board: &str) -> String {

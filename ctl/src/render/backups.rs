@@ -13,7 +13,7 @@ use hearth_pack::Size;
 use serde::Serialize;
 
 use super::time::LocalTime;
-use super::{Render, row, table};
+use super::{Render, row, table, write_lines};
 
 /// restic abbreviates its IDs to so many digits.
 const SHORT_ID_DIGITS: usize = 8;
@@ -32,20 +32,15 @@ impl Render for Scheduled {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.backed_up.iter().try_for_each(|it| it.render(f))?;
         self.pruned.iter().try_for_each(|it| it.render(f))?;
-        self.prune_error
-            .iter()
-            .try_for_each(|it| writeln!(f, "pruning has FAILED: {it}"))?;
+        write_lines(f, "pruning has FAILED: ", &self.prune_error)?;
         self.trials.iter().try_for_each(|it| it.render(f))
     }
 }
 
 fn write_backups(f: &mut fmt::Formatter<'_>, backups: &[GuestBackup]) -> fmt::Result {
     for it in backups {
-        let (data, read, added) = (
-            Size(it.data_bytes),
-            Size(it.read_bytes),
-            Size(it.added_bytes),
-        );
+        let data = Size(it.data_bytes);
+        let (read, added) = (Size(it.read_bytes), Size(it.added_bytes));
         let freeze = it.freeze.map(|it| format!("; {it}")).unwrap_or_default();
         writeln!(
             f,
@@ -62,9 +57,7 @@ impl Render for Repaired {
         for backup in &self.removed {
             writeln!(f, "{backup} could not be repaired, and was removed")?;
         }
-        self.problems
-            .iter()
-            .try_for_each(|it| writeln!(f, "FAILED: {it}"))?;
+        write_lines(f, "FAILED: ", &self.problems)?;
         match self.problems.is_empty() {
             true => writeln!(f, "the backups are sound"),
             false => Ok(()),
@@ -88,23 +81,15 @@ impl Render for BackedUp {
 impl Render for BackupList {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let local = LocalTime::now();
-        let mut rows = vec![row![
-            "GUEST",
-            "NUMBER",
-            "TAKEN",
-            "DATA",
-            "FROZEN",
-            "RESTIC ID",
-            "REPOSITORY",
-            "NOTE"
-        ]];
+        let mut rows =
+            table::headed("GUEST | NUMBER | TAKEN | DATA | FROZEN | RESTIC ID | REPOSITORY | NOTE");
         for backup in &self.backups {
             let Some(guest) = &backup.guest else { continue };
             let newest = self
                 .backups
                 .iter()
                 .rfind(|it| (&it.guest, &it.repository) == (&backup.guest, &backup.repository));
-            let is_earlier = newest.is_some_and(|it| it.series != backup.series);
+            let earlier = newest.filter(|it| it.series != backup.series);
             rows.push(row![
                 guest,
                 backup.number,
@@ -113,11 +98,7 @@ impl Render for BackupList {
                 if backup.frozen { "yes" } else { "no" },
                 backup.id.get(..SHORT_ID_DIGITS).unwrap_or(&backup.id),
                 backup.repository,
-                if is_earlier {
-                    "an earlier guest of this name"
-                } else {
-                    ""
-                },
+                earlier.map_or("", |_| "an earlier guest of this name"),
             ]);
         }
         let Some(first) = self.backups.iter().find(|it| it.guest.is_some()) else {
@@ -137,9 +118,7 @@ impl Render for Verified {
         for backup in &self.sound {
             writeln!(f, "{backup} is sound ({})", Size(backup.data_bytes))?;
         }
-        self.problems
-            .iter()
-            .try_for_each(|it| writeln!(f, "FAILED: {it}"))?;
+        write_lines(f, "FAILED: ", &self.problems)?;
         match self.sound.is_empty() && self.problems.is_empty() {
             true => writeln!(f, "the repository is sound, and has no backup"),
             false => Ok(()),
@@ -149,12 +128,8 @@ impl Render for Verified {
 
 impl Render for Pruned {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            f,
-            "backups removed: {}; kept: {}",
-            self.removed.len(),
-            self.kept
-        )
+        let (removed, kept) = (self.removed.len(), self.kept);
+        writeln!(f, "backups removed: {removed}; kept: {kept}")
     }
 }
 
@@ -180,9 +155,7 @@ impl Render for Restored {
         self.others
             .iter()
             .try_for_each(|it| writeln!(f, "{it} is restored"))?;
-        self.failed
-            .iter()
-            .try_for_each(|it| writeln!(f, "FAILED: {it}"))?;
+        write_lines(f, "FAILED: ", &self.failed)?;
         match self.guests.is_empty() && self.others.is_empty() && self.failed.is_empty() {
             true => writeln!(f, "the cluster lacks nothing that the backups have"),
             false => Ok(()),
@@ -194,9 +167,7 @@ impl Render for WrittenFiles {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let time = LocalTime::now().show(self.backup.time * 1000);
         writeln!(f, "wrote {} ({time}) to", self.backup)?;
-        self.files
-            .iter()
-            .try_for_each(|it| writeln!(f, "  {}", it.display()))
+        write_lines(f, "  ", self.files.iter().map(|it| it.display()))
     }
 }
 
@@ -207,23 +178,18 @@ impl Render for Tried {
             TrialResult::Failed => "has FAILED",
             TrialResult::Skipped => "was skipped",
         };
-        let backup = self
-            .number
-            .map(|it| format!("backup {it} of "))
-            .unwrap_or_default();
-        writeln!(
-            f,
-            "the trial restore of {backup}{} {verdict}: {}",
-            self.guest, self.reason
-        )
+        let Self { guest, reason, .. } = self;
+        let backup = match self.number {
+            Some(number) => format!("backup {number} of {guest}"),
+            None => guest.clone(),
+        };
+        writeln!(f, "the trial restore of {backup} {verdict}: {reason}")
     }
 }
 
 impl Render for Pulled {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.files
-            .iter()
-            .try_for_each(|it| writeln!(f, "wrote {}", it.display()))?;
+        write_lines(f, "wrote ", self.files.iter().map(|it| it.display()))?;
         self.missing
             .iter()
             .try_for_each(|it| writeln!(f, "no board has {it}: put it back yourself"))?;

@@ -8,7 +8,7 @@ use hearth_common::plural::counted;
 use hearth_pack::parse::GroupSize;
 
 use super::table::{self, or_dash, percent_cell};
-use super::{Render, row};
+use super::{Render, row, write_lines};
 
 impl Render for GroupList {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -18,88 +18,47 @@ impl Render for GroupList {
         write_groups(f, &self.groups)?;
         write_members(f, &self.groups)?;
         writeln!(f)?;
-        let mut remarks = self
-            .groups
-            .iter()
-            .filter_map(|it| it.trouble().or_else(|| it.note()));
-        remarks.try_for_each(|remark| writeln!(f, "{remark}"))
+        let remark = |it: &GroupStatus| it.trouble().or_else(|| it.note());
+        write_lines(f, "", self.groups.iter().filter_map(remark))
     }
 }
 
 /// Writes a table with a row for each group.
 pub fn write_groups(f: &mut fmt::Formatter<'_>, groups: &[GroupStatus]) -> fmt::Result {
-    let mut rows = vec![row![
-        "GROUP",
-        "STATE",
-        "READY",
-        "SIZE",
-        "BUSY",
-        "TARGET",
-        "ADDRESSES",
-        "MANAGER"
-    ]];
-    rows.extend(groups.iter().map(|it| {
-        let (ready, size) = (
-            format!("{} of {}", it.ready, it.size),
-            GroupSize {
-                min: it.min,
-                max: it.max,
-            },
-        );
-        let target = percent_cell((it.min < it.max).then_some(it.busy_target.into()));
-        row![
+    let mut rows =
+        table::headed("GROUP | STATE | READY | SIZE | BUSY | TARGET | ADDRESSES | MANAGER");
+    for it in groups {
+        let (min, max) = (it.min, it.max);
+        rows.push(row![
             it.name,
             it.state,
-            ready,
-            size,
+            format!("{} of {}", it.ready, it.size),
+            GroupSize { min, max },
             percent_cell(it.busy_percent),
-            target,
-            or_dash(&it.addresses),
+            percent_cell((min < max).then_some(it.busy_target.into())),
+            or_dash(it.addresses.as_ref()),
             it.manager
-        ]
-    }));
+        ]);
+    }
     table::write(f, &rows)
 }
 
 fn write_members(f: &mut fmt::Formatter<'_>, groups: &[GroupStatus]) -> fmt::Result {
-    if groups.iter().all(|it| it.members.is_empty()) {
-        return Ok(());
+    let mut rows = table::headed("MEMBER | BOARD | ADDRESS | STATE");
+    for it in groups.iter().flat_map(|it| &it.members) {
+        let (board, address) = (or_dash(it.board.as_ref()), or_dash(it.address.as_ref()));
+        rows.push(row![it.guest, board, address, it.state_text()]);
     }
-    let mut rows = vec![row!["MEMBER", "BOARD", "ADDRESS", "STATE"]];
-    let members = groups.iter().flat_map(|it| &it.members);
-    rows.extend(members.map(|it| {
-        row![
-            it.guest,
-            or_dash(&it.board),
-            or_dash(&it.address),
-            it.state_text()
-        ]
-    }));
-    writeln!(f)?;
-    table::write(f, &rows)
+    table::write_section(f, &rows)
 }
 
 /// The explanation that `why` gives.
 impl Render for GroupStatus {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            name,
-            state,
-            ready,
-            size,
-            min,
-            max,
-            busy_target,
-            ..
-        } = self;
-        writeln!(
-            f,
-            "group {name}: {state}, {ready} of {} ready",
-            counted(size, "member")
-        )?;
-        if let Some(remark) = self.note().or_else(|| self.reason.clone()) {
-            writeln!(f, "  {remark}")?;
-        }
+        let (name, state, ready) = (&self.name, &self.state, self.ready);
+        let members = counted(self.size, "member");
+        writeln!(f, "group {name}: {state}, {ready} of {members} ready")?;
+        write_lines(f, "  ", self.note().or_else(|| self.reason.clone()))?;
         if self.to_replace > 0 {
             writeln!(
                 f,
@@ -107,6 +66,7 @@ impl Render for GroupStatus {
                 self.to_replace
             )?;
         }
+        let (min, max, busy_target) = (self.min, self.max, self.busy_target);
         if min == max {
             writeln!(f, "  its size is fixed")?;
         } else {
@@ -122,11 +82,8 @@ impl Render for GroupStatus {
             writeln!(f, "  its members get their addresses from {addresses}")?;
         }
         if !self.services.is_empty() {
-            writeln!(
-                f,
-                "  its members serve {}",
-                words::listed(&self.services, "and")
-            )?;
+            let services = words::listed(&self.services, "and");
+            writeln!(f, "  its members serve {services}")?;
         }
         writeln!(f, "  {}", words::managed_by(self.manager))?;
         write_members(f, std::slice::from_ref(self))

@@ -3,7 +3,6 @@
 pub mod backups;
 mod events;
 mod groups;
-mod migrate;
 mod operations;
 pub mod progress;
 #[cfg(test)]
@@ -40,6 +39,16 @@ fn epoch_suffix(epoch: u64) -> String {
         true => format!(" (epoch {})", cluster_proto::ids::Epoch(epoch)),
         false => String::new(),
     }
+}
+
+/// Writes each item on a line of its own, after `prefix`.
+pub fn write_lines(
+    f: &mut fmt::Formatter<'_>,
+    prefix: &str,
+    items: impl IntoIterator<Item: fmt::Display>,
+) -> fmt::Result {
+    let mut items = items.into_iter();
+    items.try_for_each(|item| writeln!(f, "{prefix}{item}"))
 }
 
 /// Renders an answer into a string.

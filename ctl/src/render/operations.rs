@@ -1,4 +1,4 @@
-//! The answers of `apply`, `upgrade`, and `guest create`, `clone`, `save` and `restore`.
+//! The answers of `apply`, `upgrade`, `migrate`, and `guest create`, `clone`, `save` and `restore`.
 
 use std::fmt;
 
@@ -6,19 +6,20 @@ use hearth_client::apply::Applied;
 use hearth_client::clone::Cloned;
 use hearth_client::create::{Created, CreatedFromImage};
 use hearth_client::ids::ManagerId;
+use hearth_client::migrate::MigrationReport;
 use hearth_client::restore::Restored;
 use hearth_client::save::SaveReport;
 use hearth_client::upgrade::{Converted, Upgraded};
 
-use super::Render;
+use super::{Render, write_lines};
 
 impl Render for Applied {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.applied {
-            indented(f, &self.changes)?;
+            write_lines(f, "  ", &self.changes)?;
         }
         writeln!(f, "{}", self.done)?;
-        indented(f, &self.next)?;
+        write_lines(f, "  ", &self.next)?;
         self.unmanaged.iter().try_for_each(|it| match it.manager {
             // The file may name it all the same.
             ManagerId::Kubernetes => writeln!(f, "left alone: {it}"),
@@ -36,7 +37,7 @@ impl Render for Converted {
 impl Render for Upgraded {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.done)?;
-        indented(f, &self.next)
+        write_lines(f, "  ", &self.next)
     }
 }
 
@@ -56,16 +57,10 @@ impl Render for CreatedFromImage {
 impl Render for Cloned {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.created.done)?;
-        self.volumes
-            .iter()
-            .try_for_each(|it| writeln!(f, "  volume {it}"))?;
-        self.ips
-            .iter()
-            .try_for_each(|it| writeln!(f, "  address {it}"))?;
-        self.macs
-            .iter()
-            .try_for_each(|it| writeln!(f, "  Ethernet address {it}"))?;
-        self.freeze.iter().try_for_each(|it| writeln!(f, "{it}"))?;
+        write_lines(f, "  volume ", &self.volumes)?;
+        write_lines(f, "  address ", &self.ips)?;
+        write_lines(f, "  Ethernet address ", &self.macs)?;
+        write_lines(f, "", self.freeze)?;
         if !self.volumes.is_empty() {
             writeln!(
                 f,
@@ -92,6 +87,8 @@ impl Render for Restored {
     }
 }
 
-fn indented(f: &mut fmt::Formatter<'_>, lines: &[impl fmt::Display]) -> fmt::Result {
-    lines.iter().try_for_each(|line| writeln!(f, "  {line}"))
+impl Render for MigrationReport {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.done)
+    }
 }

@@ -21,58 +21,39 @@ impl Render for ServiceList {
 
 /// Writes a table with a row for each service.
 pub fn write_services(f: &mut fmt::Formatter<'_>, services: &[ServiceStatus]) -> fmt::Result {
-    let mut rows = vec![row![
-        "SERVICE",
-        "STATE",
-        "ADDRESS",
-        "PORTS",
-        "ANNOUNCER",
-        "HEALTHY",
-        "CONNECTIONS",
-        "MANAGER"
-    ]];
-    rows.extend(services.iter().map(|it| {
-        let healthy = format!("{} of {}", it.healthy, it.backends.len());
-        row![
+    let mut rows = table::headed(
+        "SERVICE | STATE | ADDRESS | PORTS | ANNOUNCER | HEALTHY | CONNECTIONS | MANAGER",
+    );
+    for it in services {
+        rows.push(row![
             it.name,
             state_text(it.state),
             address(it),
             ports(it),
-            or_dash(&it.announcer),
-            healthy,
+            or_dash(it.announcer.as_ref()),
+            format!("{} of {}", it.healthy, it.backends.len()),
             it.connections,
             it.manager
-        ]
-    }));
+        ]);
+    }
     table::write(f, &rows)
 }
 
 fn write_backends(f: &mut fmt::Formatter<'_>, services: &[ServiceStatus]) -> fmt::Result {
-    if services.iter().all(|it| it.backends.is_empty()) {
-        return Ok(());
-    }
-    let mut rows = vec![row![
-        "BACK END",
-        "SERVICE",
-        "BOARD",
-        "ADDRESS",
-        "CONNECTIONS",
-        "HEALTH"
-    ]];
+    let mut rows = table::headed("BACK END | SERVICE | BOARD | ADDRESS | CONNECTIONS | HEALTH");
     for service in services {
         rows.extend(service.backends.iter().map(|it| {
             row![
                 it.guest,
                 service.name,
-                or_dash(&it.board),
-                or_dash(&it.address),
-                or_dash(&it.connections),
+                or_dash(it.board.as_ref()),
+                or_dash(it.address.as_ref()),
+                or_dash(it.connections.as_ref()),
                 it.state_text()
             ]
         }));
     }
-    writeln!(f)?;
-    table::write(f, &rows)
+    table::write_section(f, &rows)
 }
 
 fn address(service: &ServiceStatus) -> String {
@@ -83,12 +64,8 @@ fn address(service: &ServiceStatus) -> String {
 }
 
 fn ports(service: &ServiceStatus) -> String {
-    let ports: Vec<_> = service
-        .ports
-        .iter()
-        .map(|it| port_text(&it.into()))
-        .collect();
-    ports.join(",")
+    let ports = service.ports.iter().map(|it| port_text(&it.into()));
+    Vec::from_iter(ports).join(",")
 }
 
 fn state_text(state: ServiceState) -> &'static str {
@@ -104,14 +81,9 @@ fn state_text(state: ServiceState) -> &'static str {
 /// The explanation that `why` gives.
 impl Render for ServiceStatus {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            f,
-            "service {} at {}, port {}: {}",
-            self.name,
-            address(self),
-            ports(self),
-            state_text(self.state)
-        )?;
+        let (name, state) = (&self.name, state_text(self.state));
+        let (address, ports) = (address(self), ports(self));
+        writeln!(f, "service {name} at {address}, port {ports}: {state}")?;
         match &self.announcer {
             Some(board) => writeln!(f, "  {board} announces the address, from {}", self.mac)?,
             None => writeln!(

@@ -9,21 +9,19 @@ use hearth_client::metrics::Metrics;
 use hearth_client::protection::ProtectionReport;
 use hearth_client::scheduling::balance::{BalanceStatus, SuggestedMigration};
 
-use super::Render;
+use super::{Render, write_lines};
 
 impl Render for Done {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.done)?;
-        self.waits_for
-            .iter()
-            .try_for_each(|wait| writeln!(f, "  {wait}"))
+        write_lines(f, "  ", &self.waits_for)
     }
 }
 
 impl Render for ProtectionReport {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.done.render(f)?;
-        self.notes.iter().try_for_each(|it| writeln!(f, "  {it}"))
+        write_lines(f, "  ", &self.notes)
     }
 }
 
@@ -58,7 +56,7 @@ impl Render for LogExcerpt {
         if dropped > 0 {
             writeln!(f, "-- {board} has dropped {dropped} earlier bytes --")?;
         }
-        self.lines.iter().try_for_each(|it| writeln!(f, "{it}"))
+        write_lines(f, "", &self.lines)
     }
 }
 

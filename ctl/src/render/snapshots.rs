@@ -8,29 +8,22 @@ use hearth_client::words::listed;
 use hearth_pack::Size;
 
 use super::time::LocalTime;
-use super::{Render, row, table};
+use super::{Render, row, table, write_lines};
 
 const LATER: &str = "still to follow, with the next resync";
 const WITHOUT_POOL: &str = "no answer, or no pool";
 
 impl Render for SnapshotChanged {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let snapshot = format!("snapshot {} of {}", self.snapshot, self.guest);
         if self.deleted && self.boards.is_empty() {
-            writeln!(
-                f,
-                "snapshot {} of {} is marked for deletion",
-                self.snapshot, self.guest
-            )?;
+            writeln!(f, "{snapshot} is marked for deletion")?;
             return write_boards(f, LATER, &self.later);
         }
         let verb = if self.deleted { "deleted" } else { "took" };
         let (volumes, boards) = (self.volumes.join(", "), listed(&self.boards, "and"));
-        writeln!(
-            f,
-            "{verb} snapshot {} of {} ({volumes}) on {boards}",
-            self.snapshot, self.guest
-        )?;
-        self.freeze.iter().try_for_each(|it| writeln!(f, "{it}"))?;
+        writeln!(f, "{verb} {snapshot} ({volumes}) on {boards}")?;
+        write_lines(f, "", self.freeze)?;
         write_boards(f, LATER, &self.later)
     }
 }
@@ -38,7 +31,7 @@ impl Render for SnapshotChanged {
 impl Render for SnapshotList {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let local = LocalTime::now();
-        let mut rows = vec![row!["SNAPSHOT", "TAKEN", "VOLUMES", "BOARDS"]];
+        let mut rows = table::headed("SNAPSHOT | TAKEN | VOLUMES | BOARDS");
         for snapshot in &self.snapshots {
             let volumes: Vec<_> = snapshot.volumes.iter().map(|it| it.name.as_str()).collect();
             rows.push(row![
@@ -58,12 +51,7 @@ impl Render for SnapshotList {
 
 impl Render for RolledBack {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            guest,
-            snapshot,
-            kept,
-            ..
-        } = self;
+        let (guest, snapshot, kept) = (&self.guest, &self.snapshot, &self.kept);
         let state = match (self.running, self.pending) {
             (true, _) => "runs again".into(),
             (_, true) => format!("does not run yet (see `hearth why {guest}`)"),
@@ -92,14 +80,7 @@ impl Render for TemplateChanged {
 impl Render for TemplateList {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let local = LocalTime::now();
-        let mut rows = vec![row![
-            "TEMPLATE",
-            "SIZE",
-            "USED",
-            "ADDED",
-            "BOARDS",
-            "MISSING ON"
-        ]];
+        let mut rows = table::headed("TEMPLATE | SIZE | USED | ADDED | BOARDS | MISSING ON");
         for template in &self.images {
             let info = &template.info;
             let added = if info.ready {

@@ -7,15 +7,15 @@ use cluster_proto::ids::Epoch;
 use hearth_client::guest_agent::ClaimedAddress;
 use hearth_client::guests::addresses::GuestAddress;
 use hearth_client::ids::{FormatId, ManagerId, TroubleId};
-use hearth_client::status::{ClusterStatus, GuestList, Quorum};
+use hearth_client::status::{ClusterStatus, GuestList, GuestStatus};
 use hearth_common::plural::counted;
 use hearth_pack::Size;
 
 use super::groups::write_groups;
 use super::services::write_services;
-use super::table::{self, percent_cell};
+use super::table::{self, or_dash, percent_cell};
 use super::time::LocalTime;
-use super::{Render, VERBOSE, row};
+use super::{Render, VERBOSE, row, write_lines};
 
 /// A longer note would make its table wrap, so it goes below.
 const MAX_NOTE_WIDTH: usize = 40;
@@ -26,18 +26,9 @@ impl Render for ClusterStatus {
         let lab = self.lab.iter().map(|lab| format!(" in lab {lab}"));
         let lab: String = lab.collect();
         writeln!(f, "cluster {}{lab}: {state}", self.cluster)?;
-        for trouble in &self.troubles {
-            writeln!(f, "  ! {trouble}")?;
-        }
-        for note in &self.notes {
-            writeln!(f, "  - {note}")?;
-        }
-        let Quorum {
-            voters,
-            present,
-            needed,
-            ..
-        } = self.quorum;
+        write_lines(f, "  ! ", &self.troubles)?;
+        write_lines(f, "  - ", &self.notes)?;
+        let (present, needed) = (self.quorum.present, self.quorum.needed);
         let margin = match present.checked_sub(needed) {
             None => String::new(),
             Some(0) => ": none to spare".into(),
@@ -48,20 +39,15 @@ impl Render for ClusterStatus {
             Some(leader) => write!(f, "leader {leader}")?,
             None => write!(f, "no leader, according to {}", self.told_by)?,
         }
-        let voters = counted(voters, "voter");
+        let voters = counted(self.quorum.voters, "voter");
         writeln!(f, "; {present} of {voters} online, {needed} needed{margin}")?;
         writeln!(f)?;
         write_boards(f, self)?;
         write_links(f, self)?;
-        for gap in self
-            .in_the_clear
-            .iter()
-            .filter(|it| !self.troubles.contains(it))
-        {
-            writeln!(f, "{gap}")?;
-        }
+        let gaps = self.in_the_clear.iter();
+        write_lines(f, "", gaps.filter(|it| !self.troubles.contains(it)))?;
         writeln!(f)?;
-        write_guests(f, self)?;
+        write_guests(f, &self.guests, ["WANTED", "PRIORITY"], &self.troubles)?;
         if !self.services.is_empty() {
             writeln!(f)?;
             write_services(f, &self.services)?;
@@ -77,18 +63,11 @@ impl Render for ClusterStatus {
 }
 
 fn write_boards(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Result {
-    let mut rows = vec![row![
-        "BOARD",
-        "STATE",
-        "VOTE",
-        "MEMORY FREE",
-        "CORES",
-        "BUSY",
-        "BOOT",
-        "GUESTS"
-    ]];
+    let mut rows =
+        table::headed("BOARD | STATE | VOTE | MEMORY FREE | CORES | BUSY | BOOT | GUESTS");
     for board in &status.boards {
-        let mut state = board.state.to_string();
+        let role = if board.witness { "witness, " } else { "" };
+        let mut state = format!("{role}{}", board.state);
         for (on, word) in [
             (board.leads, "leads"),
             (board.drained, "drained"),
@@ -104,23 +83,14 @@ fn write_boards(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Resu
             0 => "-".to_string(),
             all => format!("{} of {all} MiB", board.memory_free_mib),
         };
-        let life = board.life.as_ref();
-        let cores = match board.cores {
-            0 => "-".to_string(),
-            cores => cores.to_string(),
-        };
         rows.push(row![
             board.name,
-            if board.witness {
-                format!("witness, {state}")
-            } else {
-                state
-            },
+            state,
             if board.votes { "yes" } else { "no" },
             memory,
-            cores,
+            or_dash((board.cores > 0).then_some(board.cores)),
             percent_cell(board.busy_percent),
-            life.map_or("-", |life| &life[..8]),
+            board.life.as_ref().map_or("-", |life| &life[..8]),
             board.guests.join(" "),
         ]);
     }
@@ -129,20 +99,14 @@ fn write_boards(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Resu
 }
 
 fn write_pools(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Result {
-    let mut rows = vec![row!["POOL", "SIZE", "USED", "FREE", "FULL", "LAST SCRUB"]];
+    let mut rows = table::headed("POOL | SIZE | USED | FREE | FULL | LAST SCRUB");
     for board in &status.boards {
-        let Some(pool) = board
-            .storage
-            .as_ref()
-            .filter(|it| it.format == FormatId::Pool)
-        else {
+        let storage = board.storage.as_ref();
+        let Some(pool) = storage.filter(|it| it.format == FormatId::Pool) else {
             continue;
         };
-        let mut scrub = table::or_dash(
-            &pool
-                .last_scrub
-                .map(|at| LocalTime::now().show(at.saturating_mul(1000))),
-        );
+        let show = |at: u64| LocalTime::now().show(at.saturating_mul(1000));
+        let mut scrub = or_dash(pool.last_scrub.map(show));
         scrub.extend(pool.scrub_percent.map(|it| format!(" (scrubbing: {it} %)")));
         rows.push(row![
             board.name,
@@ -153,27 +117,12 @@ fn write_pools(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Resul
             scrub
         ]);
     }
-    if rows.len() == 1 {
-        return Ok(());
-    }
-    writeln!(f)?;
-    table::write(f, &rows)
+    table::write_section(f, &rows)
 }
 
 fn write_protected(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Result {
-    if !status.guests.iter().any(|it| it.protection.is_wanted()) {
-        return Ok(());
-    }
-    let mut rows = vec![row![
-        "PROTECTED",
-        "KIND",
-        "STANDBY",
-        "STATE",
-        "LAG",
-        "CHECKPOINTS",
-        "DELAY",
-        "COST"
-    ]];
+    let mut rows =
+        table::headed("PROTECTED | KIND | STANDBY | STATE | LAG | CHECKPOINTS | DELAY | COST");
     for guest in status.guests.iter().filter(|it| it.protection.is_wanted()) {
         let it = &guest.protection;
         let standby = it.backup.as_deref().unwrap_or("-");
@@ -185,21 +134,14 @@ fn write_protected(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::R
         }
         rows.push(row);
     }
-    writeln!(f)?;
-    table::write(f, &rows)
+    table::write_section(f, &rows)
 }
 
 fn write_backups(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Result {
     let local = LocalTime::now();
     let show =
         |time: Option<u64>| time.map_or("never".into(), |it| local.show(it.saturating_mul(1000)));
-    let mut rows = vec![row![
-        "BACKED UP",
-        "SCHEDULE",
-        "LAST GOOD",
-        "RESTORE TRIED",
-        "NOTE"
-    ]];
+    let mut rows = table::headed("BACKED UP | SCHEDULE | LAST GOOD | RESTORE TRIED | NOTE");
     for guest in &status.guests {
         let Some(last) = &guest.last_backup else {
             continue;
@@ -211,7 +153,7 @@ fn write_backups(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Res
             .then(|| format!("failed at {}", show(last.failed)));
         rows.push(row![
             guest.name,
-            table::or_dash(&last.schedule),
+            or_dash(last.schedule.as_ref()),
             match last.time.is_none() && status.trouble_ids.contains(&TroubleId::BackupDamaged) {
                 true => "in doubt".into(),
                 false => show(last.time),
@@ -220,65 +162,57 @@ fn write_backups(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Res
             Vec::from_iter(overdue.into_iter().chain(failed)).join("; "),
         ]);
     }
-    if rows.len() == 1 {
-        return Ok(());
-    }
-    writeln!(f)?;
-    table::write(f, &rows)
+    table::write_section(f, &rows)
 }
 
-fn write_guests(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Result {
-    if status.guests.is_empty() {
+/// Writes a table of guests, without the `omitted` columns and those that tell nothing about any guest. Long notes go
+/// below the table, unless they are among the troubles that were written `above` it.
+fn write_guests(
+    f: &mut fmt::Formatter<'_>,
+    guests: &[GuestStatus],
+    omitted: [&str; 2],
+    above: &[String],
+) -> fmt::Result {
+    if guests.is_empty() {
         return writeln!(f, "no guests");
     }
-    let mut rows = vec![row![
-        "GUEST", "STATE", "BOARD", "EPOCH", "VCPUS", "USED", "WAITED", "MEMORY", "ADDRESS",
-        "MANAGER", "NOTE"
-    ]];
-    for guest in &status.guests {
+    let mut rows = table::headed(
+        "GUEST | WANTED | STATE | BOARD | EPOCH | PRIORITY | VCPUS | USED | WAITED | MEMORY | ADDRESS | MANAGER | NOTE",
+    );
+    let mut below = Vec::new();
+    for guest in guests {
+        let mut note = guest.note();
+        let line = format!("guest {}: {note}", guest.name);
+        if note.len() > MAX_NOTE_WIDTH && above.contains(&line) {
+            note = "see above".into();
+        } else if note.len() > MAX_NOTE_WIDTH {
+            note = "see below".into();
+            below.push(line);
+        }
         rows.push(row![
             guest.name,
+            guest.wanted,
             guest.state_text(),
-            guest.board.as_deref().unwrap_or("-"),
+            or_dash(guest.board.as_ref()),
             Epoch(guest.epoch),
+            guest.priority,
             guest.vcpus,
             percent_cell(guest.cpu_used_percent),
             percent_cell(guest.cpu_waited_percent),
             format!("{} MiB", guest.ram_mib),
             address_cell(&guest.addresses, &guest.agent_addresses),
             guest.manager,
-            guest.note(),
+            note,
         ]);
     }
-    write_guest_table(f, rows, &status.troubles)
-}
-
-/// Writes a table of guests, without the columns that tell nothing about any of them. The last column has notes. Long
-/// ones go below the table, unless they are among the troubles that were written `above` it.
-fn write_guest_table(
-    f: &mut fmt::Formatter<'_>,
-    mut rows: Vec<Vec<String>>,
-    above: &[String],
-) -> fmt::Result {
-    let mut below = String::new();
-    for row in &mut rows {
-        if let [guest, .., note] = &mut row[..]
-            && note.len() > MAX_NOTE_WIDTH
-        {
-            let line = format!("guest {guest}: {note}");
-            *note = if above.contains(&line) {
-                "see above".into()
-            } else {
-                below += &format!("  - {line}\n");
-                "see below".into()
-            };
-        }
+    for heading in omitted {
+        table::drop_if(&mut rows, heading, |_| true);
     }
     table::drop_unless_verbose(&mut rows, "EPOCH");
     table::drop_if_all(&mut rows, "ADDRESS", &address_cell(&[], &[]));
     table::drop_if_all(&mut rows, "MANAGER", ManagerId::File.as_str());
     table::write(f, &rows)?;
-    f.write_str(&below)
+    write_lines(f, "  - ", below)
 }
 
 /// Writes who hears whom: a row for each board that has answered, and a column for each board.
@@ -287,13 +221,8 @@ fn write_links(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Resul
         return Ok(());
     }
     let names = || status.boards.iter().map(|it| it.name.as_str());
-    let mut rows = vec![
-        ["HEARS"]
-            .into_iter()
-            .chain(names())
-            .map(String::from)
-            .collect(),
-    ];
+    let mut rows = table::headed("HEARS");
+    rows[0].extend(names().map(String::from));
     for name in names() {
         let Some(heard) = status.links.hears.get(name) else {
             continue;
@@ -305,13 +234,8 @@ fn write_links(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Resul
             (Some(true), Some(path)) if path != "both" => path.as_str(),
             (Some(true), _) => "yes",
         };
-        rows.push(
-            [name]
-                .into_iter()
-                .chain(names().map(cell))
-                .map(String::from)
-                .collect(),
-        );
+        let cells = [name].into_iter().chain(names().map(cell));
+        rows.push(cells.map(String::from).collect());
     }
     writeln!(f)?;
     table::write(f, &rows)
@@ -319,29 +243,7 @@ fn write_links(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Resul
 
 impl Render for GuestList {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.guests.is_empty() {
-            return writeln!(f, "no guests");
-        }
-        let mut rows = vec![row![
-            "GUEST", "WANTED", "STATE", "BOARD", "EPOCH", "PRIORITY", "VCPUS", "MEMORY", "ADDRESS",
-            "MANAGER", "NOTE"
-        ]];
-        for guest in &self.guests {
-            rows.push(row![
-                guest.name,
-                guest.wanted,
-                guest.state_text(),
-                guest.board.as_deref().unwrap_or("-"),
-                Epoch(guest.epoch),
-                guest.priority,
-                guest.vcpus,
-                format!("{} MiB", guest.ram_mib),
-                address_cell(&guest.addresses, &guest.agent_addresses),
-                guest.manager,
-                guest.note(),
-            ]);
-        }
-        write_guest_table(f, rows, &[])
+        write_guests(f, &self.guests, ["USED", "WAITED"], &[])
     }
 }
 
@@ -362,11 +264,7 @@ fn address_cell(addresses: &[GuestAddress], claims: &[ClaimedAddress]) -> String
         .take(MAX_CLAIMS)
         .map(|it| format!("{}(agent)", it.address));
     let shown: Vec<_> = shown.iter().map(IpAddr::to_string).chain(claims).collect();
-    if shown.is_empty() {
-        "-".into()
-    } else {
-        shown.join(",")
-    }
+    or_dash((!shown.is_empty()).then(|| shown.join(",")))
 }
 
 #[cfg(test)]

@@ -2,6 +2,20 @@
 
 use std::fmt;
 
+/// Begins a table with its row of headings, which are given as `"NAME | MEMORY FREE"`.
+pub fn headed(headings: &str) -> Vec<Vec<String>> {
+    vec![headings.split('|').map(|it| it.trim().into()).collect()]
+}
+
+/// Writes an empty line and a table, unless that has only its headings.
+pub fn write_section(f: &mut fmt::Formatter<'_>, rows: &[Vec<String>]) -> fmt::Result {
+    if rows.len() == 1 {
+        return Ok(());
+    }
+    writeln!(f)?;
+    write(f, rows)
+}
+
 /// Writes rows as left-aligned columns, two spaces apart.
 pub fn write(f: &mut fmt::Formatter<'_>, rows: &[Vec<String>]) -> fmt::Result {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
@@ -21,10 +35,8 @@ pub fn write(f: &mut fmt::Formatter<'_>, rows: &[Vec<String>]) -> fmt::Result {
 }
 
 /// A cell for a value that may be unknown.
-pub fn or_dash(value: &Option<impl ToString>) -> String {
-    value
-        .as_ref()
-        .map_or_else(|| "-".into(), ToString::to_string)
+pub fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".into(), |it| it.to_string())
 }
 
 /// Removes the column with that heading if every cell below it is `usual`.
@@ -37,7 +49,8 @@ pub fn drop_unless_verbose(rows: &mut [Vec<String>], heading: &str) {
     drop_if(rows, heading, |_| !super::VERBOSE.get());
 }
 
-fn drop_if(rows: &mut [Vec<String>], heading: &str, is_needless: impl Fn(&str) -> bool) {
+/// Removes the column with that heading if every cell below it is needless.
+pub fn drop_if(rows: &mut [Vec<String>], heading: &str, is_needless: impl Fn(&str) -> bool) {
     let column = rows
         .first()
         .and_then(|row| row.iter().position(|it| it == heading));
@@ -58,5 +71,5 @@ pub(crate) use row;
 
 /// A cell for a percentage that may be unknown.
 pub fn percent_cell(percent: Option<f64>) -> String {
-    percent.map_or_else(|| "-".into(), |percent| format!("{percent:.0} %"))
+    or_dash(percent.map(|percent| format!("{percent:.0} %")))
 }

@@ -14,6 +14,9 @@ pub const FORMATS: &str = "\
 TIME is a time of day (02:00 means the most recent one), a date and a time (\"2026-12-20 02:00\"), or an age (45s, \
 90m, 2h, 3d). Times are local; TZ sets the zone.";
 
+/// The units of an age, with their seconds.
+const AGE_UNITS: [(&str, u64); 4] = [("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400)];
+
 /// A time zone and the present time, which is a lab's once the process has connected to one.
 #[derive(Clone, Debug)]
 pub struct LocalTime {
@@ -79,20 +82,11 @@ impl FromStr for TimeSpec {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
-        let unit = |text: &str| {
-            Some(match text {
-                "s" => 1,
-                "m" => 60,
-                "h" => 3_600,
-                "d" => 86_400,
-                _ => return None,
-            })
-        };
         let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-        let (number, rest) = text.split_at(digits);
-        if let Some(ago) = number.parse().ok().zip(unit(rest)) {
-            let (number, unit): (u64, u64) = ago;
-            return Ok(Self::Ago(number.saturating_mul(unit)));
+        let (number, unit) = text.split_at(digits);
+        let unit = AGE_UNITS.iter().find(|it| it.0 == unit);
+        if let (Ok(number), Some((_, seconds))) = (number.parse::<u64>(), unit) {
+            return Ok(Self::Ago(number.saturating_mul(*seconds)));
         }
         let time = ["%H:%M", "%H:%M:%S"];
         let mut times = time.iter().map(|format| Time::strptime(format, text));

@@ -58,13 +58,11 @@ impl Render for Top {
             "GUEST", "STATE", "BOARD", "USED", "WAITED", "VCPUS", "MEMORY", minutes
         ]];
         for guest in &self.guests {
+            let board = guest.board.as_deref();
             rows.push(row![
                 guest.name,
-                guest
-                    .board
-                    .as_ref()
-                    .map_or(guest.state_id.as_str(), |_| &guest.state),
-                guest.board.as_deref().unwrap_or("-"),
+                board.map_or(guest.state_id.as_str(), |_| &guest.state),
+                board.unwrap_or("-"),
                 percent_cell(guest.cpu_used_percent),
                 percent_cell(guest.cpu_waited_percent),
                 guest.vcpus,

@@ -8,7 +8,7 @@ use hearth_client::volumes::{
 use hearth_client::words::listed;
 use hearth_pack::Size;
 
-use super::{Render, row, table};
+use super::{Render, row, table, write_lines};
 
 /// The units in which a check counts what differs, and what cannot be read.
 const BLOCK_BYTES: u64 = 4 << 10;
@@ -18,12 +18,13 @@ const IN_PROGRESS: &str = "`hearth volume list` shows when that is done";
 impl Render for VolumeList {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for disk in &self.boards {
+            let (all, free) = (Size(disk.bytes), Size(disk.free_bytes));
+            write!(f, "{}: {all}, space for a volume of {free}", disk.board)?;
             if disk.has_pool() {
                 write_pool(f, disk)?;
                 continue;
             }
-            let (all, free) = (Size(disk.bytes), Size(disk.free_bytes));
-            writeln!(f, "{}: {all}, space for a volume of {free}", disk.board)?;
+            writeln!(f)?;
             let widest = disk.volumes.iter().map(|it| it.name.len()).max();
             let width = widest.unwrap_or(0);
             for volume in &disk.volumes {
@@ -45,16 +46,10 @@ impl Render for VolumeList {
     }
 }
 
+/// Completes the line about a disk, and lists what its pool holds.
 fn write_pool(f: &mut fmt::Formatter<'_>, disk: &Disk) -> fmt::Result {
-    let size = |bytes: Option<u64>| table::or_dash(&bytes.map(Size));
-    writeln!(
-        f,
-        "{}: {}, space for a volume of {}; {} used",
-        disk.board,
-        Size(disk.bytes),
-        Size(disk.free_bytes),
-        size(disk.used_bytes)
-    )?;
+    let size = |bytes: Option<u64>| table::or_dash(bytes.map(Size));
+    writeln!(f, "; {} used", size(disk.used_bytes))?;
     let volume_row = |it: &VolumeInfo, state: &str| {
         let flags = [
             (!state.is_empty(), state),
@@ -72,31 +67,15 @@ fn write_pool(f: &mut fmt::Formatter<'_>, disk: &Disk) -> fmt::Result {
             flags.join(", ")
         ]
     };
-    let mut rows = vec![row![
-        "",
-        "VOLUME",
-        "SIZE",
-        "USED",
-        "SNAPSHOTS",
-        "ONLY IN SNAPSHOTS"
-    ]];
+    let mut rows = table::headed("| VOLUME | SIZE | USED | SNAPSHOTS | ONLY IN SNAPSHOTS");
     rows.extend(disk.volumes.iter().map(|it| volume_row(it, state(it))));
-    rows.extend(
-        disk.interrupted
-            .iter()
-            .map(|it| volume_row(it, "import interrupted")),
-    );
-    rows.extend(disk.templates.iter().map(|it| {
-        row![
-            "",
-            it.name,
-            Size(it.bytes),
-            Size(it.used_bytes),
-            "-",
-            "-",
-            "template"
-        ]
-    }));
+    for it in &disk.interrupted {
+        rows.push(volume_row(it, "import interrupted"));
+    }
+    for it in &disk.templates {
+        let (size, used) = (Size(it.bytes), Size(it.used_bytes));
+        rows.push(row!["", it.name, size, used, "-", "-", "template"]);
+    }
     match rows.len() {
         1 => writeln!(f, "  no volumes"),
         _ => table::write(f, &rows),
@@ -180,24 +159,20 @@ impl Render for Difference {
         if self.ranges.is_empty() {
             return writeln!(f, "no block of {volume} has changed from {from} to {to}");
         }
-        let mut rows = vec![row!["OFFSET", "BYTES", "NOW"]];
-        rows.extend(
-            self.ranges
-                .iter()
-                .map(|it| row![it.offset, it.bytes, if it.zero { "zeros" } else { "data" }]),
-        );
+        let mut rows = table::headed("OFFSET | BYTES | NOW");
+        for it in &self.ranges {
+            let now = if it.zero { "zeros" } else { "data" };
+            rows.push(row![it.offset, it.bytes, now]);
+        }
         table::write(f, &rows)?;
-        writeln!(
-            f,
-            "{} of {volume} have changed from {from} to {to}",
-            Size(self.changed_bytes)
-        )
+        let changed = Size(self.changed_bytes);
+        writeln!(f, "{changed} of {volume} have changed from {from} to {to}")
     }
 }
 
 impl Render for CheckReport {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.scrubs.iter().try_for_each(|it| writeln!(f, "{it}"))?;
+        write_lines(f, "", &self.scrubs)?;
         if self.board.is_empty() {
             return Ok(());
         }

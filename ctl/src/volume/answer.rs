@@ -13,6 +13,7 @@ use storage::label::PoolLabel;
 use storage::{BLOCK_BYTES, DatasetInfo, Kind, Pool};
 
 use super::bytes::length;
+use crate::render::write_lines;
 
 /// The other reason why a block of an extent can fail its checksum.
 const STALE_CHECKSUMS: &str = ", or were written just before the board lost power";
@@ -69,10 +70,10 @@ pub struct VolumeReport {
     volume: VolumeInfo,
     /// The byte offsets of the 4 KiB blocks that an export found damaged.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    damaged_blocks: Vec<u64>,
+    pub damaged_blocks: Vec<u64>,
     /// Damage to the pool that may have affected a salvaged volume.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    problems: Vec<String>,
+    pub problems: Vec<String>,
 }
 
 /// What reading a whole disk has found.
@@ -296,19 +297,6 @@ impl VolumeReport {
     pub fn snapshot_names(&self) -> impl Iterator<Item = &str> {
         self.volume.snapshots().map(|it| it.name.as_str())
     }
-
-    /// The same, with the damage to its pool.
-    pub fn with_problems(self, problems: Vec<String>) -> Self {
-        Self { problems, ..self }
-    }
-
-    /// The same, with the byte offsets of its damaged blocks.
-    pub fn with_damage(self, damaged_blocks: Vec<u64>) -> Self {
-        Self {
-            damaged_blocks,
-            ..self
-        }
-    }
 }
 
 impl Done {
@@ -346,34 +334,22 @@ impl fmt::Display for VolumeList {
             write!(f, ", partition from sector {first}")?;
         }
         let has_pool = self.format == DiskFormat::Pool;
-        writeln!(
-            f,
-            ": {bytes}, {free} free{}",
-            if has_pool { " in a pool" } else { "" }
-        )?;
-        if self.whole_copies < 2 && has_pool {
-            writeln!(
-                f,
-                "a copy of the label is damaged or missing; the next change or boot repairs it"
-            )?;
-        } else if self.whole_copies < 2 {
-            writeln!(
-                f,
-                "one of the table's two copies is torn or damaged; the next change or boot repairs it"
-            )?;
+        let place = if has_pool { " in a pool" } else { "" };
+        writeln!(f, ": {bytes}, {free} free{place}")?;
+        if self.whole_copies < 2 {
+            let damage = match has_pool {
+                true => "a copy of the label is damaged or missing",
+                false => "one of the table's two copies is torn or damaged",
+            };
+            writeln!(f, "{damage}; the next change or boot repairs it")?;
         }
         let widest = self.volumes.iter().map(|volume| volume.name.len()).max();
         for volume in &self.volumes {
             let (name, size) = (&volume.name, mib(volume.bytes));
             let width = widest.unwrap_or(0);
-            writeln!(
-                f,
-                "  {name:width$}  {size:>10}  {}",
-                volume.remarks().join(", ")
-            )?;
-            for snapshot in volume.snapshots() {
-                writeln!(f, "    snapshot {}", snapshot.name)?;
-            }
+            let remarks = volume.remarks().join(", ");
+            writeln!(f, "  {name:width$}  {size:>10}  {remarks}")?;
+            write_lines(f, "    snapshot ", volume.snapshots().map(|it| &it.name))?;
         }
         for image in &self.images {
             writeln!(f, "  image {} ({})", image.name, mib(image.bytes))?;
@@ -415,21 +391,15 @@ impl fmt::Display for CheckReport {
             "no damage found"
         };
         writeln!(f, "{}: {verdict}", self.disk.display())?;
-        self.problems
-            .iter()
-            .try_for_each(|it| writeln!(f, "  {it}"))?;
+        write_lines(f, "  ", &self.problems)?;
         let doubt = if self.format == DiskFormat::Pool {
             ""
         } else {
             STALE_CHECKSUMS
         };
-        for CheckedVolume {
-            name,
-            damaged_blocks,
-        } in &self.volumes
-        {
-            let count = damaged_blocks.len();
-            match damaged_blocks.first() {
+        for volume in &self.volumes {
+            let (name, count) = (&volume.name, volume.damaged_blocks.len());
+            match volume.damaged_blocks.first() {
                 Some(first) => writeln!(
                     f,
                     "  {name}: {count} blocks are damaged{doubt}; the first is at byte {first}"

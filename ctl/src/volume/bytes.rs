@@ -20,8 +20,6 @@ const CHUNK: usize = 1 << 20;
 /// What of a disk's start is looked at before it is overwritten.
 const START: usize = 1 << 20;
 
-static ZEROS: [u8; CHUNK] = [0; CHUNK];
-
 /// Whether the start of the disk is zeros.
 pub fn starts_with_zeros(disk: &Disk) -> Result<bool, Failure> {
     let there = (disk.sectors() * SECTOR_BYTES).min(START as u64);
@@ -49,8 +47,9 @@ pub fn fill(disk: &Disk, extent: Extent, image: Option<&mut DiskImage>) -> Resul
         }
     }
     if !cleared {
+        buffer.fill(0);
         for (at, chunk) in chunks(length(extent) - copied) {
-            disk.write(start + copied + at, &ZEROS[..chunk])?;
+            disk.write(start + copied + at, &buffer[..chunk])?;
             bar.show_part(copied + at, total);
         }
     }
@@ -86,10 +85,8 @@ pub fn read_salvaging(disk: &Disk, offset: u64, bytes: &mut [u8]) -> Vec<usize> 
     let mut unreadable = Vec::new();
     if disk.read(offset, bytes).is_err() {
         for (index, block) in bytes.chunks_mut(BLOCK_BYTES).enumerate() {
-            if disk
-                .read(offset + (index * BLOCK_BYTES) as u64, block)
-                .is_err()
-            {
+            let at = offset + (index * BLOCK_BYTES) as u64;
+            if disk.read(at, block).is_err() {
                 block.fill(0);
                 unreadable.push(index);
             }
@@ -161,10 +158,10 @@ fn chunks(length: u64) -> impl Iterator<Item = (u64, usize)> {
         .map(move |at| (at, (length - at).min(CHUNK as u64) as usize))
 }
 
+/// Comparing slices is much faster than looking at each byte.
 pub fn is_zero(bytes: &[u8]) -> bool {
-    bytes
-        .chunks(CHUNK)
-        .all(|chunk| chunk == &ZEROS[..chunk.len()])
+    let mut blocks = bytes.chunks(BLOCK_BYTES);
+    blocks.all(|block| block == &[0; BLOCK_BYTES][..block.len()])
 }
 
 /// Calls `each` with the offset and bytes of every chunk of an image that is not all zeros. The last one is padded.

@@ -36,11 +36,8 @@ pub fn list(disk: &Disk, label: &PoolLabel) -> Result<VolumeList> {
 pub fn repair(disk: &Disk, label: &PoolLabel) -> Result<Done> {
     let mut open = PoolDisk::open_to_write(disk, label)?;
     open.settle()?;
-    Ok(Done::List(VolumeList::of_pool(
-        disk,
-        &open.label,
-        open.pool(),
-    )))
+    let list = VolumeList::of_pool(disk, &open.label, open.pool());
+    Ok(Done::List(list))
 }
 
 fn find<'a>(open: &'a PoolDisk<'_>, name: &Label) -> Result<DatasetInfo<'a>> {
@@ -55,10 +52,8 @@ fn find<'a>(open: &'a PoolDisk<'_>, name: &Label) -> Result<DatasetInfo<'a>> {
 }
 
 fn report(open: &PoolDisk<'_>, name: &Label, volume: &DatasetInfo<'_>) -> VolumeReport {
-    VolumeReport::new(
-        open.disk.path(),
-        VolumeInfo::of_dataset(open.pool(), name.as_str(), volume),
-    )
+    let info = VolumeInfo::of_dataset(open.pool(), name.as_str(), volume);
+    VolumeReport::new(open.disk.path(), info)
 }
 
 /// A [`Metadata::id`] for contents that no other volume is known to have.
@@ -126,11 +121,8 @@ pub fn remove(
 ) -> Result<Option<Done>> {
     let open = &mut PoolDisk::open_to_write(disk, label)?;
     let incomplete = dataset_info::find(open.pool(), Role::IncompleteVolume(name.as_str()));
-    let removed = report(
-        open,
-        name,
-        &find(open, name).or_else(|error| incomplete.ok_or(error))?,
-    );
+    let volume = find(open, name).or_else(|error| incomplete.ok_or(error))?;
+    let removed = report(open, name, &volume);
     let losses: Vec<_> = removed
         .snapshot_names()
         .map(|it| format!("snapshot {it} of volume {name} is lost with it"))
@@ -157,12 +149,9 @@ pub fn import(
 ) -> Result<Done> {
     let open = &mut PoolDisk::open_to_write(disk, label)?;
     let volume = find(open, name)?;
-    let (id, bytes, position) = (
-        volume.id,
-        size_of_dataset(&volume),
-        Lineage::read(&volume.metadata().replication[Lineage::OFFSET..])
-            .outside_stamp(volume.position),
-    );
+    let (id, bytes) = (volume.id, size_of_dataset(&volume));
+    let lineage = Lineage::read(&volume.metadata().replication[Lineage::OFFSET..]);
+    let position = lineage.outside_stamp(volume.position);
     let mut image = open_image_for(image, name, bytes)?;
     check_import_fits(open, name, &mut image)?;
     clear_replica_metadata(open, name)?;
@@ -214,19 +203,11 @@ fn clear_replica_metadata(open: &mut PoolDisk<'_>, name: &Label) -> Result<()> {
             && replica(it).is_some()
             && replica(it) == replica(&volume)
     };
-    let mut changed: Vec<_> = open
-        .pool()
-        .datasets()
-        .filter(is_sibling)
-        .map(|it| (it.id, it.metadata()))
-        .collect();
-    changed.push((
-        volume.id,
-        Metadata {
-            id: new_contents_id()?,
-            ..volume.metadata()
-        },
-    ));
+    let siblings = open.pool().datasets().filter(is_sibling);
+    let mut changed: Vec<_> = siblings.map(|it| (it.id, it.metadata())).collect();
+    let mut own = volume.metadata();
+    own.id = new_contents_id()?;
+    changed.push((volume.id, own));
     for (id, mut metadata) in changed {
         metadata.replication[..PAYLOAD_BYTES].fill(0);
         open.call(|pool, _| pool.set_metadata(id, &metadata.encode()))?;
@@ -259,24 +240,23 @@ pub fn export(
     if label.is_blank() {
         return Err(no_volume(disk.path(), name, &[]));
     }
-    let (mut open, on_damage) = match options.salvage {
-        true => (PoolDisk::open_or_salvage(disk, label)?, OnDamage::Salvage),
+    let (open, on_damage) = match options.salvage {
+        true => (PoolDisk::open_or_salvage(disk, label), OnDamage::Salvage),
         false => (
-            PoolDisk::open(disk, label, OpenMode::ReadOnly)?,
+            PoolDisk::open(disk, label, OpenMode::ReadOnly),
             OnDamage::Refuse,
         ),
     };
-    let open = &mut open;
+    let open = &mut open?;
     let dataset = match options.snapshot {
         Some(snapshot) => find_snapshot(open, name, snapshot)?,
         None => find(open, name)?,
     };
-    let (id, exported) = (
-        dataset.id,
-        report(open, name, &dataset).with_problems(losses(open)),
-    );
-    let damaged = bytes::export(&mut open.contents(id)?, name, on_damage, options.file)?;
-    Ok(Done::Exported(exported.with_damage(damaged)))
+    let (id, mut exported) = (dataset.id, report(open, name, &dataset));
+    exported.problems = losses(open);
+    exported.damaged_blocks =
+        bytes::export(&mut open.contents(id)?, name, on_damage, options.file)?;
+    Ok(Done::Exported(exported))
 }
 
 /// What a salvage has had to do without.
@@ -309,32 +289,27 @@ pub fn check(disk: &Disk, label: &PoolLabel) -> Result<CheckReport> {
         OpenMode::Salvage => Default::default(),
         _ => open.call(|pool, _| pool.audit(&mut disk.device()))?,
     };
-    let counts = [
-        (
-            label.bad_copies(&mut disk.device(), checksum) as u32,
-            "bad copies of the label",
-        ),
-        (
-            u32::try_from(open.pool().lost_copies()).unwrap_or(u32::MAX),
-            "bad copies of the pool's tables and journal, which the next boot repairs",
-        ),
-        (
-            audit.degraded_nodes,
-            "tree nodes with one bad copy, which the next scrub repairs",
-        ),
-        (audit.damaged_nodes, "tree nodes that are lost"),
-        (
-            audit.conflicts,
-            "references to space that is free or used otherwise",
-        ),
-        (audit.leaked, "chunks and nodes that nothing refers to"),
-    ];
-    report.problems.extend(
-        counts
-            .iter()
-            .filter(|(count, _)| *count > 0)
-            .map(|(count, what)| format!("{what}: {count}")),
+    let mut note = |count: u32, what: &str| {
+        if count > 0 {
+            report.problems.push(format!("{what}: {count}"));
+        }
+    };
+    let bad_labels = label.bad_copies(&mut disk.device(), checksum) as u32;
+    note(bad_labels, "bad copies of the label");
+    note(
+        u32::try_from(open.pool().lost_copies()).unwrap_or(u32::MAX),
+        "bad copies of the pool's tables and journal, which the next boot repairs",
     );
+    note(
+        audit.degraded_nodes,
+        "tree nodes with one bad copy, which the next scrub repairs",
+    );
+    note(audit.damaged_nodes, "tree nodes that are lost");
+    note(
+        audit.conflicts,
+        "references to space that is free or used otherwise",
+    );
+    note(audit.leaked, "chunks and nodes that nothing refers to");
     let datasets: Vec<(DatasetId, String)> = open
         .pool()
         .datasets()

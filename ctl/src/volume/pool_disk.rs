@@ -143,23 +143,16 @@ impl<'a> PoolDisk<'a> {
         };
         submitted.expect("the queue is empty");
         self.requests.run(&mut self.device);
-        let result = self
-            .requests
-            .take_completion(self.client)
-            .map_or(Err(storage::Error::Busy), |it| it.result);
+        let completion = self.requests.take_completion(self.client);
+        let result = completion.map_or(Err(storage::Error::Busy), |it| it.result);
         result.map_err(|it| self.explain(it))
     }
 
     /// Discards a volume's `bytes`, and frees their space.
     pub fn clear(&mut self, volume: DatasetId, bytes: u64, position: u64) -> Result<()> {
         for offset in (0..bytes).step_by(DISCARD_BYTES as usize) {
-            self.update(
-                volume,
-                offset,
-                DISCARD_BYTES.min(bytes - offset),
-                None,
-                position,
-            )?;
+            let length = DISCARD_BYTES.min(bytes - offset);
+            self.update(volume, offset, length, None, position)?;
         }
         self.settle()
     }
@@ -264,10 +257,8 @@ impl Contents for DatasetContents<'_, '_> {
     fn read(&mut self, offset: u64, bytes: &mut [u8]) -> Result<Vec<u64>> {
         bytes.fill(0);
         let first = (offset / BLOCK) as u32;
-        let (mut left, mut damaged) = (
-            first..first + (bytes.len() / BLOCK_BYTES) as u32,
-            Vec::new(),
-        );
+        let mut left = first..first + (bytes.len() / BLOCK_BYTES) as u32;
+        let mut damaged = Vec::new();
         while !left.is_empty() {
             let offset_of = |index: usize| (u64::from(left.start) + index as u64) * BLOCK;
             let count = match self

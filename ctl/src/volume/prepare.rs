@@ -114,10 +114,8 @@ impl Conversion {
 
     fn takeover(&self) -> Result<Plan<'_>> {
         Plan::new(&self.table, self.disk.region()).map_err(|obstacle| {
-            let why = obstacle_reason(
-                obstacle,
-                takeover::needed_bytes(&self.table, self.disk.region()),
-            );
+            let needed = takeover::needed_bytes(&self.table, self.disk.region());
+            let why = obstacle_reason(obstacle, needed);
             obstacle_code(obstacle).error(format!(
                 "{} cannot be converted: {why}. Nothing was changed",
                 self.disk.path().display()
@@ -151,23 +149,14 @@ impl Conversion {
     pub fn execute(mut self) -> Result<Done> {
         // The label replaces one copy of the table at a time, so either must be enough.
         self.disk.commit(&mut self.table)?;
-        let total = self
-            .table
-            .volumes()
-            .iter()
-            .map(|it| length(it.extent()))
-            .sum();
+        let volumes = self.table.volumes().iter();
+        let total = volumes.map(|it| length(it.extent())).sum();
         let replicas = extents::read_replica_metadata(&self.disk);
         let random = secret::random_number().code(Code::Failed)?;
         let (mut device, bar) = (self.disk.device(), Bar::new("converting"));
+        let (uses, mut progress) = (VolumeUses::default(), |done| bar.show_part(done, total));
         self.takeover()?
-            .execute(
-                &mut device,
-                &replicas,
-                VolumeUses::default(),
-                random,
-                &mut |done| bar.show_part(done, total),
-            )
+            .execute(&mut device, &replicas, uses, random, &mut progress)
             .map_err(|error| device.failure(error))?;
         list(&self.disk).map(Done::Converted)
     }

@@ -163,14 +163,8 @@ pub fn read(folder: &Path) -> io::Result<RecoveredState> {
 /// # Errors
 /// What the system says.
 pub fn put_aside(folder: &Path) -> io::Result<PathBuf> {
-    let mut number = 1;
-    let aside = loop {
-        let aside = folder.join(format!("{CURRENT}.unreadable-{number}"));
-        if !aside.exists() {
-            break aside;
-        }
-        number += 1;
-    };
+    let mut names = (1..).map(|number| folder.join(format!("{CURRENT}.unreadable-{number}")));
+    let aside = names.find(|it| !it.exists()).expect("numbers do not end");
     fs::rename(folder.join(CURRENT), &aside)?;
     File::open(folder)?.sync_all()?;
     Ok(aside)

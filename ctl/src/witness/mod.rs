@@ -6,6 +6,7 @@
 mod host;
 mod journal;
 
+use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{self, Write as _, stdout};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -31,7 +32,6 @@ use hearth_common::wire::{GROUP, PORT, UdpWire, Wire};
 use hearth_lab as lab;
 use hearth_pack::{self as pack, secret};
 use lab_clock::{Instant, instant};
-use serde::Serialize;
 
 use crate::commands::Target;
 use crate::render;
@@ -264,19 +264,16 @@ fn from_package(path: &Path) -> Result<Identity, Error> {
         ))
     })?;
     let manifest = package.manifest();
-    let identity = Identity {
+    let names = manifest.boards().map(|board| board.name.to_string());
+    Ok(Identity {
         key,
         cluster: package.cluster().to_string(),
         name: board.name.to_string(),
         board: BoardId(package.board_number().0),
         settings: package.settings(),
-        names: manifest
-            .boards()
-            .map(|board| board.name.to_string())
-            .collect(),
+        names: names.collect(),
         manifest: manifest.bytes().to_vec(),
-    };
-    Ok(identity)
+    })
 }
 
 /// From the cluster's configuration, as `hearth pack` reads it.
@@ -316,11 +313,7 @@ fn from_configuration(arguments: &Arguments) -> Result<Identity, Error> {
             encrypt: outline.encrypt,
             ..Settings::default()
         },
-        names: outline
-            .boards
-            .iter()
-            .map(|it| it.name.to_string())
-            .collect(),
+        names: Vec::from_iter(outline.boards.iter().map(|it| it.name.to_string())),
         manifest: pack::manifest(&arguments.reach.cluster, &name)?,
         name,
     })
@@ -377,19 +370,8 @@ struct Reporter {
     json: bool,
     names: Vec<String>,
     own: BoardId,
-    said: Vec<(String, String)>,
-}
-
-/// Something that a witness says.
-#[derive(Serialize)]
-struct LogLine {
-    says: String,
-}
-
-impl std::fmt::Display for LogLine {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.says)
-    }
+    /// What was said last, by its subject.
+    said: HashMap<String, String>,
 }
 
 impl Reporter {
@@ -398,13 +380,13 @@ impl Reporter {
             json,
             names: identity.names.clone(),
             own: identity.board,
-            said: Vec::new(),
+            said: HashMap::new(),
         }
     }
 
     fn report(&self, says: String) {
         let line = if self.json {
-            Answer::from(LogLine { says }).json()
+            Answer::new(String::new(), &serde_json::json!({ "says": says })).json()
         } else {
             says
         };
@@ -415,13 +397,9 @@ impl Reporter {
 
     /// Says `now` of `what`, unless that was said last.
     fn report_change(&mut self, what: &str, now: String) {
-        let place = self.said.iter().position(|(of, _)| of == what);
-        match place {
-            Some(at) if self.said[at].1 == now => return,
-            Some(at) => self.said[at].1.clone_from(&now),
-            None => self.said.push((what.to_string(), now.clone())),
+        if self.said.insert(what.into(), now.clone()).as_ref() != Some(&now) {
+            self.report(now);
         }
-        self.report(now);
     }
 
     fn name(&self, board: BoardId) -> String {

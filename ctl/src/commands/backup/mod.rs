@@ -7,7 +7,7 @@ use hearth_client::backup::{
     BackedUp, BackupRequest, PruneRequest, Pruned, Store, TimeZone, TrialRequest, TrialResult,
     Tried, VerifyRequest, check_may_prune, plan_backup, plan_repair, record_removal, schedule,
 };
-use hearth_client::{Client, Plan as _, Planned, Result};
+use hearth_client::{Client, Plan as _, Planned, Preview, Result};
 use hearth_common::report::EXIT_CODES;
 
 use super::confirm::{Prompt, confirmed, show};
@@ -180,16 +180,12 @@ fn try_restore(client: &mut Client, guest: String) -> Result<Tried> {
 /// Returns `None` if the user declines.
 fn prune(store: &Store, forget: Vec<String>, yes: bool) -> Result<Option<Pruned>> {
     let plan = store.plan_prune(&PruneRequest { forget })?;
-    let lines = plan
-        .destroys
-        .iter()
-        .map(ToString::to_string)
-        .chain(plan.steps.clone());
+    let Preview { steps, destroys } = plan.preview();
     let prompt = Prompt {
         question: "Remove them?",
         unattended: "--yes carries it out",
     };
-    if !plan.destroys.is_empty() && !confirmed(&Vec::from_iter(lines), prompt, yes)? {
+    if !plan.destroys.is_empty() && !confirmed(&[destroys, steps].concat(), prompt, yes)? {
         return Ok(None);
     }
     cancel_on_interrupt()?;
@@ -201,16 +197,14 @@ fn run_due(client: &mut Client) -> Result<Output> {
     plan_backup(client, &BackupRequest::default())?;
     let due = |client: &mut Client| {
         let (state, now) = (client.view()?.state, client.unix_ms() / 1000);
-        Result::<_>::Ok(schedule::due(
-            &state,
-            &client.outline.backup,
-            now,
-            &TimeZone::system(),
-        ))
+        let (config, zone) = (&client.outline.backup, TimeZone::system());
+        Result::<_>::Ok(schedule::due(&state, config, now, &zone))
     };
     let (guests, mut answer) = (due(client)?.backups, Scheduled::default());
+    let mut has_failed = false;
     if !guests.is_empty() {
         let backed_up = back_up(client, guests, false)?;
+        has_failed |= !backed_up.failed.is_empty();
         if !backed_up.guests.is_empty() {
             match check_may_prune(client).and_then(|()| prune(&Store::of(client), Vec::new(), true))
             {
@@ -221,16 +215,9 @@ fn run_due(client: &mut Client) -> Result<Output> {
         answer.backed_up = Some(backed_up);
     }
     for guest in due(client)?.trials {
-        answer.trials.push(try_restore(client, guest)?);
+        let tried = try_restore(client, guest)?;
+        has_failed |= tried.result == TrialResult::Failed;
+        answer.trials.push(tried);
     }
-    let has_failed = answer
-        .backed_up
-        .as_ref()
-        .is_some_and(|it| !it.failed.is_empty())
-        || answer.prune_error.is_some()
-        || answer
-            .trials
-            .iter()
-            .any(|it| it.result == TrialResult::Failed);
-    Ok(Output::of(&answer).failed_if(has_failed))
+    Ok(Output::of(&answer).failed_if(has_failed || answer.prune_error.is_some()))
 }

@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use hearth_client::backup::{Store, check_may_prune, record_damage};
-use hearth_client::{Client, Code, Environment, Progress, Result, WithCode as _};
+use hearth_client::{Client, Code, Progress, Result, WithCode as _};
 use hearth_pack::backup::{
     BackupConfig, DEFAULT_PASSWORD_FILE, RepositoryConfig, repository_location,
 };
 
-use crate::commands::target::environment_for;
-use crate::commands::{Target, cancel_token};
+use crate::commands::Target;
+use crate::commands::target::interactive_environment;
 use crate::render;
 
 /// Where the backups are.
@@ -33,13 +33,11 @@ impl RepositoryOptions {
     pub fn store(&self) -> Result<Store> {
         let (config, cluster) = match &self.repository {
             Some(location) => {
+                let password_file = self.password_file.clone();
                 let repository = RepositoryConfig {
                     location: repository_location(location, Path::new(""))
                         .code(Code::InvalidRequest)?,
-                    password_file: self
-                        .password_file
-                        .clone()
-                        .unwrap_or(DEFAULT_PASSWORD_FILE.into()),
+                    password_file: password_file.unwrap_or(DEFAULT_PASSWORD_FILE.into()),
                     environment_file: None,
                 };
                 (BackupConfig::for_reading(repository), None)
@@ -49,17 +47,12 @@ impl RepositoryOptions {
                 (outline.backup, Some(outline.cluster.to_string()))
             }
         };
-        let environment = Environment {
-            progress: render::progress::to_stderr(),
-            cancel: cancel_token(),
-            ..environment_for(None)
-        };
-        Ok(Store {
+        let store = Store {
             config,
             cluster,
-            environment,
-        }
-        .made_by(self.from_cluster.as_deref()))
+            environment: interactive_environment(None),
+        };
+        Ok(store.made_by(self.from_cluster.as_deref()))
     }
 
     /// Refuses if the cluster knows of damage. Pruning needs no cluster, so one that does not answer allows it.

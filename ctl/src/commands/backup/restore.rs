@@ -10,7 +10,7 @@ use hearth_client::backup::{
 use hearth_client::{Client, Code, Plan, Result};
 
 use super::repository::RepositoryOptions;
-use crate::commands::confirm::show;
+use crate::commands::confirm::{lines, show};
 use crate::commands::execute::confirm_and_run;
 use crate::commands::{Output, cancel_on_interrupt};
 use crate::render::time::{FORMATS, LocalTime, TimeSpec};
@@ -102,23 +102,17 @@ impl Arguments {
     }
 
     fn selection(&self) -> Selection {
+        let before = self.before.as_ref();
         Selection {
             number: self.number,
-            before: self
-                .before
-                .as_ref()
-                .map(|it| it.resolve(&LocalTime::now()) / 1000),
+            before: before.map(|it| it.resolve(&LocalTime::now()) / 1000),
         }
     }
 
     fn carry_out(&self, client: &mut Client, plan: impl Plan<Output = Restored>) -> Result<Output> {
         let preview = plan.preview();
         if self.dry_run {
-            let lines = [
-                preview.steps,
-                preview.destroys,
-                vec!["nothing was changed".into()],
-            ];
+            let lines = [lines(preview), vec!["nothing was changed".into()]];
             return Ok(Output::message(lines.concat().join("\n")));
         }
         if preview.destroys.is_empty() {
@@ -131,12 +125,9 @@ impl Arguments {
     }
 
     fn write_files(&self, to: PathBuf) -> Result<Output> {
-        let format = |name: &str| {
-            if name == "raw" {
-                FileFormat::Raw
-            } else {
-                FileFormat::Qcow2
-            }
+        let format = |name: &str| match name {
+            "raw" => FileFormat::Raw,
+            _ => FileFormat::Qcow2,
         };
         let request = RestoreToFilesRequest {
             guest: self.guest.clone().unwrap_or_default(),

@@ -24,7 +24,7 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<Output> {
     let target = &arguments.target;
     let Some(address) = arguments.listen else {
-        return Ok(Output::of(&metrics::query(&mut target.connect()?)?));
+        return target.query(metrics::query);
     };
     // Mistakes in the configuration go to the operator now, rather than to Prometheus later.
     target.config()?;

@@ -124,15 +124,12 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
     for board in &BOARDS[boards.len()..arguments.boards.into()] {
         boards.push(prompt.ask(&format!("address of board {board}"), answers, &mut stderr())?);
     }
+    let whose = "address of the web server";
     let guest = match arguments.guest_address {
         Some(address) => address,
-        None => {
-            prompt
-                .ask("address of the web server", answers, &mut stderr())?
-                .address
-        }
+        None => prompt.ask(whose, answers, &mut stderr())?.address,
     };
-    prompt.check(&boards, guest)?;
+    check_addresses(&boards, guest)?;
     fs::create_dir(&folder).map_err(|error| Error::file("make", &folder, error))?;
     quick::write(&folder, &configuration(name.as_str(), &boards, guest))
         .inspect_err(|_| drop(fs::remove_dir(&folder)))?;
@@ -173,15 +170,10 @@ impl AddressPrompt {
         answers: &mut impl BufRead,
         out: &mut impl Write,
     ) -> Result<Ipv4Cidr> {
-        let given = &self.given;
-        let proposal = self
-            .proposals
-            .iter()
-            .rfind(|address| !given.contains(address))
-            .copied();
+        let proposal = self.proposals.iter().rfind(|it| !self.given.contains(it));
         let proposal = proposal
             .zip(self.own)
-            .map(|(address, own)| Ipv4Cidr { address, ..own });
+            .map(|(&address, own)| Ipv4Cidr { address, ..own });
         if self.is_silent {
             let cidr = proposal
                 .ok_or_else(|| Code::NotFound.error("no free address was found: give --address"))?;
@@ -203,11 +195,10 @@ impl AddressPrompt {
                 ("", Some(cidr)) => Ok(cidr),
                 (text, _) => Ipv4Cidr::parse_in_network(text, self.own),
             };
-            let cidr = cidr.and_then(|cidr| match self.given.contains(&cidr.address) {
-                true => Err(format!("{} is already taken", cidr.address)),
-                false => Ok(cidr),
-            });
             match cidr {
+                Ok(cidr) if self.given.contains(&cidr.address) => {
+                    drop(writeln!(out, "  {} is already taken", cidr.address));
+                }
                 Ok(cidr) => {
                     self.given.insert(cidr.address);
                     self.own = self.own.or(Some(cidr));
@@ -217,20 +208,20 @@ impl AddressPrompt {
             }
         }
     }
+}
 
-    /// Checks that all addresses are distinct and in one network, so that they can reach each other.
-    fn check(&self, boards: &[Ipv4Cidr], guest: Ipv4Addr) -> Result<()> {
-        let all: BTreeSet<_> = boards.iter().map(|it| it.address).chain([guest]).collect();
-        if all.len() <= boards.len() {
-            return Err(Code::InvalidRequest
-                .error("each board and the web server need an address of their own"));
-        }
-        let first = boards[0];
-        let outside = all.iter().find(|address| !first.contains(**address));
-        outside.map_or(Ok(()), |address| {
-            Err(Code::InvalidRequest.error(format!("{address} is not in the network of {first}")))
-        })
+/// Checks that all addresses are distinct and in one network, so that they can reach each other.
+fn check_addresses(boards: &[Ipv4Cidr], guest: Ipv4Addr) -> Result<()> {
+    let all: BTreeSet<_> = boards.iter().map(|it| it.address).chain([guest]).collect();
+    if all.len() <= boards.len() {
+        return Err(Code::InvalidRequest
+            .error("each board and the web server need an address of their own"));
     }
+    let first = boards[0];
+    let outside = all.iter().find(|address| !first.contains(**address));
+    outside.map_or(Ok(()), |address| {
+        Err(Code::InvalidRequest.error(format!("{address} is not in the network of {first}")))
+    })
 }
 
 /// The quick start's configuration, with this name and these addresses.

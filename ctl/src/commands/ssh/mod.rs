@@ -61,16 +61,11 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
     };
     let mut client = arguments.target.connect()?;
     let identity = identity(&client.view()?, guest)?;
-    let route = wait_for_sshd(
-        &mut client,
-        guest,
-        arguments.port,
-        arguments.wait.resolve(DEFAULT_WAIT),
-    )?;
-    let user = if user.is_some() {
-        user
-    } else {
-        login_user(&mut client, guest)?
+    let wait = arguments.wait.resolve(DEFAULT_WAIT);
+    let route = wait_for_sshd(&mut client, guest, arguments.port, wait)?;
+    let user = match user {
+        None => login_user(&mut client, guest)?,
+        given => given,
     };
     // The session must not depend on any board.
     drop(client);
@@ -123,11 +118,8 @@ fn wait_for_sshd(client: &mut Client, name: &str, port: u16, wait: Wait) -> Resu
     };
     let waited = wait_asking(client, timeout, &mut |client, view| {
         let guest = view.guest_named(name)?;
-        if view
-            .state
-            .guest(guest)
-            .is_some_and(|it| it.wanted == Wanted::Stopped)
-        {
+        let record = view.state.guest(guest);
+        if record.is_some_and(|it| it.wanted == Wanted::Stopped) {
             return Err(Code::Conflict.error(format!(
                 "guest {name} is stopped: `hearth guest start {name}` starts it"
             )));
@@ -135,19 +127,12 @@ fn wait_for_sshd(client: &mut Client, name: &str, port: u16, wait: Wait) -> Resu
         if !view.is_owned(guest) {
             return Ok(vec![format!("waiting for {name} to start")]);
         }
-        let mut candidates: Vec<_> = addresses::of_guest(client, view, guest)?
-            .iter()
-            .map(|it| it.address)
-            .collect();
+        let known = addresses::of_guest(client, view, guest)?;
+        let mut candidates: Vec<_> = known.iter().map(|it| it.address).collect();
         // A board knows only what the guest has sent since it came there.
-        let seen = view
-            .state
-            .nics(guest)
-            .filter_map(|it| hearth_lab::address_of(lab.as_ref()?, it.mac));
-        let seen: Vec<_> = seen
-            .map(IpAddr::V4)
-            .filter(|it| !candidates.contains(it))
-            .collect();
+        let nics = view.state.nics(guest);
+        let seen = nics.filter_map(|it| hearth_lab::address_of(lab.as_ref()?, it.mac));
+        let seen = Vec::from_iter(seen.map(IpAddr::V4).filter(|it| !candidates.contains(it)));
         candidates.extend(seen);
         let mut pending = Vec::new();
         for address in candidates.into_iter().filter(addresses::is_plausible) {

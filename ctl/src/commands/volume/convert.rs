@@ -7,11 +7,11 @@ use std::time::Duration;
 use hearth_client::upgrade::{ConvertRequest, Converted, plan_convert};
 use hearth_client::{Client, Plan as _, Result};
 
+use super::operands::existing_disk;
 use crate::always_waits::AlwaysWaits;
 use crate::commands::confirm::{Prompt, confirmed, lines, show};
 use crate::commands::execute::{declined, run_plan};
-use crate::commands::output::Output;
-use crate::commands::target::Target;
+use crate::commands::{Output, Target};
 use crate::volume::Conversion;
 
 const PROMPT: Prompt = Prompt {
@@ -76,11 +76,10 @@ pub fn offer(client: &mut Client) -> Result<Option<Converted>> {
 }
 
 impl Convert {
-    pub fn disk(&self) -> Option<&Path> {
-        self.disk.as_deref()
-    }
-
-    pub fn run_in_cluster(&self) -> Result<Output> {
+    pub fn run(&self) -> Result<Output> {
+        if let Some(disk) = &self.disk {
+            return self.run_offline(existing_disk(disk)?);
+        }
         let request = ConvertRequest {
             boards: self.boards.clone(),
         };
@@ -94,7 +93,7 @@ impl Convert {
         })
     }
 
-    pub fn run_offline(&self, disk: &Path) -> Result<Output> {
+    fn run_offline(&self, disk: &Path) -> Result<Output> {
         match Conversion::plan(disk)? {
             None => Ok(Output::message(format!(
                 "{} has a pool already",

@@ -23,11 +23,9 @@ use hearth_pack::{ImageSource, disk::VolumeRegion};
 use super::confirm::{Prompt, confirmed};
 use super::execute::{confirm_and_run, declined, run_plan};
 use super::image_options::ImageOptions;
-use super::output::Output;
-use super::target::Target;
-use super::waiting::WaitOptions;
+use super::{Output, Target, WaitOptions};
 use crate::volume as offline;
-use operands::{OnBoards, existing_disk, named, needs_cluster, offline_output, usage_error};
+use operands::{OnBoards, existing_disk, named, needs_cluster, usage_error};
 
 const ABOUT: &str = "\
 A guest of cluster.toml gets a volume as a disk by
@@ -92,15 +90,12 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         }
         Command::List {
             disk: Some(disk), ..
-        } => offline_output(offline::list(existing_disk(disk)?)),
+        } => offline::list(existing_disk(disk)?).map(Output::displayed),
         Command::RepairTable { disk } => {
-            offline_output(offline::repair_table(existing_disk(disk)?))
+            offline::repair_table(existing_disk(disk)?).map(Output::displayed)
         }
         Command::Init(it) => it.run(),
-        Command::Convert(it) => match it.disk() {
-            Some(disk) => it.run_offline(existing_disk(disk)?),
-            None => it.run_in_cluster(),
-        },
+        Command::Convert(it) => it.run(),
         Command::Create(it) => it.run(),
         Command::Remove(it) => it.run(),
         Command::Import(it) => it.run(),
@@ -142,13 +137,7 @@ impl Init {
             (false, true) => VolumeRegion::Forced,
             (false, false) => VolumeRegion::Found,
         };
-        offline_output(offline::init(
-            &self.disk,
-            self.size,
-            region,
-            self.format,
-            self.force,
-        ))
+        offline::init(&self.disk, self.size, region, self.format, self.force).map(Output::displayed)
     }
 }
 
@@ -202,7 +191,7 @@ impl Create {
                 is_read_only: self.read_only,
                 is_thin: self.thin,
             };
-            return offline_output(offline::create(existing_disk(disk)?, &new));
+            return offline::create(existing_disk(disk)?, &new).map(Output::displayed);
         }
         if self.read_only {
             usage_error(

@@ -6,9 +6,7 @@ use el2_hyp::volume::Label;
 use hearth_client::volumes::volume_name;
 use hearth_client::{Code, Result};
 
-use crate::commands::output::Output;
-use crate::commands::target::Target;
-use crate::volume as offline;
+use crate::commands::Target;
 
 #[derive(clap::Args)]
 pub struct OnBoards {
@@ -27,10 +25,6 @@ impl OnBoards {
         }
         disk
     }
-}
-
-pub fn offline_output(result: Result<offline::Done>) -> Result<Output> {
-    result.map(Output::displayed)
 }
 
 pub fn needs_cluster(option: &str) -> ! {

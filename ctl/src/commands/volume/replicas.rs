@@ -9,9 +9,7 @@ use hearth_client::{Result, Wait};
 use hearth_common::report::EXIT_CODES;
 
 use crate::commands::execute::confirm_and_run;
-use crate::commands::output::Output;
-use crate::commands::target::Target;
-use crate::commands::waiting::WaitOptions;
+use crate::commands::{Output, Target, WaitOptions};
 
 const COPIES_ABOUT: &str = "\
 With more copies than now, other boards get one while the guest runs. From then on the guest can migrate there, and \
@@ -137,13 +135,8 @@ impl Force {
         };
         self.target.change(|client| {
             let plan = plan_force(client, &request)?;
-            confirm_and_run(
-                client,
-                plan,
-                "Continue from that copy?",
-                self.yes,
-                Output::done,
-            )
+            let question = "Continue from that copy?";
+            confirm_and_run(client, plan, question, self.yes, Output::done)
         })
     }
 }

@@ -7,7 +7,7 @@ use hearth_client::Result;
 use hearth_client::volumes::{ExportRequest, ImportRequest, plan_export, plan_import, volume_name};
 use hearth_pack::ImageSource;
 
-use super::operands::{OnBoards, named_file, offline_output};
+use super::operands::{OnBoards, named_file};
 use crate::always_waits::AlwaysWaits;
 use crate::commands::execute::{confirm_and_run, run_plan};
 use crate::commands::image_options::ImageOptions;
@@ -41,11 +41,8 @@ impl Import {
         let (disk, name, image) = named_file(&self.first, &self.second, self.image.as_deref());
         let image = self.image_options.fetch(image)?;
         if let Some(disk) = self.on.offline(disk) {
-            return offline_output(offline::import(
-                disk,
-                &name,
-                &ImageSource::file(&image, self.image_options.raw),
-            ));
+            let image = ImageSource::file(&image, self.image_options.raw);
+            return offline::import(disk, &name, &image).map(Output::displayed);
         }
         let request = ImportRequest {
             raw: self.image_options.raw,

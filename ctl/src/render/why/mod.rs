@@ -8,7 +8,7 @@ use std::fmt;
 use hearth_client::why::{Explanation, GuestExplanation, Namesakes};
 
 use super::time::LocalTime;
-use super::{Render, epoch_suffix, row, table};
+use super::{Render, epoch_suffix, row, table, write_lines};
 use crate::render;
 
 impl Render for Explanation {
@@ -27,21 +27,11 @@ impl Render for GuestExplanation {
             let since = LocalTime::now().show(since);
             writeln!(f, "  it has been there since {since}")?;
         }
-        for address in &self.addresses {
-            writeln!(f, "  {address}")?;
-        }
-        for claim in &self.agent_addresses {
-            writeln!(f, "  {claim}")?;
-        }
-        for note in &self.notes {
-            writeln!(f, "  {note}")?;
-        }
-        let rows: Vec<_> = self
-            .boards
-            .iter()
-            .map(|judged| row![format!("  {}", judged.board), judged.why])
-            .collect();
-        table::write(f, &rows)?;
+        write_lines(f, "  ", &self.addresses)?;
+        write_lines(f, "  ", &self.agent_addresses)?;
+        write_lines(f, "  ", &self.notes)?;
+        let rows = self.boards.iter().map(|it| row!["", it.board, it.why]);
+        table::write(f, &Vec::from_iter(rows))?;
         self.same_name
             .iter()
             .try_for_each(|it| write!(f, "\n{}", render::text(it)))
@@ -50,11 +40,7 @@ impl Render for GuestExplanation {
 
 impl Render for Namesakes {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.service
-            .iter()
-            .try_for_each(|it| writeln!(f, "{}", render::text(it)))?;
-        self.group
-            .iter()
-            .try_for_each(|it| writeln!(f, "{}", render::text(it)))
+        write_lines(f, "", self.service.iter().map(render::text))?;
+        write_lines(f, "", self.group.iter().map(render::text))
     }
 }

@@ -68,18 +68,14 @@ pub fn create(disk: &Disk, new: &NewVolume<'_>) -> Result<Done> {
 
 fn cannot_create(path: &Path, name: &Label, error: CreateError) -> Error {
     let disk = path.display();
-    let code = match error {
-        CreateError::NameTaken => Code::AlreadyExists,
-        CreateError::Empty => Code::InvalidRequest,
-        CreateError::TableFull | CreateError::NoRoom(_) => Code::NoSpace,
-    };
-    code.error(match error {
+    Code::NoSpace.error(match error {
         CreateError::NameTaken => return name_taken(path, name),
+        CreateError::Empty => {
+            let why = "a volume cannot be empty; give --size, for example --size 512M";
+            return Code::InvalidRequest.error(why);
+        }
         CreateError::TableFull => {
             format!("{disk} has {MAX_VOLUMES} volumes, and no more fit; remove one first")
-        }
-        CreateError::Empty => {
-            "a volume cannot be empty; give --size, for example --size 512M".into()
         }
         CreateError::NoRoom(0) => format!("{disk} has no space left; remove a volume first"),
         CreateError::NoRoom(sectors) => format!(
@@ -91,9 +87,7 @@ fn cannot_create(path: &Path, name: &Label, error: CreateError) -> Error {
 
 pub fn list(disk: &Disk) -> Result<VolumeList> {
     let path = disk.path();
-    let (table, condition) = disk
-        .inspect_table()
-        .map_err(|it| table_error(disk, it.into()))?;
+    let (table, condition) = disk.inspect_table().map_err(|it| table_error(disk, it))?;
     if condition == Condition::MaybeOutdated {
         print_notes([format!(
             "this table may lack the last change, so no board uses it; `hearth volume repair-table {}` accepts it",
@@ -105,9 +99,7 @@ pub fn list(disk: &Disk) -> Result<VolumeList> {
 }
 
 pub fn repair_table(disk: &Disk) -> Result<Done> {
-    let (mut table, condition) = disk
-        .inspect_table()
-        .map_err(|it| table_error(disk, it.into()))?;
+    let (mut table, condition) = disk.inspect_table().map_err(|it| table_error(disk, it))?;
     if condition == Condition::MaybeOutdated {
         // A volume may be back at its former place, and must not pass for an in-sync replica there.
         for volume in table.volumes() {
@@ -190,11 +182,8 @@ impl Contents for ExtentContents<'_> {
         let (start, mut damaged) = (self.extent.first().0 * SECTOR_BYTES + offset, Vec::new());
         if self.on_damage == OnDamage::Salvage {
             let unreadable = bytes::read_salvaging(self.disk, start, bytes);
-            damaged.extend(
-                unreadable
-                    .iter()
-                    .map(|index| offset + (index * BLOCK_BYTES) as u64),
-            );
+            let offset_of = |index: usize| offset + (index * BLOCK_BYTES) as u64;
+            damaged.extend(unreadable.into_iter().map(offset_of));
         } else {
             self.disk.read(start, bytes)?;
         }
@@ -210,10 +199,9 @@ pub fn export(disk: &Disk, name: &Label, options: &ExportOptions<'_>) -> Result<
     let volume = find(path, &table, name)?;
     let mut contents = ExtentContents::new(disk, &table, volume, &mut cache, options.salvage)?;
     let on_damage = contents.on_damage;
-    let damaged = bytes::export(&mut contents, name, on_damage, options.file)?;
-    Ok(Done::Exported(
-        VolumeReport::new(path, volume).with_damage(damaged),
-    ))
+    let mut report = VolumeReport::new(path, volume);
+    report.damaged_blocks = bytes::export(&mut contents, name, on_damage, options.file)?;
+    Ok(Done::Exported(report))
 }
 
 pub fn check(disk: &Disk) -> Result<CheckReport> {
@@ -246,11 +234,12 @@ pub fn count_mismatches(disk: &Disk, table: &Table, volume: &Volume) -> Result<u
 
 /// The volume table, if it is known to be current.
 pub fn table(disk: &Disk) -> Result<Table> {
-    disk.table().map_err(|it| table_error(disk, it.into()))
+    disk.table().map_err(|it| table_error(disk, it))
 }
 
 /// Gives a failure to read the volume table the code for the table's condition.
-fn table_error(disk: &Disk, error: Error) -> Error {
+fn table_error(disk: &Disk, error: impl Into<Error>) -> Error {
+    let error = error.into();
     let Ok(copies) = disk.copies() else {
         return error;
     };
@@ -262,12 +251,7 @@ fn table_error(disk: &Disk, error: Error) -> Error {
 }
 
 fn find<'a>(path: &Path, table: &'a Table, name: &Label) -> Result<&'a Volume> {
-    table.find(name).ok_or_else(|| {
-        let names: Vec<_> = table
-            .volumes()
-            .iter()
-            .map(|it| it.name().as_str())
-            .collect();
-        no_volume(path, name, &names)
-    })
+    let names = table.volumes().iter().map(|it| it.name().as_str());
+    let missing = || no_volume(path, name, &Vec::from_iter(names));
+    table.find(name).ok_or_else(missing)
 }
