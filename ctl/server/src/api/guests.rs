@@ -15,7 +15,7 @@ use super::{LONG_WAIT, SHORT_WAIT};
 use crate::access::Access::{Cluster, Guest};
 use crate::access::Role::{Operator, Viewer};
 use crate::error::ApiResult;
-use crate::http::Route;
+use crate::http::{Route, route};
 use crate::images::ImageDigest;
 use crate::tasks::Job;
 
@@ -48,12 +48,16 @@ pub fn routes() -> Vec<Route> {
 
 fn power_routes() -> Vec<Route> {
     let switch = |id, address, action: &str| {
-        let route = Route::task(id, address, Guest(Operator), power);
-        route.fixing("action", action).waiting(SHORT_WAIT)
+        route(id, address)
+            .task(Guest(Operator), power)
+            .fixing("action", action)
+            .waiting(SHORT_WAIT)
     };
     let button = |id, address, reboot: bool| {
-        let route = Route::task(id, address, Guest(Operator), press_button);
-        route.fixing("reboot", reboot).waiting(SHORT_WAIT)
+        route(id, address)
+            .task(Guest(Operator), press_button)
+            .fixing("reboot", reboot)
+            .waiting(SHORT_WAIT)
     };
     vec![
         switch("start_guest", "POST /guests/{guest}/start", "start").summary("Start {guest}"),
@@ -63,142 +67,81 @@ fn power_routes() -> Vec<Route> {
         button("shut_down_guest", "POST /guests/{guest}/shutdown", false)
             .summary("Shut {guest} down"),
         button("reboot_guest", "POST /guests/{guest}/reboot", true).summary("Reboot {guest}"),
-        Route::task(
-            "wake_guest",
-            "POST /guests/{guest}/wake",
-            Guest(Operator),
-            |job, OneGuest { guest }| {
+        route("wake_guest", "POST /guests/{guest}/wake")
+            .task(Guest(Operator), |job, OneGuest { guest }| {
                 job.approve_step(format!("wake {guest}"))?;
                 Ok(lifecycle::wake(&mut job.client, &guest)?)
-            },
-        )
-        .summary("Wake {guest}"),
-        Route::task(
-            "delete_guest",
-            "DELETE /guests/{guest}",
-            Cluster(Operator),
-            delete,
-        )
-        .summary("Delete guest {guest}")
-        .description("It must be stopped. Its volumes stay."),
+            })
+            .summary("Wake {guest}"),
+        route("delete_guest", "DELETE /guests/{guest}")
+            .task(Cluster(Operator), delete)
+            .summary("Delete guest {guest}")
+            .description("It must be stopped. Its volumes stay."),
     ]
 }
 
 fn placement_routes() -> Vec<Route> {
     vec![
-        Route::task(
-            "migrate_guest",
-            "POST /guests/{guest}/migration",
-            Guest(Operator),
-            migrate,
-        )
-        .summary("Migrate {guest}")
-        .waiting(LONG_WAIT),
-        Route::task(
-            "cancel_migration",
-            "DELETE /guests/{guest}/migration",
-            Guest(Operator),
-            |job, OneGuest { guest }| {
+        route("migrate_guest", "POST /guests/{guest}/migration")
+            .task(Guest(Operator), migrate)
+            .summary("Migrate {guest}")
+            .waiting(LONG_WAIT),
+        route("cancel_migration", "DELETE /guests/{guest}/migration")
+            .task(Guest(Operator), |job, OneGuest { guest }| {
                 job.approve_step(format!("cancel the migration of {guest}"))?;
                 Ok(migrate::cancel(&mut job.client, &guest)?)
-            },
-        )
-        .summary("Cancel the migration of {guest}"),
-        Route::asking(
-            "get_protection",
-            "GET /guests/{guest}/protection",
-            Guest(Viewer),
-            |call, client| Ok(protection::query(client, call.name("guest"))?),
-        )
-        .summary("Get a guest's protection"),
-        Route::task(
-            "protect_guest",
-            "PUT /guests/{guest}/protection",
-            Guest(Operator),
-            |job, request| {
-                let plan = protection::plan_protect(&mut job.client, &request)?;
-                job.run(plan)
-            },
-        )
-        .summary("Set the protection of {guest} to {kind}")
-        .waiting(LONG_WAIT),
+            })
+            .summary("Cancel the migration of {guest}"),
+        route("get_protection", "GET /guests/{guest}/protection")
+            .asking(Guest(Viewer), |call, client| {
+                Ok(protection::query(client, call.name("guest"))?)
+            })
+            .summary("Get a guest's protection"),
+        route("protect_guest", "PUT /guests/{guest}/protection")
+            .planned(Guest(Operator), protection::plan_protect)
+            .summary("Set the protection of {guest} to {kind}")
+            .waiting(LONG_WAIT),
         // A member's policy is that of its whole group.
-        Route::task(
-            "set_guest_policy",
-            "POST /guests/{guest}/policy",
-            Cluster(Operator),
-            |job, request| {
-                let plan = policy::plan_set_policy(&mut job.client, &request)?;
-                job.run(plan)
-            },
-        )
-        .summary("Change the failover delay or check of {guest}"),
+        route("set_guest_policy", "POST /guests/{guest}/policy")
+            .planned(Cluster(Operator), policy::plan_set_policy)
+            .summary("Change the failover delay or check of {guest}"),
         // A share is taken from the board's other guests.
-        Route::task(
-            "scale_guest",
-            "POST /guests/{guest}/scale",
-            Cluster(Operator),
-            scale,
-        )
-        .summary("Change the CPU share of {guest}")
-        .waiting(LONG_WAIT),
+        route("scale_guest", "POST /guests/{guest}/scale")
+            .task(Cluster(Operator), scale)
+            .summary("Change the CPU share of {guest}")
+            .waiting(LONG_WAIT),
     ]
 }
 
 fn data_routes() -> Vec<Route> {
     vec![
-        Route::asking(
-            "list_snapshots",
-            "GET /guests/{guest}/snapshots",
-            Guest(Viewer),
-            |call, client| Ok(snapshots::list(client, call.name("guest"))?),
-        )
-        .summary("List a guest's snapshots"),
-        Route::task(
-            "take_snapshot",
-            "POST /guests/{guest}/snapshots",
-            Guest(Operator),
-            |job, request| {
-                let plan = snapshots::plan_take(&mut job.client, &request)?;
-                job.run(plan)
-            },
-        )
-        .summary("Take snapshot {snapshot} of {guest}"),
-        Route::task(
+        route("list_snapshots", "GET /guests/{guest}/snapshots")
+            .asking(Guest(Viewer), |call, client| {
+                Ok(snapshots::list(client, call.name("guest"))?)
+            })
+            .summary("List a guest's snapshots"),
+        route("take_snapshot", "POST /guests/{guest}/snapshots")
+            .planned(Guest(Operator), snapshots::plan_take)
+            .summary("Take snapshot {snapshot} of {guest}"),
+        route(
             "delete_snapshot",
             "DELETE /guests/{guest}/snapshots/{snapshot}",
-            Guest(Operator),
-            |job, request| {
-                let plan = snapshots::plan_delete(&mut job.client, &request)?;
-                job.run(plan)
-            },
         )
+        .planned(Guest(Operator), snapshots::plan_delete)
         .summary("Delete snapshot {snapshot} of {guest}"),
-        Route::task(
+        route(
             "roll_back",
             "POST /guests/{guest}/snapshots/{snapshot}/rollback",
-            Guest(Operator),
-            |job, request| {
-                let plan = snapshots::plan_rollback(&mut job.client, &request)?;
-                job.run(plan)
-            },
         )
+        .planned(Guest(Operator), snapshots::plan_rollback)
         .summary("Roll {guest} back to {snapshot}"),
-        Route::task(
-            "save_guest",
-            "POST /guests/{guest}/save",
-            Guest(Operator),
-            save,
-        )
-        .summary("Save {guest} to an image"),
+        route("save_guest", "POST /guests/{guest}/save")
+            .task(Guest(Operator), save)
+            .summary("Save {guest} to an image"),
         // A saved guest brings its own Ethernet addresses.
-        Route::task(
-            "restore_guest",
-            "POST /guests/{guest}/restore",
-            Cluster(Operator),
-            restore,
-        )
-        .summary("Restore {guest} from an image"),
+        route("restore_guest", "POST /guests/{guest}/restore")
+            .task(Cluster(Operator), restore)
+            .summary("Restore {guest} from an image"),
     ]
 }
 

@@ -27,31 +27,6 @@ const SHORT_WAIT: Wait = Wait::Seconds(120);
 /// The same for something that may copy guests' memory.
 const LONG_WAIT: Wait = Wait::Seconds(1_800);
 
-/// The forms that `guests` uses.
-impl Route {
-    fn task<R, A>(
-        id: &'static str,
-        address: &'static str,
-        access: crate::access::Access,
-        work: fn(&mut crate::tasks::Job, R) -> crate::error::ApiResult<A>,
-    ) -> Self
-    where
-        R: serde::de::DeserializeOwned + schemars::JsonSchema + Send + 'static,
-        A: serde::Serialize + schemars::JsonSchema + 'static,
-    {
-        crate::http::route(id, address).task(access, work)
-    }
-
-    fn asking<A: serde::Serialize + schemars::JsonSchema + 'static>(
-        id: &'static str,
-        address: &'static str,
-        access: crate::access::Access,
-        answer: fn(&crate::http::Call, &mut hearth_client::Client) -> crate::error::ApiResult<A>,
-    ) -> Self {
-        crate::http::route(id, address).asking(access, answer)
-    }
-}
-
 pub fn routes() -> Vec<Route> {
     let subjects = [
         session::routes,
