@@ -24,6 +24,7 @@ mod witness;
 
 use std::process::ExitCode;
 
+use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use hearth_client::Code;
 use hearth_common::report;
@@ -112,8 +113,31 @@ fn parse_arguments() -> Arguments {
     if first != "--version" && tool.find_subcommand(first).is_none() {
         tool = whole_command_line();
     }
-    let parsed = Arguments::from_arg_matches_mut(&mut tool.get_matches_mut());
-    parsed.unwrap_or_else(|error| error.format(&mut tool).exit())
+    let matches = tool.try_get_matches_from_mut(std::env::args_os());
+    let mut matches = matches.unwrap_or_else(|error| locate_subcommand(error).exit());
+    Arguments::from_arg_matches_mut(&mut matches)
+        .unwrap_or_else(|error| error.format(&mut tool).exit())
+}
+
+/// Points `hearth start` to `hearth guest start`, and `hearth guest migrate` to `hearth migrate`, instead of to a
+/// command that is only spelt alike.
+fn locate_subcommand(mut error: clap::Error) -> clap::Error {
+    let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else {
+        return error;
+    };
+    let tool = whole_command_line();
+    let parents = tool
+        .get_subcommands()
+        .filter(|it| !it.is_hide_set() && it.find_subcommand(word).is_some());
+    let mut places = Vec::from_iter(tool.find_subcommand(word).map(|_| format!("hearth {word}")));
+    places.extend(parents.map(|it| format!("hearth {} {word}", it.get_name())));
+    if !places.is_empty() {
+        error.insert(
+            ContextKind::SuggestedSubcommand,
+            ContextValue::Strings(places),
+        );
+    }
+    error
 }
 
 /// Does what the command line says.
@@ -195,6 +219,19 @@ mod tests {
 
     fn parses(line: &str) -> bool {
         super::Arguments::try_parse_from(line.split(' ')).is_ok()
+    }
+
+    #[test]
+    fn a_command_in_the_wrong_place_is_pointed_to_the_right_one() {
+        for (line, tip) in [
+            ("hearth start web", "'hearth guest start'"),
+            ("hearth guest migrate web", "'hearth migrate'"),
+            ("hearth statos", "'status'"),
+        ] {
+            let refusal = super::whole_command_line().try_get_matches_from(line.split(' '));
+            let text = super::locate_subcommand(refusal.unwrap_err()).to_string();
+            assert!(text.contains(tip), "{text}");
+        }
     }
 
     #[test]

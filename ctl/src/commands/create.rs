@@ -70,7 +70,7 @@ pub struct Arguments {
     /// A disk over an image, fresh at every start; may be given several times.
     #[arg(long = "disk", value_name = "FILE")]
     disks: Vec<String>,
-    /// A NIC, with an address derived from the cluster's and the guest's name.
+    /// A NIC, with a MAC address derived from the cluster's and the guest's name.
     #[arg(long)]
     nic: bool,
     /// A NIC whose DHCP requests the board answers with this address, and with the cluster's gateway and dns.

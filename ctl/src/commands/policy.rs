@@ -28,20 +28,20 @@ pub struct Arguments {
 #[derive(clap::Args)]
 #[command(next_help_heading = "Failover and checks")]
 pub struct PolicyOptions {
-    /// How long it waits for its lost board before it restarts elsewhere; at first 10s with --image or --iso,
-    /// otherwise 0. A bare number is seconds.
+    /// How long it waits for its lost board before it restarts elsewhere. A new guest has 10s with --image or
+    /// --iso, otherwise 0. A bare number is seconds.
     #[arg(long, value_name = "TIME", value_parser = milliseconds)]
     failover_delay: Option<u32>,
     /// Restart it when this keeps failing: tcp:PORT, http:PORT/PATH, agent or none.
     #[arg(long, value_name = "PROBE", value_parser = check)]
     check: Option<String>,
-    /// How long after a boot failures of the check do not count; at first 2m.
+    /// How long after a boot failures of the check do not count. A new guest has 2m.
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     check_startup: Option<u16>,
-    /// The time between two probes; at first 10s.
+    /// The time between two probes. A new guest has 10s.
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     check_interval: Option<u16>,
-    /// How many probes in a row must fail; at first 3.
+    /// How many probes in a row must fail. A new guest has 3.
     #[arg(long, value_name = "N")]
     check_failures: Option<u8>,
 }

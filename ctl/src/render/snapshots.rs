@@ -10,7 +10,7 @@ use hearth_pack::Size;
 use super::time::LocalTime;
 use super::{Render, row, table, write_lines};
 
-const LATER: &str = "still to follow, with the next resync";
+const LATER: &str = "these boards catch up at their next resync";
 const WITHOUT_POOL: &str = "no answer, or no pool";
 
 impl Render for SnapshotChanged {

@@ -71,8 +71,8 @@ pub struct Arguments {
     /// This machine's address on the boards' network, if it is on several.
     #[arg(long, value_name = "ADDRESS", default_value_t = Ipv4Addr::UNSPECIFIED)]
     interface: Ipv4Addr,
-    /// A board's address, where the configuration has another; may be given several times, and replaces the group and
-    /// the configuration then.
+    /// A board's address; may be given several times. The witness then uses only these, and neither multicast nor the
+    /// configuration's addresses.
     #[arg(long = "peer", value_name = "ADDRESS:PORT")]
     peers: Vec<SocketAddrV4>,
     #[command(flatten)]

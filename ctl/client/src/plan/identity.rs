@@ -7,7 +7,7 @@ use cluster_proto::limits::EVENTS;
 use cluster_proto::state::types::EventKind;
 
 use super::loss::{Loss, LossKind};
-use crate::ClusterView;
+use crate::{Client, ClusterView, Code, Result};
 
 /// What a view knows about the age of the subjects of some losses.
 pub(super) struct Identity {
@@ -53,6 +53,22 @@ impl Identity {
         let planned_at = planned.iter().filter_map(|it| it.last_start).max()?;
         let (created_at, name) = self.newest.as_ref()?;
         (*created_at > planned_at).then_some(name)
+    }
+}
+
+impl Client {
+    /// Fails if a guest may have been replaced or started since `planned_in`. An execution checks that by itself for
+    /// what it destroys; this is for a caller who has had any other change reviewed.
+    ///
+    /// # Errors
+    /// [`Code::StalePlan`] if so, or no board answers.
+    pub fn require_same_guest(&mut self, name: &str, planned_in: &ClusterView) -> Result<()> {
+        match self.view()?.has_new_instance(name, planned_in) {
+            false => Ok(()),
+            true => Err(Code::StalePlan.error(format!(
+                "{name} may have been started or replaced since the plan was made: repeat the request"
+            ))),
+        }
     }
 }
 

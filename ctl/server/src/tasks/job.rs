@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock};
 
-use hearth_client::{CancelToken, Client, ClusterView, Code, Plan, Preview};
+use hearth_client::{CancelToken, Client, Code, Plan, Preview};
 use serde_json::Value;
 
 use super::{Task, TaskState};
@@ -84,9 +84,9 @@ impl Job {
         };
         let why = match decision {
             Ok(true) if !self.client.is_cancelled() => {
-                return guest
-                    .zip(planned_in)
-                    .map_or(Ok(()), |(name, view)| self.check_same_guest(&name, &view));
+                return guest.zip(planned_in).map_or(Ok(()), |(name, view)| {
+                    Ok(self.client.require_same_guest(&name, &view)?)
+                });
             }
             Ok(_) => "cancelled",
             Err(_) => "the plan was not confirmed in time",
@@ -94,17 +94,6 @@ impl Job {
         Err(Code::Cancelled
             .error(format!("{why}; nothing was changed"))
             .into())
-    }
-
-    /// The executor guards only what a plan destroys. A review also holds for a plan that destroys nothing.
-    fn check_same_guest(&mut self, name: &str, planned_in: &ClusterView) -> ApiResult<()> {
-        if !self.client.view()?.has_new_instance(name, planned_in) {
-            return Ok(());
-        }
-        let why = format!(
-            "{name} may have been started or replaced since the plan was made: repeat the request"
-        );
-        Err(Code::StalePlan.error(why).into())
     }
 
     /// [Approves](Self::approve) a change that has one step and destroys nothing.

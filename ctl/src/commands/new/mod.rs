@@ -175,8 +175,11 @@ impl AddressPrompt {
             .zip(self.own)
             .map(|(&address, own)| Ipv4Cidr { address, ..own });
         if self.is_silent {
-            let cidr = proposal
-                .ok_or_else(|| Code::NotFound.error("no free address was found: give --address"))?;
+            let why = match self.own {
+                Some(_) => "no free address was found in this machine's network: give --address",
+                None => "this machine has no network to take addresses from: give --address",
+            };
+            let cidr = proposal.ok_or_else(|| Code::NotFound.error(why))?;
             self.given.insert(cidr.address);
             return Ok(cidr);
         }
