@@ -9,7 +9,7 @@ use std::process::ExitCode;
 #[cfg(feature = "cli")]
 use annotate_snippets::Renderer;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::source::{self, Problem, Source};
 
@@ -136,14 +136,13 @@ pub fn print(outcome: Result<Answer, Failure>, as_json: bool) -> ExitCode {
 
 /// The object with `"ok"` in front; an answer that JSON cannot hold becomes a failure that says so.
 fn with_ok(json: Result<Value, serde_json::Error>, ok: bool) -> String {
-    let mut object = json!({ "ok": ok });
-    match (json, object.as_object_mut()) {
-        (Ok(Value::Object(fields)), Some(object)) => object.extend(fields),
-        (Ok(other), Some(object)) => drop(object.insert("answer".into(), other)),
-        (Err(error), _) => object = json!({ "ok": false, "trouble": error.to_string() }),
-        (_, None) => {}
+    let mut object = Map::from_iter([("ok".into(), ok.into())]);
+    match json {
+        Ok(Value::Object(fields)) => object.extend(fields),
+        Ok(other) => drop(object.insert("answer".into(), other)),
+        Err(error) => return json!({ "ok": false, "trouble": error.to_string() }).to_string(),
     }
-    object.to_string()
+    Value::Object(object).to_string()
 }
 
 #[cfg(feature = "cli")]
@@ -174,10 +173,7 @@ fn to_text(failure: &Failure) -> String {
             let texts = problems
                 .iter()
                 .map(|problem| source.render(problem, &renderer));
-            let count = match problems.len() {
-                1 => "1 mistake".to_string(),
-                count => format!("{count} mistakes"),
-            };
+            let count = crate::plural::counted(problems.len(), "mistake");
             let closing = format!("{count} in {}; nothing was written", source.path.display());
             texts.chain([closing]).collect::<Vec<_>>().join("\n\n")
         }
